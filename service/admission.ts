@@ -65,14 +65,19 @@ export class Admission {
     if (refusal !== null) throw new DkvError(refusal.code, refusal.message);
   }
 
+  /** False if the caller may not do this, or if this node doesn't know about its permission yet. */
+  isAllowed(access: Footprint, caller: Caller): boolean {
+    return this.refusalOf(access, caller) === null;
+  }
+
   /**
    * Why a caller that hasn't logged in may do nothing; otherwise null. This node may not know yet that
    * authentication was disabled. But if such callers waited for the current state, they could delay others.
    */
-  refusalOfUnauthenticated(caller: Caller): ErrorResult | null {
-    return isUnverified(caller)
-      ? this.refusalOf({ type: "look" }, caller)
-      : null;
+  refusalOfUnauthenticated(caller: Caller): DkvError | null {
+    const refusal = isUnverified(caller) &&
+      this.refusalOf({ type: "look" }, caller);
+    return refusal ? new DkvError(refusal.code, refusal.message) : null;
   }
 
   /** The error if the caller may not do this, as far as this node knows; otherwise null. */

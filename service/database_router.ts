@@ -62,7 +62,7 @@ export class DatabaseRouter {
   readonly #options: DatabaseRouterOptions;
   /** For the groups that this node has replicas of. */
   readonly #services = new Map<GroupId, KeyValueService>();
-  readonly #catchUp = sharedCatchUp(() => this.serviceOf(DEFAULT));
+  readonly #catchUp = sharedCatchUp(() => this.serviceOf(DEFAULT).admission);
 
   constructor(options: DatabaseRouterOptions) {
     this.#options = options;

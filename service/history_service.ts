@@ -166,7 +166,7 @@ export function differences(
   checkRevision(query.toRevision);
   const limit = countOnly
     ? 0
-    : Math.min(PAGE_KEYS, service.transactionOperationsMax);
+    : Math.min(PAGE_KEYS, service.settings.transactionOperationsMax);
   const bytesOf = ({ differences }: DiffPage) =>
     differences.reduce((sum, one) => sum + differenceBytes(one), 0);
   return service.inspect(

@@ -65,7 +65,6 @@ import {
 import type { Audit } from "./audit.ts";
 import type { Group } from "../cluster/group/group.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
-import type { CallLimits } from "../base/call.ts";
 import { QuotaCheck, type QuotaCheckOptions } from "./quota.ts";
 import type { WriteWaiter } from "../cluster/group/proposals.ts";
 import {
@@ -171,8 +170,9 @@ export class KeyValueService {
   /** Shared by all groups of the node. */
   readonly reads: ReadQueue;
   readonly #group: Group;
-  readonly #settings: Settings;
-  readonly #admission: Admission;
+  readonly settings: Settings;
+  /** Decides when a request may run, for the APIs that batch reads or need no data. */
+  readonly admission: Admission;
   readonly quota: QuotaCheck;
   readonly #audit: Audit;
   readonly #shard: Shard | null;
@@ -183,7 +183,7 @@ export class KeyValueService {
     this.database = database;
     this.isDiskExhausted = options.isDiskExhausted;
     this.#audit = options.audit;
-    this.#admission = new Admission(group, { ...options, requestTimeoutMs });
+    this.admission = new Admission(group, { ...options, requestTimeoutMs });
     this.quota = new QuotaCheck({ ...options, store: () => group.store });
     this.#group = group;
     const { isSharded, groups = [] } = options.catalogue().database(database) ??
@@ -191,7 +191,7 @@ export class KeyValueService {
     this.#shard = isSharded
       ? { number: groups.indexOf(group.id), count: groups.length }
       : null;
-    this.#settings = settings;
+    this.settings = settings;
     this.reads = options.reads;
   }
 
@@ -228,10 +228,6 @@ export class KeyValueService {
   /** See {@linkcode Group.wallMs}. */
   get wallMs(): number {
     return this.#group.wallMs;
-  }
-
-  get transactionOperationsMax(): number {
-    return this.#settings.transactionOperationsMax;
   }
 
   get term(): number {
@@ -298,7 +294,7 @@ export class KeyValueService {
     request: Request,
     waiter: WriteWaiter & { readonly serializable?: boolean | undefined },
   ): void {
-    const footprint = checkRequest(request, this.#settings);
+    const footprint = checkRequest(request, this.settings);
     const settle = (outcome: Result | Error) => waiter.settle(outcome);
     if (request.type === "transact" && onlyReads(request)) {
       return void this.#query(request, { footprint, waiter }).then(
@@ -306,15 +302,15 @@ export class KeyValueService {
         settle,
       );
     }
-    this.#admission.timeoutOf(waiter);
-    checkSizes(footprint, this.#settings.requestBytesMax);
+    this.admission.timeoutOf(waiter);
+    checkSizes(footprint, this.settings.requestBytesMax);
     const { caller, timeoutMs } = waiter;
     // In `default`, every replica checks the permissions again.
-    if (this.#admission.refusalOf(footprint, caller) === null) {
+    if (this.admission.refusalOf(footprint, caller) === null) {
       return this.#propose(request, { footprint, waiter });
     }
     // The state may be stale, and the user new.
-    this.#admission.checkNow(footprint, { caller, timeoutMs })
+    this.admission.checkNow(footprint, { caller, timeoutMs })
       .then(() => this.#propose(request, { footprint, waiter }))
       .catch(settle);
   }
@@ -329,7 +325,7 @@ export class KeyValueService {
   ): void {
     const { writeId, caller, timeoutMs, deferReads } = waiter;
     if (this.#shard !== null) this.#checkShard(footprint, this.#shard);
-    const request = this.#admission.withPermissions(checked, caller);
+    const request = this.admission.withPermissions(checked, caller);
     const releaseQuota = this.quota.checkWrite(footprint);
     const bytes = deferReads ? 0 : reservedBytes(footprint);
     if (releaseQuota === null && bytes === 0) {
@@ -441,7 +437,7 @@ export class KeyValueService {
         "Only the database default has users and databases to restore";
       throw new DkvError("MALFORMED", text);
     }
-    await this.#admission.checkRestore(step.id, options);
+    await this.admission.checkRestore(step.id, options);
     await this.write(request, options);
   }
 
@@ -463,7 +459,7 @@ export class KeyValueService {
     convert: (entry: StoredEntry | null) => T,
   ): Promise<T> {
     this.checkGet(key, options.revision);
-    await this.#admission.readyFor(
+    await this.admission.readyFor(
       { type: "read", range: rangeOf(key) },
       options,
     );
@@ -488,24 +484,13 @@ export class KeyValueService {
     checkRevision(revision);
   }
 
-  /** False if the caller may not do this, or if this node doesn't know about its permission yet. */
-  isAllowed(access: Access, caller: Caller): boolean {
-    return this.#admission.refusalOf(access, caller) === null;
-  }
-
-  /** See {@linkcode Admission.refusalOfUnauthenticated}. */
-  refusalOfUnauthenticated(caller: Caller): DkvError | null {
-    const refusal = this.#admission.refusalOfUnauthenticated(caller);
-    return refusal && new DkvError(refusal.code, refusal.message);
-  }
-
-  /** Reads a key. Await {@linkcode ready} first. */
+  /** Reads a key. Await {@linkcode Admission.ready} first. */
   getNow(
     key: Key,
     options: { revision: number; caller: Caller; serializable?: boolean },
   ): StoredEntry | null {
     const { revision, caller } = options;
-    this.#admission.check({ type: "read", range: rangeOf(key) }, caller);
+    this.admission.check({ type: "read", range: rangeOf(key) }, caller);
     this.quota.checkRead();
     const entry = this.#group.store.get(key, revision);
     return entry !== null && this.#isHidden(entry, options) ? null : entry;
@@ -520,12 +505,11 @@ export class KeyValueService {
       this.#group.hasExpired([key]);
   }
 
-  /** Reads a page of a range. Await {@linkcode ready} first. */
-  listNow(
+  #listNow(
     range: KeyRange,
     options: StoreListOptions & { caller: Caller },
   ): ListPage {
-    this.#admission.check({ type: "read", range }, options.caller);
+    this.admission.check({ type: "read", range }, options.caller);
     if (options.caller.type !== "trusted") this.quota.checkRead();
     return this.#group.store.list(range, options);
   }
@@ -543,12 +527,12 @@ export class KeyValueService {
     operations.forEach(checkRangeOperation);
     const { reader, timeoutMs, caller } = options;
     const [first] = operations;
-    await this.#admission.readyFor(
+    await this.admission.readyFor(
       first ? { type: "read", range: first.range } : { type: "look" },
       options,
     );
     for (const { range } of operations) {
-      this.#admission.check({ type: "read", range }, caller);
+      this.admission.check({ type: "read", range }, caller);
     }
     if (caller.type !== "trusted") this.quota.checkRead();
     const at = this.#group.store.ranges.pointOf(first?.revision ?? 0);
@@ -574,8 +558,8 @@ export class KeyValueService {
     },
     begin: (group: Group) => Steps<T>,
   ): Promise<T> {
-    await this.#admission.readyFor(access, { serializable: false, ...options });
-    const check = () => this.#admission.check(access, options.caller);
+    await this.admission.readyFor(access, { serializable: false, ...options });
+    const check = () => this.admission.check(access, options.caller);
     check();
     this.quota.checkRead();
     return await this.reads.runSteps(
@@ -610,7 +594,7 @@ export class KeyValueService {
     return new RangeReader(() => {
       const { isClosed, divergence, store } = this.#group;
       if (divergence !== null) throw divergence;
-      if (isClosed) this.#admission.check({ type: "look" }, TRUSTED);
+      if (isClosed) this.admission.check({ type: "look" }, TRUSTED);
       return store.ranges;
     });
   }
@@ -620,7 +604,7 @@ export class KeyValueService {
     checkRevision(options.revision);
     checkCount("limit", options.limit);
     const { range, caller } = options;
-    await this.#admission.readyFor({ type: "read", range }, options);
+    await this.admission.readyFor({ type: "read", range }, options);
     using _pin = { [Symbol.dispose]: this.#pin() };
     let rest = range;
     let revision = options.revision;
@@ -628,7 +612,7 @@ export class KeyValueService {
     while (true) {
       const limit = Math.min(left, LIMITS.listPageEntries);
       const read = () =>
-        this.listNow(rest, {
+        this.#listNow(rest, {
           caller,
           revision,
           limit,
@@ -655,27 +639,6 @@ export class KeyValueService {
     }
   }
 
-  /** See {@linkcode Admission.readyFor}. */
-  readyFor(
-    access: Access,
-    options: CallOptions & { serializable: boolean },
-  ): Promise<void> | void {
-    return this.#admission.readyFor(access, options);
-  }
-
-  /** See {@linkcode Admission.authorize}. */
-  authorize(access: Access, options: CallOptions): Promise<void> {
-    return this.#admission.authorize(access, options);
-  }
-
-  /** See {@linkcode Admission.ready}. */
-  ready(
-    options: CallLimits & { serializable: boolean },
-    keys?: readonly Key[],
-  ): Promise<void> | void {
-    return this.#admission.ready(options, keys);
-  }
-
   // ---------------------------------------------------------------- watches
 
   /**
@@ -693,7 +656,7 @@ export class KeyValueService {
     const { range, fromRevision } = options;
     checkRevision(fromRevision);
     const access = { type: "read", range } as const;
-    return this.#admission.readyFor(access, {
+    return this.admission.readyFor(access, {
       serializable: false,
       ...options,
     });
@@ -702,7 +665,7 @@ export class KeyValueService {
   /** @throws {DkvError} OVERLOADED, PERMISSION_DENIED and others */
   watch(options: WatchOptions): Watch {
     const { range, caller } = options;
-    this.#admission.check({ type: "read", range }, caller);
+    this.admission.check({ type: "read", range }, caller);
     return this.#group.watchers.add(options);
   }
 
@@ -718,14 +681,14 @@ export class KeyValueService {
     options: CallOptions,
   ): Promise<LeaseInfo & { keys: () => readonly Key[] }> {
     checkLease(lease);
-    await this.#admission.checkNow({ type: "inspectData" }, options);
+    await this.admission.checkNow({ type: "inspectData" }, options);
     const { store } = this.#group;
     const info = this.#leaseInfo(lease);
     if (info === null) {
       throw new DkvError("LEASE_NOT_FOUND", `Lease ${lease} does not exist`);
     }
     const keys = () => {
-      this.#admission.check({ type: "readLease", lease }, options.caller);
+      this.admission.check({ type: "readLease", lease }, options.caller);
       return store.leaseKeys(lease);
     };
     return { ...info, keys };
@@ -735,7 +698,7 @@ export class KeyValueService {
   async keyTimeToLive(key: Key, options: CallOptions): Promise<LeaseInfo> {
     checkKey(key);
     const range = rangeOf(key);
-    await this.#admission.checkNow({ type: "read", range }, options);
+    await this.admission.checkNow({ type: "read", range }, options);
     const lease = this.#group.store.leaseOfKey(key);
     if (lease === null) {
       throw new DkvError("KEY_NOT_FOUND", `Key not found: ${printable(key)}`);
@@ -753,9 +716,9 @@ export class KeyValueService {
 
   /** Resolves with a function that lists all leases, the next one to expire first. */
   async leases(options: CallOptions): Promise<() => readonly bigint[]> {
-    await this.#admission.checkNow({ type: "listLeases" }, options);
+    await this.admission.checkNow({ type: "listLeases" }, options);
     return () => {
-      this.#admission.check({ type: "listLeases" }, options.caller);
+      this.admission.check({ type: "listLeases" }, options.caller);
       return this.#group.store.leaseIds();
     };
   }
@@ -791,8 +754,8 @@ export class KeyValueService {
 
   /** Checks a condition on every tick. False if the call or the replica ends first. */
   async #waitFor(isMet: () => boolean, options: CallOptions): Promise<boolean> {
-    const { tickMs } = this.#settings;
-    const endMs = performance.now() + this.#admission.timeoutOf(options);
+    const { tickMs } = this.settings;
+    const endMs = performance.now() + this.admission.timeoutOf(options);
     while (!isMet() && performance.now() < endMs) {
       if (options.reader?.cancelled || this.#group.isClosed) break;
       await new Promise((resolve) => setTimeout(resolve, tickMs));
@@ -817,7 +780,7 @@ export class KeyValueService {
     const action = "transfer the leadership";
     const access = { type: "administer", action } as const;
     // Not with a read: without a majority, the error should come from the transfer.
-    await this.#admission.authorize(access, options);
+    await this.admission.authorize(access, options);
     const { configuration, term: before } = this.#group.core;
     const target = nodeId === ""
       ? null

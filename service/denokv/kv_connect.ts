@@ -157,7 +157,7 @@ export class KvConnect {
     const user = await admin.authentication.checkToken(
       token,
       () =>
-        router.serviceOf(DEFAULT).ready({
+        router.serviceOf(DEFAULT).admission.ready({
           serializable: false,
           timeoutMs: null,
         }),
@@ -250,7 +250,7 @@ async function watch(
   call: DataCall,
 ): Promise<HttpResponse> {
   const keys = toWatchedKeys(request, call);
-  await call.service.ready({ serializable: false, timeoutMs: null });
+  await call.service.admission.ready({ serializable: false, timeoutMs: null });
   const body = new KeysWatch(keys, call);
   return { status: 200, type: "application/octet-stream", body };
 }

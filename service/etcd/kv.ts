@@ -100,7 +100,7 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
       throw new EtcdError("compacted");
     }
     if (revision === 0) {
-      await service.ready({ ...options, serializable: false });
+      await service.admission.ready({ ...options, serializable: false });
     } else await service.compact({ revision }, options);
     if (physical) await service.waitForCompaction(options);
     return {};

@@ -33,7 +33,7 @@ const RENEWAL_ELECTIONS = 4;
 export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
   async LeaseGrant({ ID, TTL }, { service, admin, config }, options) {
     if (TTL * SECOND_MS > LIMITS.leaseTtlMsMax) {
-      await service.authorize({ type: "inspect" }, options);
+      await service.admission.authorize({ type: "inspect" }, options);
       // etcd reports an alarm first.
       const hasAlarm = admin.alarms().length > 0;
       throw new EtcdError(hasAlarm ? "noSpace" : "leaseTtlTooLarge");
@@ -127,7 +127,7 @@ async function refuseZero(
   service: KeyValueService,
   options: CallOptions,
 ): Promise<never> {
-  await service.authorize({ type: "inspect" }, options);
+  await service.admission.authorize({ type: "inspect" }, options);
   throw new EtcdError("leaseNotFound");
 }
 

@@ -234,7 +234,10 @@ async function acquire(
   const client = clientOf(context, call);
   const { service, write } = client;
   const { name, value } = request;
-  await service.authorize({ type: "read", range: queueRange(name) }, write);
+  await service.admission.authorize(
+    { type: "read", range: queueRange(name) },
+    write,
+  );
   const isOwnLease = request.lease === 0n;
   const lease = isOwnLease
     ? (await service.write(

@@ -182,7 +182,7 @@ class EtcdWatchStream {
     }
     // As in etcd, an empty key means the smallest key.
     const range = toRange(request.key || "\0", request.rangeEnd);
-    await this.#context.service.authorize({ type: "read", range }, {
+    await this.#context.service.admission.authorize({ type: "read", range }, {
       caller: this.#caller,
       timeoutMs: null,
     });

@@ -47,7 +47,7 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
   ) {
     const all = await status(name);
     const mayUse = admin.authentication.mayUse(credentials, name ?? DEFAULT);
-    if (mayUse && service.isAllowed({ type: "look" }, caller)) {
+    if (mayUse && service.admission.isAllowed({ type: "look" }, caller)) {
       return { ...all, header: { ...header(), revision: all.revision } };
     }
     // `notReady` and `warning` need no login, because `/readyz` shows them to everyone.

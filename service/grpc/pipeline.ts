@@ -186,7 +186,9 @@ class PipelineStream {
     }
     const gets: PendingGet[] = [];
     // One error for all operations: an unauthenticated client sends them faster than the node could serve them.
-    const refusal = this.#context.service.refusalOfUnauthenticated(this.caller);
+    const refusal = this.#context.service.admission.refusalOfUnauthenticated(
+      this.caller,
+    );
     for (const [at, operation] of request.operations.entries()) {
       if (this.#inFlight >= IN_FLIGHT_HARD_MAX) {
         const text = `Far too many operations in flight on this stream: ` +
@@ -330,10 +332,15 @@ class PipelineStream {
       const others = byTimeout.get(timeoutMs);
       const access = { type: "read", range: rangeOf(key) } as const;
       if (
-        !service.isAllowed(access, caller) || serializable && !service.isFilled
+        !service.admission.isAllowed(access, caller) ||
+        serializable && !service.isFilled
       ) {
         const ready = async () =>
-          await service.readyFor(access, { caller, timeoutMs, serializable });
+          await service.admission.readyFor(access, {
+            caller,
+            timeoutMs,
+            serializable,
+          });
         this.#runWhen(ready(), [read]);
       } else if (serializable) this.#gets.push(read);
       else if (others === undefined) byTimeout.set(timeoutMs, [read]);
@@ -374,7 +381,10 @@ class PipelineStream {
     reads: readonly PendingGet[],
   ): Promise<void> {
     const keys = reads.map(({ key }) => key);
-    await this.#context.service.ready({ timeoutMs, serializable: false }, keys);
+    await this.#context.service.admission.ready({
+      timeoutMs,
+      serializable: false,
+    }, keys);
   }
 
   /** Counts each result before the next one is read, because many reads become ready together. */

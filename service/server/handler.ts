@@ -201,7 +201,9 @@ function contextOf<C extends UnaryContext>(
   const { database } = call;
   if (database === undefined || inDatabase === null) return context;
   // Unauthenticated clients don't learn which databases exist.
-  const refusal = service.refusalOfUnauthenticated(callerOf(call, context));
+  const refusal = service.admission.refusalOfUnauthenticated(
+    callerOf(call, context),
+  );
   if (refusal !== null) throw refusal;
   return inDatabase(database) as C;
 }
@@ -257,7 +259,8 @@ export function visibleTo<C extends UnaryContext>(
   const { service } = context;
   const header = (revision?: number) =>
     context.header(
-      revision ?? (service.isAllowed(INSPECT, caller) ? undefined : 0),
+      revision ??
+        (service.admission.isAllowed(INSPECT, caller) ? undefined : 0),
     );
   return { ...context, header };
 }
@@ -282,7 +285,10 @@ function unaryHandler<Request, C extends UnaryContext>(
         throw new DkvError("NO_LEADER", "The node has no leader");
       }
       // Check before the call, which may end the caller's own login.
-      const mayInspect = own.service.isAllowed(INSPECT, options.caller);
+      const mayInspect = own.service.admission.isAllowed(
+        INSPECT,
+        options.caller,
+      );
       const fields = await handler(call.request as Request, own, options);
       if ("header" in fields || "encoded" in fields) {
         return callback(null, fields);

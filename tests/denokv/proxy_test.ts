@@ -37,7 +37,7 @@ async function start(revision: number, proxyTo: () => string | null) {
   const service: Partial<Record<keyof KeyValueService, unknown>> = {
     write: () =>
       Promise.resolve({ type: "atomicWrite", revision, failedChecks: [] }),
-    ready: () => Promise.resolve(),
+    admission: { ready: () => Promise.resolve() },
     revision,
   };
   const router: Partial<DatabaseRouter> = {

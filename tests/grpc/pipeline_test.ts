@@ -254,7 +254,7 @@ needs(
     fixture.service.endSession = () => void ended++;
     fixture.endSession();
     assertEquals(ended, 1);
-    fixture.service.refusalOfUnauthenticated = () =>
+    fixture.service.admission.refusalOfUnauthenticated = () =>
       new DkvError("AUTH_REQUIRED", "Log in");
     fixture.endSession();
     assertEquals(ended, 1);
