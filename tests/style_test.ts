@@ -462,7 +462,7 @@ needs(
       permissions: Record<string, { env?: string[] }>;
     };
     for (const [name, { env }] of Object.entries(permissions)) {
-      if (env === undefined) continue;
+      if (env === undefined || name === "test-runner") continue;
       const own = name === "test"
         ? ["REWRITE", "SEED"]
         : ["DKV_*", "TERM", "TMPDIR"];

@@ -3740,7 +3740,7 @@ function readPipelineOperation_atomicWrite(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $database = reader.string();
+        $database = reader.utf8();
         break;
       }
       case 18: {
@@ -3780,7 +3780,7 @@ export function readAtomicWriteRequest(reader: pb.Reader): AtomicWriteRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $database = reader.string();
+        $database = reader.utf8();
         break;
       }
       case 18: {
@@ -3805,7 +3805,7 @@ export function readAtomicWriteRequest(reader: pb.Reader): AtomicWriteRequest {
 
 export function writeAtomicWriteRequest(writer: pb.Writer, message: AtomicWriteRequest): void {
   if (message.database !== "") {
-    writer.string(1, message.database);
+    writer.latin1(1, message.database);
   }
   for (const one of message.checks) {
     const opened = writer.open(2, one.key.length + 2 + one.versionstamp.length + 2);

@@ -47,7 +47,7 @@ const KVSTORE: Target = {
       /^(AddUser|AddTokenUser|RolePermission|LogInRequest|ListUsersRequest)\.(user|role)$/,
       "utf8",
     ],
-    ["string", /^ChangeUsersRequest\./, "utf8"],
+    ["string", /^ChangeUsersRequest\.|^AtomicWriteRequest\.database$/, "utf8"],
     // The log has this message, and a replica must be able to read whatever a node has written there.
     ["string", /^Membership\./, "latin1"],
     ["int64", /\.lease$/, "bigint"],

@@ -148,6 +148,8 @@ async function testMetadata(cluster: TestCluster): Promise<void> {
 }
 
 /** Invalid requests get 4xx, which clients do not retry. */
+type Body = string | Uint8Array<ArrayBuffer>;
+
 async function testErrors(cluster: TestCluster): Promise<void> {
   const url = cluster.httpUrl("node1");
   const { databaseId, token: bearer } = await metadata(url, [3]);
@@ -155,11 +157,8 @@ async function testErrors(cluster: TestCluster): Promise<void> {
     "x-denokv-version": "3",
     "x-denokv-database-id": databaseId,
   };
-  const status = async (
-    method: string,
-    body: string | Uint8Array<ArrayBuffer>,
-    more: { bearer?: string; headers?: Record<string, string> } = {},
-  ) =>
+  type More = { bearer?: string; headers?: Record<string, string> };
+  const status = async (method: string, body: Body, more: More = {}) =>
     (await post(`${url}/v2/${method}`, { bearer, headers, body, ...more }))
       .status;
   assertEquals(await status("atomic_write", ""), 200);

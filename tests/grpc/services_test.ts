@@ -748,6 +748,19 @@ const WATCHES: Steps = {
 };
 
 const PIPELINES: Steps = {
+  "the name of a Deno KV database becomes part of its keys, in UTF-8": async (
+    { rpcs: [rpc] },
+  ) => {
+    const stream = rpc.duplex<PipelineResponse>("KeyValue.Pipeline");
+    const mutations = [{ key: bytes("k"), kind: "set", encoding: "bytes" }];
+    stream.send({
+      operations: [{ atomicWrite: { database: "東", mutations } }],
+    });
+    assertEquals((await stream.expect()).results[0]?.error, undefined);
+    assert(await value(rpc, "denokv/東/k") !== null);
+    stream.cancel();
+  },
+
   "a pipeline returns a result or an error for every operation, with its id":
     async (
       { rpcs },

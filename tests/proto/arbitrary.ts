@@ -73,9 +73,13 @@ export function anyOf(
       );
     }
     if (one.repeated) {
-      return depth > 2
+      const list: fc.Arbitrary<readonly unknown[]> = depth > 2
         ? fc.constant([])
         : fc.array(anyValue(one), { maxLength: 2 });
+      // An empty list and no list are the same on the wire.
+      return schema.isOptional(one)
+        ? list.map((all) => all.length ? all : undefined)
+        : list;
     }
     if (schema.isOptional(one)) {
       return fc.option(anyValue(one), { nil: undefined });
@@ -85,7 +89,13 @@ export function anyOf(
     return isNullable ? fc.option(anyValue(one)) : anyValue(one);
   };
   const union = schema.unionOf(kind);
-  if (union !== null) return anyProperty(union);
+  if (union !== null) {
+    const common = schema.commonOf(kind).map((
+      one,
+    ) => [one.name, anyProperty(one)]);
+    return fc.tuple(anyProperty(union), fc.record(Object.fromEntries(common)))
+      .map((parts) => Object.assign({}, ...parts));
+  }
   const properties = schema.propertiesOf(kind);
   return fc.tuple(...properties.map(anyProperty)).map((values) =>
     Object.fromEntries(properties.map((one, at) => {

@@ -88,8 +88,7 @@ class Script {
       case "elect":
         cluster.turn(first, { type: "campaign" });
         this.#deliver([], undefined);
-        this.#lines = [];
-        return;
+        return void this.#lines.splice(0);
       case "drop":
         cluster.queue = cluster.queue.filter((m) => !matches(m, words));
         return;
