@@ -130,6 +130,10 @@ const PURE_MODULES: readonly string[] = [
 const IMPURE_REGEXP =
   /\bDeno\.|["']node:(?!zlib)|\bDate\.now\b|\bnew Date\b|\bperformance\.|\bMath\.random\b|\bcrypto\.|\bset(Timeout|Interval|Immediate)\b|\basync\b|\bawait\b|\bPromise\b/;
 
+/** Phrases that replace a noun, or a limit, with a pronoun. Write "the log of the leader", "at most this many". */
+const DROPPED_NOUN_REGEXP =
+  /\b(that of|those (of|that|who|which)|so many|(this|that) one(?=[.,;:]| (is|was|has)\b))\b/gi;
+
 const FUNCTION_LINES_MAX = 70;
 
 /** Fields without a comment in each .proto file. Only shrinks. */
@@ -432,6 +436,23 @@ needs(["read"], "style: every field of a .proto file has a comment", () => {
     }
   }
   assertEquals(wrong, []);
+});
+
+needs(["read"], "style: comments and documents repeat the noun", () => {
+  const found = sources().flatMap(({ path, text }) => {
+    if (!/\.(ts|proto|md)$/.test(path)) return [];
+    const passages = path.endsWith(".md")
+      ? [text]
+      : text.match(/\/\*\*[^]*?\*\/|(?:(?<!\S)\/\/ .*\s*)+/g) ?? [];
+    // A phrase may span two lines. Code and quoted messages stay as they are.
+    const prose = passages.join(" ¶ ").replace(/```[^]*?```|`[^`]*`/g, "CODE")
+      .replace(/\s+(?:(?:\*|\/\/)\s+)*/g, " ");
+    return Array.from(
+      prose.matchAll(DROPPED_NOUN_REGEXP),
+      ({ index }) => `${path}: ${prose.slice(index, index + 60)}`,
+    );
+  });
+  assertEquals(found, []);
 });
 
 needs(["read"], "style: the repository speaks of no machine", () => {
