@@ -60,8 +60,8 @@ export const LIMITS = {
   /** The headers of one call. */
   headerBytesMax: 64 * KIB,
   /**
-   * Fields of one protobuf message, not counting the fields of nested messages. Each element of a list
-   * counts.
+   * Elements of one list in a request. Also the fields that a node reads of a refused pipeline message, to
+   * find the ids of its operations.
    */
   messageFieldsMax: 65_536,
   /** Elements of all lists of a request. Well above `nestedOperationsMax`, whose error says more. */

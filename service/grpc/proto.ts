@@ -9,12 +9,10 @@ import {
   fromJSON,
   type Options,
   type PackageDefinition,
-  type ServiceDefinition,
 } from "@grpc/proto-loader";
 import type * as grpc from "@grpc/grpc-js";
 import type { Buffer } from "node:buffer";
 import protobuf from "protobufjs";
-import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
 import {
@@ -33,10 +31,6 @@ export function loadProtos(
   for (const text of files) protobuf.parse(text, root, options);
   const definitions = fromJSON(root.toJSON(), options);
   root.resolveAll();
-  for (const [name, definition] of Object.entries(definitions)) {
-    if ("format" in definition) continue; // A message or an enum.
-    limitFields(definition, root.lookupService(name));
-  }
   return { definitions, root };
 }
 
@@ -102,118 +96,4 @@ export function checkedDefinition(
     return [name, { ...method, requestDeserialize }];
   });
   return Object.fromEntries(methods);
-}
-
-/** Makes all methods count the fields of a request before they decode it. */
-function limitFields(
-  definition: ServiceDefinition,
-  service: protobuf.Service,
-): void {
-  for (const [name, method] of Object.entries(definition)) {
-    const type = service.methods[name]!.resolvedRequestType!;
-    const decode = method.requestDeserialize;
-    method.requestDeserialize = (bytes) => {
-      checkFields(bytes, type);
-      return decode(bytes);
-    };
-  }
-}
-
-// ------------------------------------------------------------------ field limits
-// Limits the fields of a request before protobufjs decodes it: two bytes on the wire can become an
-// object of a hundred bytes.
-
-/** As in protobufjs. */
-const DEPTH_MAX = 100;
-const LENGTH_DELIMITED = 2;
-
-/**
- * Throws if the request or one of its messages has too many fields.
- *
- * @throws {DkvError} TOO_MANY_OPERATIONS; the errors of protobufjs if the request is malformed.
- */
-function checkFields(
-  bytes: Uint8Array,
-  type: protobuf.Type,
-): void {
-  // A field takes at least one byte.
-  if (
-    bytes.length <= Math.min(LIMITS.messageFieldsMax, LIMITS.requestElementsMax)
-  ) {
-    return;
-  }
-  new FieldCounter(bytes).count(type, 0);
-}
-
-/**
- * Must read exactly like protobufjs, or a request could hide fields from it. So it uses the same
- * reader, and ignores the wire types of known fields.
- */
-class FieldCounter {
-  readonly #reader: protobuf.Reader;
-  #elements = 0;
-  #total = 0;
-
-  constructor(bytes: Uint8Array) {
-    this.#reader = protobuf.Reader.create(bytes);
-  }
-
-  count(type: protobuf.Type, depth: number): void {
-    if (depth > DEPTH_MAX) throw new Error("maximum nesting depth exceeded");
-    const reader = this.#reader;
-    const { fieldsById } = type;
-    const fieldsMax = LIMITS.requestFieldsMax;
-    const elementsMax = LIMITS.requestElementsMax;
-    let fields = 0;
-    while (reader.pos < reader.len) {
-      const tag = reader.uint32();
-      const field = fieldsById[tag >>> 3];
-      let more = 1;
-      if (field === undefined) reader.skipType(tag & 7);
-      else if (field.resolvedType instanceof protobuf.Type) {
-        this.#countNested(field.resolvedType, depth + 1);
-      } else more = this.#skipScalars(field, tag & 7);
-      fields += more;
-      this.#total += more;
-      if (fields > LIMITS.messageFieldsMax) {
-        throw tooMany(`a ${type.name} message`, LIMITS.messageFieldsMax);
-      }
-      if (this.#total > fieldsMax) throw tooMany("the request", fieldsMax);
-      if (field?.repeated) this.#elements += more;
-      if (this.#elements > elementsMax) {
-        throw tooMany("the lists of the request", elementsMax);
-      }
-    }
-  }
-
-  #countNested(type: protobuf.Type, depth: number): void {
-    const reader = this.#reader;
-    const outer = reader.len;
-    const end = reader.uint32() + reader.pos;
-    if (end > outer) throw new RangeError("index out of range");
-    reader.len = end;
-    this.count(type, depth);
-    reader.len = outer;
-  }
-
-  /** Returns how many values the field has at most. */
-  #skipScalars(field: protobuf.Field, wireType: number): number {
-    const reader = this.#reader;
-    const type = field.resolvedType === null ? field.type : "int32";
-    if (type === "bytes") reader.skip(reader.uint32());
-    else if (type === "string") {
-      // protobufjs accepts a string that is cut off.
-      reader.pos = Math.min(reader.uint32() + reader.pos, reader.len);
-    } else if (field.repeated && wireType === LENGTH_DELIMITED) {
-      const packedBytes = reader.uint32();
-      reader.skip(packedBytes);
-      return 1 + packedBytes;
-    } else reader[type as "int32"](); // There is a method for each type.
-    return 1;
-  }
-}
-
-function tooMany(place: string, max: number): DkvError {
-  const text = `Too many fields in ${place}: at most ${max}`;
-  return new DkvError("TOO_MANY_OPERATIONS", text);
 }

@@ -46,11 +46,7 @@ import { OperationStatistics } from "../server/call_statistics.ts";
 export class GrpcServices {
   readonly #context: Context;
   readonly #health = new Health(["kvstore.v1.KeyValue", "kvstore.v1.Cluster"]);
-  readonly #protos = loadProtos([KVSTORE_PROTO], {
-    longs: String,
-    enums: String,
-    defaults: true,
-  });
+  readonly #protos = loadProtos([KVSTORE_PROTO]);
   readonly #definition: PackageDefinition = this.#protos.definitions;
 
   constructor(options: GrpcOptions) {

@@ -199,8 +199,7 @@ async function testErrors(cluster: TestCluster): Promise<void> {
     body: queue,
   });
   assertEquals(text, "Queues are not supported: enqueue() is refused\n");
-  const large = new Uint8Array(9 * 1024 * 1024);
-  assertEquals(await status("atomic_write", large), 413);
+  assertEquals(await status("atomic_write", new Uint8Array(9 << 20)), 413);
   assertEquals(await status("snapshot_read", hex("0a 00")), 400);
   assertEquals(
     await status("snapshot_read", hex("0a 0a 0a 02 02 61 12 01 ff 18 e9 07")),
