@@ -137,9 +137,7 @@ class Script {
         }
         return;
       case "queue":
-        for (const message of cluster.queue) {
-          this.#lines.push(messageText(message));
-        }
+        this.#lines.push(...cluster.queue.map(messageText));
         return;
       default:
         return this.#input({ name, words, options }, cluster);

@@ -83,7 +83,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "two-changes",
     options: "--groups 1 --only membership,partition",
-    seed: 6,
+    seed: 8,
     what: "a membership change can start during another one",
     file: "replicate/leader.ts",
     find: "if (latest.index > log.commit || isJoint(latest.configuration)) {",
@@ -392,7 +392,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "records-of-earlier-replica",
     options: "--groups 4 --only move,crashInWrite",
-    seed: 5,
+    seed: 9,
     what: "a new replica continues with the log of a deleted one",
     file: "cluster/disk/replica_storage.ts",
     find: "this.#start = { ...EMPTY_START, frame, voidFrame: frame };",
