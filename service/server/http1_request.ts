@@ -32,6 +32,8 @@ export interface RequestHead {
 const TOKEN_REGEXP = /^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/;
 /** Printable characters, spaces and tabs, and the bytes above ASCII. */
 const VALUE_REGEXP = /^[\t\x20-\x7e\x80-\xff]*$/;
+/** Without the lookbehind, the search would start again at each space inside a value, and take quadratic time. */
+const PADDING_REGEXP = /^[ \t]+|(?<![ \t])[ \t]+$/g;
 
 /** @throws {Http1Error} */
 export function parseHead(text: string): RequestHead {
@@ -45,7 +47,7 @@ export function parseHead(text: string): RequestHead {
   for (const field of fields) {
     const colon = field.indexOf(":");
     const name = field.slice(0, Math.max(0, colon));
-    const value = field.slice(colon + 1).replace(/^[ \t]+|[ \t]+$/g, "");
+    const value = field.slice(colon + 1).replace(PADDING_REGEXP, "");
     if (!TOKEN_REGEXP.test(name) || !VALUE_REGEXP.test(value)) {
       refuse("A header is invalid");
     }

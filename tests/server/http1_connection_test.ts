@@ -1,6 +1,6 @@
 /** The server's end of HTTP/1.1: what it accepts, and what it sends. */
 
-import { assert, assertEquals, assertMatch } from "@std/assert";
+import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
 import { Http1Connection } from "../../service/server/http1_connection.ts";
@@ -239,6 +239,15 @@ Deno.test("http1: headers have the form of HTTP/2", () => {
   assert(event?.type === "headers");
   assertEquals(headerOf(event.headers, ":authority"), "A:1");
   assertEquals(headerOf(event.headers, "x-y"), "b c");
+});
+
+Deno.test("http1: the time to trim a header is linear", () => {
+  const http = new Http1Connection({ headerBytesMax: 1_000_000 });
+  const text = `GET / HTTP/1.1\r\n${HOST}a: b${" ".repeat(200_000)}c\r\n\r\n`;
+  const startMs = performance.now();
+  assertEquals(http.receive(bytes(text))[0]?.type, "headers");
+  // A search for trailing spaces that starts at each space takes half a minute.
+  assertLess(performance.now() - startMs, 5000);
 });
 
 Deno.test("http1: damaged requests have the same result, however they are split", () => {
