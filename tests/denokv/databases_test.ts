@@ -32,6 +32,9 @@ Deno.test("databases: the built-in token is valid on loopback addresses only", (
       { address: "10.0.0.1:50051" },
     ]
   ) assertEquals(developmentAccess(config(exposed)), null);
+  // A reverse proxy with this name passes on the requests of other machines.
+  const httpHosts = ["kv.example.org"];
+  assertEquals(developmentAccess(config({}, { httpHosts })), null);
 });
 
 Deno.test("databases: a configuration file that lists databases is refused with advice, and without its tokens", () => {
