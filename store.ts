@@ -400,6 +400,7 @@ export class Store {
     const rules = {
       grant: grant.in(database),
       leases: this.#leases,
+      keys: this.#mvcc,
       isApplying,
     };
     return refusalOf(footprint, rules) ??

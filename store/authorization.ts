@@ -47,6 +47,7 @@ export interface LeaseRules {
 export interface Rules {
   readonly grant: Grant;
   readonly leases: LeaseRules;
+  readonly keys: { find(key: Key): { readonly lease: bigint } | undefined };
   /**
    * True if a replica applies the request. As in etcd 3.5.30, it then checks less for leases than the node
    * that proposed the request: only that a revocation deletes no forbidden key.
@@ -115,11 +116,16 @@ function refusalOfStore(
   { key, lease, from }: StoreAccess,
   rules: Rules,
 ): ErrorResult | null {
-  const { grant } = rules;
+  const { grant, keys } = rules;
+  // A value that moves takes its lease along, which attaches another key to that lease.
+  const moved = from === undefined || from === key
+    ? undefined
+    : keys.find(from);
+  const attached = moved?.lease ?? lease;
   return grant.refusal("write", rangeOf(key)) ??
     (from === undefined ? null : grant.refusal("read", rangeOf(from)) ??
       grant.refusal("write", rangeOf(from))) ??
-    (lease === 0n ? null : refusalOfLease(lease, rules));
+    (attached === 0n ? null : refusalOfLease(attached, rules));
 }
 
 /** The checks and sums of an atomic write also read. */

@@ -19,6 +19,7 @@ import {
   transactions,
 } from "./arbitrary.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
+import { transact } from "./requests.ts";
 
 const ANN: Caller = { type: "user", name: "ann", credential: 0 };
 
@@ -281,10 +282,11 @@ Deno.test("authorization: a key can't be attached to a lease whose keys the user
   world.do({ type: "grant", lease: 1n, ttlMs: 60_000 });
   const put = { type: "put", value: new Uint8Array(1), lease: 1n } as const;
   world.do({ ...put, key: "b", returnPrevious: false });
-  world.secure([{ access: "readWrite", key: "a", rangeEnd: "" }]);
+  world.do({ ...put, key: "aa", returnPrevious: false });
+  world.secure([{ access: "readWrite", key: "a", rangeEnd: "b" }]);
+  const rename = { type: "rename", from: "aa", to: "ab" } as const;
   const own = { ...put, key: "a", returnPrevious: false };
-  const transaction = { type: "transact", compares: [], else: [] } as const;
-  for (const request of [own, { ...transaction, then: [own] }]) {
+  for (const request of [own, transact(own), transact(rename)]) {
     const { result } = world.do(request, ANN);
     assert(result.type === "error" && result.code === "PERMISSION_DENIED");
     assert(!result.message.includes('"b"'), result.message);
