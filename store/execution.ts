@@ -23,20 +23,27 @@ import {
   scanOf,
   type Selection,
 } from "./footprint.ts";
-import type { Keys } from "./keys.ts";
+import type { Keys, KeyWrite } from "./keys.ts";
 import type { Mvcc } from "./mvcc.ts";
 import {
   isOneKey,
+  isWithin,
   type KeyRange,
   needsAll,
   needsValues,
+  overlap,
   type RangeOperation,
   type RangeQuery,
   readOf,
   type StoredEntry,
 } from "./range.ts";
 import { RangeReader } from "./range_read.ts";
-import { type ErrorResult, errorResult, sumBytes } from "./result.ts";
+import {
+  ENTRY_OVERHEAD_BYTES,
+  type ErrorResult,
+  errorResult,
+  sumBytes,
+} from "./result.ts";
 
 export interface ExecutionLimits {
   /** For values that operations compute; the service checks the values that clients send. */
@@ -75,6 +82,11 @@ export class Execution {
   readonly revision: number;
   readonly #deferReads: boolean;
   readonly #selections: Selection[] = [];
+  /** The changes that a transaction has announced so far. Null if no read can follow them. */
+  #announced: {
+    readonly writes: KeyWrite[];
+    readonly deletes: { range: KeyRange; count: number }[];
+  } | null = null;
   #bytesLeft: number;
 
   constructor(
@@ -91,6 +103,7 @@ export class Execution {
 
   /** The error if a transaction with this footprint must not begin, otherwise null. */
   checkTransaction(footprint: Footprint): ErrorResult | null {
+    if (!this.#deferReads) this.#announced = { writes: [], deletes: [] };
     const duplicate = findDuplicateWrite(footprint);
     if (duplicate !== null) {
       const text = `Transaction writes a key twice: ${
@@ -115,18 +128,57 @@ export class Execution {
       refusal(keys, "keys", this.limits.comparedKeysMax);
   }
 
+  /** Announces a write. Returns the error if {@linkcode Keys.put} must not be called with it, otherwise null. */
+  announcePut(write: KeyWrite): ErrorResult | null {
+    this.#announced?.writes.push(write);
+    return this.keys.checkPut(write);
+  }
+
+  announceDelete(range: KeyRange): void {
+    this.#announced?.deletes.push({ range, count: this.mvcc.count(range, 0) });
+  }
+
   /**
    * Announces entries that an operation returns. Call the result to read them while the changes are made:
    * it sees the changes of earlier operations.
    */
   select(selection: Selection): () => Selected {
-    this.#selections.push(selection);
+    this.#selections.push(this.#afterChanges(selection));
     return () => this.#read(selection);
+  }
+
+  /**
+   * Sizes are measured before the first change, but thousands of reads can each return a large value that
+   * the transaction has just written. So this counts the announced writes that a read sees, and returns the
+   * selection to measure: each deleted key lets a read with a limit reach one more entry.
+   */
+  #afterChanges(selection: Selection): Selection {
+    const isRange = "countOnly" in selection;
+    const isUnaffected = isRange &&
+      (selection.countOnly || selection.revision !== 0);
+    if (this.#announced === null || isUnaffected) return selection;
+    const { range } = selection;
+    const readsValues = !selection.keysOnly ||
+      isRange && needsValues(selection);
+    for (const { key, value } of this.#announced.writes) {
+      if (!isWithin(range, key)) continue;
+      this.#bytesLeft -= ENTRY_OVERHEAD_BYTES + key.length +
+        (readsValues ? value.length : 0);
+    }
+    let { limit } = selection;
+    if (limit === 0) return selection;
+    for (const deleted of this.#announced.deletes) {
+      if (overlap(deleted.range, range)) limit += deleted.count;
+    }
+    return { ...selection, limit };
   }
 
   /** Like {@linkcode Execution.select}, for the entries that a write replaces, if the request asks for them. */
   selectPrevious(range: KeyRange | false): () => Selected {
-    return range ? this.select(scanOf(range)) : selectNothing;
+    if (!range) return selectNothing;
+    const selection = scanOf(range);
+    this.#selections.push(selection);
+    return () => this.#read(selection);
   }
 
   /** Counts bytes of the result that an operation has computed. They can be many more than the command has. */
@@ -195,8 +247,7 @@ export class Execution {
       return { ...NOTHING, revision, deferred: this.#queryOf(selection) };
     }
     if ("countOnly" in selection) {
-      // No limit is needed: `checkSelections` has counted all entries except the entries that the
-      // transaction itself writes, and the size of a command limits these.
+      // No limit is needed: `checkSelections` has counted all entries.
       const steps = new RangeReader(() => mvcc).select(
         this.#queryOf(selection),
       );

@@ -44,6 +44,10 @@ export function isWithin({ start, end }: KeyRange, key: Key): boolean {
   return key >= start && (end === null || key < end);
 }
 
+export function overlap(a: KeyRange, b: KeyRange): boolean {
+  return isWithin(a, b.start) || isWithin(b, a.start);
+}
+
 export function targetOf({ key = "", range }: Target): KeyRange {
   return range ?? rangeOf(key);
 }

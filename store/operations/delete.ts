@@ -26,6 +26,7 @@ export const DELETE: OperationDefinition<DeleteRequest> = {
   apply(request, execution) {
     const range = targetOf(request);
     const { returnPrevious } = request;
+    execution.announceDelete(range);
     const readPrevious = execution.selectPrevious(returnPrevious && range);
     return () => {
       const { entries: previous, deferred } = readPrevious();

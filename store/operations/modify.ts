@@ -92,7 +92,7 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
       lease,
       ttlMs: lease ? undefined : request.ttlMs,
     };
-    const error = keys.checkPut(write) ?? execution.spend(value.length);
+    const error = execution.announcePut(write) ?? execution.spend(value.length);
     if (error !== null) return error;
     const isRenewal = isDeadline(record?.lease ?? 0n) &&
       onlyRenews(request, write);

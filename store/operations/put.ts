@@ -26,7 +26,7 @@ export const PUT: OperationDefinition<PutRequest> = {
 
   apply(request, execution) {
     const { keys, revision } = execution;
-    const error = keys.checkPut(request);
+    const error = execution.announcePut(request);
     if (error !== null) return error;
     const readPrevious = execution.selectPrevious(
       request.returnPrevious && rangeOf(request.key),

@@ -34,8 +34,9 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     const { value } = mvcc.read(record.position);
     const write = { key: to, value, lease: record.lease };
     // Without `spend`, one small transaction could make every replica copy hundreds of large values.
-    const error = keys.checkPut(write) ?? execution.spend(value.length);
+    const error = execution.announcePut(write) ?? execution.spend(value.length);
     if (error !== null) return error;
+    execution.announceDelete(rangeOf(from));
     return () => {
       if (from !== to) keys.delete(rangeOf(from), revision);
       return { type: "rename", revision, version: keys.put(write, revision) };

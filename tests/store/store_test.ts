@@ -9,6 +9,7 @@ import {
 import type {
   KeyRange,
   ModifyOperation,
+  Operation,
   Request,
   WriteId,
 } from "../../store/command.ts";
@@ -20,6 +21,7 @@ import {
   Store,
   type StoreLimits,
 } from "../../store.ts";
+import { rangeOf, readOf } from "../../store/range.ts";
 import { emptyStore, FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import {
   applyEntry,
@@ -263,6 +265,36 @@ Deno.test("store: a write whose result would be too large changes nothing", () =
   );
   assertEquals(outcome(test.do({ ...all, returnPrevious: false })), "ok");
   assertEquals(test.store.metrics.keys, 0);
+});
+
+Deno.test("store: the size of a result includes what earlier operations of the transaction change", () => {
+  const large = "x".repeat(300);
+  const get = { type: "get", key: "b", ...CURRENT } as const;
+  const first = {
+    ...LIST,
+    ...CURRENT,
+    type: "list",
+    range: ALL,
+    limit: 1,
+  } as const;
+  const cases: [Operation, Operation][] = [
+    [put("b", large), get],
+    [put("b", large), readOf(rangeOf("b"))],
+    [atomic("b", large, { function: "append" }), get],
+    [{ type: "rename", from: "c", to: "b" }, get],
+    // The first entry is now the large one.
+    [del("a"), first],
+    [del("a"), readOf({ start: "", end: "d" }, { limit: 1 })],
+    [{ type: "rename", from: "a", to: "d" }, first],
+  ];
+  for (const [at, [change, read]] of cases.entries()) {
+    const test = new TestStore({ responseBytesMax: 1000 });
+    test.apply(put("a"), put("c", large));
+    const codes = [4, 1].map((count) =>
+      outcome(test.do(transact(change, ...Array<Operation>(count).fill(read))))
+    );
+    assertEquals(codes, ["REQUEST_TOO_LARGE", "ok"], `case ${at}`);
+  }
 });
 
 Deno.test("store: invalid input leads to an error result, not to an exception", () => {
