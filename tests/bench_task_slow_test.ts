@@ -68,7 +68,12 @@ needs(CLUSTER_NEEDS, "bench: a run measures every workload", async () => {
   assertEquals(rows.filter(({ error }) => error !== undefined), []);
   assertEquals(
     new Set(rows.map(({ workload }) => workload)),
-    new Set(WORKLOADS.map(({ name }) => name)),
+    // Only the systems with unary calls have a status.
+    new Set(
+      WORKLOADS.filter(({ needs }) => needs !== "status").map(({ name }) =>
+        name
+      ),
+    ),
   );
 });
 
