@@ -12,10 +12,7 @@ import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { stripVTControlCharacters } from "node:util";
 
-const SLOW_SUFFIX = "_slow_test.ts";
-/** These files start first, because no core should be idle while one of them finishes. */
-const LONGEST =
-  /kubernetes|browser|deployments|patroni|events|pack_|adapters|versions_|upgrade|disk_full|sim_test|model_test/;
+const SLOW = "**/*_slow_test.ts";
 /** Tests of real nodes wait for about half of their time: for elections, leases and disks. */
 const JOBS_PER_CORE = 2;
 const SLOWEST_SHOWN = 3;
@@ -26,30 +23,22 @@ const RESULT_REGEXP =
   /^\.\/(\S+) => (.*) \.\.\. (ok|ignored|FAILED|cancelled)\b.*?(?:\((?:(\d+)m)?(\d+)s\))?$/;
 const SUMMARY_REGEXP = /^(ok|FAILED) \| /;
 
-function testFiles(folder: string): string[] {
-  return [...Deno.readDirSync(folder)].flatMap(({ name, isDirectory }) => {
-    const path = `${folder}/${name}`;
-    if (isDirectory) return name === "node_modules" ? [] : testFiles(path);
-    return name.endsWith("_test.ts") ? [path] : [];
-  }).sort();
-}
-
 /** The arguments of `deno test`. A file that is named runs even if it belongs to the other task. */
 function argumentsOf([kind, ...words]: readonly string[]): string[] {
   const args = words.filter((word) => word !== "--");
   const isPath = (word: string) => /^(\.\/)?tests(\/|$)/.test(word);
   const paths = args.some(isPath) ? args.filter(isPath) : ["tests"];
-  const files = paths.flatMap((path) =>
-    path.endsWith(".ts")
-      ? [path]
-      : testFiles(path.replace(/\/$/, "")).filter((file) =>
-        file.endsWith(SLOW_SUFFIX) === (kind === "slow")
-      )
-  ).sort((a, b) => Number(LONGEST.test(b)) - Number(LONGEST.test(a)));
+  const isFile = (path: string) => path.endsWith(".ts");
+  const slow = paths.filter((path) => !isFile(path)).map((folder) =>
+    `${folder.replace(/\/$/, "")}/${SLOW}`
+  );
+  const selection = kind === "slow"
+    ? [...paths.filter(isFile), ...slow]
+    : [...paths, ...slow.map((pattern) => `--ignore=${pattern}`)];
   return [
     ...["test", "-q", "--parallel", "--no-check", "--lock", "--frozen"],
     ...["--no-prompt", "-P=test", "--preload=./tests/harness/preload.ts"],
-    ...files,
+    ...selection,
     ...args.filter((word) => !isPath(word)),
   ];
 }
@@ -111,13 +100,17 @@ async function main(): Promise<number> {
     },
     stdin: "null",
     stdout: "piped",
+    stderr: "piped",
   }).spawn();
   // After SIGINT, `deno test` names the tests that were still running.
   for (const signal of ["SIGINT", "SIGTERM"] as const) {
     Deno.addSignalListener(signal, () => child.kill("SIGINT"));
   }
+  const errors = new Response(child.stderr).text();
   await report(child.stdout);
   const { code } = await child.status;
+  // Deno also prints the errors that tests cause on purpose in workers.
+  if (code !== 0) console.error(await errors);
   Deno.removeSync(shared, { recursive: true });
   return code;
 }
