@@ -48,7 +48,6 @@ import {
   type Identity,
   KnownMembers,
   type MemberIdentity,
-  noteData,
   openIdentity,
   retire,
   saveIdentity,
@@ -197,7 +196,8 @@ export class Node {
       ask: askWith(this.#credentials),
       host: () => this.#host,
       onData: () => {
-        this.#identity = noteData(directory, this.#identity);
+        this.#identity = { ...this.#identity, hasSeenData: true };
+        saveIdentity(directory, this.#identity);
       },
       onWaiting: (reason) => {
         this.#server.setNotReady(`${id} is ${reason}`);
@@ -246,27 +246,6 @@ export class Node {
     }
     if (wasRunning) this.#options.logger.info("stopped");
     this.#end(undefined);
-  }
-
-  /** The response of `Cluster.Status`. */
-  #status(
-    host: NodeHost<Peers>,
-    identity: MemberIdentity,
-  ) {
-    return statusOf({
-      config: this.#options.config,
-      identity,
-      group: host.group,
-      diskBytes: host.storage.bytes,
-      isConnected: (nodeId) => host.peers.connected(nodeId),
-      uptimeMs: Math.round(performance.now() - this.#startedMs),
-      writeRefusal: host.writeRefusal ?? host.indexMemory.refusal,
-      readiness: host.health.readiness,
-      certificateWarning: this.#certificate?.warning ?? "",
-      isReplicated: host.redundancy.isReplicated,
-      diskWarning: host.slowDisk.warning,
-      weakest: host.redundancy.weakest,
-    });
   }
 
   #writeMetrics(text: MetricsText): void {
@@ -405,22 +384,20 @@ export class Node {
     ) => this.#bootstrap.decide({ resolve, reject }));
     if (decision === null) return;
     const { directory } = this.#options;
-    let identity = this.#identity;
-    if (!isMember(identity)) {
+    if (this.#host === null) {
       const isInitialMember = decision.type === "bootstrap";
       // Saved before the first vote: so an initial member that loses its disk is recognized.
       if (isInitialMember) this.#known.bootstrap(decision.founders);
-      identity = becomeMember(directory, {
-        identity,
+      const identity = this.#identity = becomeMember(directory, {
+        identity: this.#identity,
         isInitialMember,
         clusterVersion: this.#bootstrap.clusterVersion,
       });
-      this.#identity = identity;
       this.#bootstrap.announce();
-      this.#host = this.#open(identity as MemberIdentity);
+      this.#host = this.#open(identity);
       this.#logEntry(decision);
     }
-    this.#serve(this.#host!, identity as MemberIdentity);
+    this.#serve(this.#host);
   }
 
   #logEntry(decision: FinalDecision): void {
@@ -459,16 +436,16 @@ export class Node {
     }, environment);
   }
 
-  #serve(host: NodeHost<Peers>, identity: MemberIdentity): void {
+  #serve(host: NodeHost<Peers>): void {
     const { config, id, logger } = this.#options;
     const { address, listen, listenHttp: http } = nodeOf(config, id);
     host.start();
-    this.#services = this.#makeServices(host, identity);
+    this.#services = this.#makeServices(host);
     host.peers.addTo(this.#server);
     this.#state = "running";
     this.#server.setNotReady(null);
     for (const notice of config.notices) logger.info(notice);
-    const { memberId, cluster } = identity;
+    const { memberId, cluster } = this.#identity;
     logger.info(`listening on ${listen.address}`, {
       cluster,
       member: memberId,
@@ -541,7 +518,7 @@ export class Node {
     });
   }
 
-  #makeServices(host: NodeHost<Peers>, identity: MemberIdentity): Services {
+  #makeServices(host: NodeHost<Peers>): Services {
     const { config, id, logger } = this.#options;
     const { settings } = config;
     const onFatalError = (error: unknown) => this.#fail(error);
@@ -561,7 +538,9 @@ export class Node {
       settings,
       activity: (sinceMs) => this.#activity.since(sinceMs),
       status: async (database = DEFAULT) => ({
-        ...this.#status(host, identity),
+        ...statusOf(host, config),
+        uptimeMs: Math.round(performance.now() - this.#startedMs),
+        certificateWarning: this.#certificate?.warning ?? "",
         ...database !== DEFAULT &&
           await databaseStatus(database, { router, host }),
       }),

@@ -81,3 +81,29 @@ export function isNoSpace(error: unknown): boolean {
   return code === "ENOSPC" || code === "EDQUOT" ||
     /os error (28|122)/.test(message ?? "");
 }
+
+/** Reads a file, or its bytes from `start` to `end`, in new buffers of at most `pieceBytes`. */
+export async function* readPieces(
+  path: string,
+  pieceBytes: number,
+  { start = 0, end = Infinity } = {},
+): AsyncGenerator<Uint8Array> {
+  using file = Deno.openSync(path);
+  if (start > 0) file.seekSync(start, Deno.SeekMode.Start);
+  for (let at = start; at < end;) {
+    const piece = new Uint8Array(Math.min(pieceBytes, end - at));
+    const length = await file.read(piece);
+    if (length === null) return;
+    at += length;
+    yield piece.subarray(0, length);
+  }
+}
+
+export async function writeAll(
+  sink: Pick<Deno.FsFile, "write">,
+  bytes: Uint8Array,
+): Promise<void> {
+  for (let at = 0; at < bytes.length;) {
+    at += await sink.write(bytes.subarray(at));
+  }
+}

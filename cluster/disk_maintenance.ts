@@ -138,9 +138,9 @@ function* defragment(replica: HostedReplica): Steps<void> {
     return hasMore;
   });
   yield* repeat(replica, () => {
-    const before = disk.freeBytes;
+    const before = disk.rows.freeBytes;
     if (before > 0) disk.makeSpace();
-    return disk.freeBytes < before;
+    return disk.rows.freeBytes < before;
   });
 }
 

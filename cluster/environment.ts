@@ -10,6 +10,7 @@ import { getHeapStatistics } from "node:v8";
 import { Budget } from "../base/budget.ts";
 import type { Clock } from "../base/clock.ts";
 import { hasCode } from "../base/errors.ts";
+import { readPieces } from "../base/files.ts";
 import { LIMITS } from "../base/limits.ts";
 import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
@@ -20,9 +21,9 @@ import {
 } from "./disk/data_directory.ts";
 import {
   type IncomingSnapshot,
-  readPieces,
   removeSnapshot,
   Snapshots,
+  type SnapshotWorkers,
 } from "./disk/snapshots.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import { Peers, type PeersOptions } from "./peer/peers.ts";
@@ -108,6 +109,7 @@ export function processEnvironment(
           scheduler,
           workers: files.workers,
         }),
+        workers: files.workers,
         peers: () => peers,
         slots,
         logger,
@@ -118,6 +120,7 @@ export function processEnvironment(
 interface FileTransfersOptions {
   readonly logger: Logger;
   readonly snapshots: Snapshots;
+  readonly workers: SnapshotWorkers;
   readonly peers: () => Peers;
   /** By node, for all groups: another node accepts one snapshot at a time. */
   readonly slots: Map<string, Budget>;
@@ -163,34 +166,26 @@ class FileTransfers implements SnapshotTransfers {
 
   /** Returns the index of the snapshot; null if this node no longer leads in `term`. */
   async #send(to: MemberId, term: Term): Promise<Index | null> {
-    const { peers, logger } = this.#options;
-    const { group } = this.#replica;
-    if (this.#replica.isHalted || group.core.term !== term) return null;
-    const snapshot = await this.#options.snapshots.make(
-      this.#replica.disk.path,
-    );
+    const { peers, logger, snapshots, workers } = this.#options;
+    const { group, disk, isHalted } = this.#replica;
+    if (isHalted || group.core.term !== term) return null;
+    const { path, meta, bytes } = await snapshots.make(disk.path);
     try {
-      const { meta, bytes } = snapshot;
       const message = group.snapshotMessage(to, { term, meta });
       if (message === null) return null;
       logger.info("sending a snapshot", { to, index: meta.index, bytes });
-      const source = readPieces(snapshot.path, LIMITS.snapshotChunkBytes);
-      await peers().sendSnapshot(nodeOfMember(to), {
-        group: group.id,
-        message,
-        bytes,
-        source,
-      })
+      const source = readPieces(path, LIMITS.snapshotChunkBytes);
+      const snapshot = { group: group.id, message, bytes, source };
+      await peers().sendSnapshot(nodeOfMember(to), snapshot)
         .catch(async (cause) => {
-          if (hasCode(cause, "MALFORMED")) {
-            await this.#options.snapshots.verify(this.#replica.disk.path);
-          }
+          // The receiver has refused the copy, so its source may be damaged.
+          if (hasCode(cause, "MALFORMED")) await workers.verify(disk.path);
           // Whatever its code, the receiver's error says nothing about this node's disk.
           throw new Error(cause.message, { cause });
         });
       return meta.index;
     } finally {
-      await removeSnapshot(snapshot);
+      await removeSnapshot(path);
     }
   }
 

@@ -18,35 +18,19 @@ import type { Clock } from "../base/clock.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { StateVerdict } from "./group/state_check.ts";
 import type { Redundancy } from "./placement/redundancy.ts";
+import type { Network } from "./environment.ts";
 import type { Replicas } from "./replicas.ts";
 import { listed } from "../base/text.ts";
 import { isJoint } from "../replicate/members.ts";
 
 export interface NodeHealthOptions {
-  readonly group: Pick<
-    Group,
-    | "core"
-    | "store"
-    | "member"
-    | "configuration"
-    | "read"
-    | "pending"
-    | "stateCheck"
-    | "isVoting"
-  >;
+  readonly group: Group;
   readonly replicas: Pick<Replicas, "all" | "get" | "unavailable">;
   readonly redundancy: Redundancy;
   readonly clock: Pick<Clock, "nowMs">;
-  /** True if this node can send to the node `nodeId`. */
-  isConnected(nodeId: string): boolean;
-  /** True if the other node also responds. A broken link or a stalled node keeps its connection for seconds. */
-  isResponsive(nodeId: string): boolean;
+  readonly peers: Network;
   /** Where this node tries to reach the node `nodeId`; undefined if it doesn't know. */
   addressOf(nodeId: string): string | undefined;
-  /** Why this node and the node `nodeId` refuse each other; null if they don't. */
-  refusalOf(nodeId: string): string | null;
-  /** True if the other node can send to this node. */
-  isReachedBy(nodeId: string): boolean;
   /** The address of this node in its configuration file. */
   readonly address: string;
   /** Why the node refuses writes; null if it accepts them. */
@@ -105,13 +89,12 @@ export class NodeHealth {
 
   /** Whether the node is ready at this moment. */
   get readiness(): Readiness {
-    const { group, isResponsive, refusalOf, isReachedBy, addressOf } =
-      this.#options;
+    const { group, peers, addressOf } = this.#options;
     const { core, store, member, configuration } = group;
     const { voters, learners } = configuration;
     const isLearner = learners.includes(member);
     const others = voters.filter((id) => id !== member).map(nodeOfMember);
-    const unreachable = others.filter((nodeId) => !isResponsive(nodeId));
+    const unreachable = others.filter((nodeId) => !peers.isResponsive(nodeId));
     return readinessOf({
       obstacle: this.obstacle,
       isStopping: this.#isStopping,
@@ -129,9 +112,11 @@ export class NodeHealth {
         const address = addressOf(nodeId);
         return address === undefined ? nodeId : `${nodeId} at ${address}`;
       }),
-      refusal: unreachable.map(refusalOf).find((text) => text !== null) ?? null,
+      refusal: unreachable.map((nodeId) =>
+        peers.refusalOf(nodeId)
+      ).find((text) => text !== null) ?? null,
       silentVoters: others.filter((nodeId) =>
-        isResponsive(nodeId) && !isReachedBy(nodeId)
+        peers.isResponsive(nodeId) && !peers.isReachedBy(nodeId)
       ),
       address: this.#options.address,
       hasRead: !this.isCutOff,
@@ -170,15 +155,14 @@ export class NodeHealth {
 
   /** True unless the node votes in `default`, or stays a learner. */
   get #awaitsVote(): boolean {
-    const { group: { member, configuration, isVoting }, isConnected } =
-      this.#options;
+    const { group: { member, configuration, isVoting }, peers } = this.#options;
     if (isVoting) return false;
     if (isJoint(configuration) || !configuration.learners.includes(member)) {
       return true;
     }
     // Two learners may be promoted together, although neither would be alone.
     const running = configuration.learners.filter((id) =>
-      id === member || isConnected(nodeOfMember(id))
+      id === member || peers.connected(nodeOfMember(id))
     );
     return votersAmong(running, configuration).includes(member) ||
       votersAmong([member], configuration).includes(member);

@@ -141,10 +141,7 @@ export class NodeHost<N extends Network = Network> {
       directory,
       logger,
     });
-    this.users = new KnownUsers(
-      this.group,
-      () => this.#environment.clock.nowMs(),
-    );
+    this.users = new KnownUsers(this.group, () => clock.nowMs());
     this.#balancing = this.#makeBalancing();
     this.#addresses = new PeerAddresses({
       ...options,
@@ -193,11 +190,8 @@ export class NodeHost<N extends Network = Network> {
       replicas: this.replicas,
       group: this.group,
       settings: config.settings,
-      isConnected: (nodeId) => this.peers.connected(nodeId),
+      peers: this.peers,
       addressOf: (nodeId) => this.#addresses.of(nodeId),
-      refusalOf: (nodeId) => this.peers.refusalOf(nodeId),
-      isResponsive: (nodeId) => this.peers.isResponsive(nodeId),
-      isReachedBy: (nodeId) => this.peers.isReachedBy(nodeId),
       address: nodeOf(config, identity.nodeId).address,
       writeRefusal: () => this.writeRefusal,
       onChange: onReady,
@@ -285,14 +279,11 @@ export class NodeHost<N extends Network = Network> {
   /** Transfers leadership, so that the cluster doesn't have to wait for an election timeout. */
   async transferLeadership(): Promise<void> {
     this.#isStopping = true;
-    const endMs = this.#environment.clock.nowMs() + TRANSFER_MS_MAX;
-    while (this.#resign() && this.#environment.clock.nowMs() < endMs) {
-      await new Promise<void>((resolve) =>
-        this.#environment.clock.after(
-          this.#options.config.settings.tickMs,
-          resolve,
-        )
-      );
+    const { clock } = this.#environment;
+    const { tickMs } = this.#options.config.settings;
+    const endMs = clock.nowMs() + TRANSFER_MS_MAX;
+    while (this.#resign() && clock.nowMs() < endMs) {
+      await new Promise<void>((resolve) => clock.after(tickMs, resolve));
     }
   }
 
@@ -505,13 +496,12 @@ export class NodeHost<N extends Network = Network> {
           }
         }
       },
-      onConnected: (peer) => logger.debug("connected", { peer }),
       onInboundClosed: (peer) => this.#addresses.disconnected(peer),
       onUnreachable: (peer) => {
         for (const hosted of this.replicas.all) hosted.unreachable(peer);
       },
       admit: (hello) => this.#addresses.admit(hello),
-      snapshotSink: (_from, { group, meta }) => {
+      snapshotSink: (group, meta) => {
         const hosted = this.replicas.get(group);
         if (hosted !== undefined) return hosted.snapshots.receive(meta);
         const { nodeId: own } = identity;

@@ -7,7 +7,7 @@
 import type { Cancel } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import { LIMITS } from "../base/limits.ts";
+import { LIMITS, MIB } from "../base/limits.ts";
 import type { TokenBucket } from "../base/token_bucket.ts";
 import type { Logger } from "../base/log.ts";
 import type {
@@ -21,8 +21,6 @@ import { membersOf } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
 import type { Environment, Network, SnapshotTransfers } from "./environment.ts";
 import type { ReadyCycles } from "./ready_cycles.ts";
-
-const MIB = 1024 * 1024;
 
 /** Trades the speed of one group for the cost of many. No guarantee depends on it. */
 export interface Tuning {
@@ -162,7 +160,7 @@ export class HostedReplica {
         this.#cancelTimer = environment.clock.after(delayMs, run);
       },
       sendSnapshot: (to, term) => this.snapshots.send(to, term),
-      installSnapshot: (_disk, meta) => this.snapshots.install(meta),
+      installSnapshot: (meta) => this.snapshots.install(meta),
       refused: ({ from }, reason) => {
         onImpossible(reason);
         const error = new DkvError(

@@ -156,7 +156,7 @@ export class NodeMetrics {
       help: "The time to commit changes of the database.",
       samples: [{ labels: {}, histogram: commit }],
     });
-    const { bytes, freeBytes } = disk;
+    const { bytes, freeBytes } = disk.rows;
     const spaceBytes = isDiskFull ? 0 : availableBytes(directory);
     text.gauges([
       ["etcd_mvcc_db_total_size_in_bytes", "The size of the database.", bytes],

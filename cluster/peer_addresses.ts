@@ -129,12 +129,6 @@ export class PeerAddresses {
     return current;
   }
 
-  /** The address of the leader; null if it is unknown, or if this node leads. */
-  get leader(): string | null {
-    const { leader } = this.#options.group.core;
-    return leader === null ? null : this.of(nodeOfMember(leader)) ?? null;
-  }
-
   /** Where this node connects to another one; undefined if the address is unknown. */
   of(nodeId: NodeId): string | undefined {
     return this.#current.get(nodeId);

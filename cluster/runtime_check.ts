@@ -11,37 +11,21 @@
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../base/errors.ts";
 
-const WANTED =
-  "Use Deno 2.9.3 or later, for example: npx -y deno@2.9.3 task cluster";
-
-/** The reason why a node must not run on these versions; null if it may. */
-export function runtimeProblem(
-  versions: { deno: string; sqlite: string },
-): string | null {
-  if (!atLeast(versions.sqlite, [3, 51, 3])) {
-    return `Deno ${versions.deno} contains SQLite ${versions.sqlite}, which can corrupt its ` +
-      `write-ahead log; dkv needs 3.51.3 or later. ${WANTED}`;
-  }
-  return null;
-}
+const SQLITE_MIN = "3.51.3";
 
 /** @throws {DkvError} RUNTIME_UNSUPPORTED */
-export function checkRuntime(): void {
-  const db = new DatabaseSync(":memory:");
-  const row = db.prepare("SELECT sqlite_version() AS version").get();
-  db.close();
-  const problem = runtimeProblem({
-    deno: Deno.version.deno,
-    sqlite: String(row?.["version"]),
-  });
-  if (problem !== null) throw new DkvError("RUNTIME_UNSUPPORTED", problem);
+export function checkRuntime(sqlite = sqliteVersion()): void {
+  const numberOf = (version: string) =>
+    version.split(".").reduce((sum, part) => 1000 * sum + Number(part), 0);
+  if (numberOf(sqlite) >= numberOf(SQLITE_MIN)) return;
+  throw new DkvError(
+    "RUNTIME_UNSUPPORTED",
+    `Deno ${Deno.version.deno} contains SQLite ${sqlite}, which can corrupt its write-ahead log; ` +
+      `dkv needs ${SQLITE_MIN} or later. Use Deno 2.9.3 or later, for example: npx -y deno@2.9.3 task cluster`,
+  );
 }
 
-function atLeast(version: string, minimum: readonly number[]): boolean {
-  const parts = version.split(".").map(Number);
-  for (const [at, wanted] of minimum.entries()) {
-    const part = parts[at] ?? 0;
-    if (part !== wanted) return part > wanted;
-  }
-  return true;
+function sqliteVersion(): string {
+  using db = new DatabaseSync(":memory:");
+  return String(db.prepare("SELECT sqlite_version() AS v").get()?.["v"]);
 }

@@ -28,34 +28,21 @@
 import { DkvError } from "../base/errors.ts";
 import { listed } from "../base/text.ts";
 import { CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN } from "../base/version.ts";
+import type { Hello, Report } from "../proto/generated/peer.ts";
 import { isInvited, nodeOfMember } from "./peer/identity.ts";
 import type { Index, MemberId } from "../replicate/message.ts";
 
 /** The incarnations of the initial members' data directories, by node id. Here, only their digests are used. */
 export type Incarnations = ReadonlyMap<string, string>;
 
-/** What a node reports to another one that starts. */
-export interface NodeReport {
-  readonly nodeId: string;
-  readonly incarnation: string;
-  /** Hash of the cluster's name and the initial members in its configuration file. */
-  readonly fingerprint: string;
-  /** Empty if the node has no data. */
-  readonly memberId: MemberId | "";
-  /** Empty unless the data directory of the asking node is one of the initial members'. */
+/** What a node reports to another one that starts. `proto/peer.proto` describes the fields. */
+export interface NodeReport
+  extends
+    Omit<Report, "hello" | "founders">,
+    Pick<Hello, "nodeId" | "incarnation" | "fingerprint" | "memberId"> {
   readonly founders: Incarnations;
-  /** The committed members, and the index of their configuration. Empty if the node has no data. */
-  readonly members: readonly MemberId[];
-  /** The members that don't vote. */
-  readonly learners: readonly MemberId[];
-  readonly configurationIndex: Index;
-  readonly hasLeader: boolean;
   /** The cluster version of its data; without data, the newest one that it supports. */
   readonly clusterVersion?: number;
-  /** Why the asking node must not replace its former member; empty or absent if it may. */
-  readonly joinRefusal?: string;
-  /** The highest position that the asking node's journal is known to have had. */
-  readonly position: number;
 }
 
 /** A report, or the reason why there is none. */

@@ -7,52 +7,31 @@
 import type { Config } from "../base/config.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import type { Group } from "./group/group.ts";
-import { type MemberIdentity, nodeOfMember } from "./peer/identity.ts";
-import type { Readiness } from "../base/readiness.ts";
-import type { WeakestGroup } from "./placement/redundancy.ts";
+import type { NodeHost } from "./host.ts";
+import { nodeOfMember } from "./peer/identity.ts";
 import { membersOf, placeOf } from "../replicate/members.ts";
 
-export interface StatusParts {
-  readonly config: Pick<Config, "cluster" | "nodes">;
-  readonly identity: Pick<MemberIdentity, "memberId">;
-  readonly group: Group;
-  readonly diskBytes: number;
-  isConnected(nodeId: string): boolean;
-  readonly uptimeMs: number;
-  /** Why this node refuses writes; null if it accepts them. */
-  readonly writeRefusal: string | null;
-  readonly readiness: Readiness;
-  /** Empty if there is nothing to do about the certificate. */
-  readonly certificateWarning: string;
-  /** Null if `default` is the only group. */
-  readonly weakest: WeakestGroup | null;
-  readonly isReplicated: boolean;
-  readonly diskWarning: string;
-}
-
-/** A `StatusResponse` with `revision` in place of its header. */
-export function statusOf(parts: StatusParts) {
-  const { leader } = parts.group.core;
-  const { isReady, reason } = parts.readiness;
+/** The fields of a `StatusResponse` that the host knows, with `revision` in place of the header. */
+export function statusOf(host: NodeHost, { cluster, nodes }: Config) {
+  const { group, group: { core: { leader } }, redundancy } = host;
+  const { isReady, reason } = host.health.readiness;
   return {
-    cluster: parts.config.cluster,
-    role: roleOf(parts),
+    cluster,
+    role: roleOf(group),
     leader: leader === null ? "" : nodeOfMember(leader),
-    ...replicaStatus(parts.group),
-    diskBytes: parts.diskBytes,
+    ...replicaStatus(group),
+    diskBytes: host.storage.rows.bytes,
     version: RELEASE,
-    clusterVersion: parts.group.clusterVersion,
+    clusterVersion: group.clusterVersion,
     clusterVersionMax: CLUSTER_VERSION_MAX,
-    members: memberStatus(parts),
-    uptimeMs: parts.uptimeMs,
-    writeRefusal: parts.writeRefusal ?? "",
+    members: memberStatus(group, nodes, (id) => host.peers.connected(id)),
+    writeRefusal: host.writeRefusal ?? host.indexMemory.refusal ?? "",
     notReady: isReady ? "" : reason,
     warning: isReady ? reason : "",
-    certificateWarning: parts.certificateWarning,
-    isReplicated: parts.isReplicated,
-    diskWarning: parts.diskWarning,
-    weakestShard: parts.weakest?.name ?? "",
-    spareReplicas: parts.weakest?.spareReplicas ?? 0,
+    isReplicated: redundancy.isReplicated,
+    diskWarning: host.slowDisk.warning,
+    weakestShard: redundancy.weakest?.name ?? "",
+    spareReplicas: redundancy.weakest?.spareReplicas ?? 0,
     // These fields describe another database than `default`.
     shards: 0,
     proxies: false,
@@ -76,20 +55,21 @@ export function replicaStatus(group: Group | undefined) {
   };
 }
 
-function roleOf({ group, identity }: StatusParts): string {
-  const { role, configuration } = group.core;
-  if (configuration.learners.includes(identity.memberId)) return "learner";
+function roleOf({ member, core: { role, configuration } }: Group): string {
+  if (configuration.learners.includes(member)) return "learner";
   return role === "preCandidate" ? "pre-candidate" : role;
 }
 
-function memberStatus(parts: StatusParts) {
-  const { config, identity } = parts;
-  const { core } = parts.group;
+export function memberStatus(
+  { core, member }: Group,
+  nodes: Config["nodes"],
+  isConnected: (nodeId: string) => boolean,
+) {
   const { learners } = core.configuration;
   const progress = core.progress();
   return membersOf(core.configuration).map((memberId) => {
     const nodeId = nodeOfMember(memberId);
-    const known = config.nodes.find(({ id }) => id === nodeId);
+    const known = nodes.find(({ id }) => id === nodeId);
     const follower = progress.get(memberId);
     return {
       memberId,
@@ -100,8 +80,8 @@ function memberStatus(parts: StatusParts) {
       matchIndex: follower?.match ?? 0,
       progress: follower?.state ?? "",
       // A paused process keeps its connections, but the leader soon misses its responses.
-      connected: memberId === identity.memberId ||
-        parts.isConnected(nodeId) && follower?.isActive !== false,
+      connected: memberId === member ||
+        isConnected(nodeId) && follower?.isActive !== false,
     };
   });
 }

@@ -5,7 +5,12 @@
  * @module
  */
 
-import type { Database, GroupId } from "../../store/catalogue.ts";
+import {
+  type Database,
+  DEFAULT,
+  type GroupId,
+  UNLIMITED,
+} from "../../store/catalogue.ts";
 import type { VersionRow } from "../../store/rows.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 
@@ -64,25 +69,59 @@ export interface BackupLease {
   readonly remainingMs: number;
 }
 
-const PAGE_BYTES = 256 * 1024;
-/** Counted for each version or lease of a page, besides its key and value. */
-const ITEM_BYTES = 32;
+/** The settings of `default` until it gets a quota. */
+export const DEFAULT_DATABASE = {
+  name: DEFAULT,
+  isSharded: false,
+  replicas: 0,
+  quota: UNLIMITED,
+} as const;
 
-/** Divides versions or leases into the pages of a {@linkcode BackupGroup}. */
-export async function* pagesOf<T>(
-  items: Iterable<T>,
-  bytesOf: (item: T) => number,
-): AsyncGenerator<T[]> {
-  const page: T[] = [];
-  let pageBytes = 0;
-  for (const item of items) {
-    const bytes = ITEM_BYTES + bytesOf(item);
-    if (page.length > 0 && pageBytes + bytes > PAGE_BYTES) {
-      yield page.splice(0);
-      pageBytes = 0;
+/** A replica applies a page in a few milliseconds, during which its other databases wait. */
+export const PAGE_BYTES = 256 * 1024;
+/** An upper bound for the encoding of a lease, or of a version or user besides its name and value. */
+const RECORD_OVERHEAD_BYTES = 48;
+
+/** Data of another store, as the only database. `versions` and `leases` may be called repeatedly. */
+export function importedDatabase(
+  { versions, leases, ...state }:
+    & Pick<BackupGroup, "revision" | "keys" | "wallTimeMs">
+    & { versions(): Iterable<BackupVersion>; leases(): Iterable<BackupLease> },
+): BackupDatabase {
+  const group: BackupGroup = {
+    ...state,
+    id: DEFAULT,
+    newestRevision: state.revision,
+    async *versions() {
+      yield* divide(versions(), PAGE_BYTES, versionBytes);
+    },
+    async *leases() {
+      yield* divide(leases(), PAGE_BYTES);
+    },
+  };
+  return { ...DEFAULT_DATABASE, groups: [group] };
+}
+
+export function versionBytes({ key, value }: BackupVersion): number {
+  return key.length + value.length;
+}
+
+/** Divides records into parts of at most `bytesMax`. A larger record gets a part of its own. */
+export function* divide<Item>(
+  records: Iterable<Item>,
+  bytesMax: number,
+  bytesOf: (record: Item) => number = () => 0,
+): Generator<Item[]> {
+  const part: Item[] = [];
+  let bytes = 0;
+  for (const record of records) {
+    const size = bytesOf(record) + RECORD_OVERHEAD_BYTES;
+    if (bytes + size > bytesMax && part.length > 0) {
+      yield part.splice(0);
+      bytes = 0;
     }
-    page.push(item);
-    pageBytes += bytes;
+    part.push(record);
+    bytes += size;
   }
-  if (page.length > 0) yield page;
+  if (part.length > 0) yield part;
 }

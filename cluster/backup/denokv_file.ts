@@ -30,9 +30,9 @@ import {
   queuePrefix,
   waitingKey,
 } from "../../proto/formats/queue_format.ts";
-import { DEFAULT, UNLIMITED } from "../../store/catalogue.ts";
+import { DEFAULT } from "../../store/catalogue.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
-import { type Backup, type BackupVersion, pagesOf } from "./backup.ts";
+import { type Backup, type BackupVersion, importedDatabase } from "./backup.ts";
 
 const SQLITE_MAGIC = "SQLite format 3\0";
 /** In `migration_state`. */
@@ -102,32 +102,19 @@ export async function openDenoKvFile(
       `If there was a file ${path}-wal, it belongs beside it`;
     throw new DkvError("BACKUP_INVALID", text, { cause });
   }
-  const group = {
-    id: DEFAULT,
+  const database = importedDatabase({
     revision,
-    newestRevision: revision,
     keys,
     wallTimeMs,
-    versions: () =>
-      pagesOf(
-        versionsOf(copy, { revision, wallTimeMs, skip: () => {} }),
-        ({ key, value }) => key.length + value.length,
-      ),
-    leases: () => pagesOf([], () => 0),
-  };
-  const database = {
-    name: DEFAULT,
-    isSharded: false,
-    replicas: 0,
-    quota: UNLIMITED,
-  };
-  const databases = [{ ...database, groups: [group] }];
+    versions: () => versionsOf(copy, { revision, wallTimeMs, skip: () => {} }),
+    leases: () => [],
+  });
   return {
     clusterId: "denokv",
     wallTimeMs,
     isAuthEnabled: false,
     users: [],
-    databases,
+    databases: [database],
     warnings,
   };
 }

@@ -16,22 +16,18 @@ import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-
 import { encode, Reader } from "../../base/protobuf.ts";
-import { DEFAULT, UNLIMITED } from "../../store/catalogue.ts";
 import {
   type UserRow,
   writeRole,
   writeUser,
 } from "../../proto/generated/entry.ts";
 import * as etcd from "../../proto/generated/etcd_snapshot.ts";
-
 import {
   type Backup,
-  type BackupGroup,
   type BackupLease,
   type BackupVersion,
-  pagesOf,
+  importedDatabase,
 } from "./backup.ts";
 import { readBucket } from "./bbolt.ts";
 
@@ -51,35 +47,22 @@ export async function openEtcdSnapshot(path: string): Promise<Backup> {
   const wallTimeMs = (await Deno.stat(path)).mtime?.getTime() ?? Date.now();
   const auth = settingsOf(path, "auth");
   const leases = new Set(leasesOf(path).map(({ lease }) => lease)).add(0n);
-  const { revision, keys } = survey(path);
-  const group: BackupGroup = {
-    id: DEFAULT,
-    revision,
-    newestRevision: revision,
-    keys,
+  const database = importedDatabase({
+    ...survey(path),
     wallTimeMs,
+    // etcd keeps a key whose lease is missing, and it never expires.
     versions: () =>
-      pagesOf(
-        // etcd keeps a key whose lease is missing, and it never expires.
-        lastPerRevision(versionsOf(path)).map((one) =>
-          leases.has(one.lease) ? one : { ...one, lease: 0n }
-        ),
-        ({ key, value }) => key.length + value.length,
+      lastPerRevision(versionsOf(path)).map((one) =>
+        leases.has(one.lease) ? one : { ...one, lease: 0n }
       ),
-    leases: () => pagesOf(leasesOf(path), () => 0),
-  };
+    leases: () => leasesOf(path),
+  });
   return {
     clusterId: `etcd-${digest.slice(0, 16)}`,
     wallTimeMs,
     isAuthEnabled: auth.get("authEnabled")?.[0] === 1,
     users: [...usersOf(path)],
-    databases: [{
-      name: DEFAULT,
-      isSharded: false,
-      replicas: 0,
-      quota: UNLIMITED,
-      groups: [group],
-    }],
+    databases: [database],
     warnings: [],
   };
 }
@@ -185,12 +168,8 @@ function* leasesOf(path: string): Generator<BackupLease> {
 }
 
 function* usersOf(path: string): Generator<UserRow> {
-  for (
-    const [kind, bucket] of [["role", "authRoles"], [
-      "user",
-      "authUsers",
-    ]] as const
-  ) {
+  for (const kind of ["role", "user"] as const) {
+    const bucket = kind === "role" ? "authRoles" : "authUsers";
     for (const { key, value } of readBucket(path, bucket)) {
       const reader = readerOf(path, value);
       const data = kind === "role"

@@ -7,6 +7,7 @@
 import { crc32 } from "node:zlib";
 import { joinBytes } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
+import { readPieces } from "../../base/files.ts";
 import {
   decodePrefix,
   type FrameType,
@@ -15,13 +16,6 @@ import {
 } from "./frame.ts";
 
 const CHUNK_BYTES = 1024 * 1024;
-
-/** A part of a file, in bytes. */
-interface Extent {
-  readonly path: string;
-  readonly start: number;
-  readonly end: number;
-}
 
 export interface DecodedFrame {
   readonly type: FrameType;
@@ -55,7 +49,8 @@ export class FrameReader implements AsyncDisposable {
 
   /** Reads a file, or a part of it. */
   static open(path: string, { start = 0, end = Infinity } = {}): FrameReader {
-    const reader = new FrameReader(readExtent({ path, start, end }), path);
+    const chunks = readPieces(path, CHUNK_BYTES, { start, end });
+    const reader = new FrameReader(chunks, path);
     reader.offset = start;
     return reader;
   }
@@ -104,19 +99,5 @@ export class FrameReader implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#chunks.return?.();
-  }
-}
-
-async function* readExtent(
-  { path, start, end }: Extent,
-): AsyncGenerator<Uint8Array> {
-  using file = Deno.openSync(path);
-  if (start > 0) file.seekSync(start, Deno.SeekMode.Start);
-  for (let at = start; at < end;) {
-    const chunk = new Uint8Array(Math.min(CHUNK_BYTES, end - at));
-    const length = await file.read(chunk);
-    if (length === null) return;
-    at += length;
-    yield chunk.subarray(0, length);
   }
 }

@@ -11,15 +11,16 @@ import {
 } from "../../proto/formats/deadline.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
-import { type Database, DEFAULT, UNLIMITED } from "../../store/catalogue.ts";
+import { type Database, DEFAULT } from "../../store/catalogue.ts";
 import { readDatabase, type UserRow } from "../../proto/generated/entry.ts";
 import { decodeRow } from "../../store/records.ts";
 import { Archive } from "./archive.ts";
-import type {
-  Backup,
-  BackupDatabase,
-  BackupGroup,
-  BackupVersion,
+import {
+  type Backup,
+  type BackupDatabase,
+  type BackupGroup,
+  type BackupVersion,
+  DEFAULT_DATABASE,
 } from "./backup.ts";
 import { isBolt } from "./bbolt.ts";
 import { openEtcdSnapshot } from "./etcd_snapshot.ts";
@@ -152,8 +153,7 @@ export function databasesIn(rows: readonly SettingRow[]): Database[] {
     }));
   // `default` has a row only if it has had a quota.
   if (!databases.some(({ name }) => name === DEFAULT)) {
-    const settings = { isSharded: false, replicas: 0, quota: UNLIMITED };
-    databases.push({ name: DEFAULT, groups: [DEFAULT], ...settings });
+    databases.push({ ...DEFAULT_DATABASE, groups: [DEFAULT] });
   }
   return databases.filter(({ isRestoring }) => !isRestoring).sort((a, b) =>
     a.name < b.name ? -1 : 1

@@ -6,7 +6,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { KIB, MIB } from "../../base/limits.ts";
+import { MIB } from "../../base/limits.ts";
 import { randomHex } from "../../base/random.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { swapDatabases } from "../../proto/formats/denokv_keys.ts";
@@ -18,7 +18,14 @@ import {
   type UserRow,
 } from "../../proto/generated/entry.ts";
 import type { StepOf } from "../../store/restore.ts";
-import type { Backup, BackupDatabase, BackupGroup } from "./backup.ts";
+import {
+  type Backup,
+  type BackupDatabase,
+  type BackupGroup,
+  divide,
+  PAGE_BYTES,
+  versionBytes,
+} from "./backup.ts";
 
 /** The connection to one group. */
 export interface GroupConnection extends AsyncDisposable {
@@ -38,10 +45,6 @@ export interface RestoreOptions {
   readonly onCommit?: () => void;
 }
 
-/** A replica applies a block in a few milliseconds, during which its other databases wait. */
-const BLOCK_BYTES = 256 * KIB;
-/** An upper bound for the encoding of a lease, or of a version or user besides its name and value. */
-const RECORD_OVERHEAD_BYTES = 48;
 const BLOCKS_IN_FLIGHT = 4;
 const GROUPS_IN_FLIGHT = 4;
 const USER_BYTES_PER_STEP = MIB;
@@ -159,12 +162,7 @@ export async function restoreBackup(
   if (main) {
     await load(main, { to: cluster, id, onProgress, contents: leaseBlocks });
   }
-  const users = [
-    ...divide(backup.users, {
-      bytesMax: USER_BYTES_PER_STEP,
-      bytesOf: userBytes,
-    }),
-  ];
+  const users = [...divide(backup.users, USER_BYTES_PER_STEP, userBytes)];
   for (const some of users.slice(0, -1)) {
     await cluster.send({ type: "addUsers", users: some });
   }
@@ -227,10 +225,8 @@ async function load(
 }
 
 async function* versionBlocks(group: BackupGroup): Blocks {
-  const bytesOf = ({ key, value }: { key: string; value: Uint8Array }) =>
-    key.length + value.length;
   for await (const page of group.versions()) {
-    for (const some of divide(page, { bytesMax: BLOCK_BYTES, bytesOf })) {
+    for (const some of divide(page, PAGE_BYTES, versionBytes)) {
       yield { value: encodeVersions(some), leases: [], versions: some.length };
     }
   }
@@ -239,7 +235,7 @@ async function* versionBlocks(group: BackupGroup): Blocks {
 async function* leaseBlocks(group: BackupGroup): Blocks {
   for await (const page of group.leases()) {
     // A lease takes longer to apply than a version, because it has a row of its own.
-    for (const leases of divide(page, { bytesMax: BLOCK_BYTES / 4 })) {
+    for (const leases of divide(page, PAGE_BYTES / 4)) {
       yield { value: new Uint8Array(0), leases, versions: 0 };
     }
   }
@@ -247,27 +243,4 @@ async function* leaseBlocks(group: BackupGroup): Blocks {
 
 function userBytes({ name, data }: UserRow): number {
   return name.length + data.length;
-}
-
-/** Divides records into parts of at most `bytesMax`. A larger record gets a part of its own. */
-function* divide<Item>(
-  records: readonly Item[],
-  { bytesMax, bytesOf = () => 0 }: {
-    bytesMax: number;
-    bytesOf?: (record: Item) => number;
-  },
-): Generator<Item[]> {
-  let part: Item[] = [];
-  let bytes = 0;
-  for (const record of records) {
-    const size = bytesOf(record) + RECORD_OVERHEAD_BYTES;
-    if (bytes + size > bytesMax && part.length > 0) {
-      yield part;
-      part = [];
-      bytes = 0;
-    }
-    part.push(record);
-    bytes += size;
-  }
-  if (part.length > 0) yield part;
 }

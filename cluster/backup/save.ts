@@ -4,7 +4,7 @@
  * @module
  */
 
-import { parentDirectory, syncDirectory } from "../../base/files.ts";
+import { parentDirectory, syncDirectory, writeAll } from "../../base/files.ts";
 import { randomHex } from "../../base/random.ts";
 import { FrameReader } from "./frame_reader.ts";
 import { type Contents, type OnProgress, scan } from "./scan.ts";
@@ -56,10 +56,4 @@ export async function saveBackup(
   }
   syncDirectory(parentDirectory(path));
   return saved;
-}
-
-async function writeAll(sink: Sink, bytes: Uint8Array): Promise<void> {
-  for (let at = 0; at < bytes.length;) {
-    at += await sink.write(bytes.subarray(at));
-  }
 }

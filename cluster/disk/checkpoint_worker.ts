@@ -45,22 +45,18 @@ scope.onmessage = ({ data: { path, state } }) => {
  * commit would have to.
  */
 function copyLog(path: string): void {
-  const db = new DatabaseSync(path);
-  try {
-    db.exec(
-      "PRAGMA cache_size=10; PRAGMA synchronous=FULL; PRAGMA wal_autocheckpoint=0",
-    );
-    const pass = db.prepare("PRAGMA wal_checkpoint(PASSIVE)");
-    const look = db.prepare("PRAGMA wal_checkpoint(NOOP)");
-    let copied = -1;
-    for (let passes = 0; passes < PASSES_MAX; passes++) {
-      pass.get();
-      const now = look.get() as { log: number; checkpointed: number };
-      const isStuck = now.checkpointed === copied; // A reader still needs the next pages.
-      if (now.checkpointed === now.log || isStuck) return;
-      copied = now.checkpointed;
-    }
-  } finally {
-    db.close();
+  using db = new DatabaseSync(path);
+  db.exec(
+    "PRAGMA cache_size=10; PRAGMA synchronous=FULL; PRAGMA wal_autocheckpoint=0",
+  );
+  const pass = db.prepare("PRAGMA wal_checkpoint(PASSIVE)");
+  const look = db.prepare("PRAGMA wal_checkpoint(NOOP)");
+  let copied = -1;
+  for (let passes = 0; passes < PASSES_MAX; passes++) {
+    pass.get();
+    const now = look.get() as { log: number; checkpointed: number };
+    const isStuck = now.checkpointed === copied; // A reader still needs the next pages.
+    if (now.checkpointed === now.log || isStuck) return;
+    copied = now.checkpointed;
   }
 }

@@ -178,7 +178,7 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   verify(storage: ReplicaStorage, done: (error: unknown) => void): void {
-    if (storage.bytes > VERIFY_AT_ONCE_BYTES) {
+    if (storage.rows.bytes > VERIFY_AT_ONCE_BYTES) {
       this.#verified = this.#verified.then(() =>
         this.workers.verify(storage.path)
       ).then(() => done(null), (error) => {
@@ -196,7 +196,7 @@ export class DataDirectory implements ReplicaFiles {
       return;
     }
     try {
-      storage.verify();
+      storage.rows.verify();
     } catch (error) {
       return done(error);
     }

@@ -544,7 +544,7 @@ export class Journal {
       const segment = this.#segments.open(number);
       const bytes = segment.read(0, segment.bytes);
       if (this.#isSpare(bytes)) this.#spares.push({ number, segment });
-      else this.#loadSegment({ number, segment, bytes });
+      else this.#loadSegment({ number, segment }, bytes);
     }
   }
 
@@ -557,13 +557,7 @@ export class Journal {
     return true;
   }
 
-  #loadSegment(
-    { number, segment, bytes }: {
-      number: number;
-      segment: Segment;
-      bytes: Uint8Array;
-    },
-  ): void {
+  #loadSegment({ number, segment }: NumberedSegment, bytes: Uint8Array): void {
     const live: LiveSegment = { number, segment, end: 0, uses: new Map() };
     this.#live.push(live);
     for (;;) {

@@ -99,8 +99,9 @@ const LATE_COMMITS = 4;
 export class ReplicaStorage implements LogStorage {
   /** The rows of the store. */
   readonly rows: SqliteRows;
+  /** The SQLite file. */
+  readonly path: string;
   readonly #options: ReplicaStorageOptions;
-  readonly #path: string;
   readonly #commitBytes: number;
   readonly #group: string;
   readonly #journal: Journal;
@@ -130,7 +131,7 @@ export class ReplicaStorage implements LogStorage {
   constructor(options: ReplicaStorageOptions) {
     const { path } = options;
     this.#options = options;
-    this.#path = path;
+    this.path = path;
     this.#commitBytes = options.commitBytes ?? COMMIT_BYTES;
     this.#configuration = { index: 0, configuration: options.bootstrap };
     this.#group = options.group ?? DEFAULT;
@@ -143,11 +144,6 @@ export class ReplicaStorage implements LogStorage {
       this.rows.abandon();
       throw error;
     }
-  }
-
-  /** The SQLite file. */
-  get path(): string {
-    return this.#path;
   }
 
   // ---------------------------------------------------------------- log
@@ -296,7 +292,7 @@ export class ReplicaStorage implements LogStorage {
    */
   afterSync(done: OnDurable): void {
     this.#journal.afterSync((error) =>
-      done(error === null ? null : translateError(this.#path, error))
+      done(error === null ? null : translateError(this.path, error))
     );
   }
 
@@ -372,16 +368,6 @@ export class ReplicaStorage implements LogStorage {
     this.rows.abandon();
   }
 
-  /** Size of the SQLite file, including free pages. */
-  get bytes(): number {
-    return this.rows.bytes;
-  }
-
-  /** The part of {@linkcode bytes} that holds no data and is used before the file grows. */
-  get freeBytes(): number {
-    return this.rows.freeBytes;
-  }
-
   /** True if a file cannot grow because the disk is full. Writes then use the reserve. */
   get full(): boolean {
     return this.rows.full || this.#journal.full;
@@ -404,16 +390,6 @@ export class ReplicaStorage implements LogStorage {
     this.#run(() => this.#journal.reserve());
   }
 
-  /**
-   * Verifies the SQLite file, as {@linkcode SqliteRows.verify}. The journal was verified when it
-   * was opened.
-   *
-   * @throws {DkvError} DATA_CORRUPT
-   */
-  verify(): void {
-    this.rows.verify();
-  }
-
   // ---------------------------------------------------------------- snapshots
 
   /**
@@ -423,7 +399,7 @@ export class ReplicaStorage implements LogStorage {
    */
   installSnapshot(file: string, meta: SnapshotMeta): void {
     assert(
-      this.#path !== ":memory:",
+      this.path !== ":memory:",
       "Only a disk on files can install a file",
     );
     const incoming = this.#openCopy({ path: file });
@@ -445,11 +421,11 @@ export class ReplicaStorage implements LogStorage {
   /** As {@linkcode installSnapshot}, for a disk in memory. */
   installCopy(image: Uint8Array, meta: SnapshotMeta): void {
     assert(
-      this.#path === ":memory:",
+      this.path === ":memory:",
       "Only a disk in memory can install a copy",
     );
-    const incoming = this.#openCopy({ path: this.#path, image });
-    incoming.verify();
+    const incoming = this.#openCopy({ path: this.path, image });
+    incoming.rows.verify();
     incoming.#becomeSnapshot(meta, this);
     this.rows.adopt(incoming.rows);
     this.#loadInstalled();
@@ -458,7 +434,7 @@ export class ReplicaStorage implements LogStorage {
   // ---------------------------------------------------------------- private
 
   #run<T>(run: () => T): T {
-    return translateErrors(this.#path, run);
+    return translateErrors(this.path, run);
   }
 
   /** Records that the next commit covers the whole journal, which must be synced. */
@@ -484,7 +460,7 @@ export class ReplicaStorage implements LogStorage {
       if (error !== null) throw error;
       this.#releaseCommitted();
     } catch (cause) {
-      this.#failure = translateError(this.#path, cause);
+      this.#failure = translateError(this.path, cause);
     }
   }
 
@@ -542,12 +518,12 @@ export class ReplicaStorage implements LogStorage {
     const mark = isCopy
       ? { ...this.#mark, frame: 0, voidFrame: 0 }
       : this.#mark;
-    const log = this.#journal.open(this.#group, mark, this.#path);
+    const log = this.#journal.open(this.#group, mark, this.path);
     this.#hardState = log.hardState ?? this.#hardState;
     const { appliedIndex } = this.#storeState;
     if (!isCopy && log.lastIndex < appliedIndex) {
       throw corruptError(
-        this.#path,
+        this.path,
         `its journal ends at entry ${log.lastIndex}, but entry ${appliedIndex} is applied`,
       );
     }
@@ -559,7 +535,7 @@ export class ReplicaStorage implements LogStorage {
     const { ifEmpty = "uncommitted" } = this.#options;
     if (ifEmpty === "uncommitted") return;
     if (ifEmpty === "damaged") {
-      throw corruptError(this.#path, "it has lost its contents");
+      throw corruptError(this.path, "it has lost its contents");
     }
     this.sync(); // The last frame may have records of an earlier replica.
     const { frame } = this.#journal;
@@ -567,7 +543,7 @@ export class ReplicaStorage implements LogStorage {
     this.rows.save("start", this.#start);
     this.rows.commit();
     if (!this.rows.isCommitPostponed) return;
-    throw new DkvError("DISK_FULL", `No space left to create ${this.#path}`);
+    throw new DkvError("DISK_FULL", `No space left to create ${this.path}`);
   }
 
   #loadRows(): void {

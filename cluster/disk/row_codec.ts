@@ -44,6 +44,17 @@ export type CatalogueColumns = [
   data: Uint8Array,
 ];
 
+/** The columns of table `timeline`. */
+export type TimelineColumns = [
+  crc: number,
+  data: Uint8Array,
+  lastIndex: number,
+  afterIndex: number,
+  revision: number,
+  timeMs: number,
+  offsetBytes: number,
+];
+
 /** Damage can change the type of a column, too. */
 export function isBlob(column: unknown): boolean {
   return column instanceof Uint8Array;

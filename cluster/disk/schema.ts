@@ -5,7 +5,7 @@
  * @module
  */
 
-import { DatabaseSync, type StatementSync } from "node:sqlite";
+import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../base/errors.ts";
 import {
   CLUSTER_VERSION_MAX,
@@ -15,6 +15,8 @@ import {
 import { corruptError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
 import type { RedoLog, WriteStatement } from "./redo_log.ts";
+import type * as row from "./row_codec.ts";
+import type { BlockColumns, BlockMetaColumns } from "./version_block.ts";
 
 /** The format of a file whose store has this cluster version. */
 export function fileFormatAt(clusterVersion: number): number {
@@ -170,24 +172,33 @@ export function pragmaOf(db: DatabaseSync, name: string): number {
   return Number(Object.values(db.prepare(`PRAGMA ${name}`).get() ?? {})[0]);
 }
 
+/** A statement that returns each row as an array, which takes a third less time than an object. */
+export interface Query<Columns> {
+  setReturnArrays(on: boolean): void;
+  get(...values: (number | string)[]): Columns | undefined;
+  all(...values: (number | string)[]): Columns[];
+  iterate(): Iterable<Columns>;
+}
+
+/** The result of a checkpoint. Both numbers of frames are -1 for a database in memory. */
+type WalColumns = [busy: number, frames: number, copied: number];
+
 /** See {@linkcode prepareStatements}. */
 export type Statements = ReturnType<typeof prepareStatements>;
 
 /** Prepares every statement that runs more than once. */
 export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
   const write = (text: string) => redo.recording(db.prepare(text));
-  const rows = (text: string): StatementSync => {
-    const statement = db.prepare(text);
-    // Reading a row as an array takes a third less time than as an object.
-    (statement as StatementSync & { setReturnArrays(on: boolean): void })
-      .setReturnArrays(true);
-    return statement;
+  const rows = <Columns>(text: string) => {
+    const query = db.prepare(text) as unknown as Query<Columns>;
+    query.setReturnArrays(true);
+    return query;
   };
   return {
     begin: db.prepare("BEGIN IMMEDIATE"),
     commit: db.prepare("COMMIT"),
     rollback: db.prepare("ROLLBACK"),
-    checkpoint: rows("PRAGMA wal_checkpoint(PASSIVE)"),
+    checkpoint: rows<WalColumns>("PRAGMA wal_checkpoint(PASSIVE)"),
     truncateWal: rows("PRAGMA wal_checkpoint(TRUNCATE)"),
     // `run` and `exec` would stop after the first page.
     shrink: redo.recording({
@@ -196,10 +207,12 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
     setFormat: redo.recording({
       run: (format) => db.exec(`PRAGMA user_version=${format}`),
     }),
-    location: rows("PRAGMA database_list"),
-    walFrames: rows("PRAGMA wal_checkpoint(NOOP)"),
+    location: rows<[number, string, path: string]>("PRAGMA database_list"),
+    walFrames: rows<WalColumns>("PRAGMA wal_checkpoint(NOOP)"),
     ...rowStatements({ write, rows }),
-    stateAll: rows("SELECT name, data, crc FROM state"),
+    stateAll: rows<[string, unknown, number]>(
+      "SELECT name, data, crc FROM state",
+    ),
     statePut: write("INSERT OR REPLACE INTO state VALUES (?, ?, ?)"),
   };
 }
@@ -215,64 +228,72 @@ const PACKED_BLOCK =
 
 function rowStatements({ write, rows }: {
   write(text: string): WriteStatement;
-  rows(text: string): StatementSync;
+  rows<Columns>(text: string): Query<Columns>;
 }) {
   return {
     eventInsert: write("INSERT INTO event VALUES (?, ?, ?, ?, ?)"),
     eventPut: write("INSERT OR REPLACE INTO event VALUES (?, ?, ?, ?, ?)"),
-    eventGet: rows(
+    eventGet: rows<BlockColumns>(
       "SELECT position, crc, value_crc, meta, value FROM event " +
         "WHERE position <= ? ORDER BY position DESC LIMIT 1",
     ),
-    eventAt: rows(
+    eventAt: rows<[number]>(
       "SELECT ifnull(max(position), 0) FROM event WHERE position <= ?",
     ),
-    eventScan: rows(
+    eventScan: rows<BlockMetaColumns>(
       "SELECT position, crc, value_crc, meta FROM event WHERE position >= ? ORDER BY position LIMIT ?",
     ),
-    eventRangeSize: rows(
+    eventRangeSize: rows<[count: number, bytes: number, last: number]>(
       "SELECT count(*), total(bytes), max(position) FROM " +
         `(SELECT position, length(meta) + length(value) AS bytes ${EVENT_RANGE})`,
     ),
-    eventRangePacked: rows(
+    eventRangePacked: rows<[Uint8Array | null]>(
       `SELECT CAST(group_concat(${PACKED_BLOCK}, '') AS BLOB) FROM (SELECT * ${EVENT_RANGE})`,
     ),
     // Returns the block of each position in a JSON array. It skips large blocks, which are slow to copy.
-    eventsPacked: rows(
+    eventsPacked: rows<[Uint8Array | null]>(
       `SELECT CAST(group_concat((SELECT CASE WHEN length(value) < ${PAGE_BYTES} THEN ${PACKED_BLOCK} END ` +
         "FROM event WHERE position <= atom ORDER BY position DESC LIMIT 1), '') AS BLOB) FROM json_each(?)",
     ),
-    eventNext: rows("SELECT min(position) FROM event WHERE position > ?"),
+    eventNext: rows<[number | null]>(
+      "SELECT min(position) FROM event WHERE position > ?",
+    ),
     eventRemove: write("DELETE FROM event WHERE position = ?"),
     eventClear: write("DELETE FROM event"),
     leaseClear: write("DELETE FROM lease"),
     leasePut: write("INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?)"),
     leaseRemove: write("DELETE FROM lease WHERE id = ?"),
-    leasePage: rows(
+    leasePage: rows<row.LeaseColumns>(
       "SELECT id, ttl_ms, deadline_ms, crc FROM lease WHERE id > ? ORDER BY id LIMIT ?",
     ),
-    leaseAll: rows("SELECT id, ttl_ms, deadline_ms, crc FROM lease"),
+    leaseAll: rows<row.LeaseColumns>(
+      "SELECT id, ttl_ms, deadline_ms, crc FROM lease",
+    ),
     sessionPut: write("INSERT OR REPLACE INTO session VALUES (?, ?, ?)"),
     sessionRemove: write("DELETE FROM session WHERE client = ?"),
-    sessionAll: rows("SELECT client, crc, data FROM session"),
+    sessionAll: rows<row.SessionColumns>(
+      "SELECT client, crc, data FROM session",
+    ),
     userPut: write("INSERT OR REPLACE INTO user VALUES (?, ?, ?, ?)"),
     userRemove: write("DELETE FROM user WHERE kind = ? AND name = ?"),
-    userAll: rows("SELECT kind, name, crc, data FROM user"),
+    userAll: rows<row.UserColumns>("SELECT kind, name, crc, data FROM user"),
     cataloguePut: write(
       "INSERT OR REPLACE INTO catalogue VALUES (?, ?, ?, ?)",
     ),
     catalogueRemove: write(
       "DELETE FROM catalogue WHERE kind = ? AND name = ?",
     ),
-    catalogueAll: rows("SELECT kind, name, crc, data FROM catalogue"),
+    catalogueAll: rows<row.CatalogueColumns>(
+      "SELECT kind, name, crc, data FROM catalogue",
+    ),
     timelinePut: write("INSERT INTO timeline VALUES (?, ?, ?, ?, ?, ?, ?)"),
     timelineRemove: write("DELETE FROM timeline WHERE last_index <= ?"),
-    timelineAfter: rows(
+    timelineAfter: rows<row.TimelineColumns>(
       "SELECT * FROM timeline WHERE last_index > ? ORDER BY last_index LIMIT 1",
     ),
-    timelineLast: rows(
+    timelineLast: rows<row.TimelineColumns>(
       "SELECT * FROM timeline ORDER BY last_index DESC LIMIT 1",
     ),
-    timelineAll: rows("SELECT * FROM timeline"),
+    timelineAll: rows<row.TimelineColumns>("SELECT * FROM timeline"),
   };
 }

@@ -8,6 +8,7 @@
 import type { ReplicaStorage } from "./replica_storage.ts";
 import { assert, DkvError, type ErrorCode } from "../../base/errors.ts";
 import type { Scheduler } from "../../base/scheduler.ts";
+import { writeAll } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 import { randomHex } from "../../base/random.ts";
@@ -31,16 +32,18 @@ export interface Snapshot {
   readonly meta: SnapshotMeta;
 }
 
-/** The file of a snapshot that another node is sending. */
+/** The destination of a snapshot that another node is sending. After `finish` or `abort`, no method is called. */
 export interface IncomingSnapshot {
-  write(bytes: Uint8Array): Promise<void>;
+  /** Writes the next bytes. It may keep the view. */
+  write(bytes: Uint8Array): void | Promise<void>;
   /**
    * Verifies the complete file and makes it durable.
    *
    * @throws {DkvError} MALFORMED if the file differs from the sender's description
    */
   finish(): Promise<void>;
-  abort(): Promise<void>;
+  /** Removes everything written, because the transfer failed. Must not throw. */
+  abort(): void | Promise<void>;
 }
 
 const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
@@ -110,18 +113,9 @@ export class Snapshots {
       const { size } = await Deno.stat(path);
       return { path, bytes: size, meta };
     } catch (error) {
-      await remove(path);
+      await removeSnapshot(path);
       throw error;
     }
-  }
-
-  /**
-   * Verifies the source of a snapshot that its receiver has refused. Perhaps only the copy was damaged.
-   *
-   * @throws {DkvError} DATA_CORRUPT
-   */
-  verify(source: string): Promise<void> {
-    return this.#options.workers.verify(source);
   }
 
   /** Creates the file for an incoming snapshot. */
@@ -133,11 +127,7 @@ export class Snapshots {
       mode: 0o600,
     });
     return {
-      write: async (bytes) => {
-        for (let at = 0; at < bytes.length;) {
-          at += await file.write(bytes.subarray(at));
-        }
-      },
+      write: (bytes) => writeAll(file, bytes),
       finish: async () => {
         // Closing the file earlier would release SQLite's locks on it.
         const [synced, loaded] = await Promise.allSettled([
@@ -147,7 +137,7 @@ export class Snapshots {
         file.close();
         if (synced.status === "rejected") throw synced.reason;
         if (loaded.status === "rejected") {
-          await remove(path);
+          await removeSnapshot(path);
           const { reason } = loaded;
           if (OWN_FAILURES.includes(reason.code)) throw reason;
           const text = `The snapshot is unusable: ${reason.message}`;
@@ -157,7 +147,7 @@ export class Snapshots {
         this.#loaded = { path, loader };
         const before = this.#arrived.get(nameOf(meta));
         this.#arrived.set(nameOf(meta), { path, index: meta.index });
-        if (before !== undefined) await remove(before.path);
+        if (before !== undefined) await removeSnapshot(before.path);
       },
       abort: async () => {
         try {
@@ -165,7 +155,7 @@ export class Snapshots {
         } catch (error) {
           if (!(error instanceof Deno.errors.BadResource)) throw error;
         }
-        await remove(path);
+        await removeSnapshot(path);
       },
     };
   }
@@ -202,7 +192,7 @@ export class Snapshots {
     for (const [name, { path, index }] of this.#arrived) {
       if (index > meta.index) continue;
       this.#arrived.delete(name);
-      void remove(path);
+      void removeSnapshot(path);
     }
     const loaded = this.#loaded;
     this.#loaded = null;
@@ -274,10 +264,10 @@ export class SnapshotWorkers {
     this.#pending.delete(resolve);
     clearTimeout(timer);
     if ("code" in result || this.#isClosed) worker.terminate();
-    else {this.#idle.set(
-        worker,
-        setTimeout(() => this.#take(worker).terminate(), WORKER_IDLE_MS),
-      );}
+    else {
+      const end = () => this.#take(worker).terminate();
+      this.#idle.set(worker, setTimeout(end, WORKER_IDLE_MS));
+    }
     if ("code" in result) throw new DkvError(result.code, result.message);
     return result.meta;
   }
@@ -289,7 +279,8 @@ export class SnapshotWorkers {
   }
 }
 
-async function remove(path: string): Promise<void> {
+/** Removes the file of a snapshot, with the files that SQLite keeps next to it. */
+export async function removeSnapshot(path: string): Promise<void> {
   for (const suffix of ["", "-wal", "-shm", "-journal"]) {
     try {
       await Deno.remove(path + suffix);
@@ -297,23 +288,4 @@ async function remove(path: string): Promise<void> {
       if (!(error instanceof Deno.errors.NotFound)) throw error;
     }
   }
-}
-
-/** Reads a file in pieces of at most `pieceBytes`. */
-export async function* readPieces(
-  path: string,
-  pieceBytes: number,
-): AsyncGenerator<Uint8Array> {
-  using file = await Deno.open(path);
-  while (true) {
-    const piece = new Uint8Array(pieceBytes);
-    const length = await file.read(piece);
-    if (length === null) return;
-    yield piece.subarray(0, length);
-  }
-}
-
-/** Removes the file of a snapshot. */
-export async function removeSnapshot({ path }: Snapshot): Promise<void> {
-  await remove(path);
 }

@@ -7,19 +7,15 @@
  * @module
  */
 
-import type { DatabaseSync, StatementSync } from "node:sqlite";
+import type { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
 import {
-  type CatalogueColumns,
   catalogueColumns,
   catalogueOf,
-  type LeaseColumns,
   leaseColumns,
   leaseOf,
-  type SessionColumns,
   sessionColumns,
   sessionOf,
-  type UserColumns,
   userColumns,
   userOf,
 } from "./row_codec.ts";
@@ -63,6 +59,7 @@ import {
   openDatabase,
   pragmaOf,
   prepareStatements,
+  type Query,
   type Statements,
 } from "./schema.ts";
 import type { ValueCache } from "./value_cache.ts";
@@ -192,10 +189,7 @@ export class SqliteRows implements Rows {
   }
 
   leases(after: bigint | null, limit: number): LeaseRow[] {
-    return this.#all<LeaseColumns>(this.#sql.leasePage, [
-      `${after ?? ""}`,
-      limit,
-    ])
+    return this.#run(() => this.#sql.leasePage.all(`${after ?? ""}`, limit))
       .map((row) => leaseOf(row, this.#path));
   }
 
@@ -211,8 +205,7 @@ export class SqliteRows implements Rows {
 
   sessions(): SessionRow[] {
     this.#run(() => this.#writeSessions());
-    return this.#all<SessionColumns>(this.#sql.sessionAll)
-      .map((row) => sessionOf(row, this.#path));
+    return this.#all(this.#sql.sessionAll, sessionOf);
   }
 
   putUser(row: UserRow): void {
@@ -226,8 +219,7 @@ export class SqliteRows implements Rows {
   }
 
   users(): UserRow[] {
-    return this.#all<UserColumns>(this.#sql.userAll)
-      .map((row) => userOf(row, this.#path));
+    return this.#all(this.#sql.userAll, userOf);
   }
 
   putCatalogueRow(row: CatalogueRow): void {
@@ -241,8 +233,7 @@ export class SqliteRows implements Rows {
   }
 
   catalogueRows(): CatalogueRow[] {
-    return this.#all<CatalogueColumns>(this.#sql.catalogueAll)
-      .map((row) => catalogueOf(row, this.#path));
+    return this.#all(this.#sql.catalogueAll, catalogueOf);
   }
 
   // ---------------------------------------------------------------- backups
@@ -292,10 +283,10 @@ export class SqliteRows implements Rows {
 
   /** The last committed value; undefined if there is none. */
   saved<T>(name: SavedName): T | undefined {
-    const rows = this.#all<[SavedName, unknown, number]>(this.#sql.stateAll);
+    const rows = this.#run(() => this.#sql.stateAll.all());
     // No checksum covers the names, and a vote under a damaged name must not look like no vote.
     const row = rows.find(([one]) => one === name) ??
-      rows.find(([one]) => !SAVED_NAMES.includes(one));
+      rows.find(([one]) => !SAVED_NAMES.some((known) => known === one));
     if (row === undefined) return undefined;
     const [found, data, crc] = row;
     if (found !== name || typeof data !== "string" || crc32(data) !== crc) {
@@ -567,11 +558,11 @@ export class SqliteRows implements Rows {
     this.#dirty = true;
   }
 
-  #all<Columns>(
-    statement: StatementSync,
-    values: (string | number)[] = [],
-  ): Columns[] {
-    return this.#run(() => statement.all(...values)) as unknown as Columns[];
+  #all<Columns, Row>(
+    query: Query<Columns>,
+    decode: (row: Columns, path: string) => Row,
+  ): Row[] {
+    return this.#run(() => query.all()).map((row) => decode(row, this.#path));
   }
 }
 
@@ -587,10 +578,10 @@ export function verifyDatabase(db: DatabaseSync, path: string): void {
   }
   const sql = prepareStatements(db, new RedoLog());
   const each = <Columns>(
-    all: StatementSync,
+    all: Query<Columns>,
     decode: (row: Columns, path: string) => unknown,
   ) => {
-    for (const row of all.iterate()) decode(row as Columns, path);
+    for (const row of all.iterate()) decode(row, path);
   };
   new VersionTable(sql, { path }).verify();
   each(sql.leaseAll, leaseOf);

@@ -13,7 +13,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { Reader } from "../../base/protobuf.ts";
 import type { StoreState } from "../../store/rows.ts";
 import { corruptError } from "./errors.ts";
-import { isBlob } from "./row_codec.ts";
+import { isBlob, type TimelineColumns } from "./row_codec.ts";
 import type { Statements } from "./schema.ts";
 import {
   decodeEvents,
@@ -33,16 +33,6 @@ export interface TimelineBlock {
   readonly offsetBytes: number;
   readonly data: Uint8Array;
 }
-
-export type TimelineColumns = [
-  crc: number,
-  data: Uint8Array,
-  lastIndex: number,
-  afterIndex: number,
-  revision: number,
-  timeMs: number,
-  offsetBytes: number,
-];
 
 /** Blocks before this revision or this log time are no longer needed. */
 export type TimelineHorizon = Pick<TimelineBlock, "revision" | "timeMs">;
@@ -190,9 +180,8 @@ export class TimelineTable {
       : last.offsetBytes + ROW_BYTES + last.data.length;
   }
 
-  #decode(row: unknown): TimelineBlock | null {
-    if (row === undefined) return null;
-    return timelineBlockOf(row as TimelineColumns, this.#path);
+  #decode(row: TimelineColumns | undefined): TimelineBlock | null {
+    return row === undefined ? null : timelineBlockOf(row, this.#path);
   }
 }
 

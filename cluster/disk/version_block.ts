@@ -249,7 +249,10 @@ export class Block extends BlockMeta {
   constructor(columns: BlockColumns, path: string) {
     const [position, crc, valueCrc, meta, value] = columns;
     super([position, crc, valueCrc, meta], path);
-    checkValues([position, valueCrc, value], path);
+    if (!isBlob(value) || crc32(value) !== valueCrc) {
+      const row = `row ${position} of table event`;
+      throw corruptError(path, `a value in ${row} fails its checksum`);
+    }
     this.#value = value;
   }
 
@@ -310,16 +313,4 @@ export class Block extends BlockMeta {
       value,
     };
   }
-}
-
-/** @throws {DkvError} DATA_CORRUPT, naming `path` */
-function checkValues(
-  [position, valueCrc, value]: [number, number, Uint8Array],
-  path: string,
-): void {
-  if (isBlob(value) && crc32(value) === valueCrc) return;
-  throw corruptError(
-    path,
-    `a value in row ${position} of table event fails its checksum`,
-  );
 }

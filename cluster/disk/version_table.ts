@@ -13,9 +13,7 @@
 import {
   Block,
   BLOCK_VERSIONS_MAX,
-  type BlockColumns,
   BlockMeta,
-  type BlockMetaColumns,
   blockOf,
   blocksOf,
   isIntact,
@@ -86,12 +84,9 @@ export class VersionTable {
   /** Adds a version to the buffer. The caller flushes it when {@linkcode VersionTable.mustFlush}. */
   append(row: VersionRow): void {
     const last = this.#buffer.at(-1);
-    // Checked before `assert`, so that the message isn't built for each version.
+    // Not a condition of `assert`, which would build the message for each version.
     if (last !== undefined && row.position !== last.position + 1) {
-      assert(
-        false,
-        `Version ${row.position} does not follow ${last.position}`,
-      );
+      assert(false, `Version ${row.position} follows ${last.position}`);
     }
     this.#buffer.push(row);
     this.#bufferBytes += row.value.length;
@@ -177,9 +172,7 @@ export class VersionTable {
     if (apart.length < SCATTERED_BLOCKS.min) return;
     for (let at = 0; at < apart.length; at += SCATTERED_BLOCKS.max) {
       const some = JSON.stringify(apart.slice(at, at + SCATTERED_BLOCKS.max));
-      const [packed] = this.#sql.eventsPacked.get(some) as unknown as [
-        Uint8Array | null,
-      ];
+      const [packed] = this.#sql.eventsPacked.get(some)!;
       for (const columns of packed === null ? [] : packedBlocks(packed)) {
         yield new Block(columns, this.#path);
       }
@@ -219,7 +212,7 @@ export class VersionTable {
   ): void {
     this.flush();
     const { eventAt, eventScan } = this.#sql;
-    let [first] = eventAt.get(from) as unknown as [number];
+    let [first] = eventAt.get(from)!;
     for (let left = limit; left > 0;) {
       // Fetching many rows at once takes half the time of iterating over them.
       const count = Math.min(
@@ -227,10 +220,7 @@ export class VersionTable {
         PAGE_BLOCKS_MAX,
         Math.ceil(left / FLUSH_VERSIONS) + 2,
       );
-      const blocks = eventScan.all(
-        first,
-        count,
-      ) as unknown as BlockMetaColumns[];
+      const blocks = eventScan.all(first, count);
       for (const columns of blocks) {
         const row = new BlockMeta(columns, this.#path).cursor();
         while (row.next(from)) if (!visit(row) || --left === 0) return;
@@ -257,21 +247,13 @@ export class VersionTable {
   blocks({ after, last, bytesMax }: BlockRange): BlockPage {
     const { eventNext, eventRangePacked, eventRangeSize } = this.#sql;
     const measure = (limit: number) =>
-      eventRangeSize.get(after + 1, last, limit) as unknown as [
-        number,
-        number,
-        number,
-      ];
+      eventRangeSize.get(after + 1, last, limit)!;
     let [count, bytes, end] = measure(PAGE_BLOCKS_MAX);
     while (count > 1 && bytes > bytesMax) {
       [count, bytes, end] = measure(Math.floor(count * bytesMax / bytes) || 1);
     }
     if (count === 0) return { packed: new Uint8Array(0), last };
-    const [packed] = eventRangePacked.get(
-      after + 1,
-      last,
-      count,
-    ) as unknown as [Uint8Array | null];
+    const [packed] = eventRangePacked.get(after + 1, last, count)!;
     let intact = 0;
     let position = 0;
     for (const block of packed === null ? [] : packedBlocks(packed)) {
@@ -284,7 +266,7 @@ export class VersionTable {
         `a row of table event up to ${end} fails its checksum`,
       );
     }
-    const [next] = eventNext.get(end) as unknown as [number | null];
+    const [next] = eventNext.get(end)!;
     return { packed, last: Math.min(last, (next ?? Infinity) - 1) };
   }
 
@@ -301,9 +283,7 @@ export class VersionTable {
     const isKnown = known !== null && position >= known.position &&
       position <= known.last;
     if (isKnown) return known;
-    const columns = this.#sql.eventGet.get(position) as unknown as
-      | BlockColumns
-      | undefined;
+    const columns = this.#sql.eventGet.get(position);
     if (columns === undefined) return null;
     this.#block = new Block(columns, this.#path);
     return this.#block;

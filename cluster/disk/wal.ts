@@ -77,11 +77,7 @@ export class WriteAheadLog {
     this.#limitBytes = limitBytes;
     this.#checkpointer = checkpointer;
     // If `path` is a symbolic link, the log is next to its target.
-    const [, , file] = sql.location.get() as unknown as [
-      number,
-      string,
-      string,
-    ];
+    const [, , file] = sql.location.get()!;
     const isFile = path !== ":memory:";
     this.#file = isFile ? Deno.openSync(`${file}-wal`, { write: true }) : null;
   }
@@ -142,11 +138,8 @@ export class WriteAheadLog {
   checkpoint(): void {
     this.#checkpointer?.settle(); // SQLite allows one checkpoint at a time.
     try {
-      const row = translateErrors(
-        this.#path,
-        () => this.#sql.checkpoint.get(),
-      );
-      const [busy] = row as unknown as [number, number, number];
+      const { checkpoint } = this.#sql;
+      const [busy] = translateErrors(this.#path, () => checkpoint.get()!);
       if (busy !== 0) return; // A checkpointer that timed out is still copying.
       this.#full = false;
       this.#measure();
@@ -164,12 +157,7 @@ export class WriteAheadLog {
 
   /** Measures the log and returns how many of its bytes are not in the file yet. */
   #measure(): number {
-    const row = this.#sql.walFrames.get() as unknown as [
-      busy: number,
-      frames: number,
-      copied: number,
-    ];
-    const [, frames, copied] = row; // Both are -1 for a database in memory, which has no log.
+    const [, frames, copied] = this.#sql.walFrames.get()!;
     this.#bytes = Math.max(0, frames) * FRAME_BYTES;
     this.#restBytes = Math.max(0, frames - copied) * FRAME_BYTES;
     return this.#restBytes;

@@ -10,7 +10,10 @@
  * @module
  */
 
-import type { RefusalCode } from "../../proto/generated/peer.ts";
+import type {
+  ForwardedCommand,
+  RefusalCode,
+} from "../../proto/generated/peer.ts";
 import {
   checkCommand,
   type Command,
@@ -18,21 +21,10 @@ import {
 } from "../../store/command.ts";
 import type { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
-import type { MemberId, Message } from "../../replicate/message.ts";
-import { type Proposal, type Proposals } from "./proposals.ts";
+import type { Message } from "../../replicate/message.ts";
+import { oldest, type Proposal, type Proposals } from "./proposals.ts";
 import { type Footprint, growsStore } from "../../store/footprint.ts";
 import { LIMITS } from "../../base/limits.ts";
-
-/** A forwarded proposal. */
-export interface ForwardedProposal {
-  readonly from: MemberId;
-  /** Identifies the process that forwarded it; see `cluster/group/proposals.ts`. */
-  readonly origin: number;
-  /** Unique within its origin. */
-  readonly id: number;
-  /** The command, encoded. */
-  readonly data: Uint8Array;
-}
 
 /** The proposals of a message that the leader refused. */
 export interface Refusal {
@@ -43,7 +35,7 @@ export interface Refusal {
 /** The forwarded proposals of one term as leader. */
 export class ForwardedProposals {
   /** Oldest first. */
-  #queue: ForwardedProposal[] = [];
+  #queue: ForwardedCommand[] = [];
   readonly #bytes: Budget;
   /** By origin: the ids accepted or refused. The sender has settled all ids below `floor`. */
   readonly #seen = new Map<number, { floor: number; ids: Set<number> }>();
@@ -65,14 +57,14 @@ export class ForwardedProposals {
     message: Message & { type: "forward" },
     { isFull }: { isFull: boolean },
   ): Refusal[] {
-    const { from, origin, settledBelow } = message;
+    const { origin, settledBelow } = message;
     const seen = this.#seenOf(origin, settledBelow);
     const refused = new Map<RefusalCode, number[]>();
-    for (const { id, data } of message.commands) {
+    for (const proposal of message.commands) {
+      const { id, data } = proposal;
       if (id < seen.floor || seen.ids.has(id)) continue;
       seen.ids.add(id);
-      const proposal = { from, origin, id, data };
-      const code = this.#refusalOf(proposal, isFull);
+      const code = this.#refusalOf(proposal, origin, isFull);
       if (code === null) {
         this.#queue.push(proposal);
         this.#bytes.charge(data.length);
@@ -82,7 +74,8 @@ export class ForwardedProposals {
   }
 
   #refusalOf(
-    { origin, id, data }: ForwardedProposal,
+    { id, data }: ForwardedCommand,
+    origin: number,
     isFull: boolean,
   ): RefusalCode | null {
     let command: Command;
@@ -99,22 +92,13 @@ export class ForwardedProposals {
     return this.#bytes.lacking(data.length) === null ? null : "overloaded";
   }
 
-  /**
-   * The oldest queued proposals, up to `bytesMax` but at least one, or none if `bytesMax` isn't
-   * positive. They stay queued.
-   */
-  next(bytesMax: number): ForwardedProposal[] {
-    if (bytesMax <= 0) return [];
-    let bytes = 0;
-    const end = this.#queue.findIndex(({ data }, at) => {
-      bytes += data.length;
-      return at > 0 && bytes > bytesMax;
-    });
-    return end === -1 ? this.#queue : this.#queue.slice(0, end);
+  /** The {@linkcode oldest} queued proposals. They stay queued. */
+  next(bytesMax: number): ForwardedCommand[] {
+    return oldest(this.#queue, bytesMax);
   }
 
   /** Removes the proposals that {@linkcode next} returned, once they are in the log. */
-  appended(proposals: readonly ForwardedProposal[]): void {
+  appended(proposals: readonly ForwardedCommand[]): void {
     this.#queue = this.#queue.slice(proposals.length);
     for (const { data } of proposals) this.#bytes.release(data.length);
   }
@@ -182,7 +166,7 @@ export class Batches {
   }
 
   /** The writes of the next entry. They stay queued. */
-  next(): { own: Proposal[]; forwarded: ForwardedProposal[] } {
+  next(): { own: Proposal[]; forwarded: ForwardedCommand[] } {
     const { batchBytesMax: bytesMax } = LIMITS;
     this.#isOwnFirst = !this.#isOwnFirst;
     if (this.#isOwnFirst) {

@@ -219,7 +219,7 @@ export class Group {
       budgets.watches,
     );
     this.#appliedTerm = disk.storeState.appliedTerm;
-    this.#written = { term: disk.term(disk.lastIndex), index: disk.lastIndex };
+    this.#written = this.#diskEnd();
     this.#core = new Replica(replicaOptions(options));
     this.#pacing = new Pacing({
       core: this.#core,
@@ -967,7 +967,7 @@ export class Group {
   #install(meta: SnapshotMeta): void {
     const { index, term } = meta;
     this.#out.log("info", "installing a snapshot", { index, term });
-    const loader = this.#out.installSnapshot(this.#disk, meta);
+    const loader = this.#out.installSnapshot(meta);
     const { rows, storeState: state } = this.#disk;
     this.#store = new Store(rows, { state, limits: LIMITS, loader });
     const { appliedIndex } = state;

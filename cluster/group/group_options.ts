@@ -46,7 +46,7 @@ export interface GroupOutputs {
   /** Makes a snapshot, sends it with `snapshotMessage`, and then calls `snapshotSent`. */
   sendSnapshot(to: MemberId, term: Term): void;
   /** Replaces the state on disk with the snapshot that was received for `meta`, and returns its keys. */
-  installSnapshot(disk: ReplicaStorage, meta: SnapshotMeta): KeyLoader;
+  installSnapshot(meta: SnapshotMeta): KeyLoader;
   /** Whether the node of a member is up. Absent for a group that never quiesces. */
   isReachable?(member: MemberId): boolean;
   /** Called when users or roles may have changed. Only `default` has any. */

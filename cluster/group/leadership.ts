@@ -10,18 +10,7 @@
 
 import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
-import type { Replica } from "../../replicate.ts";
-
-/** The part of a group that {@linkcode Leadership} needs. */
-export interface LedGroup {
-  readonly core: Pick<
-    Replica,
-    "role" | "configuration" | "lastIndex" | "progress"
-  >;
-  readonly ticks: number;
-  readonly stateCheck: { isOutvoted(member: MemberId): boolean };
-  transferLeadership(target: MemberId): void;
-}
+import type { Group } from "./group.ts";
 
 /** The pause between two transfers, each of which holds up writes. */
 const PAUSE_TICKS_MIN = 40;
@@ -35,7 +24,7 @@ const PAUSE_TICKS_MAX = 6000;
 const RESIGN_TICKS = 10;
 
 export class Leadership {
-  readonly #group: LedGroup;
+  readonly #group: Group;
   readonly #isUnfit: () => boolean;
   /** The voters that have told this leader that they could lead. */
   readonly #fit = new Set<MemberId>();
@@ -44,7 +33,7 @@ export class Leadership {
   /** The last transfer, and the pause before the next one to the same replica. */
   #last = { target: "", tick: -Infinity, pauseTicks: 0 };
 
-  constructor(group: LedGroup, isUnfit: () => boolean) {
+  constructor(group: Group, isUnfit: () => boolean) {
     this.#group = group;
     this.#isUnfit = isUnfit;
   }

@@ -52,14 +52,7 @@ export class LogRetention {
 
   /** The index up to which the log may be dropped. */
   target(
-    disk: Pick<
-      ReplicaStorage,
-      | "beforeNewest"
-      | "firstIndex"
-      | "logBytes"
-      | "outdatedIndex"
-      | "storeState"
-    >,
+    disk: ReplicaStorage,
     { progress, entriesMax, isFull, tick }: {
       progress: ReadonlyMap<MemberId, { readonly match: Index }>;
       entriesMax: number;

@@ -161,18 +161,9 @@ export class Proposals {
     return proposal;
   }
 
-  /**
-   * The oldest queued proposals, up to `bytesMax` but at least one, or none if `bytesMax` isn't
-   * positive. They stay queued.
-   */
+  /** The {@linkcode oldest} queued proposals. They stay queued. */
   next(bytesMax: number): Proposal[] {
-    if (bytesMax <= 0) return [];
-    let bytes = 0;
-    const end = this.#queue.findIndex(({ data }, at) => {
-      bytes += data.length;
-      return at > 0 && bytes > bytesMax;
-    });
-    return end === -1 ? this.#queue : this.#queue.slice(0, end);
+    return oldest(this.#queue, bytesMax);
   }
 
   /**
@@ -200,15 +191,9 @@ export class Proposals {
     term: Term,
     { before, bytesMax }: { before: number; bytesMax: number },
   ): Proposal[] {
-    const found: Proposal[] = [];
-    let bytes = 0;
-    for (const proposal of this.#all.values()) {
-      if (proposal.term !== term || proposal.sentTick >= before) continue;
-      bytes += proposal.data.length;
-      if (found.length > 0 && bytes > bytesMax) break;
-      found.push(proposal);
-    }
-    return found;
+    const isOverdue = (one: Proposal) =>
+      one.term === term && one.sentTick < before;
+    return oldest(this.#all.values().filter(isOverdue), bytesMax);
   }
 
   /** Gives a client its result. Ignores proposals that already have one, such as expired ones. */
@@ -324,4 +309,18 @@ export class Proposals {
       this.#all.get(id) !== undefined
     );
   }
+}
+
+/** The first proposals of a queue, up to `bytesMax` but at least one; none if `bytesMax` isn't positive. */
+export function oldest<Queued extends { readonly data: Uint8Array }>(
+  queue: Queued[],
+  bytesMax: number,
+): Queued[] {
+  if (bytesMax <= 0) return [];
+  let bytes = 0;
+  const end = queue.findIndex(({ data }, at) => {
+    bytes += data.length;
+    return at > 0 && bytes > bytesMax;
+  });
+  return end === -1 ? queue : queue.slice(0, end);
 }

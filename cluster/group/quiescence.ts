@@ -15,9 +15,8 @@
 
 import { hasQuorum, isJoint, membersOf } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
-import type { Replica } from "../../replicate.ts";
+import type { Group } from "./group.ts";
 import type { GroupOutputs } from "./group_options.ts";
-import type { StateCheck } from "./state_check.ts";
 
 /** How long a group must be idle. */
 const IDLE_TICKS = 60;
@@ -34,23 +33,10 @@ const ROUTINE: ReadonlySet<Message["type"]> = new Set([
 ]);
 
 /** The replica that may quiesce. */
-export interface QuiescingReplica {
-  readonly member: MemberId;
-  readonly core: Pick<
-    Replica,
-    | "role"
-    | "term"
-    | "leader"
-    | "commit"
-    | "applied"
-    | "lastIndex"
-    | "configuration"
-    | "progress"
-  >;
-  readonly pending: { readonly proposals: number; readonly reads: number };
-  readonly stateCheck: Pick<StateCheck, "hasCompared">;
-  readonly store: { readonly nextLeaseDeadlineMs: number | null };
-}
+type QuiescingReplica = Pick<
+  Group,
+  "member" | "core" | "pending" | "stateCheck" | "store"
+>;
 
 export class Quiescence {
   readonly #group: QuiescingReplica;

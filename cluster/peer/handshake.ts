@@ -17,23 +17,11 @@ import { digestOf, isRejoined } from "./identity.ts";
 /** The id of a node in the configuration file. */
 export type NodeId = string;
 
-/** How a node introduces itself. */
-export interface PeerIdentity {
-  readonly clusterName: string;
-  /** Hash of the cluster's name and the ids of its initial members. */
-  readonly fingerprint: string;
-  /** Empty until the node has learned it. */
+/** How a node introduces itself. The fields of a `Hello` that can change are functions. */
+export interface PeerIdentity
+  extends Omit<Hello, "protocolVersion" | "clusterId" | "position"> {
   readonly clusterId: () => string;
-  readonly nodeId: NodeId;
-  readonly memberId: string;
-  /** The random id of its data directory. */
-  readonly incarnation: string;
-  readonly softwareVersion: string;
   readonly clusterVersion: () => number;
-  /** Its advertised `host:port`. */
-  readonly address: string;
-  readonly zone?: string;
-  /** How far its journal has come. */
   readonly position: () => number;
 }
 

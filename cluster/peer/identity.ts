@@ -53,7 +53,7 @@ export interface Identity {
   readonly memberId: MemberId | null;
   /** The random id of this data directory: 32 hexadecimal digits. */
   readonly incarnation: string;
-  /** True if another node had data while this directory was empty. */
+  /** True if another node had data while this directory was empty. Then it never bootstraps a cluster. */
   readonly hasSeenData: boolean;
 }
 
@@ -177,13 +177,6 @@ export function newIdentity(
     incarnation,
     hasSeenData: false,
   };
-}
-
-/** Remembers that another node has data: from now on, this directory never bootstraps a cluster. */
-export function noteData(directory: string, identity: Identity): Identity {
-  const noted = { ...identity, hasSeenData: true };
-  saveIdentity(directory, noted);
-  return noted;
 }
 
 /** Replaces `identity.json` durably. */
@@ -320,15 +313,11 @@ export class KnownMembers {
     if (!isRecord(json)) throw damaged(this.#path, "it is not an object");
     this.#known = new Map(
       Object.entries(json).map(([member, value]) => {
-        // Older versions saved the incarnation itself, and no position.
-        const { incarnation, digest, position = 0 } = isRecord(value)
-          ? value
-          : { incarnation: value };
-        const known = isText(incarnation) ? digestOf(incarnation) : digest;
-        if (!isText(known) || !Number.isSafeInteger(position)) {
+        const { digest, position } = isRecord(value) ? value : {};
+        if (!isText(digest) || !Number.isSafeInteger(position)) {
           throw damaged(this.#path, `${member} has no digest`);
         }
-        return [member, { incarnation: known, position: Number(position) }];
+        return [member, { incarnation: digest, position: Number(position) }];
       }),
     );
   }

@@ -22,13 +22,17 @@ import { type PeerLimits, refuse } from "./rpc.ts";
 /** The accepting end of a call from another node. */
 export type ServerCall = grpc.ServerDuplexStream<Buffer, Buffer>;
 
-/** How to make an {@linkcode Inbound}. */
-export interface InboundOptions {
+/** What the accepting end of a call needs for the handshake. */
+export interface AcceptOptions {
   readonly limits: PeerLimits;
   /** How this node introduces itself. */
   readonly hello: () => Hello;
   /** A reason to refuse the other node, or null. */
   readonly refusalOf: (hello: Hello) => string | null;
+}
+
+/** How to make an {@linkcode Inbound}. */
+export interface InboundOptions extends AcceptOptions {
   /** Called when both nodes have accepted each other. */
   readonly onOpen: (inbound: Inbound, hello: Hello) => void;
   readonly onMessages: (from: Hello, messages: Messages) => void;

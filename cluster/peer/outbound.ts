@@ -54,7 +54,6 @@ export interface OutboundOptions {
   readonly clusterVersion: () => number;
   /** A reason to refuse the node that responded, or null. */
   readonly refusalOf: (welcome: Hello) => string | null;
-  readonly onOpen: () => void;
   /**
    * Called when messages were dropped, or may have been lost in flight. Never called from within
    * `send`.
@@ -357,15 +356,13 @@ export class Outbound {
   }
 
   #welcome(attempt: Attempt, welcome: Hello): void {
-    const { nodeId, refusalOf, log, onOpen } = this.#options;
+    const { nodeId, refusalOf, log } = this.#options;
     const refusal = refusalOf(welcome);
     if (refusal !== null) {
       // The other node has accepted the connection. It logs the reason and ends the call.
       attempt.leaving = new DkvError("IDENTITY_MISMATCH", refusal);
       const { call } = attempt.dial;
-      call.write(
-        encodeFrame({ type: "goodbye", reason: refusal }),
-      );
+      call.write(encodeFrame({ type: "goodbye", reason: refusal }));
       call.end();
       return;
     }
@@ -381,7 +378,6 @@ export class Outbound {
       address: this.#dialed,
       version: welcome.softwareVersion,
     });
-    onOpen();
   }
 
   #acknowledge(bytes: number): void {

@@ -6,7 +6,7 @@
  * node1 ── hello ─────────────────────► node2     `Outbound` at node1, `Inbound` at node2
  *       ◄──────────────────── welcome ──
  *       ── messages, pings ───────────►
- *       ◄── acknowledged bytes, pongs ──
+ *       ◄── ─────── acknowledged bytes ──
  *
  * node1 ◄─────────────────────── hello ── node2   the same in the other direction
  * ```
@@ -37,19 +37,19 @@ import {
   PEER_SERVICE,
   type PeerLimits,
 } from "./rpc.ts";
-import { Inbound, type ServerCall } from "./inbound.ts";
+import type { IncomingSnapshot } from "../disk/snapshots.ts";
+import { type AcceptOptions, Inbound, type ServerCall } from "./inbound.ts";
 import { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import { Outbound } from "./outbound.ts";
 import {
   sendSnapshot,
   SnapshotReceiver,
-  type SnapshotSink,
   type SnapshotSource,
 } from "./snapshot_transfer.ts";
 
 export type { Envelope, Hello } from "../../proto/generated/peer.ts";
 export type { NodeId, PeerIdentity } from "./handshake.ts";
-export type { SnapshotSink, SnapshotSource } from "./snapshot_transfer.ts";
+export type { SnapshotSource } from "./snapshot_transfer.ts";
 export { type LogFunction, PEER_LIMITS, type PeerLimits } from "./rpc.ts";
 
 /** How many reasons to close connections are logged in a minute. Each is logged only once. */
@@ -75,8 +75,6 @@ export interface PeersOptions {
    * handshake has verified its hello, but not the `from` of each message.
    */
   readonly onMessages: (from: Hello, messages: Messages) => void;
-  /** Called when this node can send to the other one. */
-  readonly onConnected?: (nodeId: NodeId) => void;
   /** Called when the other node no longer has a stream to this node. */
   readonly onInboundClosed?: (nodeId: NodeId) => void;
   /** Called when messages to the node were dropped, or may have been lost in flight. */
@@ -87,9 +85,9 @@ export interface PeersOptions {
   readonly admit: (hello: Hello) => string | null;
   /** Opens the destination of an incoming snapshot. Throws a {@linkcode DkvError} to refuse it. */
   readonly snapshotSink: (
-    from: NodeId,
-    snapshot: { group: string; meta: SnapshotMeta; bytes: number },
-  ) => SnapshotSink;
+    group: string,
+    meta: SnapshotMeta,
+  ) => IncomingSnapshot;
 }
 
 /** All connections of one node. */
@@ -230,11 +228,8 @@ export class Peers {
     }
     const stop = new AbortController();
     this.#transfers.set(nodeId, stop);
-    const { signal } = snapshot;
-    const sending = sendSnapshot({
-      ...snapshot,
-      signal: signal ? AbortSignal.any([signal, stop.signal]) : stop.signal,
-    }, {
+    const sending = sendSnapshot(snapshot, {
+      signal: stop.signal,
       address,
       limits: this.#limits,
       credentials: this.#credentials.to(nodeId),
@@ -283,16 +278,8 @@ export class Peers {
   }
 
   /** The connections to the other nodes, for metrics. */
-  get outbound(): ReadonlyMap<
-    NodeId,
-    Pick<Outbound, "open" | "dropped" | "roundTrips">
-  > {
+  get outbound(): ReadonlyMap<NodeId, Outbound> {
     return this.#outbound;
-  }
-
-  /** Bytes sent to a node or queued for it, and not acknowledged. */
-  bytesInFlight(nodeId: NodeId): number {
-    return this.#outboundTo(nodeId).unackedBytes;
   }
 
   /** Ends all streams and transfers. The caller shuts down the server. */
@@ -324,7 +311,6 @@ export class Peers {
       position: identity.position,
       clusterVersion: identity.clusterVersion,
       refusalOf: (welcome) => this.#refusalOf(welcome, only),
-      onOpen: () => this.#options.onConnected?.(nodeId),
       onUnreachable: () => this.#options.onUnreachable(nodeId),
     });
   }
@@ -356,13 +342,18 @@ export class Peers {
     });
   }
 
-  #acceptStream(call: ServerCall): void {
-    const inbound = new Inbound(call, {
+  #acceptOptions(call: ServerCall): AcceptOptions {
+    return {
       limits: this.#limits,
       hello: () => withDigest(helloOf(this.#options.identity)),
       refusalOf: (hello) =>
-        certificateRefusal(call, hello.nodeId) ??
-          this.#refusalOfDialer(hello),
+        certificateRefusal(call, hello.nodeId) ?? this.#refusalOfDialer(hello),
+    };
+  }
+
+  #acceptStream(call: ServerCall): void {
+    const inbound = new Inbound(call, {
+      ...this.#acceptOptions(call),
       onOpen: (opened, hello) => this.#replaceInbound(opened, hello),
       onMessages: (from, messages) => {
         // Not before this point: after the welcome, the other node may still refuse this node.
@@ -400,11 +391,7 @@ export class Peers {
 
   #acceptSnapshot(call: ServerCall): void {
     const receiver = new SnapshotReceiver(call, {
-      limits: this.#limits,
-      hello: () => withDigest(helloOf(this.#options.identity)),
-      refusalOf: (hello) =>
-        certificateRefusal(call, hello.nodeId) ??
-          this.#refusalOfDialer(hello),
+      ...this.#acceptOptions(call),
       onOpen: (opened, nodeId) => {
         this.#receiverOf.get(nodeId)?.end(
           new DkvError("CANCELLED", `${nodeId} has started a newer snapshot`),

@@ -11,14 +11,12 @@
 import { targetOf } from "../../base/name_resolver.ts";
 import type { Buffer } from "node:buffer";
 import * as grpc from "@grpc/grpc-js";
-import { LIMITS } from "../../base/limits.ts";
+import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import { DkvError, isErrorCode } from "../../base/errors.ts";
 import { SERVER_NAME } from "../../base/tls/peer_credentials.ts";
 import type { Subject } from "../../base/tls/subject.ts";
 
-const KIB = 1024;
-const MIB = 1024 * KIB;
 /** How much larger an encoded frame can be than its estimated size. */
 const FRAME_SLACK_BYTES = 64 * KIB;
 /** The trailer with the error code of dkv. */
@@ -26,68 +24,45 @@ const CODE_TRAILER = "dkv-code";
 /** A status text is sent as a header, so it is cut at this length. */
 const REASON_CHARACTERS_MAX = 1000;
 
-/** Limits of the connections between nodes. */
-export interface PeerLimits {
+/** Limits of the connections between nodes. Tests use shorter times. */
+export const PEER_LIMITS = {
   /** The size of the largest message. */
-  readonly peerFrameBytesMax: number;
-  /** Messages are combined into frames of about this size. */
-  readonly peerFrameBytes: number;
-  /**
-   * The maximum number of unacknowledged bytes, sent or queued. Beyond it, messages are dropped.
-   */
-  readonly peerUnackedBytesMax: number;
-  /** The same, as a number of messages. */
-  readonly peerQueueMessagesMax: number;
-  /** A receiver acknowledges after this many bytes, … */
-  readonly peerAcknowledgeBytes: number;
-  /** … after this many frames, or when it receives a ping. */
-  readonly peerAcknowledgeFrames: number;
-  /** How often pings are sent and timeouts are checked. */
-  readonly peerPingMs: number;
-  /** A connection ends after this time without a response. */
-  readonly peerSilenceMsMax: number;
-  /** The maximum time from dialing to the welcome. */
-  readonly peerHandshakeMsMax: number;
-  /** The maximum number of accepted calls without a hello. */
-  readonly peerHandshakesMax: number;
-  /** The time before the first retry. It doubles with each failure … */
-  readonly peerBackoffMsMin: number;
-  /** … up to this. */
-  readonly peerBackoffMsMax: number;
-  /** Failures to connect are logged as warnings after this time: a restart is shorter. */
-  readonly peerQuietMs: number;
-  /** The size of the pieces in which a snapshot is sent. */
-  readonly snapshotChunkBytes: number;
-  /**
-   * The maximum number of bytes of a snapshot that are sent but not yet written by the receiver.
-   */
-  readonly snapshotUnackedBytesMax: number;
-  /** A transfer ends after this time without progress. */
-  readonly snapshotStallMsMax: number;
-  /** The maximum time from the last byte until the receiver has stored the snapshot. */
-  readonly snapshotFinishMsMax: number;
-}
-
-/** The limits of a node. Tests use shorter times. */
-export const PEER_LIMITS: PeerLimits = {
   peerFrameBytesMax: LIMITS.peerFrameBytesMax,
+  /** Messages are combined into frames of about this size. */
   peerFrameBytes: 1 * MIB,
+  /** The maximum number of unacknowledged bytes, sent or queued. Beyond it, messages are dropped. */
   peerUnackedBytesMax: LIMITS.peerUnackedBytesMax,
+  /** The same, as a number of messages. */
   peerQueueMessagesMax: 8192,
+  /** A receiver acknowledges after this many bytes, … */
   peerAcknowledgeBytes: 256 * KIB,
+  /** … after this many frames, or when it receives a ping. */
   peerAcknowledgeFrames: 256,
+  /** How often pings are sent and timeouts are checked. */
   peerPingMs: 1000,
+  /** A connection ends after this time without a response. */
   peerSilenceMsMax: 5000,
+  /** The maximum time from dialing to the welcome. */
   peerHandshakeMsMax: 3000,
+  /** The maximum number of accepted calls without a hello. */
   peerHandshakesMax: 64,
+  /** The time before the first retry. It doubles with each failure … */
   peerBackoffMsMin: 50,
+  /** … up to this. */
   peerBackoffMsMax: 1000,
+  /** Failures to connect are logged as warnings after this time: a restart is shorter. */
   peerQuietMs: 3000,
+  /** The size of the pieces in which a snapshot is sent. */
   snapshotChunkBytes: LIMITS.snapshotChunkBytes,
+  /** The maximum number of bytes of a snapshot that are sent but not yet written by the receiver. */
   snapshotUnackedBytesMax: 4 * MIB,
+  /** A transfer ends after this time without progress. */
   snapshotStallMsMax: 10_000,
+  /** The maximum time from the last byte until the receiver has stored the snapshot. */
   snapshotFinishMsMax: 60_000,
 };
+
+export type PeerLimits = Readonly<Record<keyof typeof PEER_LIMITS, number>>;
 
 /** Writes a line to the log. */
 export type LogFunction = (
@@ -191,12 +166,8 @@ export function dial(
   },
 ): Dial {
   const client = clientOf(address, options);
-  const { path, requestSerialize, responseDeserialize } = PEER_SERVICE[method];
-  const call = client.makeBidiStreamRequest(
-    path,
-    requestSerialize,
-    responseDeserialize,
-  );
+  const { path } = PEER_SERVICE[method];
+  const call = client.makeBidiStreamRequest(path, itself, itself);
   // Each end of the call is also reported as its status. An "error" without a listener would throw.
   call.on("error", () => {});
   return {
@@ -221,12 +192,11 @@ export async function ask(
   },
 ): Promise<Buffer> {
   const client = clientOf(address, options);
-  const { path, requestSerialize, responseDeserialize } = PEER_SERVICE.Ask;
   const { promise, resolve, reject } = Promise.withResolvers<Buffer>();
   client.makeUnaryRequest(
-    path,
-    requestSerialize,
-    responseDeserialize,
+    PEER_SERVICE.Ask.path,
+    itself,
+    itself,
     request,
     { deadline: Date.now() + timeoutMs },
     (error, response) => {
@@ -234,11 +204,7 @@ export async function ask(
       else reject(errorOf(error!));
     },
   );
-  try {
-    return await promise;
-  } finally {
-    closeLater(client);
-  }
+  return await promise.finally(() => closeLater(client));
 }
 
 /**
@@ -251,11 +217,10 @@ function closeLater(client: grpc.Client): void {
 
 /** Options for a server with {@linkcode PEER_SERVICE}, in addition to the options for its clients. */
 export function messageOptions(limits: PeerLimits = PEER_LIMITS) {
+  const bytesMax = limits.peerFrameBytesMax + FRAME_SLACK_BYTES;
   return {
-    "grpc.max_receive_message_length": limits.peerFrameBytesMax +
-      FRAME_SLACK_BYTES,
-    "grpc.max_send_message_length": limits.peerFrameBytesMax +
-      FRAME_SLACK_BYTES,
+    "grpc.max_receive_message_length": bytesMax,
+    "grpc.max_send_message_length": bytesMax,
   };
 }
 

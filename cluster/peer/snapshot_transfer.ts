@@ -38,20 +38,11 @@ import {
 import { encodeForPeer, type SnapshotMessage } from "./frame.ts";
 import type { NodeId } from "./handshake.ts";
 import { dial, errorOf, type PeerLimits, refuse, toDkvError } from "./rpc.ts";
-import type { ServerCall } from "./inbound.ts";
+import type { IncomingSnapshot } from "../disk/snapshots.ts";
+import type { AcceptOptions, ServerCall } from "./inbound.ts";
 
 /** How much larger the encoded chunks in flight can be than their data. */
 const HEADERS_BYTES_MAX = 64 * 1024;
-
-/** The destination of an incoming snapshot. After `finish` or `abort`, no method is called. */
-export interface SnapshotSink {
-  /** Writes the next bytes. The sink may keep the view. */
-  write(bytes: Uint8Array): void | Promise<void>;
-  /** Makes the snapshot durable. By then, all bytes are written, and their checksum is correct. */
-  finish(): Promise<void>;
-  /** Removes everything written, because the transfer failed. Must not throw. */
-  abort(): void | Promise<void>;
-}
 
 /** A snapshot to send. */
 export interface SnapshotSource {
@@ -62,8 +53,6 @@ export interface SnapshotSource {
   readonly source: AsyncIterable<Uint8Array>;
   /** The size of the content. */
   readonly bytes: number;
-  /** Cancels the transfer. */
-  readonly signal?: AbortSignal;
 }
 
 /** Where to send a snapshot, and how. */
@@ -72,6 +61,8 @@ export interface SendOptions {
   readonly limits: PeerLimits;
   readonly credentials: grpc.ChannelCredentials;
   readonly hello: Hello;
+  /** Cancels the transfer. */
+  readonly signal: AbortSignal;
   /** A reason to refuse the node that responded, or null. */
   readonly refusalOf: (welcome: Hello) => string | null;
 }
@@ -109,29 +100,23 @@ class SnapshotSender {
   #sentBytes = 0;
   /** How many bytes the receiver has written, according to its last reply. */
   #writtenBytes = 0;
-  readonly #abort = () =>
-    this.#failure.reject(
-      new DkvError("CANCELLED", "Sending the snapshot was canceled"),
-    );
 
   constructor(snapshot: SnapshotSource, options: SendOptions) {
     this.#snapshot = snapshot;
     this.#options = options;
     this.#failure.promise.catch(() => {});
-    const { address, limits, credentials } = options;
-    this.#dial = dial(address, {
-      method: "InstallSnapshot",
-      limits,
-      credentials,
-    });
+    const method = "InstallSnapshot";
+    this.#dial = dial(options.address, { ...options, method });
     const { call } = this.#dial;
     call.on("data", (bytes: Buffer) => this.#receive(bytes));
     call.on("status", (status: grpc.StatusObject) => {
       this.#ended.resolve();
       this.#failure.reject(errorOf(status));
     });
-    snapshot.signal?.addEventListener("abort", this.#abort);
-    if (snapshot.signal?.aborted) this.#abort();
+    options.signal.onabort = () =>
+      this.#failure.reject(
+        new DkvError("CANCELLED", "Sending the snapshot was canceled"),
+      );
   }
 
   async run(): Promise<void> {
@@ -169,7 +154,6 @@ class SnapshotSender {
 
   /** Ends the call. Resolves when gRPC reports its end. */
   async close(): Promise<void> {
-    this.#snapshot.signal?.removeEventListener("abort", this.#abort);
     this.#dial.close();
     await this.#ended.promise;
   }
@@ -250,20 +234,13 @@ class SnapshotSender {
 }
 
 /** How to make a {@linkcode SnapshotReceiver}. */
-export interface SnapshotReceiverOptions {
-  readonly limits: PeerLimits;
-  readonly hello: () => Hello;
-  /** A reason to refuse the sender, or null. */
-  readonly refusalOf: (hello: Hello) => string | null;
+export interface SnapshotReceiverOptions extends AcceptOptions {
   /**
    * Called when the sender has been accepted. An earlier transfer from the same node must end now.
    */
   readonly onOpen: (receiver: SnapshotReceiver, nodeId: NodeId) => void;
   /** Opens the destination. Throws to refuse the snapshot. */
-  readonly sink: (
-    nodeId: NodeId,
-    snapshot: { group: string; meta: SnapshotMeta; bytes: number },
-  ) => SnapshotSink;
+  readonly sink: (group: string, meta: SnapshotMeta) => IncomingSnapshot;
   /** Delivers the snapshot's message. Called once the snapshot is stored. */
   readonly onDelivered: (from: Hello, envelope: Envelope) => void;
   /**
@@ -284,7 +261,7 @@ export class SnapshotReceiver {
   #draining = false;
   #header: SnapshotHeader | null = null;
   /** Null before the header, and after the sink has finished or was aborted. */
-  #sink: SnapshotSink | null = null;
+  #sink: IncomingSnapshot | null = null;
   #receivedBytes = 0;
   /** True while the sink stores the complete snapshot. There is no time limit for this here. */
   #finishing = false;
@@ -387,7 +364,7 @@ export class SnapshotReceiver {
 
   #open(header: SnapshotHeader): void {
     const { hello, refusalOf, onOpen, sink } = this.#options;
-    const { group, message, bytes } = header;
+    const { group, message } = header;
     if (message.type !== "snapshot") {
       throw new DkvError(
         "MALFORMED",
@@ -399,14 +376,12 @@ export class SnapshotReceiver {
     const refusal = refusalOf(header.hello);
     if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
     onOpen(this, nodeId);
-    this.#sink = sink(nodeId, { group, meta: message.meta, bytes });
+    this.#sink = sink(group, message.meta);
     this.#header = header;
     this.#write({ ...hello(), type: "welcome" });
   }
 
-  async #take(
-    { offset, data }: SnapshotData,
-  ): Promise<void> {
+  async #take({ offset, data }: SnapshotData): Promise<void> {
     const bytes = this.#header?.bytes ?? 0;
     if (offset !== this.#receivedBytes || offset + data.length > bytes) {
       throw new DkvError(

@@ -4,23 +4,14 @@ import { assertEquals } from "@std/assert";
 import type { Group } from "../../cluster/group/group.ts";
 import { Moves } from "../../cluster/moves.ts";
 import type { ReadCallback } from "../../cluster/group/pending_reads.ts";
-import type { GroupPlacement } from "../../store/catalogue.ts";
 
 const HOST = "node1";
-
-function placement(id: string): GroupPlacement {
-  const replicas = [{ id: "node1/1", host: HOST }];
-  return {
-    ...{ id, database: "d", founders: replicas, replicas },
-    ...{ former: [], incoming: "", epoch: 1 },
-  };
-}
 
 /** A node that leads a group which node2 should lead. */
 function leadingNode() {
   const replicas = ["node2", HOST].map((host) => ({ id: `${host}/1`, host }));
-  const wanted = { ...placement("g1"), replicas };
-  const catalogue = { epoch: 1, group: () => wanted, groupsOf: () => [wanted] };
+  const wanted = { replicas, former: [], incoming: "" };
+  const catalogue = { epoch: 1, group: () => wanted };
   const changes: unknown[] = [];
   const reads: ReadCallback[] = [];
   const voters = replicas.map(({ id }) => id);

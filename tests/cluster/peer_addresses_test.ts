@@ -2,6 +2,7 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { JoinRequest } from "../../cluster/group/join.ts";
+import { newIdentity } from "../../cluster/peer/identity.ts";
 import { PeerAddresses } from "../../cluster/peer_addresses.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
 import {
@@ -10,6 +11,7 @@ import {
   simpleConfiguration,
 } from "../../replicate/members.ts";
 import type { Configuration } from "../../replicate/message.ts";
+import { helloOf } from "../peer/test_peer.ts";
 
 const FILE = ["node1", "node2", "node3", "node9"].map((id) => ({
   id,
@@ -30,74 +32,45 @@ const INVITING = changeConfiguration(THREE, {
 });
 
 function hello(nodeId: string, changes: Partial<Hello> = {}): Hello {
-  return {
-    protocolVersion: 1,
-    clusterName: "dkv",
-    fingerprint: "",
-    clusterId: "c",
-    nodeId,
-    memberId: `${nodeId}/7f3a`,
-    incarnation: "7f3a",
-    softwareVersion: "",
-    address: "127.0.0.1:4",
-    position: 0,
-    ...changes,
-  };
+  const joined = { clusterId: "c", memberId: `${nodeId}/7f3a` };
+  return helloOf(nodeId, { ...joined, address: "127.0.0.1:4", ...changes });
 }
 
 /** The addresses as node1 knows them. */
 class Fixture {
   readonly addresses: PeerAddresses;
   readonly forbidden = new Set<string>();
-  readonly connected = new Set<string>();
   readonly draining = new Set<string>();
   readonly joining: JoinRequest[] = [];
   readonly logged: string[] = [];
-  leader: string | null = "node2";
-  #inForce: Configuration;
-  #applied: Configuration;
+  readonly group = {
+    core: {
+      role: "leader" as const,
+      leader: "node2" as string | null,
+      configuration: THREE,
+    },
+    configuration: THREE,
+    store: {
+      state: { clusterId: "c" },
+      catalogue: { isDraining: (nodeId: string) => this.draining.has(nodeId) },
+    },
+    join: (request: JoinRequest) => void this.joining.push(request),
+  };
 
   constructor(inForce: Configuration = THREE) {
-    this.#inForce = inForce;
-    this.#applied = inForce;
+    this.change(inForce);
     const log = (text: string) => void this.logged.push(text);
-    const inForceNow = () => this.#inForce;
-    const appliedNow = () => this.#applied;
-    const leaderNow = () => this.leader;
+    const empty = newIdentity(
+      { cluster: "dkv", founders: [], nodeId: "node1" },
+      "aa",
+    );
     this.addresses = new PeerAddresses({
       config: CONFIG,
-      identity: {
-        format: 1,
-        cluster: "dkv",
-        fingerprint: "",
-        founders: [],
-        nodeId: "node1",
-        memberId: "node1",
-        incarnation: "aa",
-        hasSeenData: false,
-      },
+      identity: { ...empty, memberId: "node1" },
       directory: "data/node1",
       known: { refusalOf: () => null, remember: () => {} },
-      isConnected: (nodeId) => this.connected.has(nodeId),
-      group: {
-        core: {
-          role: "leader",
-          get leader() {
-            return leaderNow();
-          },
-          get configuration() {
-            return inForceNow();
-          },
-        },
-        get configuration() {
-          return appliedNow();
-        },
-        store: {
-          state: { clusterId: "c" },
-          catalogue: { isDraining: (nodeId) => this.draining.has(nodeId) },
-        },
-        join: (request) => void this.joining.push(request),
-      },
+      isConnected: () => false,
+      group: this.group,
       logger: { warn: log, error: log },
       onReturn: (nodeId) => void this.draining.delete(nodeId),
       mayReach: (address) => !this.forbidden.has(address),
@@ -105,8 +78,8 @@ class Fixture {
   }
 
   change(inForce: Configuration, applied: Configuration = inForce): void {
-    this.#inForce = inForce;
-    this.#applied = applied;
+    this.group.core.configuration = inForce;
+    this.group.configuration = applied;
   }
 
   /** The last digit of each node's port. */
@@ -239,7 +212,7 @@ Deno.test("peer addresses: only a node that joins from the invited address may c
 Deno.test("peer addresses: without a leader, an unknown member of the cluster may connect", () => {
   const fixture = new Fixture();
   const { addresses } = fixture;
-  fixture.leader = null;
+  fixture.group.core.leader = null;
   assert(addresses.mayJoin(hello("node4")));
   assert(!addresses.mayJoin(hello("node4", { memberId: "node4" })));
   assert(!addresses.mayJoin(hello("node4", { clusterId: "" })));

@@ -3,13 +3,13 @@
 import { SYSTEM_CLOCK } from "../../base/clock.ts";
 import type { FinalDecision } from "../../cluster/bootstrap.ts";
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import { Buffer } from "node:buffer";
 import { parseConfig } from "../../base/config.ts";
-import { encodeFrame, PROTOCOL_VERSION } from "../../cluster/peer/frame.ts";
+import { encodeFrame } from "../../cluster/peer/frame.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { needs, NODE_NEEDS, type TempDir, tempDir } from "../harness/needs.ts";
+import { helloOf } from "../peer/test_peer.ts";
 
 const IDS = ["node1", "node2", "node3"];
 
@@ -73,21 +73,8 @@ needs(
     await using dir = await tempDir();
     const addresses = freeAddresses(IDS.length);
     const start = (id: string) => startNode(id, { dir, addresses });
-    const request = Buffer.from(
-      encodeFrame({
-        type: "hello",
-        protocolVersion: PROTOCOL_VERSION,
-        clusterName: "c",
-        fingerprint: "f",
-        clusterId: "",
-        nodeId: "node2",
-        memberId: "",
-        incarnation: "false",
-        softwareVersion: "0",
-        address: "127.0.0.1:1",
-        position: 0,
-      }),
-    );
+    const hello = helloOf("node2", { clusterName: "c", memberId: "" });
+    const request = encodeFrame({ ...hello, type: "hello" });
     const credentials = grpc.credentials.createInsecure();
     const limits = PEER_LIMITS;
     const claim = () =>

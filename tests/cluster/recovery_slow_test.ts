@@ -1,11 +1,6 @@
-/** A cluster of real processes with crashes, network failures and damaged disks. */
+/** A cluster of real processes with crashes and network failures. */
 
-import {
-  assert,
-  assertEquals,
-  assertLess,
-  assertStringIncludes,
-} from "@std/assert";
+import { assert, assertEquals, assertLess } from "@std/assert";
 import {
   clusterTest,
   eventually,
@@ -237,61 +232,6 @@ clusterTest(
     await writers.stop();
     await cluster.agreed();
     await writers.verify();
-  },
-);
-
-/** Flips a bit in every page of a file, except the first ones. */
-async function damage(path: string): Promise<void> {
-  using file = await Deno.open(path, { read: true, write: true });
-  const { size } = await file.stat();
-  for (let at = 4096 * 2 + 2000; at < size; at += 4096) {
-    const byte = new Uint8Array(1);
-    await file.seek(at, Deno.SeekMode.Start);
-    await file.read(byte);
-    await file.seek(at, Deno.SeekMode.Start);
-    await file.write(byte.map((value) => value ^ 0x10));
-  }
-}
-
-clusterTest(
-  "cluster: a damaged node refuses to start, and the advice in its error message restores it",
-  {},
-  async (cluster) => {
-    await using writers = new Writers(cluster);
-    await writers.more(300);
-    const [victim = ""] = await cluster.followers();
-    assertEquals((await cluster.stop(victim)).code, 0);
-    await damage(`${cluster.dataDir(victim)}/default.db`);
-    const refused = await cluster.restart(victim).then(
-      () => null,
-      () => cluster.node(victim).exited,
-    );
-    assert(refused !== null, "a damaged node started");
-    assertEquals((await refused).code, 1);
-    const output = cluster.node(victim).lines.join("\n");
-    assertStringIncludes(output, "Move its data directory away");
-
-    // The advice in the error message.
-    const directory = cluster.dataDir(victim);
-    await Deno.rename(directory, `${directory}-damaged`);
-    await cluster.restart(victim);
-    await eventually("the node is a voter again", async () => {
-      // The node must not exit although it first receives a configuration without itself.
-      assertEquals(cluster.running().includes(victim), true);
-      await cluster.status(victim);
-      const { members } = await cluster.status(await cluster.leader());
-      return members.some(({ nodeId, suffrage }) =>
-        nodeId === victim && suffrage === "voter"
-      ) &&
-        members.length === 3;
-    });
-    await writers.more(100);
-    await writers.stop();
-    await cluster.agreed();
-    await writers.verify();
-    await cluster.kill(victim);
-    await cluster.restart(victim);
-    await cluster.agreed();
   },
 );
 

@@ -47,6 +47,7 @@ function report(
     learners: [],
     configurationIndex: 0,
     hasLeader: false,
+    joinRefusal: "",
     position: 0,
     ...changes,
   };

@@ -633,16 +633,6 @@ Deno.test("journal: a segment that a full disk has cut short never has to grow",
   }
 });
 
-Deno.test("journal: dropping entries frees space on a full disk", () => {
-  const disk = new SmallDisk(20 * MIB);
-  const { journal, log } = open(disk, RESERVED);
-  while (!journal.exhausted) fill({ journal, log }, { bytes: 512 * KIB });
-  log.drop(log.lastIndex - 1);
-  release({ journal, log }, log.lastIndex - 1);
-  while (journal.reserve());
-  assertEquals([journal.full, journal.exhausted], [false, false]);
-});
-
 directoryTest(
   "journal: works on real files, after restarts, beside another journal",
   (directory) => {

@@ -13,6 +13,7 @@ import { plain } from "../harness/bytes.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
 import { eventually } from "../harness/cluster.ts";
 import { directoryTest } from "../harness/needs.ts";
+import { versionAt } from "./sqlite_rows.ts";
 import { TestStorage } from "./storage.ts";
 
 const BOOTSTRAP = simpleConfiguration(["a", "b", "c"]);
@@ -31,56 +32,9 @@ function batch(index: number, term = 1, text = `entry ${index}`): Entry {
   return { index, term, type: "batch", data: new TextEncoder().encode(text) };
 }
 
-function positionsOf(disk: TestStorage, from = 0, limit = 100): number[] {
-  return disk.rows.scanVersions(from, limit).map(({ position }) => position);
+function versionRow(position: number): VersionRow {
+  return versionAt(position, new TextEncoder().encode(`value ${position}`));
 }
-
-function versionRow(position: number, value = `value ${position}`): VersionRow {
-  const isDelete = position % 5 === 0;
-  return {
-    position,
-    revision: position,
-    key: `key\xff${position}`,
-    type: isDelete ? "delete" : "put",
-    createRevision: isDelete ? 0 : position,
-    version: isDelete ? 0 : 1,
-    lease: position % 2 === 0 && !isDelete ? 2n ** 63n - 1n : 0n,
-    value: new TextEncoder().encode(isDelete ? "" : value),
-  };
-}
-
-Deno.test("ReplicaStorage: keeps entries of every type, with their terms", () => {
-  const disk = open();
-  const entries: Entry[] = [
-    { index: 1, term: 1, type: "empty" },
-    batch(2),
-    {
-      index: 3,
-      term: 2,
-      type: "configuration",
-      configuration: { ...BOOTSTRAP, learners: ["d"] },
-    },
-  ];
-  disk.appendEntries(entries, null);
-  assertEquals([disk.firstIndex, disk.lastIndex], [1, 3]);
-  assertEquals([0, 1, 2, 3].map((index) => disk.term(index)), [0, 1, 1, 2]);
-  assertEquals(plain(disk.entries(1, 4, Infinity)), plain(entries));
-  assertEquals(disk.entries(2, 4, 1).length, 1, "at least one entry");
-});
-
-Deno.test("ReplicaStorage: discards on reopen what was not committed", () => {
-  let disk = open();
-  disk.appendEntries([batch(1)], null);
-  disk.saveHardState({ term: 3, vote: "b", commit: 0 });
-  disk.commit();
-  disk.appendEntries([batch(2)], null);
-  disk.saveHardState({ term: 4, vote: null, commit: 1 });
-  disk.rows.appendVersion(versionRow(1));
-  disk = disk.restart();
-  assertEquals(disk.lastIndex, 1);
-  assertEquals(disk.hardState, { term: 3, vote: "b", commit: 0 });
-  assertEquals(disk.rows.scanVersions(0, 10), []);
-});
 
 Deno.test("ReplicaStorage: makes log, term and vote durable with a sync, and rows with a commit", () => {
   let disk = open();
@@ -109,7 +63,7 @@ Deno.test("ReplicaStorage: makes log, term and vote durable with a sync, and row
     assertEquals([disk.firstIndex, disk.lastIndex], [1, 3]);
     assertEquals(disk.entries(1, 4, Infinity).length, 3);
     assertEquals(disk.storeState.appliedIndex, 1);
-    assertEquals(positionsOf(disk), [1]);
+    assertEquals(disk.rows.scanVersions(0, 9).length, 1);
     // This commit covers the frames that so far only the journal had.
     disk.saveStoreState({ ...applied(1), revision: 7 + starts });
     disk.commit();
@@ -144,32 +98,10 @@ Deno.test("ReplicaStorage: commits its rows after enough bytes of the log", () =
   assert(!disk.isCommitOverdue);
 });
 
-Deno.test("ReplicaStorage: returns every appended version at once, and keeps all of them", () => {
-  // Around the sizes at which versions are flushed.
-  for (const count of [1, 3, 4, 15, 16, 17, 37]) {
-    const positions = Array.from({ length: count }, (_, at) => at + 1);
-    const fill = (disk: TestStorage) => {
-      for (const position of positions) {
-        disk.rows.appendVersion(versionRow(position));
-      }
-      return disk;
-    };
-    assertEquals(positionsOf(fill(open())), positions);
-    assertEquals(fill(open()).rows.readVersion(count), versionRow(count));
-    const thinned = fill(open());
-    thinned.rows.removeVersions([count]);
-    assertEquals(positionsOf(thinned), positions.slice(0, -1));
-    const committed = fill(open());
-    committed.commit();
-    committed.rows.appendVersion(versionRow(count + 1));
-    committed.rows.rollback();
-    assertEquals(positionsOf(committed), positions);
-  }
-});
-
 Deno.test("ReplicaStorage: truncates a conflicting tail, but never an applied entry", () => {
   const disk = open();
   disk.appendEntries([batch(1), batch(2), batch(3)], null);
+  assertEquals(disk.entries(2, 4, 1).length, 1, "at least one entry");
   disk.appendEntries([batch(2, 2, "other")], 2);
   assertEquals([disk.lastIndex, disk.term(2)], [2, 2]);
   disk.saveStoreState({ ...EMPTY_STATE, appliedIndex: 2, appliedTerm: 2 });
@@ -208,22 +140,8 @@ Deno.test("ReplicaStorage: drops a prefix of the log and still returns the term 
   );
 });
 
-Deno.test("ReplicaStorage: returns rows unchanged, including 63-bit leases and all byte values", () => {
+Deno.test("ReplicaStorage: returns leases, sessions, users and the catalogue unchanged", () => {
   let disk = open();
-  const rows = [1, 2, 3, 4, 5].map((position) => versionRow(position));
-  for (const row of rows) disk.rows.appendVersion(row);
-  disk.commit();
-  const read = rows.map(({ position }) => disk.rows.readVersion(position));
-  assertEquals(plain(read), plain(rows));
-  assertEquals(positionsOf(disk, 3, 2), [3, 4]);
-  disk.rows.removeVersions([2, 3]);
-  assertEquals(positionsOf(disk), [1, 4, 5]);
-  assertThrows(
-    () => disk.rows.readVersion(3),
-    DkvError,
-    "the version at position 3 is missing",
-  );
-
   const lease = { ttlMs: 5000, deadlineMs: 9000 };
   const leases = [
     { ...lease, lease: 2n ** 62n },
@@ -477,44 +395,6 @@ directoryTest(
     again.close();
   },
 );
-
-Deno.test("ReplicaStorage: copies the committed rows, and installs a copy with its own term and vote", () => {
-  const leader = open();
-  leader.appendEntries([batch(1), batch(2, 2)], null);
-  leader.rows.appendVersion(versionRow(1));
-  leader.saveStoreState({ ...EMPTY_STATE, appliedIndex: 2, appliedTerm: 2 });
-  leader.saveHardState({ term: 2, vote: "a", commit: 2 });
-  assertThrows(() => leader.copy(), AssertionError);
-  leader.commit();
-  const image = leader.copy();
-  leader.appendEntries([batch(3, 2)], null);
-
-  let follower = open();
-  follower.saveHardState({ term: 5, vote: "c", commit: 0 });
-  const meta = { index: 2, term: 2, configuration: BOOTSTRAP };
-  assertThrows(
-    () => follower.installCopy(image, { ...meta, index: 3 }),
-    DkvError,
-    "but index 3 of term 2",
-  );
-  follower.installCopy(image, meta);
-  follower = follower.restart();
-  assertEquals([follower.firstIndex, follower.lastIndex], [3, 2]);
-  assertEquals(follower.hardState, { term: 5, vote: "c", commit: 2 });
-  assertEquals(follower.rows.readVersion(1), versionRow(1));
-  follower.appendEntries([batch(3, 5)], null);
-  follower.commit();
-  assertEquals(
-    new TestStorage({
-      path: ":memory:",
-      bootstrap: BOOTSTRAP,
-      image,
-      isCopy: true,
-    })
-      .storeState.appliedIndex,
-    2,
-  );
-});
 
 Deno.test("ReplicaStorage: a flipped bit in the name or type of a value is reported as damage", () => {
   const rows = new SqliteRows({ path: ":memory:" });

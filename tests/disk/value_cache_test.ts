@@ -4,6 +4,7 @@ import {
   type CachedValues,
   ValueCache,
 } from "../../cluster/disk/value_cache.ts";
+import { versionAt } from "./sqlite_rows.ts";
 
 const value = new Uint8Array(1000);
 
@@ -40,11 +41,7 @@ Deno.test("value cache: replicas and reused positions get their own values", () 
   for (let byte = 0; byte < 4; byte++) {
     const rows = files[byte % 2]!;
     rows.rollback();
-    rows.appendVersion({
-      ...{ position: 1, revision: 2, createRevision: 2, version: 1 },
-      ...{ type: "put", key: "a", lease: 0n } as const,
-      value: Uint8Array.of(byte),
-    });
+    rows.appendVersion(versionAt(1, Uint8Array.of(byte)));
     for (let read = 0; read < 3; read++) {
       assertEquals([...rows.readValues([1])[0]!], [byte]);
     }

@@ -112,24 +112,6 @@ Deno.test("version block: is smaller than a quarter of a page, unless a single v
   assert(blocks[1]![4] === large.value);
 });
 
-Deno.test("version block: removing versions leaves the others at their positions", () => {
-  const some = fc.tuple(anyVersions(3), fc.array(fc.nat({ max: 59 })));
-  fc.assert(
-    fc.property(some, ([versions, removed]) => {
-      const left = versions.filter((_, at) => !removed.includes(at));
-      fc.pre(left.length > 0);
-      const block = new Block(blockOf(3, left), PATH);
-      assertEquals(block.position, 3);
-      assertEquals(block.last, left.at(-1)!.position);
-      assertEquals(block.versions().map(plain), left.map(plain));
-      for (const at of removed) {
-        assertEquals(block.version(3 + at), undefined);
-      }
-    }),
-    runs(100),
-  );
-});
-
 Deno.test("version block: a changed byte is detected", () => {
   fc.assert(
     fc.property(

@@ -89,20 +89,14 @@ Deno.test("row removal: counts the rows that transactions wrote, not the transac
   assertEquals(store.slices, [125]);
 });
 
-Deno.test("row removal: continues when no key is left", () => {
-  const store = new FakeStore();
-  store.metrics.keys = 0;
-  store.state = { ...store.state, physicalPosition: 7 };
-  tick(new RowRemoval(), store);
-  assertEquals(store.slices, [125]);
-});
-
-Deno.test("row removal: finishes what it has begun, and can be forced to begin", () => {
+Deno.test("row removal: finishes what it has begun even if no key is left, and can be forced to begin", () => {
   const store = new FakeStore();
   const removal = new RowRemoval();
   store.state = { ...store.state, physicalPosition: 7 };
+  store.metrics.keys = 0;
   tick(removal, store);
   assertEquals(store.slices, [125]);
+  store.metrics.keys = 100;
   store.state = new FakeStore().state;
   store.compact(1);
   tick(removal, store);

@@ -22,7 +22,7 @@ import { messageBytes } from "../../cluster/peer/frame.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
 import type { Result } from "../../store/result.ts";
-import { statusOf } from "../../cluster/status.ts";
+import { memberStatus } from "../../cluster/status.ts";
 
 const MEMBERS = ["n1", "n2", "n3"] as const;
 const TICKS_MAX = 400;
@@ -286,14 +286,6 @@ function elected(world = new World()) {
 function mayQuiesce(settings: Partial<Settings> = {}) {
   return elected(new World(settings, [], { mayQuiesce: true }));
 }
-
-Deno.test("group: any replica accepts writes, and responds when it has applied them", () => {
-  const { world, leader } = elected();
-  for (const [at, group] of [leader, ...world.followers].entries()) {
-    assertEquals(world.write(group, "a").outcome, "done");
-    assertEquals(group.store.get("a", 0)?.version, at + 1);
-  }
-});
 
 Deno.test("group: the writes of a turn share a log entry", () => {
   const { world, leader, follower } = elected();
@@ -857,24 +849,9 @@ Deno.test("group: a follower that returns gets all entries that it lacks", () =>
 
 Deno.test("group: the status names a member that no longer responds, although its connection is open", () => {
   const { world, leader, follower } = elected();
-  const silent = () => {
-    const status = statusOf({
-      config: { cluster: "c", nodes: [] },
-      identity: { memberId: leader.member },
-      group: leader,
-      isConnected: () => true,
-      diskBytes: 0,
-      uptimeMs: 0,
-      writeRefusal: null,
-      certificateWarning: "",
-      weakest: null,
-      isReplicated: false,
-      diskWarning: "",
-      readiness: { isReady: true, reason: "" },
-    });
-    return status.members.filter(({ connected }) => !connected)
+  const silent = () =>
+    memberStatus(leader, [], () => true).filter(({ connected }) => !connected)
       .map(({ memberId }) => memberId);
-  };
   assertEquals(silent(), []);
   world.dead.add(follower.member);
   world.tick(defaultSettings().electionTicksMin);

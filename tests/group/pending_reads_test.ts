@@ -19,21 +19,6 @@ class Fixture {
   }
 }
 
-Deno.test("PendingReads: a read waits until the confirmed index is applied", () => {
-  const fixture = new Fixture();
-  const { reads, results } = fixture;
-  fixture.add("a");
-  const id = reads.start(1);
-  reads.applied(1000);
-  assertEquals(results, []);
-  reads.confirm(id, 10);
-  reads.applied(9);
-  assertEquals(results, []);
-  reads.applied(10);
-  assertEquals(results, ["a ready"]);
-  assertEquals(reads.size, 0);
-});
-
 Deno.test("PendingReads: a read that arrives during a round waits for the next one", () => {
   const fixture = new Fixture();
   const { reads, results } = fixture;

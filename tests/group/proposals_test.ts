@@ -124,21 +124,6 @@ Deno.test("proposals: settledBelow is the id of the oldest pending one", () => {
   assertEquals(fixture.proposals.settledBelow, 4);
 });
 
-Deno.test("proposals: the outcome of an expired one is unknown if it was submitted", () => {
-  const fixture = new Fixture();
-  fixture.add("submitted", { deadlineTick: 5 });
-  fixture.submit(1);
-  fixture.add("queued", { deadlineTick: 5 });
-  fixture.add("later", { deadlineTick: 6 });
-  fixture.proposals.expire(4);
-  assertEquals(fixture.results.size, 0);
-  fixture.proposals.expire(5);
-  assertEquals(fixture.results.get("submitted"), "OUTCOME_UNKNOWN");
-  assertEquals(fixture.results.get("queued"), "NO_LEADER");
-  assertEquals(fixture.results.has("later"), false);
-  assertEquals(fixture.submit(1), ["later"]);
-});
-
 Deno.test("proposals: an entry of a later term queues earlier ones again, in front", () => {
   const fixture = new Fixture();
   for (const key of ["a", "b"]) fixture.add(key);

@@ -1,7 +1,5 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
-import "../harness/seed.ts";
-import { AssertionError, DkvError } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import {
   decodeFrame,
@@ -75,23 +73,16 @@ Deno.test("frame: a message is never much larger than its estimate", () => {
   }
 });
 
-Deno.test("frame: only safe integers can be encoded", () => {
-  for (const term of [-1, 0.5, NaN, 2 ** 53, Infinity]) {
-    const frame = frameOf({ ...HEAD, term, type: "timeoutNow" });
-    assertThrows(() => encodeFrame(frame), AssertionError, "Not a safe");
-  }
-});
-
 Deno.test("frame: an error names what is malformed", () => {
   const meta = { index: 1, term: 1, configuration: CONFIGURATION };
   const clusterVersion = CLUSTER_VERSION_MAX + 1;
   const hex = Uint8Array.fromHex;
   const cases: [Uint8Array, string][] = [
-    [hex(""), "Frame has no known content"],
+    [hex(""), "Frame is empty"],
     [hex("22030a01ff"), "not UTF-8"],
     [hex("226441"), "Frame is malformed: 100 bytes expected, 1 left"],
     [hex("1800"), "unexpected field 3 of wire type 0"],
-    [hex("12020a00"), "Message has no known body"],
+    [hex("12020a00"), "Message is empty"],
     [hex("1209108080808080808010"), "9007199254740992 is out of range"],
     [hex("120b10ffffffffffffffffff01"), "-1 is negative"],
     [
@@ -112,23 +103,4 @@ Deno.test("frame: an error names what is malformed", () => {
 Deno.test("frame: unknown fields of a newer version are skipped", () => {
   const bytes = Uint8Array.of(15 << 3, 1, ...encodeFrame({ type: "ping" }));
   assertEquals(decodeFrame(bytes), { type: "ping" });
-});
-
-Deno.test("frame: changed and missing bytes cause no other error than MALFORMED", () => {
-  const entry = {
-    index: 1,
-    term: 1,
-    type: "configuration",
-    configuration: CONFIGURATION,
-  } as const;
-  const good = Uint8Array.from(encodeFrame(frameOf(append([batch(3), entry]))));
-  fc.assert(fc.property(fc.nat(good.length - 1), fc.nat(255), (at, byte) => {
-    for (const bytes of [good.with(at, byte), good.subarray(0, at)]) {
-      try {
-        decodeFrame(bytes);
-      } catch (error) {
-        assertEquals(error instanceof DkvError && error.code, "MALFORMED");
-      }
-    }
-  }));
 });

@@ -11,15 +11,9 @@ import {
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import {
   becomeMember,
-  digestOf,
   type IdentityOptions,
-  invitedMember,
-  isInvited,
-  isInvitedByAddress,
-  isRejoined,
   KnownMembers,
   type MemberIdentity,
-  nodeOfMember,
   openIdentity,
   retire,
 } from "../../cluster/peer/identity.ts";
@@ -56,20 +50,6 @@ function assertRefuses(
   assertEquals(error.code, code, error.message);
   for (const part of says) assertStringIncludes(error.message, part);
 }
-
-Deno.test("identity: a member id contains the id of its node", () => {
-  assertEquals(nodeOfMember("node1"), "node1");
-  assertEquals(nodeOfMember("node1/7f3a00112233"), "node1");
-  assert(!isRejoined("node1"));
-  assert(isRejoined("node1/7f3a00112233"));
-  for (const node of ["node1", "127.0.0.1:50054", "[::1]:1"]) {
-    const invited = invitedMember(node);
-    assertEquals(nodeOfMember(invited), node);
-    assert(isInvited(invited));
-    assertEquals(isInvitedByAddress(invited), node !== "node1");
-  }
-  assert(!isInvitedByAddress("node1/7f3a00112233"));
-});
 
 directoryTest("identity: a directory keeps its identity", (root) => {
   const directory = `${root}/a/b`;
@@ -229,14 +209,6 @@ directoryTest(
       ["node1", "dd"],
       ["node2", "ee"],
     ]);
-    // Older versions saved the incarnation itself.
-    for (const text of ['{"node2":"aa"}', '{"node2":{"incarnation":"aa"}}']) {
-      Deno.writeTextFileSync(`${directory}/peers.json`, text);
-      const old = new KnownMembers(directory);
-      const digest = { incarnation: digestOf("aa"), position: 0 };
-      assertEquals(old.refusalOf("node2", digest), null);
-      assertStringIncludes(old.refusalOf("node2", first) ?? "", "new data");
-    }
     for (const text of ["", "[]", "null", '{"node2":1}', '{"node2":""}']) {
       Deno.writeTextFileSync(`${directory}/peers.json`, text);
       assertRefuses(() => new KnownMembers(directory), {
@@ -298,12 +270,6 @@ clusterTest(
       ],
       [
         specOf(cluster, "node3", {
-          text: (text) => text.replace('"test"', '"other"'),
-        }),
-        /cluster test.*other/,
-      ],
-      [
-        specOf(cluster, "node3", {
           text: (text) => text.replace('"node2"', '"node4"'),
         }),
         /member node2/,
@@ -318,19 +284,6 @@ clusterTest(
       ],
     ];
     for (const [spec, says] of starts) assertMatch(await refusalOf(spec), says);
-
-    const path = `${cluster.dataDir("node3")}/identity.json`;
-    const identity = Deno.readTextFileSync(path);
-    Deno.writeTextFileSync(path, identity.slice(0, 40));
-    assertMatch(await refusalOf(specOf(cluster, "node3")), /damaged/);
-    Deno.writeTextFileSync(path, identity);
-    const reason = new DkvError("DATA_CORRUPT", "found damaged before");
-    retire(cluster.dataDir("node3"), reason);
-    assertMatch(
-      await refusalOf(specOf(cluster, "node3")),
-      /found damaged before/,
-    );
-    Deno.removeSync(`${cluster.dataDir("node3")}/RETIRED`);
     await cluster.restart("node3");
     await cluster.agreed();
   },

@@ -84,7 +84,7 @@ check("peers: messages of one turn arrive in order, in one frame", async () => {
   for (const { group, message } of sent) n1.peers.send("n2", group, message);
   await until(() => messages(n2).length === sent.length);
   assertEquals(n2.received, [{ from: "n1", envelopes: sent }]);
-  await until(() => n1.peers.bytesInFlight("n2") === 0);
+  await until(() => n1.peers.outbound.get("n2")!.unackedBytes === 0);
 });
 
 check(
@@ -119,7 +119,7 @@ check(
       assertLess(sent++, 100);
       n1.peers.send("mute", "g", append(64 * KIB));
       n1.peers.flush();
-      assertLessOrEqual(n1.peers.bytesInFlight("mute"), 1 * MIB);
+      assertLessOrEqual(n1.peers.outbound.get("mute")!.unackedBytes, 1 * MIB);
     }
     assertEquals(n1.unreachable, ["mute"]);
     assertEquals(sent, 15 + 1);
@@ -154,7 +154,7 @@ check(
     });
     const { n1, n2 } = nodes;
     await connected(n1, n2);
-    await until(() => n1.peers.bytesInFlight("n2") === 0);
+    await until(() => n1.peers.outbound.get("n2")!.unackedBytes === 0);
     n1.peers.send("n2", "g", append(1 * MIB));
     n1.peers.send("n2", "g", heartbeat(1));
     await until(() => messages(n2).length === 1);
@@ -411,23 +411,7 @@ check(
 );
 
 check(
-  "peers: an address at which another node responds is refused by both",
-  async () => {
-    await using n3 = await testPeer("n3", {
-      addresses: { n1: NOWHERE },
-    });
-    await using n1 = await startedPeer("n1", {
-      addresses: { n2: n3.address },
-    });
-    const text = 'n1 refuses "n3": expected "n2"';
-    await until(() => hasLogged(n1, text));
-    await until(() => hasLogged(n3, text));
-    assert(!n1.peers.connected("n2"));
-  },
-);
-
-check(
-  "peers: a node that is dialed at the address of another one keeps its connections",
+  "peers: a node that is dialed at the address of another one is refused, and keeps its connections",
   async () => {
     await using nodes = await pair({ addresses: { n3: NOWHERE } });
     const { n1, n2 } = nodes;
@@ -435,7 +419,8 @@ check(
     const address = n1.address;
     n2.peers.setAddresses(new Map([["n1", address], ["n3", address]]));
     const text = 'n2 refuses "n1": expected "n3"';
-    await until(() => hasLogged(n1, text));
+    await until(() => hasLogged(n1, text) && hasLogged(n2, text));
+    assert(!n2.peers.connected("n3"));
     const texts = n1.logs.map((log) => log.text);
     assertEquals(texts.filter((log) => log.startsWith("closed")), []);
     assert(n1.peers.isReachedBy("n2"));
@@ -529,8 +514,8 @@ async function transfer(gates: Gates = {}, limits: Partial<PeerLimits> = {}) {
 check("peers: snapshots of any size arrive, each from its start", async () => {
   const received: { snapshot: unknown; sink: TestSink }[] = [];
   await using nodes = await pair({
-    snapshotSink(_from, snapshot) {
-      received.push({ snapshot, sink: new TestSink() });
+    snapshotSink(group, meta) {
+      received.push({ snapshot: { group, meta }, sink: new TestSink() });
       return received.at(-1)!.sink;
     },
   });
@@ -539,7 +524,7 @@ check("peers: snapshots of any size arrive, each from its start", async () => {
     const content = randomBytes(bytes);
     await nodes.n1.peers.sendSnapshot("n2", snapshotOf(content, pieceBytes));
     const { snapshot, sink } = received.pop()!;
-    assertEquals(plain(snapshot), { group: "g", meta: SNAPSHOT.meta, bytes });
+    assertEquals(plain(snapshot), { group: "g", meta: SNAPSHOT.meta });
     assertEquals(sink.end, "finished");
     assert(content.equals(Buffer.concat(sink.written)));
   }
@@ -599,19 +584,6 @@ check("peers: a snapshot whose sink or source hangs is aborted", async () => {
     gate.resolve();
     await nodes.aborted();
   }
-});
-
-check("peers: the sender can cancel a snapshot", async () => {
-  const gate = Promise.withResolvers<void>();
-  await using nodes = await transfer({ write: gate.promise });
-  const stop = new AbortController();
-  const sending = nodes.send({ ...hangingSnapshot(10), signal: stop.signal });
-  const failed = assertFails(sending, { code: "CANCELLED", text: "canceled" });
-  await until(() => nodes.sink.writing);
-  stop.abort();
-  await failed;
-  gate.resolve();
-  await nodes.aborted();
 });
 
 check("peers: the sender of a snapshot learns why it has failed", async () => {

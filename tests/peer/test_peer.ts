@@ -11,6 +11,7 @@ import {
   readFrameReply,
   writeFrameReply,
 } from "../../proto/generated/peer.ts";
+import type { IncomingSnapshot } from "../../cluster/disk/snapshots.ts";
 import { Reader } from "../../base/protobuf.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { Buffer } from "node:buffer";
@@ -27,9 +28,7 @@ import type { Message } from "../../replicate/message.ts";
 import type {
   Envelope,
   PeerLimits,
-  Peers,
   PeersOptions,
-  SnapshotSink,
   SnapshotSource,
 } from "../../cluster/peer/peers.ts";
 import { eventually } from "../harness/cluster.ts";
@@ -45,17 +44,7 @@ const QUICK: Partial<PeerLimits> = {
 };
 
 /** The `Peers` of one node, without the node. */
-export interface TestPeer extends AsyncDisposable {
-  readonly id: string;
-  readonly port: number;
-  readonly address: string;
-  readonly peers: Peers;
-  /** One element for each call of `onMessages`. */
-  readonly received: { from: string; envelopes: readonly Envelope[] }[];
-  readonly logs: { level: string; text: string }[];
-  readonly unreachable: string[];
-  readonly stop: () => Promise<void>;
-}
+export type TestPeer = Awaited<ReturnType<typeof testPeer>>;
 
 export interface TestPeerOptions
   extends Partial<Omit<PeersOptions, "addresses" | "identity">> {
@@ -90,11 +79,12 @@ export async function bind(port = 0): Promise<Bound> {
 export async function testPeer(
   id: string,
   options: TestPeerOptions,
-): Promise<TestPeer> {
+) {
   const { Peers } = await import("../../cluster/peer/peers.ts");
   const { server, port, address } = options.bound ?? await bind();
-  const received: TestPeer["received"] = [];
-  const logs: TestPeer["logs"] = [];
+  /** One element for each call of `onMessages`. */
+  const received: { from: string; envelopes: readonly Envelope[] }[] = [];
+  const logs: { level: string; text: string }[] = [];
   const unreachable: string[] = [];
   const peers = new Peers({
     admit: () => null,
@@ -102,7 +92,13 @@ export async function testPeer(
       throw new DkvError("INTERNAL", "no snapshot is expected");
     },
     ...options,
-    identity: identityOf(id, { address, ...options.identity }),
+    identity: {
+      ...helloOf(id, { address }),
+      clusterId: () => "",
+      clusterVersion: () => CLUSTER_VERSION_MIN,
+      position: () => 0,
+      ...options.identity,
+    },
     addresses: new Map(Object.entries(options.addresses ?? {})),
     limits: { ...QUICK, ...options.limits },
     log: (level, text) => logs.push({ level, text }),
@@ -164,34 +160,18 @@ export async function pair(
   };
 }
 
-export function identityOf(
-  nodeId: string,
-  changed: Partial<PeersOptions["identity"]> = {},
-): PeersOptions["identity"] {
+export function helloOf(nodeId: string, changed: Partial<Hello> = {}): Hello {
   return {
+    protocolVersion: PROTOCOL_VERSION,
     clusterName: "test",
     fingerprint: "f",
-    clusterId: () => "",
+    clusterId: "",
     nodeId,
     memberId: `${nodeId}-member`,
     incarnation: `${nodeId}-disk`,
     softwareVersion: "0.0.0",
-    clusterVersion: () => CLUSTER_VERSION_MIN,
     address: `${nodeId}:1`,
-    position: () => 0,
-    ...changed,
-  };
-}
-
-export function helloOf(nodeId: string, changed: Partial<Hello> = {}): Hello {
-  const { clusterId, clusterVersion: _, position, ...rest } = identityOf(
-    nodeId,
-  );
-  return {
-    protocolVersion: PROTOCOL_VERSION,
-    ...rest,
-    clusterId: clusterId(),
-    position: position(),
+    position: 0,
     ...changed,
   };
 }
@@ -283,7 +263,7 @@ export interface Gates {
 }
 
 /** Keeps the bytes it receives. Each method first waits for its gate. */
-export class TestSink implements SnapshotSink {
+export class TestSink implements IncomingSnapshot {
   readonly written: Uint8Array[] = [];
   writing = false;
   finishing = false;

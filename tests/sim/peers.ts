@@ -64,7 +64,6 @@ export class SimPeers implements Network {
   isResponsive = this.connected;
   isReachedBy = (nodeId: string) => this.#inbound.has(nodeId);
   refusalOf = (nodeId: string) => this.#refusals.get(nodeId) ?? null;
-  bytesInFlight = () => 0;
   stop = () => Promise.resolve();
 
   setAddresses(addresses: ReadonlyMap<string, string>): void {
@@ -112,7 +111,6 @@ export class SimPeers implements Network {
     const connection = { from: this, to, hello, workedMs };
     this.#outbound.set(to.#name, connection);
     to.#inbound.set(this.#name, connection);
-    this.#options.onConnected?.(to.#name);
   }
 
   #refusalOf(other: SimPeers): string | null {
@@ -234,9 +232,7 @@ export class SimPeers implements Network {
     if (!to || !hello || to !== this.#reach(to.#name)) return false;
     const { snapshotSink, onMessages } = to.#options;
     try {
-      snapshotSink(this.#name, { group, meta, bytes: image.length }).write(
-        image,
-      );
+      snapshotSink(group, meta).write(image);
     } catch (error) {
       if (hasCode(error, "UNREACHABLE")) return false;
       throw error;
