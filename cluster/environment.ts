@@ -20,7 +20,6 @@ import {
   type ReplicaFiles,
 } from "./disk/data_directory.ts";
 import {
-  type IncomingSnapshot,
   removeSnapshot,
   Snapshots,
   type SnapshotWorkers,
@@ -29,6 +28,7 @@ import { nodeOfMember } from "./peer/identity.ts";
 import { Peers, type PeersOptions } from "./peer/peers.ts";
 import type {
   Configuration,
+  IncomingSnapshot,
   Index,
   MemberId,
   SnapshotMeta,

@@ -14,6 +14,7 @@ import { availableBytes, fileBytes } from "./free_space.ts";
 import { randomHex } from "../../base/random.ts";
 import type {
   Configuration,
+  IncomingSnapshot,
   Index,
   SnapshotMeta,
 } from "../../replicate/message.ts";
@@ -30,20 +31,6 @@ export interface Snapshot {
   readonly path: string;
   readonly bytes: number;
   readonly meta: SnapshotMeta;
-}
-
-/** The destination of a snapshot that another node is sending. After `finish` or `abort`, no method is called. */
-export interface IncomingSnapshot {
-  /** Writes the next bytes. It may keep the view. */
-  write(bytes: Uint8Array): void | Promise<void>;
-  /**
-   * Verifies the complete file and makes it durable.
-   *
-   * @throws {DkvError} MALFORMED if the file differs from the sender's description
-   */
-  finish(): Promise<void>;
-  /** Removes everything written, because the transfer failed. Must not throw. */
-  abort(): void | Promise<void>;
 }
 
 const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;

@@ -19,7 +19,11 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type { Message, SnapshotMeta } from "../../replicate/message.ts";
+import type {
+  IncomingSnapshot,
+  Message,
+  SnapshotMeta,
+} from "../../replicate/message.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import type { Hello, Messages } from "../../proto/generated/peer.ts";
 import {
@@ -37,7 +41,6 @@ import {
   PEER_SERVICE,
   type PeerLimits,
 } from "./rpc.ts";
-import type { IncomingSnapshot } from "../disk/snapshots.ts";
 import { type AcceptOptions, Inbound, type ServerCall } from "./inbound.ts";
 import { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import { Outbound } from "./outbound.ts";

@@ -20,7 +20,10 @@
 import { createHash } from "node:crypto";
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
-import type { SnapshotMeta } from "../../replicate/message.ts";
+import type {
+  IncomingSnapshot,
+  SnapshotMeta,
+} from "../../replicate/message.ts";
 import { assert, AssertionError, DkvError } from "../../base/errors.ts";
 import { Reader } from "../../base/protobuf.ts";
 import {
@@ -38,7 +41,6 @@ import {
 import { encodeForPeer, type SnapshotMessage } from "./frame.ts";
 import type { NodeId } from "./handshake.ts";
 import { dial, errorOf, type PeerLimits, refuse, toDkvError } from "./rpc.ts";
-import type { IncomingSnapshot } from "../disk/snapshots.ts";
 import type { AcceptOptions, ServerCall } from "./inbound.ts";
 
 /** How much larger the encoded chunks in flight can be than their data. */

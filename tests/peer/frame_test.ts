@@ -83,7 +83,7 @@ Deno.test("frame: an error names what is malformed", () => {
     [hex("226441"), "Frame is malformed: 100 bytes expected, 1 left"],
     [hex("1800"), "unexpected field 3 of wire type 0"],
     [hex("12020a00"), "Message is empty"],
-    [hex("1209108080808080808010"), "9007199254740992 is out of range"],
+    [hex("1209108080808080808010"), "out of range: 9007199254740992"],
     [hex("120b10ffffffffffffffffff01"), "-1 is negative"],
     [
       encodeFrame(frameOf({ ...HEAD, type: "snapshot", meta })),

@@ -11,7 +11,6 @@ import {
   readFrameReply,
   writeFrameReply,
 } from "../../proto/generated/peer.ts";
-import type { IncomingSnapshot } from "../../cluster/disk/snapshots.ts";
 import { Reader } from "../../base/protobuf.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { Buffer } from "node:buffer";
@@ -24,7 +23,7 @@ import {
   encodeFrame,
   PROTOCOL_VERSION,
 } from "../../cluster/peer/frame.ts";
-import type { Message } from "../../replicate/message.ts";
+import type { IncomingSnapshot, Message } from "../../replicate/message.ts";
 import type {
   Envelope,
   PeerLimits,
