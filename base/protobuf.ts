@@ -173,11 +173,6 @@ export class Writer {
     if (value !== 0) this.uint64(field, value);
   }
 
-  /** Writes a bool field; leaves out false, the default of proto3. */
-  bool(field: number, value: boolean): void {
-    if (value) this.int64(field, 1);
-  }
-
   /** Writes an element of a packed field of type int64 or uint64. */
   packedInt64(value: number): void {
     this.#reserve(10);
@@ -465,11 +460,6 @@ export class Reader {
     return this.#at;
   }
 
-  /** Where the message or packed field being read ends. */
-  get end(): number {
-    return this.#end;
-  }
-
   /** True until the end of the message or packed field. */
   get more(): boolean {
     return this.#at < this.#end;
@@ -715,12 +705,8 @@ export class Reader {
     this.skip(tag);
   }
 
-  /**
-   * Skips a field that a newer version may have added. Fields up to number `known` are refused: if such
-   * a field gets here, its wire type is wrong.
-   */
-  skip(tag: number, known = 0): void {
-    if (tag >> 3 <= known) throw this.unexpected(tag);
+  /** Skips the value of a field. */
+  skip(tag: number): void {
     switch (tag & 7) {
       case VARINT:
         while (this.#data[this.#take(1)]! > 127);

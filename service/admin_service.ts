@@ -120,8 +120,7 @@ export class AdminService {
     try {
       const caller = this.authentication.callerOf(credentials);
       this.authentication.checkNotRevoked(caller);
-      const refusal = this.#admission.refusalOfUnauthenticated(caller);
-      return refusal && new DkvError(refusal.code, refusal.message);
+      return this.#admission.refusalOfUnauthenticated(caller);
     } catch (error) {
       if (error instanceof DkvError) return error;
       throw error;
@@ -273,8 +272,8 @@ export class AdminService {
   async members(
     options: CallOptions & { serializable: boolean },
   ): Promise<MemberInfo[]> {
-    await this.#admission.readyFor({ type: "look" }, options);
-    this.#admission.check({ type: "look" }, options.caller);
+    await this.#admission.readyFor(LIST, options);
+    this.#admission.check(LIST, options.caller);
     return this.#membership.list();
   }
 
@@ -330,9 +329,7 @@ export class AdminService {
     try {
       await this.#membership.remove(nodeId, options);
     } catch (error) {
-      const isRefused = error instanceof DkvError &&
-        error.code === "MEMBERSHIP_REFUSED";
-      if (isNew && isRefused) {
+      if (isNew && hasCode(error, "MEMBERSHIP_REFUSED")) {
         await afterChange(
           drain(false),
           `${nodeId} was not removed, but may still be draining`,

@@ -34,6 +34,7 @@ import { LIMITS } from "../base/limits.ts";
 import { ANONYMOUS, type Caller, unverified } from "../store/caller.ts";
 import type { UserDirectory } from "../store/users.ts";
 import type { Subject } from "../base/tls/subject.ts";
+import { fromName, toName } from "./names.ts";
 import { LoginQueue } from "./login_queue.ts";
 import { RecentMap } from "../base/recent_map.ts";
 import type { PasswordHasher } from "./passwords.ts";
@@ -108,8 +109,7 @@ export class Authentication {
     if (user === null) {
       return token === undefined ? ANONYMOUS : unverified(nameInToken(token));
     }
-    const name = Buffer.from(user).toString("latin1");
-    return { type: "user", name, credential: 0 };
+    return { type: "user", name: toName(user), credential: 0 };
   }
 
   /**
@@ -141,10 +141,7 @@ export class Authentication {
   credentialsOf(caller: Caller): Pick<Credentials, "token" | "user"> {
     if (caller.type !== "user") return { user: null, token: undefined };
     if (caller.credential === 0) {
-      return {
-        user: Buffer.from(caller.name, "latin1").toString(),
-        token: undefined,
-      };
+      return { user: fromName(caller.name), token: undefined };
     }
     return { user: null, token: this.#issue(caller).signed };
   }
@@ -304,10 +301,7 @@ function readToken(token: string, secret: string): KnownToken {
   const at = token.lastIndexOf(".");
   const claims = token.slice(0, at);
   const expected = Buffer.from(sign(claims, secret));
-  const actual = Buffer.from(token.slice(at + 1));
-  const isValid = actual.length === expected.length &&
-    timingSafeEqual(actual, expected);
-  if (!isValid) {
+  if (!isSameSecret(Buffer.from(token.slice(at + 1)), expected)) {
     const text = "The token is not from this cluster, or from before " +
       "authentication was disabled";
     throw new DkvError("AUTH_TOKEN_INVALID", text);
@@ -322,6 +316,11 @@ function readToken(token: string, secret: string): KnownToken {
     expiresMs: Number(expiresMs),
     signed: token,
   };
+}
+
+/** Takes the same time wherever the bytes differ. */
+function isSameSecret(actual: Buffer, expected: Buffer): boolean {
+  return actual.length === expected.length && timingSafeEqual(actual, expected);
 }
 
 function sign(claims: string, secret: string): string {
@@ -348,8 +347,8 @@ const NO_DIGEST = "\0".repeat(32);
 export function createAccessToken(
   name: string,
 ): { token: string; tokenDigest: string } {
-  const encoded = Buffer.from(name, "latin1").toString("base64url");
-  const token = `${encoded}.${randomBytes(SECRET_BYTES).toString("base64url")}`;
+  const secret = randomBytes(SECRET_BYTES).toString("base64url");
+  const token = `${base64url(name)}.${secret}`;
   return { token, tokenDigest: digestOf(token).toString("latin1") };
 }
 
@@ -368,10 +367,7 @@ function userOfToken(
   const name = nameInToken(token);
   const known = users.tokenOf(name);
   const expected = Buffer.from(known?.tokenDigest ?? NO_DIGEST, "latin1");
-  const actual = digestOf(token);
-  const isValid = actual.length === expected.length &&
-    timingSafeEqual(actual, expected);
-  if (!isValid || known === null) return null;
+  if (!isSameSecret(digestOf(token), expected) || known === null) return null;
   const { database, isInCatalogue, credential } = known;
   const caller = { type: "user", name, credential } as const;
   return { caller, database, isInCatalogue };

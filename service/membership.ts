@@ -140,9 +140,7 @@ export class Membership {
     this.#checkAddress(nodeId, address);
     return this.#change(timeoutMs, (configuration) => {
       const members = membersOn(nodeId, configuration);
-      if (members.length === 0) {
-        throw new DkvError("MEMBERSHIP_REFUSED", `${nodeId} is not a member`);
-      }
+      if (members.length === 0) refuse(`${nodeId} is not a member`);
       const places = members
         .filter((member) => placeOf(configuration, member)?.address !== address)
         .map((member) => ({
@@ -215,9 +213,7 @@ export class Membership {
         this.#group.configure(change, refused);
       }
       await new Promise((resolve) => setTimeout(resolve, this.#tickMs));
-      if (isFinal && pending === 0) {
-        throw new DkvError("MEMBERSHIP_REFUSED", reason);
-      }
+      if (isFinal && pending === 0) refuse(reason);
     }
     const error = new DkvError(
       "MEMBERSHIP_REFUSED",

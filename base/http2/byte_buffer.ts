@@ -39,9 +39,7 @@ export class ByteBuffer {
   }
 
   append(bytes: Uint8Array): void {
-    if (this.#length + bytes.length > this.#bytes.length) {
-      this.#grow(bytes.length);
-    }
+    this.reserve(bytes.length);
     this.#bytes.set(bytes, this.#length);
     this.#length += bytes.length;
   }

@@ -30,7 +30,7 @@ import {
   uint32,
   unpadded,
 } from "./frame.ts";
-import { checkHeaders, type HeaderCheck } from "./headers.ts";
+import { checkHeaders } from "./headers.ts";
 import {
   type HeaderList,
   type Headers,
@@ -66,7 +66,7 @@ export class Http2Connection<Owner> {
   #lastTurn = 0;
   #events: Http2Event<Owner>[] = [];
   /** The headers that were checked last: equal calls have the same array. */
-  #checked: { headers: Headers; check: HeaderCheck } | null = null;
+  #checked: { headers: Headers; contentLength: number | null } | null = null;
   #hasSettings = false;
   #hasFailed = false;
   #isGoingAway = false;
@@ -340,9 +340,9 @@ export class Http2Connection<Owner> {
     if (stream.isRemoteClosed) return this.#abort(stream, frame.STREAM_CLOSED);
     if (headers === null) return this.#abort(stream, frame.ENHANCE_YOUR_CALM);
     const isFirst = !stream.hasHeaders;
-    const { problem, contentLength } = this.#check(headers, isFirst);
+    const contentLength = this.#check(headers, isFirst);
     const isOutOfPlace = !isFirst && !isEnd;
-    if (problem !== null || isOutOfPlace || isEnd && contentLength > 0) {
+    if (contentLength === null || isOutOfPlace || isEnd && contentLength > 0) {
       return this.#abort(stream, frame.PROTOCOL_ERROR);
     }
     // An interim response (1xx): the real one follows.
@@ -359,13 +359,13 @@ export class Http2Connection<Owner> {
     this.#events.push({ type: "headers", stream, headers, isEnd });
   }
 
-  #check(headers: Headers, isFirst: boolean): HeaderCheck {
+  #check(headers: Headers, isFirst: boolean): number | null {
     if (!isFirst) return checkHeaders(headers, "trailers");
     if (this.#checked?.headers !== headers) {
       const kind = this.#isServer ? "request" : "response";
-      this.#checked = { headers, check: checkHeaders(headers, kind) };
+      this.#checked = { headers, contentLength: checkHeaders(headers, kind) };
     }
-    return this.#checked.check;
+    return this.#checked.contentLength;
   }
 
   /** Adds a stream that the peer opens; null if it is closed already, or if there are too many. */

@@ -6,14 +6,6 @@
 
 import type { Headers } from "./hpack.ts";
 
-/** What the connection needs to know of a message's headers. */
-export interface HeaderCheck {
-  /** Why they are malformed; null if they are not. */
-  readonly problem: string | null;
-  /** The announced size of the body; -1 if there is none. */
-  readonly contentLength: number;
-}
-
 /** RFC 9113, 8.2.2: headers that belong to a connection of HTTP/1.1. */
 const CONNECTION_HEADERS: ReadonlySet<string> = new Set([
   "connection",
@@ -43,39 +35,34 @@ export function headerOf(headers: Headers, name: string): string | undefined {
   return undefined;
 }
 
-/** Checks the first headers of a stream, or its trailers. */
-export function checkHeaders(headers: Headers, kind: Kind): HeaderCheck {
+/**
+ * Checks the first headers of a stream, or its trailers. Returns the announced size of the body; -1 if there
+ * is none, and null if the headers are malformed.
+ */
+export function checkHeaders(headers: Headers, kind: Kind): number | null {
   let contentLength = -1;
   const pseudo: string[] = [];
   let isRegular = false;
-  const malformed = (problem: string) => ({ problem, contentLength });
   for (let i = 0; i < headers.length; i += 2) {
     const name = headers[i]!;
     const value = headers[i + 1]!;
     if (name.startsWith(":")) {
-      if (isRegular) return malformed(`${name} is after a regular header`);
-      if (!PSEUDO_HEADERS[kind].includes(name)) {
-        return malformed(`${name} is not allowed`);
-      }
-      if (pseudo.includes(name)) return malformed(`${name} is given twice`);
-      if (name === ":path" && value === "") return malformed(":path is empty");
+      if (isRegular || pseudo.includes(name)) return null;
+      if (!PSEUDO_HEADERS[kind].includes(name)) return null;
+      if (name === ":path" && value === "") return null;
       pseudo.push(name);
       continue;
     }
     isRegular = true;
-    if (!/^[!#$%&'*+\-.^_`|~0-9a-z]+$/.test(name)) {
-      return malformed("a header has an invalid name");
-    }
-    if (/[\0\r\n]/.test(value)) return malformed(`${name} is invalid`);
-    if (
-      CONNECTION_HEADERS.has(name) || name === "te" && value !== "trailers"
-    ) return malformed(`${name} is not allowed`);
+    if (!/^[!#$%&'*+\-.^_`|~0-9a-z]+$/.test(name)) return null;
+    if (/[\0\r\n]/.test(value) || CONNECTION_HEADERS.has(name)) return null;
+    if (name === "te" && value !== "trailers") return null;
     if (name !== "content-length") continue;
-    if (!/^\d{1,15}$/.test(value)) return malformed(`${name} is not a number`);
+    if (!/^\d{1,15}$/.test(value)) return null;
     contentLength = Number(value);
   }
-  const missing = REQUIRED_HEADERS[kind].find((name) => !pseudo.includes(name));
-  return missing === undefined
-    ? { problem: null, contentLength }
-    : malformed(`${missing} is missing`);
+  const isComplete = REQUIRED_HEADERS[kind].every((name) =>
+    pseudo.includes(name)
+  );
+  return isComplete ? contentLength : null;
 }

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { latin1At } from "../latin1.ts";
 import type { ByteBuffer } from "./byte_buffer.ts";
 
 export type Headers = readonly string[];
@@ -222,8 +223,8 @@ export class HpackDecoder {
     const end = start + length;
     if (end > this.#bytes.length) throw new HpackError("A string is cut short");
     this.#at = end;
-    if (!isHuffman) return latin1(this.#bytes, { start, end });
-    const text = decodeHuffman(this.#bytes, { start, end });
+    if (!isHuffman) return latin1At(this.#bytes, start, length);
+    const text = decodeHuffman(this.#bytes.subarray(start, end));
     if (text === null) throw new HpackError("A string has an invalid code");
     return text;
   }
@@ -234,15 +235,6 @@ export class HpackDecoder {
     }
     return this.#bytes[this.#at++]!;
   }
-}
-
-function latin1(
-  bytes: Uint8Array,
-  { start, end }: { start: number; end: number },
-): string {
-  let text = "";
-  for (let at = start; at < end; at++) text += String.fromCharCode(bytes[at]!);
-  return text;
 }
 
 /** Encodes the header blocks of one connection, in the order in which they are sent. */
@@ -365,18 +357,14 @@ function buildTree(): Int16Array {
   return tree;
 }
 
-/** Decodes the bytes from `start` to `end` to a latin1 string; null if they are not valid. */
-function decodeHuffman(
-  bytes: Uint8Array,
-  { start, end }: { start: number; end: number },
-): string | null {
+/** Decodes the bytes to a latin1 string; null if they are not valid. */
+function decodeHuffman(bytes: Uint8Array): string | null {
   let text = "";
   let node = 0;
   /** Bits since the last complete code, and whether all of them are ones. */
   let bits = 0;
   let isPadding = true;
-  for (let at = start; at < end; at++) {
-    const byte = bytes[at]!;
+  for (const byte of bytes) {
     for (let shift = 7; shift >= 0; shift--) {
       const bit = byte >> shift & 1;
       const next = TREE[2 * node + bit]!;

@@ -8,6 +8,7 @@
 
 import { DkvError } from "../errors.ts";
 import { ByteBuffer } from "./byte_buffer.ts";
+import { uint32 } from "./frame.ts";
 
 export const PREFIX_BYTES = 5;
 /** The reader reserves at most this many bytes for each byte of a message that has arrived. */
@@ -92,8 +93,7 @@ export class MessageReader {
   }
 
   #lengthAt(bytes: Uint8Array, at: number): number {
-    const length = (bytes[at + 1]! << 24 | bytes[at + 2]! << 16 |
-      bytes[at + 3]! << 8 | bytes[at + 4]!) >>> 0;
+    const length = uint32(bytes, at + 1);
     if (length <= this.#bytesMax) return length;
     throw new DkvError(
       "REQUEST_TOO_LARGE",

@@ -29,6 +29,7 @@ import type { Config, Settings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type {
   ActivityResponse,
+  Header,
   StatusResponse,
 } from "../../proto/generated/kvstore.ts";
 import { AssertionError, DkvError, hasCode } from "../../base/errors.ts";
@@ -70,13 +71,6 @@ export interface GrpcOptions extends ApiOptions {
   activity(sinceMs: number): ActivityResponse;
 }
 
-/** A `Header` message. */
-export interface WireHeader {
-  readonly revision: number;
-  readonly nodeId: string;
-  readonly leader: string;
-}
-
 /** The context of a unary handler of any API. */
 export interface UnaryContext extends ApiOptions {
   /** For the database of the call. */
@@ -94,7 +88,7 @@ export interface UnaryContext extends ApiOptions {
 /** The context of the handlers of `proto/kvstore.proto`. */
 export interface Context extends GrpcOptions, UnaryContext {
   readonly operations: OperationStatistics;
-  header(): WireHeader;
+  header(): Header;
   /** Like `toStatus`, for errors that are sent as messages of a stream. */
   toError(error: unknown): DkvError;
 }
@@ -235,15 +229,8 @@ export function contextsByService<C extends UnaryContext>(
   make: (service: KeyValueService) => C,
 ): (database: string) => C {
   const known = new WeakMap<KeyValueService, C>();
-  return (database) => {
-    const service = router.serviceOf(database);
-    let context = known.get(service);
-    if (context === undefined) {
-      context = make(service);
-      known.set(service, context);
-    }
-    return context;
-  };
+  return (database) =>
+    known.getOrInsertComputed(router.serviceOf(database), make);
 }
 
 const INSPECT = { type: "inspect" } as const;
@@ -516,13 +503,8 @@ export function toError(
   }
   const { message, stack } = error as Error;
   if (!ends) log("a call failed: defect in dkv", { error: stack ?? message });
-  return new DkvError(
-    "INTERNAL",
-    `Internal error, a defect in dkv: ${message}`,
-    {
-      cause: error,
-    },
-  );
+  const text = `Internal error, a defect in dkv: ${message}`;
+  return new DkvError("INTERNAL", text, { cause: error });
 }
 
 /** An `Error` message, which reports an error inside a stream. */

@@ -169,14 +169,10 @@ export class HttpRoutes {
   }
 
   #count(name: string, status: number, ms: number): void {
-    let known = this.#statistics.get(name);
-    if (known === undefined) {
-      known = {
-        durations: new Histogram(REQUEST_BOUNDS_S),
-        responses: new Map(),
-      };
-      this.#statistics.set(name, known);
-    }
+    const known = this.#statistics.getOrInsertComputed(name, () => ({
+      durations: new Histogram(REQUEST_BOUNDS_S),
+      responses: new Map(),
+    }));
     known.durations.observe(ms / 1000);
     known.responses.set(status, (known.responses.get(status) ?? 0) + 1);
   }

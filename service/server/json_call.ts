@@ -72,7 +72,6 @@ export interface JsonCallOptions extends JsonMethod {
 
 export class JsonCall implements StreamOwner {
   countedBytes = 0;
-  readonly #info: CallInfo;
   readonly #options: JsonCallOptions;
   readonly #call: ServerCall;
   readonly #response: JsonResponse;
@@ -85,7 +84,6 @@ export class JsonCall implements StreamOwner {
   #wantsRequests = true;
 
   constructor(info: CallInfo, options: JsonCallOptions) {
-    this.#info = info;
     this.#options = options;
     this.#response = new JsonResponse(options.method, {
       ...options,
@@ -180,7 +178,7 @@ export class JsonCall implements StreamOwner {
     const { method, sender } = this.#options;
     // The call rejects such a message without decoding it, with the error of its API.
     const isRefused = text.length > LIMITS.unauthenticatedMessageBytesMax &&
-      sender.refusalOfUnauthenticated(this.#info) !== null;
+      sender.refusalOfUnauthenticated(this.#call.info) !== null;
     if (isRefused) return text;
     return encodeJson(decoder.decode(text), method.resolvedRequestType!);
   }

@@ -8,7 +8,12 @@
 import type { Readiness } from "../../base/readiness.ts";
 import { MetricsText } from "../../base/metrics.ts";
 import { type Config, hostNamesOf } from "../../base/config.ts";
-import { type HttpResponse, HttpRoutes, type Route } from "./http_routes.ts";
+import {
+  type HttpResponse,
+  HttpRoutes,
+  type Route,
+  textResponse,
+} from "./http_routes.ts";
 import { isProxied } from "./proxy.ts";
 
 export interface MonitoringOptions {
@@ -122,8 +127,8 @@ function healthOf(
 
 /** `ok` or `not ready`, and the reason in a second line if there is one. */
 function probe({ isReady, reason }: Readiness): HttpResponse {
-  const text = `${isReady ? "ok" : "not ready"}\n${reason && `${reason}\n`}`;
-  return page(isReady ? 200 : 503, { type: "text/plain; charset=utf-8", text });
+  const text = `${isReady ? "ok" : "not ready"}${reason && `\n${reason}`}`;
+  return textResponse(isReady ? 200 : 503, text);
 }
 
 function json(status: number, value: Record<string, string>): HttpResponse {

@@ -17,6 +17,7 @@ const PIECE_BYTES = 16 * 1024;
 /** The memory of a message besides its bytes, approximately. */
 const MESSAGE_OVERHEAD_BYTES = 100;
 const EMPTY: Uint8Array = new Uint8Array(0);
+const INFLATERS = new Map([["gzip", gunzipSync], ["deflate", inflateSync]]);
 
 /** Bytes that arrive in chunks of any size, and are taken in pieces. */
 export class ByteQueue {
@@ -118,11 +119,7 @@ export class RequestDecompressor implements Decompressor {
   }
 
   decompress(message: Uint8Array): Uint8Array {
-    const inflate = this.#encoding === "gzip"
-      ? gunzipSync
-      : this.#encoding === "deflate"
-      ? inflateSync
-      : undefined;
+    const inflate = INFLATERS.get(this.#encoding);
     if (inflate === undefined) {
       throw new DkvError(
         "MALFORMED",

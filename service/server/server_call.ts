@@ -89,7 +89,7 @@ export interface CallSender {
 
 type Status = Partial<grpc.StatusObject>;
 
-const RESPONSE_HEADERS: HeaderList = {
+export const RESPONSE_HEADERS: HeaderList = {
   constant: [":status", "200", "content-type", "application/grpc"],
 };
 /** Methods with one request whose responses never end. */
@@ -116,9 +116,8 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   message: Uint8Array | null = null;
   request: unknown;
   cancelled = false;
-  /** The part of {@linkcode requestBytes} that the connection has counted. */
   countedBytes = 0;
-  readonly #info: CallInfo;
+  readonly info: CallInfo;
   readonly #stream: CallStream;
   readonly #sender: CallSender;
   readonly #reader: MessageReader;
@@ -154,7 +153,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     },
   ) {
     super();
-    this.#info = info;
+    this.info = info;
     this.#stream = stream;
     this.#sender = sender;
     this.#decompressor = info.encoding === undefined
@@ -168,18 +167,14 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     info.method.statistics.started++;
   }
 
-  get info(): CallInfo {
-    return this.#info;
-  }
-
   /** The database that the client has chosen; undefined for `default`. */
   get database(): string | undefined {
-    return this.#info.database;
+    return this.info.database;
   }
 
   /** The memory that the request takes. */
   get requestBytes(): number {
-    return CALL_BYTES + this.#info.bytes + this.#messageBytes +
+    return CALL_BYTES + this.info.bytes + this.#messageBytes +
       this.#reader.partialBytes + (this.#queue?.bytes ?? 0);
   }
 
@@ -190,7 +185,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
 
   /** True if the call may go on for as long as the client wants. */
   get isStream(): boolean {
-    const { definition } = this.#info.original ?? this.#info.method;
+    const { definition } = this.info.original ?? this.info.method;
     return definition.requestStream && definition.responseStream ||
       ENDLESS_REGEXP.test(definition.path);
   }
@@ -202,7 +197,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     if (Number.isNaN(this.#deadline)) {
       return this.fail(new DkvError("MALFORMED", "Invalid grpc-timeout value"));
     }
-    if (this.#info.method.definition.requestStream) this.#run();
+    if (this.info.method.definition.requestStream) this.#run();
   }
 
   /** Takes data from the client. */
@@ -210,10 +205,10 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     if (this.#isDone) return;
     this.#receivedBytes += data.length;
     this.#hasEnd ||= isEnd;
-    const { requestStream, path } = this.#info.method.definition;
+    const { requestStream, path } = this.info.method.definition;
     const isCheap = !requestStream &&
       this.#receivedBytes <= SMALL_REQUEST_BYTES &&
-      (this.#info.encoding ?? "identity") === "identity";
+      (this.info.encoding ?? "identity") === "identity";
     if (isCheap || this.#sender.isPriorityCall(path)) {
       return this.#receiveNow(data);
     }
@@ -311,7 +306,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
 
   #close(status: number): void {
     const seconds = (this.#sender.clock.nowMs - this.#startedMs) / 1000;
-    this.#info.method.statistics.handled(status, seconds);
+    this.info.method.statistics.handled(status, seconds);
     this.message = null;
     this.#cancelJob?.();
     this.#queue = this.#cancelJob = null;
@@ -354,7 +349,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     if (this.#isDone) return;
     this.cancelled = true;
     // The other node may still apply the request, so the code must not promise that it had no effect.
-    const code = this.#isRunning && this.#info.original
+    const code = this.#isRunning && this.info.original
       ? "UNREACHABLE"
       : error.code;
     this.#fail(toStatus(new DkvError(code, error.message)));
@@ -366,8 +361,8 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     if (this.message !== null) {
       throw new DkvError("MALFORMED", "The request has more than one message");
     }
-    this.#info.method.statistics.received++;
-    if (this.#info.method.definition.requestStream) {
+    this.info.method.statistics.received++;
+    if (this.info.method.definition.requestStream) {
       if (this.#needsDrain) this.#unreadRequests++;
       return void this.emit("data", this.#decode(bytes));
     }
@@ -377,7 +372,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
 
   #onEnd(): void {
     if (this.#isDone) return;
-    if (this.#info.method.definition.requestStream) {
+    if (this.info.method.definition.requestStream) {
       return void this.emit("end");
     }
     if (this.message === null) {
@@ -389,11 +384,11 @@ export class ServerCall extends EventEmitter implements StreamOwner {
 
   #decode(bytes: Uint8Array): unknown {
     if (bytes.length > LIMITS.unauthenticatedMessageBytesMax) {
-      const refusal = this.#sender.refusalOfUnauthenticated(this.#info);
+      const refusal = this.#sender.refusalOfUnauthenticated(this.info);
       if (refusal !== null) return new InvalidRequest(refusal, bytes);
     }
     try {
-      return this.#info.method.definition.requestDeserialize(toBuffer(bytes));
+      return this.info.method.definition.requestDeserialize(toBuffer(bytes));
     } catch (cause) {
       throw new DkvError("MALFORMED", "The request can't be decoded", {
         cause,
@@ -402,7 +397,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   }
 
   #run(): void {
-    const { handler, definition } = this.#info.method;
+    const { handler, definition } = this.info.method;
     this.#isRunning = true;
     const respond: grpc.sendUnaryData<unknown> = (error, value) => {
       if (error) return this.#fail(error);
@@ -447,7 +442,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
         }
         if (this.#isDone) return;
       } while (await message.next().then(send));
-      this.#info.method.statistics.sent++;
+      this.info.method.statistics.sent++;
       this.end();
     } catch (status) {
       this.#fail(status as Status);
@@ -460,7 +455,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     if (this.#isDone) return;
     this.#sendHeaders();
     this.#sender.sendMessage(this.#stream, message);
-    this.#info.method.statistics.sent++;
+    this.info.method.statistics.sent++;
   }
 
   #sendHeaders(): void {
@@ -496,12 +491,12 @@ export class ServerCall extends EventEmitter implements StreamOwner {
 
   /** The value of a header of the request. The name must be in lowercase. */
   header(name: string): string | undefined {
-    return headerOf(this.#info.headers, name);
+    return headerOf(this.info.headers, name);
   }
 
   /** What the client says about who it is. */
   get credentials(): Credentials {
-    return this.#info.credentials;
+    return this.info.credentials;
   }
 
   /** Call while handling a request: no further ones are emitted until {@linkcode resume}. */
@@ -526,7 +521,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   /** Sends a message. False if the client is behind: then "drain" follows once it has caught up. */
   write(message: unknown): boolean {
     if (this.#isDone) return false;
-    this.#send(this.#info.method.definition.responseSerialize(message));
+    this.#send(this.info.method.definition.responseSerialize(message));
     return !this.writableNeedDrain;
   }
 

@@ -39,6 +39,7 @@ import {
   type CallInfo,
   type CallSender,
   encodeMessage,
+  RESPONSE_HEADERS,
   ServerCall,
   type ServerMethod,
 } from "./server_call.ts";
@@ -512,16 +513,15 @@ export class ServerConnection implements CallSender, HttpSender {
   #open(stream: CallStream, headers: Headers): void {
     this.#takesNotice ??= this.#http1 === null && takesNotice(headers);
     if (this.#busyMs !== null) this.#http?.goAway();
-    const isKnown = this.#info?.headers === headers;
-    const isGrpc = isKnown || this.#http1 === null && isGrpcCall(headers);
+    const known = this.#info?.headers === headers ? this.#info : null;
+    const isGrpc = known !== null ||
+      this.#http1 === null && isGrpcCall(headers);
     if (!isGrpc) return this.#openPlain(stream, headers);
     const { noGrpc } = this.#options;
-    const info = isKnown
-      ? this.#info
-      : noGrpc === null
-      ? this.#infoOf(headers)
-      : refusal(12, noGrpc, "CONFIG_INVALID");
-    if (info === null) return;
+    const info = known ??
+      (noGrpc === null
+        ? this.#infoOf(headers)
+        : refusal(12, noGrpc, "CONFIG_INVALID"));
     if ("constant" in info) {
       // A node may wait for an operator, so a load balancer must get the chance to choose another one.
       if (this.#options.notReady() !== null) this.askToReconnect();
@@ -885,10 +885,7 @@ function refusal(status: number, message: string, code = ""): HeaderList {
   const text = encodeMessage(message);
   const variable = ["grpc-status", String(status), "grpc-message", text];
   if (code !== "") variable.push("dkv-code", code);
-  return {
-    constant: [":status", "200", "content-type", "application/grpc"],
-    variable,
-  };
+  return { ...RESPONSE_HEADERS, variable };
 }
 
 /** The user for whom another node makes a call. */
