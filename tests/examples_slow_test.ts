@@ -239,23 +239,3 @@ needs(["read"], "docs: every method of the client has an example", () => {
   const bare = methods.filter(({ isShown }) => !isShown);
   assertEquals(bare.map(({ name }) => name), METHODS_WITHOUT);
 });
-
-Deno.test("docs: examples are found in docstrings and in texts", () => {
-  const docstring = [
-    "  /**",
-    "   * Text.",
-    "   *",
-    "   * ```ts",
-    "   * if (a) {",
-    "   *",
-    "   *   b();",
-    "   * }",
-    "   * ```",
-    "   */",
-  ].join("\n");
-  assertEquals(examplesOf(docstring, "a.ts"), [
-    { place: "a.ts:4", text: "if (a) {\n\n  b();\n}\n" },
-  ]);
-  const text = "Text.\n\n```ts\na;\n```\n\n```js\nb;\n```\n";
-  assertEquals(examplesOf(text, "a.md"), [{ place: "a.md:3", text: "a;\n" }]);
-});

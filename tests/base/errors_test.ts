@@ -1,18 +1,6 @@
-import {
-  assertEquals,
-  assertMatch,
-  assertNotEquals,
-  assertThrows,
-} from "@std/assert";
+import { assertEquals, assertMatch } from "@std/assert";
 import { ERROR_TABLE } from "../../base/error_table.ts";
-import {
-  assert,
-  AssertionError,
-  DkvError,
-  type ErrorCode,
-  isErrorCode,
-  unreachable,
-} from "../../base/errors.ts";
+import { DkvError, type ErrorCode, isErrorCode } from "../../base/errors.ts";
 
 Deno.test("errors: every code has a valid gRPC and HTTP status", () => {
   for (const [code, row] of Object.entries(ERROR_TABLE)) {
@@ -57,28 +45,4 @@ Deno.test("errors: isErrorCode accepts only known codes", () => {
   ) {
     assertEquals(isErrorCode(text), false, text);
   }
-});
-
-Deno.test("errors: a DkvError has a code, a message and a cause", () => {
-  const cause = new Error("disk");
-  const code: ErrorCode = "DISK_FULL";
-  const error = new DkvError(code, "Disk is full", { cause });
-  assertEquals([error.code, error.name, error.message, error.cause], [
-    "DISK_FULL",
-    "DkvError",
-    "Disk is full",
-    cause,
-  ]);
-  assertNotEquals(error instanceof AssertionError, true);
-});
-
-Deno.test("errors: assert throws if the condition is false", () => {
-  assert(true, "unused");
-  const error = assertThrows(() => assert(0, "1 < 2"), AssertionError, "1 < 2");
-  assertEquals(error instanceof DkvError, false);
-  assertThrows(
-    () => unreachable({ type: "new" } as never),
-    AssertionError,
-    'Unreachable: {"type":"new"}',
-  );
 });

@@ -6,151 +6,38 @@ import protobuf from "protobufjs";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import { Reader, Writer } from "../../base/protobuf.ts";
 
-const { root } = protobuf.parse(`
+const Sample = protobuf.parse(`
   syntax = "proto3";
-  message Sample {
-    int64 number = 1;
-    uint64 unsigned = 2;
-    bool flag = 3;
-    sfixed64 fixed = 4;
-    bytes data = 5;
-    string text = 6;
-    Sample nested = 7;
-    repeated sint64 signs = 8;
-    repeated uint64 units = 9;
-    int64 big = 10;
-    bytes latin = 2000;
-  }
-`);
-const Sample = root.resolveAll().lookupType("Sample");
-
-interface Values {
-  number: number;
-  unsigned: number;
-  flag: boolean;
-  fixed: bigint;
-  data: Uint8Array;
-  text: string;
-  signs: number[];
-  units: number[];
-  big: bigint;
-  latin: Uint8Array;
-}
+  message Sample { bytes data = 1; Sample nested = 2; repeated sint64 signs = 3; }
+`).root.resolveAll().lookupType("Sample");
 
 const writer = new Writer();
 
-function latin1(bytes: Uint8Array): string {
-  return Array.from(bytes, (byte) => String.fromCharCode(byte)).join("");
-}
-
-/** Writes a `Sample` with another one in it, as deep as there are guesses of its size. */
-function write(values: Values, guesses: readonly number[]): void {
-  writer.int64(1, values.number);
-  writer.nonzero(2, values.unsigned);
-  writer.bool(3, values.flag);
-  writer.sfixed64(4, values.fixed);
-  writer.bytes(5, values.data);
-  if (values.text !== "") writer.string(6, values.text);
-  const [guess, ...others] = guesses;
-  if (guess !== undefined) {
-    const nested = writer.open(7, guess);
-    write(values, others);
-    writer.close(nested);
-  }
-  if (values.signs.length > 0) {
-    const signs = writer.open(8);
-    for (const value of values.signs) writer.packedSint64(value);
-    writer.close(signs);
-  }
-  if (values.units.length > 0) {
-    const units = writer.open(9);
-    for (const value of values.units) writer.packedInt64(value);
-    writer.close(units);
-  }
-  writer.bigint(10, values.big);
-  writer.latin1(2000, latin1(values.latin));
-}
-
-/** The same message as protobufjs takes it. */
-function plain(values: Values, depth: number): object {
-  const { unsigned, flag, text, signs, units } = values;
-  return {
-    number: values.number,
-    ...(unsigned === 0 ? {} : { unsigned }),
-    ...(flag ? { flag } : {}),
-    fixed: `${values.fixed}`,
-    data: Buffer.from(values.data),
-    ...(text === "" ? {} : { text }),
-    ...(depth === 0 ? {} : { nested: plain(values, depth - 1) }),
-    signs,
-    units,
-    big: `${values.big}`,
-    latin: Buffer.from(values.latin),
-  };
-}
-
-const ints = fc.maxSafeInteger();
-const uints = fc.maxSafeNat();
-const int64s = fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n });
-const values = fc.record<Values>({
-  number: ints,
-  unsigned: uints,
-  flag: fc.boolean(),
-  fixed: int64s,
-  data: fc.uint8Array({ maxLength: 300 }),
-  text: fc.string({ unit: "grapheme", maxLength: 150 }),
-  signs: fc.array(fc.integer({ min: -(2 ** 52) + 1, max: 2 ** 52 - 1 })),
-  units: fc.array(uints),
-  big: int64s,
-  latin: fc.uint8Array({ maxLength: 100 }),
-}, { noNullPrototype: true });
-
-Deno.test("Writer writes the bytes that protobufjs writes", () => {
-  const guesses = fc.array(fc.nat(40_000), { maxLength: 3 });
-  fc.assert(fc.property(values, guesses, (values, guesses) => {
-    writer.reset();
-    write(values, guesses);
-    const expected = Sample.encode(
-      Sample.fromObject(plain(values, guesses.length)),
-    ).finish();
-    assertEquals(Buffer.from(writer.finish()), Buffer.from(expected));
-  }));
-});
-
-Deno.test("Reader reads what protobufjs writes", () => {
-  fc.assert(fc.property(values, (values) => {
-    const bytes = Sample.encode(Sample.fromObject(plain(values, 1))).finish();
-    const reader = new Reader(bytes);
-    const read = (reader: Reader): Values => {
-      const found = { ...values, unsigned: 0, flag: false, text: "" };
-      found.signs = [];
-      found.units = [];
-      for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-        if (tag === 1 << 3) found.number = reader.int64();
-        else if (tag === 2 << 3) found.unsigned = reader.uint64();
-        else if (tag === 3 << 3) found.flag = reader.bool();
-        else if (tag === (4 << 3 | 1)) found.fixed = reader.sfixed64();
-        else if (tag === (5 << 3 | 2)) found.data = reader.copy();
-        else if (tag === (6 << 3 | 2)) found.text = reader.string();
-        else if (tag === (7 << 3 | 2)) {
-          assertEquals(reader.message(read), values);
-        } else if (tag === (8 << 3 | 2)) {
-          const outer = reader.enter();
-          while (reader.more) found.signs.push(reader.packedSint64());
-          reader.leave(outer);
-        } else if (tag === (9 << 3 | 2)) {
-          const outer = reader.enter();
-          while (reader.more) found.units.push(reader.uint64());
-          reader.leave(outer);
-        } else if (tag === 10 << 3) found.big = reader.bigint();
-        else if (tag === (2000 << 3 | 2)) {
-          assertEquals(reader.latin1(), latin1(values.latin));
-        } else throw reader.unexpected(tag);
-      }
-      return found;
-    };
-    assertEquals(read(reader), values);
-  }));
+// `tests/proto/generated_test.ts` compares the methods that generated codecs use with protobufjs.
+Deno.test("Writer: a wrong guess of a size changes no byte, and signed numbers are as in protobufjs", () => {
+  fc.assert(fc.property(
+    fc.uint8Array({ maxLength: 300 }),
+    fc.array(fc.integer({ min: -(2 ** 52) + 1, max: 2 ** 52 - 1 }), {
+      minLength: 1,
+    }),
+    fc.nat(40_000),
+    (data, signs, guess) => {
+      writer.reset();
+      const nested = writer.open(2, guess);
+      writer.bytes(1, data);
+      writer.close(nested);
+      const packed = writer.open(3);
+      for (const value of signs) writer.packedSint64(value);
+      writer.close(packed);
+      const expected = Sample.encode({ nested: { data }, signs }).finish();
+      assertEquals(Buffer.from(writer.finish()), Buffer.from(expected));
+      const reader = new Reader(expected);
+      reader.skip(reader.tag());
+      reader.tag();
+      reader.enter();
+      assertEquals(signs.map(() => reader.packedSint64()), signs);
+    },
+  ));
 });
 
 Deno.test("Writer: finished messages do not change, whatever is written later", () => {
@@ -230,11 +117,7 @@ Deno.test("Reader says what is malformed", () => {
     ],
     [[9, 1, 2], (reader) => reader.sfixed64(), "8 bytes expected, 2 left"],
     [[11], (reader) => reader.skip(11), "unexpected field 1 of wire type 3"],
-    [
-      [8, 1],
-      (reader) => reader.skip(8, 1),
-      "unexpected field 1 of wire type 0",
-    ],
+    [[8, 1], (reader) => reader.skipUnknown(8, [1]), "field 1 of wire type 0"],
   ];
   for (const [bytes, read, text] of cases) {
     const error = assertThrows(

@@ -83,6 +83,9 @@ const LEASES: readonly Case[] = [
   ["Revoke", {}, "LEASE_INVALID", [0]],
   ["TimeToLive", { lease: 424_242 }, "LEASE_NOT_FOUND", [424_242]],
   ["TimeToLive", { lease: -1 }, "LEASE_NOT_FOUND", [-1]],
+  // A field that would have no effect is refused.
+  ["TimeToLive", { key, lease: 1 }, "MALFORMED"],
+  ["TimeToLive", { key, withKeys: true }, "MALFORMED"],
   ["TimeToLive", { key: bytes("bad/none") }, "KEY_NOT_FOUND", ['"bad/none"']],
 ];
 
@@ -118,6 +121,11 @@ const TRANSACTIONS: readonly Case[] = [
     ['"bad/key"'],
   ],
   ["Transact", then({}), "MALFORMED", ["empty"]],
+  [
+    "Transact",
+    then({ modify: { key, function: "KEEP", operand: key } }),
+    "MALFORMED",
+  ],
   ["Transact", then({ delete: {} }), "MALFORMED", ["key", "range"]],
   ["Transact", then({ put: { key: noKey, value } }), "KEY_EMPTY"],
   ["Transact", then({ get: { key, revision: 1 } }), "MALFORMED", ["revision"]],
@@ -292,6 +300,12 @@ const TABLES: Steps = {
       const stream = rpc.list("KeyValue.List", request);
       await assertRefused(stream.all(), { code, includes });
     }
+  },
+
+  "a new password can't name a database": ({ rpcs: [rpc] }) => {
+    const setPassword = { user: "ann", password: "x", database: "d" };
+    const call = rpc.call("Users.ChangeUsers", { setPassword });
+    return assertRefused(call, { code: "MALFORMED" });
   },
 
   "messages that cannot be decoded": async ({ rpcs }) => {

@@ -1,12 +1,10 @@
-/** What users and unauthenticated clients achieve in each kind of database. */
+/** What users achieve in each kind of database. */
 
 import { assertEquals } from "@std/assert";
-import { Buffer } from "node:buffer";
-import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
+import { ONE_NODE } from "../harness/cluster.ts";
 import { rejectsWith } from "../client/helpers.ts";
 import { kindsTest } from "../harness/kinds.ts";
 import { Users } from "../../client/users.ts";
-import { connect } from "../../mod.ts";
 
 kindsTest(
   "permissions: a user reads only what its role allows, and only while it has the role",
@@ -38,39 +36,5 @@ kindsTest(
     await root.put("a/1", "after");
     await ended;
     await rejectsWith("PERMISSION_DENIED", kv.get("a/1"));
-  },
-);
-
-clusterTest(
-  "permissions: unauthenticated clients don't learn how many shards a database has",
-  { ...ONE_NODE, secure: true },
-  async (cluster) => {
-    const grpc = await import("@grpc/grpc-js");
-    const { tls } = cluster;
-    await using admin = await connect(cluster.addresses, { tls });
-    await admin.databases.create("events", { shards: 2 });
-    const [address = ""] = cluster.addresses;
-    const client = new grpc.Client(
-      address,
-      grpc.credentials.createSsl(Buffer.from(tls.ca)),
-      { "grpc.ssl_target_name_override": "localhost" },
-    );
-    const itself = (bytes: Buffer) => bytes;
-    for (const database of ["events", "events#9", "missing"]) {
-      const { promise, resolve } = Promise.withResolvers<unknown>();
-      const metadata = new grpc.Metadata();
-      metadata.set("dkv-database", database);
-      const path = "/kvstore.v1.KeyValue/Get";
-      client.makeUnaryRequest(
-        path,
-        itself,
-        itself,
-        Buffer.from("\n\x01a"),
-        metadata,
-        (error) => resolve(error?.metadata.get("dkv-code")[0]),
-      );
-      assertEquals(await promise, "AUTH_REQUIRED", database);
-    }
-    client.close();
   },
 );

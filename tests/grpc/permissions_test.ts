@@ -7,10 +7,16 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
-import type { Owner } from "../../base/tls/issuer.ts";
-import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
+import type { KeyPair, Owner } from "../../base/tls/issuer.ts";
+import { clusterTest, ONE_NODE, type TestCluster } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
+import { imported, ROOT } from "../harness/needs.ts";
 import { connect, Users } from "../../mod.ts";
+
+const grpc = await imported(() => import("@grpc/grpc-js"));
+const { createAuthority, createCertificate } = await imported(() =>
+  import("../../base/tls/issuer.ts")
+);
 
 /**
  * Methods that everyone may call: clients need them before they log in. So is reflection, which only
@@ -108,26 +114,12 @@ clusterTest(
   "permissions: every method refuses unauthenticated clients, users without roles and false certificates",
   { ...ONE_NODE, secure: true, kvConnect: {} },
   async (cluster) => {
-    const grpc = await import("@grpc/grpc-js");
-    const { createAuthority, createCertificate } = await import(
-      "../../base/tls/issuer.ts"
-    );
     const { PEER_SERVICE } = await import("../../cluster/peer/rpc.ts");
     const methods = { ...await clientMethods(), ...peerMethods(PEER_SERVICE) };
     const [address = ""] = cluster.addresses;
-    const { ca } = cluster.tls;
     const certificateOf = (owner: Owner, days?: number) =>
       createCertificate(owner, cluster.authority!, days);
-    const open = (pair?: { certificate: string; key: string }) =>
-      new grpc.Client(
-        address,
-        grpc.credentials.createSsl(
-          Buffer.from(ca),
-          pair === undefined ? null : Buffer.from(pair.key),
-          pair === undefined ? null : Buffer.from(pair.certificate),
-        ),
-        { "grpc.ssl_target_name_override": "localhost" },
-      );
+    const open = (pair?: KeyPair) => clientOf(cluster, pair);
     const admin = open({ certificate: cluster.tls.cert, key: cluster.tls.key });
     let oldToken = "";
     {
@@ -164,14 +156,12 @@ clusterTest(
     const other = await createAuthority("test");
     const callers = {
       unauthenticated: open(),
-      user: open(await certificateOf({ type: "user", name: "ann" })),
-      "user elsewhere": open(
-        await certificateOf({ type: "user", name: "bob" }),
-      ),
+      user: await userClient(cluster, "ann"),
+      "user elsewhere": await userClient(cluster, "bob"),
       // A user who can only use a database of Deno KV, with an access token.
-      denoKv: open(await certificateOf({ type: "user", name: "web" })),
+      denoKv: await userClient(cluster, "web"),
       // A user with the name of a node still doesn't count as a node.
-      impostor: open(await certificateOf({ type: "user", name: "node1" })),
+      impostor: await userClient(cluster, "node1"),
       node: open(await certificateOf(node1)),
       "expired node": open(await certificateOf(node1, -1)),
       "expired root": open(await certificateOf(root, -1)),
@@ -220,29 +210,34 @@ clusterTest(
   },
 );
 
+/** Without a certificate, the client is unauthenticated. */
+function clientOf(cluster: TestCluster, pair?: KeyPair): Grpc.Client {
+  const [ca, key, certificate] = [cluster.tls.ca, pair?.key, pair?.certificate]
+    .map((text) => text === undefined ? null : Buffer.from(text));
+  return new grpc.Client(
+    cluster.address("node1"),
+    grpc.credentials.createSsl(ca, key, certificate),
+    { "grpc.ssl_target_name_override": "localhost" },
+  );
+}
+
+async function userClient(
+  cluster: TestCluster,
+  name: string,
+): Promise<Grpc.Client> {
+  const owner = { type: "user", name } as const;
+  return clientOf(cluster, await createCertificate(owner, cluster.authority!));
+}
+
 type Method = Grpc.MethodDefinition<object, object>;
 
 async function clientMethods(): Promise<Record<string, Method>> {
   const { loadSync } = await import("@grpc/proto-loader");
   const { Health } = await import("../../service/grpc/health.ts");
-  const path = (name: string) =>
-    decodeURIComponent(
-      new URL(`../../proto/${name}`, import.meta.url).pathname,
-    );
+  const files = ["kvstore", "etcd/rpc", "etcd/lock", "etcd/election"];
   const definition = loadSync(
-    [
-      "kvstore.proto",
-      "etcd/rpc.proto",
-      "etcd/lock.proto",
-      "etcd/election.proto",
-    ]
-      .map(path),
-    {
-      includeDirs: [path("etcd"), path("")],
-      enums: String,
-      longs: String,
-      oneofs: true,
-    },
+    files.map((name) => `${ROOT}proto/${name}.proto`),
+    { enums: String, longs: String, oneofs: true },
   );
   const found: Record<string, Method> = {};
   const add = (service: string, methods: object) => {
@@ -282,8 +277,7 @@ async function outcomeOf(
     headers?: Record<string, string>;
   },
 ): Promise<string> {
-  const { Metadata } = await import("@grpc/grpc-js");
-  const metadata = new Metadata();
+  const metadata = new grpc.Metadata();
   for (const [name, value] of Object.entries(headers)) {
     metadata.set(name, value);
   }
@@ -356,8 +350,6 @@ clusterTest(
   "permissions: nested and indirect access needs the same permissions",
   { ...ONE_NODE, secure: true },
   async (cluster) => {
-    const grpc = await import("@grpc/grpc-js");
-    const { createCertificate } = await import("../../base/tls/issuer.ts");
     const methods = await clientMethods();
     {
       await using root = await connect(cluster.addresses, { tls: cluster.tls });
@@ -372,15 +364,7 @@ clusterTest(
       for (const lease of [1n, 2n]) await root.grant({ lease, ttlMs: 60_000 });
       await root.put("k", "v", { lease: 1n });
     }
-    const owner = { type: "user", name: "ann" } as const;
-    const pair = await createCertificate(owner, cluster.authority!);
-    const [ca, key, certificate] = [cluster.tls.ca, pair.key, pair.certificate]
-      .map((text) => Buffer.from(text));
-    const ann = new grpc.Client(
-      cluster.address("node1"),
-      grpc.credentials.createSsl(ca, key, certificate),
-      { "grpc.ssl_target_name_override": "localhost" },
-    );
+    const ann = await userClient(cluster, "ann");
     for (const [name, allowed, refused] of INDIRECT) {
       const method = methods[`etcdserverpb.${name}`]!;
       const what = `${name} ${JSON.stringify(refused)}`;
@@ -397,13 +381,8 @@ clusterTest(
   "permissions: an unauthenticated client can't keep the node busy with the passwords of new users",
   { ...ONE_NODE, secure: true },
   async (cluster) => {
-    const grpc = await import("@grpc/grpc-js");
     const method = (await clientMethods())["kvstore.v1.Users.ChangeUsers"]!;
-    const unauthenticated = new grpc.Client(
-      cluster.address("node1"),
-      grpc.credentials.createSsl(Buffer.from(cluster.tls.ca)),
-      { "grpc.ssl_target_name_override": "localhost" },
-    );
+    const unauthenticated = clientOf(cluster);
     const request = { addUser: { user: "x", password: "secret" } };
     const outcomes = await Promise.all(
       Array.from(
@@ -417,11 +396,30 @@ clusterTest(
 );
 
 clusterTest(
+  "permissions: unauthenticated clients don't learn how many shards a database has",
+  { ...ONE_NODE, secure: true },
+  async (cluster) => {
+    await using root = await connect(cluster.addresses, { tls: cluster.tls });
+    await root.databases.create("events", { shards: 2 });
+    const method = (await clientMethods())["kvstore.v1.KeyValue.Get"]!;
+    const client = clientOf(cluster);
+    for (const database of ["events", "events#9", "missing"]) {
+      const headers = { "dkv-database": database };
+      const outcome = await outcomeOf(client, {
+        method,
+        request: OWN,
+        headers,
+      });
+      assertMatch(outcome, /UNAUTHENTICATED: Authentication is enabled/);
+    }
+    client.close();
+  },
+);
+
+clusterTest(
   "permissions: the id of another user's write doesn't reveal its result",
   { ...ONE_NODE, secure: true },
   async (cluster) => {
-    const grpc = await import("@grpc/grpc-js");
-    const { createCertificate } = await import("../../base/tls/issuer.ts");
     const methods = await clientMethods();
     await using root = await connect(cluster.addresses, { tls: cluster.tls });
     const users = new Users(root);
@@ -434,18 +432,7 @@ clusterTest(
       await users.add(name);
       await users.grantRole(name, name);
       await root.put(name, "old");
-      const owner = { type: "user", name } as const;
-      const pair = await createCertificate(owner, cluster.authority!);
-      const [ca, key, certificate] = [
-        cluster.tls.ca,
-        pair.key,
-        pair.certificate,
-      ].map((text) => Buffer.from(text));
-      const user = new grpc.Client(
-        cluster.address("node1"),
-        grpc.credentials.createSsl(ca, key, certificate),
-        { "grpc.ssl_target_name_override": "localhost" },
-      );
+      const user = await userClient(cluster, name);
       const put = { key: bytes(name), value: client, returnPrevious: true };
       const [method, request] = name === "eve"
         ? ["Pipeline", { client, operations: [{ id: 1, sequence: 1, put }] }]

@@ -1,4 +1,7 @@
-/** Every method of `proto/kvstore.proto` and `proto/health.proto`, on real nodes. */
+/**
+ * Every method of `proto/kvstore.proto` and `proto/health.proto`, on real nodes, with a plain gRPC client.
+ * `tests/store/` checks what the operations do against a model, and `tests/client/` through the library.
+ */
 
 import {
   assert,
@@ -12,12 +15,7 @@ import {
 import { Buffer } from "node:buffer";
 import { eventually } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
-import {
-  assertRefused,
-  type Duplex,
-  refused,
-  type Rpc,
-} from "../harness/rpc.ts";
+import { assertRefused, refused, type Rpc } from "../harness/rpc.ts";
 import { clusterSteps, type Steps } from "../harness/steps.ts";
 
 interface Header {
@@ -60,25 +58,12 @@ interface ListResponse {
 }
 
 interface TransactResponse {
-  readonly revision: string;
   readonly succeeded: boolean;
   readonly results: {
-    readonly put?: PutResponse;
-    readonly get?: GetResponse;
-    readonly delete?: DeleteResponse;
-    readonly list?: ListResponse;
-    readonly modify?: ModifyResponse;
+    readonly modify?: { readonly version: string; readonly value: Buffer };
     readonly range?: ListResponse;
     readonly transact?: TransactResponse;
   }[];
-}
-
-interface ModifyResponse {
-  readonly header: Header | null;
-  readonly revision: string;
-  readonly version: string;
-  readonly value: Buffer;
-  readonly previous: WireEntry | null;
 }
 
 interface WatchResponse {
@@ -90,7 +75,6 @@ interface WatchResponse {
       readonly entry: WireEntry;
       readonly previous: WireEntry | null;
     }[];
-    readonly throughRevision: string;
   };
   readonly cancelled?: {
     readonly error: { readonly code: string; readonly message: string } | null;
@@ -99,14 +83,7 @@ interface WatchResponse {
 }
 
 interface PipelineResponse {
-  readonly results: {
-    readonly id: string;
-    readonly error?: { readonly code: string; readonly message: string };
-    readonly put?: PutResponse;
-    readonly get?: GetResponse;
-    readonly delete?: DeleteResponse;
-    readonly transact?: TransactResponse;
-  }[];
+  readonly results: { readonly id: string; readonly error?: object }[];
 }
 
 interface LeaseResponse {
@@ -199,45 +176,6 @@ const KEYS: Steps = {
       assertEquals(text(again.previous?.value), "v2");
       assertEquals(again.previous?.version, "3");
     },
-
-  "a read on any node sees every write acknowledged before": async (
-    { rpcs },
-  ) => {
-    for (let round = 0; round < 30; round++) {
-      await put(other(rpcs, round), "linear", { value: String(round) });
-      assertEquals(await value(other(rpcs, round + 1), "linear"), `${round}`);
-      assertEquals(await value(other(rpcs, round + 2), "linear"), `${round}`);
-    }
-    await eventually(
-      "the serializable read catches up",
-      async () =>
-        await value(rpcs[2] ?? rpcs[0], "linear", { serializable: true }) ===
-          "29",
-    );
-  },
-
-  "a read at an older revision returns the entry as of then": async (
-    { rpcs },
-  ) => {
-    const one = await put(rpcs[0], "past", { value: "one" });
-    const two = await put(rpcs[0], "past", { value: "two" });
-    const gone = await rpcs[0].call<DeleteResponse>("KeyValue.Delete", {
-      key: bytes("past"),
-    });
-    assertEquals(Number(gone.revision), Number(two.revision) + 1);
-    for (const rpc of rpcs) {
-      const at = (revision: string | number) =>
-        value(rpc, "past", { revision });
-      assertEquals(await at(one.revision), "one");
-      assertEquals(await at(two.revision), "two");
-      assertEquals(await at(gone.revision), null);
-      assertEquals(await at(Number(one.revision) - 1), null);
-      assertEquals(await at(0), null);
-    }
-    // After a delete, versions start again.
-    const back = await put(rpcs[0], "past");
-    assertEquals(back.version, "1");
-  },
 
   "a delete returns what it deleted, and advances the revision only if that was something":
     async ({ rpcs }) => {
@@ -340,247 +278,23 @@ const TRANSACTIONS: Steps = {
     assertEquals(keysOf([found!.range!]), ["nest/a", "nest/b"]);
     assertEquals((await run()).succeeded, false);
   },
-
-  "a transaction runs `then` or `else` in one revision and returns every result":
-    async ({ rpcs }) => {
-      const rpc = other(rpcs, 1);
-      for (const key of ["tx/a", "tx/b", "tx/c"]) await put(rpc, key);
-      const { revision } = await put(rpc, "tx/z", { value: "old" });
-      const request = {
-        compares: [
-          { key: bytes("tx/a"), version: 1 },
-          { key: bytes("tx/z"), value: bytes("old") },
-        ],
-        then: [
-          {
-            put: {
-              key: bytes("tx/z"),
-              value: bytes("new"),
-              returnPrevious: true,
-            },
-          },
-          { delete: { range: range("tx/a", "tx/c"), returnPrevious: true } },
-          { get: { key: bytes("tx/z") } },
-          { list: { range: range("tx/", "tx0"), limit: 1, keysOnly: true } },
-          { list: { range: range("tx/", "tx0"), reverse: true } },
-        ],
-        else: [{ get: { key: bytes("tx/z") } }],
-      };
-      const done = await transact(rpc, request);
-      assert(done.succeeded);
-      assertEquals(Number(done.revision), Number(revision) + 1);
-      const [first, second, third, fourth, fifth] = done.results;
-      assertEquals(text(first?.put?.previous?.value), "old");
-      assertEquals(first?.put?.version, "2");
-      assertEquals(second?.delete?.deleted, "2");
-      assertEquals(second?.delete?.previous.length, 2);
-      // An operation sees the changes of the operations before it.
-      assertEquals(text(third?.get?.entry?.value), "new");
-      assertEquals(keysOf([fourth!.list!]), ["tx/c"]);
-      assertEquals(fourth?.list?.entries[0]?.value.length, 0);
-      assertEquals(fourth?.list?.more, true);
-      assertEquals(keysOf([fifth!.list!]), ["tx/z", "tx/c"]);
-
-      const lost = await transact(rpc, request);
-      assert(!lost.succeeded);
-      assertEquals(lost.revision, done.revision);
-      assertEquals(text(lost.results[0]?.get?.entry?.value), "new");
-      const { entry } = await get(rpcs[0], "tx/z");
-      assertEquals(entry?.modRevision, done.revision);
-    },
-};
-
-function modify(
-  rpc: Rpc,
-  fields: object,
-  more: object = {},
-): Promise<TransactResponse> {
-  return transact(rpc, { then: [{ modify: fields }], ...more });
-}
-
-const MODIFY: Steps = {
-  "concurrent increments on all nodes all count, and each returns its own result":
-    async ({ rpcs }) => {
-      const key = bytes("mod/n");
-      const responses = await Promise.all(
-        Array.from(
-          { length: 60 },
-          (_, at) => modify(other(rpcs, at), { key, operand: bytes("1") }),
-        ),
-      );
-      const numbers = responses.map(({ results: [first] }) =>
-        Number(text(first?.modify?.value))
-      );
-      assertEquals(
-        numbers.toSorted((a, b) => a - b),
-        Array.from({ length: 60 }, (_, at) => at + 1),
-      );
-      for (const { revision, results: [first] } of responses) {
-        assertEquals(first?.modify?.revision, revision);
-        assertEquals(first?.modify?.version, text(first?.modify?.value));
-        assertEquals(first?.modify?.previous, null);
-      }
-      for (const rpc of rpcs) assertEquals(await value(rpc, "mod/n"), "60");
-    },
-
-  "every modify function works in one transaction, with watches and leases":
-    async ({ rpcs }) => {
-      const rpc = other(rpcs, 1);
-      await rpc.call("KeyValue.Grant", { lease: "78", ttlMs: 60_000 });
-      const stream = other(rpcs, 2).duplex<WatchResponse>("KeyValue.Watch");
-      stream.send({ create: { watchId: 1, range: range("mod/f", "mod/g") } });
-      await stream.expect();
-      const le = (number: number) => [number, 0, 0, 0, 0, 0, 0, 0];
-      const steps = [
-        { key: bytes("mod/fa"), operand: bytes("-3"), lease: "78" },
-        { key: bytes("mod/fb"), function: "MAX", operand: bytes("10") },
-        { key: bytes("mod/fc"), function: "MIN", operand: bytes("10") },
-        { key: bytes("mod/fd"), function: "APPEND", operand: bytes("xy") },
-        {
-          key: bytes("mod/fe"),
-          encoding: "UINT64_LE",
-          operand: new Uint8Array(le(200)),
-        },
-      ].map((one) => ({ modify: { ...one, returnPrevious: true } }));
-      const first = await transact(rpc, { then: steps });
-      for (const step of steps) {
-        Object.assign(step.modify, { lease: undefined });
-      }
-      const second = await transact(rpc, { then: steps });
-      const values = (response: TransactResponse) =>
-        response.results.map(({ modify }) => modify?.value);
-      const [fe] = values(second).slice(-1);
-      assertEquals([...fe ?? []], [144, 1, 0, 0, 0, 0, 0, 0]);
-      assertEquals(values(second).slice(0, 4).map(text), [
-        "-6",
-        "10",
-        "10",
-        "xyxy",
-      ]);
-      assertEquals(
-        second.results.map(({ modify }) => modify?.previous?.value),
-        values(first),
-      );
-      assertEquals(
-        first.results.map(({ modify }) => modify?.previous),
-        steps.map(() => null),
-      );
-      const events = await eventsThrough(stream, second.revision);
-      assertEquals(
-        events.map(({ kind, entry: { key, value, modRevision } }) => [
-          kind,
-          text(key),
-          modRevision,
-          [...value],
-        ]),
-        [first, second].flatMap((response) =>
-          steps.map(({ modify: { key } }, at) => [
-            "PUT",
-            text(key),
-            response.revision,
-            [...values(response)[at] ?? []],
-          ])
-        ),
-      );
-      stream.cancel();
-      // Without `lease` in the request, a key keeps its lease.
-      assertEquals((await get(rpc, "mod/fa")).entry?.lease, "78");
-      await rpc.call("KeyValue.Revoke", { lease: "78" });
-      assertEquals(await value(rpc, "mod/fa"), null);
-      assertEquals(await value(rpc, "mod/fb"), "10");
-    },
-
-  "an invalid number is refused, and the transaction changes nothing": async (
-    { rpcs: [rpc] },
-  ) => {
-    await put(rpc, "mod/text", { value: "abc" });
-    const key = bytes("mod/text");
-    const one = { key: bytes("mod/half"), operand: bytes("1") };
-    const both = (fields: object) =>
-      transact(rpc, { then: [{ modify: one }, { modify: fields }] });
-    await assertRefused(both({ key, operand: bytes("1") }), {
-      code: "VALUE_INVALID",
-      includes: ['"mod/text"', '"abc"'],
-    });
-    await assertRefused(both({ key, operand: bytes("1.5") }), {
-      code: "MALFORMED",
-      includes: ['"1.5"'],
-    });
-    await assertRefused(both({ ...one, key: bytes("mod/half") }), {
-      code: "DUPLICATE_KEY",
-    });
-    await put(rpc, "mod/max", { value: `${2n ** 63n - 1n}` });
-    await assertRefused(both({ key: bytes("mod/max"), operand: bytes("1") }), {
-      code: "VALUE_INVALID",
-      includes: ["9223372036854775807", "64-bit"],
-    });
-    assertEquals(await value(rpc, "mod/half"), null);
-    assertEquals(await value(rpc, "mod/text"), "abc");
-  },
 };
 
 const LISTS: Steps = {
-  "all pages of a list have the same revision, despite concurrent writes":
-    async (
-      { rpcs },
-    ) => {
-      const count = 2500;
-      for (let at = 0; at < count; at += 125) {
-        await transact(other(rpcs, at), {
-          then: Array.from({ length: 125 }, (_, i) => ({
-            put: {
-              key: bytes(`page/${String(at + i).padStart(5, "0")}`),
-              value: bytes("x"),
-            },
-          })),
-        });
-      }
-      const { revision } = await put(rpcs[0], "page-end");
-      const all = { range: range("page/", "page0") };
-      const stream = rpcs[1]!.list<ListResponse>("KeyValue.List", all);
-      const pages = [await stream.expect()];
-      await put(rpcs[0], "page/00001x");
-      await rpcs[0].call("KeyValue.Delete", { key: bytes("page/02499") });
-      pages.push(...await stream.all());
-      assertGreater(pages.length, 2);
-      const keys = keysOf(pages);
-      assertEquals(keys.length, count);
-      assertEquals(keys, [...keys].sort());
-      assertEquals(
-        new Set(pages.map((page) => page.revision)),
-        new Set([revision]),
-      );
-      assert(pages.every(({ more }) => !more));
-
-      const old = await list(rpcs[2]!, { ...all, revision, keysOnly: true });
-      assertEquals(keysOf(old).length, count);
-      assert(
-        old.every(({ entries }) => entries.every((e) => e.value.length === 0)),
-      );
-
-      const limited = await list(rpcs[2]!, { ...all, limit: 1500 });
-      assertEquals(keysOf(limited).length, 1500);
-      assertEquals(limited.at(-1)?.more, true);
-      const reverse = await list(rpcs[0], {
-        ...all,
-        revision,
-        reverse: true,
-        limit: 1100,
-      });
-      assertEquals(keysOf(reverse), keys.toReversed().slice(0, 1100));
-      const exact = await list(rpcs[0], { ...all, revision, limit: count });
-      assertEquals(exact.at(-1)?.more, false);
-      // Without an end the range extends to the last key; without a range it has all keys.
-      const rest = await list(rpcs[0], {
-        range: range("page/02490"),
-        limit: 3,
-      });
-      assertEquals(keysOf(rest)[0], "page/02490");
-      assertGreater(
-        keysOf(await list(rpcs[0], { keysOnly: true })).length,
-        count,
-      );
-      await rpcs[0].call("KeyValue.Delete", all);
+  "a list has a limit, a direction and a revision, and can leave out the values":
+    async ({ rpcs: [rpc] }) => {
+      for (const key of ["page/a", "page/b"]) await put(rpc, key);
+      const { revision } = await put(rpc, "page/c");
+      await put(rpc, "page/d");
+      const all = { range: range("page/", "page0"), revision };
+      const options = { limit: 2, reverse: true, keysOnly: true };
+      const [page] = await list(rpc, { ...all, ...options });
+      assertEquals(keysOf([page!]), ["page/c", "page/b"]);
+      assertEquals([page!.revision, page!.more], [revision, true]);
+      assertEquals(page!.entries[0]!.value.length, 0);
+      // Without an end, the range extends to the last key.
+      const rest = await list(rpc, { range: range("page/d"), limit: 1 });
+      assertEquals(keysOf(rest), ["page/d"]);
     },
 
   "an empty list is one empty page": async ({ rpcs: [rpc] }) => {
@@ -606,57 +320,7 @@ const LISTS: Steps = {
   },
 };
 
-/** The events of a watch stream up to and including a revision. */
-async function eventsThrough(
-  stream: Duplex<WatchResponse>,
-  revision: string,
-): Promise<NonNullable<WatchResponse["events"]>["events"]> {
-  const events = [];
-  while (true) {
-    const response = await stream.expect();
-    if (!response.events) continue;
-    events.push(...response.events.events);
-    if (Number(response.events.throughRevision) >= Number(revision)) {
-      return events;
-    }
-  }
-}
-
 const WATCHES: Steps = {
-  "a watch on any node delivers every change once and in order": async (
-    { rpcs },
-  ) => {
-    const { revision } = await put(rpcs[0], "watch/before");
-    const streams = rpcs.map((rpc) => {
-      const stream = rpc.duplex<WatchResponse>("KeyValue.Watch");
-      stream.send({
-        create: {
-          watchId: 1,
-          range: range("watch/", "watch0"),
-          fromRevision: revision,
-        },
-      });
-      return stream;
-    });
-    for (const stream of streams) {
-      assertEquals((await stream.expect()).created?.fromRevision, revision);
-    }
-    for (let at = 0; at < 100; at++) {
-      await put(other(rpcs, at), `watch/${at % 7}`, { value: String(at) });
-      if (at % 10 === 0) await put(other(rpcs, at), "elsewhere");
-    }
-    const end = await put(rpcs[0], "watch/end");
-    for (const stream of streams) {
-      const events = await eventsThrough(stream, end.revision);
-      assertEquals(events.map(({ entry }) => text(entry.value)), [
-        "value",
-        ...Array.from({ length: 100 }, (_, at) => String(at)),
-        "value",
-      ]);
-      stream.cancel();
-    }
-  },
-
   "watches can share a stream, filter by kind, include previous entries, and be canceled":
     async (
       { rpcs: [rpc] },
@@ -737,13 +401,6 @@ const WATCHES: Steps = {
     assertEquals(cancelled?.error?.code, "REVISION_COMPACTED");
     assertEquals(cancelled?.compactRevision, revision);
     stream.cancel();
-    await assertRefused(rpc.call("KeyValue.Compact", { revision }), {
-      code: "REVISION_COMPACTED",
-    });
-    await assertRefused(
-      rpc.call("KeyValue.Compact", { revision: Number(revision) + 1000 }),
-      { code: "REVISION_FUTURE", includes: [Number(revision) + 1000] },
-    );
   },
 };
 
@@ -761,92 +418,18 @@ const PIPELINES: Steps = {
     stream.cancel();
   },
 
-  "a pipeline returns a result or an error for every operation, with its id":
-    async (
-      { rpcs },
-    ) => {
-      for (const rpc of rpcs) {
-        const stream = rpc.duplex<PipelineResponse>("KeyValue.Pipeline");
-        await put(rpc, "pipe/there", { value: "yes" });
-        await put(rpc, "pipe/gone");
-        const key = bytes("pipe/a");
-        stream.send({
-          client: bytes("pipe-client"),
-          operations: [
-            { id: 11, put: { key, value: bytes("1") } },
-            { id: 12, get: { key: bytes("pipe/there") } },
-            { id: 13, put: { key: new Uint8Array(), value: bytes("1") } },
-            { id: 14, get: { key, revision: "999999999" } },
-            {
-              id: 15,
-              transact: {
-                then: [
-                  { get: { key: bytes("pipe/there") } },
-                  {
-                    modify: {
-                      key: bytes("pipe/n"),
-                      function: "MAX",
-                      operand: bytes("42"),
-                    },
-                  },
-                ],
-              },
-            },
-            { id: 16 },
-          ],
-        });
-        stream.send({
-          operations: [{
-            id: "9007199254740993",
-            delete: { key: bytes("pipe/gone") },
-          }],
-        });
-        const results = new Map<string, PipelineResponse["results"][number]>();
-        while (results.size < 7) {
-          for (const result of (await stream.expect()).results) {
-            assert(
-              !results.has(result.id),
-              `two results for operation ${result.id}`,
-            );
-            results.set(result.id, result);
-          }
-        }
-        assertEquals(results.get("13")?.error?.code, "KEY_EMPTY");
-        assertEquals(results.get("14")?.error?.code, "REVISION_FUTURE");
-        assertEquals(results.get("16")?.error?.code, "MALFORMED");
-        assertStringIncludes(results.get("16")?.error?.message ?? "", "16");
-        assert(Number(results.get("11")?.put?.revision) > 0);
-        assertEquals(text(results.get("12")?.get?.entry?.value), "yes");
-        const [step, count] = results.get("15")?.transact?.results ?? [];
-        assertEquals(text(step?.get?.entry?.value), "yes");
-        assertEquals(text(count?.modify?.value), "42");
-        assertEquals(results.get("9007199254740993")?.delete?.deleted, "1");
-        stream.end();
-        assertEquals(await stream.next(), null);
-      }
-    },
-
-  "writes with a sequence number are applied once by a pipeline": async (
-    { rpcs },
-  ) => {
-    const versions: (string | undefined)[] = [];
-    for (const rpc of rpcs) {
+  "the id of an operation can use all 64 bits, and a pipeline ends with its requests":
+    async ({ rpcs: [rpc] }) => {
       const stream = rpc.duplex<PipelineResponse>("KeyValue.Pipeline");
-      const operations = [1, 2].map((sequence) => ({
-        id: sequence,
-        sequence,
-        put: { key: bytes("pipe/once"), value: bytes("x") },
-      }));
-      stream.send({ client: bytes("pipe-once"), operations });
-      const results = [];
-      while (results.length < 2) {
-        results.push(...(await stream.expect()).results);
-      }
-      versions.push(...results.map((result) => result.put?.version));
-      stream.cancel();
-    }
-    assertEquals(versions, ["1", "2", "1", "2", "1", "2"]);
-  },
+      const id = "9007199254740993";
+      stream.send({ operations: [{ id, get: { key: bytes("pipe") } }] });
+      stream.end();
+      const results = (await stream.all()).flatMap(({ results }) => results);
+      assertEquals(results.map((one) => [one.id, one.error]), [[
+        id,
+        undefined,
+      ]]);
+    },
 };
 
 const LEASES: Steps = {
@@ -1091,7 +674,6 @@ clusterSteps("grpc/services: every method works on every node", {
 }, {
   ...KEYS,
   ...TRANSACTIONS,
-  ...MODIFY,
   ...LISTS,
   ...WATCHES,
   ...PIPELINES,

@@ -33,7 +33,7 @@ async function setUp(cluster: TestCluster) {
     password: PASSWORD,
     timeoutMs,
   };
-  return { root, users, login, connect };
+  return { root, users, login };
 }
 
 /** The code of the error; "ok" if there is none. */
@@ -48,7 +48,7 @@ clusterTest(
   "database users: a user uses its own database unless it names another one",
   { secure: true },
   async (cluster) => {
-    const { root, users, login, connect } = await setUp(cluster);
+    const { root, users, login } = await setUp(cluster);
     await using _root = root;
     await using inOrders = await connect(cluster.addresses, {
       tls: cluster.tls,
@@ -114,7 +114,7 @@ clusterTest(
   "database users: a node without a leader of default soon stops to serve users",
   { secure: true },
   async (cluster) => {
-    const { root, login, connect } = await setUp(cluster);
+    const { root, login } = await setUp(cluster);
     await using _root = root;
     const address = cluster.address("node1");
     await using ann = await connect([address], login);
@@ -147,7 +147,7 @@ clusterTest(
   "database users: a node that is behind lets nobody revoke a lease with the keys of others",
   { secure: true, proxied: true },
   async (cluster) => {
-    const { root, login, connect } = await setUp(cluster);
+    const { root, login } = await setUp(cluster);
     await using _root = root;
     const database = "orders";
     const leader = (await root.databases.list()).databases[1]!.shards[0]!
@@ -178,7 +178,7 @@ clusterTest(
   "database users: the client logs in again when the nodes no longer accept its token",
   { secure: true, nodes: 1 },
   async (cluster) => {
-    const { root, users, login, connect } = await setUp(cluster);
+    const { root, users, login } = await setUp(cluster);
     await using _root = root;
     await using ann = await connect(cluster.addresses, login);
     await using other = await connect(cluster.addresses, login);
@@ -198,7 +198,7 @@ clusterTest(
   "database users: the database of a user can have shards",
   { secure: true, nodes: 1 },
   async (cluster) => {
-    const { root, users, login, connect } = await setUp(cluster);
+    const { root, users, login } = await setUp(cluster);
     await using _root = root;
     await root.databases.delete("orders");
     await root.databases.create("orders", { shards: 2 });
@@ -215,7 +215,7 @@ clusterTest(
   "database users: without permissions for a database, a user can't use its leases or its quota",
   { secure: true, nodes: 1 },
   async (cluster) => {
-    const { root, users, login, connect } = await setUp(cluster);
+    const { root, users, login } = await setUp(cluster);
     await using _root = root;
     const database = "shop";
     await root.databases.create(database);

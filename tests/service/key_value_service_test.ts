@@ -85,18 +85,6 @@ Deno.test("service: a transaction that only reads appends nothing to the log", a
   assertEquals(group.core.lastIndex, before + 1);
 });
 
-Deno.test("service: the only node cannot transfer its leadership", async () => {
-  const { service } = startSingle();
-  await assertRefuses(
-    () =>
-      service.transferLeadership("", {
-        caller: ANONYMOUS,
-        timeoutMs: 50,
-      }),
-    "MEMBERSHIP_REFUSED",
-  );
-});
-
 Deno.test("service: a list goes on after its revision is compacted", async () => {
   const { service, group } = startSingle();
   const keys = Array.from(
@@ -225,12 +213,6 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
   await put(service, "a");
   const { lastIndex } = group.core;
   const long = "k".repeat(LIMITS.valueBytesMax + 1);
-  await assertRefuses(async () => await put(service, ""), "KEY_EMPTY");
-  await assertRefuses(async () => await put(service, long), "KEY_TOO_LARGE");
-  await assertRefuses(
-    async () => await put(service, "a", LIMITS.valueBytesMax + 1),
-    "VALUE_TOO_LARGE",
-  );
   const modify = {
     type: "modify",
     key: "a",
@@ -259,42 +241,23 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
       code,
     );
   }
-  await assertRefuses(
-    async () => await service.get("a", { ...NOW, revision: 0.5 }),
-    "REVISION_INVALID",
-  );
-  await assertRefuses(
-    async () => await service.get("a", { ...NOW, revision: 99 }),
-    "REVISION_FUTURE",
-  );
-  await assertRefuses(
-    async () => await service.get("a", { ...NOW, timeoutMs: 0 }),
-    "DEADLINE_EXCEEDED",
-  );
-  await assertRefuses(
-    async () =>
-      await service.write({ type: "revoke", lease: 0n }, {
-        caller: ANONYMOUS,
-        timeoutMs: null,
-      }),
-    "LEASE_INVALID",
-  );
-  await assertRefuses(
-    async () =>
-      await service.timeToLive(9n, {
-        caller: ANONYMOUS,
-        timeoutMs: null,
-      }),
-    "LEASE_NOT_FOUND",
-  );
-  await assertRefuses(
-    async () =>
-      await service.transferLeadership("n9", {
-        caller: ANONYMOUS,
-        timeoutMs: null,
-      }),
-    "MEMBERSHIP_REFUSED",
-  );
+  const others: [() => Promise<unknown>, ErrorCode][] = [
+    [() => put(service, ""), "KEY_EMPTY"],
+    [() => put(service, long), "KEY_TOO_LARGE"],
+    [() => put(service, "a", LIMITS.valueBytesMax + 1), "VALUE_TOO_LARGE"],
+    [() => service.get("a", { ...NOW, revision: 0.5 }), "REVISION_INVALID"],
+    [() => service.get("a", { ...NOW, revision: 99 }), "REVISION_FUTURE"],
+    [() => service.get("a", { ...NOW, timeoutMs: 0 }), "DEADLINE_EXCEEDED"],
+    [() => service.write({ type: "revoke", lease: 0n }, NOW), "LEASE_INVALID"],
+    [() => service.timeToLive(9n, NOW), "LEASE_NOT_FOUND"],
+    [() => service.transferLeadership("n9", NOW), "MEMBERSHIP_REFUSED"],
+    // The only node can't transfer its leadership.
+    [
+      () => service.transferLeadership("", { ...NOW, timeoutMs: 50 }),
+      "MEMBERSHIP_REFUSED",
+    ],
+  ];
+  for (const [run, code] of others) await assertRefuses(run, code);
   assertEquals(group.core.lastIndex, lastIndex);
   assertEquals(group.pending, { proposals: 0, proposalBytes: 0, reads: 0 });
 });
