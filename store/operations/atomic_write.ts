@@ -28,41 +28,11 @@ import { DkvError } from "../../base/errors.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import type { AtomicWrite, Mutation } from "../../proto/generated/entry.ts";
 import type { Access } from "../footprint.ts";
-import { type Key, rangeOf, type StoredEntry } from "../range.ts";
+import type { StoreParts } from "../parts.ts";
+import { type Key, rangeOf } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 import { checkCount, checkKey, printable } from "./validate.ts";
-
-/** The part of the store that an atomic write reads. */
-export interface AtomicWriteState {
-  /** The revision of the write. */
-  readonly revision: number;
-  /** Reads the current entry of a key of the store. */
-  read(key: Key): StoredEntry | null;
-  /** For values that the store computes. */
-  readonly valueBytesMax: number;
-}
-
-/** A change to a key of the store. A null value deletes the key, which must exist. */
-export interface KeyChange {
-  readonly key: Key;
-  readonly value: Uint8Array | null;
-  /** The deadline of the key, if it has one. */
-  readonly lease?: bigint;
-}
-
-export type AtomicWriteOutcome =
-  | ErrorResult
-  | {
-    readonly type: "failed";
-    /** The indexes of the failed checks. */
-    readonly checks: readonly number[];
-  }
-  | {
-    readonly type: "changes";
-    /** At most one per key, and never empty. */
-    readonly changes: readonly KeyChange[];
-  };
 
 /** The state of a key of Deno KV during the write. */
 interface Slot {
@@ -90,7 +60,8 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
         `No database of Deno KV has the name ${printable(database)}`,
       );
     }
-    for (const { versionstamp: { length } } of checks) {
+    for (const { key, versionstamp: { length } } of checks) {
+      checkKey(key);
       if (length === 0 || length === 10) continue;
       throw refuse(`A versionstamp has ${length} bytes, not 10`);
     }
@@ -115,23 +86,19 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
     ],
   }),
 
-  apply(request, { store: { mvcc, keys, limits } }) {
-    const revision = mvcc.revision + 1;
-    const outcome = evaluateAtomicWrite(request, {
-      revision,
-      read: (key) => mvcc.get(key, 0),
-      valueBytesMax: limits.valueBytesMax,
-    });
-    if (outcome.type === "error") return outcome;
-    if (outcome.type === "failed") {
-      const failedChecks = outcome.checks;
-      return { type: "atomicWrite", revision: mvcc.revision, failedChecks };
+  apply({ database, checks, mutations }, { store }) {
+    const overlay = new Overlay(database, store);
+    const failedChecks = checks.flatMap(({ key, versionstamp }, at) =>
+      overlay.slot(key).versionstamp === versionstamp ? [] : [at]
+    );
+    if (failedChecks.length === 0) {
+      for (const mutation of mutations) {
+        const error = overlay.mutate(mutation);
+        if (error !== null) return error;
+      }
+      overlay.commit();
     }
-    for (const { key, value, lease = 0n } of outcome.changes) {
-      if (value === null) keys.delete(rangeOf(key), revision);
-      else keys.put({ key, value, lease }, revision);
-    }
-    return { type: "atomicWrite", revision, failedChecks: [] };
+    return { type: "atomicWrite", revision: store.mvcc.revision, failedChecks };
   },
 };
 
@@ -143,38 +110,23 @@ function accessOf(mutation: Mutation, database: string): Access {
     : { type: "store", key, valueBytes: mutation.value.data.length, lease: 0n };
 }
 
-/** Computes the changes of an atomic write without making them. */
-export function evaluateAtomicWrite(
-  request: AtomicWrite,
-  state: AtomicWriteState,
-): AtomicWriteOutcome {
-  const overlay = new Overlay(request, state);
-  const failed: number[] = [];
-  for (const [at, { key, versionstamp }] of request.checks.entries()) {
-    if (overlay.slot(key).versionstamp !== versionstamp) failed.push(at);
-  }
-  if (failed.length > 0) return { type: "failed", checks: failed };
-  for (const mutation of request.mutations) {
-    const error = overlay.mutate(mutation);
-    if (error !== null) return error;
-  }
-  return { type: "changes", changes: overlay.changes() };
-}
-
 class Overlay {
-  readonly #request: AtomicWrite;
-  readonly #state: AtomicWriteState;
+  readonly #database: string;
+  readonly #store: StoreParts;
+  /** The revision of the write. */
+  readonly #revision: number;
   readonly #slots = new Map<Key, Slot>();
 
-  constructor(request: AtomicWrite, state: AtomicWriteState) {
-    this.#request = request;
-    this.#state = state;
+  constructor(database: string, store: StoreParts) {
+    this.#database = database;
+    this.#store = store;
+    this.#revision = store.mvcc.revision + 1;
   }
 
   slot(key: Key): Slot {
     const known = this.#slots.get(key);
     if (known !== undefined) return known;
-    const entry = this.#state.read(entryKey(this.#request.database, key));
+    const entry = this.#store.mvcc.get(entryKey(this.#database, key), 0);
     const slot = {
       versionstamp: entry === null ? "" : toVersionstamp(entry.modRevision),
       current: entry && decodeStoredValue(entry.value),
@@ -194,7 +146,7 @@ class Overlay {
       }
       case "setSuffixed": {
         const { value, expireAtMs } = mutation;
-        const key = mutation.key + versionSuffix(this.#state.revision);
+        const key = mutation.key + versionSuffix(this.#revision);
         this.#put(key, value, expireAtMs);
         return null;
       }
@@ -209,7 +161,7 @@ class Overlay {
           ? sum(current, mutation)
           : extreme(current, mutation);
         if ("code" in value) return value;
-        const { valueBytesMax } = this.#state;
+        const { valueBytesMax } = this.#store.limits;
         if (value.data.length > valueBytesMax) {
           return errorResult(
             "VALUE_TOO_LARGE",
@@ -230,23 +182,23 @@ class Overlay {
     slot.isChanged = true;
   }
 
-  /** The changes to make in the store. */
-  changes(): KeyChange[] {
-    const { database } = this.#request;
-    const changes: KeyChange[] = [];
-    for (const [key, slot] of this.#slots) {
-      const { versionstamp, current, expireAtMs, isChanged } = slot;
-      if (!isChanged || current === null && versionstamp === "") continue;
-      changes.push({
-        key: entryKey(database, key),
-        value: current && encodeStoredValue(current),
-        lease: expireAtMs === 0 ? 0n : leaseOfDeadline(expireAtMs),
-      });
+  /** Makes the changes in the store. A write that changes no entry gets its own revision, too. */
+  commit(): void {
+    const { keys, mvcc } = this.#store;
+    const revision = this.#revision;
+    for (const [name, { current, expireAtMs, isChanged }] of this.#slots) {
+      if (!isChanged) continue;
+      const key = entryKey(this.#database, name);
+      const lease = expireAtMs === 0 ? 0n : leaseOfDeadline(expireAtMs);
+      if (current === null) keys.delete(rangeOf(key), revision);
+      else {keys.put(
+          { key, value: encodeStoredValue(current), lease },
+          revision,
+        );}
     }
-    if (changes.length === 0) {
-      changes.push({ key: commitKey(database), value: NO_BYTES });
-    }
-    return changes;
+    if (mvcc.revision === revision) return;
+    const key = commitKey(this.#database);
+    keys.put({ key, value: NO_BYTES, lease: 0n }, revision);
   }
 }
 

@@ -7,6 +7,7 @@ import {
   encodeCommand,
   encodeCommandBatch,
   type Operation,
+  type Request,
   type TransactRequest,
 } from "../../store/command.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
@@ -26,7 +27,7 @@ function nested(count: number, depth: number): TransactRequest {
   return { type: "transact", compares: [], then, else: [] };
 }
 
-function refusal(request: TransactRequest): string {
+function refusal(request: Request): string {
   const error = assertThrows(
     () => checkRequest(request, OPTIONS),
     DkvError,
@@ -80,6 +81,12 @@ Deno.test("validate: options that a transaction would ignore are refused", () =>
       "MALFORMED",
     );
   }
+});
+
+Deno.test("validate: a check of Deno KV needs a key", () => {
+  const checks = [{ key: "", versionstamp: "" }];
+  const write = { database: "db", checks, mutations: [] };
+  assertStringIncludes(refusal({ type: "atomicWrite", ...write }), "KEY_EMPTY");
 });
 
 Deno.test("validate: empty nested transactions count, too", () => {
