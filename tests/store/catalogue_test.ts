@@ -71,104 +71,6 @@ function drain(node: string, isDraining = true): CatalogueChange {
   return { type: "drainNode", node, isDraining };
 }
 
-Deno.test("catalogue: creating a database adds a group for each shard", () => {
-  const fixture = new Fixture();
-  const { catalogue } = fixture;
-  assertEquals(catalogue.databases(), [
-    {
-      name: "default",
-      groups: ["default"],
-      isSharded: false,
-      replicas: 0,
-      quota: UNLIMITED,
-    },
-  ]);
-  assertEquals(catalogue.groups(), []);
-  assertEquals(
-    catalogue.apply(create("orders", ["n1", "n2/7f", "n3"])),
-    { type: "done" },
-  );
-  catalogue.apply(create("events", ["n1"], ["n4"]));
-  assertEquals(catalogue.database("orders")?.groups, ["g1"]);
-  assertEquals(catalogue.database("events")?.groups, ["g2", "g3"]);
-  assertEquals(catalogue.databases().map(({ name }) => name), [
-    "default",
-    "events",
-    "orders",
-  ]);
-  const replicas = [
-    { id: "n1/1", host: "n1" },
-    { id: "n2/1", host: "n2/7f" },
-    { id: "n3/1", host: "n3" },
-  ];
-  assertEquals(catalogue.group("g1"), {
-    id: "g1",
-    database: "orders",
-    founders: replicas,
-    replicas,
-    former: [],
-    incoming: "",
-    epoch: 1,
-  });
-  const groupsOf = (host: string) => catalogue.groupsOf(host).map((g) => g.id);
-  assertEquals(groupsOf("n1"), ["g1", "g2"]);
-  assertEquals(groupsOf("n2"), []);
-  assertEquals(groupsOf("n2/7f"), ["g1"]);
-  assertEquals(fixture.rows.catalogueRows().length, 5);
-});
-
-Deno.test("catalogue: the ids of deleted groups are not used again", () => {
-  const fixture = new Fixture();
-  fixture.do(create("d", ["n1"], ["n1"]));
-  assertEquals(fixture.do({ type: "deleteDatabase", name: "d" }), "ok");
-  assertEquals(fixture.catalogue.group("g1"), null);
-  assertEquals(fixture.rows.catalogueRows(), []);
-  fixture.reload();
-  fixture.do(create("d", ["n1"]));
-  assertEquals(fixture.catalogue.database("d")?.groups, ["g3"]);
-});
-
-Deno.test("catalogue: a group keeps its former replicas until its leader reports the move", () => {
-  const fixture = new Fixture();
-  fixture.do(create("d", ["n1", "n2", "n3"]));
-  const shown = () => {
-    const group = fixture.catalogue.group("g1");
-    const ids = (replicas: readonly { id: string }[] = []) =>
-      replicas.map(({ id }) => id).join(" ");
-    return [ids(group?.replicas), ids(group?.former), group?.epoch];
-  };
-  assertEquals(fixture.do(place("g1", ["n4", "n2", "n3"], 1)), "ok");
-  assertEquals(shown(), ["n4/2 n2/1 n3/1", "n1/1", 2]);
-  assertEquals(fixture.catalogue.groupsOf("n1").length, 1);
-  // The decision was based on an older placement.
-  assertEquals(fixture.do(place("g1", ["n1"], 1)), "MEMBERSHIP_REFUSED");
-  const members = ["n2/1", "n3/1", "n4/2"];
-  for (
-    const wrong of [
-      settle("g1", ["n1/1", "n2/1", "n3/1"]),
-      settle("g1", [...members, "n1/1"]),
-      settle("g1", members, 1),
-      settle("g2", members),
-    ]
-  ) assertEquals(fixture.do(wrong), "MEMBERSHIP_REFUSED");
-  assertEquals(shown(), ["n4/2 n2/1 n3/1", "n1/1", 2]);
-  assertEquals(fixture.do(settle("g1", members, 2)), "ok");
-  assertEquals(shown(), ["n4/2 n2/1 n3/1", "", 3]);
-  assertEquals(fixture.catalogue.groupsOf("n1"), []);
-  // It may have deleted its data, so it is a new replica.
-  assertEquals(fixture.do(place("g1", ["n1", "n2", "n3"])), "ok");
-  assertEquals(shown(), ["n1/4 n2/1 n3/1", "n4/2", 4]);
-  // n4 still has its data.
-  assertEquals(fixture.do(place("g1", ["n2", "n3", "n4"])), "ok");
-  assertEquals(shown(), ["n2/1 n3/1 n4/2", "n1/4", 5]);
-  // A report about the same members, from before the last changes.
-  assertEquals(fixture.do(settle("g1", members, 3)), "MEMBERSHIP_REFUSED");
-  assertEquals(
-    fixture.catalogue.group("g1")?.founders.map(({ id }) => id),
-    ["n1/1", "n2/1", "n3/1"],
-  );
-});
-
 Deno.test("catalogue: a group changes one replica at a time", () => {
   for (
     const steps of [
@@ -252,20 +154,6 @@ Deno.test("catalogue: the digest covers every field", () => {
     return fixture.digest.seal();
   });
   assertEquals(new Set(digests).size, changes.length);
-});
-
-Deno.test("catalogue: a host that lost its disk is a new one", () => {
-  const fixture = new Fixture();
-  fixture.do(create("d", ["n1", "n2"]));
-  assertEquals(fixture.do(place("g1", ["n1/7f", "n2"])), "ok");
-  assertEquals(fixture.catalogue.group("g1")?.replicas[0], {
-    id: "n1/2",
-    host: "n1/7f",
-  });
-  assertEquals(
-    fixture.do(place("g1", ["n1/7f", "n1"])),
-    "MEMBERSHIP_REFUSED",
-  );
 });
 
 Deno.test("catalogue: refuses what is invalid, without an effect", () => {

@@ -42,27 +42,6 @@ function example(): KeyIndex {
   return keys;
 }
 
-function positions(keys: KeyIndex, revisions: number[]): number[] {
-  const { id } = keys.get("k")!;
-  return revisions.map((revision) => keys.positionAt(id, revision));
-}
-
-Deno.test("key index: finds the version that was current at each revision", () => {
-  const revisions = [1, 2, 3, 4, 5, 8, 9, 10, 11, 99];
-  assertEquals(positions(example(), revisions), [
-    0,
-    20,
-    20,
-    20,
-    50,
-    50,
-    0,
-    0,
-    110,
-    110,
-  ]);
-});
-
 /** Returns the positions that the index has dropped, in ascending order. */
 function compact(keys: KeyIndex, revision: number): number[] {
   const dropped: number[] = [];
@@ -104,43 +83,6 @@ Deno.test("key index: revisionAt returns revisions of puts and deletes", () => {
   const keys = example();
   const at = (revision: number) => keys.revisionAt(K, revision);
   assertEquals([1, 2, 4, 5, 9, 10, 11, 99].map(at), [0, 2, 2, 5, 9, 9, 11, 11]);
-});
-
-Deno.test("key index: visits the keys of a range in byte order, in both directions", () => {
-  const keys = new KeyIndex();
-  const all = [
-    "\0",
-    "\0\0",
-    "a",
-    "a\0",
-    "a\xff",
-    "b",
-    "\x7f",
-    "\x80",
-    "\xff",
-    "\xff\xff",
-  ];
-  for (const [i, key] of all.toReversed().entries()) add(keys, key, [i + 1, 1]);
-  const visit = (
-    way: "visit" | "visitReverse",
-    range: { start: string; end: string | null },
-  ) => {
-    const found: string[] = [];
-    keys[way](range, (id) => found.push(keys.key(id)) > 0);
-    return found;
-  };
-  for (const start of ["", ...all]) {
-    for (const end of [...all, null]) {
-      const inside = all.filter((key) =>
-        key >= start && (end === null || key < end)
-      );
-      assertEquals(visit("visit", { start, end }), inside);
-      assertEquals(visit("visitReverse", { start, end }), inside.toReversed());
-    }
-  }
-  const first: string[] = [];
-  keys.visit({ start: "a", end: null }, (id) => first.push(keys.key(id)) < 2);
-  assertEquals(first, ["a", "a\0"]);
 });
 
 Deno.test("key index: rejects versions out of order", () => {

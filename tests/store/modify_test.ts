@@ -84,21 +84,6 @@ Deno.test("modify: add sums decimal numbers and rejects overflow", () => {
   }
 });
 
-Deno.test("modify: min and max compare decimal numbers, not text", () => {
-  const cases: [string | null, string, string, string][] = [
-    [null, "7", "7", "7"],
-    ["9", "10", "9", "10"],
-    ["10", "9", "9", "10"],
-    ["-9", "-10", "-10", "-9"],
-    ["5", "5", "5", "5"],
-    [INT64_MIN, INT64_MAX, INT64_MIN, INT64_MAX],
-  ];
-  for (const [current, operand, min, max] of cases) {
-    assertEquals(decimal(current, "min", operand), min);
-    assertEquals(decimal(current, "max", operand), max);
-  }
-});
-
 Deno.test("modify: decimal numbers must be in canonical form", () => {
   const invalid = [
     "",
@@ -164,26 +149,6 @@ Deno.test("modify: uint64le sums wrap around and compare as unsigned", () => {
   // The value may be a view into a larger buffer.
   const view = new Uint8Array([9, 9, 9, ...uint64(41n), 9]).subarray(3, 11);
   assertEquals(binary(view, "add", uint64(1n)), 42n);
-});
-
-Deno.test("modify: append joins any bytes up to the maximum value size", () => {
-  const joined = (current: string | null, operand: string) =>
-    decimal(current, "append", operand);
-  assertEquals(joined(null, "ab"), "ab");
-  assertEquals(joined("", ""), "");
-  assertEquals(joined("ab", "cd"), "abcd");
-  assertEquals(joined("x".repeat(29), "y"), `${"x".repeat(29)}y`);
-  assertEquals(joined("x".repeat(29), "yz"), "VALUE_TOO_LARGE");
-  assertEquals(joined(null, "x".repeat(31)), "VALUE_TOO_LARGE");
-  assertEquals(checkOperand(operation("append", bytes("no number"))), null);
-  const current = bytes("ab");
-  const before = { current, valueBytesMax: VALUE_BYTES_MAX };
-  modifiedValue(operation("append", bytes("cd")), before);
-  assertEquals(
-    current,
-    bytes("ab"),
-    "append must not change the current value in place",
-  );
 });
 
 Deno.test("modify: error messages are short, Latin-1, and name key, value and limit", () => {

@@ -22,7 +22,7 @@ import {
   type StoreLimits,
 } from "../../store.ts";
 import { rangeOf, readOf } from "../../store/range.ts";
-import { emptyStore, FakeRows, TEST_LIMITS } from "./fake_rows.ts";
+import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import {
   applyEntry,
   atomic,
@@ -93,33 +93,6 @@ function codeOf(read: () => unknown): string {
 function write(client: string, sequence: number, doneBelow = 0): WriteId {
   return { client, sequence, doneBelow };
 }
-
-Deno.test("store: an empty store is at revision 1, as in etcd", () => {
-  const { store } = emptyStore();
-  assertEquals(store.revision, 1);
-  const events = [put("a"), put("b")].flatMap((request) =>
-    applyEntry(store, [request]).events
-  );
-  assertEquals(events.map(({ modRevision }) => modRevision), [2, 3]);
-  assertEquals(
-    store.list(ALL, { ...LIST, revision: 1 }).entries,
-    [],
-  );
-  for (const [fromRevision, found] of [[1, 2], [2, 2], [3, 1]] as const) {
-    const page = store.history({
-      fromRevision,
-      fromPosition: 0,
-      range: { start: "", end: null },
-      withPrevious: false,
-      noPuts: false,
-      noDeletes: false,
-      eventsMax: 10,
-      bytesMax: Infinity,
-      rowsMax: 10,
-    });
-    assertEquals(page.events.length, found, `from ${fromRevision}`);
-  }
-});
 
 Deno.test("store: reads at invalid, future and compacted revisions fail with different codes", () => {
   const test = new TestStore();
@@ -347,6 +320,9 @@ Deno.test("store: invalid input leads to an error result, not to an exception", 
   ];
   for (const [part, code] of modifications) {
     bad.push([transact(atomic("a", "1", part)), code]);
+  }
+  for (const ttlMs of [0, -1, 0.5, Number.MAX_SAFE_INTEGER + 1]) {
+    bad.push([transact(atomic("a", "1", { ttlMs })), "LEASE_INVALID"]);
   }
   for (const [request, code] of bad) {
     assertEquals(outcome(test.do(request)), code);

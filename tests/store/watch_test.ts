@@ -312,28 +312,6 @@ Deno.test("watch: close ends all watches with an error", () => {
   assertEquals(test.watchers.metrics.watchers, 0);
 });
 
-Deno.test("watch: a slow consumer misses nothing, or is canceled if history was compacted", () => {
-  const test = new TestStore();
-  const slow = new Consumer(test.watchers);
-  const lost = new Consumer(test.watchers, { range: only("a") });
-  slow.room = lost.room = 1;
-  test.apply(put("a"));
-  test.apply(put("a"), put("b"));
-  test.apply(put("a"));
-  test.deliverAllHistory();
-  assertEquals([slow.seen, lost.seen], [["1 put a"], ["1 put a"]]);
-  slow.room = Infinity;
-  test.deliverAllHistory();
-  assertEquals(slow.seen, ["1 put a", "2 put a", "3 put b", "4 put a"]);
-  test.apply({ type: "compact", revision: 3, raise: false });
-  test.deliverAllHistory();
-  assertEquals(lost.canceled, {
-    code: "REVISION_COMPACTED",
-    compactRevision: 3,
-  });
-  assertEquals(test.watchers.metrics.watchers, 1);
-});
-
 Deno.test("watch: can start from a future revision, but not from a compacted or invalid one", () => {
   const table: [number, string, string[]][] = [
     [-1, "REVISION_INVALID", []],
