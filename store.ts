@@ -7,15 +7,9 @@
  */
 import { assert } from "./base/errors.ts";
 import { deadlineOf } from "./proto/formats/deadline.ts";
-import type { UserRow } from "./proto/generated/entry.ts";
 import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
-import {
-  Catalogue,
-  type CatalogueReader,
-  type CatalogueRow,
-  DEFAULT,
-} from "./store/catalogue.ts";
+import { Catalogue, type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
 import type { Command, CommandBatch } from "./store/command.ts";
 import { Digest, RecentHashes } from "./store/digest.ts";
 import type { Footprint } from "./store/footprint.ts";
@@ -43,11 +37,7 @@ import { Renewals } from "./store/renewals.ts";
 import { Restore, restoringError } from "./store/restore.ts";
 import type { ErrorResult, Result } from "./store/result.ts";
 import type { Rows, StoreState } from "./store/rows.ts";
-import {
-  type LogPosition,
-  type SessionRow,
-  Sessions,
-} from "./store/sessions.ts";
+import { type LogPosition, Sessions } from "./store/sessions.ts";
 import {
   type DatabaseUsers,
   type UserDirectory,
@@ -55,15 +45,11 @@ import {
 } from "./store/users.ts";
 
 export type {
-  CatalogueRow,
   HistoryOptions,
   HistoryPage,
-  LeaseRow,
   ListOptions,
   ListPage,
-  SessionRow,
   StoreLimits,
-  UserRow,
   WatchEvent,
 };
 export type { OperationResult, Result } from "./store/result.ts";

@@ -17,7 +17,13 @@ import { queueFolderOf } from "../proto/formats/queue_format.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Store } from "../store.ts";
 import { folderOf, folderRange } from "../proto/formats/folder.ts";
-import { type EntryMeta, type Key, keyAfter, type KeyRange } from "./range.ts";
+import {
+  type EntryMeta,
+  isWithin,
+  type Key,
+  keyAfter,
+  type KeyRange,
+} from "./range.ts";
 import { KEYS_PER_STEP, PAGE_BYTES, type RangeSource } from "./range_read.ts";
 
 /** A key, or a folder: all keys with a prefix. */
@@ -146,14 +152,14 @@ export function* findLocks(
   store: () => Store,
   prefix: Key,
 ): Steps<{ locks: LockQueue[]; more: boolean }> {
-  const { start, end } = rangeBelow(prefix);
+  const range = rangeBelow(prefix);
   const byName = new Map<Key, LockQueue["candidates"]>();
   const { ranges } = store();
   let found = 0;
   let bytes = 0;
   const isFull = () => found >= CANDIDATES_MAX || bytes >= PAGE_BYTES;
   const steps = ranges.visitLeased((key, lease) => {
-    if (isFull() || key < start || end !== null && key >= end) return;
+    if (isFull() || !isWithin(range, key)) return;
     const [, id] = key.slice(-LEASE_CHARACTERS_MAX).match(/\/0*([^/]+)$/) ?? [];
     if (id !== lease.toString(16) || queueFolderOf(key) !== undefined) return;
     const name = key.slice(0, key.lastIndexOf("/"));

@@ -24,7 +24,7 @@
  * @module
  */
 
-import { encode } from "../base/protobuf.ts";
+import { encode, NO_BYTES } from "../base/protobuf.ts";
 import { decodeRow } from "./records.ts";
 import {
   type CatalogueChange,
@@ -136,7 +136,6 @@ const DIGEST_KIND = {
 } as const;
 /** The part of a placement that says that the group isn't moving. */
 const SETTLED = { former: [], incoming: "" } as const;
-const EMPTY = new Uint8Array(0);
 /** etcd's clients raise one per member. */
 const ALARMS_MAX = 1000;
 const HOST_REGEXP = /^([^/]+)(?:\/[a-z0-9]{1,64})?$/;
@@ -447,7 +446,7 @@ export class Catalogue implements CatalogueReader {
       );
     }
     this.#drainingNodes.add(node);
-    this.#put({ kind: "drainingNode", name: node, data: EMPTY });
+    this.#put({ kind: "drainingNode", name: node, data: NO_BYTES });
     return this.#changed();
   }
 
@@ -465,7 +464,7 @@ export class Catalogue implements CatalogueReader {
       return refused(`Too many alarms: at most ${ALARMS_MAX}`);
     }
     this.#alarms.add(name);
-    this.#put({ kind: "alarm", name, data: EMPTY });
+    this.#put({ kind: "alarm", name, data: NO_BYTES });
     return this.#changed();
   }
 

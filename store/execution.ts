@@ -135,7 +135,10 @@ export class Execution {
   }
 
   announceDelete(range: KeyRange): void {
-    this.#announced?.deletes.push({ range, count: this.mvcc.count(range, 0) });
+    this.#announced?.deletes.push({
+      range,
+      count: isOneKey(range) ? 1 : this.mvcc.count(range, 0),
+    });
   }
 
   /**

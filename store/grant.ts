@@ -6,7 +6,7 @@
  */
 
 import { DEFAULT } from "./catalogue.ts";
-import type { Key, KeyRange } from "./range.ts";
+import { type Key, type KeyRange, rangeOf } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Permission } from "../proto/generated/entry.ts";
 
@@ -94,8 +94,7 @@ export class Grant {
   }
 
   mayWriteKey(key: Key): boolean {
-    return this.#ranges === null ||
-      covers(this.#ranges.write, { start: key, end: key + "\0" });
+    return this.#ranges === null || covers(this.#ranges.write, rangeOf(key));
   }
 
   /** The error if the user may not read or write all keys of a range, otherwise null. */

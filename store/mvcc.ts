@@ -6,6 +6,7 @@
  * @module
  */
 import { assert, DkvError } from "../base/errors.ts";
+import { NO_BYTES } from "../base/protobuf.ts";
 import { isDeadline } from "../proto/formats/deadline.ts";
 import type { DeadlineHeap } from "./index/deadline_heap.ts";
 import type { Key, KeyRange, StoredEntry } from "./command.ts";
@@ -15,6 +16,8 @@ import { PositionQueue } from "./index/position_queue.ts";
 import {
   type EntryMeta,
   entryWith,
+  isOneKey,
+  isWithin,
   keyAfter,
   type ReadPoint,
 } from "./range.ts";
@@ -34,7 +37,6 @@ const KEYS_PER_ROW = 64;
 const DROPS_PER_ROW = 8;
 /** The memory of a position that waits for the removal of its row. */
 const DROPPED_BYTES = 8;
-const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 
 /**
  * A change of a key, with the entry after it. For a delete only `key` and `modRevision` are set.
@@ -427,7 +429,7 @@ export class Mvcc {
   /** Counts the keys of a range without visiting each; null if the state is a past one. */
   countIfCurrent(range: KeyRange, at: ReadPoint): number | null {
     if (!this.#isCurrent(at)) return null;
-    return range.end === keyAfter(range.start)
+    return isOneKey(range)
       ? this.find(range.start) === undefined ? 0 : 1
       : this.#keys.count(range);
   }
@@ -456,7 +458,7 @@ export class Mvcc {
       return true;
     };
     const onlyLive = this.#isCurrent(at);
-    if (range.end === keyAfter(range.start)) {
+    if (isOneKey(range)) {
       const record = this.#keys.get(range.start);
       if (record !== undefined) visit(record.id);
     } else if (reverse) this.#keys.visitReverse(range, visit, { onlyLive });
@@ -606,7 +608,7 @@ export class Mvcc {
         };
       }
       rows++;
-      if (!contains(options.range, row.key)) continue;
+      if (!isWithin(options.range, row.key)) continue;
       rowsInRange++;
       if (row.type === "put" ? options.noPuts : options.noDeletes) continue;
       const event = this.#historyEvent(row, options.withPrevious);
@@ -637,7 +639,7 @@ export class Mvcc {
       );
       if (rows.length === 0) return;
       for (const row of rows) {
-        if (!contains(range, row.key)) spareRows--;
+        if (!isWithin(range, row.key)) spareRows--;
         yield row;
       }
       position = rows.at(-1)!.position + 1;
@@ -659,9 +661,7 @@ export class Mvcc {
   #historyEvent(row: VersionMeta, withPrevious: boolean): WatchEvent {
     const put = row.type === "put";
     const { key, createRevision, revision: modRevision, version, lease } = row;
-    const value = put
-      ? this.#rows.readVersion(row.position).value
-      : EMPTY_VALUE;
+    const value = put ? this.#rows.readVersion(row.position).value : NO_BYTES;
     // Follows the rule for reads at the previous revision: the result must not depend on which of
     // the compacted rows this replica has already removed.
     const record = this.#keys.get(key);
@@ -746,8 +746,4 @@ function toEntry(row: VersionRow): StoredEntry {
   const { key, value, createRevision, revision: modRevision, version, lease } =
     row;
   return { key, value, createRevision, modRevision, version, lease };
-}
-
-function contains({ start, end }: KeyRange, key: Key): boolean {
-  return key >= start && (end === null || key < end);
 }

@@ -6,6 +6,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
 import type {
   Compare,
@@ -26,8 +27,6 @@ const SORT_TARGETS = {
   mod: "modRevision",
   value: "value",
 } as const;
-
-const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 
 /** Without `rangeEnd`, a single key; with one zero byte as `rangeEnd`, all keys from `key` on. */
 export function toRange(key: Key, rangeEnd: Key): KeyRange {
@@ -152,7 +151,7 @@ function toTarget(compare: etcd.Compare): Omit<Compare, "key" | "relation"> {
     case "mod":
       return { modRevision: compare.modRevision ?? 0 };
     case "value":
-      return { value: compare.value ?? EMPTY_VALUE };
+      return { value: compare.value ?? NO_BYTES };
     case "lease":
       return { lease: compare.lease ?? 0n };
     case "version":

@@ -6,15 +6,15 @@
  */
 import { assert } from "../../base/errors.ts";
 import {
-  type CatalogueRow,
   EMPTY_STATE,
-  type LeaseRow,
   type Rows,
-  type SessionRow,
   Store,
   type StoreLimits,
-  type UserRow,
 } from "../../store.ts";
+import type { UserRow } from "../../proto/generated/entry.ts";
+import type { SessionRow } from "../../store/sessions.ts";
+import type { LeaseRow } from "../../store/leases.ts";
+import type { CatalogueRow } from "../../store/catalogue.ts";
 import { KeyView } from "../../store/index/key_arena.ts";
 import type {
   ScannedVersion,
