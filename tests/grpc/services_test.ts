@@ -655,7 +655,8 @@ const CLUSTER: Steps = {
     { rpcs, cluster },
   ) => {
     const watch = rpcs[2]!.list<{ status: string }>("Health.Watch", {});
-    assertEquals((await watch.expect()).status, "SERVING");
+    // After the change of leaders in an earlier step, the node may not be ready yet.
+    while ((await watch.expect()).status !== "SERVING");
     const stopped = cluster.stop("node3");
     assertEquals((await watch.expect()).status, "NOT_SERVING");
     assertEquals((await stopped).code, 0);
