@@ -485,7 +485,7 @@ needs(
     for (const [name, { env }] of Object.entries(permissions)) {
       if (env === undefined || name === "test-runner") continue;
       const own = name === "test"
-        ? ["REWRITE", "SEED"]
+        ? ["REWRITE", "SEED", "TESTS_SHARED_DIR"]
         : ["DKV_*", "TERM", "TMPDIR"];
       const runsNodes = ["test", "dkv", "compile"].includes(name);
       assertEquals(env, [...runsNodes ? READABLE_VARIABLES : [], ...own], name);

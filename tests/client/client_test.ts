@@ -90,8 +90,11 @@ clientSteps("client", {
     await lock.release();
 
     // The leader of the database gets the writes, not the leader of the cluster.
-    const { role } = await orders.status();
-    assertEquals(role, "leader");
+    // The balancer may move the leadership of a new database, and the next write then follows it.
+    await eventually("the client uses the leader", async () => {
+      await orders.put("a", "in orders");
+      return (await orders.status()).role === "leader";
+    });
 
     await kv.databases.setQuota("orders", { bytes: 1000, keys: 5 });
     const { databases, drainingNodes } = await kv.databases.list();

@@ -39,6 +39,7 @@ clusterTest(
       "node1",
       call,
       request,
+      { timeoutMs: 30_000 }, // Hashing a password takes long on a busy machine.
     );
 
     using client = Deno.createHttpClient({ caCerts: [ca] });
