@@ -23,7 +23,7 @@ async function etcdctl(address: string, line: string): Promise<string> {
     "--command-timeout=30s",
     ...line.split(" "),
   ]);
-  return Buffer.from(stdout.length > 0 ? stdout : stderr).toString();
+  return stdout || stderr;
 }
 
 /** Writes enough for a tree of three levels, with overflow pages, and with history around a compaction. */

@@ -1,7 +1,7 @@
 /** Checks with real nodes how they start: the simulator tries many more orders. */
 
 import { assertEquals, assertStringIncludes, fail } from "@std/assert";
-import { EtcdClient, type WireMember } from "../etcd/client.ts";
+import { EtcdClient } from "../etcd/client.ts";
 import { run, runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
 import {
@@ -23,8 +23,8 @@ async function refusal(cluster: TestCluster, id: string): Promise<string> {
 
 async function remove(cluster: TestCluster, id: string): Promise<void> {
   using client = await EtcdClient.open(cluster.address("node1"));
-  const { members } = await client.call("Cluster.MemberList");
-  const { ID } = (members as WireMember[]).find(({ name }) => name === id)!;
+  const members = await client.members();
+  const { ID } = members.find(({ name }) => name === id)!;
   await client.call("Cluster.MemberRemove", { ID });
 }
 

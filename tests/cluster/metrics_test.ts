@@ -97,6 +97,6 @@ clusterTest(
     const path = cluster.path("prometheus.yml");
     await Deno.writeTextFile(path, config.replace("alerts.yml", rules));
     const { code, stderr } = await run("promtool", ["check", "config", path]);
-    assertEquals(code, 0, new TextDecoder().decode(stderr));
+    assertEquals(code, 0, stderr);
   },
 );

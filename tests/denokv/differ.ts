@@ -9,27 +9,11 @@
 /// <reference lib="deno.unstable" />
 
 import { open } from "./open.js";
+import { Random } from "../sim/random.ts";
 
 const OPERATIONS = 40;
 /** Sequences that run at the same time, each with its own keys. */
 const CONCURRENCY = 24;
-
-type Random = (below: number) => number;
-
-/** mulberry32. */
-function randomOf(seed: number): Random {
-  let state = seed >>> 0;
-  return (below) => {
-    state = state + 0x6d2b79f5 | 0;
-    let t = Math.imul(state ^ state >>> 15, 1 | state);
-    t = t + Math.imul(t ^ t >>> 7, 61 | t) ^ t;
-    return Math.floor(((t ^ t >>> 14) >>> 0) / 2 ** 32 * below);
-  };
-}
-
-function pick<T>(random: Random, list: readonly T[]): T {
-  return list[random(list.length)]!;
-}
 
 const PARTS: readonly Deno.KvKeyPart[] = [
   "a",
@@ -82,33 +66,33 @@ function keysOf(random: Random, sequence: number) {
   const root = ["diff", sequence];
   return {
     /** Keys with any type of value. */
-    any: () => [...root, "any", pick(random, PARTS)],
+    any: () => [...root, "any", random.pick(PARTS)],
     /** Keys with `KvU64` values only, on which no operation fails. */
-    counter: () => [...root, "counter", random(3)],
+    counter: () => [...root, "counter", random.below(3)],
     root,
   };
 }
 
 function commitStep(random: Random, sequence: number): Step {
   const keys = keysOf(random, sequence);
-  const checks = Array.from({ length: random(3) }, () => ({
-    key: pick(random, [keys.any, keys.counter])(),
+  const checks = Array.from({ length: random.below(3) }, () => ({
+    key: random.pick([keys.any, keys.counter])(),
     // 0: none, 1: one seen before, 2 and 3: the current one.
-    which: random(4),
-    seen: random(50),
+    which: random.below(4),
+    seen: random.below(50),
   }));
   const changes: ((atomic: Deno.AtomicOperation) => unknown)[] = [];
   // First, because Deno's own store keeps the mutations before one that fails.
-  if (random(4) === 0) {
+  if (random.below(4) === 0) {
     const key = keys.any();
-    const type = pick(random, ["sum", "min", "max"] as const);
-    const number = pick(random, NUMBERS);
+    const type = random.pick(["sum", "min", "max"] as const);
+    const number = random.pick(NUMBERS);
     changes.push((atomic) => atomic[type](key, number));
   }
-  for (let count = random(5); count > 0; count--) {
+  for (let count = random.below(5); count > 0; count--) {
     const [any, counter] = [keys.any(), keys.counter()];
-    const [value, number] = [pick(random, VALUES), pick(random, NUMBERS)];
-    changes.push(pick(random, [
+    const [value, number] = [random.pick(VALUES), random.pick(NUMBERS)];
+    changes.push(random.pick([
       (atomic) => atomic.set(any, value),
       (atomic) => atomic.delete(any),
       (atomic) => atomic.delete(counter),
@@ -137,7 +121,7 @@ function commitStep(random: Random, sequence: number): Step {
 
 function sumStep(random: Random, sequence: number): Step {
   const key = keysOf(random, sequence).any();
-  const value = pick(random, [1, -0.5, 2 ** 40, 1n, -(2n ** 65n), 0n]);
+  const value = random.pick([1, -0.5, 2 ** 40, 1n, -(2n ** 65n), 0n]);
   return async (side) => {
     // @ts-ignore: the types allow only bigint, the runtime also numbers.
     const atomic = side.kv().atomic().mutate({ type: "sum", key, value });
@@ -148,21 +132,21 @@ function sumStep(random: Random, sequence: number): Step {
 
 function listStep(random: Random, sequence: number): Step {
   const keys = keysOf(random, sequence);
-  const prefix = pick(random, [keys.root, [...keys.root, "any"]]);
+  const prefix = random.pick([keys.root, [...keys.root, "any"]]);
   const [one, two] = [keys.any(), keys.any()];
-  const selector: Deno.KvListSelector = pick(random, [
+  const selector: Deno.KvListSelector = random.pick([
     { prefix },
     { prefix: [...keys.root, "any"], start: one },
     { prefix: [...keys.root, "any"], end: one },
     { start: one, end: two },
   ]);
   const options: Deno.KvListOptions = {
-    reverse: random(2) === 0,
-    ...(random(2) === 0 ? { limit: 1 + random(6) } : {}),
-    ...(random(2) === 0 ? { batchSize: 1 + random(4) } : {}),
-    consistency: pick(random, ["strong", "eventual"]),
+    reverse: random.below(2) === 0,
+    ...(random.below(2) === 0 ? { limit: 1 + random.below(6) } : {}),
+    ...(random.below(2) === 0 ? { batchSize: 1 + random.below(4) } : {}),
+    consistency: random.pick(["strong", "eventual"]),
   };
-  const isContinued = random(3) === 0;
+  const isContinued = random.below(3) === 0;
   return async (side) => {
     const more = isContinued && side.cursor !== ""
       ? { cursor: side.cursor }
@@ -178,10 +162,10 @@ function listStep(random: Random, sequence: number): Step {
 function step(random: Random, sequence: number): Step {
   const keys = keysOf(random, sequence);
   const key = keys.any();
-  switch (random(9)) {
+  switch (random.below(9)) {
     case 0:
     case 1: {
-      const value = pick(random, VALUES);
+      const value = random.pick(VALUES);
       return async (side) =>
         `set ${rank(side, (await side.kv().set(key, value)).versionstamp)}`;
     }
@@ -223,10 +207,10 @@ async function runSequence(
     cluster: readonly Deno.Kv[];
   },
 ): Promise<string | null> {
-  const random = randomOf(seed * 1_000_003 + sequence);
-  const nodes = randomOf(sequence);
+  const random = new Random(seed, `sequence ${sequence}`);
+  const nodes = new Random(sequence);
   const ours = {
-    kv: () => pick(nodes, cluster),
+    kv: () => nodes.pick(cluster),
     versionstamps: [],
     cursor: "",
   };

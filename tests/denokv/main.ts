@@ -13,12 +13,12 @@
  * @module
  */
 
-import { parseArgs } from "@std/cli/parse-args";
-import { taskArgs } from "../../cli/launch/launcher.ts";
 import { connect } from "../../client/client.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { Balancer } from "./balancer.ts";
 import { type Increments, lastLine, run, start } from "./process.ts";
+import { NEW_SEED, optionsOf } from "../harness/options.ts";
+import { setTimeout as delay } from "node:timers/promises";
 
 const USAGE = `Usage: deno task diff denokv [--seed N --sequences 5000]
        deno task torture denokv [--seconds 30 --every 5 --only add|check|set]`;
@@ -26,21 +26,15 @@ const CLIENTS = 16;
 const LOOPS = 64;
 
 async function main(): Promise<number> {
-  const [mode = "", ...rest] = Deno.args;
-  const { seed, sequences, seconds, every, only, help } = parseArgs(
-    [...taskArgs(rest)],
-    {
-      string: ["seed", "sequences", "seconds", "every", "only"],
-      boolean: ["help"],
-      default: {
-        seed: String(crypto.getRandomValues(new Uint32Array(1))[0]),
-        sequences: "5000",
-        seconds: "30",
-        every: "5",
-        only: "",
-      },
-    },
-  );
+  const [mode] = Deno.args;
+  const { seed, sequences, seconds, every, only, help } = optionsOf({
+    seed: NEW_SEED,
+    sequences: 5000,
+    seconds: 30,
+    every: 5,
+    only: "",
+    help: false,
+  });
   if (help || mode !== "diff" && mode !== "torture") {
     console.log(USAGE);
     return help ? 0 : 2;
@@ -51,18 +45,18 @@ async function main(): Promise<number> {
   const urls = cluster.ids.map((id) => cluster.httpUrl(id));
   if (mode === "diff") {
     console.log(`${sequences} sequences, seed ${seed}`);
-    const args = [seed, sequences, ...urls];
+    const args = [`${seed}`, `${sequences}`, ...urls];
     console.log(`Deno.openKv: ${(await run("differ.ts", { args })).trim()}`);
     await using kv = await connect(cluster.addresses, { timeoutMs: 60_000 });
     await kv.delete({ prefix: "" });
     const ours = await run("differ.ts", {
-      args: [seed, sequences, cluster.addresses.join()],
+      args: [`${seed}`, `${sequences}`, cluster.addresses.join()],
       client: "dkv",
     });
     console.log(`dkv's openKv: ${ours.trim()}`);
     return 0;
   }
-  const times = { seconds: Number(seconds), every: Number(every) };
+  const times = { seconds, every };
   let isGood = true;
   if (only === "" || only === "set") await rates(cluster, times.seconds / 3);
   if (only === "" || only === "add") isGood = await sums(cluster, times);
@@ -143,15 +137,13 @@ async function increments(
   let kills = 0;
   const end = performance.now() + seconds * 1000;
   while (performance.now() + every * 1000 < end) {
-    await new Promise((resolve) => setTimeout(resolve, every * 1000));
+    await delay(every * 1000);
     const leader = await cluster.leader();
     await cluster.kill(leader);
     kills++;
     await cluster.restart(leader);
   }
-  await new Promise((resolve) =>
-    setTimeout(resolve, Math.max(1, end - performance.now()))
-  );
+  await delay(Math.max(1, end - performance.now()));
   await load.end();
   const total: Increments = JSON.parse(lastLine(await load.output));
   const steps = JSON.stringify([["get", [kind]]]);

@@ -5,6 +5,7 @@
  */
 
 import { has } from "../harness/needs.ts";
+import { outputOf } from "../harness/outcome.ts";
 
 /** The token of databases without one. */
 export const TOKEN = "development";
@@ -123,16 +124,10 @@ let packageLocation = "";
 /** Returns the URL of the package `@deno/kv`, and downloads it if necessary. */
 export async function packageUrl(): Promise<string> {
   if (packageLocation !== "") return packageLocation;
-  const { stdout, stderr, success } = await new Deno.Command("deno", {
-    args: [
-      "eval",
-      "--quiet",
-      ...packageFlags(),
-      'await import("@deno/kv"); console.log(import.meta.resolve("@deno/kv"))',
-    ],
-  }).output();
-  if (!success) throw new Error(decoder.decode(stderr));
-  packageLocation = decoder.decode(stdout).trim();
+  const script =
+    'await import("@deno/kv"); console.log(import.meta.resolve("@deno/kv"))';
+  const args = ["eval", "--quiet", ...packageFlags(), script];
+  packageLocation = (await outputOf(args)).trim();
   return packageLocation;
 }
 

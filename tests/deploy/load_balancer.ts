@@ -64,7 +64,7 @@ const PROGRAMS = {
 /** Empty if nginx is installed, or else the folder into which `.ci/run` has unpacked it. */
 async function nginxRoot(): Promise<string> {
   const { stdout } = await run("bash", ["-c", "command -v nginx"]);
-  return new TextDecoder().decode(stdout).replace(
+  return stdout.replace(
     /(\/usr)?\/s?bin\/nginx\n/,
     "",
   );

@@ -18,8 +18,8 @@ import {
   missingProgram,
   type Program,
   programTest,
-  run,
 } from "../harness/programs.ts";
+import { outputOf } from "../harness/outcome.ts";
 
 /** How to run a command on a machine. */
 export interface Container {
@@ -119,14 +119,7 @@ export class Machines implements AsyncDisposable {
   /** Runs a script outside of the machines, and returns its output. It must succeed. */
   async shell(script: string): Promise<string> {
     const args = ["-ec", `PATH=$PWD/bin:$PATH\n${script}`];
-    const { code, stdout, stderr } = await run("bash", args, {
-      cwd: this.directory,
-    });
-    const [out, err] = [stdout, stderr].map((one) =>
-      new TextDecoder().decode(one)
-    );
-    if (code !== 0) throw new Error(`${script}\n${out}${err}`);
-    return out!;
+    return await outputOf(args, { command: "bash", cwd: this.directory });
   }
 
   /** Starts a long-running command. */

@@ -7,7 +7,11 @@
 
 import { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
-import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
+import {
+  type CallOptions,
+  ETCD_API,
+  GrpcClient,
+} from "../harness/grpc_client.ts";
 
 const CALL_TIMEOUT_MS = 10_000;
 
@@ -18,13 +22,6 @@ export type Message = Readonly<Record<string, unknown>>;
 export type Outcome =
   | { readonly response: Message }
   | { readonly error: { readonly code: string; readonly message: string } };
-
-/** A call that can be canceled. */
-export interface PendingCall {
-  /** Never rejects. */
-  readonly outcome: Promise<Outcome>;
-  cancel(): void;
-}
 
 /** A bidirectional stream. */
 export interface DuplexStream {
@@ -41,7 +38,7 @@ export interface StreamListener {
 }
 
 /** A `Member` message, as far as tests look at it. */
-export interface WireMember {
+export interface Member {
   ID: string;
   name: string;
   isLearner: boolean;
@@ -74,21 +71,24 @@ export class EtcdClient implements Disposable {
   }
 
   /** Resolves with a response or an error; never rejects. */
-  tryCall(name: string, request: object = {}): Promise<Outcome> {
-    return this.begin(name, request).outcome;
-  }
-
-  begin(name: string, request: object): PendingCall {
-    const abort = new AbortController();
-    const outcome = this.#client.unary(name, request, {
+  tryCall(
+    name: string,
+    request: object = {},
+    options: CallOptions = {},
+  ): Promise<Outcome> {
+    return this.#client.unary(name, request, {
       timeoutMs: CALL_TIMEOUT_MS,
       metadata: this.#metadata(),
-      signal: abort.signal,
+      ...options,
     }).then(
       (response) => ({ response: toPlain(response) as Message }),
       (error) => this.#errorOf(error),
     );
-    return { outcome, cancel: () => abort.abort() };
+  }
+
+  async members(request: object = {}): Promise<Member[]> {
+    const { members } = await this.call("Cluster.MemberList", request);
+    return members as Member[];
   }
 
   #metadata(): Record<string, string> {

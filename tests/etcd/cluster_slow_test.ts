@@ -7,9 +7,10 @@ import { openBackup } from "../../cluster/backup/open.ts";
 import {
   clusterTest,
   eventually,
+  PATIENT,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { EtcdClient, type Message, type WireMember } from "./client.ts";
+import { EtcdClient, type Message } from "./client.ts";
 import { bytes } from "../harness/load.ts";
 import { tempDir } from "../harness/needs.ts";
 
@@ -22,7 +23,7 @@ function refused(call: Promise<unknown>, text: string): Promise<unknown> {
 clusterTest(
   "etcd: maintenance, locks, elections and changes of members",
   // The leader must stay the same, also if a node stalls on a busy machine.
-  { settings: { electionTicksMin: 50, requestTimeoutMs: 10_000 } },
+  { settings: PATIENT },
   async (cluster) => {
     const leader = await cluster.leader();
     const [follower = ""] = await cluster.followers();
@@ -40,9 +41,7 @@ async function maintenance(
   [client, atLeader]: readonly [EtcdClient, EtcdClient],
   leader: string,
 ): Promise<void> {
-  const { members } = await client.call("Cluster.MemberList") as unknown as {
-    members: WireMember[];
-  };
+  const members = await client.members();
   const idOf = new Map(members.map(({ name, ID }) => [name, ID]));
   const status = await client.call("Maintenance.Status");
   assertEquals(status["leader"], idOf.get(leader));
@@ -91,15 +90,18 @@ async function locks(cluster: TestCluster, client: EtcdClient): Promise<void> {
   const [node = ""] = cluster.ids;
   const [a, b, c] = await Promise.all([client, client, client].map(grant));
   const first = await client.call("Lock.Lock", { name, lease: a });
-  const third = client.begin("Lock.Lock", { name, lease: c });
+  const abort = new AbortController();
+  const third = client.tryCall("Lock.Lock", { name, lease: c }, {
+    signal: abort.signal,
+  });
   const waiting = client.call("Lock.Lock", { name, lease: b });
   let isHeld = false;
   void waiting.then(() => isHeld = true);
   await eventually("both are in the queue", async () => {
     return (await cluster.status(node)).keys === 3;
   });
-  third.cancel();
-  assert("error" in await third.outcome);
+  abort.abort();
+  assert("error" in await third);
   await eventually("its key is deleted", async () => {
     return (await cluster.status(node)).keys === 2;
   });
@@ -163,10 +165,7 @@ async function members(
     follower: string;
   },
 ): Promise<void> {
-  const list = async () =>
-    (await client.call("Cluster.MemberList", { linearizable: true }))[
-      "members"
-    ] as WireMember[];
+  const list = () => client.members({ linearizable: true });
   const target = cluster.ids.find((id) => id !== leader && id !== follower);
   assert(target !== undefined);
   const { ID, peerURLs } = (await list()).find((one) => one.name === target) ??

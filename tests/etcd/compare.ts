@@ -8,12 +8,6 @@
 import type { Exchange } from "./play.ts";
 import type { Request } from "./steps.ts";
 
-/** A difference that the comparison ignores, or that requests avoid, and the reason. */
-export interface KnownDifference {
-  readonly what: string;
-  readonly reason: string;
-}
-
 /** A difference between two servers. */
 export interface Difference {
   /** The index of the step in the sequence; null for a request that the player added. */
@@ -26,85 +20,46 @@ export interface Difference {
   readonly right: Exchange | null;
 }
 
-/** All differences that are not reported. `deno task diff etcd -- --help` prints them. */
-export const KNOWN_DIFFERENCES: readonly KnownDifference[] = [
-  {
-    what: "header.cluster_id, header.member_id, header.raft_term",
-    reason: "they identify a cluster and its elections; none may be missing, " +
-      "and ids must not change",
-  },
-  {
-    what: "LeaseGrantResponse.ID when the server chooses it",
-    reason: "random; must not be 0",
-  },
-  {
-    what: "LeaseTimeToLiveResponse.TTL by the duration of the sequence",
-    reason: "the remaining time depends on when the request arrives",
-  },
-  {
-    what: "the shortest TTL that is granted",
-    reason: "depends on the election timeout; only longer TTLs are requested",
-  },
-  {
-    what: "order of LeaseTimeToLiveResponse.keys",
-    reason: "random in etcd",
-  },
-  {
-    what: "WatchResponse: how events are divided into messages, and " +
-      "header.revision of these messages",
-    reason: "depends on timing; the events of each watch are compared, and a " +
-      "header must not be older than its events",
-  },
-  {
-    what: "a progress request while a watch is behind or was compacted",
-    reason:
-      "etcd drops it, and dkv responds once the watches have caught up; " +
-      "the request is repeated or skipped",
-  },
-  {
-    what: "transactions that change a key twice",
-    reason: "dkv refuses all of them as duplicate keys, etcd accepts some; " +
-      "requests avoid those",
-  },
-  {
-    what: "permissions of a role for two ranges with the same first key",
-    reason: "when one is granted again, dkv replaces it, but etcd may add a " +
-      "duplicate; requests avoid such ranges",
-  },
-  {
-    what: "the order of more than 12 keys that are equal in the sort target",
-    reason: "arbitrary in etcd; such ranges are sorted only by unique targets",
-  },
-  {
-    what: "a request that is both too large and invalid",
-    reason: "dkv reports the size, etcd the mistake; requests avoid that",
-  },
-  {
-    what: "HashKV at the revision of a recent compaction",
-    reason:
-      "etcd responds from a cache, as of that compaction; requests avoid that",
-  },
-  {
-    what: "some transactions during the alarm NOSPACE",
-    reason: "dkv is stricter; requests have only simple ones then",
-  },
-  {
-    what: "members, hashes, sizes, Raft indexes, and whether a member leads",
-    reason: "they describe one cluster and its files",
-  },
-  {
-    what: "the fields of etcd 3.6, and the header of DefragmentResponse",
-    reason: "only dkv sends them",
-  },
-  {
-    what: "raising the alarm CORRUPT, and a downgrade to 3.4",
-    reason: "dkv refuses both; requests avoid them",
-  },
-  {
-    what: "the fields of the gateway's errors, besides the code and message",
-    reason: "they depend on how etcd was built, and dkv sends all of them",
-  },
-];
+/** What the comparison ignores or requests avoid, and why. `deno task diff etcd -- --help` prints it. */
+export const KNOWN_DIFFERENCES: Readonly<Record<string, string>> = {
+  "header.cluster_id, header.member_id, header.raft_term":
+    "they identify a cluster and its elections; none may be missing, " +
+    "and ids must not change",
+  "LeaseGrantResponse.ID when the server chooses it": "random; must not be 0",
+  "LeaseTimeToLiveResponse.TTL by the duration of the sequence":
+    "the remaining time depends on when the request arrives",
+  "the shortest TTL that is granted":
+    "depends on the election timeout; only longer TTLs are requested",
+  "order of LeaseTimeToLiveResponse.keys": "random in etcd",
+  "WatchResponse: how events are divided into messages, and header.revision of these messages":
+    "depends on timing; the events of each watch are compared, and a " +
+    "header must not be older than its events",
+  "a progress request while a watch is behind or was compacted":
+    "etcd drops it, and dkv responds once the watches have caught up; " +
+    "the request is repeated or skipped",
+  "transactions that change a key twice":
+    "dkv refuses all of them as duplicate keys, etcd accepts some; " +
+    "requests avoid those",
+  "permissions of a role for two ranges with the same first key":
+    "when one is granted again, dkv replaces it, but etcd may add a " +
+    "duplicate; requests avoid such ranges",
+  "the order of more than 12 keys that are equal in the sort target":
+    "arbitrary in etcd; such ranges are sorted only by unique targets",
+  "a request that is both too large and invalid":
+    "dkv reports the size, etcd the mistake; requests avoid that",
+  "HashKV at the revision of a recent compaction":
+    "etcd responds from a cache, as of that compaction; requests avoid that",
+  "some transactions during the alarm NOSPACE":
+    "dkv is stricter; requests have only simple ones then",
+  "members, hashes, sizes, Raft indexes, and whether a member leads":
+    "they describe one cluster and its files",
+  "the fields of etcd 3.6, and the header of DefragmentResponse":
+    "only dkv sends them",
+  "raising the alarm CORRUPT, and a downgrade to 3.4":
+    "dkv refuses both; requests avoid them",
+  "the fields of the gateway's errors, besides the code and message":
+    "they depend on how etcd was built, and dkv sends all of them",
+};
 
 /** The fields of responses that the known differences leave out, by call. */
 export const UNCOMPARED: Readonly<Record<string, readonly string[]>> = {

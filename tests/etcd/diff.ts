@@ -5,8 +5,6 @@
  * @module
  */
 
-import { parseArgs } from "@std/cli/parse-args";
-import { taskArgs } from "../../cli/launch/launcher.ts";
 import { type Difference, KNOWN_DIFFERENCES } from "./compare.ts";
 import { generate } from "./generate.ts";
 import { Pair } from "./pair.ts";
@@ -14,6 +12,8 @@ import { comparePermissions } from "./permissions.ts";
 import { missingProgram } from "../harness/programs.ts";
 import { startEtcd } from "./real_etcd.ts";
 import type { Step } from "./steps.ts";
+import { TestCluster } from "../harness/cluster.ts";
+import { NEW_SEED, optionsOf } from "../harness/options.ts";
 
 const USAGE = `Usage: deno task diff etcd -- [options]
 
@@ -39,8 +39,7 @@ The exit status is 0 if there is no difference.
 
 Known differences, which are ignored or avoided:
 `;
-/** How many sequences may be played, and for how long, to shrink one with a difference. */
-const SHRINK_ATTEMPTS = 400;
+/** How long it may take to shrink a sequence with a difference. */
 const SHRINK_MS_MAX = 40_000;
 const LINE_CHARACTERS_MAX = 1000;
 const PROGRESS_MS = 10_000;
@@ -50,15 +49,16 @@ interface Other extends AsyncDisposable {
   readonly address: string;
 }
 
-interface Options {
-  readonly seed: number;
-  readonly first: number;
-  readonly sequences: number;
-  readonly requests: number;
-  readonly differencesMax: number;
-  /** How many sequences may be played to shrink one. */
-  readonly shrinkAttempts?: number;
-}
+/** See {@linkcode USAGE}. */
+const DEFAULTS = {
+  seed: NEW_SEED,
+  first: 0,
+  sequences: 5000,
+  requests: 50,
+  differences: 5,
+  shrink: 400,
+};
+type Options = typeof DEFAULTS;
 
 /** The result of a run. */
 export interface Summary {
@@ -84,11 +84,8 @@ export async function compareServers(
   options: Options,
   print: (line: string) => void = () => {},
 ): Promise<Summary> {
-  const { seed, first, sequences, requests, differencesMax } = options;
-  const shrink = {
-    attempts: options.shrinkAttempts ?? SHRINK_ATTEMPTS,
-    milliseconds: SHRINK_MS_MAX,
-  };
+  const { seed, first, sequences, requests } = options;
+  const shrink = { attempts: options.shrink, milliseconds: SHRINK_MS_MAX };
   const startMs = performance.now();
   let printedMs = startMs;
   const found = new Map<string, Found>();
@@ -96,7 +93,7 @@ export async function compareServers(
   const sent = { requests: 0, jsonRequests: 0 };
   await pair.equalize();
   for (; sequence < first + sequences; sequence++) {
-    if (found.size >= differencesMax) break;
+    if (found.size >= options.differences) break;
     const steps = generate({ seed, sequence, requests });
     sent.requests += steps.length;
     sent.jsonRequests += steps.filter(({ isJson }) => isJson).length;
@@ -143,47 +140,34 @@ export function describe({ differences, steps, sequence }: Found): string {
 }
 
 async function main(): Promise<void> {
-  const args = parseArgs([...taskArgs(Deno.args)], {
-    string: ["seed", "sequences", "first", "requests", "against", "replay"]
-      .concat("differences", "nodes", "users", "shrink"),
-    boolean: ["help"],
+  const options = optionsOf({
+    ...DEFAULTS,
+    against: "dkv",
+    nodes: 3,
+    users: 5000,
+    replay: "",
+    help: false,
   });
-  if (args["help"] === true) return console.log(usage());
+  if (options.help) return console.log(usage());
   const missing = missingProgram("etcd");
   if (missing !== null) {
     console.error(`diff etcd: ${missing}`);
     Deno.exitCode = 2;
     return;
   }
-  const number = (name: string, otherwise: number) =>
-    Number(args[name] ?? otherwise);
-  const options: Options = {
-    seed: number("seed", Date.now() % 1_000_000),
-    first: number("first", 0),
-    sequences: number("sequences", 5000),
-    requests: number("requests", 50),
-    differencesMax: number("differences", 5),
-    shrinkAttempts: number("shrink", SHRINK_ATTEMPTS),
-  };
-  const against = String(args["against"] ?? "dkv");
+  const { against, seed } = options;
   await using etcd = await startEtcd();
-  await using other = await startOther(
-    against,
-    number("nodes", 3),
-  );
+  await using other = await startOther(against, options.nodes);
   using pair = await Pair.open(etcd.address, other.address);
-  const replayed = args["replay"];
-  if (replayed !== undefined) return await replay(pair, String(replayed));
-  console.log(
-    `diff etcd: seed ${options.seed}; left: etcd, right: ${against}`,
-  );
+  if (options.replay !== "") return await replay(pair, options.replay);
+  console.log(`diff etcd: seed ${seed}; left: etcd, right: ${against}`);
   try {
     const summary = await compareServers(pair, options, console.log);
     await printSummary(summary, options);
     if (summary.found.length > 0 || against.includes(":")) return;
     const { allowed, refused } = await comparePermissions(
       [etcd.address, other.address],
-      { seed: options.seed, requests: number("users", 5000) },
+      { seed, requests: options.users },
     );
     console.log(
       `requests of users: ${allowed} allowed, ${refused} refused, no difference`,
@@ -234,7 +218,6 @@ async function startOther(name: string, nodes: number): Promise<Other> {
   if (name !== "dkv") {
     return { address: name, [Symbol.asyncDispose]: () => Promise.resolve() };
   }
-  const { TestCluster } = await import("../harness/cluster.ts");
   const cluster = await TestCluster.start({ nodes });
   return {
     address: cluster.address("node1"),
@@ -243,7 +226,7 @@ async function startOther(name: string, nodes: number): Promise<Other> {
 }
 
 function usage(): string {
-  const known = KNOWN_DIFFERENCES.map(({ what, reason }) =>
+  const known = Object.entries(KNOWN_DIFFERENCES).map(([what, reason]) =>
     `  ${what}\n    ${reason}`
   );
   return `${USAGE}${known.join("\n")}`;

@@ -22,7 +22,13 @@ import { programTest } from "../harness/programs.ts";
 import { startEtcd } from "./real_etcd.ts";
 
 /** A run that is short enough for a test. */
-const SLICE = { first: 0, sequences: 12, requests: 50, differencesMax: 1 };
+const SLICE = {
+  first: 0,
+  sequences: 12,
+  requests: 50,
+  differences: 1,
+  shrink: 40,
+};
 /** The first sequence with only a few small keys. */
 const SMALL = 5;
 const SEED = 20_261_123;
@@ -59,7 +65,6 @@ programTest(
       first: SMALL,
       sequences: 100,
       seed: 1,
-      shrinkAttempts: 40,
     });
     assert(found !== undefined, "no difference was found");
     assertLessOrEqual(found.steps.length, 4);

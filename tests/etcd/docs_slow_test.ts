@@ -3,8 +3,8 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { TestCluster } from "../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
-import { cannotFetch, outcomeOf } from "../harness/outcome.ts";
-import { programTest, run } from "../harness/programs.ts";
+import { cannotFetch, outcomeOf, outputOf } from "../harness/outcome.ts";
+import { programTest } from "../harness/programs.ts";
 import { blocksOf, commandsOf } from "../harness/markdown.ts";
 
 const PAGE = new URL("../../docs/etcd.md", import.meta.url);
@@ -36,14 +36,10 @@ programTest(
         continue;
       }
       assert(program === "etcdctl" || program === "curl", line);
-      const { code, stdout, stderr } = await run(program, args, { env });
-      const [out, errors] = [stdout, stderr].map((bytes) =>
-        new TextDecoder().decode(bytes)
-      );
-      assertEquals(code, 0, `${line}\n${errors}`);
+      const out = await outputOf(args, { command: program, env });
       // In the output that the page shows, `…` stands for any text in a line.
       const shown = output.trimEnd().split("…").map(RegExp.escape).join(".*");
-      if (shown !== "") assertMatch(out!.trimEnd(), new RegExp(`^${shown}$`));
+      if (shown !== "") assertMatch(out.trimEnd(), new RegExp(`^${shown}$`));
     }
   },
 );
@@ -63,12 +59,6 @@ needs(
     const [program = ""] = blocksOf(pageFor(cluster), "js");
     const path = cluster.path("program.ts");
     await Deno.writeTextFile(path, program);
-    const { code, stdout, stderr } = await outcomeOf([
-      "run",
-      ...config,
-      "-A",
-      path,
-    ]);
-    assertEquals([code, stdout], [0, "hello\n"], stderr);
+    assertEquals(await outputOf(["run", ...config, "-A", path]), "hello\n");
   },
 );

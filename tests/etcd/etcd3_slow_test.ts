@@ -7,8 +7,9 @@ import { assert, assertEquals } from "@std/assert";
 import { TestCluster } from "../harness/cluster.ts";
 import { missingProgram } from "../harness/programs.ts";
 import { startEtcd } from "./real_etcd.ts";
-import { CLUSTER_NEEDS, needs, ROOT } from "../harness/needs.ts";
-import { cannotFetch, outcomeOf } from "../harness/outcome.ts";
+import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
+import { cannotFetch, outcomeOf, spawn } from "../harness/outcome.ts";
+import { linesOf } from "../harness/lines.ts";
 
 const PROGRAM = "tests/etcd3/program.ts";
 /** etcd3 is only needed here, so it has its own lock file. */
@@ -31,7 +32,7 @@ needs(
   async (t) => {
     if (await isMissing(t)) return;
     await using cluster = await TestCluster.start();
-    const onDkv = linesOf(cluster.addresses, async () => {
+    const onDkv = printedBy(cluster.addresses, async () => {
       await cluster.kill(await cluster.leader());
     });
     const [lines, expected] = await Promise.all([onDkv, onEtcd()]);
@@ -63,7 +64,7 @@ needs(
 async function onEtcd(): Promise<string[] | null> {
   if (missingProgram("etcd") !== null) return null;
   await using etcd = await startEtcd();
-  return await linesOf([etcd.address]);
+  return await printedBy([etcd.address]);
 }
 
 /** Whether the package cannot be fetched; an ignored test step then reports why. */
@@ -72,34 +73,26 @@ async function isMissing(t: Deno.TestContext): Promise<boolean> {
 }
 
 /** Runs the program and returns what it prints. It requests `killLeader` by a line of output. */
-async function linesOf(
+async function printedBy(
   addresses: readonly string[],
   killLeader?: () => Promise<void>,
 ): Promise<string[]> {
   const mode = killLeader === undefined ? [] : ["failover"];
-  const child = new Deno.Command("deno", {
-    args: ["run", ...CONFIG, "-A", PROGRAM, addresses.join(), ...mode],
-    cwd: ROOT,
-    env: { NO_COLOR: "1" },
-    stdin: "piped",
-    stdout: "piped",
-    stderr: "piped",
-  }).spawn();
+  const args = ["run", ...CONFIG, "-A", PROGRAM, addresses.join(), ...mode];
+  const child = spawn(args, { env: { NO_COLOR: "1" }, input: "" });
   const timer = setTimeout(() => child.kill("SIGKILL"), RUN_MS_MAX);
   const stderr = new Response(child.stderr).text();
   const input = child.stdin.getWriter();
-  const decoder = new TextDecoder();
-  let text = "";
-  for await (const chunk of child.stdout) {
-    const had = text.includes(KILL);
-    text += decoder.decode(chunk, { stream: true });
-    if (had || !text.includes(KILL)) continue;
+  const lines: string[] = [];
+  for await (const line of linesOf(child.stdout)) {
+    lines.push(line);
+    if (line !== KILL) continue;
     await killLeader?.();
     await input.write(new TextEncoder().encode("\n"));
   }
   const { code } = await child.status;
   clearTimeout(timer);
   await input.close().catch(() => {});
-  assertEquals(code, 0, `${text}\n${await stderr}`);
-  return text.trim().split("\n");
+  assertEquals(code, 0, [...lines, await stderr].join("\n"));
+  return lines;
 }

@@ -5,8 +5,10 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
-import { type Outcome, run } from "../harness/programs.ts";
+import { run } from "../harness/programs.ts";
+import { type Outcome, spawn } from "../harness/outcome.ts";
+import { linesOf } from "../harness/lines.ts";
+import { signalTo } from "../../cli/terminal.ts";
 
 /** A command. */
 export interface Command {
@@ -28,19 +30,15 @@ export type CommandLike = Command | string;
 /** Commands that may run concurrently. */
 export type Group = readonly CommandLike[];
 
-/** The output of a command on both servers. */
-export interface CommandDifference {
-  readonly command: string;
-  readonly left: string;
-  readonly right: string;
-}
-
 /** How many commands of a group run at the same time. */
 const CONCURRENT = 4;
 /** How long a command with `untilLines` may take to print them. */
 const LINES_MS_MAX = 10_000;
 
 const REPLACEMENTS: readonly (readonly [RegExp, string])[] = [
+  // Debian's etcdctl draws tables with the box characters of Unicode, unlike other builds.
+  [/│/g, "|"],
+  [/[\u2500-\u253f]/g, "-"],
   // The client's log lines.
   [/^\{"level":.*\n/gm, ""],
   [/127\.0\.0\.1:\d+/g, "ADDRESS"],
@@ -82,20 +80,18 @@ export class Etcdctl {
   async run(like: CommandLike): Promise<string> {
     const command = typeof like === "string" ? { args: like } : like;
     const args = this.#args(command);
-    const input = command.input === undefined
-      ? {}
-      : { input: this.#expand(command.input) };
-    const { code, stdout, stderr } = command.untilLines === undefined
-      ? await run("etcdctl", args, input)
-      : await runUntil(args, { ...input, untilLines: command.untilLines });
-    const out = latin1(stdout);
+    const { untilLines, strip = (text) => text } = command;
+    const input = command.input && this.#expand(command.input);
+    const { code, stdout: out, stderr } = untilLines === undefined
+      ? await run("etcdctl", args, { input })
+      : await runUntil(args, { input, untilLines });
     if (command.capture !== undefined) {
       const [name, regexp] = command.capture;
       this.#captured.set(name, regexp.exec(out)?.[1] ?? "nothing");
     }
-    const text = `${out}── exit ${code}\n${latin1(stderr)}`;
+    const text = `${out}── exit ${code}\n${stderr}`;
     const dir = this.#captured.get("dir") ?? "";
-    return (command.strip ?? same)(normalize(text.replaceAll(dir, "DIR")));
+    return strip(normalize(text.replaceAll(dir, "DIR")));
   }
 
   #args({ args }: Command): string[] {
@@ -115,11 +111,11 @@ export class Etcdctl {
   }
 }
 
-/** Runs all groups on both servers, one group after the other, and returns the differences. */
+/** Runs all groups on both servers, one group after the other, and describes each difference. */
 export async function compareCommands(
   groups: readonly Group[],
   [left, right]: readonly [Etcdctl, Etcdctl],
-): Promise<CommandDifference[]> {
+): Promise<string[]> {
   const runAll = async (ctl: Etcdctl): Promise<string[]> => {
     const texts: string[] = [];
     for (const group of groups) {
@@ -133,7 +129,8 @@ export async function compareCommands(
   const [lefts, rights] = await Promise.all([runAll(left), runAll(right)]);
   return groups.flat().flatMap((like, at) => {
     const [l = "", r = ""] = [lefts[at], rights[at]];
-    return l === r ? [] : [{ command: commandText(like), left: l, right: r }];
+    if (l === r) return [];
+    return `etcdctl ${commandText(like)}\n── etcd\n${l}── dkv\n${r}`;
   });
 }
 
@@ -144,56 +141,25 @@ export function commandText(like: CommandLike): string {
   return input === undefined ? line : `${line} <<< ${JSON.stringify(input)}`;
 }
 
-/** Describes differences in several lines of text. */
-export function describe(differences: readonly CommandDifference[]): string {
-  return differences.map(({ command, left, right }) =>
-    `etcdctl ${command}\n── etcd\n${left}── dkv\n${right}`
-  ).join("\n");
-}
-
 /** Runs a command until it has printed enough lines, then sends it SIGTERM. */
 async function runUntil(
   args: readonly string[],
-  { untilLines, input }: { untilLines: number; input?: string },
-): Promise<Outcome> {
-  const child = new Deno.Command("etcdctl", {
-    args: [...args],
-    env: { ETCDCTL_API: "3" },
-    stdin: "piped",
-    stdout: "piped",
-    stderr: "piped",
-  }).spawn();
+  { untilLines, input = "" }: { untilLines: number; input: string | undefined },
+): Promise<Omit<Outcome, "success">> {
+  const child = spawn(args, { command: "etcdctl", input });
   const writer = child.stdin.getWriter();
-  if (input !== undefined) {
-    await writer.write(new TextEncoder().encode(input));
-  }
-  const end = (signal: Deno.Signal) => {
-    try {
-      child.kill(signal);
-    } catch (error) {
-      // It has already exited.
-      if (!(error instanceof TypeError)) throw error;
-    }
-  };
-  const timer = setTimeout(() => end("SIGKILL"), LINES_MS_MAX);
-  const stderr = new Response(child.stderr).bytes();
-  const chunks: Uint8Array[] = [];
-  let lines = 0;
-  for await (const chunk of child.stdout) {
-    chunks.push(chunk);
-    const before = lines;
-    lines += chunk.filter((byte) => byte === 10).length;
-    if (before < untilLines && lines >= untilLines) end("SIGTERM");
+  await writer.write(new TextEncoder().encode(input)).catch(() => {});
+  const timer = setTimeout(() => signalTo(child, "SIGKILL"), LINES_MS_MAX);
+  const stderr = new Response(child.stderr).text();
+  const lines: string[] = [];
+  for await (const line of linesOf(child.stdout)) {
+    if (lines.push(`${line}\n`) === untilLines) signalTo(child, "SIGTERM");
   }
   clearTimeout(timer);
   await child.status;
   await writer.close().catch(() => {});
-  return {
-    // The exit status after a signal varies.
-    code: 0,
-    stdout: new Uint8Array(await new Blob(chunks as BlobPart[]).arrayBuffer()),
-    stderr: await stderr,
-  };
+  // The exit status after a signal varies.
+  return { code: 0, stdout: lines.join(""), stderr: await stderr };
 }
 
 /** Output without what is different on every server. */
@@ -211,17 +177,4 @@ export function normalize(text: string): string {
       ),
     replaced,
   );
-}
-
-function same(text: string): string {
-  return text;
-}
-
-/**
- * Debian's etcdctl draws tables with the box characters of Unicode. They become the characters that
- * other builds use.
- */
-function latin1(bytes: Uint8Array): string {
-  return Buffer.from(bytes).toString("latin1")
-    .replaceAll("\xe2\x94\x82", "|").replace(/\xe2\x94./g, "-");
 }

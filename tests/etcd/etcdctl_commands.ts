@@ -51,11 +51,9 @@ function sizeless(text: string): string {
 
 /** For lines such as `ADDRESS, ID, VERSION, SIZE, true, false, 2, 4, 4, `, and for tables. */
 function statusless(text: string): string {
-  return sizeless(text)
+  return tableless(sizeless(text))
     .replace(/(true|false), (true|false), \d+, \d+, \d+,/g, "$1, $2, N, N, N,")
-    .replace(/[-+]{8,}/g, "---")
-    .replace(/\| +(true|false) \|(.*)$/gm, "| $1 | …")
-    .replace(/ +/g, " ");
+    .replace(/\| +(true|false) \|(.*)$/gm, "| $1 | …");
 }
 
 function tableless(text: string): string {
@@ -63,9 +61,8 @@ function tableless(text: string): string {
 }
 
 function hashless(text: string): string {
-  return sizeless(text).replace(/ADDRESS, \d+/g, "ADDRESS, HASH")
-    .replace(/\| +\d+ \|/g, "| HASH |").replace(/[-+]{8,}/g, "---")
-    .replace(/ +/g, " ");
+  return tableless(sizeless(text)).replace(/ADDRESS, \d+/g, "ADDRESS, HASH")
+    .replace(/\| +\d+ \|/g, "| HASH |");
 }
 
 const KEYS: readonly Group[] = [

@@ -2,18 +2,13 @@
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { eventually, ONE_NODE, TestCluster } from "../harness/cluster.ts";
-import {
-  commandText,
-  compareCommands,
-  describe,
-  Etcdctl,
-  normalize,
-} from "./etcdctl.ts";
+import { commandText, compareCommands, Etcdctl, normalize } from "./etcdctl.ts";
 import { COMMANDS, LEFT_OUT } from "./etcdctl_commands.ts";
-import { OutputReader, runOn } from "../harness/dkv.ts";
+import { runOn } from "../harness/dkv.ts";
 import { programTest, run } from "../harness/programs.ts";
 import { startEtcd } from "./real_etcd.ts";
 import { tempDir } from "../harness/needs.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 
 /** How long a change may take to arrive in a mirror. */
 const MIRROR_MS_MAX = 10_000;
@@ -38,7 +33,7 @@ programTest(
       new Etcdctl(etcd.address, { dir: left }),
       new Etcdctl(cluster.address("node1"), { dir: right }),
     ]);
-    assertEquals(differences.length, 0, describe(differences));
+    assertEquals(differences.length, 0, differences.join("\n"));
   },
 );
 
@@ -64,10 +59,7 @@ programTest(
   "etcd: every subcommand of etcdctl is compared, or has a reason not to be",
   async () => {
     const { stdout } = await run("etcdctl", ["--help"]);
-    const [, list = ""] = /COMMANDS:\n([\s\S]*?)\n\nOPTIONS/.exec(
-      new TextDecoder().decode(stdout),
-    ) ??
-      [];
+    const [, list = ""] = /COMMANDS:\n(.*?)\n\nOPTIONS/s.exec(stdout) ?? [];
     const subcommands = list.split("\n").map((line) =>
       line.trim().split(/\t/)[0]?.trim() ?? ""
     );
@@ -99,29 +91,20 @@ programTest(
   "etcd: etcdctl lock doesn't wait for the holder of an imported lock",
   async () => {
     await using cluster = await TestCluster.start(ONE_NODE);
-    const lock = (...command: string[]) =>
-      new Deno.Command("etcdctl", {
-        args: [`--endpoints=${cluster.address("node1")}`, "lock", ...command],
-        env: { ETCDCTL_API: "3" },
-        stdout: "piped",
-        stderr: "null",
-        // It waits without a limit of its own.
-        signal: AbortSignal.timeout(LOCK_MS_MAX),
-      });
-    const holder = lock("jobs").spawn();
-    const held = new OutputReader(holder.stdout);
-    await held.until(/^jobs\/\w+\n/);
+    const args = [`--endpoints=${cluster.address("node1")}`, "lock", "jobs"];
+    await using holder = new Subprocess("etcdctl", { args });
+    await holder.waitForLine("jobs/", LOCK_MS_MAX);
     await runOn(cluster, "put", "last", "17");
     const path = cluster.path("records.jsonl");
     const exported = await runOn(cluster, "export", "--file", path);
     assertEquals(exported.code, 0);
     assertStringIncludes(exported.err, "1 record exported");
     holder.kill("SIGINT");
-    await held.rest();
-    await holder.status;
+    await holder.exited;
     assertEquals((await runOn(cluster, "import", path)).code, 0);
-    const { stdout } = await lock("jobs", "echo", "held").output();
-    assertEquals(new TextDecoder().decode(stdout), "held\n");
+    args.push("echo", "held");
+    await using next = new Subprocess("etcdctl", { args });
+    await next.waitForLine("held", LOCK_MS_MAX);
   },
 );
 
@@ -130,29 +113,21 @@ async function mirror(from: string, to: string): Promise<void> {
   const prefix = `from ${from}/`;
   const on = async (address: string, ...args: string[]) => {
     const outcome = await run("etcdctl", [`--endpoints=${address}`, ...args]);
-    return new TextDecoder().decode(outcome.stdout);
+    return outcome.stdout;
   };
   await on(from, "put", `${prefix}before`, "1");
-  const copier = new Deno.Command("etcdctl", {
+  await using _copier = new Subprocess("etcdctl", {
     args: [`--endpoints=${from}`, "make-mirror", to, `--prefix=${prefix}`],
-    env: { ETCDCTL_API: "3" },
-    stdout: "null",
-    stderr: "null",
-  }).spawn();
+  });
   const arrives = (expected: string) =>
     eventually(
       `${JSON.stringify(expected)} at ${to}`,
       async () => await on(to, "get", "--prefix", prefix) === expected,
       MIRROR_MS_MAX,
     );
-  try {
-    await arrives(`${prefix}before\n1\n`);
-    await on(from, "put", `${prefix}later`, "2");
-    await arrives(`${prefix}before\n1\n${prefix}later\n2\n`);
-    await on(from, "del", `${prefix}before`);
-    await arrives(`${prefix}later\n2\n`);
-  } finally {
-    copier.kill("SIGKILL");
-    await copier.status;
-  }
+  await arrives(`${prefix}before\n1\n`);
+  await on(from, "put", `${prefix}later`, "2");
+  await arrives(`${prefix}before\n1\n${prefix}later\n2\n`);
+  await on(from, "del", `${prefix}before`);
+  await arrives(`${prefix}later\n2\n`);
 }

@@ -11,6 +11,7 @@ import protobuf from "protobufjs";
 import { ETCD_API } from "../harness/grpc_client.ts";
 import { ROOT } from "../harness/needs.ts";
 import type { Message, Outcome, StreamListener } from "./client.ts";
+import { linesOf } from "../harness/lines.ts";
 
 /** The paths below `/v3/` in etcd 3.5.30. */
 export const PATHS: Readonly<Record<string, string>> = {
@@ -128,7 +129,9 @@ export class GatewayClient {
       body: typeof request === "string" ? request : toJson(request),
       signal,
     });
-    const texts = responseStream ? linesOf(response) : [await response.text()];
+    const texts = responseStream
+      ? linesOf(response.body!)
+      : [await response.text()];
     for await (const text of texts) {
       const json = JSON.parse(text);
       if (response.ok && !(responseStream && "error" in json)) {
@@ -145,29 +148,11 @@ export class GatewayClient {
   }
 }
 
-async function* linesOf({ body }: Response): AsyncGenerator<string> {
-  let rest = "";
-  for await (const text of body!.pipeThrough(new TextDecoderStream())) {
-    const lines = text.split("\n");
-    lines[0] = rest + lines[0];
-    rest = lines.pop()!;
-    yield* lines;
-  }
-  if (rest !== "") yield rest;
-}
-
 function toJson(request: object): string {
-  const plain = (value: unknown): unknown => {
-    if (value instanceof Uint8Array) {
-      return Buffer.from(value).toString("base64");
-    }
-    if (Array.isArray(value)) return value.map(plain);
-    if (typeof value !== "object" || value === null) return value;
-    return Object.fromEntries(
-      Object.entries(value).map(([name, inner]) => [name, plain(inner)]),
-    );
-  };
-  return JSON.stringify(plain(request));
+  // `value` is what `Buffer.toJSON` has made of the field.
+  return JSON.stringify(request, function (name, value) {
+    return this[name] instanceof Uint8Array ? this[name].toBase64() : value;
+  });
 }
 
 /** A message with all of its fields. */

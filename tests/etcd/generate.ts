@@ -146,12 +146,7 @@ class Generator {
     if (this.#kind !== "services" || random.chance(600)) {
       return [this.#step(this.#call())];
     }
-    const plain = [
-      "KV.Put",
-
-      "KV.DeleteRange",
-      "Lease.LeaseGrant",
-    ] as const;
+    const plain = ["KV.Put", "KV.DeleteRange", "Lease.LeaseGrant"] as const;
     return serviceSteps(random, {
       lease: () => this.#lease(),
       value: () => this.#value(),

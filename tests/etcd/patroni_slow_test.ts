@@ -6,11 +6,11 @@ import { freeAddresses } from "../harness/ports.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs, ROOT } from "../harness/needs.ts";
 import { run } from "../harness/programs.ts";
+import { outputOf } from "../harness/outcome.ts";
 
 const SCRIPT = `${ROOT}tests/etcd/patroni.sh`;
 /** For `initdb`, a base backup or a failover. */
 const STEP_MS = 60_000;
-const decoder = new TextDecoder();
 
 /** A PostgreSQL server with its Patroni. */
 class Member implements AsyncDisposable {
@@ -59,9 +59,7 @@ class Member implements AsyncDisposable {
   async query(sql: string): Promise<string> {
     const url = `postgresql://postgres@${this.#address}`;
     const args = [SCRIPT, "psql", url, "-XAtqc", sql];
-    const { code, stdout, stderr } = await run("bash", args);
-    if (code !== 0) throw new Error(decoder.decode(stderr));
-    return decoder.decode(stdout).trim();
+    return (await outputOf(args, { command: "bash" })).trim();
   }
 
   async waitFor(sql: string, rows: string): Promise<void> {
@@ -93,7 +91,7 @@ needs(
       "--version",
     ]);
     if (code !== 0) {
-      const name = `needs Debian's Patroni: ${decoder.decode(stderr).trim()}`;
+      const name = `needs Debian's Patroni: ${stderr.trim()}`;
       return void await t.step({ name, ignore: true, fn() {} });
     }
     await using cluster = await TestCluster.start();

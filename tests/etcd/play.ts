@@ -10,7 +10,7 @@
  * @module
  */
 
-import type { DuplexStream, EtcdClient, Message, Outcome } from "./client.ts";
+import type { DuplexStream, EtcdClient, Outcome } from "./client.ts";
 import {
   type Call,
   hasOtherKey,
@@ -34,8 +34,6 @@ export interface Exchange {
   readonly step: number | null;
   readonly call: Call | "events" | "problems";
   readonly request: Request;
-  /** What relative revisions in the request refer to. */
-  readonly revisions: Revisions;
   readonly outcome: unknown;
   /** From the start of the sequence to the response. No lease is older. */
   readonly elapsedMs?: number;
@@ -148,12 +146,18 @@ class Play {
     }
     await this.#allDone();
     await this.#clean();
+    const exchanges = await Promise.all(this.#exchanges);
     for (const [at, { id, events, start }] of this.#watches.all.entries()) {
       const request = { watch: at, watch_id: id, start_revision: start };
-      this.#note("events", request, events);
+      exchanges.push({ step: null, call: "events", request, outcome: events });
     }
-    this.#note("problems", {}, this.#watches.problems);
-    return await Promise.all(this.#exchanges);
+    const outcome = this.#watches.problems;
+    return [...exchanges, {
+      step: null,
+      call: "problems",
+      request: {},
+      outcome,
+    }];
   }
 
   /** Runs a step that may change something. */
@@ -302,28 +306,15 @@ class Play {
     { call, request }: Step,
     outcome: Promise<unknown>,
   ): Promise<void> {
-    const revisions = { ...this.#player.revisions };
     const exchange = outcome.then((outcome) => ({
       step,
       call,
       request,
-      revisions,
       outcome,
       elapsedMs: performance.now() - this.#startMs,
     }));
     this.#exchanges.push(exchange);
     await exchange;
-  }
-
-  #note(
-    call: "events" | "problems",
-    request: Request,
-    outcome: Message[] | string[],
-  ): void {
-    const revisions = { ...this.#player.revisions };
-    this.#exchanges.push(
-      Promise.resolve({ step: null, call, request, revisions, outcome }),
-    );
   }
 
   async #allDone(): Promise<void> {

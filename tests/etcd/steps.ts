@@ -20,25 +20,12 @@ export type Request = { [field: string]: Value };
 /** What a field may hold. */
 export type Value = string | number | boolean | Request | Value[];
 
-/** Unary calls, apart from the calls about users and roles. */
-export const UNARY = [
-  "KV.Range",
-  "KV.Put",
-  "KV.DeleteRange",
-  "KV.Txn",
-  "KV.Compact",
-  "Lease.LeaseGrant",
-  "Lease.LeaseRevoke",
-  "Lease.LeaseTimeToLive",
-  "Lease.LeaseLeases",
-] as const;
-
 /** What a step does. All `Watch` steps of a sequence share one gRPC stream. */
 export type Call =
-  | typeof UNARY[number]
+  | `KV.${"Range" | "Put" | "DeleteRange" | "Txn" | "Compact"}`
+  | `Lease.Lease${"Grant" | "Revoke" | "KeepAlive" | "TimeToLive" | "Leases"}`
   | UserCall
   | ServiceCall
-  | "Lease.LeaseKeepAlive"
   | "Watch.create"
   | "Watch.cancel"
   | "Watch.progress";

@@ -236,12 +236,9 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     );
     const authority = await createAuthority("test");
     await Deno.mkdir(this.path("data/certs/ca"), { recursive: true });
-    for (
-      const [name, text] of [
-        ["ca.crt", authority.certificate],
-        ["ca.key", authority.key],
-      ] as const
-    ) await Deno.writeTextFile(this.path(`data/certs/ca/${name}`), text);
+    const ca = this.path("data/certs/ca");
+    await Deno.writeTextFile(`${ca}/ca.crt`, authority.certificate);
+    await Deno.writeTextFile(`${ca}/ca.key`, authority.key);
     const hosts = ["localhost", "127.0.0.1"];
     for (const id of [...this.ids, "root"]) {
       const isNode = id !== "root";

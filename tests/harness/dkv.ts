@@ -11,6 +11,7 @@ import { NODE_V8_FLAGS } from "../../cli/launch/node_flags.ts";
 import type { TestCluster } from "./cluster.ts";
 import { runInProcess } from "./in_process.ts";
 import { CLUSTER_NEEDS, has, needs, ROOT } from "./needs.ts";
+import { outcomeOf, rawOutcomeOf, spawn } from "./outcome.ts";
 
 export { ROOT };
 
@@ -61,14 +62,7 @@ export function start(
   args: readonly string[],
   options: RunOptions = {},
 ): Deno.ChildProcess {
-  return new Deno.Command("deno", {
-    args: denoArgs(args, options),
-    cwd: ROOT,
-    stdin: options.input === undefined ? "null" : "piped",
-    stdout: "piped",
-    stderr: "piped",
-    ...(options.env === undefined ? {} : { env: options.env }),
-  }).spawn();
+  return spawn(denoArgs(args, options), options);
 }
 
 /** Runs the command to its end. Fails the test if it prints a stack trace. */
@@ -95,27 +89,10 @@ export async function runRaw(
 ): Promise<{ code: number; out: Uint8Array; err: string }> {
   const { code, stdout, stderr } = options.inProcess
     ? await runInProcess(args, options)
-    : await runAsProcess(args, options);
+    : await rawOutcomeOf(denoArgs(args, options), options);
   const err = new TextDecoder().decode(stderr);
   assert(!/^\s+at /m.test(err), `a stack trace:\n${err}`);
   return { code, out: stdout, err };
-}
-
-function runAsProcess(
-  args: readonly string[],
-  options: RunOptions,
-): Promise<Deno.CommandOutput> {
-  const child = start(args, options);
-  const { input } = options;
-  if (input !== undefined) {
-    const writer = child.stdin.getWriter();
-    // The command may exit before it has read everything.
-    writer.write(
-      typeof input === "string" ? new TextEncoder().encode(input) : input,
-    )
-      .then(() => writer.close()).catch(() => {});
-  }
-  return child.output();
 }
 
 /** Commands that write files or run programs. Only a process shows that they keep the permissions for that. */
@@ -177,14 +154,8 @@ export function terminalTest(
 ): void {
   const wanted = [...CLUSTER_NEEDS, "script"] as const;
   const absent = has(wanted) ? absentOf(program) : null;
-  if (absent === null) {
-    return needs(wanted, name, fn);
-  }
-  Deno.test({
-    name: `${name} (ignored: ${absent} is not installed)`,
-    fn,
-    ignore: true,
-  });
+  if (absent === null) return needs(wanted, name, fn);
+  Deno.test.ignore(`${name} (ignored: ${absent} is not installed)`, fn);
 }
 
 /** The program that is not installed; null if all are. */
@@ -211,16 +182,12 @@ export async function inTerminal(
   line: string,
   env: Readonly<Record<string, string>> = {},
 ): Promise<{ code: number; screen: string }> {
-  const { code, stdout } = await new Deno.Command("script", {
-    // -e: `script` exits with the exit code of the command.
-    args: ["-qec", line, "/dev/null"],
+  // -e: `script` exits with the exit code of the command.
+  const { code, stdout } = await outcomeOf(["-qec", line, "/dev/null"], {
+    command: "script",
     env: { TERM: "xterm", ...env },
-    stdin: "null",
-    stdout: "piped",
-    stderr: "null",
-  }).output();
-  const screen = new TextDecoder().decode(stdout).replaceAll("\r\n", "\n");
-  return { code, screen };
+  });
+  return { code, screen: stdout.replaceAll("\r\n", "\n") };
 }
 
 /** A shell command in an interactive terminal. */

@@ -5,12 +5,13 @@
  */
 
 import { assertEquals } from "@std/assert";
+import { isRewriting } from "./golden.ts";
 
 /** Compares a file of the checkout with a value. With `REWRITE=1`, writes the file first. */
 export function assertGoldenJson(path: string, value: object): void {
   const url = new URL(`../../${path}`, import.meta.url);
   const text = JSON.stringify(value);
-  if (Deno.env.get("REWRITE") === "1") Deno.writeTextFileSync(url, text);
+  if (isRewriting()) Deno.writeTextFileSync(url, text);
   assertEquals(
     JSON.parse(Deno.readTextFileSync(url)),
     JSON.parse(text),

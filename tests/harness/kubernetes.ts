@@ -13,6 +13,7 @@ import { Subprocess } from "../../cli/launch/launcher.ts";
 import { freeAddresses } from "./ports.ts";
 import { eventually } from "./cluster.ts";
 import { type TempDir, tempDir } from "./needs.ts";
+import { linesOf } from "./lines.ts";
 
 /** The fields of objects and lists that tests read. */
 export interface KubeObject {
@@ -227,10 +228,7 @@ function acceptOnly(kind: string): Record<string, string> {
 }
 
 async function* eventsOf({ body }: Response): AsyncGenerator<KubeEvent> {
-  let rest = "";
-  for await (const text of body!.pipeThrough(new TextDecoderStream())) {
-    const lines = (rest + text).split("\n");
-    rest = lines.pop()!;
-    for (const line of lines) yield JSON.parse(line);
+  for await (const line of linesOf(body!, { isCut: true })) {
+    yield JSON.parse(line);
   }
 }

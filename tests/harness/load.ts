@@ -8,10 +8,13 @@
 import { assert } from "@std/assert";
 import { eventually, type TestCluster } from "./cluster.ts";
 import type { TestDatabase } from "./kinds.ts";
+import { setTimeout as delay } from "node:timers/promises";
 
 /** Error codes that guarantee that the write had no effect. */
 const NO_EFFECT_CODES = new Set(["NO_LEADER", "NOT_LEADER", "OVERLOADED"]);
 const CALL_MS = 3000;
+/** The delay before the next attempt, so that writers don't overload a node that rejects them. */
+const PAUSE_MS = 20;
 
 interface WireEntry {
   readonly value: Uint8Array;
@@ -103,24 +106,20 @@ export class Writers implements AsyncDisposable {
       );
       const id = ids[node % ids.length];
       if (id === undefined) {
-        await pause();
+        await delay(PAUSE_MS);
         continue;
       }
       const outcome = await this.#put(id, key, account.tried + 1);
       // A failed write had no effect, so its number can be used again.
       if (outcome !== "failed") account.tried++;
       if (outcome !== "done") {
-        await pause();
+        await delay(PAUSE_MS);
         continue;
       }
       account.acknowledged = account.tried;
       this.#acknowledged++;
-      const now = performance.now();
-      this.#longestGapMs = Math.max(
-        this.#longestGapMs,
-        now - this.#lastAcknowledgedMs,
-      );
-      this.#lastAcknowledgedMs = now;
+      this.#longestGapMs = this.longestGapMs;
+      this.#lastAcknowledgedMs = performance.now();
     }
   }
 
@@ -160,9 +159,4 @@ export class Writers implements AsyncDisposable {
 
 export function bytes(text: string): Uint8Array {
   return new TextEncoder().encode(text);
-}
-
-/** A delay before the next attempt, so that writers don't overload a node that rejects them. */
-function pause(): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, 20));
 }

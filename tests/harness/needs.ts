@@ -12,7 +12,6 @@
  */
 
 import { fileURLToPath } from "node:url";
-import { unreachable } from "../../base/errors.ts";
 
 /** One of the variables that grpc-js reads. The tasks grant all of them together. */
 const GRPC_VARIABLE = "GRPC_NODE_VERBOSITY";
@@ -23,28 +22,28 @@ export const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 /** The directory for temporary files, relative to the checkout. Git ignores it. */
 const TEMP_ROOT = ".tmp";
 
-/**
- * A permission, as granted by `deno task test`:
- * - `read`: read the checkout
- * - `write`: write to the directory for temporary files, see {@linkcode tempDir}
- * - `net`: use any port of 127.0.0.1
- * - `env`: read the environment variables that grpc-js reads
- * - `run`: run `deno`
- * - `mount`: run `mount` and `umount`, for tests with small file systems
- * - `script`: run `script`, for tests with a terminal
- * - `node`: run Node.js, for tests with its clients
- * - `npm`: run `npm` and `npx`, for tests of the packages
- */
-export type Need =
-  | "read"
-  | "write"
-  | "net"
-  | "env"
-  | "run"
-  | "mount"
-  | "node"
-  | "npm"
-  | "script";
+const running = (...commands: string[]) =>
+  commands.map((command) => ({ name: "run", command } as const));
+
+/** The permissions that `deno task test` grants. */
+const NEEDS = {
+  read: [{ name: "read", path: ROOT }],
+  /** See {@linkcode tempDir}. */
+  write: [{ name: "write", path: `${ROOT}${TEMP_ROOT}` }],
+  net: [{ name: "net", host: "127.0.0.1" }],
+  env: [{ name: "env", variable: GRPC_VARIABLE }],
+  run: running("deno"),
+  /** For tests with small file systems. */
+  mount: running("mount", "umount"),
+  /** For tests with the clients of Node.js. */
+  node: running("node"),
+  /** For tests of the packages. */
+  npm: running("npm", "npx"),
+  /** For tests with a terminal. */
+  script: running("script"),
+} as const;
+
+export type Need = keyof typeof NEEDS;
 
 /** The permissions for tests that run nodes as processes. */
 export const CLUSTER_NEEDS: readonly Need[] = [
@@ -68,22 +67,10 @@ export function needs(
   options: NeedsOptions = {},
 ): void {
   const missing = wanted.filter((need) => !granted(need));
-  if (missing.length === 0) {
-    Deno.test({ ...options, name, fn });
-    return;
-  }
-  const flags = missing.map((need) =>
-    `--allow-${
-      ["mount", "node", "npm", "script"].includes(need) ? "run" : need
-    }`
-  );
+  if (missing.length === 0) return Deno.test({ ...options, name, fn });
+  const flags = missing.map((need) => `--allow-${NEEDS[need][0]!.name}`);
   const reason = [...new Set(flags)].join(", ");
-  Deno.test({
-    ...options,
-    name: `${name} (ignored: needs ${reason})`,
-    fn,
-    ignore: true,
-  });
+  Deno.test.ignore(`${name} (ignored: needs ${reason})`, fn);
 }
 
 /** Returns true if all permissions are granted. Never prompts. */
@@ -135,35 +122,7 @@ export function directoryTest(
 }
 
 function granted(need: Need): boolean {
-  return descriptors(need).every((descriptor) =>
+  return NEEDS[need].every((descriptor) =>
     Deno.permissions.querySync(descriptor).state === "granted"
   );
-}
-
-function descriptors(need: Need): Deno.PermissionDescriptor[] {
-  switch (need) {
-    case "read":
-      return [{ name: "read", path: ROOT }];
-    case "write":
-      return [{ name: "write", path: `${ROOT}${TEMP_ROOT}` }];
-    case "net":
-      return [{ name: "net", host: "127.0.0.1" }];
-    case "env":
-      return [{ name: "env", variable: GRPC_VARIABLE }];
-    case "run":
-      return [{ name: "run", command: "deno" }];
-    case "node":
-      return [{ name: "run", command: "node" }];
-    case "npm":
-      return [{ name: "run", command: "npm" }, { name: "run", command: "npx" }];
-    case "script":
-      return [{ name: "run", command: "script" }];
-    case "mount":
-      return [{ name: "run", command: "mount" }, {
-        name: "run",
-        command: "umount",
-      }];
-    default:
-      unreachable(need);
-  }
 }

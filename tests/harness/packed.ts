@@ -4,12 +4,11 @@
  * @module
  */
 
-import { assert } from "@std/assert";
 import { existsSync } from "node:fs";
 import { ClusterTask, freeNodes } from "./cluster_task.ts";
 import { type TempDir, tempDir } from "./needs.ts";
 import { freeAddresses } from "./ports.ts";
-import { cannotFetch, outcomeOf } from "./outcome.ts";
+import { cannotFetch, outcomeOf, outputOf } from "./outcome.ts";
 
 /** The bundler's own packages; see `scripts/pack/bundle.ts`. */
 export const BUNDLER = ["-q", "--config=scripts/pack/deno.json"] as const;
@@ -30,14 +29,7 @@ export async function packInto(
   using lock = await Deno.create(`${shared}/packed.lock`);
   await lock.lock(true);
   if (!existsSync(`${shared}/packed`)) {
-    const packed = await outcomeOf([
-      "task",
-      "-q",
-      "pack",
-      "--out",
-      `${shared}/packing`,
-    ]);
-    assert(packed.success, packed.stderr);
+    await outputOf(["task", "-q", "pack", "--out", `${shared}/packing`]);
     await Deno.rename(`${shared}/packing`, `${shared}/packed`);
   }
   await Deno.mkdir(path, { recursive: true });
@@ -75,13 +67,9 @@ export class PackedProject {
   }
 
   /** Runs a command in the project and returns its output. */
-  async run(command: string, ...args: readonly string[]): Promise<string> {
-    const { path: cwd } = this;
+  run(command: string, ...args: readonly string[]): Promise<string> {
     const env = { ...this.env, NO_COLOR: "1" };
-    const result = await outcomeOf(args, { command, cwd, env });
-    const called = `${command} ${args.join(" ")}`;
-    assert(result.success, `${called}:\n${result.stdout}${result.stderr}`);
-    return result.stdout;
+    return outputOf(args, { command, cwd: this.path, env });
   }
 
   /**

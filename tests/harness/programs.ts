@@ -5,6 +5,7 @@
  */
 
 import { CLUSTER_NEEDS, needs } from "./needs.ts";
+import { type Outcome, outcomeOf, type OutcomeOptions } from "./outcome.ts";
 
 /** `.ci/programs` installs most of them. h2spec is at github.com/summerwind/h2spec. */
 export type Program =
@@ -78,46 +79,14 @@ export function programTest(
 ): void {
   const reasons = programs.flatMap((program) => missingProgram(program) ?? []);
   if (reasons.length === 0) return needs(CLUSTER_NEEDS, name, fn);
-  Deno.test({
-    name: `${name} (ignored: ${reasons.join(", ")})`,
-    ignore: true,
-    fn,
-  });
-}
-
-/** The result of a process. */
-export interface Outcome {
-  readonly code: number;
-  readonly stdout: Uint8Array;
-  readonly stderr: Uint8Array;
-}
-
-export interface RunOptions {
-  /** Its standard input. */
-  readonly input?: string;
-  readonly cwd?: string;
-  readonly env?: Readonly<Record<string, string>>;
+  Deno.test.ignore(`${name} (ignored: ${reasons.join(", ")})`, fn);
 }
 
 /** Runs a program to its end. */
-export async function run(
-  program: Program,
+export function run(
+  command: Program,
   args: readonly string[],
-  { input, cwd, env = {} }: RunOptions = {},
+  options: OutcomeOptions = {},
 ): Promise<Outcome> {
-  const child = new Deno.Command(program, {
-    args: [...args],
-    ...(cwd === undefined ? {} : { cwd }),
-    env: { ETCDCTL_API: "3", ...env },
-    stdin: input === undefined ? "null" : "piped",
-    stdout: "piped",
-    stderr: "piped",
-  }).spawn();
-  if (input !== undefined) {
-    const writer = child.stdin.getWriter();
-    // Fails if the program exits before it has read everything.
-    await writer.write(new TextEncoder().encode(input)).catch(() => {});
-    await writer.close().catch(() => {});
-  }
-  return await child.output();
+  return outcomeOf(args, { ...options, command });
 }

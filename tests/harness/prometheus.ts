@@ -50,8 +50,7 @@ export async function checkMetrics(text: string): Promise<void> {
   const { code, stdout, stderr } = await run("promtool", ["check", "metrics"], {
     input: text,
   });
-  const output = new TextDecoder().decode(stderr) +
-    new TextDecoder().decode(stdout);
+  const output = stderr + stdout;
   const problems = output.split("\n").filter((line) =>
     line !== "" && !line.startsWith("etcd_")
   );
@@ -94,8 +93,7 @@ export async function firing(
   const path = `${dir.path}/test.yml`;
   await Deno.writeTextFile(path, JSON.stringify(test));
   const { stdout, stderr } = await run("promtool", ["test", "rules", path]);
-  const output = new TextDecoder().decode(stderr) +
-    new TextDecoder().decode(stdout);
+  const output = stderr + stdout;
   assert(/SUCCESS|alertname/.test(output), output);
   return alerts.filter((name) =>
     new RegExp(`alertname: ${name}, `).test(output)

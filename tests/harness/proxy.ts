@@ -8,6 +8,7 @@
  * @module
  */
 
+import { setTimeout as delay } from "node:timers/promises";
 /** From the client to the target, or back. */
 export type Direction = "forward" | "back";
 
@@ -29,9 +30,7 @@ class Gate {
   }
 
   async pass(): Promise<void> {
-    if (this.delayMs > 0) {
-      await new Promise((resolve) => setTimeout(resolve, this.delayMs));
-    }
+    if (this.delayMs > 0) await delay(this.delayMs);
     while (this.#open !== null) await this.#open.promise;
     await this.inspect?.();
   }

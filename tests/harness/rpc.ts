@@ -15,6 +15,7 @@ import type { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { type CallOptions, GrpcClient } from "./grpc_client.ts";
+import { withTimeout } from "../../base/timer.ts";
 
 /** The default time limit for a response. */
 const RESPONSE_MS = 10_000;
@@ -63,43 +64,32 @@ export async function assertRefused(
 export class ResponseStream<Response> {
   readonly #call: Grpc.ClientReadableStream<Response>;
   readonly #waiting: Response[] = [];
-  #taker: PromiseWithResolvers<Response | null> | null = null;
+  #wake = () => {};
   /** Set when the stream has ended. Null if it ended without an error. */
   #end: Refusal | null | undefined;
 
   constructor(call: Grpc.ClientReadableStream<Response>) {
     this.#call = call;
     call.on("data", (response: Response) => {
-      if (this.#taker === null) this.#waiting.push(response);
-      else this.#give(response);
+      this.#waiting.push(response);
+      this.#wake();
     });
     call.on("error", () => {}); // The event "status" follows and has the details.
     call.on("status", (status) => {
       this.#end = status.code === 0 ? null : new Refusal(status);
-      if (this.#taker === null) return;
-      if (this.#end === null) this.#give(null);
-      else this.#taker.reject(this.#end);
+      this.#wake();
     });
   }
 
   /** Returns the next response, or null at the end. @throws {Refusal} if the call failed. */
   async next(timeoutMs: number = RESPONSE_MS): Promise<Response | null> {
-    const response = this.#waiting.shift();
-    if (response !== undefined) return response;
-    if (this.#end === null) return null;
-    if (this.#end !== undefined) throw this.#end;
-    const taker = Promise.withResolvers<Response | null>();
-    this.#taker = taker;
-    const timer = setTimeout(
-      () => taker.reject(new Error(`No response within ${timeoutMs} ms`)),
-      timeoutMs,
-    );
-    try {
-      return await taker.promise;
-    } finally {
-      clearTimeout(timer);
-      this.#taker = null;
+    if (this.#waiting.length === 0 && this.#end === undefined) {
+      const woken = new Promise<void>((resolve) => this.#wake = resolve);
+      const late = () => new Error(`No response within ${timeoutMs} ms`);
+      await withTimeout(woken, { timeoutMs, signal: undefined, late });
     }
+    if (this.#waiting.length === 0 && this.#end) throw this.#end;
+    return this.#waiting.shift() ?? null;
   }
 
   /** Returns the next response. Fails the test if the stream has ended. */
@@ -112,23 +102,12 @@ export class ResponseStream<Response> {
   /** Returns all remaining responses. */
   async all(): Promise<Response[]> {
     const responses: Response[] = [];
-    for (
-      let response = await this.next();
-      response;
-      response = await this.next()
-    ) {
-      responses.push(response);
-    }
+    for (let one; (one = await this.next());) responses.push(one);
     return responses;
   }
 
   cancel(): void {
     this.#call.cancel();
-  }
-
-  #give(response: Response | null): void {
-    this.#taker?.resolve(response);
-    this.#taker = null;
   }
 }
 

@@ -12,10 +12,10 @@
  */
 
 import { assert } from "@std/assert";
-import { statfsSync } from "node:fs";
+import { rmSync, statfsSync } from "node:fs";
 import { isNoSpace } from "../../base/files.ts";
 import { TestCluster, type TestClusterOptions, withOutput } from "./cluster.ts";
-import { CLUSTER_NEEDS, has, needs, tempDir } from "./needs.ts";
+import { CLUSTER_NEEDS, has, needs, ROOT, tempDir } from "./needs.ts";
 
 const MIB = 1024 * 1024;
 
@@ -37,10 +37,7 @@ function mount(path: string, sizeBytes: number): boolean {
 /** Returns true if mounting is possible, by trying it. */
 export function mayMount(): boolean {
   if (!has(["read", "write", "mount"])) return false;
-  const path = decodeURIComponent(
-    new URL(`../../.tmp/may-mount-${crypto.randomUUID()}`, import.meta.url)
-      .pathname,
-  );
+  const path = `${ROOT}.tmp/may-mount-${crypto.randomUUID()}`;
   try {
     return mount(path, MIB) && run("umount", [path]);
   } finally {
@@ -125,11 +122,7 @@ export class SmallDisks implements Disposable {
 
   /** Undoes {@linkcode addBallast}. */
   dropBallast(id: string): void {
-    try {
-      Deno.removeSync(this.#ballast(id));
-    } catch (error) {
-      if (!(error instanceof Deno.errors.NotFound)) throw error;
-    }
+    rmSync(this.#ballast(id), { force: true });
   }
 
   /** Uses `--lazy`, because a killed process may still have open files. */

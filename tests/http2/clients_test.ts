@@ -44,7 +44,7 @@ async function runOnServer(
   try {
     const url = `http://${host}:${port}${PATH}`;
     const { stdout } = await run(program, argsOf({ port, url }));
-    return new TextDecoder().decode(stdout);
+    return stdout;
   } finally {
     server.destroy();
   }

@@ -7,7 +7,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { type Client, connect } from "../../client/client.ts";
-import { EtcdClient, type WireMember } from "../etcd/client.ts";
+import { EtcdClient } from "../etcd/client.ts";
 import {
   clusterTest,
   eventually,
@@ -124,10 +124,7 @@ clusterTest(
     // On the leader, and on a follower.
     for (const id of cluster.ids.filter((id) => id !== only)) {
       using etcd = await EtcdClient.open(cluster.address(id));
-      const { members } = await etcd.call(
-        "Cluster.MemberList",
-        {},
-      ) as unknown as { members: WireMember[] };
+      const members = await etcd.members();
       const { ID } = members.find(({ name }) => name === only)!;
       const error = await assertRejects(() =>
         etcd.call("Cluster.MemberRemove", { ID })

@@ -89,8 +89,7 @@ clusterTest(
         "--command-timeout=30s",
         ...args,
       ]);
-      const text = new TextDecoder();
-      return text.decode(stdout) + text.decode(stderr);
+      return stdout + stderr;
     };
     if (missingProgram("etcdctl") === null) {
       assertEquals(await etcd("get", "a"), "a\nnode3\n");

@@ -6,7 +6,7 @@ import {
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { EtcdClient, type WireMember } from "../etcd/client.ts";
+import { EtcdClient, type Member } from "../etcd/client.ts";
 
 /** More than the log keeps, so that a new node needs a snapshot. */
 const WRITES = 60;
@@ -60,7 +60,7 @@ clusterTest(
     await cluster.restart("node4");
     const { member } = await client.call("Cluster.MemberAdd", {
       peerURLs: [`http://${address}`],
-    }) as unknown as { member: WireMember };
+    }) as unknown as { member: Member };
     await isKnownEverywhere(cluster, { ID: member.ID, address });
     await leads(cluster, "node4");
     await cluster.restart(away);
@@ -137,7 +137,7 @@ async function add(
   await cluster.node("node4").waitForLine('refuses "node4"', 10_000);
   const { member } = await client.call("Cluster.MemberAdd", {
     peerURLs,
-  }) as unknown as { member: WireMember };
+  }) as unknown as { member: Member };
   assertEquals([member.name, member.peerURLs, member.clientURLs], [
     "",
     peerURLs,
@@ -240,17 +240,17 @@ async function memberOn(cluster: TestCluster, on: string, of: string) {
   return member;
 }
 
-async function list(client: EtcdClient): Promise<WireMember[]> {
+async function list(client: EtcdClient): Promise<Member[]> {
   const { members } = await client.call("Cluster.MemberList");
-  return members as WireMember[];
+  return members as Member[];
 }
 
-async function listOn(cluster: TestCluster, id: string): Promise<WireMember[]> {
+async function listOn(cluster: TestCluster, id: string): Promise<Member[]> {
   using client = await EtcdClient.open(cluster.address(id));
   return await list(client);
 }
 
-function named(members: readonly WireMember[], name: string): WireMember {
+function named(members: readonly Member[], name: string): Member {
   const member = members.find((one) => one.name === name);
   assert(member !== undefined, `No member ${name}`);
   return member;

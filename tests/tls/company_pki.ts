@@ -31,7 +31,7 @@ export async function createCompanyPki(cwd: string) {
   Deno.mkdirSync(cwd);
   const openssl = async (line: string) => {
     const { code, stderr } = await run("openssl", line.split(" "), { cwd });
-    assertEquals(code, 0, new TextDecoder().decode(stderr));
+    assertEquals(code, 0, stderr);
   };
   const sign = async (name: string, options: SignOptions): Promise<KeyPair> => {
     const { by = "Issuer", extensions, days = 90, isRsa } = options;

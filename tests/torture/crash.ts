@@ -11,11 +11,11 @@
  * @module
  */
 
-import { parseArgs } from "@std/cli/parse-args";
 import { TestCluster } from "../harness/cluster.ts";
 import { Writers } from "../harness/load.ts";
-import { taskArgs } from "../../cli/launch/launcher.ts";
 import { Random } from "../sim/random.ts";
+import { NEW_SEED, optionsOf } from "../harness/options.ts";
+import { setTimeout as delay } from "node:timers/promises";
 
 /** A new cluster starts after this many runs, so that both short and long logs are tested. */
 const RUNS_PER_CLUSTER = 20;
@@ -23,35 +23,18 @@ const RUNS_PER_CLUSTER = 20;
 const LOAD_MS_MAX = 800;
 const WRITES_AFTER = 50;
 
-const options = parseArgs([...taskArgs(Deno.args)], {
-  string: ["runs", "seed", "seconds"],
+const { runs, seed, seconds } = optionsOf({
+  runs: 200,
+  seed: NEW_SEED,
+  seconds: 1500,
 });
-const runs = Number(options.runs ?? 200);
-const seed = Number(options.seed ?? Date.now() % 1_000_000);
-const endMs = performance.now() + 1000 * Number(options.seconds ?? 1500);
+const endMs = performance.now() + 1000 * seconds;
 
-const VICTIMS = ["leader", "follower", "two", "all"] as const;
-type Victims = typeof VICTIMS[number];
+/** Which nodes to kill, as a slice of the leader and its followers. */
+const VICTIMS = { leader: [0, 1], follower: [1, 2], two: [0, 2], all: [0, 3] };
+type Victims = keyof typeof VICTIMS;
 
 const random = new Random(seed);
-
-async function chosen(
-  cluster: TestCluster,
-  victims: Victims,
-): Promise<string[]> {
-  const leader = await cluster.leader();
-  const followers = cluster.ids.filter((id) => id !== leader);
-  switch (victims) {
-    case "leader":
-      return [leader];
-    case "follower":
-      return followers.slice(0, 1);
-    case "two":
-      return [leader, ...followers.slice(0, 1)];
-    case "all":
-      return [...cluster.ids];
-  }
-}
 
 /**
  * Kills nodes once and checks the result. Returns the number of acknowledged writes, and the
@@ -63,10 +46,11 @@ async function crash(
 ): Promise<{ acknowledged: number; gapMs: number }> {
   await using writers = new Writers(cluster, { prefix: `run${options.run}` });
   await writers.more(10 + random.below(40));
-  const killed = await chosen(cluster, options.victims);
-  await new Promise((resolve) =>
-    setTimeout(resolve, random.below(LOAD_MS_MAX))
+  const leader = await cluster.leader();
+  const killed = [leader, ...cluster.ids.filter((id) => id !== leader)].slice(
+    ...VICTIMS[options.victims],
   );
+  await delay(random.below(LOAD_MS_MAX));
   await Promise.all(killed.map((id) => cluster.kill(id)));
   // Sometimes the other nodes continue alone for a while.
   if (killed.length === 1 && random.below(2) === 0) {
@@ -96,7 +80,7 @@ async function main(): Promise<void> {
           settings: random.below(2) === 0 ? { catchUpEntries: 50 } : {},
         });
       }
-      const victims = random.pick(VICTIMS);
+      const victims = random.pick(Object.keys(VICTIMS) as Victims[]);
       const result = await crash(cluster, { run, victims });
       acknowledged += result.acknowledged;
       if (victims === "leader") gapsMs.push(result.gapMs);

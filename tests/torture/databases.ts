@@ -13,6 +13,10 @@ import {
 } from "../harness/cluster.ts";
 import { databaseOf } from "./keyspaces.ts";
 import type { Random } from "../sim/random.ts";
+import type {
+  ListDatabasesResponse,
+  Shard,
+} from "../../proto/generated/kvstore.ts";
 
 export const DEFAULT = "default";
 
@@ -22,20 +26,6 @@ const CHANGE_MS_MAX = 90_000;
 /** A replica is up to date if it lacks fewer log entries than this. */
 const BEHIND_MAX = 500;
 const STATUS = { timeoutMs: 700 } as const;
-
-interface Listed {
-  readonly databases: readonly {
-    readonly name: string;
-    readonly shards: readonly Shard[];
-  }[];
-  readonly drainingNodes: readonly string[];
-}
-
-interface Shard {
-  readonly group: string;
-  readonly replicas: readonly string[];
-  readonly isMoving: boolean;
-}
 
 export class Databases {
   /** As in `SEVERAL` in `keyspaces.ts`. */
@@ -180,10 +170,14 @@ export class Databases {
     return [...new Set(names)].filter((name) => name !== DEFAULT);
   }
 
-  async #list(): Promise<Listed> {
+  async #list(): Promise<ListDatabasesResponse> {
     return await eventually("a list of all databases", () => {
       const id = this.#random.pick(this.#cluster.running());
-      return this.#cluster.call<Listed>(id, "Databases.ListDatabases", {});
+      return this.#cluster.call<ListDatabasesResponse>(
+        id,
+        "Databases.ListDatabases",
+        {},
+      );
     }, CHANGE_MS_MAX);
   }
 
@@ -215,7 +209,7 @@ export class Databases {
   }
 }
 
-function shardOf({ databases }: Listed, name: string): Shard {
+function shardOf({ databases }: ListDatabasesResponse, name: string): Shard {
   const [database, number = "0"] = name.split("#");
   const shard = databases.find(({ name }) => name === database)
     ?.shards[Number(number)];

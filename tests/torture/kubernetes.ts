@@ -9,10 +9,9 @@
  */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { parseArgs } from "@std/cli/parse-args";
 import { randomBytes } from "node:crypto";
-import { Subprocess, taskArgs } from "../../cli/launch/launcher.ts";
-import { startEtcd } from "../etcd/real_etcd.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
+import { type Etcd, startEtcd } from "../etcd/real_etcd.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import {
@@ -21,7 +20,9 @@ import {
   type KubeObject,
 } from "../harness/kubernetes.ts";
 import { tempDir } from "../harness/needs.ts";
-import { missingProgram, run } from "../harness/programs.ts";
+import { missingProgram } from "../harness/programs.ts";
+import { optionsOf } from "../harness/options.ts";
+import { outputOf } from "../harness/outcome.ts";
 
 export const PROGRAMS = [
   "kube-apiserver",
@@ -41,12 +42,7 @@ const WAIT_MS_MAX = 180_000;
 const CORE = "/api/v1/namespaces/default";
 
 /** A cluster of dkv or etcd. */
-export interface Store {
-  readonly addresses: readonly string[];
-  /** Kills the member with an index into `addresses`. */
-  kill(at: number): Promise<unknown>;
-  restart(at: number): Promise<unknown>;
-}
+type Store = Pick<Etcd, "addresses" | "kill" | "restart">;
 
 export function storeOf(cluster: TestCluster): Store {
   return {
@@ -399,16 +395,13 @@ function leadership(
   }, WAIT_MS_MAX);
 }
 
-async function etcdctl(
+function etcdctl(
   addresses: readonly string[],
   ...args: string[]
 ): Promise<string> {
-  const { code, stdout, stderr } = await run("etcdctl", [
-    `--endpoints=${addresses}`,
-    ...args,
-  ]);
-  if (code !== 0) throw new Error(new TextDecoder().decode(stderr));
-  return new TextDecoder().decode(stdout);
+  return outputOf([`--endpoints=${addresses}`, ...args], {
+    command: "etcdctl",
+  });
 }
 
 /** Groups log lines by the place in the source that logged them, and by gRPC's status. */
@@ -461,9 +454,7 @@ async function onDkv(megabytes: number): Promise<Map<string, string[]>> {
 }
 
 if (import.meta.main) {
-  const { megabytes = 500 } = parseArgs([...taskArgs(Deno.args)], {
-    string: ["megabytes"],
-  });
+  const { megabytes } = optionsOf({ megabytes: 500 });
   const missing = PROGRAMS.flatMap((program) => missingProgram(program) ?? []);
   if (missing.length > 0) {
     console.log(
@@ -471,8 +462,8 @@ if (import.meta.main) {
     );
     Deno.exit(0);
   }
-  const found = await onDkv(Number(megabytes));
-  const expected = await onEtcd(Number(megabytes));
+  const found = await onDkv(megabytes);
+  const expected = await onEtcd(megabytes);
   for (const [kind, lines] of found) {
     if (expected.has(kind)) continue;
     console.log(`only on dkv, ${lines.length} times: ${lines[0]}`);

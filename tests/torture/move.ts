@@ -11,22 +11,17 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { parseArgs } from "@std/cli/parse-args";
 import { Buffer } from "node:buffer";
 import { connect } from "../../client/client.ts";
-import { taskArgs } from "../../cli/launch/launcher.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { closedLoop } from "../../cli/load.ts";
+import { optionsOf } from "../harness/options.ts";
 
 const DATABASE = "orders";
 const TIMEOUT_MS = 30_000;
 const VALUE = new Uint8Array(100).fill(120);
 
-const options = parseArgs([...taskArgs(Deno.args)], {
-  string: ["keys", "clients"],
-});
-const keys = Number(options.keys ?? 1_000_000);
-const clients = Number(options.clients ?? 64);
+const { keys, clients } = optionsOf({ keys: 1_000_000, clients: 64 });
 
 /** Keeps `inFlight` requests in flight until `signal` is aborted. */
 async function load(

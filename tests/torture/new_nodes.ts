@@ -5,7 +5,7 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
-import { EtcdClient, type WireMember } from "../etcd/client.ts";
+import { EtcdClient, type Member } from "../etcd/client.ts";
 import { eventually, type TestCluster } from "../harness/cluster.ts";
 
 /** On a busy machine, a new node needs half a minute to start. */
@@ -50,14 +50,14 @@ async function change(
   what: string,
   run: (
     client: EtcdClient,
-    members: readonly WireMember[],
+    members: readonly Member[],
   ) => Promise<void> | void,
 ): Promise<void> {
   await eventually(what, async () => {
     const address = cluster.address(await cluster.leader());
     using client = await EtcdClient.open(address);
-    const { members } = await client.call("Cluster.MemberList");
-    await run(client, members as unknown as WireMember[]);
+    const members = await client.members();
+    await run(client, members);
     return true;
   }, CHANGE_MS_MAX);
 }

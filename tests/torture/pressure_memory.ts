@@ -13,6 +13,7 @@ import { memoryOf } from "../harness/memory.ts";
 import { openSocket, RawClient } from "../harness/raw_http2.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { setTimeout as delay } from "node:timers/promises";
+import { closedLoop } from "../../cli/load.ts";
 
 const MIB = 1024 * 1024;
 /** How much larger than at the start "level" may be. */
@@ -57,7 +58,7 @@ async function sample(
   const samples: number[] = [];
   do {
     samples.push(Math.round((await memoryOf(pid) ?? 0) / MIB));
-    await new Promise((resolve) => setTimeout(resolve, 100));
+    await delay(100);
   } while (!isDone);
   await ended;
   samples.sort((a, b) => a - b);
@@ -65,15 +66,10 @@ async function sample(
 }
 
 async function put(rpc: Rpc, prefix: string, count: number): Promise<void> {
-  let next = 0;
-  const writer = async () => {
-    while (next < count) {
-      const key = bytes(`${prefix}/${next++ % 200}`);
-      const options = { timeoutMs: 30_000 };
-      await rpc.call("KeyValue.Put", { key, value: VALUE }, options);
-    }
-  };
-  await Promise.all(Array.from({ length: 4 }, writer));
+  await closedLoop((n) => {
+    const request = { key: bytes(`${prefix}/${n % 200}`), value: VALUE };
+    return rpc.call("KeyValue.Put", request, { timeoutMs: 30_000 });
+  }, { inFlight: 4, count });
 }
 
 async function cancelledReads(address: string, count: number): Promise<void> {
@@ -85,7 +81,7 @@ async function cancelledReads(address: string, count: number): Promise<void> {
       const id = client.call(RANGE, RANGE_BIG);
       await client.flush();
       // Some are cancelled before their response is built, others while it is sent.
-      await new Promise((resolve) => setTimeout(resolve, j % 25));
+      await delay(j % 25);
       client.frames.reset(id, 8);
     }
     await client.flush();
@@ -98,20 +94,13 @@ async function connections(
   count: number,
   tls?: PemTls,
 ): Promise<void> {
-  let next = 0;
-  const connect = async () => {
-    while (next < count) {
-      if (next++ % 2 === 0) {
-        (await openSocket(address, tls)).close();
-        continue;
-      }
-      using client = await RawClient.connect(address, tls && { tls });
-      const id = client.call(GET, GET_A);
-      await client.flush();
-      assertEquals((await client.response(id)).status, "0");
-    }
-  };
-  await Promise.all(Array.from({ length: 8 }, connect));
+  await closedLoop(async (n) => {
+    if (n % 2 === 0) return (await openSocket(address, tls)).close();
+    using client = await RawClient.connect(address, tls && { tls });
+    const id = client.call(GET, GET_A);
+    await client.flush();
+    assertEquals((await client.response(id)).status, "0");
+  }, { inFlight: 8, count });
 }
 
 async function manyConnections(

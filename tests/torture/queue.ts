@@ -8,11 +8,11 @@
  */
 
 import { assertEquals } from "@std/assert";
-import { parseArgs } from "@std/cli/parse-args";
-import { Subprocess, taskArgs } from "../../cli/launch/launcher.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { connect } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { ROOT } from "../harness/needs.ts";
+import { optionsOf } from "../harness/options.ts";
 
 const SENDERS = 64;
 const TIMEOUT_MS = 120_000;
@@ -114,15 +114,7 @@ export async function tortureQueue(
 }
 
 if (import.meta.main) {
-  const { messages = 100_000, listeners = 8, kills = 20 } = parseArgs([
-    ...taskArgs(Deno.args),
-  ], { string: ["messages", "listeners", "kills"] });
+  const size = optionsOf({ messages: 100_000, listeners: 8, kills: 20 });
   await using cluster = await TestCluster.start();
-  console.log(
-    await tortureQueue(cluster, {
-      messages: Number(messages),
-      listeners: Number(listeners),
-      kills: Number(kills),
-    }),
-  );
+  console.log(await tortureQueue(cluster, size));
 }

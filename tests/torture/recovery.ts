@@ -11,11 +11,10 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { parseArgs } from "@std/cli/parse-args";
 import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { Subprocess, taskArgs } from "../../cli/launch/launcher.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { isTransient } from "../../client/endpoints.ts";
 import { liveKeys, savedKeys } from "../backup/contents.ts";
@@ -28,6 +27,7 @@ import { denoArgs } from "../harness/dkv.ts";
 import { createKinds, KINDS } from "../harness/kinds.ts";
 import { tempDir } from "../harness/needs.ts";
 import { Random } from "../sim/random.ts";
+import { NEW_SEED, optionsOf } from "../harness/options.ts";
 
 const timeoutMs = 60_000;
 /** Longer than a run, so that nothing expires at a moment that the model doesn't know. */
@@ -53,10 +53,8 @@ interface Moment {
   readonly model: Model;
 }
 
-const options = parseArgs([...taskArgs(Deno.args)], {
-  string: ["moments", "steps", "seed"],
-});
-const seed = Number(options.seed ?? Date.now() % 2 ** 31);
+const options = optionsOf({ moments: 10, steps: 300, seed: NEW_SEED });
+const { seed } = options;
 const random = new Random(seed);
 let lastLease = 0n;
 
@@ -250,7 +248,7 @@ async function recover(archive: string, { atMs, model }: Moment) {
 
 console.log(`seed ${seed}`);
 await using archive = await tempDir();
-const moments = await record(archive.path, Number(options.steps ?? 300));
-for (const moment of random.sample(moments, Number(options.moments ?? 10))) {
+const moments = await record(archive.path, options.steps);
+for (const moment of random.sample(moments, options.moments)) {
   await recover(archive.path, moment);
 }

@@ -11,17 +11,16 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { parseArgs } from "@std/cli/parse-args";
 import { setTimeout as delay } from "node:timers/promises";
-import { taskArgs } from "../../cli/launch/launcher.ts";
 import { Users } from "../../client/users.ts";
 import { lastLine, start } from "../denokv/process.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { createKinds, type TestDatabase } from "../harness/kinds.ts";
 import { tempDir } from "../harness/needs.ts";
-import { outcomeOf } from "../harness/outcome.ts";
+import { outputOf } from "../harness/outcome.ts";
 import { writeNextRelease } from "../versions/releases.ts";
 import { createCertificate } from "../../base/tls/issuer.ts";
+import { optionsOf } from "../harness/options.ts";
 
 /** The options of a cluster for {@linkcode underLoad}. */
 export const LOADED = { secure: true, kvConnect: {} } as const;
@@ -60,14 +59,11 @@ async function etcdctlWriter(
   };
   await Deno.writeTextFile(env.ETCDCTL_CERT, pair.certificate);
   await Deno.writeTextFile(env.ETCDCTL_KEY, pair.key);
-  const put = async (key: string) => {
-    const args = ["put", key, "x", ...ETCDCTL_TIMEOUTS];
-    const { success, stderr } = await outcomeOf(args, {
+  const put = (key: string) =>
+    outputOf(["put", key, "x", ...ETCDCTL_TIMEOUTS], {
       command: "etcdctl",
       env,
     });
-    assert(success, stderr);
-  };
   return { name, database, put };
 }
 
@@ -190,9 +186,7 @@ async function upgrades(): Promise<void> {
 }
 
 if (import.meta.main) {
-  const { rounds = 10, nodes = 4 } = parseArgs([...taskArgs(Deno.args)], {
-    string: ["rounds", "nodes"],
-  });
-  if (Number(rounds) > 0) await restarts(Number(nodes), Number(rounds));
+  const { rounds, nodes } = optionsOf({ rounds: 10, nodes: 4 });
+  if (rounds > 0) await restarts(nodes, rounds);
   await upgrades();
 }

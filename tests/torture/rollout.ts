@@ -8,11 +8,10 @@
  */
 
 import { assertEquals } from "@std/assert";
-import { parseArgs } from "@std/cli/parse-args";
 import { DkvError } from "../../base/errors.ts";
-import { taskArgs } from "../../cli/launch/launcher.ts";
 import { connect } from "../../client/client.ts";
-import { eventually, TestCluster } from "../harness/cluster.ts";
+import { eventually, TestCluster, withOutput } from "../harness/cluster.ts";
+import { optionsOf } from "../harness/options.ts";
 
 const WRITERS = 4;
 const TIMEOUT_MS = 60_000;
@@ -95,23 +94,14 @@ export async function rollout(
 }
 
 if (import.meta.main) {
-  const { runs = 10, shards = 64, nodes = 3 } = parseArgs([
-    ...taskArgs(Deno.args),
-  ], { string: ["runs", "shards", "nodes"] });
-  for (let run = 1; run <= Number(runs); run++) {
+  const { runs, shards, nodes } = optionsOf({ runs: 10, shards: 64, nodes: 3 });
+  for (let run = 1; run <= runs; run++) {
     // With a short log, new replicas need snapshots.
     const settings = run % 2 === 0 ? { catchUpEntries: 10 } : {};
-    await using cluster = await TestCluster.start({
-      nodes: Number(nodes),
-      settings,
+    await using cluster = await TestCluster.start({ nodes, settings });
+    const figures = await rollout(cluster, { shards }).catch((error) => {
+      throw withOutput(error, cluster);
     });
-    try {
-      console.log(
-        `run ${run}: ${await rollout(cluster, { shards: Number(shards) })}`,
-      );
-    } catch (error) {
-      console.error(cluster.output());
-      throw error;
-    }
+    console.log(`run ${run}: ${figures}`);
   }
 }

@@ -14,37 +14,26 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { parseArgs } from "@std/cli/parse-args";
-import { connect } from "../../client/client.ts";
-import { taskArgs } from "../../cli/launch/launcher.ts";
+import { type Client, connect } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { endpoints, run } from "../harness/dkv.ts";
 import { closedLoop } from "../../cli/load.ts";
-import { outcomeOf } from "../harness/outcome.ts";
+import { outputOf } from "../harness/outcome.ts";
+import { optionsOf } from "../harness/options.ts";
 
 const LOOPS = 64;
 const KILLS = 3;
 const TIMEOUT_MS = 30_000;
 const VALUE = new Uint8Array(100).fill(120);
 
-const options = parseArgs([...taskArgs(Deno.args)], {
-  string: ["changes", "keys"],
-});
-const changes = Number(options.changes ?? 100_000);
-const keys = Number(options.keys ?? 1_000_000);
+const { changes, keys } = optionsOf({ changes: 100_000, keys: 1_000_000 });
 
 function seconds(sinceMs: number): string {
   return `${((performance.now() - sinceMs) / 1000).toFixed(1)} s`;
 }
 
 /** Reads all changes and checks that the versions of each key are consecutive. */
-async function take(
-  changesOf: AsyncIterable<{
-    readonly key: string;
-    readonly revision: number;
-    readonly entry: { readonly version: number } | null;
-  }>,
-): Promise<void> {
+async function take(changesOf: ReturnType<Client["watch"]>): Promise<void> {
   const versions = new Map<string, number>();
   let count = 0;
   let last = 0;
@@ -91,17 +80,13 @@ async function watched(cluster: TestCluster): Promise<void> {
 
 /** Writes a file in the format of `dkv export`. */
 async function writeRecords(path: string): Promise<void> {
-  using file = await Deno.open(path, { write: true, create: true });
   const value = "x".repeat(20);
   for (let at = 0; at < keys; at += 10_000) {
     const lines = Array.from(
       { length: Math.min(10_000, keys - at) },
       (_, line) => JSON.stringify({ key: `record/${at + line}`, value }),
     );
-    const text = new TextEncoder().encode(lines.join("\n") + "\n");
-    for (let sent = 0; sent < text.length;) {
-      sent += await file.write(text.subarray(sent));
-    }
+    await Deno.writeTextFile(path, `${lines.join("\n")}\n`, { append: true });
   }
 }
 
@@ -119,11 +104,10 @@ async function imported(cluster: TestCluster): Promise<void> {
 /** Lists all keys in a separate process, to measure its memory. */
 async function listed(cluster: TestCluster): Promise<void> {
   const startMs = performance.now();
-  const { success, stdout, stderr } = await outcomeOf([
+  const stdout = await outputOf([
     ...["run", "-q", "--lock", "--frozen", "--no-prompt", "-P=test"],
     ...["tests/torture/scale_list.ts", cluster.addresses.join()],
   ]);
-  assert(success, stderr);
   const { entries, highestBytes } = JSON.parse(stdout);
   assertEquals(entries, keys);
   console.log(

@@ -12,9 +12,8 @@
  */
 
 import { assertEquals } from "@std/assert";
-import { parseArgs } from "@std/cli/parse-args";
 import { Writer } from "../../base/protobuf.ts";
-import { LISTENING, taskArgs } from "../../cli/launch/launcher.ts";
+import { LISTENING } from "../../cli/launch/launcher.ts";
 import { CANCEL } from "../../base/http2/frame.ts";
 import { connect } from "../../mod.ts";
 import { TestCluster } from "../harness/cluster.ts";
@@ -22,9 +21,9 @@ import { Writers } from "../harness/load.ts";
 import { openSocket, RawClient } from "../harness/raw_http2.ts";
 import { Random } from "../sim/random.ts";
 import { setTimeout as delay } from "node:timers/promises";
+import { NEW_SEED, optionsOf } from "../harness/options.ts";
 
 const KIB = 1024;
-const SECONDS_DEFAULT = 300;
 const HUGE_WINDOW = 2 ** 31 - 1;
 /** How many clients there are at the same time. */
 const CLIENTS = 8;
@@ -162,11 +161,7 @@ async function soak(
 }
 
 if (import.meta.main) {
-  const options = parseArgs([...taskArgs(Deno.args)], {
-    string: ["seconds", "seed"],
-  });
-  const seconds = Number(options.seconds ?? SECONDS_DEFAULT);
-  const seed = Number(options.seed ?? Date.now() % 1_000_000);
+  const { seconds, seed } = optionsOf({ seconds: 300, seed: NEW_SEED });
   const { deno } = Deno.version;
   console.log(`soak: Deno ${deno}, ${seconds} s, seed ${seed}`);
   await using cluster = await TestCluster.start({ secure: true });

@@ -3,7 +3,7 @@
 import { assert } from "@std/assert";
 import { clusterTest } from "../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
-import { outcomeOf } from "../harness/outcome.ts";
+import { outputOf } from "../harness/outcome.ts";
 import { SEED } from "../harness/seed.ts";
 import { Random } from "../sim/random.ts";
 import { Deck, type FaultKind, FAULTS } from "./nemesis.ts";
@@ -58,10 +58,9 @@ needs(
   CLUSTER_NEEDS,
   "soak: no node fails when clients break TLS connections",
   async () => {
-    const { code, stdout, stderr } = await outcomeOf([
+    await outputOf([
       ...["run", "-q", "--lock", "--frozen", "--no-prompt", "-P=test"],
       ...["tests/torture/tls.ts", "--seconds", "10"],
     ]);
-    assert(code === 0, `exit code ${code}\n${stdout}${stderr}`);
   },
 );

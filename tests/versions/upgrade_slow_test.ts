@@ -4,7 +4,7 @@ import { assert, assertEquals, assertRejects, fail } from "@std/assert";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
 import { openLoop } from "../../cli/load.ts";
 import { Users } from "../../client/users.ts";
-import { EtcdClient, type WireMember } from "../etcd/client.ts";
+import { EtcdClient } from "../etcd/client.ts";
 import {
   eventually,
   eventuallyMatches,
@@ -150,8 +150,8 @@ async function transferLeadership(cluster: TestCluster, to: string) {
     const leader = await cluster.leader();
     if (leader === to) return true;
     using client = await EtcdClient.open(cluster.address(leader));
-    const { members } = await client.call("Cluster.MemberList");
-    const target = (members as WireMember[]).find(({ name }) => name === to);
+    const members = await client.members();
+    const target = members.find(({ name }) => name === to);
     await client.call("Maintenance.MoveLeader", { targetID: target?.ID });
     return false;
   });
