@@ -44,7 +44,7 @@ clusterTest(
     const [moved, away] = ["node2", "node3"];
     await cluster.stop(away);
     await cluster.leader();
-    const { ID } = named(await list(client), moved);
+    const { ID } = named(await client.members(), moved);
     const place = await cluster.relocate(moved);
     await client.call("Cluster.MemberUpdate", {
       ID,
@@ -88,7 +88,7 @@ async function move(
     leader: string;
   },
 ): Promise<void> {
-  const { ID } = named(await list(client), moved);
+  const { ID } = named(await client.members(), moved);
   const update = (peerURL: string) =>
     client.call("Cluster.MemberUpdate", { ID, peerURLs: [peerURL] });
   await assertRefused(
@@ -240,14 +240,9 @@ async function memberOn(cluster: TestCluster, on: string, of: string) {
   return member;
 }
 
-async function list(client: EtcdClient): Promise<Member[]> {
-  const { members } = await client.call("Cluster.MemberList");
-  return members as Member[];
-}
-
 async function listOn(cluster: TestCluster, id: string): Promise<Member[]> {
   using client = await EtcdClient.open(cluster.address(id));
-  return await list(client);
+  return await client.members();
 }
 
 function named(members: readonly Member[], name: string): Member {

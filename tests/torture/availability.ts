@@ -21,8 +21,9 @@ export class Availability {
   /** The latest known time at which too few nodes for a majority were without faults. */
   #majorityUntilMs = -Infinity;
   #lastMs: number;
-  #longestMs = 0;
-  #longestUntouchedMs = 0;
+  longestMs = 0;
+  /** The longest gap while a majority of the nodes had no faults. */
+  longestUntouchedMs = 0;
 
   constructor(nodes: number, nowMs: number) {
     this.#nodes = nodes;
@@ -52,20 +53,11 @@ export class Availability {
     const gapMs = atMs - this.#lastMs;
     if (gapMs <= 0) return;
     this.#note(atMs);
-    this.#longestMs = Math.max(this.#longestMs, gapMs);
+    this.longestMs = Math.max(this.longestMs, gapMs);
     if (this.#majorityUntilMs + AFTER_MS < this.#lastMs) {
-      this.#longestUntouchedMs = Math.max(this.#longestUntouchedMs, gapMs);
+      this.longestUntouchedMs = Math.max(this.longestUntouchedMs, gapMs);
     }
     this.#lastMs = atMs;
-  }
-
-  get longestMs(): number {
-    return this.#longestMs;
-  }
-
-  /** The longest gap while a majority of the nodes had no faults. */
-  get longestUntouchedMs(): number {
-    return this.#longestUntouchedMs;
   }
 
   #note(nowMs: number): void {

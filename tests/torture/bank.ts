@@ -19,13 +19,13 @@ import {
   type Response,
 } from "./record.ts";
 
-export type BankRequest = Extract<
+type BankRequest = Extract<
   Request,
   { type: "balances" } | { type: "transfer" }
 >;
 
 /** If the response to a transfer was lost, the revision comes from the history. */
-export type BankResponse = Extract<
+type BankResponse = Extract<
   Response,
   { type: "balances" } | { type: "transferred" }
 >;

@@ -22,9 +22,9 @@ import {
   REGISTER,
   type RegisterInput,
   type RegisterOutput,
-  type Verdict,
+  type Specification,
 } from "../sim/linearizable.ts";
-import { BANK, type BankRequest, type BankResponse } from "./bank.ts";
+import { BANK } from "./bank.ts";
 import {
   ACCOUNTS,
   balanceOf,
@@ -35,6 +35,7 @@ import {
   type Outcome,
   REGISTERS,
   type Request,
+  type Response,
   ROOT,
   type TortureRecord,
   workerOf,
@@ -119,31 +120,37 @@ const STEPS_MAX = 2_000_000;
 
 /** Checks all databases of a round, and adds the violations found while it was running. */
 export function checkRecords(records: readonly TortureRecord[]): CheckResult {
-  const violations: Violation[] = [];
-  const counts = { ok: 0, failed: 0, unknown: 0 };
-  let [steps, events] = [0, 0];
-  for (const record of records) {
-    if (record.t !== "violation") continue;
-    const { check, text } = record;
-    violations.push({ check, text, details: [] });
-  }
   const databases = records.find((record) => record.t === "round")?.databases;
-  for (const database of databases ?? []) {
+  const total = sumOf((databases ?? []).map((database) => {
     const result = checkRound(readRound(
       records.filter((one) =>
         !("database" in one) || one.database === database
       ),
     ));
-    for (const { check, ...violation } of result.violations) {
-      violations.push({ check: `${database}: ${check}`, ...violation });
-    }
-    for (const name of ["ok", "failed", "unknown"] as const) {
-      counts[name] += result.counts[name];
-    }
-    steps += result.steps;
-    events += result.events;
-  }
-  return { violations, counts, steps, events };
+    const violations = result.violations.map((one) => ({
+      ...one,
+      check: `${database}: ${one.check}`,
+    }));
+    return { ...result, violations };
+  }));
+  const seen = records.filter((record) => record.t === "violation")
+    .map(({ check, text }) => ({ check, text, details: [] }));
+  return { ...total, violations: [...seen, ...total.violations] };
+}
+
+export function sumOf(results: readonly CheckResult[]): CheckResult {
+  const sum = (of: (result: CheckResult) => number) =>
+    results.reduce((sum, one) => sum + of(one), 0);
+  return {
+    violations: results.flatMap(({ violations }) => violations),
+    counts: {
+      ok: sum(({ counts }) => counts.ok),
+      failed: sum(({ counts }) => counts.failed),
+      unknown: sum(({ counts }) => counts.unknown),
+    },
+    steps: sum(({ steps }) => steps),
+    events: sum(({ events }) => events),
+  };
 }
 
 /** Groups the records of one database. */
@@ -189,24 +196,14 @@ function addRecord(round: Round, record: TortureRecord): void {
     case "watchEnded":
       watchOf(round, record.watch).error = record.error;
       break;
-    case "history": {
-      const events = round.histories.get(record.node);
-      if (events !== undefined) events.push(...record.events);
-      else round.histories.set(record.node, [...record.events]);
+    case "history":
+      round.histories.getOrInsert(record.node, []).push(...record.events);
       break;
-    }
     case "final":
       round.finals.push(record);
       break;
     case "killed":
       round.killed.add(record.worker);
-      break;
-    case "violation":
-    case "run":
-    case "round":
-    case "fault":
-    case "line":
-    case "end":
       break;
   }
 }
@@ -217,44 +214,50 @@ function watchOf(round: Round, name: string): Watch {
   return watch;
 }
 
+/** What a check reads. Searches add their steps. */
+interface Facts extends Round {
+  readonly effects: Effects;
+  readonly stepsMax: number;
+  steps: number;
+}
+
+/** A text, then additional lines. */
+type Findings = Generator<[text: string, ...details: string[]]>;
+type Checks = Record<string, (facts: Facts) => Findings>;
+
+const CHECKS: Checks = {
+  "errors are explained by faults": checkErrors,
+  "nodes have the same valid history": checkHistories,
+  "revisions follow real time": checkRevisions,
+  "the sum of a bank is constant": checkSums,
+};
+
+/** All responses and events agree with the history. */
+const HISTORY_CHECKS: Checks = {
+  "writes take effect once": checkOnce,
+  "reads are current": checkReads,
+  "each key is linearizable": checkRegisters,
+  "transactions are serializable": checkBanks,
+  "watches deliver each change once": checkWatches,
+  "the final state matches the history": checkFinals,
+};
+
 /** Runs all checks. */
-export function checkRound(
-  round: Round,
-  stepsMax: number = STEPS_MAX,
-): CheckResult {
+export function checkRound(round: Round, stepsMax = STEPS_MAX): CheckResult {
   const [history = []] = round.histories.values();
-  const hasHistory = round.histories.size > 0;
-  const { violations: found, steps } = hasHistory
-    ? compareWithHistory(round, { effects: new Effects(history), stepsMax })
-    : { violations: [], steps: 0 };
-  const violations = [
-    ...checkErrors(round),
-    ...checkHistories(round),
-    ...checkRevisions(round),
-    ...checkSums(round),
-    ...found,
-  ];
+  const facts = { ...round, effects: new Effects(history), stepsMax, steps: 0 };
+  const checks = { ...CHECKS, ...round.histories.size > 0 && HISTORY_CHECKS };
+  const violations = Object.entries(checks).flatMap(([check, run]) => {
+    const found = [...run(facts)];
+    const more = found.splice(SHOWN_MAX).length;
+    if (more > 0) found.push([`and ${more} more`]);
+    return found.map(([text, ...details]) => ({ check, text, details }));
+  });
   const counts = { ok: 0, failed: 0, unknown: 0 };
   for (const { outcome } of round.operations.values()) {
     counts[outcome?.type ?? "unknown"]++;
   }
-  return { violations, counts, steps, events: history.length };
-}
-
-/** Checks that all responses and events agree with the history. */
-function compareWithHistory(round: Round, options: SearchOptions): Searched {
-  const { effects } = options;
-  const registers = checkRegisters(round, options);
-  const banks = checkBanks(round, options);
-  const violations = [
-    ...checkOnce(round, effects),
-    ...checkReads(round, effects),
-    ...registers.violations,
-    ...banks.violations,
-    ...checkWatches(round, effects.events),
-    ...checkFinals(round, effects),
-  ];
-  return { violations, steps: registers.steps + banks.steps };
+  return { violations, counts, steps: facts.steps, events: history.length };
 }
 
 /** Finds the events of a history that belong to a write. */
@@ -271,8 +274,8 @@ class Effects {
     for (const event of events) {
       const [, key, value] = event;
       this.#last.set(key, event);
-      if (value === null) append(this.#deletes, key, event);
-      else append(this.#writes, `${key}\0${value}`, event);
+      if (value === null) this.#deletes.getOrInsert(key, []).push(event);
+      else this.#writes.getOrInsert(`${key}\0${value}`, []).push(event);
     }
   }
 
@@ -299,55 +302,24 @@ class Effects {
   }
 }
 
-function append(map: Map<string, Event[]>, name: string, event: Event): void {
-  const others = map.get(name);
-  if (others === undefined) map.set(name, [event]);
-  else others.push(event);
-}
-
-/** Collects the violations of a check, and only counts them after the first few. */
-class Findings {
-  readonly #check: string;
-  readonly #found: Violation[] = [];
-  #more = 0;
-
-  constructor(check: string) {
-    this.#check = check;
-  }
-
-  add(text: string, ...details: string[]): void {
-    if (this.#found.length >= SHOWN_MAX) this.#more++;
-    else this.#found.push({ check: this.#check, text, details });
-  }
-
-  get all(): Violation[] {
-    if (this.#more === 0) return this.#found;
-    const text = `and ${this.#more} more`;
-    return [...this.#found, { check: this.#check, text, details: [] }];
-  }
-}
-
 // ------------------------------------------------------------------ checks
 
-function checkErrors({ operations }: Round): Violation[] {
-  const findings = new Findings("errors are explained by faults");
+function* checkErrors({ operations }: Round): Findings {
   for (const operation of operations.values()) {
     const { outcome } = operation;
     if (outcome === null || outcome.type === "ok") continue;
     if (IMPOSSIBLE_CODES.has(outcome.code)) {
-      findings.add(`${operation.op} got ${outcome.code}`, show(operation));
+      yield [`${operation.op} got ${outcome.code}`, show(operation)];
     }
   }
-  return findings.all;
 }
 
 /** All nodes have the same history, with increasing revisions and consecutive versions. */
-function checkHistories({ histories }: Round): Violation[] {
-  const findings = new Findings("nodes have the same valid history");
+function* checkHistories({ histories }: Round): Findings {
   const [first, ...others] = histories;
   if (first === undefined) {
-    findings.add("no node has reported its history");
-    return findings.all;
+    yield ["no node has reported its history"];
+    return;
   }
   const [name, events] = first;
   const versions = new Map<string, number>();
@@ -355,33 +327,31 @@ function checkHistories({ histories }: Round): Violation[] {
   let before = 0;
   for (const event of events) {
     const [revision, key, value, version] = event;
-    if (revision < before) findings.add(`${eventText(event)} after ${before}`);
+    if (revision < before) yield [`${eventText(event)} after ${before}`];
     if (revision !== before) keys.clear();
-    if (keys.has(key)) findings.add(`${eventText(event)} twice in a revision`);
+    if (keys.has(key)) yield [`${eventText(event)} twice in a revision`];
     keys.add(key);
     before = revision;
     const expected = value === null ? 0 : (versions.get(key) ?? 0) + 1;
     if (version !== expected) {
-      findings.add(`${eventText(event)}: expected version ${expected}`);
+      yield [`${eventText(event)}: expected version ${expected}`];
     }
     if (value === null && !versions.get(key)) {
-      findings.add(`${eventText(event)}: the key didn't exist`);
+      yield [`${eventText(event)}: the key didn't exist`];
     }
     versions.set(key, version);
   }
   for (const [other, theirs] of others) {
     const difference = differenceOf(events, theirs);
-    if (difference !== null) findings.add(`${name} and ${other} ${difference}`);
+    if (difference !== null) yield [`${name} and ${other} ${difference}`];
   }
-  return findings.all;
 }
 
 /**
  * An acknowledged write is in the history exactly once, with the revision in its response. A failed
  * write is never in the history, and one with an unknown outcome at most once.
  */
-function checkOnce({ operations }: Round, effects: Effects): Violation[] {
-  const findings = new Findings("writes take effect once");
+function* checkOnce({ operations, effects }: Facts): Findings {
   const requested = new Set<string>();
   const deletes = new Map<
     string,
@@ -390,10 +360,11 @@ function checkOnce({ operations }: Round, effects: Effects): Violation[] {
   for (const operation of operations.values()) {
     const { request, outcome } = operation;
     if (request.type === "delete") {
-      const known = deletes.get(request.key) ??
-        { acknowledged: [], unknown: 0 };
-      deletes.set(request.key, known);
-      const response = outcome?.type === "ok" ? outcome.response : null;
+      const known = deletes.getOrInsert(request.key, {
+        acknowledged: [],
+        unknown: 0,
+      });
+      const response = responseOf(operation);
       if (response?.type === "deleted" && response.deleted > 0) {
         known.acknowledged.push(response.revision);
       }
@@ -404,17 +375,14 @@ function checkOnce({ operations }: Round, effects: Effects): Violation[] {
       requested.add(`${key}\0${value}`);
     }
     const problem = onceProblem(operation, effects);
-    if (problem !== null) findings.add(problem, show(operation));
+    if (problem !== null) yield [problem, show(operation)];
   }
   for (const event of effects.events) {
     const [, key, value] = event;
-    if (value === null) {
-      if (!deletes.has(key)) {
-        findings.add(`no request explains ${eventText(event)}`);
-      }
-    } else if (!requested.has(`${key}\0${value}`)) {
-      findings.add(`no request explains ${eventText(event)}`);
+    if (value === null ? deletes.has(key) : requested.has(`${key}\0${value}`)) {
+      continue;
     }
+    yield [`no request explains ${eventText(event)}`];
   }
   for (const [key, { acknowledged, unknown }] of deletes) {
     const revisions = new Set(
@@ -422,16 +390,15 @@ function checkOnce({ operations }: Round, effects: Effects): Violation[] {
     );
     for (const revision of acknowledged) {
       if (revisions.delete(revision)) continue;
-      findings.add(`the delete of ${key} at ${revision} isn't in the history`);
+      yield [`the delete of ${key} at ${revision} isn't in the history`];
     }
     if (revisions.size > unknown) {
       const where = [...revisions].join(", ");
-      findings.add(
+      yield [
         `${key} was deleted at ${where}, but only ${unknown} deletes have an unknown outcome`,
-      );
+      ];
     }
   }
-  return findings.all;
 }
 
 /**
@@ -481,152 +448,96 @@ function onceProblem(
 }
 
 /**
- * Returns the revision in a response, whether the operation created it (`created`), and whether it was
- * the store's current revision (`isCurrent`) or the revision of an older change.
+ * An operation that starts after a response gets at least the revision in that response, and a
+ * higher one if it changes something.
  */
-function revisionOf(
-  { outcome }: Operation,
-): { returned: number; created: boolean; isCurrent: boolean } | null {
-  if (outcome?.type !== "ok") return null;
-  const { response } = outcome;
-  switch (response.type) {
-    case "got":
-      return {
-        returned: response.modRevision,
-        created: false,
-        isCurrent: false,
-      };
-    case "put":
-      return { returned: response.revision, created: true, isCurrent: true };
-    case "deleted":
-      return {
-        returned: response.revision,
-        created: response.deleted > 0,
-        isCurrent: true,
-      };
-    case "compared":
-    case "transferred":
-      return {
-        returned: response.revision,
-        created: response.succeeded,
-        isCurrent: true,
-      };
-    case "balances": {
-      const { revision, accounts } = response;
-      const newest = Math.max(...accounts.map(([, modified]) => modified));
-      return revision === 0
-        ? { returned: newest, created: false, isCurrent: false }
-        : { returned: revision, created: false, isCurrent: true };
+function* checkRevisions({ operations }: Round): Findings {
+  let highest: { revision: number; holder: Operation } | undefined;
+  const floors = new Map<Operation, typeof highest>();
+  for (const { isCall, operation } of inOrderOfTime(operations)) {
+    if (isCall) floors.set(operation, highest);
+    const response = responseOf(operation);
+    if (isCall || response === null) continue;
+    const { revision, isCurrent } = revisionOf(response);
+    const floor = floors.get(operation);
+    const least = (floor?.revision ?? 0) + Number(hasChanged(response));
+    if (floor !== undefined && isCurrent && revision < least) {
+      const text =
+        `${operation.op} got revision ${revision}, expected at least ${least}`;
+      yield [text, show(floor.holder), show(operation)];
+    }
+    if (revision > (highest?.revision ?? 0)) {
+      highest = { revision, holder: operation };
     }
   }
 }
 
-/**
- * An operation that starts after a response gets at least the revision in that response, and a
- * higher one if it changes something.
- */
-function checkRevisions({ operations }: Round): Violation[] {
-  const findings = new Findings("revisions follow real time");
-  const sweep = new Sweep([...operations.values()]);
-  let highest = 0;
-  let holder: Operation | null = null;
-  const floors = new Map<Operation, { floor: number; holder: Operation }>();
-  sweep.run((operation) => {
-    if (holder !== null) floors.set(operation, { floor: highest, holder });
-  }, (operation) => {
-    const revision = revisionOf(operation);
-    if (revision === null) return;
-    const { returned, created, isCurrent } = revision;
-    const before = floors.get(operation);
-    if (before !== undefined && isCurrent) {
-      const least = before.floor + (created ? 1 : 0);
-      if (returned < least) {
-        const text =
-          `${operation.op} got revision ${returned}, expected at least ${least}`;
-        findings.add(text, show(before.holder), show(operation));
-      }
-    }
-    if (returned > highest) {
-      highest = returned;
-      holder = operation;
-    }
-  });
-  return findings.all;
+/** Null unless the operation succeeded. */
+function responseOf({ outcome }: Operation): Response | null {
+  return outcome?.type === "ok" ? outcome.response : null;
+}
+
+/** The revision in a response: the store's current one, or the revision of an older change. */
+function revisionOf(response: Response) {
+  if (response.type === "got") {
+    return { revision: response.modRevision, isCurrent: false };
+  }
+  if (response.type !== "balances" || response.revision !== 0) {
+    return { revision: response.revision, isCurrent: true };
+  }
+  const revisions = response.accounts.map(([, modified]) => modified);
+  return { revision: Math.max(...revisions), isCurrent: false };
+}
+
+function hasChanged(response: Response): boolean {
+  if ("succeeded" in response) return response.succeeded;
+  return "deleted" in response ? response.deleted > 0 : response.type === "put";
 }
 
 /**
  * Reads return values that existed, and reads of counters aren't stale. Counters have too many
  * operations for the search.
  */
-function checkReads({ operations }: Round, effects: Effects): Violation[] {
-  const findings = new Findings("reads are current");
+function* checkReads({ operations, effects }: Facts): Findings {
   const floors = new Map<Operation, number>();
   const newest = new Map<string, number>();
-  new Sweep([...operations.values()]).run((operation) => {
-    const { request } = operation;
-    if ("key" in request) floors.set(operation, newest.get(request.key) ?? 0);
-  }, (operation) => {
-    const { request, outcome } = operation;
-    if (!("key" in request) || outcome?.type !== "ok") return;
-    const { response } = outcome;
+  for (const { isCall, operation } of inOrderOfTime(operations)) {
+    const { op, request } = operation;
+    if (!("key" in request)) continue;
     const { key } = request;
-    if (response.type === "got" && response.value !== "") {
-      const events = effects.of(key, response.value);
-      if (!events.some(([revision]) => revision === response.modRevision)) {
-        findings.add(
-          `${operation.op} read a value that never existed`,
-          show(operation),
-        );
+    if (isCall) floors.set(operation, newest.get(key) ?? 0);
+    const response = responseOf(operation);
+    if (isCall || response === null) continue;
+    const { revision } = revisionOf(response);
+    if (response.type === "got") {
+      const { value } = response;
+      if (
+        value !== "" && !effects.of(key, value).some(([at]) => at === revision)
+      ) {
+        yield [`${op} read a value that never existed`, show(operation)];
       }
-    }
-    if (!key.startsWith(COUNTERS)) return;
-    const floor = floors.get(operation) ?? 0;
-    const returned = response.type === "got"
-      ? response.modRevision
-      : response.type === "put" ||
-          response.type === "compared" && response.succeeded
-      ? response.revision
-      : 0;
-    if (response.type === "got" && returned < floor) {
-      findings.add(
-        `${operation.op} read ${key} at revision ${returned}, expected at least ${floor}`,
-        show(operation),
-      );
-    }
-    if (returned > (newest.get(key) ?? 0)) newest.set(key, returned);
-  });
-  return findings.all;
+      const floor = floors.get(operation) ?? 0;
+      if (key.startsWith(COUNTERS) && revision < floor) {
+        yield [
+          `${op} read ${key} at revision ${revision}, expected at least ${floor}`,
+          show(operation),
+        ];
+      }
+    } else if (!hasChanged(response)) continue;
+    newest.set(key, Math.max(revision, newest.get(key) ?? 0));
+  }
 }
 
-/** Visits calls and returns in order of time. At equal times, calls come first. */
-class Sweep {
-  readonly #moments: { at: number; call: boolean; operation: Operation }[];
-
-  constructor(operations: readonly Operation[]) {
-    this.#moments = operations.flatMap((operation) => [
-      { at: operation.call, call: true, operation },
-      { at: operation.return, call: false, operation },
-    ]);
-    this.#moments.sort((a, b) => {
-      if (a.at !== b.at) return a.at < b.at ? -1 : 1;
-      return Number(b.call) - Number(a.call);
-    });
-  }
-
-  run(
-    onCall: (operation: Operation) => void,
-    onReturn: (operation: Operation) => void,
-  ): void {
-    for (const { call, operation } of this.#moments) {
-      if (call) onCall(operation);
-      else onReturn(operation);
-    }
-  }
+/** All calls and returns. At equal times, calls come first. */
+function inOrderOfTime(operations: Round["operations"]) {
+  return [...operations.values()].flatMap((operation) => [
+    { at: operation.call, isCall: true, operation },
+    { at: operation.return, isCall: false, operation },
+  ]).sort((a, b) => a.at - b.at || Number(b.isCall) - Number(a.isCall));
 }
 
 /** Transfers don't change the sum of all accounts. */
-function checkSums({ operations }: Round): Violation[] {
-  const findings = new Findings("the sum of a bank is constant");
+function* checkSums({ operations }: Round): Findings {
   for (const operation of operations.values()) {
     const { outcome } = operation;
     if (outcome?.type !== "ok" || !("accounts" in outcome.response)) continue;
@@ -634,235 +545,162 @@ function checkSums({ operations }: Round): Violation[] {
     if (accounts.length === 0) continue;
     const sum = accounts.reduce((sum, [value]) => sum + balanceOf(value), 0);
     if (sum !== ACCOUNTS * FIRST_BALANCE) {
-      findings.add(`${operation.op} read a sum of ${sum}`, show(operation));
+      yield [`${operation.op} read a sum of ${sum}`, show(operation)];
     }
   }
-  return findings.all;
-}
-
-interface Searched {
-  readonly violations: Violation[];
-  readonly steps: number;
-}
-
-interface SearchOptions {
-  readonly effects: Effects;
-  readonly stepsMax: number;
 }
 
 /** Each key is linearizable. */
-function checkRegisters(
-  { operations }: Round,
-  { effects, stepsMax }: SearchOptions,
-): Searched {
-  const names = new Map<object, Operation>();
-  const placed: Placed<RegisterInput, RegisterOutput>[] = [];
-  const keys = new Map<object, string>();
-  for (const operation of operations.values()) {
-    const { request } = operation;
-    if (!("key" in request) || !request.key.startsWith(REGISTERS)) continue;
-    const one = toRegister(operation, effects);
-    if (one === null) continue;
-    placed.push(one);
-    names.set(one, operation);
-    keys.set(one, request.key);
-  }
-  const { part, verdict } = checkParts(REGISTER, placed, {
-    partOf: (operation) => keys.get(operation) ?? "",
-    stepsMax,
-  });
-  return searched("each key is linearizable", { part, verdict, names });
+function checkRegisters(facts: Facts): Findings {
+  return search(
+    REGISTER,
+    facts,
+    (operation) => toRegister(operation, facts.effects),
+  );
 }
 
-/** Converts an operation for the specification of a register. Returns null if it is irrelevant. */
+/** An operation in the terms of a specification, and the object that it uses. */
+type Step<Input, Output> = {
+  part: string;
+  input: Input;
+  output: Output;
+};
+
+/** Returns null if the operation is irrelevant. */
 function toRegister(
-  { request, call, return: end, outcome }: Operation,
+  operation: Operation,
   effects: Effects,
-): Placed<RegisterInput, RegisterOutput> | null {
-  if (outcome?.type === "failed") return null;
-  const response = outcome?.type === "ok" ? outcome.response : null;
-  const times = { call, return: response === null ? Infinity : end };
-  switch (request.type) {
-    case "get":
-      if (response?.type !== "got") return null;
-      return {
-        ...times,
-        input: { type: "read" },
-        output: { type: "value", value: response.value },
-      };
-    case "put": {
-      if (response === null && effects.revisionOf(request) === null) {
-        return null;
-      }
-      const previous = response?.type === "put" ? response.previous : undefined;
-      return {
-        ...times,
-        input: { type: "write", value: request.value },
-        output: response === null
-          ? null
-          : previous === undefined
-          ? { type: "written" }
-          : { type: "value", value: previous },
-      };
-    }
-    case "delete":
-      if (response === null && effects.deletes(request.key).length === 0) {
-        return null;
-      }
-      return {
-        ...times,
-        input: { type: "write", value: "" },
-        output: response?.type === "deleted"
-          ? { type: "value", value: response.previous }
-          : null,
-      };
-    case "compareAndSet": {
-      // Without a response, it succeeded if it is in the history. Otherwise it had no effect.
-      if (response === null && effects.revisionOf(request) === null) {
-        return null;
-      }
-      const succeeded = response?.type === "compared"
-        ? response.succeeded
-        : true;
-      return {
-        ...times,
-        input: {
-          type: "compareAndSet",
-          expected: request.expected,
-          value: request.value,
-        },
-        output: { type: "compared", succeeded },
-      };
-    }
-    default:
-      return null;
+): Step<RegisterInput, RegisterOutput> | null {
+  const { request } = operation;
+  if (!("key" in request) || !request.key.startsWith(REGISTERS)) return null;
+  const part = request.key;
+  const response = responseOf(operation);
+  // Without a response, a write succeeded if it is in the history. Otherwise it had no effect.
+  const mayHaveEffect = request.type === "delete"
+    ? effects.deletes(part).length > 0
+    : effects.revisionOf(request) !== null;
+  if (response === null && !mayHaveEffect) return null;
+  if (response?.type === "got") {
+    const { value } = response;
+    return { part, input: { type: "read" }, output: { type: "value", value } };
   }
+  if (request.type === "compareAndSet") {
+    const succeeded = response === null || hasChanged(response);
+    return { part, input: request, output: { type: "compared", succeeded } };
+  }
+  const value = "value" in request ? request.value : "";
+  const output: RegisterOutput = response &&
+    ("previous" in response
+      ? { type: "value", value: response.previous }
+      : { type: "written" });
+  return { part, input: { type: "write", value }, output };
 }
 
 /** Transactions over all accounts of a bank are strictly serializable. */
-function checkBanks(
-  { operations }: Round,
-  { effects, stepsMax }: SearchOptions,
-): Searched {
-  const names = new Map<object, Operation>();
-  const placed: Placed<BankRequest, BankResponse>[] = [];
-  for (const operation of operations.values()) {
-    const { request, outcome, call } = operation;
-    if (request.type !== "balances" && request.type !== "transfer") continue;
-    const response = outcome?.type === "ok" ? outcome.response : null;
-    let one: Placed<BankRequest, BankResponse>;
-    if (response?.type === "balances" || response?.type === "transferred") {
-      const end = operation.return;
-      one = { call, return: end, input: request, output: response };
-    } else {
-      const revision = outcome?.type === "failed"
-        ? null
-        : effects.revisionOf(request);
-      if (revision === null) continue;
-      const output = {
-        type: "transferred",
-        revision,
-        succeeded: true,
-        accounts: [],
-      } as const;
-      one = { call, return: Infinity, input: request, output };
+function checkBanks(facts: Facts): Findings {
+  return search(BANK, facts, (operation) => {
+    const { request: input } = operation;
+    if (!("bank" in input)) return null;
+    const part = input.bank;
+    const response = responseOf(operation);
+    if (response !== null && "accounts" in response) {
+      return { part, input, output: response };
     }
-    placed.push(one);
-    names.set(one, operation);
-  }
-  const { part, verdict } = checkParts(BANK, placed, {
-    partOf: ({ input }) => input.bank,
-    stepsMax,
+    const revision = facts.effects.revisionOf(input);
+    if (revision === null) return null;
+    const type = "transferred" as const;
+    const output = { type, revision, succeeded: true, accounts: [] };
+    return { part, input, output };
   });
-  return searched("transactions are serializable", { part, verdict, names });
 }
 
-function searched<Input, Output>(
-  check: string,
-  { part, verdict, names }: {
-    part: string;
-    verdict: Verdict<Input, Output>;
-    names: ReadonlyMap<object, Operation>;
-  },
-): Searched {
-  switch (verdict.type) {
-    case "ok":
-      return { violations: [], steps: verdict.steps };
-    case "timeout": {
-      const text =
-        `the search for a valid order of ${part} gave up after ${verdict.steps} steps`;
-      const violations = [{ check, text, details: [] }];
-      return { violations, steps: verdict.steps };
-    }
-    case "illegal": {
-      const last = verdict.order.slice(-ORDER_SHOWN);
-      const line = (operation: object) => show(names.get(operation)!);
-      const details = [
-        ...last.map(line),
-        `no valid position for ${line(verdict.stuck)}`,
-      ];
-      const text = `no valid order of the operations on ${part}`;
-      return { violations: [{ check, text, details }], steps: 0 };
-    }
+/** Searches for a valid order of the operations that `convert` returns a step for. */
+function* search<Input, Output>(
+  specification: Specification<Input, Output>,
+  facts: Facts,
+  convert: (operation: Operation) => NoInfer<Step<Input, Output>> | null,
+): Findings {
+  const origins = new Map<
+    Placed<Input, Output>,
+    { part: string; operation: Operation }
+  >();
+  for (const operation of facts.operations.values()) {
+    const { outcome, call } = operation;
+    const step = outcome?.type === "failed" ? null : convert(operation);
+    if (step === null) continue;
+    const end = outcome?.type === "ok" ? operation.return : Infinity;
+    origins.set({ ...step, call, return: end }, { part: step.part, operation });
   }
+  const { part, verdict } = checkParts(specification, [...origins.keys()], {
+    partOf: (one) => origins.get(one)!.part,
+    stepsMax: facts.stepsMax,
+  });
+  if (verdict.type === "illegal") {
+    const line = (one: Placed<Input, Output>) =>
+      show(origins.get(one)!.operation);
+    yield [
+      `no valid order of the operations on ${part}`,
+      ...verdict.order.slice(-ORDER_SHOWN).map(line),
+      `no valid position for ${line(verdict.stuck)}`,
+    ];
+    return;
+  }
+  facts.steps += verdict.steps;
+  if (verdict.type === "ok") return;
+  yield [
+    `the search for a valid order of ${part} gave up after ${verdict.steps} steps`,
+  ];
 }
 
 /** Each watch delivered exactly the history of its keys, from its first revision on. */
-function checkWatches(
-  { watches, killed }: Round,
-  history: readonly Event[],
-): Violation[] {
-  const findings = new Findings("watches deliver each change once");
+function* checkWatches(
+  { watches, killed, effects }: Facts,
+): Findings {
   for (const { watch, prefix, from, events, error } of watches.values()) {
-    if (error !== null) findings.add(`${watch} ended: ${error}`);
-    const expected = history.filter(([revision, key]) =>
+    if (error !== null) yield [`${watch} ended: ${error}`];
+    const expected = effects.events.filter(([revision, key]) =>
       revision >= from && key.startsWith(prefix)
     );
     const incomplete = killed.has(workerOf(watch));
     const part = incomplete ? expected.slice(0, events.length) : expected;
     const difference = differenceOf(part, events);
     if (difference === null) continue;
-    findings.add(
+    yield [
       `the history from ${from} and ${watch} (${prefix}) ${difference}`,
-    );
+    ];
   }
-  return findings.all;
 }
 
 /** The final values on each node match the history, and counters match the number of writes. */
-function checkFinals(
-  { finals, operations, histories }: Round,
-  effects: Effects,
-): Violation[] {
-  const findings = new Findings("the final state matches the history");
-  if (histories.size > 0 && effects.last(`${ROOT}${END}`) === undefined) {
-    findings.add("the last write isn't in the history");
+function* checkFinals(
+  { finals, operations, effects }: Facts,
+): Findings {
+  if (effects.last(`${ROOT}${END}`) === undefined) {
+    yield ["the last write isn't in the history"];
   }
   for (const { node, key, value, version } of finals) {
     const last = effects.last(key);
     if ((last?.[2] ?? "") !== value || (last?.[3] ?? 0) !== version) {
       const text = last === undefined ? "nothing" : eventText(last);
-      findings.add(
+      yield [
         `${node} has ${key} = ${value} v${version}, expected ${text}`,
-      );
+      ];
     }
     const counts = { ok: 0, unknown: 0 };
     for (const { request, outcome } of operations.values()) {
       if (!writesOf(request).some((write) => write.key === key)) continue;
       if (outcome === null || outcome.type === "unknown") counts.unknown++;
-      else if (outcome.type === "ok") {
-        const { response } = outcome;
-        if (!("succeeded" in response) || response.succeeded) counts.ok++;
+      else if (outcome.type === "ok" && hasChanged(outcome.response)) {
+        counts.ok++;
       }
     }
     if (version < counts.ok || version > counts.ok + counts.unknown) {
-      findings.add(
+      yield [
         `${node} has version ${version} of ${key}, but ${counts.ok} writes were acknowledged ` +
-          `and ${counts.unknown} have an unknown outcome`,
-      );
+        `and ${counts.unknown} have an unknown outcome`,
+      ];
     }
   }
-  return findings.all;
 }
 
 // ------------------------------------------------------------------ text

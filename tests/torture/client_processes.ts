@@ -13,18 +13,26 @@
  */
 
 import { assert, unreachable } from "../../base/errors.ts";
-import type { TestCluster } from "../harness/cluster.ts";
-import { eventually } from "../harness/cluster.ts";
+import { eventually, type TestCluster } from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";
 import { ClockDifference } from "./clock.ts";
-import { BANKS, COUNTERS, REGISTERS, ROOT } from "./record.ts";
-import type { TortureRecord } from "./record.ts";
-import type { Line, Order } from "./worker.ts";
+import {
+  BANKS,
+  COUNTERS,
+  REGISTERS,
+  ROOT,
+  type TortureRecord,
+} from "./record.ts";
+import type { Line, Order, Plan } from "./worker.ts";
+import { linesOf } from "../harness/lines.ts";
+import { spawn } from "../harness/outcome.ts";
+import { signalTo } from "../../cli/terminal.ts";
+import { exitText } from "../../cli/launch/launcher.ts";
+import { withTimeout } from "../../base/timer.ts";
 
 /** The number of clients per worker that use any node, and of clients that use a single node. */
 const FREE = 2;
 const BOUND = 2;
-const CLIENTS = FREE + BOUND;
 /** The maximum pause of a client, for each database: more databases don't cause more load. */
 const PAUSE_MS_MAX = 80;
 /** The maximum uncertainty of the difference between the clocks. */
@@ -35,11 +43,8 @@ const START_MS_MAX = 20_000;
  * How often workers switch to new keys. The search needs a limited number of operations per key.
  */
 const EPOCH_MS = 6000;
-const ERROR_LINES = 30;
 
-const SOURCE = decodeURIComponent(new URL("../..", import.meta.url).pathname);
-
-/** Options of {@linkcode ClientProcesses.start}. */
+/** Options of {@linkcode ClientProcesses}. */
 export interface ClientProcessesOptions {
   readonly cluster: TestCluster;
   /** The number of processes. */
@@ -57,82 +62,40 @@ export interface ClientProcessesOptions {
 export class ClientProcesses implements AsyncDisposable {
   readonly #options: ClientProcessesOptions;
   /** For each slot, a proxy to each node. */
-  readonly #proxies: readonly (readonly Proxy[])[];
-  readonly #workers: (Worker | null)[];
+  readonly proxies: readonly (readonly Proxy[])[];
+  readonly #workers: Worker[] = [];
   #started = 0;
   #epoch = 0;
   #closed = false;
-  readonly #timer: ReturnType<typeof setInterval>;
+  readonly #timer = setInterval(() => this.#nextEpoch(), EPOCH_MS);
 
-  private constructor(options: ClientProcessesOptions) {
+  constructor(options: ClientProcessesOptions) {
     this.#options = options;
-    const slots = Array.from({ length: options.workers }, (_, at) => at);
-    this.#proxies = slots.map(() =>
-      options.cluster.addresses.map((address) => new Proxy(address))
+    this.proxies = Array.from(
+      { length: options.workers },
+      () => options.cluster.addresses.map((address) => new Proxy(address)),
     );
-    this.#workers = slots.map(() => null);
-    this.#timer = setInterval(() => this.#nextEpoch(), EPOCH_MS);
   }
 
-  static async start(
-    options: ClientProcessesOptions,
-  ): Promise<ClientProcesses> {
-    const clientProcesses = new ClientProcesses(options);
-    try {
-      await Promise.all(
-        clientProcesses.#workers.map((_, slot) => clientProcesses.#spawn(slot)),
-      );
-    } catch (error) {
-      await clientProcesses[Symbol.asyncDispose]();
-      throw error;
-    }
-    return clientProcesses;
-  }
-
-  /** The number of slots. */
-  get slots(): number {
-    return this.#workers.length;
+  async start(): Promise<void> {
+    await Promise.all(this.proxies.map((_, slot) => this.#spawn(slot)));
   }
 
   /** Kills a process and starts a new one in its slot. */
   async replace(slot: number): Promise<void> {
-    const worker = this.#workers[slot];
-    assert(
-      worker !== undefined && worker !== null,
-      `No worker in slot ${slot}`,
-    );
-    await this.#kill(worker);
+    await this.#kill(this.#workers[slot]!);
     await this.#spawn(slot);
   }
 
   /** Kills all processes. Their operations in flight have an unknown outcome. */
   async killAll(): Promise<void> {
     clearInterval(this.#timer);
-    await Promise.all(this.#all().map((worker) => this.#kill(worker)));
+    await Promise.all(this.#workers.map((worker) => this.#kill(worker)));
   }
 
-  /** Holds back requests or responses, or closes and refuses all connections. */
-  cut(slot: number, way: "requests" | "responses" | "connections"): void {
-    for (const proxy of this.#proxies[slot] ?? []) {
-      switch (way) {
-        case "requests":
-          proxy.pause("forward");
-          break;
-        case "responses":
-          proxy.pause("back");
-          break;
-        case "connections":
-          proxy.refuse();
-          break;
-        default:
-          unreachable(way);
-      }
-    }
-  }
-
-  /** Ends {@linkcode cut}. Closes all connections, so requests in flight get no response. */
+  /** Ends all faults of the proxies of a slot. Closes all connections, so requests in flight get no response. */
   mend(slot: number): void {
-    for (const proxy of this.#proxies[slot] ?? []) {
+    for (const proxy of this.proxies[slot] ?? []) {
       proxy.drop();
       proxy.resume();
       proxy.accept();
@@ -142,36 +105,26 @@ export class ClientProcesses implements AsyncDisposable {
   /** Waits until each client has had one more write acknowledged and has finished. */
   async settle(timeoutMs: number): Promise<void> {
     clearInterval(this.#timer);
-    for (const worker of this.#all()) worker.order({ type: "settle" });
-    await this.#every("every client is served again", {
-      timeoutMs,
-      count: (worker) => worker.settled,
-      of: CLIENTS,
-    });
+    for (const worker of this.#workers) worker.order({ type: "settle" });
+    await this.#reported("settled", { times: FREE + BOUND, timeoutMs });
   }
 
   /** Waits until all watches have delivered the last write. */
   async watched(timeoutMs: number): Promise<void> {
-    await this.#every("every watch is complete", {
-      timeoutMs,
-      count: (worker) => worker.watched,
-      of: watchesOf(0).filter((prefix) => prefix !== null).length,
-    });
+    const times = watchesOf(0).filter((prefix) => prefix !== null).length;
+    await this.#reported("watched", { times, timeoutMs });
   }
 
   /** The reason why a worker exited by itself. Null if none has. */
   get failure(): string | null {
-    for (const worker of this.#all()) {
-      if (worker.failure !== null) return worker.failure;
-    }
-    return null;
+    return this.#workers.find((one) => one.failure !== null)?.failure ?? null;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closed = true;
     clearInterval(this.#timer);
-    await Promise.all(this.#all().map((worker) => worker.kill()));
-    for (const proxy of this.#proxies.flat()) {
+    await Promise.all(this.#workers.map((worker) => worker.kill()));
+    for (const proxy of this.proxies.flat()) {
       await proxy[Symbol.asyncDispose]();
     }
   }
@@ -181,62 +134,44 @@ export class ClientProcesses implements AsyncDisposable {
     this.#options.onRecord({ t: "killed", worker: worker.name });
   }
 
-  #all(): Worker[] {
-    return this.#workers.filter((worker) => worker !== null);
-  }
-
-  async #every(
-    what: string,
-    { timeoutMs, count, of }: {
-      timeoutMs: number;
-      count: (worker: Worker) => number;
-      of: number;
-    },
+  async #reported(
+    what: "settled" | "watched",
+    { times, timeoutMs }: { times: number; timeoutMs: number },
   ): Promise<void> {
-    const late = () =>
-      this.#all().filter((worker) => count(worker) < of)
-        .map((worker) => `${worker.name} ${count(worker)} of ${of}`);
-    try {
-      await eventually(what, () => late().length === 0, timeoutMs);
-    } catch (error) {
-      throw new Error(`${(error as Error).message}: ${late().join(", ")}`);
-    }
+    await eventually(
+      () =>
+        this.#workers.map((one) =>
+          `${one.name} has ${what} ${one[what]} of ${times}`
+        ).join(", "),
+      () => this.#workers.every((one) => one[what] >= times),
+      timeoutMs,
+    );
   }
 
   async #spawn(slot: number): Promise<void> {
     if (this.#closed) return;
     const { name, seed, databases } = this.#options;
-    const database = databases[slot % databases.length]!;
-    const proxies = this.#proxies[slot] ?? [];
-    const endpoints = proxies.map(({ address }) => address);
-    const worker = new Worker(`${name}w${++this.#started}`, {
-      endpoints,
-      database,
-      onRecord: this.#options.onRecord,
-      onAcknowledged: this.#options.onAcknowledged,
-    });
-    this.#workers[slot] = worker;
-    await worker.synchronize();
-    worker.order({
-      type: "start",
-      name: worker.name,
+    const endpoints = this.proxies[slot]!.map(({ address }) => address);
+    // Some clients use a single node, so that all nodes get requests.
+    const bound = Array.from(
+      { length: BOUND },
+      (_, at) => [endpoints[(BOUND * slot + at) % endpoints.length]!],
+    );
+    const worker = this.#workers[slot] = new Worker({
+      name: `${name}w${++this.#started}`,
       seed,
-      endpoints,
-      keyspace: database,
-      free: FREE,
-      bound: Array.from(
-        { length: BOUND },
-        (_, at) => endpoints[(BOUND * slot + at) % endpoints.length]!,
-      ),
+      keyspace: databases[slot % databases.length]!,
+      clients: [...Array(FREE).fill(endpoints), ...bound],
       pauseMsMax: PAUSE_MS_MAX * databases.length,
       watches: watchesOf(slot),
-      epoch: this.#epoch,
-    });
+    }, this.#options);
+    await worker.synchronize();
+    worker.order({ type: "epoch", epoch: this.#epoch });
   }
 
   #nextEpoch(): void {
     this.#epoch++;
-    for (const worker of this.#all()) {
+    for (const worker of this.#workers.filter((one) => one.isSynchronized)) {
       worker.order({ type: "epoch", epoch: this.#epoch });
       // More round trips reduce the uncertainty of the difference between the clocks.
       worker.ping();
@@ -262,38 +197,32 @@ class Worker {
   watched = 0;
   /** The reason why it exited by itself. */
   failure: string | null = null;
+  /** Its clients must not start before, because the times of their records could not be converted. */
+  isSynchronized = false;
   readonly #child: Deno.ChildProcess;
   readonly #input: WritableStreamDefaultWriter<Uint8Array>;
   readonly #ended: Promise<void>;
   readonly #clock = new ClockDifference();
   readonly #database: string;
-  readonly #options: Pick<
-    ClientProcessesOptions,
-    "onRecord" | "onAcknowledged"
-  >;
+  readonly #options: ClientProcessesOptions;
   /** The start times of pings without a response. */
   readonly #pings: number[] = [];
   #onPong: () => void = () => {};
   /** The ids of writes in flight. */
   readonly #writes = new Set<string>();
-  readonly #errors: string[] = [];
   #killed = false;
 
-  constructor(
-    name: string,
-    options:
-      & Pick<ClientProcessesOptions, "onRecord" | "onAcknowledged">
-      & { endpoints: readonly string[]; database: string },
-  ) {
+  constructor(plan: Plan, options: ClientProcessesOptions) {
+    const { name } = plan;
     this.name = name;
     this.#options = options;
-    this.#database = options.database;
-    this.#child = new Deno.Command("deno", {
-      args: workerArgs(options.endpoints),
-      stdin: "piped",
-      stdout: "piped",
-      stderr: "piped",
-    }).spawn();
+    this.#database = plan.keyspace;
+    this.#child = spawn([
+      ...["run", "-q", "--no-prompt", "--lock", "--frozen", "--cached-only"],
+      // A program with the client library needs no other permission.
+      `--allow-net=${plan.clients.flat()}`,
+      ...["tests/torture/worker.ts", JSON.stringify(plan)],
+    ], { input: "" });
     this.#input = this.#child.stdin.getWriter();
     this.#ended = this.#run().catch((error: Error) => {
       this.failure = `${name}: ${error.stack}`;
@@ -313,23 +242,18 @@ class Worker {
 
   /** Compares the clocks until the uncertainty is low enough. */
   async synchronize(): Promise<void> {
-    const endMs = performance.now() + START_MS_MAX;
+    const late = () => new Error(`${this.name} doesn't respond`);
+    const limit = { timeoutMs: START_MS_MAX, signal: undefined, late };
     for (let pings = 0; pings < PINGS_MAX; pings++) {
-      const pong = Promise.withResolvers<boolean>();
-      this.#onPong = () => pong.resolve(true);
-      const timer = setTimeout(
-        () => pong.resolve(false),
-        endMs - performance.now(),
-      );
+      const pong = new Promise<void>((resolve) => this.#onPong = resolve);
       this.ping();
-      const ended = this.#ended.then(() => false);
-      const responded = await Promise.race([pong.promise, ended]);
-      clearTimeout(timer);
-      assert(responded, `${this.name} doesn't respond: ${this.#lastErrors()}`);
+      await withTimeout(Promise.race([pong, this.#ended]), limit);
+      assert(this.failure === null && !this.#killed, `${this.failure}`);
       // The first round trip includes the start of the process, so it is too long to be useful.
       const enough = this.#clock.uncertaintyMs < UNCERTAINTY_MS_MAX / 10;
-      if (pings > 5 && enough) return;
+      if (pings > 5 && enough) break;
     }
+    this.isSynchronized = true;
     const { uncertaintyMs } = this.#clock;
     assert(
       uncertaintyMs < UNCERTAINTY_MS_MAX,
@@ -339,42 +263,19 @@ class Worker {
 
   async kill(): Promise<void> {
     this.#killed = true;
-    try {
-      this.#child.kill("SIGKILL");
-    } catch {
-      // The process has already exited.
-    }
+    signalTo(this.#child, "SIGKILL");
     await this.#ended;
   }
 
   async #run(): Promise<void> {
-    await Promise.all([
-      this.#read(this.#child.stdout, (line) => {
-        this.#receive(JSON.parse(line) as Line);
-      }),
-      this.#read(this.#child.stderr, (line) => {
-        this.#errors.push(line);
-        if (this.#errors.length > ERROR_LINES) this.#errors.shift();
-      }),
-    ]);
-    const { code, signal } = await this.#child.status;
-    this.#input.close().catch(() => {});
-    if (this.#killed) return;
-    const how = signal ?? `exit code ${code}`;
-    this.failure = `${this.name} exited with ${how}: ${this.#lastErrors()}`;
-  }
-
-  /** Reads complete lines. Drops the rest of a line if the process was killed while writing it. */
-  async #read(
-    stream: ReadableStream<Uint8Array<ArrayBuffer>>,
-    onLine: (line: string) => void,
-  ): Promise<void> {
-    let rest = "";
-    for await (const text of stream.pipeThrough(new TextDecoderStream())) {
-      const lines = `${rest}${text}`.split("\n");
-      rest = lines.pop() ?? "";
-      for (const line of lines) onLine(line);
+    const errors = new Response(this.#child.stderr).text();
+    for await (const line of linesOf(this.#child.stdout, { isCut: true })) {
+      this.#receive(JSON.parse(line));
     }
+    const exit = exitText(await this.#child.status);
+    this.#input.close().catch(() => {});
+    const failure = `${this.name} exited with ${exit}: ${await errors}`;
+    if (!this.#killed) this.failure = failure;
   }
 
   #receive(line: Line): void {
@@ -405,10 +306,8 @@ class Worker {
         onRecord({ ...line, database });
         break;
       case "settled":
-        this.settled++;
-        break;
       case "watched":
-        this.watched++;
+        this[line.t]++;
         break;
       default:
         unreachable(line);
@@ -422,23 +321,4 @@ class Worker {
     this.#clock.note({ sentMs, theirsMs, receivedMs });
     this.#onPong();
   }
-
-  #lastErrors(): string {
-    return this.#errors.join("\n");
-  }
-}
-
-/** Grants a worker the permissions that a program with the client library needs. */
-function workerArgs(endpoints: readonly string[]): string[] {
-  return [
-    "run",
-    "--quiet",
-    "--no-prompt",
-    `--config=${SOURCE}deno.json`,
-    `--lock=${SOURCE}deno.lock`,
-    "--frozen",
-    "--cached-only",
-    `--allow-net=${endpoints.join(",")}`,
-    `${SOURCE}tests/torture/worker.ts`,
-  ];
 }

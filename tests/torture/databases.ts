@@ -24,7 +24,7 @@ const REPLICAS = 3;
 /** The time limit for a change while nodes fail. */
 const CHANGE_MS_MAX = 90_000;
 /** A replica is up to date if it lacks fewer log entries than this. */
-const BEHIND_MAX = 500;
+export const BEHIND_MAX = 500;
 const STATUS = { timeoutMs: 700 } as const;
 
 export class Databases {
@@ -72,7 +72,7 @@ export class Databases {
       if (isMoving || replicas.length !== REPLICAS) {
         return `${name} is moving to ${replicas}`;
       }
-      const states = await this.#states(name, replicas);
+      const states = await this.states(name, replicas);
       const newest = Math.max(...states.map(({ lastIndex }) => lastIndex));
       const late = states.filter(({ appliedIndex }) =>
         appliedIndex < newest - BEHIND_MAX
@@ -105,7 +105,7 @@ export class Databases {
       this.names.filter((name) => name !== DEFAULT),
     );
     const replicas = await this.replicas(name);
-    const states = await this.#states(name, replicas);
+    const states = await this.states(name, replicas);
     const leader = states.find(({ role }) => role === "leader")?.header.nodeId;
     const nodeId = this.#random.pick(replicas.filter((id) => id !== leader));
     // The leader may refuse, for example because the target isn't up to date.
@@ -196,7 +196,7 @@ export class Databases {
   }
 
   /** Returns the states of the replicas that respond quickly. */
-  async #states(
+  async states(
     database: string,
     replicas: readonly string[],
   ): Promise<Status[]> {

@@ -11,7 +11,9 @@ import { Buffer } from "node:buffer";
 import { encodeFrame, PROTOCOL_VERSION } from "../../cluster/peer/frame.ts";
 import type { Message } from "../../replicate/message.ts";
 import { openSocket, prefixed, RawClient } from "../harness/raw_http2.ts";
+import type { TestCluster } from "../harness/cluster.ts";
 import type { Random } from "../sim/random.ts";
+import { setTimeout as delay } from "node:timers/promises";
 
 /** How many connections a burst has, and how long they stay open. */
 const CONNECTIONS = 30;
@@ -21,26 +23,25 @@ const HUGE_WINDOW = 2 ** 31 - 1;
 const RANGE_ALL = Uint8Array.of(0x0a, 1, 0, 0x12, 1, 0);
 const TERM_MAX = 2 ** 53 - 1;
 
-export interface Target {
+interface Target {
   readonly id: string;
   readonly address: string;
 }
 
 /** Attacks several nodes at the same time. Returns the kind of attack. */
 export async function attack(
-  targets: readonly Target[],
+  cluster: TestCluster,
   random: Random,
 ): Promise<string> {
   const kind = random.pick(Object.keys(KINDS));
-  const connections: Disposable[] = [];
+  using connections = new DisposableStack();
   for (let i = 0; i < CONNECTIONS; i++) {
-    const target = random.pick(targets);
+    const id = random.pick(cluster.ids);
+    const target = { id, address: cluster.address(id) };
     // The node may be down, or refuse the connection.
-    const opened = await KINDS[kind]!(target, random).catch(() => null);
-    if (opened !== null) connections.push(opened);
+    connections.use(await KINDS[kind]!(target, random).catch(() => null));
   }
-  await new Promise((resolve) => setTimeout(resolve, OPEN_MS));
-  for (const connection of connections) connection[Symbol.dispose]();
+  await delay(OPEN_MS);
   return kind;
 }
 

@@ -11,7 +11,7 @@
  * @module
  */
 
-import { assert, unreachable } from "../../base/errors.ts";
+import { assert } from "../../base/errors.ts";
 import {
   eventually,
   type Status,
@@ -20,17 +20,12 @@ import {
 import type { Random } from "../sim/random.ts";
 import type { SmallDisks } from "../harness/small_disks.ts";
 import type { Availability } from "./availability.ts";
-import type { Databases } from "./databases.ts";
+import { BEHIND_MAX, type Databases, DEFAULT } from "./databases.ts";
 import { attack } from "./hostile.ts";
 import type { ClientProcesses } from "./client_processes.ts";
 import { between, Network, type Way } from "./network.ts";
 import { addNode, loseNode } from "./new_nodes.ts";
-
-/** A field of the members in `Cluster.Status` that other tests don't need. */
-interface Member {
-  readonly nodeId: string;
-  readonly memberId: string;
-}
+import { setTimeout as delay } from "node:timers/promises";
 
 /** All kinds of faults by group. */
 export const FAULTS = {
@@ -70,6 +65,15 @@ export const FAULTS = {
 export type FaultGroup = keyof typeof FAULTS;
 export type FaultKind = typeof FAULTS[FaultGroup][number];
 
+/** The groups of the faults that may accompany a fault of each group. */
+const OVERLAPS: Record<FaultGroup, FaultGroup[]> = {
+  process: ["network", "client", "database"],
+  network: ["process", "client", "database"],
+  client: ["process", "network", "data"],
+  database: ["process", "network", "client"],
+  data: ["client"],
+};
+
 export interface NemesisOptions {
   readonly cluster: TestCluster;
   readonly clientProcesses: ClientProcesses;
@@ -89,9 +93,6 @@ export interface NemesisOptions {
 
 /** The time limit for a node to catch up. */
 const CATCH_UP_MS_MAX = 90_000;
-/** A follower is up to date if it lacks fewer log entries than this. */
-const BEHIND_MAX = 500;
-const STATUS_MS = 700;
 /** New nodes of a round. Each needs an address. */
 export const NEW_NODES_MAX = 10;
 /** How long a node runs with damaged data. */
@@ -155,12 +156,11 @@ export class Nemesis {
     while (!this.#abort.signal.aborted) {
       const kind = deck.deal(fits);
       const kinds = [kind];
-      const other = otherGroup(groupOf(kind), random);
-      if (other !== null) {
-        const same = FAULTS[other] as readonly FaultKind[];
-        if (same.some(fits)) {
-          kinds.push(deck.deal((next) => fits(next) && same.includes(next)));
-        }
+      const others = FAULTS[random.pick(OVERLAPS[groupOf(kind)])];
+      const isOther = (next: FaultKind) =>
+        fits(next) && others.some((one) => one === next);
+      if (random.below(3) === 0 && others.some(fits)) {
+        kinds.push(deck.deal(isOther));
       }
       await Promise.all(kinds.map((kind) => this.#inject(kind)));
       await this.#sleep(random.between(500, 3000));
@@ -182,7 +182,7 @@ export class Nemesis {
   async heal(): Promise<void> {
     const { cluster, clientProcesses, databases, disks } = this.#options;
     this.#network.heal();
-    for (let slot = 0; slot < clientProcesses.slots; slot++) {
+    for (let slot = 0; slot < clientProcesses.proxies.length; slot++) {
       clientProcesses.mend(slot);
     }
     for (const id of cluster.ids) {
@@ -197,9 +197,9 @@ export class Nemesis {
     await databases.settled();
   }
 
-  async #inject(kind: FaultKind): Promise<void> {
+  async #inject<Kind extends FaultKind>(kind: Kind): Promise<void> {
     try {
-      await this.#execute(kind);
+      await this.#faults[kind].call(this, kind);
     } catch (error) {
       if (this.#closed) return;
       const states = [...(await this.#states()).values()].map(stateText);
@@ -209,60 +209,39 @@ export class Nemesis {
     }
   }
 
-  #execute(kind: FaultKind): Promise<void> {
-    switch (kind) {
-      case "kill leader":
-      case "kill follower":
-      case "kill minority":
-      case "kill majority":
-      case "kill all":
-        return this.#kill(kind);
-      case "pause leader":
-      case "pause follower":
-      case "pause majority":
-        return this.#pause(kind);
-      case "stop and start":
-        return this.#stopAndStart();
-      case "transfer":
-        return this.#transfer();
-      case "isolate":
-      case "one way in":
-      case "one way out":
-      case "halves":
-      case "bridge":
-        return this.#partition(kind);
-      case "delay":
-        return this.#delay();
-      case "drop":
-        return this.#drop();
-      case "stall":
-        return this.#stall();
-      case "kill client":
-      case "client requests lost":
-      case "client responses lost":
-      case "client refused":
-        return this.#disturbClient(kind);
-      case "hostile clients":
-        return this.#attack();
-      case "drain":
-        return this.#drain();
-      case "transfer database":
-        return this.#transferDatabase();
-      case "new database":
-        return this.#createAnother();
-      case "full disk":
-        return this.#fillDisk();
-      case "damage":
-      case "wipe":
-        return this.#destroyData(kind);
-      case "wipe majority":
-        return this.#wipeMajority();
-      case "lose new node":
-        return this.#loseNewNode();
-      default:
-        return unreachable(kind);
-    }
-  }
+  readonly #faults: { [Kind in FaultKind]: (kind: Kind) => Promise<void> } = {
+    "kill leader": this.#kill,
+    "kill follower": this.#kill,
+    "kill minority": this.#kill,
+    "kill majority": this.#kill,
+    "kill all": this.#kill,
+    "pause leader": this.#pause,
+    "pause follower": this.#pause,
+    "pause majority": this.#pause,
+    "stop and start": this.#stopAndStart,
+    "transfer": this.#transfer,
+    "isolate": this.#partition,
+    "one way in": this.#partition,
+    "one way out": this.#partition,
+    "halves": this.#partition,
+    "bridge": this.#partition,
+    "delay": this.#delay,
+    "drop": this.#drop,
+    "stall": this.#stall,
+    "kill client": this.#disturbClient,
+    "client requests lost": this.#disturbClient,
+    "client responses lost": this.#disturbClient,
+    "client refused": this.#disturbClient,
+    "hostile clients": this.#attack,
+    "drain": this.#drain,
+    "transfer database": this.#transferDatabase,
+    "new database": this.#createAnother,
+    "full disk": this.#fillDisk,
+    "damage": this.#destroyData,
+    "wipe": this.#destroyData,
+    "wipe majority": this.#wipeMajority,
+    "lose new node": this.#loseNewNode,
+  };
 
   // ---------------------------------------------------------------- processes
 
@@ -412,36 +391,24 @@ export class Nemesis {
 
   // ---------------------------------------------------------------- clients
 
-  async #disturbClient(
-    kind:
-      | "kill client"
-      | "client requests lost"
-      | "client responses lost"
-      | "client refused",
-  ): Promise<void> {
+  async #disturbClient(kind: FaultKind): Promise<void> {
     const { clientProcesses, random } = this.#options;
-    const slot = random.below(clientProcesses.slots);
+    const slot = random.below(clientProcesses.proxies.length);
     this.#note(kind, `slot ${slot}`);
     if (kind === "kill client") return await clientProcesses.replace(slot);
-    const ways = {
-      "client requests lost": "requests",
-      "client responses lost": "responses",
-      "client refused": "connections",
-    } as const;
-    clientProcesses.cut(slot, ways[kind]);
+    for (const proxy of clientProcesses.proxies[slot]!) {
+      if (kind === "client refused") proxy.refuse();
+      else proxy.pause(kind === "client requests lost" ? "forward" : "back");
+    }
     await this.#sleep(random.pick([200, 1000, 2500, 5000]));
     clientProcesses.mend(slot);
   }
 
   async #attack(): Promise<void> {
     const { cluster, random } = this.#options;
-    const targets = cluster.ids.map((id) => ({
-      id,
-      address: cluster.address(id),
-    }));
     const times = random.between(1, 4);
     for (let at = 0; at < times && !this.#abort.signal.aborted; at++) {
-      this.#note("hostile clients", await attack(targets, random));
+      this.#note("hostile clients", await attack(cluster, random));
     }
   }
 
@@ -651,12 +618,9 @@ export class Nemesis {
   async #memberships(): Promise<ReadonlyMap<string, string>> {
     return await eventually("a leader that lists the members", async () => {
       const states = await this.#states();
-      const leader = states.get(leaderOf(states) ?? "");
-      const members = leader?.members as readonly unknown[] as
-        | readonly Member[]
-        | undefined;
-      return members &&
-        new Map(members.map(({ nodeId, memberId }) => [nodeId, memberId]));
+      const leader = leaderOf(states);
+      return leader &&
+        new Map(leader.members.map((one) => [one.nodeId, one.memberId]));
     }, CATCH_UP_MS_MAX);
   }
 
@@ -674,7 +638,7 @@ export class Nemesis {
   async #isUpToDate(): Promise<boolean> {
     const { cluster, databases } = this.#options;
     const states = await this.#states();
-    const leader = states.get(leaderOf(states) ?? "");
+    const leader = leaderOf(states);
     if (leader === undefined || states.size < cluster.ids.length) return false;
     if (await databases.problem() !== null) return false;
     const { members, lastIndex } = leader;
@@ -710,31 +674,22 @@ export class Nemesis {
   /** Returns the current leader, or a random node if there is none. */
   async #leader(): Promise<string> {
     const { cluster, random } = this.#options;
-    return leaderOf(await this.#states()) ?? random.pick(cluster.ids);
+    return leaderOf(await this.#states())?.header.nodeId ??
+      random.pick(cluster.ids);
   }
 
   /** Returns the status of all nodes that respond quickly. */
   async #states(): Promise<Map<string, Status>> {
-    const { cluster } = this.#options;
-    const states = new Map<string, Status>();
-    await Promise.all(
-      cluster.running().map(async (id) => {
-        try {
-          const status = await cluster.status(id, { timeoutMs: STATUS_MS });
-          states.set(id, status);
-        } catch {
-          // The node is paused or busy.
-        }
-      }),
-    );
-    return states;
+    const { cluster, databases } = this.#options;
+    const states = await databases.states(DEFAULT, cluster.running());
+    return new Map(states.map((state) => [state.header.nodeId, state]));
   }
 
-  async #start(id: string, extraArgs: readonly string[] = []): Promise<void> {
+  async #start(id: string): Promise<void> {
     if (this.#closed) return;
     const { cluster, onStart } = this.#options;
     if (cluster.node(id).exit === null) return;
-    const started = cluster.restart(id, extraArgs);
+    const started = cluster.restart(id);
     onStart(id);
     await started;
   }
@@ -772,42 +727,12 @@ export class Nemesis {
 
 /** Waits for `ms`, or until the signal is aborted. */
 export function sleep(ms: number, signal: AbortSignal): Promise<void> {
-  if (signal.aborted) return Promise.resolve();
-  return new Promise((resolve) => {
-    const done = () => {
-      clearTimeout(timer);
-      signal.removeEventListener("abort", done);
-      resolve();
-    };
-    const timer = setTimeout(done, ms);
-    signal.addEventListener("abort", done);
-  });
+  return delay(ms, undefined, { signal }).catch(() => {});
 }
 
 function groupOf(kind: FaultKind): FaultGroup {
-  for (const group of Object.keys(FAULTS) as FaultGroup[]) {
-    if ((FAULTS[group] as readonly FaultKind[]).includes(kind)) return group;
-  }
-  throw new Error(`No group has ${kind}`);
-}
-
-/** Chooses the group of a second, simultaneous fault, or null for none. */
-function otherGroup(group: FaultGroup, random: Random): FaultGroup | null {
-  if (random.below(3) !== 0) return null;
-  switch (group) {
-    case "process":
-      return random.pick(["network", "client", "database"]);
-    case "network":
-      return random.pick(["process", "client", "database"]);
-    case "client":
-      return random.pick(["process", "network", "data"]);
-    case "database":
-      return random.pick(["process", "network", "client"]);
-    case "data":
-      return "client";
-    default:
-      return unreachable(group);
-  }
+  const groups = Object.keys(FAULTS) as FaultGroup[];
+  return groups.find((group) => FAULTS[group].some((one) => one === kind))!;
 }
 
 /** Describes the state of a node, to explain why it isn't up to date. */
@@ -820,14 +745,12 @@ function stateText(state: Status): string {
     `applied ${appliedIndex}: ${members.join(", ")}`;
 }
 
-/** Returns the leader with the highest term. */
-function leaderOf(states: ReadonlyMap<string, Status>): string | null {
-  let newest: Status | null = null;
-  for (const state of states.values()) {
-    if (state.role !== "leader") continue;
-    if (newest === null || state.term > newest.term) newest = state;
-  }
-  return newest?.header.nodeId ?? null;
+/** Returns the state of the leader with the highest term. */
+function leaderOf(states: ReadonlyMap<string, Status>): Status | undefined {
+  return [...states.values()].filter(({ role }) => role === "leader").sort((
+    a,
+    b,
+  ) => b.term - a.term)[0];
 }
 
 /**
@@ -835,8 +758,8 @@ function leaderOf(states: ReadonlyMap<string, Status>): string | null {
  * random or consecutive. Returns their number.
  */
 async function flipBits(path: string, random: Random): Promise<number> {
-  using file = await Deno.open(path, { read: true, write: true });
-  const { size } = await file.stat();
+  const bytes = await Deno.readFile(path);
+  const size = bytes.length;
   const count = random.pick([1, 4, 20, 200, 2000]);
   const isRun = random.below(2) === 0;
   const first = random.between(SQLITE_PAGE_BYTES, size - 1);
@@ -844,12 +767,8 @@ async function flipBits(path: string, random: Random): Promise<number> {
     const at = isRun
       ? Math.min(first + flipped, size - 1)
       : random.between(SQLITE_PAGE_BYTES, size - 1);
-    const byte = new Uint8Array(1);
-    await file.seek(at, Deno.SeekMode.Start);
-    await file.read(byte);
-    byte[0]! ^= 1 << random.below(8);
-    await file.seek(at, Deno.SeekMode.Start);
-    await file.write(byte);
+    bytes[at]! ^= 1 << random.below(8);
   }
+  await Deno.writeFile(path, bytes);
   return count;
 }

@@ -4,7 +4,7 @@
  * reads them.
  *
  * ```text
- *   round ▸ call … return … call … events … fault … ▸ history (of each node) ▸ final ▸ end
+ *   round ▸ call … return … call … events … fault … ▸ history (of each node) ▸ final
  * ```
  *
  * Times are in milliseconds of the harness's clock. Times of workers are converted. Because the
@@ -15,6 +15,7 @@
  */
 
 import { unreachable } from "../../base/errors.ts";
+import type { Entry } from "../../client/client.ts";
 
 /** The prefix of all keys that clients write and watch. */
 export const ROOT = "t/";
@@ -120,11 +121,9 @@ export type Response =
 /** How an operation ended. */
 export type Outcome =
   | { readonly type: "ok"; readonly response: Response }
-  /** The operation had no effect. */
-  | { readonly type: "failed"; readonly code: string; readonly message: string }
-  /** The operation may have taken effect, or may still do so. */
+  /** A failed operation had no effect. An unknown one may have taken effect, or may still do so. */
   | {
-    readonly type: "unknown";
+    readonly type: "failed" | "unknown";
     readonly code: string;
     readonly message: string;
   };
@@ -176,11 +175,7 @@ export type WorkerRecord =
 /** A record in the file. The records of a database are checked together. */
 export type TortureRecord =
   | WorkerRecord & { readonly database: string }
-  | {
-    readonly t: "run";
-    readonly seed: number;
-    readonly seconds: number;
-  }
+  | { readonly t: "run"; readonly seed: number; readonly seconds: number }
   | {
     readonly t: "round";
     readonly round: number;
@@ -220,8 +215,18 @@ export type TortureRecord =
     readonly version: number;
   }
   /** A violation found while the round was running. */
-  | { readonly t: "violation"; readonly check: string; readonly text: string }
-  | { readonly t: "end"; readonly round: number };
+  | { readonly t: "violation"; readonly check: string; readonly text: string };
+
+/** The record of a change that a watch has delivered. */
+export function eventOf(
+  { revision, key, entry }: {
+    revision: number;
+    key: string;
+    entry: Entry | null;
+  },
+): Event {
+  return [revision, key, entry?.text() ?? null, entry?.version ?? 0];
+}
 
 /** Returns the worker of an operation or watch: `r0w2.1-17` → `r0w2`. */
 export function workerOf(name: string): string {

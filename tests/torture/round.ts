@@ -12,7 +12,7 @@
 
 import { type Client, connect, type Keyspace } from "../../client/client.ts";
 import type { Settings } from "../../base/config.ts";
-import { eventually, TestCluster } from "../harness/cluster.ts";
+import { TestCluster } from "../harness/cluster.ts";
 import { tempDir } from "../harness/needs.ts";
 import type { Random } from "../sim/random.ts";
 import { SmallDisks } from "../harness/small_disks.ts";
@@ -35,12 +35,14 @@ import {
   COUNTERS,
   END,
   type Event,
+  eventOf,
   REGISTERS,
   type Request,
   ROOT,
   type TortureRecord,
 } from "./record.ts";
 import { NodeOutput } from "./node_output.ts";
+import { withTimeout } from "../../base/timer.ts";
 
 export interface RoundOptions {
   readonly round: number;
@@ -62,9 +64,8 @@ export interface RoundOptions {
   readonly signal: AbortSignal;
 }
 
-export interface RoundResult {
-  readonly checkResult: CheckResult;
-  readonly faults: ReadonlyMap<FaultKind, number>;
+export interface RoundResult extends CheckResult {
+  readonly faults: readonly FaultKind[];
   readonly longestMs: number;
   readonly longestUntouchedMs: number;
   /** The highest memory of a node. Null on systems without `/proc`. */
@@ -89,168 +90,135 @@ export const MEMORY_MIB_MAX = 512;
  * Runs a round. Rejects only if it can't start; all other problems are violations in the result.
  */
 export async function runRound(options: RoundOptions): Promise<RoundResult> {
-  const { stack, round, nodes, databases, settings } = options;
+  const { round, nodes, settings, random, stack } = options;
   const records: TortureRecord[] = [];
   const record = (one: TortureRecord) => {
     records.push(one);
     options.onRecord(one);
   };
-  record({ t: "round", round, nodes, databases, settings });
-  const running = await RunningRound.start(options, record);
-  stack.use(running);
-  await running.load();
-  await running.finish();
-  const result = running.result(checkRecords(records));
-  record({ t: "end", round });
-  return result;
+  record({ t: "round", round, nodes, databases: options.databases, settings });
+  const parts = await start(options, record);
+  const { cluster, availability } = parts;
+  const checks = stack.use(new Checks({ ...parts, record, round }));
+  const faults: FaultKind[] = [];
+  const onMore = (kind: FaultKind, text: string) =>
+    record({ t: "fault", at: performance.now(), kind, text });
+  const nemesis: Nemesis = new Nemesis({
+    ...parts,
+    random,
+    onViolation: (text) => checks.violate("faults", text),
+    onStart: (id) => output.follow(id),
+    onFault: (kind, text) => {
+      faults.push(kind);
+      onMore(kind, text);
+    },
+    onMore,
+  });
+  stack.defer(() => nemesis.close());
+  const output = new NodeOutput({
+    cluster,
+    onViolation: (text) => checks.violate("nodes have no bugs", text),
+    onLine: (node, text) =>
+      record({ t: "line", at: performance.now(), node, text }),
+    damaged: nemesis.damaged,
+  });
+  for (const id of cluster.ids) output.follow(id);
+  const memory = stack.use(
+    new Memory(() => cluster.running().map((id) => cluster.node(id).pid)),
+  );
+
+  const injecting = nemesis.run(options.deck, options.isSelected);
+  await Promise.race([injecting, sleep(options.loadMs, options.signal)]);
+  nemesis.end();
+  await injecting;
+  await checks.try("all nodes start again", () => nemesis.heal());
+  await checks.finish();
+  const { highestMib } = memory;
+  if ((highestMib ?? 0) > MEMORY_MIB_MAX) {
+    const text = `a node used ${highestMib} MiB, limit ${MEMORY_MIB_MAX} MiB`;
+    checks.violate("nodes stay within their memory limit", text);
+  }
+  return {
+    ...checkRecords(records),
+    faults,
+    longestMs: availability.longestMs,
+    longestUntouchedMs: availability.longestUntouchedMs,
+    highestMib,
+    elections: output.elections,
+    snapshots: output.snapshots,
+    output: cluster.output(),
+  };
 }
 
-/** The processes of a round. */
-class RunningRound implements AsyncDisposable {
-  readonly #options: RoundOptions;
-  readonly #record: (record: TortureRecord) => void;
-  readonly #cluster: TestCluster;
-  readonly #clientProcesses: ClientProcesses;
-  readonly #databases: Databases;
-  readonly #nemesis: Nemesis;
-  readonly #memory: Memory;
-  readonly #nodeOutput: NodeOutput;
-  readonly #availability: Availability;
-  readonly #faults: Map<FaultKind, number>;
+/** Starts all processes. Adds each of them to `options.stack` immediately. */
+async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
+  const { stack, nodes, settings, seed, random, databases: names } = options;
+  const ids = Array.from({ length: nodes }, (_, at) => `node${at + 1}`);
+  const dir = options.smallDisks ? stack.use(await tempDir()) : null;
+  const disks = dir &&
+    stack.use(new SmallDisks(dir.path, { ids, bytes: DISK_BYTES }));
+  const starting = TestCluster.start({
+    nodes,
+    proxied: true,
+    spares: NEW_NODES_MAX,
+    settings,
+    ...disks && { dataDir: (id) => disks.dataDir(id) },
+  });
+  // Also stop a cluster that is still starting.
+  stack.defer(async () => {
+    const cluster = await starting.catch(() => null);
+    await cluster?.[Symbol.asyncDispose]();
+  });
+  const cluster = await starting;
+  const databases = new Databases(cluster, { names, random });
+  await databases.create();
+  const availability = new Availability(nodes, performance.now());
+  const clientProcesses = new ClientProcesses({
+    cluster,
+    workers: Math.max(WORKERS, names.length),
+    databases: names,
+    name: `r${options.round}`,
+    seed,
+    onRecord: record,
+    onAcknowledged: (atMs, database) => {
+      if (database === DEFAULT) availability.acknowledged(atMs);
+    },
+  });
+  await stack.use(clientProcesses).start();
+  return { cluster, clientProcesses, databases, disks, availability };
+}
+
+type Parts = Awaited<ReturnType<typeof start>> & {
+  readonly record: RoundOptions["onRecord"];
+  readonly round: number;
+};
+
+/** The checks that need the processes of a round. */
+class Checks implements AsyncDisposable {
+  readonly #parts: Parts;
   readonly #clients: Client[] = [];
   #marks = 0;
 
-  private constructor(
-    parts: {
-      options: RoundOptions;
-      record: (record: TortureRecord) => void;
-      cluster: TestCluster;
-      clientProcesses: ClientProcesses;
-      databases: Databases;
-      disks: SmallDisks | null;
-      availability: Availability;
-    },
-  ) {
-    const { options, record, cluster, clientProcesses, databases } = parts;
-    const { disks, availability } = parts;
-    this.#options = options;
-    this.#record = record;
-    this.#cluster = cluster;
-    this.#clientProcesses = clientProcesses;
-    this.#databases = databases;
-    this.#availability = availability;
-    const faults = new Map<FaultKind, number>();
-    this.#faults = faults;
-    const onViolation = (text: string) => this.#violate("faults", text);
-    this.#nemesis = new Nemesis({
-      cluster,
-      clientProcesses,
-      databases,
-      disks,
-      availability,
-      random: options.random,
-      onViolation,
-      onStart: (id) => this.#nodeOutput.follow(id),
-      onFault: (kind, text) => {
-        faults.set(kind, (faults.get(kind) ?? 0) + 1);
-        record({ t: "fault", at: performance.now(), kind, text });
-      },
-      onMore: (kind, text) => {
-        record({ t: "fault", at: performance.now(), kind, text });
-      },
-    });
-    this.#nodeOutput = new NodeOutput(cluster, {
-      onViolation: (text) => this.#violate("nodes have no bugs", text),
-      onLine: (node, text) =>
-        record({ t: "line", at: performance.now(), node, text }),
-      isDamaged: (id) => this.#nemesis.damaged.has(id),
-    });
-    for (const id of cluster.ids) this.#nodeOutput.follow(id);
-    this.#memory = new Memory(() =>
-      cluster.running().map((id) => cluster.node(id).pid)
-    );
-  }
-
-  /** Starts all processes. Adds each of them to `options.stack` immediately. */
-  static async start(
-    options: RoundOptions,
-    record: (record: TortureRecord) => void,
-  ): Promise<RunningRound> {
-    const { stack, nodes, settings, seed, round, random } = options;
-    const ids = Array.from({ length: nodes }, (_, at) => `node${at + 1}`);
-    let disks: SmallDisks | null = null;
-    if (options.smallDisks) {
-      const dir = stack.use(await tempDir());
-      disks = stack.use(new SmallDisks(dir.path, { ids, bytes: DISK_BYTES }));
-    }
-    const small = disks;
-    const starting = TestCluster.start({
-      nodes,
-      proxied: true,
-      spares: NEW_NODES_MAX,
-      settings,
-      ...(small === null ? {} : { dataDir: (id) => small.dataDir(id) }),
-    });
-    // Also stop a cluster that is still starting.
-    stack.defer(async () => {
-      const cluster = await starting.catch(() => null);
-      await cluster?.[Symbol.asyncDispose]();
-    });
-    const cluster = await starting;
-    const names = options.databases;
-    const databases = new Databases(cluster, { names, random });
-    await databases.create();
-    const availability = new Availability(nodes, performance.now());
-    const clientProcesses = stack.use(
-      await ClientProcesses.start({
-        cluster,
-        workers: Math.max(WORKERS, names.length),
-        databases: names,
-        name: `r${round}`,
-        seed,
-        onRecord: record,
-        onAcknowledged: (atMs, database) => {
-          if (database === DEFAULT) availability.acknowledged(atMs);
-        },
-      }),
-    );
-    const parts = {
-      options,
-      record,
-      cluster,
-      clientProcesses,
-      databases,
-      disks,
-      availability,
-    };
-    return new RunningRound(parts);
-  }
-
-  /** Runs clients and faults for `loadMs`, then repairs everything. */
-  async load(): Promise<void> {
-    const { deck, isSelected, loadMs, signal } = this.#options;
-    const faults = this.#nemesis.run(deck, isSelected);
-    await Promise.race([faults, sleep(loadMs, signal)]);
-    this.#nemesis.end();
-    await faults;
-    await this.#try("all nodes start again", () => this.#nemesis.heal());
+  constructor(parts: Parts) {
+    this.#parts = parts;
   }
 
   /** Waits until clients and watches are complete, and reads the history of each node. */
   async finish(): Promise<void> {
-    const settled = await this.#try(
+    const { clientProcesses, availability, databases, cluster } = this.#parts;
+    const settled = await this.try(
       "clients are served again",
-      () => this.#clientProcesses.settle(SERVED_MS_MAX),
+      () => clientProcesses.settle(SERVED_MS_MAX),
     );
-    this.#availability.acknowledged(performance.now());
-    const { failure } = this.#clientProcesses;
-    if (failure !== null) this.#violate("clients don't crash", failure);
+    availability.acknowledged(performance.now());
+    const { failure } = clientProcesses;
+    if (failure !== null) this.violate("clients don't crash", failure);
     // No client may write after the last write of the history.
-    if (!settled) await this.#clientProcesses.killAll();
-    const { names } = this.#databases;
+    if (!settled) await clientProcesses.killAll();
+    const { names } = databases;
     const marked = new Set<string>();
     for (const name of names) {
-      const isMarked = await this.#try(
+      const isMarked = await this.try(
         `the last write to ${name} is acknowledged`,
         async () => {
           // This key is written last, so a watch that has delivered it is complete.
@@ -260,67 +228,47 @@ class RunningRound implements AsyncDisposable {
         },
       );
       if (isMarked) marked.add(name);
-      await this.#try(`replicas of ${name} are equal`, async () => {
-        const replicas = await this.#databases.replicas(name);
-        await this.#cluster.agreed(name, replicas);
+      await this.try(`replicas of ${name} are equal`, async () => {
+        const replicas = await databases.replicas(name);
+        await cluster.agreed(name, replicas);
       });
     }
     if (settled && marked.size === names.length) {
-      await this.#try(
+      await this.try(
         "watches are complete",
-        () => this.#clientProcesses.watched(WATCHED_MS_MAX),
+        () => clientProcesses.watched(WATCHED_MS_MAX),
       );
     }
     for (const name of marked) {
-      await this.#try(
+      await this.try(
         `each replica of ${name} reports its history`,
         async () => {
-          for (const id of await this.#databases.replicas(name)) {
+          for (const id of await databases.replicas(name)) {
             await this.#readHistory(name, id);
           }
         },
       );
     }
-    await this.#try("files match", () => this.#databases.filesMatch());
-    const highest = this.#memory.highestMib ?? 0;
-    if (highest > MEMORY_MIB_MAX) {
-      const text = `a node used ${highest} MiB, limit ${MEMORY_MIB_MAX} MiB`;
-      this.#violate("nodes stay within their memory limit", text);
-    }
-  }
-
-  result(checkResult: CheckResult): RoundResult {
-    return {
-      checkResult,
-      faults: this.#faults,
-      longestMs: this.#availability.longestMs,
-      longestUntouchedMs: this.#availability.longestUntouchedMs,
-      highestMib: this.#memory.highestMib,
-      elections: this.#nodeOutput.elections,
-      snapshots: this.#nodeOutput.snapshots,
-      output: this.#cluster.output(),
-    };
+    await this.try("files match", () => databases.filesMatch());
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#nemesis.close();
     for (const client of this.#clients) await client.close();
-    await this.#memory[Symbol.asyncDispose]();
   }
 
   /** Records an error as a violation and returns false, so that the round continues. */
-  async #try(check: string, run: () => Promise<unknown>): Promise<boolean> {
+  async try(check: string, run: () => Promise<unknown>): Promise<boolean> {
     try {
       await run();
       return true;
     } catch (error) {
-      this.#violate(check, (error as Error).message);
+      this.violate(check, (error as Error).message);
       return false;
     }
   }
 
-  #violate(check: string, text: string): void {
-    this.#record({ t: "violation", check, text });
+  violate(check: string, text: string): void {
+    this.#parts.record({ t: "violation", check, text });
   }
 
   async #connect(
@@ -333,11 +281,11 @@ class RunningRound implements AsyncDisposable {
   }
 
   async #mark(database: string, keys: readonly string[]): Promise<void> {
-    const op = `r${this.#options.round}h.0-${++this.#marks}`;
+    const op = `r${this.#parts.round}h.0-${++this.#marks}`;
     const request: Request = { type: "mark", keys, value: op };
-    const kv = await this.#connect(this.#cluster.addresses, database);
+    const kv = await this.#connect(this.#parts.cluster.addresses, database);
     const at = performance.now();
-    this.#record({ t: "call", database, op, at, request });
+    this.#parts.record({ t: "call", database, op, at, request });
     const { revision, results } = await kv.transact({
       then: keys.map((key) => ({ type: "put", key, value: op })),
     });
@@ -346,38 +294,37 @@ class RunningRound implements AsyncDisposable {
     const response = { type: "put", revision, version } as const;
     const outcome = { type: "ok", response } as const;
     const returned = { database, op, at: performance.now(), outcome };
-    this.#record({ t: "return", ...returned });
+    this.#parts.record({ t: "return", ...returned });
   }
 
   /** Records a node's history of all keys that clients wrote, and the final counters. */
   async #readHistory(database: string, id: string): Promise<void> {
-    const kv = await this.#connect([this.#cluster.address(id)], database);
+    const kv = await this.#connect([this.#parts.cluster.address(id)], database);
     const events: Event[] = [];
     const watch = kv.watch({ prefix: ROOT, from: 1 });
-    let isComplete = false;
-    const reading = (async () => {
-      for await (const { key, revision, entry } of watch) {
-        const value = entry === null ? null : entry.text();
-        events.push([revision, key, value, entry?.version ?? 0]);
-        if (key === `${ROOT}${END}`) break;
+    const read = async () => {
+      for await (const change of watch) {
+        events.push(eventOf(change));
+        if (change.key === `${ROOT}${END}`) break;
       }
-      isComplete = true;
-    })();
+    };
     try {
-      const what = `the complete history of ${id}`;
-      const end = eventually(what, () => isComplete, HISTORY_MS_MAX);
-      // If the watch fails, `reading` rejects before the time limit.
-      await Promise.race([end, reading]);
+      const late = () => new Error(`The history of ${id} is incomplete`);
+      await withTimeout(read(), {
+        timeoutMs: HISTORY_MS_MAX,
+        signal: undefined,
+        late,
+      });
     } finally {
       await watch.return();
       for (let at = 0; at < events.length; at += EVENTS_PER_RECORD) {
         const some = events.slice(at, at + EVENTS_PER_RECORD);
-        this.#record({ t: "history", database, node: id, events: some });
+        this.#parts.record({ t: "history", database, node: id, events: some });
       }
     }
     for (const key of COUNTER_KEYS) {
       const entry = await kv.get(key);
-      this.#record({
+      this.#parts.record({
         t: "final",
         database,
         node: id,

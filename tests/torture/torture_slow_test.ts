@@ -34,14 +34,14 @@ needs(
       stack,
       signal: new AbortController().signal,
     });
-    const { violations, counts } = result.checkResult;
+    const { violations, counts } = result;
     const text = violations.map(({ check, text, details }) =>
       [`${check}: ${text}`, ...details].join("\n  ")
     );
     if (violations.length > 0) {
       throw new Error([`seed ${seed}`, ...text, result.output].join("\n"));
     }
-    assert(counts.ok > 0 && result.faults.size > 0, `seed ${seed}`);
+    assert(counts.ok > 0 && result.faults.length > 0, `seed ${seed}`);
   },
 );
 

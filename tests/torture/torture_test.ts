@@ -18,6 +18,28 @@ import {
 
 const NONE: Account = ["", 0];
 
+const put = (
+  revision: number,
+  version = 1,
+) => ({ type: "put", revision, version } as const);
+const got = (value: string, modRevision: number): Response => ({
+  type: "got",
+  value,
+  modRevision,
+});
+/** The version is 0 if the comparison failed. */
+const compared = (revision: number, version: number): Response => ({
+  type: "compared",
+  revision,
+  succeeded: version > 0,
+  version,
+});
+const balances = (revision: number, ...written: Account[]): Response => ({
+  type: "balances",
+  revision,
+  accounts: [...written, ...Array(5 - written.length).fill(NONE)],
+});
+
 /** The records of a small round. Each test modifies them. */
 interface Scenario {
   /**
@@ -42,33 +64,23 @@ const AFTER: Account[] = [["90 w.0-6", 4], ["110 w.0-6", 4]];
 /** One operation of each kind, with correct responses. */
 const OPERATIONS: Scenario["operations"] = [
   ["w.0-1", 0, 1, { type: "put", key: REGISTER, value: "w.0-1" }, {
-    type: "put",
-    revision: 1,
-    version: 1,
+    ...put(1),
     previous: "",
   }],
-  ["w.0-2", 2, 3, { type: "get", key: REGISTER }, {
-    type: "got",
-    value: "w.0-1",
-    modRevision: 1,
-  }],
+  ["w.0-2", 2, 3, { type: "get", key: REGISTER }, got("w.0-1", 1)],
   ["w.0-3", 4, 5, {
     type: "compareAndSet",
     key: REGISTER,
     expected: "w.0-1",
     value: "w.0-3",
-  }, { type: "compared", revision: 2, succeeded: true, version: 2 }],
+  }, compared(2, 2)],
   ["w.0-4", 6, 7, { type: "delete", key: REGISTER }, {
     type: "deleted",
     revision: 3,
     deleted: 1,
     previous: "w.0-3",
   }],
-  ["w.0-5", 8, 9, { type: "balances", bank: "0", list: false }, {
-    type: "balances",
-    revision: 3,
-    accounts: [NONE, NONE, NONE, NONE, NONE],
-  }],
+  ["w.0-5", 8, 9, { type: "balances", bank: "0", list: false }, balances(3)],
   ["w.0-6", 10, 11, {
     type: "transfer",
     bank: "0",
@@ -76,38 +88,30 @@ const OPERATIONS: Scenario["operations"] = [
     modRevisions: [0, 0],
     values: ["90 w.0-6", "110 w.0-6"],
   }, { type: "transferred", revision: 4, succeeded: true, accounts: [] }],
-  ["w.0-7", 12, 13, { type: "balances", bank: "0", list: true }, {
-    type: "balances",
-    revision: 0,
-    accounts: [...AFTER, NONE, NONE, NONE],
-  }],
-  ["w.0-8", 14, 15, { type: "put", key: PUTS, value: "w.0-8" }, {
-    type: "put",
-    revision: 5,
-    version: 1,
-  }],
+  [
+    "w.0-7",
+    12,
+    13,
+    { type: "balances", bank: "0", list: true },
+    balances(0, ...AFTER),
+  ],
+  ["w.0-8", 14, 15, { type: "put", key: PUTS, value: "w.0-8" }, put(5)],
   ["w.0-9", 16, 17, { type: "put", key: PUTS, value: "w.0-9" }, null],
-  ["w.0-10", 18, 19, { type: "get", key: SETS }, {
-    type: "got",
-    value: "",
-    modRevision: 0,
-  }],
+  ["w.0-10", 18, 19, { type: "get", key: SETS }, got("", 0)],
   ["w.0-11", 20, 21, {
     type: "increment",
     key: SETS,
     modRevision: 0,
     value: "w.0-11",
-  }, { type: "compared", revision: 7, succeeded: true, version: 1 }],
-  ["h.0-1", 100, 101, { type: "mark", keys: MARKED, value: "h.0-1" }, {
-    type: "put",
-    revision: 8,
-    version: 1,
-  }],
-  ["h.0-2", 102, 103, { type: "mark", keys: ["t/end"], value: "h.0-2" }, {
-    type: "put",
-    revision: 9,
-    version: 1,
-  }],
+  }, compared(7, 1)],
+  ["h.0-1", 100, 101, { type: "mark", keys: MARKED, value: "h.0-1" }, put(8)],
+  [
+    "h.0-2",
+    102,
+    103,
+    { type: "mark", keys: ["t/end"], value: "h.0-2" },
+    put(9),
+  ],
 ];
 
 /** The history that results from {@linkcode OPERATIONS}. */
@@ -222,11 +226,20 @@ function insert(scenario: Scenario, event: Event): void {
   }
 }
 
+/** Adds an operation after all others of the worker. */
+function add(
+  scenario: Scenario,
+  request: Request,
+  response: Response | string,
+): void {
+  scenario.operations.push(["w.0-12", 30, 31, request, response]);
+}
+
 const GOOD: Record<string, (scenario: Scenario) => void> = {
   "one operation of each kind": () => {},
   "an unknown write that never took effect": (scenario) => {
     remove(scenario, ([revision]) => revision === 6);
-    scenario.finals[0] = ["t/c/puts", "w.0-8", 1];
+    scenario.finals[0] = [PUTS, "w.0-8", 1];
   },
   "an unknown transfer that took effect": (scenario) => {
     setResponse(scenario, "w.0-6", null);
@@ -235,27 +248,23 @@ const GOOD: Record<string, (scenario: Scenario) => void> = {
     setResponse(scenario, "w.0-4", null);
   },
   "a failed write without effect": (scenario) => {
-    const request = { type: "put", key: "t/r/0/1", value: "w.0-12" } as const;
-    scenario.operations.push(["w.0-12", 30, 31, request, "NO_LEADER"]);
+    add(
+      scenario,
+      { type: "put", key: "t/r/0/1", value: "w.0-12" },
+      "NO_LEADER",
+    );
   },
   "an incomplete watch of a killed process": (scenario) => {
     scenario.watches[0]!.events.length = 3;
     scenario.killed = ["w"];
   },
   "a failed comparison": (scenario) => {
-    const request = {
+    add(scenario, {
       type: "compareAndSet",
-      key: "t/r/0/0",
+      key: REGISTER,
       expected: "w.0-1",
       value: "w.0-12",
-    } as const;
-    const response = {
-      type: "compared",
-      revision: 7,
-      succeeded: false,
-      version: 0,
-    };
-    scenario.operations.push(["w.0-12", 30, 31, request, response as Response]);
+    }, compared(7, 0));
   },
 };
 
@@ -281,29 +290,23 @@ const BAD: Record<string, [(scenario: Scenario) => void, string[]]> = {
     [ONCE, END],
   ],
   "a write that was applied twice": [(scenario) => {
-    insert(scenario, [7, "t/c/puts", "w.0-9", 3]);
-    scenario.finals[0] = ["t/c/puts", "w.0-9", 3];
+    insert(scenario, [7, PUTS, "w.0-9", 3]);
+    scenario.finals[0] = [PUTS, "w.0-9", 3];
   }, [ONCE, END]],
   "an effect of a failed write": [
     (scenario) => setResponse(scenario, "w.0-11", "NO_LEADER"),
     [ONCE, END],
   ],
   "an effect of a failed comparison": [(scenario) => {
-    setResponse(scenario, "w.0-11", {
-      type: "compared",
-      revision: 7,
-      succeeded: false,
-      version: 0,
-    });
+    setResponse(scenario, "w.0-11", compared(7, 0));
   }, [ONCE, END]],
   "a change without a request": [
     (scenario) => insert(scenario, [7, "t/r/0/2", "w.9-9", 1]),
     [ONCE],
   ],
   "a delete without a request": [(scenario) => {
-    const request = { type: "delete", key: "t/r/0/0" } as const;
     setResponse(scenario, "w.0-4", "NO_LEADER");
-    scenario.operations.push(["w.0-12", 30, 31, request, "NO_LEADER"]);
+    add(scenario, { type: "delete", key: REGISTER }, "NO_LEADER");
   }, [ONCE]],
   "an acknowledged delete without an effect": [
     (scenario) => remove(scenario, ([revision]) => revision === 3),
@@ -317,51 +320,28 @@ const BAD: Record<string, [(scenario: Scenario) => void, string[]]> = {
     insert(scenario, [5, "t/b/0/1", "110 w.0-6", 1]);
   }, [ONCE]],
   "a response with a wrong version": [(scenario) => {
-    setResponse(scenario, "w.0-8", { type: "put", revision: 5, version: 2 });
+    setResponse(scenario, "w.0-8", put(5, 2));
   }, [ONCE]],
   "a stale read of a register": [(scenario) => {
-    const request = { type: "get", key: "t/r/0/0" } as const;
-    const response = { type: "got", value: "w.0-3", modRevision: 2 } as const;
-    scenario.operations.push(["w.0-12", 30, 31, request, response]);
+    add(scenario, { type: "get", key: REGISTER }, got("w.0-3", 2));
   }, ["each key is linearizable"]],
   "a put that returns a wrong previous value": [(scenario) => {
-    setResponse(scenario, "w.0-1", {
-      type: "put",
-      revision: 1,
-      version: 1,
-      previous: "w.0-3",
-    });
+    setResponse(scenario, "w.0-1", { ...put(1), previous: "w.0-3" });
   }, ["each key is linearizable"]],
   "a stale read of a counter": [(scenario) => {
-    const request = { type: "get", key: "t/c/puts" } as const;
-    const response = { type: "got", value: "", modRevision: 0 } as const;
-    scenario.operations.push(["w.0-12", 30, 31, request, response]);
+    add(scenario, { type: "get", key: PUTS }, got("", 0));
   }, ["reads are current"]],
   "a read of a value that never existed": [(scenario) => {
-    const request = { type: "get", key: "t/c/puts" } as const;
-    const response = { type: "got", value: "w.9-9", modRevision: 6 } as const;
-    scenario.operations.push(["w.0-12", 30, 31, request, response]);
+    add(scenario, { type: "get", key: PUTS }, got("w.9-9", 6));
   }, ["reads are current"]],
   "a read between the two writes of a transfer": [(scenario) => {
-    setResponse(scenario, "w.0-7", {
-      type: "balances",
-      revision: 4,
-      accounts: [["90 w.0-6", 4], NONE, NONE, NONE, NONE],
-    });
+    setResponse(scenario, "w.0-7", balances(4, ["90 w.0-6", 4]));
   }, ["the sum of a bank is constant", SERIAL]],
   "a stale read of a bank": [(scenario) => {
-    setResponse(scenario, "w.0-7", {
-      type: "balances",
-      revision: 0,
-      accounts: [NONE, NONE, NONE, NONE, NONE],
-    });
+    setResponse(scenario, "w.0-7", balances(0));
   }, [SERIAL]],
   "a read of a bank with an old revision": [(scenario) => {
-    setResponse(scenario, "w.0-7", {
-      type: "balances",
-      revision: 3,
-      accounts: [["90 w.0-6", 4], ["110 w.0-6", 4], NONE, NONE, NONE],
-    });
+    setResponse(scenario, "w.0-7", balances(3, ...AFTER));
   }, ["revisions follow real time", SERIAL]],
   "a transfer that compares a wrong revision": [(scenario) => {
     const [, , , request] = scenario.operations[5]!;
@@ -398,7 +378,7 @@ const BAD: Record<string, [(scenario: Scenario) => void, string[]]> = {
   }, [WATCHES]],
   "nodes with different histories": [(scenario) => {
     scenario.otherEvents = scenario.events.map((event) =>
-      event[0] === 5 ? [5, "t/c/puts", "w.0-7", 1] : event
+      event[0] === 5 ? [5, PUTS, "w.0-7", 1] : event
     );
   }, [HISTORY]],
   "a node with an incomplete history": [
@@ -416,12 +396,15 @@ const BAD: Record<string, [(scenario: Scenario) => void, string[]]> = {
     [ONCE, END],
   ],
   "a node with a different final value": [
-    (scenario) => scenario.finals[0] = ["t/c/puts", "w.0-8", 1],
+    (scenario) => scenario.finals[0] = [PUTS, "w.0-8", 1],
     [END],
   ],
   "an error that no fault can cause": [(scenario) => {
-    const request = { type: "put", key: "t/r/0/1", value: "w.0-12" } as const;
-    scenario.operations.push(["w.0-12", 30, 31, request, "REVISION_FUTURE"]);
+    add(
+      scenario,
+      { type: "put", key: "t/r/0/1", value: "w.0-12" },
+      "REVISION_FUTURE",
+    );
   }, ["errors are explained by faults"]],
 };
 
@@ -451,7 +434,7 @@ function roundOf(databases: readonly string[]): TortureRecord {
 
 Deno.test("torture: checks each database by itself", () => {
   const stale = validScenario();
-  stale.finals[0] = ["t/c/puts", "w.0-8", 1];
+  stale.finals[0] = [PUTS, "w.0-8", 1];
   const { violations, counts } = checkRecords([
     roundOf(["default", "orders", "events"]),
     ...recordsOf(validScenario()),

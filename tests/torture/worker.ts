@@ -27,6 +27,7 @@ import {
   COUNTER_KEYS,
   END,
   type Event,
+  eventOf,
   type Outcome,
   REGISTERS,
   type Request,
@@ -34,27 +35,26 @@ import {
   type WorkerRecord,
 } from "./record.ts";
 import { setTimeout as delay } from "node:timers/promises";
+import { linesOf } from "../harness/lines.ts";
+
+/** The first argument, as JSON. */
+export interface Plan {
+  /** Unique in a run. */
+  readonly name: string;
+  readonly seed: number;
+  readonly keyspace: string;
+  /** The endpoints of each client. The client library mostly chooses the leader among them. */
+  readonly clients: readonly (readonly string[])[];
+  /** The maximum pause between two operations of a client. */
+  readonly pauseMsMax: number;
+  /** The prefix that each client watches, or null. */
+  readonly watches: readonly (string | null)[];
+}
 
 /** A line of standard input. */
 export type Order =
   | { readonly type: "ping" }
-  | {
-    readonly type: "start";
-    readonly name: string;
-    readonly seed: number;
-    readonly endpoints: readonly string[];
-    readonly keyspace: string;
-    /** The number of clients that use any node. The client library mostly chooses the leader. */
-    readonly free: number;
-    /** The node of each other client, so that all nodes get requests. */
-    readonly bound: readonly string[];
-    /** The maximum pause between two operations of a client. */
-    readonly pauseMsMax: number;
-    /** The prefix that each client watches, or null. */
-    readonly watches: readonly (string | null)[];
-    readonly epoch: number;
-  }
-  /** Switch to new registers and banks. */
+  /** Switch to new registers and banks. The clients start with the first such order. */
   | { readonly type: "epoch"; readonly epoch: number }
   /** Finish after one more acknowledged write of each client. */
   | { readonly type: "settle" };
@@ -63,9 +63,9 @@ export type Order =
 export type Line =
   | WorkerRecord
   | { readonly t: "pong"; readonly at: number }
-  | { readonly t: "settled"; readonly client: string }
+  | { readonly t: "settled" }
   /** A watch has delivered the last write. */
-  | { readonly t: "watched"; readonly watch: string };
+  | { readonly t: "watched" };
 
 const REGISTER_KEYS = 3;
 /** The percentage of reads among the register operations of clients that use any node. */
@@ -133,7 +133,7 @@ class Sequence {
     }
     // After all faults have ended, every client must be served again.
     while (await this.#put(COUNTER_KEYS[0]) === null) await delay(20);
-    write({ t: "settled", client: this.#name });
+    write({ t: "settled" });
   }
 
   async #step(): Promise<void> {
@@ -293,32 +293,39 @@ async function compareAndPut(
   return { type: "compared", revision, succeeded, version };
 }
 
-function accountsOf(entries: readonly (Entry | null)[]): Account[] {
-  return entries.map((entry) => [textOf(entry), entry?.modRevision ?? 0]);
+function keysOf(bank: string): string[] {
+  return Array.from({ length: ACCOUNTS }, (_, at) => accountKey(bank, at));
+}
+
+function accountOf(entry: Entry | null): Account {
+  return [textOf(entry), entry?.modRevision ?? 0];
+}
+
+/** The accounts that the gets of a transaction have read. */
+function accountsOf(
+  { results }: Awaited<ReturnType<Keyspace["transact"]>>,
+): Account[] {
+  return results.flatMap((one) =>
+    one.type === "get" ? [accountOf(one.entry)] : []
+  );
 }
 
 async function readBalances(
   kv: Keyspace,
   { bank, list }: Extract<Request, { type: "balances" }>,
 ): Promise<Response> {
-  const keys = Array.from(
-    { length: ACCOUNTS },
-    (_, account) => accountKey(bank, account),
-  );
   if (list) {
-    const found = new Map<string, Entry>();
-    const prefix = `${BANKS}${bank}/`;
-    for await (const entry of kv.list({ prefix })) found.set(entry.key, entry);
-    const accounts = accountsOf(keys.map((key) => found.get(key) ?? null));
+    const all = await Array.fromAsync(kv.list({ prefix: `${BANKS}${bank}/` }));
+    const accounts = keysOf(bank).map((key) =>
+      accountOf(all.find((one) => one.key === key) ?? null)
+    );
     return { type: "balances", revision: 0, accounts };
   }
-  const { revision, results } = await kv.transact({
-    then: keys.map((key) => ({ type: "get", key })),
+  const read = await kv.transact({
+    then: keysOf(bank).map((key) => ({ type: "get", key })),
   });
-  const accounts = accountsOf(
-    results.map((result) => result.type === "get" ? result.entry : null),
-  );
-  return { type: "balances", revision, accounts };
+  const { revision } = read;
+  return { type: "balances", revision, accounts: accountsOf(read) };
 }
 
 /** Compares revisions, and with `compareMore` also versions, which must give the same result. */
@@ -329,8 +336,7 @@ async function transfer(
 ): Promise<Response> {
   const { bank, accounts, modRevisions, values } = request;
   const keys = accounts.map((account) => accountKey(bank, account));
-  const all = Array.from({ length: ACCOUNTS }, (_, at) => accountKey(bank, at));
-  const { revision, succeeded, results } = await kv.transact({
+  const result = await kv.transact({
     compares: keys.flatMap((key, at) => {
       const modRevision = modRevisions[at]!;
       if (!compareMore) return [{ key, modRevision }];
@@ -343,16 +349,14 @@ async function transfer(
       ];
     }),
     then: keys.map((key, at) => ({ type: "put", key, value: values[at]! })),
-    else: all.map((key) => ({ type: "get", key })),
+    else: keysOf(bank).map((key) => ({ type: "get", key })),
   });
-  const found = results.map((result) =>
-    result.type === "get" ? result.entry : null
-  );
+  const { revision, succeeded } = result;
   return {
     type: "transferred",
     revision,
     succeeded,
-    accounts: succeeded ? [] : accountsOf(found),
+    accounts: accountsOf(result),
   };
 }
 
@@ -370,13 +374,12 @@ async function follow(
   const timer = setInterval(flush, FLUSH_MS);
   try {
     write({ t: "watch", watch, prefix, from: await changes.started() });
-    for await (const { key, revision, entry } of changes) {
-      const value = entry === null ? null : entry.text();
-      events.push([revision, key, value, entry?.version ?? 0]);
-      if (key === `${prefix}${END}`) break;
+    for await (const change of changes) {
+      events.push(eventOf(change));
+      if (change.key === `${prefix}${END}`) break;
     }
     flush();
-    write({ t: "watched", watch });
+    write({ t: "watched" });
   } catch (error) {
     flush();
     write({ t: "watchEnded", watch, error: String(error) });
@@ -385,62 +388,31 @@ async function follow(
   }
 }
 
-async function start(
-  order: Extract<Order, { type: "start" }>,
-): Promise<void> {
-  const { name, seed, endpoints, keyspace, free, bound } = order;
-  const { pauseMsMax, watches } = order;
-  const random = new Random(seed, name);
-  state.epoch = order.epoch;
-  const ways = [
-    ...Array.from({ length: free }, () => random.sample(endpoints, Infinity)),
-    ...bound.map((endpoint) => [endpoint]),
-  ];
-  await Promise.all(ways.map(async (way, at) => {
+async function start(plan: Plan): Promise<void> {
+  const { seed, keyspace } = plan;
+  const random = new Random(seed, plan.name);
+  await Promise.all(plan.clients.map(async (endpoints, at) => {
     const timeoutMs = random.between(TIMEOUT_MS_MIN, TIMEOUT_MS_MAX);
-    const kv = await connectEventually(way, { keyspace, timeoutMs });
-    const prefix = watches[at] ?? null;
-    const watch = `${name}.${at}/watch`;
-    const reads = way.length > 1 ? READS : READS_BOUND;
-    const sequence = new Sequence(kv, { name: `${name}.${at}`, seed, reads });
+    const shuffled = random.sample(endpoints, Infinity);
+    const kv = await connectEventually(shuffled, { keyspace, timeoutMs });
+    const prefix = plan.watches[at] ?? null;
+    const name = `${plan.name}.${at}`;
+    const reads = endpoints.length > 1 ? READS : READS_BOUND;
     await Promise.all([
-      prefix === null ? null : follow(kv, { watch, prefix }),
-      sequence.run(pauseMsMax),
+      prefix === null ? null : follow(kv, { watch: `${name}/watch`, prefix }),
+      new Sequence(kv, { name, seed, reads }).run(plan.pauseMsMax),
     ]);
   }));
 }
 
-function execute(order: Order): void {
-  switch (order.type) {
-    case "ping":
-      write({ t: "pong", at: performance.now() });
-      break;
-    case "start":
-      void start(order);
-      break;
-    case "epoch":
-      state.epoch = order.epoch;
-      break;
-    case "settle":
-      state.settling = true;
-      break;
-    default:
-      unreachable(order);
+let running: Promise<void> | undefined;
+for await (const line of linesOf(Deno.stdin.readable)) {
+  const order: Order = JSON.parse(line);
+  if (order.type === "ping") write({ t: "pong", at: performance.now() });
+  else if (order.type === "settle") state.settling = true;
+  else {
+    state.epoch = order.epoch;
+    running ??= start(JSON.parse(Deno.args[0]!));
   }
 }
-
-/** Executes orders until standard input is closed. */
-async function main(): Promise<void> {
-  let rest = "";
-  const input = Deno.stdin.readable.pipeThrough(new TextDecoderStream());
-  for await (const text of input) {
-    const lines = `${rest}${text}`.split("\n");
-    rest = lines.pop() ?? "";
-    for (const line of lines) execute(JSON.parse(line) as Order);
-  }
-}
-
-if (import.meta.main) {
-  await main();
-  Deno.exit();
-}
+Deno.exit();
