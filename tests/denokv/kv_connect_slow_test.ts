@@ -29,7 +29,7 @@ import {
   TOKEN as token,
 } from "./process.ts";
 import { clusterSteps, type Steps } from "../harness/steps.ts";
-import { Wire } from "./wire.ts";
+import { setting, Wire } from "./wire.ts";
 import { hex } from "../harness/bytes.ts";
 
 /** Omits what only Deno's own client supports: sums of numbers and versionstamped keys. */
@@ -76,7 +76,7 @@ async function post(
   url: string,
   { bearer, body, headers = {} }: {
     bearer: string;
-    body?: string | Uint8Array<ArrayBuffer>;
+    body?: string | Uint8Array<ArrayBuffer> | null;
     headers?: Record<string, string>;
   },
 ): Promise<{ status: number; text: string; type: string | null }> {
@@ -103,10 +103,7 @@ async function metadata(
   bearer: string = token,
 ): Promise<Metadata> {
   const body = versions && JSON.stringify({ supportedVersions: versions });
-  const { status, text, type } = await post(url, {
-    bearer,
-    ...(body === null ? {} : { body }),
-  });
+  const { status, text, type } = await post(url, { bearer, body });
   assertEquals([status, type], [200, "application/json"]);
   return JSON.parse(text);
 }
@@ -364,26 +361,17 @@ async function underLoad(
   const [added, checked] = await Promise.all([add(), check()]);
   assertEquals([added.errors, checked.errors], [0, 0]);
   assertEquals(new Set(checked.written).size, checked.acknowledged);
-  for (
-    const [kind, min, max] of [
-      [
-        "add",
-        added.acknowledged,
-        sumUrls ? added.acknowledged : balancer.writes,
-      ],
-      [
-        "check",
-        checked.acknowledged,
-        checkUrls ? checked.acknowledged : checked.attempted,
-      ],
-    ] as const
-  ) {
+  const assertCount = async (kind: string, min: number, max: number) => {
     const count = Number(await perform(url, [["get", [kind]]]));
     assert(
       min <= count && count <= max,
       `${kind}: ${min} <= ${count} <= ${max}`,
     );
-  }
+  };
+  const addsMax = sumUrls ? added.acknowledged : balancer.writes;
+  const checksMax = checkUrls ? checked.acknowledged : checked.attempted;
+  await assertCount("add", added.acknowledged, addsMax);
+  await assertCount("check", checked.acknowledged, checksMax);
 }
 
 function urlsOf(cluster: TestCluster, ids: readonly string[]): string[] {
@@ -412,19 +400,13 @@ async function testSums(cluster: TestCluster): Promise<void> {
   const write = (mutation: Record<string, unknown>) =>
     wire.call("atomic_write", { mutations: [{ key, ...mutation }] });
   const value = () => perform(url, [["get", ["s"]]]);
-  const sum = (
-    operand: unknown,
-    { min, max, clamp = false }: {
-      min?: unknown;
-      max?: unknown;
-      clamp?: boolean;
-    },
-  ) =>
+  type Limits = { min?: unknown; max?: unknown; clamp?: boolean };
+  const sum = (operand: unknown, { min, max, clamp = false }: Limits) =>
     write({
       value: { data: serialize(operand), encoding: 1 },
       mutationType: 3,
-      ...(min === undefined ? {} : { sumMin: serialize(min) }),
-      ...(max === undefined ? {} : { sumMax: serialize(max) }),
+      ...min !== undefined && { sumMin: serialize(min) },
+      ...max !== undefined && { sumMax: serialize(max) },
       sumClamp: clamp,
     });
   await perform(url, [["set", ["s"], 5]]);
@@ -438,10 +420,7 @@ async function testSums(cluster: TestCluster): Promise<void> {
     [[1n, {}], 409, -0.5],
   ];
   for (const [args, status, expected] of cases) {
-    const text = JSON.stringify(
-      args,
-      (_, one) => typeof one === "bigint" ? `${one}n` : one,
-    );
+    const text = Deno.inspect(args);
     const response = await sum(...args);
     assertEquals([response.status, await value()], [status, expected], text);
     if (status === 409) {
@@ -555,11 +534,7 @@ async function stuckWrite(
   const wire = await Wire.open(cluster.httpUrl(leader), token);
   for (const id of cluster.ids) if (id !== leader) cluster.freeze(id);
   const { lastIndex } = await cluster.status(leader);
-  const mutation = {
-    key: Buffer.from("\x02stuck\0"),
-    value: { data: Buffer.from(leader), encoding: 3 },
-    mutationType: 1,
-  };
+  const mutation = setting("stuck", Buffer.from(leader));
   const response = wire.call("atomic_write", { mutations: [mutation] });
   await eventually(
     "the write in the log",
@@ -674,11 +649,8 @@ clusterTest("kv connect: the configuration can raise the limits", {
   const key = (at: number) => Buffer.from(`\x02${at}\0`);
   const many = <T>(count: number, one: (at: number) => T) =>
     Array.from({ length: count }, (_, at) => one(at));
-  const set = (at: number, bytes: number) => ({
-    key: key(at),
-    value: { data: Buffer.alloc(bytes, 7), encoding: 3 },
-    mutationType: 1,
-  });
+  const set = (at: number, bytes: number) =>
+    setting(`${at}`, Buffer.alloc(bytes, 7));
   const writes = (...mutations: unknown[]) =>
     wire.call("atomic_write", { mutations });
   const checks = (count: number) =>

@@ -56,12 +56,12 @@ async function main(): Promise<number> {
     console.log(`dkv's openKv: ${ours.trim()}`);
     return 0;
   }
-  const times = { seconds, every };
+  if (only === "" || only === "set") await rates(cluster, seconds / 3);
   let isGood = true;
-  if (only === "" || only === "set") await rates(cluster, times.seconds / 3);
-  if (only === "" || only === "add") isGood = await sums(cluster, times);
-  if (only === "" || only === "check") {
-    isGood = await checks(cluster, times) && isGood;
+  for (const kind of ["add", "check"] as const) {
+    if (only !== "" && only !== kind) continue;
+    isGood = await increments(cluster, { kind, urls, seconds, every }) &&
+      isGood;
   }
   return isGood ? 0 : 1;
 }
@@ -77,62 +77,19 @@ async function rates(cluster: TestCluster, seconds: number): Promise<void> {
   }
 }
 
-interface Times {
-  readonly seconds: number;
-  readonly every: number;
-}
-
-/** Runs sums without a check. True if the value is between the acknowledged and the sent ones. */
-async function sums(cluster: TestCluster, times: Times): Promise<boolean> {
-  const urls = cluster.ids.map((id) => cluster.httpUrl(id));
-  await using balancer = new Balancer(urls);
-  const { total, value, kills } = await increments(cluster, {
-    kind: "add",
-    urls: [balancer.url],
-    ...times,
-  });
-  const sent = balancer.writes;
-  const isGood = total.acknowledged <= value && value <= sent;
-  console.log(
-    `sums: ${total.acknowledged} acknowledged <= ${value} in the store <= ${sent} sent by clients ` +
-      `(${total.attempted} by programs); ${rest(total, kills)}: ` +
-      (isGood ? "ok" : "FAILED"),
-  );
-  return isGood;
-}
-
-/** Runs writes with a check, without the balancer. True if each was applied once. */
-async function checks(cluster: TestCluster, times: Times): Promise<boolean> {
-  const urls = cluster.ids.map((id) => cluster.httpUrl(id));
-  const { total, value, kills } = await increments(cluster, {
-    kind: "check",
-    urls,
-    ...times,
-  });
-  const repeated = total.written.length - new Set(total.written).size;
-  const isGood = repeated === 0 && total.acknowledged <= value &&
-    value <= total.attempted;
-  console.log(
-    `checked writes: ${total.acknowledged} acknowledged <= ${value} in the store <= ` +
-      `${total.attempted} sent by programs, ${repeated} checks passed twice; ` +
-      `${rest(total, kills)}: ${isGood ? "ok" : "FAILED"}`,
-  );
-  return isGood;
-}
-
-function rest({ errors, longestMs }: Increments, kills: number): string {
-  return `${kills} leaders killed, ${errors} errors, longest wait ${longestMs} ms`;
-}
-
-/** Lets clients increment a key while leaders are killed. */
+/** Lets clients increment a key while leaders are killed. True if no increment is lost or invented. */
 async function increments(
   cluster: TestCluster,
-  { kind, urls, seconds, every }: Times & {
+  { kind, urls, seconds, every }: {
     kind: "add" | "check";
     urls: readonly string[];
+    seconds: number;
+    every: number;
   },
-): Promise<{ total: Increments; value: number; kills: number }> {
-  const args = [kind, String(CLIENTS), kind, ...urls];
+): Promise<boolean> {
+  await using balancer = new Balancer(urls);
+  const targets = kind === "add" ? [balancer.url] : urls;
+  const args = [kind, String(CLIENTS), kind, ...targets];
   const load = start("load.js", { args });
   let kills = 0;
   const end = performance.now() + seconds * 1000;
@@ -149,7 +106,16 @@ async function increments(
   const steps = JSON.stringify([["get", [kind]]]);
   const url = cluster.httpUrl(await cluster.leader());
   const value = Number(await run("writer.js", { args: [url, steps] }));
-  return { total, value, kills };
+  const { acknowledged, attempted, written, errors, longestMs } = total;
+  const sent = kind === "add" ? balancer.writes : attempted;
+  const repeated = written.length - new Set(written).size;
+  const isGood = repeated === 0 && acknowledged <= value && value <= sent;
+  console.log(
+    `${kind}: ${acknowledged} acknowledged <= ${value} in the store <= ${sent} sent (${attempted} by programs), ` +
+      `${repeated} checks passed twice; ${kills} leaders killed, ${errors} errors, ` +
+      `longest wait ${longestMs} ms: ${isGood ? "ok" : "FAILED"}`,
+  );
+  return isGood;
 }
 
 Deno.exit(await main());

@@ -13,7 +13,7 @@ import {
   type TestCluster,
 } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
-import { outcomeOf } from "../harness/outcome.ts";
+import { outputOf } from "../harness/outcome.ts";
 import { open } from "../client/helpers.ts";
 import { run } from "./process.ts";
 
@@ -65,13 +65,7 @@ clusterTest(
   { nodes: 1, kvConnect },
   async (cluster) => {
     const path = cluster.path("app.db");
-    const written = await outcomeOf([
-      "eval",
-      "--unstable-kv",
-      WRITE_FILE,
-      path,
-    ]);
-    assert(written.success, written.stderr);
+    const written = await outputOf(["eval", "--unstable-kv", WRITE_FILE, path]);
     const files = () =>
       ["", "-wal"].map((end) => Deno.readFileSync(path + end));
     const before = files();
@@ -81,7 +75,7 @@ clusterTest(
     assertEquals(files(), before);
 
     await using kv = await openKv(cluster.addresses, { timeoutMs: 60_000 });
-    const versionstamp = written.stdout.trim();
+    const versionstamp = written.trim();
     const entries = await Array.fromAsync(kv.list({ prefix: [] }));
     assertEquals(entries.map(({ key }) => key[0]), ["code", "count", "kept"]);
     const value = { bytes: Uint8Array.of(1) };

@@ -5,7 +5,7 @@ import { Buffer } from "node:buffer";
 import { parseConfig } from "../../base/config.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
-import { Wire } from "./wire.ts";
+import { setting, Wire } from "./wire.ts";
 import type { DatabaseRouter } from "../../service/database_router.ts";
 import { startSingle } from "../service/single.ts";
 
@@ -17,13 +17,7 @@ const CONFIG = parseConfig(
   }),
   "test",
 );
-const WRITE = {
-  mutations: [{
-    key: Buffer.of(2, 65, 0),
-    value: { data: Buffer.of(1), encoding: 3 },
-    mutationType: 1,
-  }],
-};
+const WRITE = { mutations: [setting("A", Buffer.of(1))] };
 
 /** A node whose writes get the given revision. */
 async function start(revision: number, proxyTo: () => string | null) {

@@ -6,7 +6,7 @@ import { clusterTest } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { memoryOf } from "../harness/memory.ts";
 import { openSocket } from "../harness/raw_http2.ts";
-import { Wire } from "./wire.ts";
+import { setting, Wire } from "./wire.ts";
 
 const MIB = 1024 * 1024;
 const VALUES = 400;
@@ -26,11 +26,11 @@ clusterTest("kv connect: unread responses don't fill the memory of a node", {
   const url = cluster.httpUrl("node1");
   const wire = await Wire.open(url, "development");
   for (let at = 0; at < VALUES; at += 10) {
-    const mutations = Array.from({ length: 10 }, (_, i) => ({
-      key: Buffer.from(`\x02${at + i}\0`),
-      value: { data: Buffer.alloc(VALUE_BYTES, 1), encoding: 3 },
-      mutationType: 1,
-    }));
+    const value = Buffer.alloc(VALUE_BYTES, 1);
+    const mutations = Array.from(
+      { length: 10 },
+      (_, i) => setting(`${at + i}`, value),
+    );
     const { status } = await wire.call("atomic_write", { mutations });
     assertEquals(status, 200);
   }

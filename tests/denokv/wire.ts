@@ -5,6 +5,7 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
 import type { Root } from "protobufjs";
 
 const MESSAGES = {
@@ -19,6 +20,12 @@ export interface WireResponse {
   readonly text: string;
   /** The message, if the status is 200. Enums are names, bytes base64. */
   readonly message: Readonly<Record<string, unknown>>;
+}
+
+/** The mutation that sets the key `[name]` to bytes. */
+export function setting(name: string, data: Uint8Array) {
+  const key = Buffer.from(`\x02${name}\0`);
+  return { key, value: { data, encoding: 3 }, mutationType: 1 };
 }
 
 /** A database on one node, or behind a balancer. */

@@ -1,15 +1,9 @@
 /** etcd's `Auth` service on real nodes: users and roles, restarts, snapshots, and errors. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import {
-  clusterTest,
-  eventually,
-  ONE_NODE,
-  TestCluster,
-} from "../harness/cluster.ts";
+import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
 import { EtcdClient } from "./client.ts";
-import { programTest } from "../harness/programs.ts";
-import { startEtcd } from "./real_etcd.ts";
+import { comparisonTest } from "./real_etcd.ts";
 import { bytes } from "../harness/load.ts";
 
 const PASSWORD = "correct horse battery staple";
@@ -146,14 +140,11 @@ async function assertInNoFile(dir: string, text: string): Promise<void> {
   assert(read.some((content) => content.includes("$scrypt$")), dir);
 }
 
-programTest(
-  ["etcd"],
+comparisonTest(
   "etcd/auth: AuthEnable needs the user root with the role root, as in etcd",
-  async () => {
-    await using etcd = await startEtcd();
-    await using dkv = await TestCluster.start(ONE_NODE);
-    using left = await EtcdClient.open(etcd.address);
-    using right = await EtcdClient.open(dkv.address("node1"));
+  async (addresses) => {
+    using left = await EtcdClient.open(addresses[0]);
+    using right = await EtcdClient.open(addresses[1]);
     const both = async (name: string, request: object) => {
       const [l, r] = await Promise.all(
         [left, right].map(async (client) => {

@@ -6,7 +6,7 @@
  */
 
 import type { Exchange } from "./play.ts";
-import type { Request } from "./steps.ts";
+import type { Message } from "./client.ts";
 
 /** A difference between two servers. */
 export interface Difference {
@@ -155,20 +155,14 @@ function compared(
   right: Exchange,
   ids: readonly [HeaderIds, HeaderIds],
 ): string[] {
-  const problems: string[] = [];
   if (left.call === "problems") {
-    const sides = [["left", left], ["right", right]] as const;
-    for (const [side, exchange] of sides) {
-      for (const problem of exchange.outcome as string[]) {
-        problems.push(`${side}: ${problem}`);
-      }
-    }
-    return problems;
+    return Object.entries({ left, right }).flatMap(([side, { outcome }]) =>
+      (outcome as string[]).map((problem) => `${side}: ${problem}`)
+    );
   }
-  const [l, r] = [
-    masked(left, ids[0], problems),
-    masked(right, ids[1], problems),
-  ];
+  const problems: string[] = [];
+  const l = masked(left, ids[0], problems);
+  const r = masked(right, ids[1], problems);
   if (left.call === "Lease.LeaseTimeToLive") {
     alignTtl([l, r], Math.max(left.elapsedMs ?? 0, right.elapsedMs ?? 0));
   }
@@ -177,10 +171,11 @@ function compared(
 
 /** The outcome without known differences. */
 function masked(
-  { call, request, outcome }: Exchange,
+  exchange: Exchange,
   ids: HeaderIds,
   problems: string[],
 ): unknown {
+  const { call, request, outcome } = exchange;
   if (call === "events") return outcome;
   if (call === "Maintenance.MoveLeader") {
     return JSON.stringify(outcome).replace(
@@ -188,34 +183,16 @@ function masked(
       "bad leader transferee",
     );
   }
-  return maskedOutcome(outcome, { call, request, ids, problems });
-}
-
-function maskedOutcome(
-  outcome: unknown,
-  context: {
-    call: string;
-    request: Request;
-    ids: HeaderIds;
-    problems: string[];
-  },
-): unknown {
-  if (!isObject(outcome)) return outcome;
+  if (!isObject(outcome) || "error" in outcome) return outcome;
   if (!("response" in outcome)) {
-    // An error is compared as it is. The creation of a watch may have two outcomes.
-    return "error" in outcome ? outcome : Object.fromEntries(
-      Object.entries(outcome).map((
-        [name, inner],
-      ) => [name, maskedOutcome(inner, context)]),
+    // The creation of a watch may have two outcomes.
+    return Object.values(outcome).map((outcome) =>
+      masked({ ...exchange, outcome }, ids, problems)
     );
   }
   const response = { ...outcome["response"] as Record<string, unknown> };
-  const { call, request, ids, problems } = context;
   for (const name of UNCOMPARED[call] ?? []) delete response[name];
-  const header = response["header"] as
-    | Record<string, unknown>
-    | null
-    | undefined;
+  const header = response["header"] as Message | null | undefined;
   if (header === null) {
     problems.push("no header");
   } else if (header !== undefined) {

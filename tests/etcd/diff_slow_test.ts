@@ -11,7 +11,6 @@ import {
   assertLessOrEqual,
   assertStringIncludes,
 } from "@std/assert";
-import { ONE_NODE, TestCluster } from "../harness/cluster.ts";
 import { EtcdClient } from "./client.ts";
 import { differences, HeaderIds } from "./compare.ts";
 import { compareServers, describe } from "./diff.ts";
@@ -19,7 +18,7 @@ import { generate } from "./generate.ts";
 import { Pair } from "./pair.ts";
 import { type Exchange, Player } from "./play.ts";
 import { programTest } from "../harness/programs.ts";
-import { startEtcd } from "./real_etcd.ts";
+import { comparisonTest, startEtcd } from "./real_etcd.ts";
 
 /** A run that is short enough for a test. */
 const SLICE = {
@@ -33,25 +32,15 @@ const SLICE = {
 const SMALL = 5;
 const SEED = 20_261_123;
 
-programTest(
-  ["etcd"],
-  "etcd/diff: dkv responds like etcd",
-  async () => {
-    await using etcd = await startEtcd();
-    await using cluster = await TestCluster.start(ONE_NODE);
-    using pair = await Pair.open(etcd.address, cluster.address("node1"));
-    const { found, sequences } = await compareServers(pair, {
-      ...SLICE,
-      seed: SEED,
-    });
-    assertEquals(
-      found.length,
-      0,
-      `seed ${SEED}\n${found.map(describe).join("\n")}`,
-    );
-    assertEquals(sequences, SLICE.sequences);
-  },
-);
+comparisonTest("etcd/diff: dkv responds like etcd", async (addresses) => {
+  using pair = await Pair.open(...addresses);
+  const { found, sequences } = await compareServers(pair, {
+    ...SLICE,
+    seed: SEED,
+  });
+  assertEquals(found.map(describe).join("\n"), "");
+  assertEquals(sequences, SLICE.sequences);
+});
 
 programTest(
   ["etcd"],

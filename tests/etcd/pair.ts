@@ -9,6 +9,7 @@ import { type Difference, differences, HeaderIds } from "./compare.ts";
 import { EtcdClient } from "./client.ts";
 import { Player } from "./play.ts";
 import type { Request, Step, Value } from "./steps.ts";
+import { bytes } from "../harness/load.ts";
 
 /** How many revisions the servers may be apart at first. Puts bring the lower one up. */
 const PADDING_MAX = 100_000;
@@ -27,10 +28,7 @@ export interface ShrinkOptions {
 /** Two servers with the same contents. */
 export class Pair implements Disposable {
   readonly #players: readonly [Player, Player];
-  readonly #ids: readonly [HeaderIds, HeaderIds] = [
-    new HeaderIds(),
-    new HeaderIds(),
-  ];
+  readonly #ids = [new HeaderIds(), new HeaderIds()] as const;
 
   private constructor(left: EtcdClient, right: EtcdClient) {
     this.#players = [new Player(left), new Player(right)];
@@ -65,12 +63,7 @@ export class Pair implements Disposable {
         // The history that stays must not depend on the number of earlier puts.
         const left = target - player.revisions.current;
         if (left === KEPT_REVISIONS + 3) await clean(player);
-        player.observe({
-          response: await player.client.call("KV.Put", {
-            key: KEY,
-            value: KEY,
-          }),
-        });
+        player.observe({ response: await player.client.call("KV.Put", PUT) });
       }
       await clean(player);
       await player.client.call("KV.Compact", {
@@ -116,7 +109,7 @@ export class Pair implements Disposable {
   }
 }
 
-const KEY = new TextEncoder().encode("a");
+const PUT = { key: bytes("a"), value: bytes("a") };
 const FIRST_KEY = new Uint8Array(1);
 
 async function clean({ client, revisions }: Player): Promise<void> {
@@ -125,7 +118,7 @@ async function clean({ client, revisions }: Player): Promise<void> {
     await client.call("Maintenance.Alarm", { ...alarm, action: "DEACTIVATE" });
   }
   // With a key to delete, the response below always has a new revision.
-  await client.call("KV.Put", { key: KEY, value: KEY });
+  await client.call("KV.Put", PUT);
   const { header } = await client.call("KV.DeleteRange", {
     key: FIRST_KEY,
     range_end: FIRST_KEY,
@@ -146,7 +139,7 @@ async function clean({ client, revisions }: Player): Promise<void> {
 }
 
 /** Removes halves, quarters and so on from a list for as long as `holds` is true of the rest. */
-export async function shrinkList<T>(
+async function shrinkList<T>(
   list: readonly T[],
   holds: (candidate: readonly T[]) => Promise<boolean>,
 ): Promise<T[]> {
@@ -169,20 +162,14 @@ async function shrinkRequests(
   steps: Step[],
   holds: (candidate: readonly Step[]) => Promise<boolean>,
 ): Promise<void> {
-  let rest = steps;
-  for (let at = 0; at < rest.length; at++) {
-    for (let changed = true; changed;) {
-      changed = false;
-      const step = rest[at];
-      if (step === undefined) break;
-      for (const request of smaller(step.request)) {
-        const candidate = rest.with(at, { ...step, request });
-        if (await holds(candidate)) {
-          rest = candidate;
-          changed = true;
-          break;
-        }
-      }
+  for (let at = 0; at < steps.length; at++) {
+    const step = steps[at]!;
+    for (const request of smaller(step.request)) {
+      const candidate = steps.with(at, { ...step, request });
+      if (!await holds(candidate)) continue;
+      steps = candidate;
+      at--; // The same step may shrink further.
+      break;
     }
   }
 }

@@ -3,13 +3,12 @@
 import { assert, assertEquals } from "@std/assert";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
-import { clusterTest, ONE_NODE, TestCluster } from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 import { bytes } from "../harness/load.ts";
-import { programTest } from "../harness/programs.ts";
 import { SEED } from "../harness/seed.ts";
 import { comparePermissions } from "./permissions.ts";
-import { startEtcd } from "./real_etcd.ts";
+import { comparisonTest } from "./real_etcd.ts";
 
 const password = "secret";
 /** The user app may read and write below `own/`, read below `read/`, and write below `write/`. */
@@ -48,11 +47,12 @@ const CASES: readonly Case[] = [
       { prev_kv: true, lease: at + 1 },
     ].map((put) => ({ key, ...put }));
     return [
-      ...puts.flatMap((
-        put,
-      ): Case[] => [["KV.Put", put], ["KV.Txn", {
-        failure: [{ request_txn: { success: [{ request_put: put }] } }],
-      }]]),
+      ...puts.map((put): Case => ["KV.Put", put]),
+      ...puts.map((
+        request_put,
+      ): Case => ["KV.Txn", {
+        failure: [{ request_txn: { success: [{ request_put }] } }],
+      }]),
       ["KV.Range", under(prefix)],
       ["KV.Range", { key, revision: 1e6 }],
       ["KV.Range", { key, range_end: key }],
@@ -102,13 +102,10 @@ function first(
   const call = client.duplex<Response>(method, metadata);
   call.write(request);
   if (!/Watch|KeepAlive/.test(method)) call.end();
-  return new Promise<Response>((resolve) =>
-    call.on("data", resolve).on(
-      "error",
-      (error) => resolve(error as Error & Response),
-    )
-  )
-    .finally(() => call.cancel());
+  const { promise, resolve } = Promise.withResolvers<Response>();
+  call.on("data", resolve);
+  call.on("error", (error) => resolve(error as Error & Response));
+  return promise.finally(() => call.cancel());
 }
 
 async function logIn(client: GrpcClient, name: string): Promise<string> {
@@ -155,16 +152,12 @@ async function outcomesAt(address: string): Promise<string[]> {
   return outcomes;
 }
 
-programTest(
-  ["etcd"],
+comparisonTest(
   "etcd/permissions: each caller gets the same outcome as in etcd",
-  async () => {
-    await using etcd = await startEtcd({ args: ["--bcrypt-cost=4"] });
-    await using dkv = await TestCluster.start(ONE_NODE);
-    const [expected, actual] = await Promise.all([
-      outcomesAt(etcd.address),
-      outcomesAt(dkv.address("node1")),
-    ]);
+  async (addresses) => {
+    const [expected = [], actual = []] = await Promise.all(
+      addresses.map(outcomesAt),
+    );
     assertEquals(
       actual.filter((one) => !expected.includes(one)),
       expected.filter((one) => !actual.includes(one)),
@@ -172,17 +165,14 @@ programTest(
   },
 );
 
-programTest(
-  ["etcd"],
+comparisonTest(
   "etcd/permissions: users may do the same as in etcd, while their roles change",
-  async () => {
-    await using etcd = await startEtcd({ args: ["--bcrypt-cost=4"] });
-    await using dkv = await TestCluster.start(ONE_NODE);
+  async (addresses) => {
     const requests = 800;
-    const { allowed, refused } = await comparePermissions([
-      etcd.address,
-      dkv.address("node1"),
-    ], { seed: SEED, requests });
+    const { allowed, refused } = await comparePermissions(addresses, {
+      seed: SEED,
+      requests,
+    });
     assert(Math.min(allowed, refused) > requests / 10);
   },
 );

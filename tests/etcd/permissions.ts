@@ -21,14 +21,9 @@ const GRANTED = [
   { key: bytes("d") },
 ];
 
-type Server = { address: string; clients: Map<string, EtcdClient> };
+/** The clients of one server, by their user. */
+type Server = Map<string, EtcdClient>;
 type Step = readonly [user: string, call: string, request: object];
-
-/** What {@linkcode comparePermissions} has compared. */
-export interface Compared {
-  readonly allowed: number;
-  readonly refused: number;
-}
 
 /**
  * Sends `requests` random requests of users to both servers, which must be new. Fails at the first
@@ -37,7 +32,7 @@ export interface Compared {
 export async function comparePermissions(
   addresses: readonly string[],
   { seed, requests }: { seed: number; requests: number },
-): Promise<Compared> {
+): Promise<{ allowed: number; refused: number }> {
   const servers = await Promise.all(addresses.map(secure));
   const random = new Random(seed);
   let refused = 0;
@@ -50,7 +45,7 @@ export async function comparePermissions(
     assertEquals(right, left, where);
     if ("error" in left!) refused++;
   }
-  for (const { clients } of servers) {
+  for (const clients of servers) {
     for (const client of clients.values()) client[Symbol.dispose]();
   }
   return { allowed: requests - refused, refused };
@@ -77,11 +72,11 @@ async function secure(address: string): Promise<Server> {
     );
   }
   clients.set("nobody", await EtcdClient.open(address));
-  return { address, clients };
+  return clients;
 }
 
 async function outcomeOf(
-  { clients }: Server,
+  clients: Server,
   [user, call, request]: Step,
 ): Promise<Outcome> {
   const outcome = await clients.get(user)!.tryCall(call, request);

@@ -10,7 +10,7 @@
  * @module
  */
 
-import type { DuplexStream, EtcdClient, Outcome } from "./client.ts";
+import type { EtcdClient, Outcome } from "./client.ts";
 import {
   type Call,
   hasOtherKey,
@@ -24,9 +24,6 @@ import {
 } from "./steps.ts";
 import { GatewayClient } from "./gateway_client.ts";
 import { Watches } from "./play_watches.ts";
-
-/** How long to wait for a message of a stream. */
-const RESPONSE_MS_MAX = 5000;
 
 /** A request and what came of it. */
 export interface Exchange {
@@ -47,7 +44,6 @@ export class Player implements Disposable {
   readonly client: EtcdClient;
   readonly gateway: GatewayClient;
   readonly revisions: Revisions = { start: 0, current: 0, compacted: 0 };
-  #keepAlives: KeepAlives | null = null;
 
   constructor(client: EtcdClient) {
     this.client = client;
@@ -59,14 +55,6 @@ export class Player implements Disposable {
     return await new Play(this).run(steps);
   }
 
-  /** Renews a lease. */
-  async keepAlive(request: object): Promise<Outcome> {
-    if (this.#keepAlives === null || this.#keepAlives.hasEnded) {
-      this.#keepAlives = new KeepAlives(this.client);
-    }
-    return await this.#keepAlives.ask(request);
-  }
-
   /** Updates the newest known revision from the header of a response. */
   observe(outcome: Outcome): void {
     if (!("response" in outcome)) return;
@@ -76,44 +64,7 @@ export class Player implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    this.#keepAlives?.cancel();
     this.client[Symbol.dispose]();
-  }
-}
-
-/** The keep-alive stream to one server. Responses come in the order of the requests. */
-class KeepAlives {
-  readonly #stream: DuplexStream;
-  #resolve: ((outcome: Outcome) => void) | null = null;
-  hasEnded = false;
-
-  constructor(client: EtcdClient) {
-    this.#stream = client.duplex("Lease.LeaseKeepAlive", {
-      onMessage: (response) => this.#resolve?.({ response }),
-      onEnd: (outcome) => {
-        this.hasEnded = true;
-        this.#resolve?.(
-          outcome ?? { error: { code: "NONE", message: "ended" } },
-        );
-      },
-    });
-  }
-
-  async ask(request: object): Promise<Outcome> {
-    const { promise, resolve } = Promise.withResolvers<Outcome>();
-    const timer = setTimeout(() => {
-      resolve({ error: { code: "NONE", message: "no response" } });
-    }, RESPONSE_MS_MAX);
-    this.#resolve = resolve;
-    this.#stream.send(request);
-    const outcome = await promise;
-    clearTimeout(timer);
-    this.#resolve = null;
-    return outcome;
-  }
-
-  cancel(): void {
-    this.#stream.cancel();
   }
 }
 
@@ -178,11 +129,7 @@ class Play {
         return await this.#record(at, step, this.#watches.progress(current));
       }
       case "Lease.LeaseKeepAlive":
-        return await this.#record(
-          at,
-          step,
-          step.isJson ? this.#unary(step) : this.#player.keepAlive(request),
-        );
+        return await this.#record(at, step, this.#unary(step));
       case "KV.Compact": {
         await this.#sync();
         const { revision } = resolve(request, this.#player.revisions) as {

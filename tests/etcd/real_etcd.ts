@@ -9,8 +9,9 @@
 
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { freeAddresses } from "../harness/ports.ts";
-import { eventually } from "../harness/cluster.ts";
+import { eventually, ONE_NODE, TestCluster } from "../harness/cluster.ts";
 import { tempDir } from "../harness/needs.ts";
+import { programTest } from "../harness/programs.ts";
 
 /** A cluster of etcd. Disposing of it removes its data. */
 export interface Etcd extends AsyncDisposable {
@@ -84,4 +85,16 @@ export async function startEtcd(
       Promise.resolve(processes[at] = owned.use(launch(identities[at]!, at))),
     [Symbol.asyncDispose]: dispose,
   };
+}
+
+/** Registers a test that gets the addresses of a new etcd and of a new node of dkv. */
+export function comparisonTest(
+  name: string,
+  fn: (addresses: [etcd: string, dkv: string]) => Promise<void>,
+): void {
+  programTest(["etcd"], name, async () => {
+    await using etcd = await startEtcd({ args: ["--bcrypt-cost=4"] });
+    await using dkv = await TestCluster.start(ONE_NODE);
+    await fn([etcd.address, dkv.address("node1")]);
+  });
 }

@@ -48,196 +48,172 @@ export interface OpenCall {
   checkGone?(): Promise<unknown>;
 }
 
-export const CALLS: Record<string, (scene: Scene) => Promise<OpenCall | null>> =
-  {
-    async "etcd Watch"({ name, root, etcd, metadata }) {
-      const open = async (start_revision: number) => {
-        const stream = new Duplex(etcd.duplex<Wire>("Watch.Watch", metadata()));
-        stream.send({ create_request: { key: bytes(name), start_revision } });
-        return {
-          stream,
-          revision: Number((await stream.expect()).header.revision),
-        };
-      };
-      const check = async ({ stream }: { stream: Duplex<Wire> }) => {
-        const { events, canceled, cancel_reason } = await stream.expect();
-        stream.cancel();
-        assert(!canceled, cancel_reason);
-        assertEquals(String(events[0].kv.value), "new");
-      };
-      const first = await open(0);
-      return {
-        finish: () => root.put(name, "new").then(() => check(first)),
-        resume: () => open(first.revision + 1).then(check),
-      };
-    },
+type Open = (scene: Scene) => Promise<OpenCall | null>;
 
-    async "etcd Watch over the gateway"(scene) {
-      const { name, root, address, metadata, stack } = scene;
-      const abort = stack.adopt(new AbortController(), (one) => one.abort());
-      const open = async (start_revision: number) => {
-        const { token = "", ...others } = metadata();
-        const headers = { ...others, authorization: token };
-        const outcomes = new GatewayClient(`http://${address}`, { headers })
-          .outcomes("Watch.Watch", {
-            create_request: { key: bytes(name), start_revision },
-          }, abort);
-        const next = async (): Promise<Wire> => {
-          // A broken connection has no status, and clients treat it like this status.
-          const { value } = await outcomes.next().catch(() => ({
-            value: { error: { code: `503 ${UNAVAILABLE}`, message: "broken" } },
-          }));
-          assert(value, "the stream has ended");
-          if ("response" in value) return value.response;
-          const code = Number(value.error.code.split(" ")[1]);
-          throw Object.assign(new Error(value.error.message), { code });
-        };
-        return { next, revision: Number((await next()).header.revision) };
-      };
-      const check = async ({ next }: { next: () => Promise<Wire> }) => {
-        const { events, canceled, cancel_reason } = await next();
-        assert(!canceled, cancel_reason);
-        assertEquals(String(events[0].kv.value), "new");
-      };
-      const first = await open(0);
-      return {
-        finish: () => root.put(name, "new").then(() => check(first)),
-        resume: () => open(first.revision + 1).then(check),
-      };
-    },
-
-    async "etcd LeaseKeepAlive"(scene) {
-      const { name, etcd, metadata } = scene;
-      const ID = await grant(scene);
-      await etcd.unary("KV.Put", { key: bytes(name), lease: ID }, {
-        metadata: metadata(),
-      });
-      const open = () =>
-        new Duplex(etcd.duplex<Wire>("Lease.LeaseKeepAlive", metadata()));
-      const renew = async (stream: Duplex<Wire>) => {
-        stream.send({ ID });
-        assertEquals(Number((await stream.expect()).TTL), LONG_MS / 1000);
-        return stream;
-      };
-      const first = await renew(open());
-      return {
-        finish: async () => (await renew(first)).cancel(),
-        resume: async () => (await renew(open())).cancel(),
-      };
-    },
-
-    "etcd Lock": (scene) => waitInEtcd("Lock.Lock", scene),
-    "etcd Campaign": (scene) => waitInEtcd("Election.Campaign", scene),
-
-    async "etcd Observe"({ name, root, etcd, metadata }) {
-      const leadership = await root.election(name).campaign("old", {
-        ttlMs: LONG_MS,
-      });
-      const open = () =>
-        new ResponseStream(
-          etcd.stream<Wire>(
-            "Election.Observe",
-            { name: bytes(name) },
-            metadata(),
-          ),
-        );
-      const check = async (stream: ResponseStream<Wire>) => {
-        while (String((await stream.expect()).kv.value) !== "new");
-        stream.cancel();
-      };
-      const first = open();
-      await first.expect();
-      return {
-        finish: () => leadership.proclaim("new").then(() => check(first)),
-        resume: () => check(open()),
-      };
-    },
-
-    async "dkv watch"({ name, root, kv, stack }) {
-      const watch = stack.use(kv.watch({ key: name }));
-      await watch.started();
-      return {
-        async finish() {
-          await root.put(name, "new");
-          assertEquals((await watch.next()).value?.entry?.text(), "new");
-        },
-      };
-    },
-
-    async "dkv list"({ name, kv }) {
-      // Too large for one call.
-      const value = new Uint8Array(530_000);
-      await Promise.all(
-        [1, 2, 3].map((at) => kv.put(`${name}/${at}`, at < 3 ? value : "")),
+export const CALLS: Record<string, Open> = {
+  "etcd Watch": (scene) =>
+    watchInEtcd(scene, (request) => {
+      const stream = new Duplex(
+        scene.etcd.duplex<Wire>("Watch.Watch", scene.metadata()),
       );
-      const entries = kv.list({ prefix: `${name}/` });
-      await entries.next();
-      return {
-        finish: async () =>
-          assertEquals((await Array.fromAsync(entries)).length, 2),
-      };
-    },
+      scene.stack.defer(() => stream.cancel());
+      stream.send(request);
+      return () => stream.expect();
+    }),
 
-    async "dkv pipeline"({ name, kv }) {
-      await kv.put(name, "old");
-      return {
-        finish: async () =>
-          assertEquals((await kv.put(name, "new")).version, 2),
+  "etcd Watch over the gateway": (scene) =>
+    watchInEtcd(scene, (request) => {
+      const abort = scene.stack.adopt(new AbortController(), (one) =>
+        one.abort());
+      const { token = "", ...others } = scene.metadata();
+      const headers = { ...others, authorization: token };
+      const outcomes = new GatewayClient(`http://${scene.address}`, { headers })
+        .outcomes("Watch.Watch", request, abort);
+      return async () => {
+        // A broken connection has no status, and clients treat it like this status.
+        const { value } = await outcomes.next().catch(() => ({
+          value: { error: { code: `503 ${UNAVAILABLE}`, message: "broken" } },
+        }));
+        assert(value, "the stream has ended");
+        if ("response" in value) {
+          return value.response;
+        }
+        const code = Number(value.error.code.split(" ")[1]);
+        throw Object.assign(new Error(value.error.message), { code });
       };
-    },
+    }),
 
-    async "dkv held lock"({ name, kv }) {
-      const lock = await kv.lock(name, { ttlMs: LONG_MS });
-      return {
-        async finish() {
-          lock.signal.throwIfAborted();
-          await lock.release();
-        },
-      };
-    },
+  async "etcd LeaseKeepAlive"(scene) {
+    const { name, etcd, metadata } = scene;
+    const ID = await grant(scene);
+    await etcd.unary("KV.Put", { key: bytes(name), lease: ID }, {
+      metadata: metadata(),
+    });
+    const open = () =>
+      new Duplex(etcd.duplex<Wire>("Lease.LeaseKeepAlive", metadata()));
+    const renew = async (stream: Duplex<Wire>) => {
+      stream.send({ ID });
+      assertEquals(Number((await stream.expect()).TTL), LONG_MS / 1000);
+      return stream;
+    };
+    const first = await renew(open());
+    return {
+      finish: async () => (await renew(first)).cancel(),
+      resume: async () => (await renew(open())).cancel(),
+    };
+  },
 
-    async "dkv campaign"(scene) {
-      const { name, root, kv } = scene;
-      const holder = await root.lock(name, { ttlMs: LONG_MS });
-      const waiting = kv.election(name).campaign("", { ttlMs: LONG_MS });
-      waiting.catch(() => {});
-      await queued(scene, 2);
-      return {
-        async finish() {
-          await holder.release();
-          await (await waiting).resign();
-        },
-      };
-    },
+  "etcd Lock": (scene) => waitInEtcd("Lock.Lock", scene),
+  "etcd Campaign": (scene) => waitInEtcd("Election.Campaign", scene),
 
-    async "dkv observe"({ name, root, kv }) {
-      const leaders = kv.election(name).observe();
-      await leaders.next();
-      return {
-        async finish() {
-          await using _ = await root.election(name).campaign("new", {
-            ttlMs: LONG_MS,
-          });
-          assertEquals((await leaders.next()).value?.text(), "new");
-          await leaders.return();
-        },
-      };
-    },
-
-    async "Deno KV watch"({ denoKv, stack }) {
-      if (denoKv === null) return null;
-      const program = stack.use(
-        start("own_change.js", { args: [denoKv.url], token: denoKv.token }),
+  async "etcd Observe"({ name, root, etcd, metadata }) {
+    const leadership = await root.election(name).campaign("old", {
+      ttlMs: LONG_MS,
+    });
+    const open = () =>
+      new ResponseStream(
+        etcd.stream<Wire>(
+          "Election.Observe",
+          { name: bytes(name) },
+          metadata(),
+        ),
       );
-      await program.printed("watching");
-      return {
-        async finish() {
-          await program.end();
-          assertEquals(lastLine(await program.output), "changed");
-        },
-      };
-    },
-  };
+    const check = async (stream: ResponseStream<Wire>) => {
+      while (String((await stream.expect()).kv.value) !== "new");
+      stream.cancel();
+    };
+    const first = open();
+    await first.expect();
+    return {
+      finish: () => leadership.proclaim("new").then(() => check(first)),
+      resume: () => check(open()),
+    };
+  },
+
+  async "dkv watch"({ name, root, kv, stack }) {
+    const watch = stack.use(kv.watch({ key: name }));
+    await watch.started();
+    return {
+      async finish() {
+        await root.put(name, "new");
+        assertEquals((await watch.next()).value?.entry?.text(), "new");
+      },
+    };
+  },
+
+  async "dkv list"({ name, kv }) {
+    // Too large for one call.
+    const value = new Uint8Array(530_000);
+    await Promise.all(
+      [1, 2, 3].map((at) => kv.put(`${name}/${at}`, at < 3 ? value : "")),
+    );
+    const entries = kv.list({ prefix: `${name}/` });
+    await entries.next();
+    return {
+      finish: async () =>
+        assertEquals((await Array.fromAsync(entries)).length, 2),
+    };
+  },
+
+  async "dkv pipeline"({ name, kv }) {
+    await kv.put(name, "old");
+    return {
+      finish: async () => assertEquals((await kv.put(name, "new")).version, 2),
+    };
+  },
+
+  async "dkv held lock"({ name, kv }) {
+    const lock = await kv.lock(name, { ttlMs: LONG_MS });
+    return {
+      async finish() {
+        lock.signal.throwIfAborted();
+        await lock.release();
+      },
+    };
+  },
+
+  async "dkv campaign"(scene) {
+    const { name, root, kv } = scene;
+    const holder = await root.lock(name, { ttlMs: LONG_MS });
+    const waiting = kv.election(name).campaign("", { ttlMs: LONG_MS });
+    waiting.catch(() => {});
+    await queued(scene, 2);
+    return {
+      async finish() {
+        await holder.release();
+        await (await waiting).resign();
+      },
+    };
+  },
+
+  async "dkv observe"({ name, root, kv }) {
+    const leaders = kv.election(name).observe();
+    await leaders.next();
+    return {
+      async finish() {
+        await using _ = await root.election(name).campaign("new", {
+          ttlMs: LONG_MS,
+        });
+        assertEquals((await leaders.next()).value?.text(), "new");
+        await leaders.return();
+      },
+    };
+  },
+
+  async "Deno KV watch"({ denoKv, stack }) {
+    if (denoKv === null) return null;
+    const program = stack.use(
+      start("own_change.js", { args: [denoKv.url], token: denoKv.token }),
+    );
+    await program.printed("watching");
+    return {
+      async finish() {
+        await program.end();
+        assertEquals(lastLine(await program.output), "changed");
+      },
+    };
+  },
+};
 
 /** Grants a lease through etcd's API. */
 export async function grant(
@@ -257,6 +233,28 @@ export function queued(
     `${length} in the queue`,
     async () => await root.count({ prefix: `${name}/` }) === length,
   );
+}
+
+/** @param open Sends a request on a new stream, and returns a function that reads the next response. */
+async function watchInEtcd(
+  { name, root }: Scene,
+  open: (request: object) => () => Promise<Wire>,
+): Promise<OpenCall> {
+  const from = async (start_revision: number) => {
+    const next = open({ create_request: { key: bytes(name), start_revision } });
+    const revision = Number((await next()).header.revision);
+    const check = async () => {
+      const { events, canceled, cancel_reason } = await next();
+      assert(!canceled, cancel_reason);
+      assertEquals(String(events[0].kv.value), "new");
+    };
+    return { revision, check };
+  };
+  const first = await from(0);
+  return {
+    finish: () => root.put(name, "new").then(first.check),
+    resume: async () => (await from(first.revision + 1)).check(),
+  };
 }
 
 async function waitInEtcd(method: string, scene: Scene): Promise<OpenCall> {

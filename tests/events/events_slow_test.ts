@@ -25,6 +25,7 @@ import {
 } from "./calls.ts";
 
 const password = "secret";
+const PATIENT = { timeoutMs: LONG_MS };
 /** The shard key of all keys. */
 const TAG = "{t}";
 
@@ -321,9 +322,7 @@ clusterTest(
   { proxied: true },
   async (cluster) => {
     const [cutOff = "", other = ""] = await cluster.followers();
-    await using root = await connect(cluster.address(other), {
-      timeoutMs: LONG_MS,
-    });
+    await using root = await connect(cluster.address(other), PATIENT);
     using etcd = await GrpcClient.open(cluster.address(cutOff), ETCD_API);
     using elsewhere = await GrpcClient.open(cluster.address(other), ETCD_API);
     const lease = await grant({ etcd, metadata: () => ({}) });
@@ -382,12 +381,8 @@ clusterTest(
   async (cluster) => {
     const [cutOff = "", other = ""] = await cluster.followers();
     await using stack = new AsyncDisposableStack();
-    await using root = await connect(cluster.address(other), {
-      timeoutMs: LONG_MS,
-    });
-    await using kv = await connect(cluster.address(cutOff), {
-      timeoutMs: LONG_MS,
-    });
+    await using root = await connect(cluster.address(other), PATIENT);
+    await using kv = await connect(cluster.address(cutOff), PATIENT);
     using etcd = await GrpcClient.open(cluster.address(cutOff), ETCD_API);
     const address = cluster.address(cutOff);
     const scene = {
@@ -424,9 +419,7 @@ clusterTest(
   async (cluster) => {
     const stopping = await cluster.leader();
     const [other = ""] = await cluster.followers();
-    await using root = await connect(cluster.address(other), {
-      timeoutMs: LONG_MS,
-    });
+    await using root = await connect(cluster.address(other), PATIENT);
     using etcd = await GrpcClient.open(cluster.address(stopping), ETCD_API);
     const lease = await grant({ etcd, metadata: () => ({}) });
     await root.lock("l", { ttlMs: LONG_MS });

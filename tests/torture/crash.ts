@@ -16,6 +16,7 @@ import { Writers } from "../harness/load.ts";
 import { Random } from "../sim/random.ts";
 import { NEW_SEED, optionsOf } from "../harness/options.ts";
 import { setTimeout as delay } from "node:timers/promises";
+import { Histogram } from "../../cli/load.ts";
 
 /** A new cluster starts after this many runs, so that both short and long logs are tested. */
 const RUNS_PER_CLUSTER = 20;
@@ -43,7 +44,7 @@ const random = new Random(seed);
 async function crash(
   cluster: TestCluster,
   options: { run: number; victims: Victims },
-): Promise<{ acknowledged: number; gapMs: number }> {
+): Promise<{ count: number; gapMs: number }> {
   await using writers = new Writers(cluster, { prefix: `run${options.run}` });
   await writers.more(10 + random.below(40));
   const leader = await cluster.leader();
@@ -61,57 +62,42 @@ async function crash(
   await writers.stop();
   await cluster.agreed();
   await writers.verify();
-  return { acknowledged: writers.acknowledged, gapMs: writers.longestGapMs };
+  return {
+    count: writers.acknowledged,
+    gapMs: Math.round(writers.longestGapMs),
+  };
 }
 
-async function main(): Promise<void> {
-  console.log(`crash: ${runs} runs, seed ${seed}`);
-  const startedMs = performance.now();
-  let cluster: TestCluster | null = null;
-  let acknowledged = 0;
-  const gapsMs: number[] = [];
-  let run = 0;
-  try {
-    for (; run < runs && performance.now() < endMs; run++) {
-      if (cluster === null || run % RUNS_PER_CLUSTER === 0) {
-        await cluster?.[Symbol.asyncDispose]();
-        cluster = await TestCluster.start({
-          // Sometimes keep a short log, so that kills also interrupt snapshots.
-          settings: random.below(2) === 0 ? { catchUpEntries: 50 } : {},
-        });
-      }
-      const victims = random.pick(Object.keys(VICTIMS) as Victims[]);
-      const result = await crash(cluster, { run, victims });
-      acknowledged += result.acknowledged;
-      if (victims === "leader") gapsMs.push(result.gapMs);
-      console.log(
-        `run ${run} ${
-          victims.padEnd(8)
-        } ${result.acknowledged} writes acknowledged, ` +
-          `longest gap ${Math.round(result.gapMs)} ms`,
-      );
-    }
-  } catch (error) {
-    console.error(
-      `crash: run ${run} of seed ${seed} failed: ${(error as Error).message}`,
+console.log(`crash: ${runs} runs, seed ${seed}`);
+const startedMs = performance.now();
+const leaderGaps = new Histogram();
+let [run, acknowledged] = [0, 0];
+const goesOn = () => run < runs && performance.now() < endMs;
+while (goesOn()) {
+  await using cluster = await TestCluster.start({
+    // Sometimes keep a short log, so that kills also interrupt snapshots.
+    settings: random.below(2) === 0 ? { catchUpEntries: 50 } : {},
+  });
+  do {
+    const victims = random.pick(Object.keys(VICTIMS) as Victims[]);
+    const { count, gapMs } = await crash(cluster, { run, victims }).catch(
+      (cause) => {
+        throw new Error(`crash: run ${run} of seed ${seed} failed`, { cause });
+      },
     );
-    Deno.exitCode = 1;
-  } finally {
-    await cluster?.[Symbol.asyncDispose]();
-  }
-  gapsMs.sort((a, b) => a - b);
-  const median = gapsMs[gapsMs.length >> 1] ?? 0;
-  console.log(
-    `crash: ${run} of ${runs} runs in ${
-      Math.round((performance.now() - startedMs) / 1000)
-    } s, ` +
-      `${acknowledged} writes acknowledged and verified. Longest time without an acknowledged ` +
-      `write after a leader was killed: ${Math.round(median)} ms (median), ${
-        Math.round(gapsMs.at(-1) ?? 0)
-      } ms (maximum)`,
-  );
-  if (run < runs) Deno.exitCode = 1;
+    acknowledged += count;
+    if (victims === "leader") leaderGaps.add(gapMs);
+    const name = `run ${run} ${victims.padEnd(8)}`;
+    console.log(
+      `${name} ${count} writes acknowledged, longest gap ${gapMs} ms`,
+    );
+  } while (++run % RUNS_PER_CLUSTER > 0 && goesOn());
 }
-
-await main();
-Deno.exit();
+const tookSeconds = Math.round((performance.now() - startedMs) / 1000);
+const medianMs = Math.round(leaderGaps.quantile(0.5));
+console.log(
+  `crash: ${run} of ${runs} runs in ${tookSeconds} s, ${acknowledged} writes acknowledged and verified. ` +
+    "Longest time without an acknowledged write after a leader was killed: " +
+    `${medianMs} ms (median), ${leaderGaps.max} ms (maximum)`,
+);
+Deno.exit(run < runs ? 1 : 0);

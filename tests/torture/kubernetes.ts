@@ -12,7 +12,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { randomBytes } from "node:crypto";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { type Etcd, startEtcd } from "../etcd/real_etcd.ts";
-import { eventually, TestCluster } from "../harness/cluster.ts";
+import { eventually, TestCluster, withOutput } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import {
   ControlPlane,
@@ -32,7 +32,7 @@ export const PROGRAMS = [
   "etcdctl",
 ] as const;
 /** Events expire and history is compacted while the scenario runs. */
-export const APISERVER_ARGS = [
+const APISERVER_ARGS = [
   "--event-ttl=3s",
   "--etcd-compaction-interval=10s",
 ];
@@ -413,14 +413,24 @@ function kindsOf(lines: readonly string[]): Map<string, string[]> {
   );
 }
 
+/** Runs the scenario, and reports it. */
+async function report(
+  name: string,
+  plane: ControlPlane,
+  options: Parameters<typeof exercise>[1],
+) {
+  const elections = await exercise(plane, options);
+  const kinds = kindsOf(plane.problems);
+  console.log(
+    `${name}: ${elections} elections without a fault, ${kinds.size} kinds of warnings and errors`,
+  );
+  return { elections, kinds };
+}
+
 async function onEtcd(megabytes: number): Promise<Map<string, string[]>> {
   await using store = await startEtcd({ names: ["etcd1", "etcd2", "etcd3"] });
   await using plane = await ControlPlane.start(store.addresses, APISERVER_ARGS);
-  const elections = await exercise(plane, { store, megabytes });
-  const kinds = kindsOf(plane.problems);
-  console.log(
-    `etcd: ${elections} elections without a fault, ${kinds.size} kinds of warnings and errors`,
-  );
+  const { kinds } = await report("etcd", plane, { store, megabytes });
   await using to = await TestCluster.start();
   const objects = await migrate(plane, { from: store.address, to });
   console.log(`moved to dkv: ${objects} objects kept their resourceVersion`);
@@ -429,27 +439,14 @@ async function onEtcd(megabytes: number): Promise<Map<string, string[]>> {
 
 async function onDkv(megabytes: number): Promise<Map<string, string[]>> {
   await using cluster = await TestCluster.start();
-  await using plane = await ControlPlane.start(
-    cluster.addresses,
-    APISERVER_ARGS,
-  );
-  const elections = await exercise(plane, {
-    store: storeOf(cluster),
-    megabytes,
-  }).catch(
-    (error) => {
-      console.error(cluster.output());
-      throw error;
-    },
-  );
-  const kinds = kindsOf(plane.problems);
+  const store = storeOf(cluster);
+  await using plane = await ControlPlane.start(store.addresses, APISERVER_ARGS);
+  const { elections, kinds } = await report("dkv", plane, { store, megabytes })
+    .catch((error) => Promise.reject(withOutput(error, cluster)));
   if (elections > 0) {
     console.error(cluster.output());
     Deno.exitCode = 1;
   }
-  console.log(
-    `dkv: ${elections} elections without a fault, ${kinds.size} kinds of warnings and errors`,
-  );
   return kinds;
 }
 

@@ -12,6 +12,7 @@ import { memoryOf } from "../harness/memory.ts";
 import { Proxy } from "../harness/proxy.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { clusterSteps } from "../harness/steps.ts";
+import type { NodeProcess } from "../../cli/launch/launcher.ts";
 import { closedLoop } from "../../cli/load.ts";
 
 const MIB = 1024 * 1024;
@@ -26,16 +27,20 @@ const GROWTH_BYTES_MAX = { slow: 72 * MIB, peer: 36 * MIB };
 const GETS = 200;
 const IN_FLIGHT = 8;
 
-function assertSteady({ id, before, after, max }: {
-  id: string;
-  max: number;
-  before: number | null;
-  after: number | null;
-}): void {
-  if (before === null || after === null) return;
-  const sizes = [before, after].map((size) => `${Math.round(size / MIB)} MiB`);
-  const text = `${id} grew from ${sizes.join(" to ")}`;
-  assertLess(after - before, max, text);
+/** Measures the memory of a node. The function that it returns checks the growth since then. */
+async function measure({ id, pid }: NodeProcess) {
+  const before = await memoryOf(pid) ?? 0;
+  return async (bytesMax: number) => {
+    const after = await memoryOf(pid) ?? 0;
+    const sizes = [before, after].map((size) =>
+      `${Math.round(size / MIB)} MiB`
+    );
+    assertLess(
+      after - before,
+      bytesMax,
+      `${id} grew from ${sizes.join(" to ")}`,
+    );
+  };
 }
 
 /** Puts large values. */
@@ -73,7 +78,7 @@ clusterSteps("pressure", {}, {
     // Write as much beforehand, so that buffers and caches have reached their usual size.
     await write(writer, "warm");
     await cluster.agreed();
-    const before = await memoryOf(cluster.node(id).pid);
+    const assertGrowthBelow = await measure(cluster.node(id));
 
     await using proxy = new Proxy(cluster.address(id));
     const clients = await Promise.all(
@@ -107,8 +112,7 @@ clusterSteps("pressure", {}, {
     });
     await write(writer, "slow");
     await cluster.agreed();
-    const after = await memoryOf(cluster.node(id).pid);
-    assertSteady({ id, before, after, max: GROWTH_BYTES_MAX.slow });
+    await assertGrowthBelow(GROWTH_BYTES_MAX.slow);
 
     proxy.resume();
     const start = performance.now();
@@ -141,16 +145,14 @@ clusterSteps("pressure", {}, {
     const leader = await cluster.leader();
     const [frozen = ""] = await cluster.followers();
     const rpc = rpcs[cluster.ids.indexOf(leader)]!;
-    const before = await memoryOf(cluster.node(leader).pid);
+    const assertGrowthBelow = await measure(cluster.node(leader));
     cluster.freeze(frozen);
     await write(rpc, "peer");
     const start = performance.now();
     await rpc.call("KeyValue.Put", { key: bytes("others"), value: bytes("1") });
     assertLess(performance.now() - start, 1000, "clients are served meanwhile");
-    const after = await memoryOf(cluster.node(leader).pid);
+    await assertGrowthBelow(GROWTH_BYTES_MAX.peer);
     cluster.thaw(frozen);
-    const max = GROWTH_BYTES_MAX.peer;
-    assertSteady({ id: leader, before, after, max });
     await cluster.agreed();
     assertEquals(cluster.running(), [...cluster.ids]);
   },

@@ -146,17 +146,25 @@ export async function rollingRestart(cluster: TestCluster): Promise<void> {
   }
 }
 
-async function restarts(nodes: number, rounds: number): Promise<void> {
-  await using cluster = await TestCluster.start({ ...LOADED, nodes });
-  const { failures, counts } = await underLoad(cluster, async () => {
-    for (let round = 0; round < rounds; round++) await rollingRestart(cluster);
-  });
+/** Fails if a request fails during `action`. */
+async function report(
+  what: string,
+  cluster: TestCluster,
+  action: () => Promise<void>,
+): Promise<void> {
+  const { failures, counts } = await underLoad(cluster, action);
+  const written = counts.join(", ");
   console.log(
-    `${rounds} rolling restarts, ${failures.length} failed requests: ${
-      counts.join(", ")
-    }`,
+    `${what}: none lost, ${failures.length} failed requests: ${written}`,
   );
   assertEquals(failures, []);
+}
+
+async function restarts(nodes: number, rounds: number): Promise<void> {
+  await using cluster = await TestCluster.start({ ...LOADED, nodes });
+  await report(`${rounds} rolling restarts`, cluster, async () => {
+    for (let round = 0; round < rounds; round++) await rollingRestart(cluster);
+  });
 }
 
 async function upgrades(): Promise<void> {
@@ -167,7 +175,7 @@ async function upgrades(): Promise<void> {
     ...LOADED,
     checkout: () => checkout,
   });
-  const { failures, counts } = await underLoad(cluster, async () => {
+  await report("upgrade, rollback, upgrade, finalize", cluster, async () => {
     for (checkout of [next.path, undefined, next.path]) {
       await rollingRestart(cluster);
     }
@@ -177,12 +185,6 @@ async function upgrades(): Promise<void> {
     );
     await rollingRestart(cluster);
   });
-  console.log(
-    `upgrade, rollback, upgrade, finalize: none lost, ${failures.length} failed requests: ${
-      counts.join(", ")
-    }`,
-  );
-  assertEquals(failures, []);
 }
 
 if (import.meta.main) {

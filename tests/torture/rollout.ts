@@ -12,6 +12,7 @@ import { DkvError } from "../../base/errors.ts";
 import { connect } from "../../client/client.ts";
 import { eventually, TestCluster, withOutput } from "../harness/cluster.ts";
 import { optionsOf } from "../harness/options.ts";
+import { closedLoop } from "../../cli/load.ts";
 
 const WRITERS = 4;
 const TIMEOUT_MS = 60_000;
@@ -29,18 +30,12 @@ async function writeAndCheck(
     database,
     timeoutMs: TIMEOUT_MS,
   });
-  let next = 0;
-  await Promise.all(Array.from({ length: WRITERS }, async () => {
-    while (!signal.aborted) {
-      const key = `${next++}/key`;
-      try {
-        await kv.put(key, key);
-        keys.push(key);
-      } catch (error) {
-        if (!(error instanceof DkvError)) throw error;
-      }
-    }
-  }));
+  await closedLoop((n) => {
+    const key = `${n}/key`;
+    return kv.put(key, key).then(() => keys.push(key), (error) => {
+      if (!(error instanceof DkvError)) throw error;
+    });
+  }, { inFlight: WRITERS, signal });
   const lost = new Set(keys);
   for await (const { key } of kv.list({ prefix: "" })) lost.delete(key);
   assertEquals([...lost], [], `keys of ${database} are lost`);
