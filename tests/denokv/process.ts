@@ -4,8 +4,8 @@
  * @module
  */
 
-import { has } from "../harness/needs.ts";
-import { outputOf } from "../harness/outcome.ts";
+import { has, ROOT } from "../harness/needs.ts";
+import { outputOf, spawn } from "../harness/outcome.ts";
 
 /** The token of databases without one. */
 export const TOKEN = "development";
@@ -56,8 +56,8 @@ export function start(name: string, options: ProgramOptions): Program {
   const { args, token = TOKEN, client = "builtin", ca, packed } = options;
   const isNode = client === "node" || packed !== undefined;
   const theirs = isNode ? packageLocation : "@deno/kv";
-  const child = new Deno.Command(isNode ? "node" : "deno", {
-    args: [...isNode ? [] : flags(client), pathOf(name), ...args],
+  const child = spawn([...isNode ? [] : flags(client), pathOf(name), ...args], {
+    command: isNode ? "node" : "deno",
     env: {
       DENO_KV_ACCESS_TOKEN: token,
       KV_CLIENT: client,
@@ -66,10 +66,8 @@ export function start(name: string, options: ProgramOptions): Program {
       ...(ca !== undefined &&
         { [client === "node" ? "NODE_EXTRA_CA_CERTS" : "DENO_CERT"]: ca }),
     },
-    stdin: "piped",
-    stdout: "piped",
-    stderr: "piped",
-  }).spawn();
+    input: "",
+  });
   let text = "";
   let tell = () => {};
   const read = async () => {
@@ -146,7 +144,7 @@ function flags(client: Client | "dkv"): string[] {
   const env = "--allow-env";
   if (client === "npm") return [...run, env, ...packageFlags()];
   // Deno needs permission for a dynamic import.
-  const read = client === "dkv" ? [`--allow-read=${pathOf("../..")}`] : [];
+  const read = client === "dkv" ? [`--allow-read=${ROOT}`] : [];
   return [...run, env, ...read, "--no-config", "--no-lock", "--unstable-kv"];
 }
 
@@ -159,5 +157,5 @@ function packageFlags(): string[] {
 }
 
 function pathOf(name: string): string {
-  return decodeURIComponent(new URL(name, import.meta.url).pathname);
+  return `${ROOT}tests/denokv/${name}`;
 }

@@ -52,12 +52,6 @@ for (const [what, key, value, ms] of JSON.parse(json)) {
       last = { atLeastMs, atMostMs: performance.now() - started };
       break;
     }
-    case "versionstamp":
-      last = (await kv.get(key)).versionstamp;
-      break;
-    case "sleep":
-      await new Promise((resolve) => setTimeout(resolve, ms));
-      break;
     default:
       throw new Error(`Unknown operation ${what}`);
   }

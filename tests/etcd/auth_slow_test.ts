@@ -75,11 +75,8 @@ clusterTest(
     }
     await cluster.killAll();
     await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-    await eventually(
-      "the node responds",
-      () => authStateOf(cluster.address(follower)),
-    );
-    assertEquals(await authStateOf(cluster.address(follower)), EXPECTED);
+    const restarted = () => authStateOf(cluster.address(follower));
+    assertEquals(await eventually("the node responds", restarted), EXPECTED);
 
     await catchUpBySnapshot(cluster, follower);
     await cluster.agreed();

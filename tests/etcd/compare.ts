@@ -62,7 +62,7 @@ export const KNOWN_DIFFERENCES: Readonly<Record<string, string>> = {
 };
 
 /** The fields of responses that the known differences leave out, by call. */
-export const UNCOMPARED: Readonly<Record<string, readonly string[]>> = {
+const UNCOMPARED: Readonly<Record<string, readonly string[]>> = {
   "Cluster.MemberList": ["members"],
   "Maintenance.Defragment": ["header"],
   "Maintenance.Hash": ["hash"],
@@ -131,7 +131,7 @@ export function differences(
 }
 
 /** One line for each field that differs. */
-export function valueDifferences(
+function valueDifferences(
   left: unknown,
   right: unknown,
   path = "",

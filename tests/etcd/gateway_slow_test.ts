@@ -1,7 +1,6 @@
 /** The gateway as an HTTP server. `diff_slow_test.ts` compares its messages with etcd's messages. */
 
 import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
-import { splitHostPort } from "../../base/host_port.ts";
 import { Users } from "../../mod.ts";
 import {
   clusterTest,
@@ -10,9 +9,10 @@ import {
 } from "../harness/cluster.ts";
 import { createDatabase } from "../harness/kinds.ts";
 import { bytes } from "../harness/load.ts";
-import { usageOf } from "../harness/memory.ts";
-import type { Message, Outcome } from "./client.ts";
+import { memoryOf } from "../harness/memory.ts";
+import type { Message } from "./client.ts";
 import { GatewayClient, PATHS } from "./gateway_client.ts";
+import { openSocket } from "../harness/raw_http2.ts";
 
 const key = bytes("k");
 /** For large values on a busy machine. */
@@ -24,8 +24,7 @@ async function post(
   path: string,
   { body = "", head = "Host: localhost" },
 ) {
-  const { host: hostname, port } = splitHostPort(address);
-  const connection = await Deno.connect({ hostname, port });
+  const connection = await openSocket(address);
   await connection.write(bytes(
     `POST ${path} HTTP/1.1\r\n${head}\r\nContent-Length: ${body.length}\r\n\r\n${body}`,
   ));
@@ -48,10 +47,6 @@ async function post(
 function chunksOf(response: string) {
   const lines = response.split("\r\n\r\n")[1]!.split("\r\n");
   return lines.filter((_, at) => at % 2 === 1).map((line) => JSON.parse(line));
-}
-
-function codeOf(outcome: Outcome): string {
-  return "error" in outcome ? outcome.error.code : "200";
 }
 
 async function checkStatuses(address: string): Promise<void> {
@@ -100,8 +95,7 @@ async function checkLargeRange(cluster: TestCluster): Promise<void> {
     }, PATIENT);
   }
   const body = JSON.stringify({ key: btoa("l"), range_end: btoa("m") });
-  const memory = async () =>
-    (await usageOf([cluster.node("node1").pid]))[0]?.rssBytes ?? 0;
+  const memory = async () => await memoryOf(cluster.node("node1").pid) ?? 0;
   const before = await memory();
   using unread = new DisposableStack();
   for (let at = 0; at < 8; at++) {
@@ -241,20 +235,14 @@ async function checkRefusals(
   authorization: string,
 ): Promise<void> {
   const put = { key, value: new Uint8Array(50_000) };
-  const codes = [];
-  for (
-    const headers of [{}, { authorization: "wrong" }, {
-      authorization,
-      "dkv-database": "default",
-    }]
-  ) {
-    codes.push(
-      codeOf(
-        await as(headers as Record<string, string>).tryCall("KV.Put", put),
-      ),
-    );
-  }
-  assertEquals(codes, ["400 3", "401 16", "403 7"]);
+  const codeWith = async (headers: Record<string, string>) => {
+    const outcome = await as(headers).tryCall("KV.Put", put);
+    return "error" in outcome && outcome.error.code;
+  };
+  assertEquals(await codeWith({}), "400 3");
+  assertEquals(await codeWith({ authorization: "wrong" }), "401 16");
+  const foreign = { authorization, "dkv-database": "default" };
+  assertEquals(await codeWith(foreign), "403 7");
   const request = { key, name: "root", ID: 1, create_request: { key } };
   for (const name in PATHS) {
     const outcome = await as({}).tryCall(name, request);

@@ -26,6 +26,8 @@ interface Response {
   leases: object[];
 }
 
+/** Of the largest keys and values. */
+const SIZES = [[40, 1_568_000], [1_000_000, 1]] as const;
 const VALUES = 140;
 const VALUE_BYTES = 500_000;
 
@@ -148,13 +150,9 @@ async function checkGatewayBurst(address: string): Promise<void> {
 
 async function checkSizes(client: GrpcClient): Promise<void> {
   const call = callerOf(client);
-  for (
-    const [keyBytes, valueBytes] of [[40, 1_568_000], [1_000_000, 1]] as const
-  ) {
-    const [key, value] = [
-      Buffer.alloc(keyBytes, 1),
-      Buffer.alloc(valueBytes, 2),
-    ];
+  for (const [keyBytes, valueBytes] of SIZES) {
+    const key = Buffer.alloc(keyBytes, 1);
+    const value = Buffer.alloc(valueBytes, 2);
     await call("KV.Put", { key, value });
     const [found] = (await call("KV.Range", { key })).kvs;
     assert(found?.key.equals(key) && found.value.equals(value));
@@ -165,16 +163,9 @@ async function checkSizes(client: GrpcClient): Promise<void> {
     request_put: { key: Buffer.from(key), value, lease: ID },
   });
   for (const round of "abc") {
-    await call("KV.Txn", {
-      success: times(
-        64,
-        (i) => ({
-          request_txn: {
-            success: times(64, (j) => put(`n/${round}/${i}/${j}`)),
-          },
-        }),
-      ),
-    });
+    const puts = (i: number) => times(64, (j) => put(`n/${round}/${i}/${j}`));
+    const success = times(64, (i) => ({ request_txn: { success: puts(i) } }));
+    await call("KV.Txn", { success });
   }
   const { keys } = await call("Lease.LeaseTimeToLive", { ID, keys: true });
   assertEquals(new Set(keys.map(String)).size, 3 * 64 * 64);

@@ -14,6 +14,7 @@ import { kindsTest } from "../harness/kinds.ts";
 import { bytes } from "../harness/load.ts";
 import type { Message } from "./client.ts";
 import { GatewayClient } from "./gateway_client.ts";
+import { readdirSync } from "node:fs";
 
 const MB = 1_000_000;
 const NO_SPACE = "database space exceeded";
@@ -26,15 +27,9 @@ function clientOf(cluster: TestCluster, database = "default") {
 
 /** The size of all SQLite files in a directory, with their write-ahead logs. */
 function sqliteBytes(directory: string): number {
-  let sum = 0;
-  for (const { name, isDirectory } of Deno.readDirSync(directory)) {
-    const path = `${directory}/${name}`;
-    if (isDirectory) sum += sqliteBytes(path);
-    else if (/\.(db|sqlite)(-wal)?$/.test(name)) {
-      sum += Deno.statSync(path).size;
-    }
-  }
-  return sum;
+  return readdirSync(directory, { recursive: true, encoding: "utf8" })
+    .filter((name) => /\.(db|sqlite)(-wal)?$/.test(name))
+    .reduce((sum, name) => sum + Deno.statSync(`${directory}/${name}`).size, 0);
 }
 
 kindsTest(

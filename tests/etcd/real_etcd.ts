@@ -77,10 +77,7 @@ export async function startEtcd(
     address,
     addresses,
     processes,
-    kill(at) {
-      processes[at]!.kill("SIGKILL");
-      return processes[at]!.exited;
-    },
+    kill: (at) => processes[at]![Symbol.asyncDispose](),
     restart: (at) =>
       Promise.resolve(processes[at] = owned.use(launch(identities[at]!, at))),
     [Symbol.asyncDispose]: dispose,

@@ -46,7 +46,7 @@ export function testScripts(
 }
 
 /** Runs a script and fails if the output differs. */
-export function runScript(path: URL, handle: Handle): void {
+function runScript(path: URL, handle: Handle): void {
   const text = Deno.readTextFileSync(path);
   const blocks = text.trimEnd().split(/\n\n+/).map((block) => {
     const [input = ""] = block.split("\n----");

@@ -99,8 +99,7 @@ export class ControlPlane implements AsyncDisposable {
   }
 
   async killApiserver(): Promise<void> {
-    this.#apiserver?.kill("SIGKILL");
-    await this.#apiserver?.exited;
+    await this.#apiserver?.[Symbol.asyncDispose]();
   }
 
   /** Starts `kube-controller-manager`. It would exit with a lost election, so it holds none. */
@@ -114,8 +113,7 @@ export class ControlPlane implements AsyncDisposable {
   }
 
   async killControllers(): Promise<void> {
-    this.#controllers?.kill("SIGKILL");
-    await this.#controllers?.exited;
+    await this.#controllers?.[Symbol.asyncDispose]();
   }
 
   /** @throws {KubeError} */

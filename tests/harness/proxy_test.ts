@@ -3,6 +3,7 @@
 import { assertEquals, assertGreaterOrEqual } from "@std/assert";
 import { needs } from "./needs.ts";
 import { Proxy } from "./proxy.ts";
+import { openSocket } from "./raw_http2.ts";
 
 /** Starts a server that returns everything it receives. */
 function echoServer(): Deno.TcpListener {
@@ -15,17 +16,12 @@ function echoServer(): Deno.TcpListener {
   return listener;
 }
 
-async function connect(proxy: Proxy): Promise<Deno.TcpConn> {
-  const [hostname = "", port = ""] = proxy.address.split(":");
-  return await Deno.connect({ hostname, port: Number(port) });
-}
-
-async function send(conn: Deno.TcpConn, text: string): Promise<void> {
+async function send(conn: Deno.Conn, text: string): Promise<void> {
   await conn.write(new TextEncoder().encode(text));
 }
 
 /** Reads the next data. Returns "" if the connection was closed or reset. */
-async function receive(conn: Deno.TcpConn): Promise<string> {
+async function receive(conn: Deno.Conn): Promise<string> {
   const buffer = new Uint8Array(100);
   const count = await conn.read(buffer).catch(() => null);
   return new TextDecoder().decode(buffer.subarray(0, count ?? 0));
@@ -37,7 +33,7 @@ needs(
   async () => {
     using server = echoServer();
     await using proxy = new Proxy(`127.0.0.1:${server.addr.port}`);
-    using conn = await connect(proxy);
+    using conn = await openSocket(proxy.address);
     await send(conn, "one");
     assertEquals(await receive(conn), "one");
 
@@ -49,7 +45,7 @@ needs(
       response.then(() => received = true);
       // Round trips through another proxy show that enough time has passed.
       await using other = new Proxy(`127.0.0.1:${server.addr.port}`);
-      using probe = await connect(other);
+      using probe = await openSocket(other.address);
       for (let turn = 0; turn < 5; turn++) {
         await send(probe, "x");
         assertEquals(await receive(probe), "x");
@@ -61,16 +57,16 @@ needs(
 
     proxy.drop();
     assertEquals(await receive(conn), "");
-    using again = await connect(proxy);
+    using again = await openSocket(proxy.address);
     await send(again, "three");
     assertEquals(await receive(again), "three");
 
     proxy.refuse();
     assertEquals(await receive(again), "");
-    using refused = await connect(proxy);
+    using refused = await openSocket(proxy.address);
     assertEquals(await receive(refused), "");
     proxy.accept();
-    using last = await connect(proxy);
+    using last = await openSocket(proxy.address);
     await send(last, "four");
     assertEquals(await receive(last), "four");
   },
@@ -79,7 +75,7 @@ needs(
 needs(["net"], "proxy: delays each chunk", async () => {
   using server = echoServer();
   await using proxy = new Proxy(`127.0.0.1:${server.addr.port}`);
-  using conn = await connect(proxy);
+  using conn = await openSocket(proxy.address);
   proxy.delay(40);
   const before = performance.now();
   await send(conn, "one");
@@ -95,7 +91,7 @@ needs(
     const { port } = server.addr;
     server.close();
     await using proxy = new Proxy(`127.0.0.1:${port}`);
-    using conn = await connect(proxy);
+    using conn = await openSocket(proxy.address);
     assertEquals(await receive(conn), "");
   },
 );

@@ -26,6 +26,9 @@ export interface RawResponse {
   resetCode: number | null;
 }
 
+/** A RangeRequest of etcd for all keys. */
+export const RANGE_ALL = Uint8Array.of(0x0a, 1, 0, 0x12, 1, 0);
+
 const READ_BYTES = 256 * 1024;
 /** The size of one TLS record. */
 const WRITE_BYTES_MAX = 16 * 1024;

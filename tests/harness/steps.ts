@@ -12,7 +12,7 @@
 
 import { fail } from "@std/assert";
 import { TestCluster, type TestClusterOptions } from "./cluster.ts";
-import { CLUSTER_NEEDS, type Need, needs } from "./needs.ts";
+import { CLUSTER_NEEDS, needs } from "./needs.ts";
 import { Rpc } from "./rpc.ts";
 
 /** The argument of a step. */
@@ -27,17 +27,13 @@ export type Steps = Readonly<Record<string, (shared: Shared) => Promise<void>>>;
 /** Registers one test that starts a cluster and runs each step on it. */
 export function clusterSteps(
   name: string,
-  options: TestClusterOptions & {
-    readonly needs?: readonly Need[];
-    readonly protos?: readonly string[];
-  },
+  options: TestClusterOptions & { readonly protos?: readonly string[] },
   steps: Steps,
 ): void {
-  needs([...CLUSTER_NEEDS, ...options.needs ?? []], name, async (test) => {
+  needs(CLUSTER_NEEDS, name, async (test) => {
     await using cluster = await TestCluster.start(options);
-    const protos = options.protos ?? ["kvstore.proto"];
     const rpcs = await Promise.all(
-      cluster.addresses.map((address) => Rpc.open(address, protos)),
+      cluster.addresses.map((address) => Rpc.open(address, options.protos)),
     );
     let failed = 0;
     for (const [step, run] of Object.entries(steps)) {

@@ -3,14 +3,13 @@
  * read all accounts of a bank, or change two of them. All accounts are one object, so the search
  * checks strict serializability.
  *
- * A state is `revision;value@revision;value@revision…`: the highest revision in any response so
- * far, and each account with the revision of its last change. Nearly every response includes a
- * revision, so few orders are possible, and the search is short.
+ * A state has the highest revision in any response so far, and each account with the revision of its last
+ * change. Nearly every response includes a revision, so few orders are possible, and the search is short.
  *
  * @module
  */
 
-import { assert, unreachable } from "../../base/errors.ts";
+import { assert } from "../../base/errors.ts";
 import type { Specification } from "../sim/linearizable.ts";
 import {
   type Account,
@@ -36,34 +35,26 @@ interface State {
 }
 
 export const BANK: Specification<BankRequest, BankResponse> = {
-  initial: toText({
+  initial: JSON.stringify({
     revision: 0,
-    accounts: Array.from({ length: ACCOUNTS }, () => ["", 0]),
+    accounts: Array(ACCOUNTS).fill(["", 0]),
   }),
   step(text, request, response) {
-    const state = fromText(text);
-    switch (request.type) {
-      case "balances":
-        assert(response.type === "balances", response.type);
-        return read(state, response);
-      case "transfer":
-        assert(response.type === "transferred", response.type);
-        return transfer(state, request, response);
-      default:
-        return unreachable(request);
-    }
+    const state: State = JSON.parse(text);
+    if (request.type === "balances") return read(state, response);
+    assert(response.type === "transferred", response.type);
+    return transfer(state, request, response);
   },
 };
 
-function read(
-  state: State,
-  { revision, accounts }: Pick<BankResponse, "revision" | "accounts">,
-): string | null {
-  const older = revision !== 0 && revision < state.revision;
-  if (older || !isSame(state.accounts, accounts)) return null;
-  return toText({
+function read(state: State, { revision, accounts }: State): string | null {
+  const isOlder = revision !== 0 && revision < state.revision;
+  if (isOlder || JSON.stringify(state.accounts) !== JSON.stringify(accounts)) {
+    return null;
+  }
+  return JSON.stringify({
     revision: Math.max(revision, state.revision),
-    accounts: state.accounts,
+    accounts,
   });
 }
 
@@ -83,27 +74,5 @@ function transfer(
   for (const [at, account] of request.accounts.entries()) {
     accounts[account] = [request.values[at]!, revision];
   }
-  return toText({ revision, accounts });
-}
-
-function isSame(a: readonly Account[], b: readonly Account[]): boolean {
-  return a.length === b.length &&
-    a.every(([value, revision], at) =>
-      b[at]![0] === value && b[at]![1] === revision
-    );
-}
-
-function toText({ revision, accounts }: State): string {
-  return [revision, ...accounts.map((account) => account.join("@"))].join(";");
-}
-
-function fromText(text: string): State {
-  const [revision = "", ...accounts] = text.split(";");
-  return {
-    revision: Number(revision),
-    accounts: accounts.map((account) => {
-      const [value = "", modRevision = ""] = account.split("@");
-      return [value, Number(modRevision)];
-    }),
-  };
+  return JSON.stringify({ revision, accounts });
 }

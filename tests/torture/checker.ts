@@ -52,14 +52,11 @@ export interface Operation {
   outcome: Outcome | null;
 }
 
-export interface Watch {
-  readonly watch: string;
-  readonly prefix: string;
-  readonly from: number;
+/** `error` is the error with which it ended, if any. */
+type Watch = Extract<TortureRecord, { t: "watch" }> & {
   readonly events: Event[];
-  /** The error with which it ended, if any. */
   error: string | null;
-}
+};
 
 /** The records of a round, grouped. */
 export interface Round {
@@ -184,17 +181,14 @@ function addRecord(round: Round, record: TortureRecord): void {
       operation.return = record.at;
       break;
     }
-    case "watch": {
-      const { watch, prefix, from } = record;
-      const fields = { watch, prefix, from, events: [], error: null };
-      round.watches.set(watch, fields);
+    case "watch":
+      round.watches.set(record.watch, { ...record, events: [], error: null });
       break;
-    }
     case "events":
-      watchOf(round, record.watch).events.push(...record.events);
+      round.watches.get(record.watch)!.events.push(...record.events);
       break;
     case "watchEnded":
-      watchOf(round, record.watch).error = record.error;
+      round.watches.get(record.watch)!.error = record.error;
       break;
     case "history":
       round.histories.getOrInsert(record.node, []).push(...record.events);
@@ -206,12 +200,6 @@ function addRecord(round: Round, record: TortureRecord): void {
       round.killed.add(record.worker);
       break;
   }
-}
-
-function watchOf(round: Round, name: string): Watch {
-  const watch = round.watches.get(name);
-  assert(watch !== undefined, `Unknown watch ${name}`);
-  return watch;
 }
 
 /** What a check reads. Searches add their steps. */
@@ -713,9 +701,7 @@ function differenceOf(
   const length = Math.max(expected.length, found.length);
   for (let at = 0; at < length; at++) {
     const [one, other] = [expected[at], found[at]];
-    if (one !== undefined && other !== undefined && isSame(one, other)) {
-      continue;
-    }
+    if (JSON.stringify(one) === JSON.stringify(other)) continue;
     const texts = [one, other].map((event) =>
       event === undefined ? "nothing" : eventText(event)
     );
@@ -723,10 +709,6 @@ function differenceOf(
       texts.join(" and ");
   }
   return null;
-}
-
-function isSame(a: Event, b: Event): boolean {
-  return a.every((field, at) => field === b[at]);
 }
 
 function eventText([revision, key, value, version]: Event): string {

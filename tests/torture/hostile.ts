@@ -10,23 +10,21 @@ import { Reader } from "../../base/protobuf.ts";
 import { Buffer } from "node:buffer";
 import { encodeFrame, PROTOCOL_VERSION } from "../../cluster/peer/frame.ts";
 import type { Message } from "../../replicate/message.ts";
-import { openSocket, prefixed, RawClient } from "../harness/raw_http2.ts";
+import {
+  openSocket,
+  prefixed,
+  RANGE_ALL,
+  RawClient,
+} from "../harness/raw_http2.ts";
 import type { TestCluster } from "../harness/cluster.ts";
 import type { Random } from "../sim/random.ts";
 import { setTimeout as delay } from "node:timers/promises";
+import { WINDOW_BYTES_MAX } from "../../base/http2/frame.ts";
 
 /** How many connections a burst has, and how long they stay open. */
 const CONNECTIONS = 30;
 const OPEN_MS = 1000;
-const HUGE_WINDOW = 2 ** 31 - 1;
-/** A RangeRequest for all keys. */
-const RANGE_ALL = Uint8Array.of(0x0a, 1, 0, 0x12, 1, 0);
 const TERM_MAX = 2 ** 53 - 1;
-
-interface Target {
-  readonly id: string;
-  readonly address: string;
-}
 
 /** Attacks several nodes at the same time. Returns the kind of attack. */
 export async function attack(
@@ -45,6 +43,7 @@ export async function attack(
   return kind;
 }
 
+type Target = { readonly id: string; readonly address: string };
 type Attack = (target: Target, random: Random) => Promise<Disposable>;
 
 const KINDS: Readonly<Record<string, Attack>> = {
@@ -64,7 +63,7 @@ const KINDS: Readonly<Record<string, Attack>> = {
     return client;
   },
   "responses that nobody reads": async ({ address }) => {
-    const options = { windowBytes: HUGE_WINDOW };
+    const options = { windowBytes: WINDOW_BYTES_MAX };
     const client = await RawClient.connect(address, options);
     for (let i = 0; i < 20; i++) {
       client.call("/etcdserverpb.KV/Range", RANGE_ALL);
@@ -81,13 +80,12 @@ const KINDS: Readonly<Record<string, Attack>> = {
     await client.flush();
     return client;
   },
-  "false nodes": ({ id, address }, random) => impersonate(id, address, random),
+  "false nodes": impersonate,
 };
 
 /** Poses as another node, and sends messages that would stop this node if it believed them. */
 async function impersonate(
-  id: string,
-  address: string,
+  { id, address }: Target,
   random: Random,
 ): Promise<Disposable> {
   const grpc = await import("@grpc/grpc-js");

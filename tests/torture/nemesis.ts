@@ -26,6 +26,7 @@ import type { ClientProcesses } from "./client_processes.ts";
 import { between, Network, type Way } from "./network.ts";
 import { addNode, loseNode } from "./new_nodes.ts";
 import { setTimeout as delay } from "node:timers/promises";
+import { randomBytes } from "node:crypto";
 
 /** All kinds of faults by group. */
 export const FAULTS = {
@@ -199,6 +200,7 @@ export class Nemesis {
 
   async #inject<Kind extends FaultKind>(kind: Kind): Promise<void> {
     try {
+      if (groupOf(kind) === "data" && !await this.#waitUntilUpToDate()) return;
       await this.#faults[kind].call(this, kind);
     } catch (error) {
       if (this.#closed) return;
@@ -246,9 +248,9 @@ export class Nemesis {
   // ---------------------------------------------------------------- processes
 
   async #kill(kind: FaultKind): Promise<void> {
-    const { cluster, random } = this.#options;
+    const { cluster, onFault, random } = this.#options;
     const victims = await this.#victims(kind);
-    this.#note(kind, victims.join(", "));
+    onFault(kind, victims.join(", "));
     await this.#affecting(victims, async () => {
       await Promise.all(victims.map((id) => cluster.kill(id)));
       await this.#sleep(random.pick([0, 300, 1500, 4000, 6000]));
@@ -261,10 +263,10 @@ export class Nemesis {
   }
 
   async #pause(kind: FaultKind): Promise<void> {
-    const { cluster, random } = this.#options;
+    const { cluster, onFault, random } = this.#options;
     const victims = await this.#victims(kind);
     const pauseMs = random.pick([500, 900, 1500, 2500, 5000, 10_000]);
-    this.#note(kind, `${victims.join(", ")} for ${pauseMs} ms`);
+    onFault(kind, `${victims.join(", ")} for ${pauseMs} ms`);
     await this.#affecting(victims, async () => {
       for (const id of victims) cluster.freeze(id);
       await this.#sleep(pauseMs);
@@ -273,9 +275,9 @@ export class Nemesis {
   }
 
   async #stopAndStart(): Promise<void> {
-    const { cluster, random } = this.#options;
+    const { cluster, onFault, random } = this.#options;
     const id = random.pick(cluster.ids);
-    this.#note("stop and start", id);
+    onFault("stop and start", id);
     await this.#affecting([id], async () => {
       await this.#stop(id);
       await this.#sleep(random.pick([0, 500, 3000]));
@@ -284,10 +286,10 @@ export class Nemesis {
   }
 
   async #transfer(): Promise<void> {
-    const { cluster, random } = this.#options;
+    const { cluster, onFault, random } = this.#options;
     const leader = await this.#leader();
     const target = random.pick(cluster.ids.filter((id) => id !== leader));
-    this.#note("transfer", `${leader} to ${target}`);
+    onFault("transfer", `${leader} to ${target}`);
     await this.#affecting([leader], async () => {
       const request = { nodeId: target };
       // The leader may refuse, for example because the target isn't up to date.
@@ -301,7 +303,7 @@ export class Nemesis {
   async #partition(
     kind: "isolate" | "one way in" | "one way out" | "halves" | "bridge",
   ): Promise<void> {
-    const { cluster, random } = this.#options;
+    const { cluster, onFault, random } = this.#options;
     const ids = random.sample(cluster.ids, cluster.ids.length);
     const [leader, [first = ""]] = [await this.#leader(), ids];
     // Choose the leader often, because its isolation has the largest effect.
@@ -333,7 +335,7 @@ export class Nemesis {
     const isDropped = random.below(2) === 0;
     const end = isDropped ? "connections are closed" : "held data is delivered";
     const text = ways.map(([from, to]) => `${from}→${to}`).join(" ");
-    this.#note(kind, `${text} for ${lastsMs} ms, then ${end}`);
+    onFault(kind, `${text} for ${lastsMs} ms, then ${end}`);
     await this.#affecting(touched, async () => {
       this.#network.cut(ways);
       await this.#sleep(lastsMs);
@@ -344,11 +346,11 @@ export class Nemesis {
 
   /** Delays some links by 25 to 125 ms, with a new delay every 300 ms. */
   async #delay(): Promise<void> {
-    const { cluster, random } = this.#options;
+    const { cluster, onFault, random } = this.#options;
     const all = this.#network.ways;
     const ways = random.sample(all, random.between(1, all.length));
     const endMs = performance.now() + random.between(2000, 6000);
-    this.#note("delay", `${ways.length} of ${all.length} links`);
+    onFault("delay", `${ways.length} of ${all.length} links`);
     await this.#affecting(cluster.ids, async () => {
       while (performance.now() < endMs && !this.#abort.signal.aborted) {
         this.#network.delay(ways, () => random.between(25, 125));
@@ -359,9 +361,9 @@ export class Nemesis {
   }
 
   async #drop(): Promise<void> {
-    const { cluster, random } = this.#options;
+    const { cluster, onFault, random } = this.#options;
     const times = random.between(1, 6);
-    this.#note("drop", `${times} times`);
+    onFault("drop", `${times} times`);
     await this.#affecting(cluster.ids, async () => {
       for (let at = 0; at < times && !this.#abort.signal.aborted; at++) {
         const all = this.#network.ways;
@@ -373,12 +375,12 @@ export class Nemesis {
 
   /** Repeatedly interrupts some links of a node, so that data arrives in bursts. */
   async #stall(): Promise<void> {
-    const { cluster, random } = this.#options;
+    const { cluster, onFault, random } = this.#options;
     const id = random.pick(cluster.ids);
     const ways = between([id], cluster.ids.filter((other) => other !== id));
     const some = random.sample(ways, random.between(1, ways.length));
     const times = random.between(2, 6);
-    this.#note("stall", `${some.length} links of ${id}, ${times} times`);
+    onFault("stall", `${some.length} links of ${id}, ${times} times`);
     await this.#affecting([id], async () => {
       for (let at = 0; at < times && !this.#abort.signal.aborted; at++) {
         this.#network.cut(some);
@@ -392,9 +394,9 @@ export class Nemesis {
   // ---------------------------------------------------------------- clients
 
   async #disturbClient(kind: FaultKind): Promise<void> {
-    const { clientProcesses, random } = this.#options;
+    const { clientProcesses, onFault, random } = this.#options;
     const slot = random.below(clientProcesses.proxies.length);
-    this.#note(kind, `slot ${slot}`);
+    onFault(kind, `slot ${slot}`);
     if (kind === "kill client") return await clientProcesses.replace(slot);
     for (const proxy of clientProcesses.proxies[slot]!) {
       if (kind === "client refused") proxy.refuse();
@@ -405,10 +407,10 @@ export class Nemesis {
   }
 
   async #attack(): Promise<void> {
-    const { cluster, random } = this.#options;
+    const { cluster, onFault, random } = this.#options;
     const times = random.between(1, 4);
     for (let at = 0; at < times && !this.#abort.signal.aborted; at++) {
-      this.#note("hostile clients", await attack(cluster, random));
+      onFault("hostile clients", await attack(cluster, random));
     }
   }
 
@@ -416,27 +418,27 @@ export class Nemesis {
 
   /** Moves the databases away from a node. They may return later. */
   async #drain(): Promise<void> {
-    const { cluster, databases, random } = this.#options;
+    const { cluster, databases, onFault, random } = this.#options;
     const id = random.pick(cluster.ids);
     const lastsMs = random.pick([1000, 7000, 15_000]);
-    this.#note("drain", `${id} for ${lastsMs} ms`);
+    onFault("drain", `${id} for ${lastsMs} ms`);
     await databases.drain(id, true);
     await this.#sleep(lastsMs);
     await databases.drain(id, false);
   }
 
   async #transferDatabase(): Promise<void> {
-    const { databases, random } = this.#options;
+    const { databases, onFault, random } = this.#options;
     const times = random.between(1, 4);
     for (let at = 0; at < times && !this.#abort.signal.aborted; at++) {
-      this.#note("transfer database", await databases.transfer());
+      onFault("transfer database", await databases.transfer());
       await this.#sleep(random.between(100, 2000));
     }
   }
 
   async #createAnother(): Promise<void> {
-    const { databases, random } = this.#options;
-    this.#note("new database", await databases.createAnother());
+    const { databases, onFault, random } = this.#options;
+    onFault("new database", await databases.createAnother());
     await this.#sleep(random.pick([0, 1000, 5000]));
     await databases.maintain();
   }
@@ -444,16 +446,15 @@ export class Nemesis {
   // ---------------------------------------------------------------- data
 
   async #fillDisk(): Promise<void> {
-    const { cluster, disks, random } = this.#options;
+    const { cluster, disks, onFault, random } = this.#options;
     assert(disks !== null, "This round has no small disks");
-    if (!await this.#waitUntilUpToDate()) return;
     const minority = Math.floor((cluster.ids.length - 1) / 2);
     const leader = await this.#leader();
     const count = random.between(1, minority);
     const victims = random.below(2) === 0
       ? [leader]
       : random.sample(cluster.ids, count);
-    this.#note("full disk", victims.join(", "));
+    onFault("full disk", victims.join(", "));
     await this.#affecting(victims, async () => {
       for (const id of victims) disks.addBallast(id, FULL_FREE_BYTES);
       await this.#fill();
@@ -478,10 +479,7 @@ export class Nemesis {
   /** Puts large values, to fill the disks. No client reads or watches these keys. */
   async #fill(): Promise<void> {
     const { cluster, random } = this.#options;
-    const value = new Uint8Array(FILL_BYTES);
-    for (let at = 0; at < FILL_BYTES; at += 4) {
-      value.fill(random.below(256), at, at + 4);
-    }
+    const value = randomBytes(FILL_BYTES);
     for (let at = 0; at < FILLS && !this.#abort.signal.aborted; at++) {
       const key = new TextEncoder().encode(`fill/${at % 5}`);
       const id = random.pick(cluster.ids);
@@ -491,12 +489,11 @@ export class Nemesis {
 
   /** Damages or deletes the data of a node, which then rejoins as a new member. */
   async #destroyData(kind: "damage" | "wipe"): Promise<void> {
-    const { cluster, random } = this.#options;
-    if (!await this.#waitUntilUpToDate()) return;
+    const { cluster, onFault, random } = this.#options;
     const id = random.below(2) === 0
       ? await this.#leader()
       : random.pick(cluster.ids);
-    this.#note(kind, id);
+    onFault(kind, id);
     await this.#affecting([id], async () => {
       if (kind === "damage") {
         this.damaged.add(id);
@@ -514,15 +511,14 @@ export class Nemesis {
    * must be no second cluster.
    */
   async #wipeMajority(): Promise<void> {
-    const { cluster, onStart, random } = this.#options;
-    if (!await this.#waitUntilUpToDate()) return;
+    const { cluster, onFault, onStart, random } = this.#options;
     const { ids } = cluster;
     const majority = Math.floor(ids.length / 2) + 1;
     const victims = random.sample(
       ids,
       random.between(majority, ids.length - 1),
     );
-    this.#note("wipe majority", victims.join(", "));
+    onFault("wipe majority", victims.join(", "));
     await this.#affecting(ids, async () => {
       await Promise.all(victims.map((id) => cluster.kill(id)));
       for (const id of victims) {
@@ -551,11 +547,10 @@ export class Nemesis {
    * that data again.
    */
   async #loseNewNode(): Promise<void> {
-    const { cluster, databases, onStart, random } = this.#options;
-    if (!await this.#waitUntilUpToDate()) return;
+    const { cluster, databases, onFault, onStart, random } = this.#options;
     const draining = random.pick(cluster.ids);
     const id = `new${++this.#newNodes}`;
-    this.#note("lose new node", `${id}, after ${draining} has been drained`);
+    onFault("lose new node", `${id}, after ${draining} has been drained`);
     const hasSeveral = databases.names.length > 1;
     try {
       await addNode(cluster, { id, onStart });
@@ -700,10 +695,6 @@ export class Nemesis {
       code === 0,
       `${id} exited with ${signal ?? `code ${code}`} after SIGTERM`,
     );
-  }
-
-  #note(kind: FaultKind, text: string): void {
-    this.#options.onFault(kind, text);
   }
 
   async #affecting(

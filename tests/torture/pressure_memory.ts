@@ -14,13 +14,13 @@ import { openSocket, RawClient } from "../harness/raw_http2.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { setTimeout as delay } from "node:timers/promises";
 import { closedLoop } from "../../cli/load.ts";
+import { WINDOW_BYTES_MAX } from "../../base/http2/frame.ts";
 
 const MIB = 1024 * 1024;
 /** How much larger than at the start "level" may be. */
 const LEVEL = 1.1;
 /** How much unread responses may take. */
 const UNREAD_MIB_MAX = 150;
-const HUGE_WINDOW = 2 ** 31 - 1;
 const GET = "/kvstore.v1.KeyValue/Get";
 const RANGE = "/etcdserverpb.KV/Range";
 const WATCH = "/kvstore.v1.KeyValue/Watch";
@@ -75,7 +75,7 @@ async function put(rpc: Rpc, prefix: string, count: number): Promise<void> {
 async function cancelledReads(address: string, count: number): Promise<void> {
   for (let i = 0; i < count; i += 50) {
     using client = await RawClient.connect(address, {
-      windowBytes: HUGE_WINDOW,
+      windowBytes: WINDOW_BYTES_MAX,
     });
     for (let j = 0; j < 50; j++) {
       const id = client.call(RANGE, RANGE_BIG);
@@ -125,7 +125,7 @@ const LOADS: Readonly<
     const open = async () => {
       for (let i = 0; i < 300; i++) {
         const client = await RawClient.connect(target.address, {
-          windowBytes: HUGE_WINDOW,
+          windowBytes: WINDOW_BYTES_MAX,
         });
         client.call(RANGE, RANGE_BIG);
         await client.flush();

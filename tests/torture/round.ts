@@ -10,7 +10,7 @@
  * @module
  */
 
-import { type Client, connect, type Keyspace } from "../../client/client.ts";
+import { connect, type Keyspace } from "../../client/client.ts";
 import type { Settings } from "../../base/config.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { tempDir } from "../harness/needs.ts";
@@ -99,7 +99,7 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
   record({ t: "round", round, nodes, databases: options.databases, settings });
   const parts = await start(options, record);
   const { cluster, availability } = parts;
-  const checks = stack.use(new Checks({ ...parts, record, round }));
+  const checks = new Checks({ ...parts, record, round, stack });
   const faults: FaultKind[] = [];
   const onMore = (kind: FaultKind, text: string) =>
     record({ t: "fault", at: performance.now(), kind, text });
@@ -188,15 +188,14 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
   return { cluster, clientProcesses, databases, disks, availability };
 }
 
-type Parts = Awaited<ReturnType<typeof start>> & {
-  readonly record: RoundOptions["onRecord"];
-  readonly round: number;
-};
+type Parts =
+  & Awaited<ReturnType<typeof start>>
+  & Pick<RoundOptions, "round" | "stack">
+  & { record: RoundOptions["onRecord"] };
 
 /** The checks that need the processes of a round. */
-class Checks implements AsyncDisposable {
+class Checks {
   readonly #parts: Parts;
-  readonly #clients: Client[] = [];
   #marks = 0;
 
   constructor(parts: Parts) {
@@ -252,10 +251,6 @@ class Checks implements AsyncDisposable {
     await this.try("files match", () => databases.filesMatch());
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    for (const client of this.#clients) await client.close();
-  }
-
   /** Records an error as a violation and returns false, so that the round continues. */
   async try(check: string, run: () => Promise<unknown>): Promise<boolean> {
     try {
@@ -276,8 +271,7 @@ class Checks implements AsyncDisposable {
     name: string,
   ): Promise<Keyspace> {
     const client = await connect(endpoints, { database: databaseOf(name) });
-    this.#clients.push(client);
-    return keyspaceOf(client, name);
+    return keyspaceOf(this.#parts.stack.use(client), name);
   }
 
   async #mark(database: string, keys: readonly string[]): Promise<void> {

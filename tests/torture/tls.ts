@@ -14,17 +14,16 @@
 import { assertEquals } from "@std/assert";
 import { Writer } from "../../base/protobuf.ts";
 import { LISTENING } from "../../cli/launch/launcher.ts";
-import { CANCEL } from "../../base/http2/frame.ts";
+import { CANCEL, WINDOW_BYTES_MAX } from "../../base/http2/frame.ts";
 import { connect } from "../../mod.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { Writers } from "../harness/load.ts";
-import { openSocket, RawClient } from "../harness/raw_http2.ts";
+import { openSocket, RANGE_ALL, RawClient } from "../harness/raw_http2.ts";
 import { Random } from "../sim/random.ts";
 import { setTimeout as delay } from "node:timers/promises";
 import { NEW_SEED, optionsOf } from "../harness/options.ts";
 
 const KIB = 1024;
-const HUGE_WINDOW = 2 ** 31 - 1;
 /** How many clients there are at the same time. */
 const CLIENTS = 8;
 const CALLS_MAX = 12;
@@ -36,8 +35,6 @@ const READ_PAUSE_MS_MAX = 20;
 const RESTART_MS = 2000;
 /** Under this load, a node takes longer to start. */
 const START_MS_MAX = 120_000;
-/** A RangeRequest of etcd for all keys. */
-const RANGE_ALL = Uint8Array.of(0x0a, 1, 0, 0x12, 1, 0);
 
 type Visit = (cluster: TestCluster, random: Random) => Promise<void>;
 
@@ -110,7 +107,7 @@ const VISITS: Readonly<Record<string, Visit>> = {
 
 function rawClient(cluster: TestCluster, random: Random): Promise<RawClient> {
   const address = random.pick(cluster.addresses);
-  const windowBytes = random.pick([1, 64 * KIB, HUGE_WINDOW]);
+  const windowBytes = random.pick([1, 64 * KIB, WINDOW_BYTES_MAX]);
   return RawClient.connect(address, { windowBytes, tls: cluster.tls });
 }
 
