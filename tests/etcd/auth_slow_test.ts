@@ -1,7 +1,11 @@
 /** etcd's `Auth` service on real nodes: users and roles, restarts, snapshots, and errors. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { clusterTest, eventually, type TestCluster } from "../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  type TestCluster,
+} from "../harness/cluster.ts";
 import { EtcdClient } from "./client.ts";
 import { comparisonTest } from "./real_etcd.ts";
 import { bytes } from "../harness/load.ts";
