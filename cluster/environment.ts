@@ -28,12 +28,12 @@ import { nodeOfMember } from "./peer/identity.ts";
 import { Peers, type PeersOptions } from "./peer/peers.ts";
 import type {
   Configuration,
-  IncomingSnapshot,
   Index,
   MemberId,
   SnapshotMeta,
   Term,
 } from "../replicate/message.ts";
+import type { IncomingSnapshot } from "../base/files.ts";
 import type { KeyLoader } from "../store/index/key_loader.ts";
 import type { Logger } from "../base/log.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";

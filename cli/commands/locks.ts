@@ -182,7 +182,12 @@ const lock = command({
     const waiting = client.lock(name, defined({ ttlMs, waitMs, ...options }));
     let held: Lock;
     try {
-      held = await noteWait(waiting, { client, name, held: "held by" });
+      held = await noteWait(waiting, {
+        client,
+        name,
+        value: options.value,
+        held: "held by",
+      });
     } catch (error) {
       const isTaken = hasCode(error, "DEADLINE_EXCEEDED") &&
         waitMs !== undefined;
@@ -242,7 +247,12 @@ const elect = command({
       return;
     }
     const waiting = election.campaign(value, defined({ signal, ttlMs }));
-    const held = await noteWait(waiting, { client, name, held: "led by" });
+    const held = await noteWait(waiting, {
+      client,
+      name,
+      value,
+      held: "led by",
+    });
     const hint = "elected; press Ctrl-C to resign";
     return await hold(cli, { held, stop, hint }).finally(() =>
       held.resign().catch(noteUnreleased)
@@ -308,11 +318,14 @@ function processName(): string {
 /**
  * Waits for a lock or leadership. After a second, prints the current holder.
  *
- * @param options `name` is the name of the lock or election, and `held` what its holder does: `held by`.
+ * @param options `name` is the name of the lock or election, `value` the value of this process, and
+ * `held` what the holder does: `held by`.
  */
 async function noteWait<T>(
   waiting: Promise<T>,
-  { client, name, held }: { client: Client; name: string; held: string },
+  { client, name, value, held }: Record<"name" | "value" | "held", string> & {
+    client: Client;
+  },
 ): Promise<T> {
   const ended = new AbortController();
   const { signal } = ended;
@@ -323,7 +336,8 @@ async function noteWait<T>(
         if (!signal.aborted && !(error instanceof DkvError)) throw error;
       },
     );
-    if (!holder || signal.aborted) return;
+    // On a slow cluster, this process may hold the lock before it knows.
+    if (!holder || signal.aborted || holder.text() === value) return;
     // The value is empty if a program has set none for its lock.
     const who = holder.value.length > 0 ? holder.value : holder.keyBytes;
     note(`dkv: Waiting for ${name}, ${held} ${printable(who)}`);

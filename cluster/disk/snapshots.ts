@@ -14,10 +14,10 @@ import { availableBytes, fileBytes } from "./free_space.ts";
 import { randomHex } from "../../base/random.ts";
 import type {
   Configuration,
-  IncomingSnapshot,
   Index,
   SnapshotMeta,
 } from "../../replicate/message.ts";
+import type { IncomingSnapshot } from "../../base/files.ts";
 import { KeyLoader } from "../../store/index/key_loader.ts";
 import { metaOf, SqliteRows } from "./sqlite.ts";
 import type {

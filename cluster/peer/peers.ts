@@ -19,11 +19,8 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type {
-  IncomingSnapshot,
-  Message,
-  SnapshotMeta,
-} from "../../replicate/message.ts";
+import type { Message, SnapshotMeta } from "../../replicate/message.ts";
+import type { IncomingSnapshot } from "../../base/files.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import type { Hello, Messages } from "../../proto/generated/peer.ts";
 import {

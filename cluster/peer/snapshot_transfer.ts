@@ -20,10 +20,8 @@
 import { createHash } from "node:crypto";
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
-import type {
-  IncomingSnapshot,
-  SnapshotMeta,
-} from "../../replicate/message.ts";
+import type { SnapshotMeta } from "../../replicate/message.ts";
+import type { IncomingSnapshot } from "../../base/files.ts";
 import { assert, AssertionError, DkvError } from "../../base/errors.ts";
 import { Reader } from "../../base/protobuf.ts";
 import {

@@ -27,7 +27,7 @@ clientSteps("lock", {
   "a lease is renewed until it is revoked, lost, or its client is closed":
     inEachKind(async (client, database) => {
       const kv = client.prefix("ann/");
-      const lease = await kv.lease({ ttlMs: TTL_MS });
+      const lease = await kv.lease({ ttlMs: 5 * TTL_MS });
       await kv.put("worker", "here", { lease: lease.id });
       let lastMs = Infinity;
       await eventually("a renewal", async () => {

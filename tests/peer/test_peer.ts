@@ -23,7 +23,8 @@ import {
   encodeFrame,
   PROTOCOL_VERSION,
 } from "../../cluster/peer/frame.ts";
-import type { IncomingSnapshot, Message } from "../../replicate/message.ts";
+import type { Message } from "../../replicate/message.ts";
+import type { IncomingSnapshot } from "../../base/files.ts";
 import type {
   Envelope,
   PeerLimits,
