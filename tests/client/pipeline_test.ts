@@ -101,6 +101,13 @@ async function open(...nodes: FakeNode[]): Promise<Client> {
   return await connect(nodes.map(({ address }) => address));
 }
 
+/** Stops the client's clock, so that the client sends nothing again while the test holds back a response. */
+function stopClock(): Disposable {
+  const nowMs = performance.now();
+  performance.now = () => nowMs;
+  return { [Symbol.dispose]: () => Reflect.deleteProperty(performance, "now") };
+}
+
 function test(name: string, fn: () => Promise<void>): void {
   needs(NODE_NEEDS, `pipeline: ${name}`, fn, {
     // grpc-js closes its connections a moment after `close` returns.
@@ -130,6 +137,7 @@ test("operations issued together form one message", async () => {
 });
 
 test("closing the client ends its session, unless a write got no response", async () => {
+  using _clock = stopClock();
   using node = await FakeNode.start(done);
   const ends = () =>
     node.messages.map(({ endsSession, operations }) =>
@@ -167,6 +175,7 @@ test("closing the client ends its session, unless a write got no response", asyn
 });
 
 test("messages are split at 128 KiB, and at most 2048 operations are in flight", async () => {
+  using _clock = stopClock();
   using node = await FakeNode.start(noResponse);
   await using kv = await open(node);
   const puts = all(Array.from(
@@ -189,6 +198,7 @@ test("messages are split at 128 KiB, and at most 2048 operations are in flight",
 });
 
 test("more than 256 MiB of waiting operations are refused with OVERLOADED", async () => {
+  using _clock = stopClock();
   using node = await FakeNode.start(noResponse);
   await using kv = await open(node);
   const value = new Uint8Array(1_400_000);
@@ -345,6 +355,7 @@ test("writes stay within 4000 sequence numbers of the oldest pending one", async
 });
 
 test("a large value doesn't block the operations after it", async () => {
+  using _clock = stopClock();
   using node = await FakeNode.start(noResponse);
   await using kv = await open(node);
   const small = (count: number) =>
@@ -353,11 +364,7 @@ test("a large value doesn't block the operations after it", async () => {
     node.send(
       some.map(({ id }) => ({ id, put: { revision: 1, version: 1 } })),
     );
-  // Without duplicates: on a slow machine the client may send one again.
-  const operations = () => [
-    ...new Map(node.operations.map((one) => [one.sequence, one])).values(),
-  ];
-  const sent = () => operations().map(({ sequence }) => sequence);
+  const sent = () => node.operations.map(({ sequence }) => sequence);
   const sequences = (count: number) =>
     Array.from({ length: count }, (_, at) => at + 1);
   const before = small(3000);
@@ -369,14 +376,14 @@ test("a large value doesn't block the operations after it", async () => {
   await eventually("2048 operations in flight", () => sent().length === 2048);
 
   // 2047 of the operations before the big one are still in flight, so there is room for one more.
-  respond(operations().slice(0, 953));
+  respond(node.operations.slice(0, 953));
   await eventually("the big operation", () => sent().length === 3001);
   assertEquals(sent(), sequences(3001));
-  respond(operations().slice(953, 1453));
+  respond(node.operations.slice(953, 1453));
   await eventually("the operations after it", () => sent().length === 3501);
   assertEquals(sent(), sequences(3501));
 
-  const rest = operations().slice(1453);
+  const rest = node.operations.slice(1453);
   const isBig = ({ sequence }: Operation) => sequence === 3001;
   respond(rest.filter((operation) => !isBig(operation)));
   await Promise.all([...before, ...after]);

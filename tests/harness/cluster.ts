@@ -98,6 +98,8 @@ export const PATIENT = {
 const START_MS_MAX = 60_000;
 const WAIT_MS_MAX = 30_000;
 const POLL_MS_MAX = 20;
+/** Keeps running while a test has stopped the clock. */
+const realNowMs = performance.now.bind(performance);
 const CALL_MS = 2000;
 /** How many lines of each node's output a failed test prints. */
 const LINES_SHOWN = 60;
@@ -130,7 +132,7 @@ export async function eventually<T>(
   condition: () => Promise<T | undefined | false> | T | undefined | false,
   timeoutMs: number = WAIT_MS_MAX,
 ): Promise<T> {
-  const endMs = performance.now() + timeoutMs;
+  const endMs = realNowMs() + timeoutMs;
   let last: unknown;
   let polls = 0;
   do {
@@ -145,7 +147,7 @@ export async function eventually<T>(
       last = error;
     }
     await delay(Math.min(++polls, POLL_MS_MAX));
-  } while (performance.now() < endMs);
+  } while (realNowMs() < endMs);
   const awaited = typeof what === "string" ? what : what();
   const why = last instanceof Error ? `: ${last.message}` : "";
   throw new Error(`Not within ${timeoutMs} ms: ${awaited}${why}`, {
