@@ -54,7 +54,7 @@ const STORES: readonly Store[] = [
 export const compare: Benchmark = {
   usage:
     `dkv next to etcd and Valkey, where installed (default; about 15 minutes)
-  --against DIR    next to another checkout instead (about 3 minutes)
+  --against DIR    next to another checkout instead (about 7 minutes)
   --seconds S      duration of each measurement (1.25)
   --rounds N       number of rounds (5; 7 with --against)
   --only A,B       only these systems, such as dkv,etcd-txn
@@ -69,11 +69,11 @@ export const compare: Benchmark = {
     const plan = dir === undefined ? planOf(options) : planOf(options, {
       stores: [
         {
-          names: ["dkv", "dkv-shards"],
+          names: ["dkv", "dkv-shards", "dkv-etcd"],
           start: (wrapper) => deployCheckout(wrapper),
         },
         {
-          names: ["other", "other-shards"],
+          names: ["other", "other-shards", "other-etcd"],
           start: (wrapper) => deployCheckout(wrapper, resolve(dir)),
         },
       ],

@@ -9,7 +9,8 @@ import { pathToFileURL } from "node:url";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
-import { GrpcClient } from "../../tests/harness/grpc_client.ts";
+import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
+import { ETCD_DIALECT } from "./etcd.ts";
 import { deploy, type System, type SystemName } from "./system.ts";
 import { type Dialect, unarySystem, type WireEntry } from "./unary.ts";
 
@@ -88,16 +89,29 @@ export const deployDkv = (wrapper: readonly string[] = []) =>
   deploy(async (stack) => {
     const cluster = stack.use(await TestCluster.start({ wrapper }));
     const kv = stack.use(await connectTo(cluster));
-    const { addresses, ids } = cluster;
-    const all: GrpcClient[] = [];
-    for (const address of addresses) {
-      all.push(stack.use(await GrpcClient.open(address, { keepCase: true })));
-    }
-    const findLeader = async () => ids.indexOf(await cluster.leader());
+    const nodes = await openNodes(cluster, { stack, api: { keepCase: true } });
     const bulk = [librarySystem(kv)];
-    const systems = [...bulk, unarySystem(DIALECT, { all, findLeader })];
+    const systems = [...bulk, unarySystem(DIALECT, nodes)];
+    const { addresses } = cluster;
+    const { findLeader } = nodes;
     return { ...await about(cluster), systems, bulk, addresses, findLeader };
   });
+
+/** Opens a plain gRPC connection to each node, for {@linkcode unarySystem}. */
+async function openNodes(
+  cluster: TestCluster,
+  { stack, api }: {
+    stack: AsyncDisposableStack;
+    api: Parameters<typeof GrpcClient.open>[1];
+  },
+) {
+  const all: GrpcClient[] = [];
+  for (const address of cluster.addresses) {
+    all.push(stack.use(await GrpcClient.open(address, api)));
+  }
+  const findLeader = async () => cluster.ids.indexOf(await cluster.leader());
+  return { all, findLeader };
+}
 
 /** The client library of a checkout. Default: this checkout. */
 export async function connectOf(dir?: string): Promise<typeof connect> {
@@ -105,7 +119,7 @@ export async function connectOf(dir?: string): Promise<typeof connect> {
   return (await import(`${pathToFileURL(dir)}/client/client.ts`)).connect;
 }
 
-/** `default` and a sharded database, with the nodes and the client of a checkout. Default: this checkout. */
+/** `default` through both APIs, and a sharded database, with the nodes and the client of a checkout. Default: this checkout. */
 export const deployCheckout = (wrapper: readonly string[], dir?: string) =>
   deploy(async (stack) => {
     const name = dir === undefined ? "dkv" : "other";
@@ -117,13 +131,15 @@ export const deployCheckout = (wrapper: readonly string[], dir?: string) =>
     await kv.databases.create("events", { shards: SHARDS });
     const options = { database: "events", timeoutMs };
     const events = stack.use(await open(cluster.addresses, options));
-    const systems: System[] = [librarySystem(kv, name), {
+    const bulk: System[] = [librarySystem(kv, name), {
       name: `${name}-shards`,
       // Without a slash, each key is its own shard key.
       put: (key, value) => events.put(key.replace("/", "-"), value),
       get: (key) => events.get(key.replace("/", "-")),
     }];
-    return { ...await about(cluster, name), systems, bulk: systems };
+    const nodes = await openNodes(cluster, { stack, api: ETCD_API });
+    const etcd = unarySystem({ ...ETCD_DIALECT, name: `${name}-etcd` }, nodes);
+    return { ...await about(cluster, name), systems: [...bulk, etcd], bulk };
   });
 
 /** TLS, for a client without authentication and for a user with a password. */

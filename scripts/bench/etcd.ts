@@ -20,7 +20,7 @@ const QUOTA = "--quota-backend-bytes=8589934592";
 type Got = { kvs: WireEntry[] };
 type Status = { header: { member_id: string }; leader: string };
 
-const DIALECT: Dialect = {
+export const ETCD_DIALECT: Dialect = {
   name: "etcd",
   methods: {
     put: "KV.Put",
@@ -88,7 +88,7 @@ export async function deployEtcd(
     const findLeader = () =>
       eventually("a leader that all members agree on", async () => {
         const states = await Promise.all(
-          all.map((one) => one.unary<Status>(DIALECT.methods.status, {})),
+          all.map((one) => one.unary<Status>(ETCD_DIALECT.methods.status, {})),
         );
         const at = states.findIndex(({ header }) =>
           states.every(({ leader }) => leader === header.member_id)
@@ -96,7 +96,7 @@ export async function deployEtcd(
         return at >= 0 && at;
       });
     const bulk = [transactionSystem(async () => all[await findLeader()]!)];
-    const systems = [unarySystem(DIALECT, { all, findLeader }), ...bulk];
+    const systems = [unarySystem(ETCD_DIALECT, { all, findLeader }), ...bulk];
     const pids = processes.map(({ pid }) => pid);
     return { version, systems, bulk, pids, addresses, findLeader };
   });

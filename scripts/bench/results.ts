@@ -52,7 +52,9 @@ interface Ratio {
 }
 
 /** The workloads in which dkv is compared with another checkout. */
-export const CHECKOUT_WORKLOADS = ["put 1", "put 256", "get 256"];
+export const CHECKOUT_WORKLOADS = [1, 64, 256].flatMap((
+  inFlight,
+) => [`put ${inFlight}`, `get ${inFlight}`]);
 
 const TARGETS: readonly (Ratio & Bounds)[] = [
   { workload: "put 64", atLeast: 6 },
@@ -74,8 +76,9 @@ const TARGETS: readonly (Ratio & Bounds)[] = [
   { workload: "put 256", system: "dkv-tls", other: "dkv" },
   { workload: "put 256", system: "dkv-user", other: "dkv-tls" },
   ...CHECKOUT_WORKLOADS.flatMap((workload): (Ratio & Bounds)[] => [
-    { workload, other: "other", atLeast: 0.95 },
-    { workload, system: "dkv-shards", other: "other-shards", atLeast: 0.95 },
+    { workload, other: "other", atLeast: 0.97 },
+    { workload, system: "dkv-etcd", other: "other-etcd", atLeast: 0.97 },
+    { workload, system: "dkv-shards", other: "other-shards", atLeast: 0.97 },
   ]),
 ];
 

@@ -19,7 +19,9 @@ export const TITLES = {
   "dkv-tls": "dkv, TLS",
   "dkv-user": "dkv, TLS and a user",
   "dkv-shards": "dkv, shards",
+  "dkv-etcd": "dkv, etcd's API",
   "other": "other checkout",
+  "other-etcd": "other checkout, etcd's API",
   "other-shards": "other checkout, shards",
 };
 
