@@ -35,8 +35,7 @@ export function parseArguments(
   args: readonly string[],
   commands: Commands,
 ): Arguments {
-  // `deno task dkv -- put …` passes the two dashes to this program.
-  const line = args[0] === "--" ? args.slice(1) : args;
+  const line = taskArgs(args);
   const dashes = line.indexOf("--");
   const before = dashes < 0 ? line : line.slice(0, dashes);
   const afterDashes = dashes < 0 ? null : line.slice(dashes + 1);
@@ -51,6 +50,11 @@ export function parseArguments(
   const error = new UsageError(unknownFlagText(wrong, { name, flags }));
   error.command = name;
   throw error;
+}
+
+/** The arguments of a task. `deno task node -- --id node1` includes the two dashes, which are dropped. */
+export function taskArgs(args: readonly string[]): readonly string[] {
+  return args[0] === "--" ? args.slice(1) : args;
 }
 
 /** @throws {UsageError} if the command doesn't exist, with a suggestion. */

@@ -26,16 +26,14 @@ import { CLUSTER_METHODS } from "../proto/generated/kvstore_client.ts";
 import { connect } from "./connection.ts";
 import { CommandError } from "./exit.ts";
 import type { Invocation } from "./invocation.ts";
-import { note, ProgressBar, type StopSignals, table } from "./terminal.ts";
+import { note, ProgressBar, StopSignals, table } from "./terminal.ts";
 
 /** Responses that may wait for the disk. Each has about 256 KiB. */
 const QUEUED_RESPONSES = 8;
 
 /** Saves a running cluster to a file, or to standard output for `-`. */
-export async function saveCluster(
-  cli: Invocation,
-  { path, stop }: { path: string; stop: StopSignals },
-): Promise<void> {
+export async function saveCluster(cli: Invocation, path: string) {
+  using stop = new StopSignals();
   await using client = await connect(cli, { stop });
   const signal = stop.abortSignal;
   const chunks = fetchBackup(client, { request: FULL_BACKUP, signal });
@@ -76,12 +74,9 @@ async function save(
 /** Saves the data directories of stopped nodes. */
 export async function saveDirectories(
   cli: Invocation,
-  { path, directories, stop }: {
-    path: string;
-    directories: string[];
-    stop: StopSignals;
-  },
+  { path, directories }: { path: string; directories: string[] },
 ): Promise<void> {
+  using stop = new StopSignals();
   // Imported dynamically: the other modes don't need the store.
   const { offlineBackup } = await import("../cluster/backup/offline.ts");
   // Next to the backup, because the system's temporary directory is often small.
@@ -106,12 +101,9 @@ export async function saveDirectories(
 /** Keeps a base and every later change in a directory, until a signal arrives. */
 export async function followCluster(
   cli: Invocation,
-  { directory, retainMs, stop }: {
-    directory: string;
-    retainMs: number;
-    stop: StopSignals;
-  },
+  { directory, retainMs }: { directory: string; retainMs: number },
 ): Promise<void> {
+  using stop = new StopSignals();
   await using client = await connect(cli, { stop });
   await follow(directory, {
     retainMs,
@@ -144,11 +136,9 @@ export async function verify(cli: Invocation, name: string): Promise<void> {
       ...isFollowed && { restorable: describePeriods(archive, id) },
     }))
   );
-  const current = contents.databases.flatMap(({ groups }) =>
-    groups.map(({ id }) => id)
-  );
+  const current = contents.databases.flatMap(({ groups }) => groups);
   for (const [id, sections] of isFollowed ? archive.sections : []) {
-    if (current.includes(id)) continue;
+    if (current.some((group) => group.id === id)) continue;
     const { name, keys, end: { revision } } = sections.at(-1)!;
     const restorable = `${describePeriods(archive!, id)}, then deleted`;
     groups.push({ name, keys, revision, restorable });

@@ -57,17 +57,14 @@ export async function connect(
     options;
   // Imported dynamically: a node and `dkv help` don't need it.
   const library = await import("../client/client.ts");
-  const identity = await identityOf(cli);
   const settings = defined({
+    ...await identityOf(cli),
     database: shard ?? databaseOf(cli),
     timeoutMs: parseFlags(CLIENT_FLAGS, cli.given).timeout ?? timeoutMs,
     signal: stop?.abortSignal,
   });
   try {
-    const client = await library.connect(endpoints, {
-      ...identity,
-      ...settings,
-    });
+    const client = await library.connect(endpoints, settings);
     if (timeoutMs !== undefined) explainWait(client);
     return client;
   } catch (error) {
@@ -88,19 +85,24 @@ function databaseOf(cli: Invocation): string | undefined {
     (readVariable("DKV_DATABASE") || undefined);
 }
 
-/** Calls `run` with a client for each shard, one after the other; with `client` if there are no shards. */
+/**
+ * Calls `run` with a client for each shard, one after the other, or once if the database has no shards.
+ *
+ * @param options `client` is a connection to the database that the caller already has.
+ */
 export async function mapShards<T>(
-  { cli, client, ...options }: { cli: Invocation; client: Client } & Connecting,
+  cli: Invocation,
   run: (shard: Client) => Promise<T>,
+  { client, ...options }: { client?: Client } & Connecting = {},
 ): Promise<T[]> {
+  await using own = client ? null : await connect(cli, options);
+  client ??= own!;
   const { shards, database } = await client.status();
   if (shards === 0) return [await run(client)];
   const results: T[] = [];
   for (let at = 0; at < shards; at++) {
-    await using one = await connect(cli, {
-      ...options,
-      shard: `${database}#${at}`,
-    });
+    const shard = `${database}#${at}`;
+    await using one = await connect(cli, { ...options, shard });
     results.push(await run(one));
   }
   return results;

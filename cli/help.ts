@@ -9,7 +9,8 @@ import { type Command, type Commands, HELP_FLAGS } from "./command.ts";
 import { CLIENT_FLAGS } from "./connection.ts";
 import type { Flags } from "./flags.ts";
 
-const WIDTH = 80;
+/** The words that fit in 80 columns, if more text follows. */
+const LONG_LINE_REGEXP = /(?=.{81})(.{1,80}) /g;
 
 /** The text of `dkv help`. */
 export function generalHelp(commands: Commands): string {
@@ -73,11 +74,5 @@ function flagRows(flags: Flags): string {
 
 function wrapped(text: string): string {
   if (text.startsWith(" ")) return text;
-  const lines = [""];
-  for (const word of text.split(" ")) {
-    const line = lines.at(-1) ?? "";
-    if (line !== "" && line.length + 1 + word.length > WIDTH) lines.push(word);
-    else lines[lines.length - 1] = line === "" ? word : `${line} ${word}`;
-  }
-  return lines.join("\n");
+  return text.replace(LONG_LINE_REGEXP, "$1\n");
 }

@@ -149,9 +149,26 @@ export async function readPassword(
   question: string,
   advice = "Pass it on standard input",
 ): Promise<string> {
-  const password = Deno.stdin.isTerminal()
-    ? await ask(question)
-    : await firstLine();
+  const isTyped = Deno.stdin.isTerminal();
+  using typing = new DisposableStack();
+  if (isTyped) {
+    await Deno.stderr.write(new TextEncoder().encode(question));
+    Deno.stdin.setRaw(true, { cbreak: false });
+    typing.defer(() => note(""));
+    typing.defer(() => Deno.stdin.setRaw(false));
+  }
+  let line = "";
+  for await (const character of characters()) {
+    if (character === "\n" || isTyped && character === "\r") break;
+    // Twice the limit, so that a password that is too long is refused, not cut to fit.
+    if (!isTyped && line.length >= 2 * BYTES_MAX) break;
+    if (isTyped && character === CTRL_C) {
+      throw new UsageError("No password was entered");
+    }
+    const isErased = isTyped && BACKSPACES.includes(character);
+    line = isErased ? line.slice(0, -1) : line + character;
+  }
+  const password = line.replace(/\r$/, "");
   if (password !== "") return password;
   throw new UsageError(`The password is empty. ${advice}`);
 }
@@ -162,34 +179,5 @@ async function* characters(): AsyncGenerator<string> {
   const chunk = new Uint8Array(BYTES_MAX);
   for (let read; (read = await Deno.stdin.read(chunk)) !== null;) {
     yield* decoder.decode(chunk.subarray(0, read), { stream: true });
-  }
-}
-
-async function firstLine(): Promise<string> {
-  let line = "";
-  for await (const character of characters()) {
-    // Twice the limit, so that a password that is too long is refused, not cut to fit.
-    if (character === "\n" || line.length >= 2 * BYTES_MAX) break;
-    line += character;
-  }
-  return line.replace(/\r$/, "");
-}
-
-async function ask(question: string): Promise<string> {
-  await Deno.stderr.write(new TextEncoder().encode(question));
-  Deno.stdin.setRaw(true, { cbreak: false });
-  try {
-    let password = "";
-    for await (const character of characters()) {
-      if (character === "\r" || character === "\n") break;
-      if (character === CTRL_C) throw new UsageError("No password was entered");
-      password = BACKSPACES.includes(character)
-        ? password.slice(0, -1)
-        : password + character;
-    }
-    return password;
-  } finally {
-    Deno.stdin.setRaw(false);
-    note("");
   }
 }

@@ -14,6 +14,7 @@
  * @module
  */
 
+import { readPieces } from "../base/files.ts";
 import { toLatin1 } from "../base/latin1.ts";
 import { KIB, LIMITS } from "../base/limits.ts";
 import { allWrites } from "../base/outcome.ts";
@@ -62,41 +63,29 @@ export class Source {
   /** False once saving the progress has failed, or once the import is complete. */
   #savesProgress = true;
 
-  private constructor(
-    path: string,
-    file: FileVersion | null,
-    skipped: number,
-  ) {
-    this.#path = path;
-    this.#file = file;
-    this.#skipped = skipped;
-  }
-
-  static async open(
+  /** @throws {UsageError | CommandError} if the options don't fit the file. */
+  constructor(
     path: string,
     { isResumed, skipped }: { isResumed: boolean; skipped: number | undefined },
-  ): Promise<Source> {
+  ) {
     if (skipped !== undefined && isResumed) {
       throw new UsageError("import takes --resume or --skip-lines, not both");
     }
-    if (path === "-") {
-      if (!isResumed) return new Source(path, null, skipped ?? 0);
+    if (path === "-" && isResumed) {
       throw new UsageError("import - takes --skip-lines N, not --resume");
     }
-    using file = await openFile(path);
-    const { size: bytes, mtime } = await file.stat();
-    const current = { bytes, modifiedMs: mtime?.getTime() ?? 0 };
-    if (!isResumed) return new Source(path, current, skipped ?? 0);
-    const { line, ...saved } = await readProgress(path);
-    if (saved.bytes !== bytes || saved.modifiedMs !== current.modifiedMs) {
+    this.#path = path;
+    this.#file = path === "-" ? null : versionOf(path);
+    this.#skipped = skipped ?? 0;
+    if (!isResumed) return;
+    const { line, target, bytes, modifiedMs } = readProgress(path);
+    if (bytes !== this.#file?.bytes || modifiedMs !== this.#file.modifiedMs) {
       throw new CommandError(
         `${path} has changed since its import was interrupted at line ${line}`,
       );
     }
-    const source = new Source(path, current, line);
-    source.doneLine = line;
-    source.#target = saved.target;
-    return source;
+    this.#skipped = this.doneLine = line;
+    this.#target = target;
   }
 
   /** @throws {CommandError} if the interrupted import went elsewhere: the rest could overwrite other data. */
@@ -136,8 +125,9 @@ export class Source {
     signal: AbortSignal,
     take: (record: KeyValueRecord, line: number) => Promise<void> | void,
   ): Promise<void> {
-    using file = this.#file === null ? null : await openFile(this.#path);
-    const bytes = file === null ? Deno.stdin.readable : chunksOf(file);
+    const bytes = this.#file === null
+      ? Deno.stdin.readable
+      : readPieces(this.#path, READ_BYTES);
     this.#readBytes = 0;
     try {
       for await (const { first, lines, endBytes } of readLines(bytes)) {
@@ -217,10 +207,16 @@ export class Source {
   }
 }
 
-async function readProgress(path: string): Promise<Progress> {
+function versionOf(path: string): FileVersion {
+  using file = openFile(path);
+  const { size: bytes, mtime } = file.statSync();
+  return { bytes, modifiedMs: mtime?.getTime() ?? 0 };
+}
+
+function readProgress(path: string): Progress {
   const name = `${path}.progress`;
   try {
-    const progress = JSON.parse(await Deno.readTextFile(name));
+    const progress = JSON.parse(Deno.readTextFileSync(name));
     const { line, bytes, modifiedMs } = progress as Record<string, unknown>;
     const isWhole = [line, bytes, modifiedMs].every(Number.isFinite);
     if (isWhole) return progress as Progress;
@@ -231,14 +227,6 @@ async function readProgress(path: string): Promise<Progress> {
     if (!(error instanceof SyntaxError)) throw error;
   }
   throw new CommandError(`Nothing to resume: ${name} is invalid`);
-}
-
-/** Reads larger chunks than `file.readable`, into one buffer. */
-async function* chunksOf(file: Deno.FsFile): AsyncGenerator<Uint8Array> {
-  const buffer = new Uint8Array(READ_BYTES);
-  for (let count; (count = await file.read(buffer)) !== null;) {
-    yield buffer.subarray(0, count);
-  }
 }
 
 /** A transaction in flight. */

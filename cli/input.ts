@@ -15,37 +15,28 @@ export const FILE_FLAGS = {
   file: text("FILE", "file to read; - is standard input"),
 };
 
-/**
- * Opens a file for reading.
- *
- * @throws {CommandError} if it doesn't exist or is a directory.
- */
-export async function openFile(path: string): Promise<Deno.FsFile> {
-  let file: Deno.FsFile;
+/** @throws {CommandError} if the file doesn't exist or is a directory. */
+export function openFile(path: string): Deno.FsFile {
   try {
-    file = await Deno.open(path);
+    // Opening a directory succeeds; only reading it would fail.
+    if (!Deno.statSync(path).isDirectory) return Deno.openSync(path);
   } catch (error) {
-    if (error instanceof Deno.errors.NotFound) {
-      throw new CommandError(`File not found: ${path}`);
-    }
-    throw error;
+    if (!(error instanceof Deno.errors.NotFound)) throw error;
+    throw new CommandError(`File not found: ${path}`);
   }
-  // Opening a directory succeeds; only reading it would fail.
-  if (!(await file.stat()).isDirectory) return file;
-  file.close();
   throw new CommandError(`${path} is a directory`);
 }
 
 /** The bytes of a file, or of standard input for `-`. */
-export async function streamOf(path: string) {
-  return (path === "-" ? Deno.stdin : await openFile(path)).readable;
+export function streamOf(path: string) {
+  return (path === "-" ? Deno.stdin : openFile(path)).readable;
 }
 
 /** Reads the value of a key from a file, or from standard input for `-`. */
 export async function readValue(path: string): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
   let length = 0;
-  for await (const chunk of await streamOf(path)) {
+  for await (const chunk of streamOf(path)) {
     chunks.push(chunk);
     length += chunk.length;
     if (length <= LIMITS.commandBytesMax) continue;

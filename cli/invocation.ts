@@ -105,6 +105,12 @@ export class Invocation<F extends Flags = Record<never, never>>
     else if (text instanceof Uint8Array) await this.out.write(text);
     else await this.out.line([text].flat().join("\n"));
   }
+
+  /** Like {@linkcode print}, for a command that keeps running: the result doesn't wait in the buffer. */
+  async printNow(...result: Parameters<Invocation["print"]>): Promise<void> {
+    await this.print(...result);
+    await this.out.flush();
+  }
 }
 
 /** The actions of a command such as `dkv user`, each with the names of its arguments. */

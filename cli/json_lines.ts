@@ -16,7 +16,7 @@
 import { Buffer } from "node:buffer";
 import { KIB, LIMITS } from "../base/limits.ts";
 import { decodeUtf8 } from "../base/text.ts";
-import type { Change, Entry } from "../client/client.ts";
+import type { Entry } from "../client/client.ts";
 import { bytesField } from "../client/result.ts";
 import { denoKvText } from "./denokv_text.ts";
 import { CommandError } from "./exit.ts";
@@ -65,19 +65,6 @@ export function entryJson(
       ? { expiresAt: new Date(expiresAtMs) }
       : lease !== 0n && { lease: lease.toString() },
   };
-}
-
-/** The object that `--json` prints for a change. */
-export function changeJson(
-  { type, revision, keyBytes, entry }: Change,
-): Readonly<Record<string, unknown>> {
-  if (entry === null) return { type, revision, ...bytesField("key", keyBytes) };
-  return { type, revision, ...entryJson(entry) };
-}
-
-/** Formats the first line of an export, including the newline. */
-export function formatRevision(revision: number): string {
-  return `${JSON.stringify({ revision })}\n`;
 }
 
 /** Formats a line of an export, including the newline. */

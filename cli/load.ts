@@ -1,20 +1,16 @@
 /**
- * The load generator of `dkv bench`, the demo, the benchmarks and the tests. In a closed loop, each
- * response triggers the next operation. In an open loop, operations start at a fixed rate.
+ * The load generator of `dkv bench`, the demo, the benchmarks and the tests. It is a closed loop: each
+ * response triggers the next operation.
  *
- * After a failure, both start no more operations, wait for the operations in flight, so that they can't
- * disturb the next measurement, and throw the first error.
+ * After a failure, it starts no more operations, waits for the operations in flight, so that they can't
+ * disturb the next measurement, and throws the first error.
  *
  * @module
  */
 
-import { setTimeout as delay } from "node:timers/promises";
-
 /** Each bucket of a histogram is wider than the previous one by this factor. */
 const BUCKET_GROWTH = 1.01;
 const LATENCY_MS_MIN = 0.01;
-/** The maximum number of operations in flight in an open loop; it bounds the client's memory. */
-const OUTSTANDING_MAX = 20_000;
 
 /** The result of one measurement. */
 export interface Sample {
@@ -100,37 +96,6 @@ export async function closedLoop(
     { length: inFlight },
     (_, caller) => loop(caller).catch((error) => errors.push(error)),
   ));
-  if (errors.length > 0) throw errors[0];
-  return histogram.sample();
-}
-
-/**
- * Starts operations at a fixed rate, for `forMs` or until `signal`. Latency counts from the time an
- * operation was due, so that a stall shows in every operation it delays. Timers add up to a millisecond.
- */
-export async function openLoop(
-  issue: (n: number) => Promise<unknown>,
-  options: { perSecond: number } & Pick<LoopOptions, "forMs" | "signal">,
-): Promise<Sample> {
-  const { perSecond, forMs = Infinity, signal } = options;
-  const histogram = new Histogram();
-  const startMs = performance.now();
-  const count = Math.max(1, Math.floor(forMs * perSecond / 1000));
-  const errors: unknown[] = [];
-  let outstanding = 0;
-  for (let n = 0; n < count && errors.length === 0 && !signal?.aborted; n++) {
-    const dueMs = startMs + 1000 * n / perSecond;
-    while (performance.now() < dueMs || outstanding >= OUTSTANDING_MAX) {
-      // With shorter timers, the client would take CPU time from the nodes.
-      await delay(Math.max(1, dueMs - performance.now()));
-    }
-    outstanding++;
-    issue(n).then(
-      () => histogram.add(performance.now() - dueMs),
-      (error) => errors.push(error),
-    ).finally(() => outstanding--);
-  }
-  while (outstanding > 0) await delay(1);
   if (errors.length > 0) throw errors[0];
   return histogram.sample();
 }

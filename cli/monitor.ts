@@ -118,7 +118,7 @@ export class Monitor implements AsyncDisposable {
     if (discovered.length === 0) return rows;
     this.#addresses.push(...discovered);
     // The client takes its addresses when it connects.
-    await this.close();
+    await this[Symbol.asyncDispose]();
     return [...rows, ...await this.#statuses(discovered)];
   }
 
@@ -130,13 +130,9 @@ export class Monitor implements AsyncDisposable {
       : null;
   }
 
-  async close(): Promise<void> {
+  async [Symbol.asyncDispose](): Promise<void> {
     await this.#client?.close();
     this.#client = null;
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
   }
 
   async #statuses(addresses: readonly string[]): Promise<Row[]> {
@@ -144,20 +140,16 @@ export class Monitor implements AsyncDisposable {
     const timeoutMs = this.#timeoutMs;
     // Outside of `try`: if it fails, the nodes have nothing to do with it.
     const identity = this.#client === null ? await identityOf(this.#cli) : {};
+    const options = { ...identity, timeoutMs };
     try {
-      this.#client ??= await connect(this.#addresses, {
-        ...identity,
-        timeoutMs,
-      });
+      this.#client ??= await connect(this.#addresses, options);
     } catch (error) {
       if (!(error instanceof DkvError) || REFUSALS.includes(error.code)) {
         throw error;
       }
       // The error has the reason of only one node.
       return await Promise.all(
-        addresses.map((address) =>
-          rowWithoutLogin(address, { ...identity, timeoutMs })
-        ),
+        addresses.map((one) => rowWithoutLogin(one, options)),
       );
     }
     const client = this.#client;
@@ -199,21 +191,21 @@ async function rowWithoutLogin(
   return await rowOf(address, status).finally(() => connections.close());
 }
 
-function rowOf(address: string, asked: Promise<NodeStatus>): Promise<Row> {
-  return asked.then(
-    (status) => ({ address, status }),
-    (error) => failureOf(address, error),
-  );
-}
-
-/** The row of a node without a status. A node that waits for other nodes gives the reason. */
-async function failureOf(address: string, error: unknown): Promise<Row> {
-  if (!(error instanceof DkvError)) throw error;
-  const { code, message } = error;
-  if (code === "NO_LEADER") return { address, error: oneLine(message) };
-  // The node responds, but not to this user.
-  if (REFUSALS.includes(code)) throw error;
-  const isStalled = message.endsWith("does not respond") &&
-    await acceptsConnections(address);
-  return { address, error: UNREACHABLE, cause: message, isStalled };
+/** The row of a node, with or without its status. A node that waits for other nodes gives the reason. */
+async function rowOf(
+  address: string,
+  asked: Promise<NodeStatus>,
+): Promise<Row> {
+  try {
+    return { address, status: await asked };
+  } catch (error) {
+    if (!(error instanceof DkvError)) throw error;
+    const { code, message } = error;
+    if (code === "NO_LEADER") return { address, error: oneLine(message) };
+    // The node responds, but not to this user.
+    if (REFUSALS.includes(code)) throw error;
+    const isStalled = message.endsWith("does not respond") &&
+      await acceptsConnections(address);
+    return { address, error: UNREACHABLE, cause: message, isStalled };
+  }
 }

@@ -32,17 +32,16 @@ import type { Invocation } from "./invocation.ts";
 import { note, ProgressBar } from "./terminal.ts";
 
 /** For one step. Long enough for an election, or for a node that restarts. */
-const TIMEOUT_MS = 60_000;
+const PATIENT = { timeoutMs: 60_000 };
 /** Sending blocks again sooner would add to the work of a cluster that is already slow. */
 const ATTEMPT_MS = 15_000;
 
-/** What to restore: the file, and the values of the flags of `dkv restore`. */
+/** What to restore: the values of the flags of `dkv restore`. */
 interface Selection {
-  readonly path: string;
   readonly database: string | undefined;
   readonly as: string | undefined;
-  readonly atMs: number | undefined;
-  readonly atRevision: number | undefined;
+  readonly at: number | undefined;
+  readonly "at-revision": number | undefined;
 }
 
 /** Restores, and prints a summary. */
@@ -50,8 +49,9 @@ export async function restore(
   cli: Invocation,
   selection: Selection,
 ): Promise<void> {
-  const { path, database, as, atMs, atRevision } = selection;
-  using file = await seekable(path);
+  const { database, as = database, at: atMs, "at-revision": atRevision } =
+    selection;
+  using file = await seekable(cli.expect("FILE")[0]);
   using scratch = isSqlite(file.path) ? scratchDirectory({}) : null;
   checkSelection(selection, { isDenoKv: scratch !== null });
   const whole = scratch === null
@@ -120,7 +120,7 @@ export async function cancel(cli: Invocation): Promise<void> {
 
 /** @throws {UsageError} */
 function checkSelection(
-  { database, as, atMs, atRevision }: Selection,
+  { database, as, at: atMs, "at-revision": atRevision }: Selection,
   { isDenoKv }: { isDenoKv: boolean },
 ): void {
   if (isDenoKv && (atMs ?? atRevision) !== undefined) {
@@ -148,10 +148,7 @@ async function planUsers(
   backup: Backup,
   { cli, wasProtected }: { cli: Invocation; wasProtected: boolean },
 ): Promise<{ enablesAuthentication: boolean; warnings: string[] }> {
-  await using client = await connect(cli, {
-    shard: DEFAULT,
-    timeoutMs: TIMEOUT_MS,
-  });
+  await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
   const { isAuthEnabled, users, roles } = await new Users(client).list();
   const existing = new Set([
     // A new cluster with certificates has a root without a password, who gets the password in the backup.
@@ -186,10 +183,7 @@ async function connectGroup(
   cli: Invocation,
   name: string,
 ): Promise<GroupConnection> {
-  const client = await connect(cli, {
-    shard: name,
-    timeoutMs: TIMEOUT_MS,
-  });
+  const client = await connect(cli, { ...PATIENT, shard: name });
   return {
     async send(step) {
       const request = { step: encode(writeRestoreStep, step) };

@@ -9,6 +9,8 @@ import { formatCount, formatDuration } from "../base/text.ts";
 import { bold, setColorEnabled } from "@std/fmt/colors";
 import { TIMER_MS_MAX } from "../base/timer.ts";
 import { setTimeout as delay } from "node:timers/promises";
+import { stripVTControlCharacters } from "node:util";
+import { writeAll } from "../base/files.ts";
 
 const BUFFER_BYTES = 64 * 1024;
 /** The progress bar is redrawn at most this often. */
@@ -16,9 +18,6 @@ const REDRAW_MS = 100;
 const BAR_WIDTH = 24;
 /** Rates are averages over this period. */
 const RATE_MS = 3000;
-
-// deno-lint-ignore no-control-regex -- colors take no room in a table
-const COLOR_REGEXP = /\x1b\[[0-9;]*m/g;
 
 const encoder = new TextEncoder();
 
@@ -29,7 +28,7 @@ type Sink = Pick<typeof Deno.stdout, "write" | "isTerminal">;
 export class Output {
   readonly isTerminal: boolean;
   readonly #sink: Sink;
-  #buffer = new Uint8Array(BUFFER_BYTES);
+  readonly #buffer = new Uint8Array(BUFFER_BYTES);
   #end = 0;
 
   constructor(sink: Sink) {
@@ -41,7 +40,9 @@ export class Output {
   async write(data: string | Uint8Array): Promise<void> {
     const bytes = typeof data === "string" ? encoder.encode(data) : data;
     if (this.#end + bytes.length > this.#buffer.length) await this.flush();
-    if (bytes.length > this.#buffer.length) return await this.#all(bytes);
+    if (bytes.length > this.#buffer.length) {
+      return await writeAll(this.#sink, bytes);
+    }
     this.#buffer.set(bytes, this.#end);
     this.#end += bytes.length;
   }
@@ -55,13 +56,7 @@ export class Output {
   async flush(): Promise<void> {
     const end = this.#end;
     this.#end = 0;
-    await this.#all(this.#buffer.subarray(0, end));
-  }
-
-  async #all(bytes: Uint8Array): Promise<void> {
-    for (let at = 0; at < bytes.length;) {
-      at += await this.#sink.write(bytes.subarray(at));
-    }
+    await writeAll(this.#sink, this.#buffer.subarray(0, end));
   }
 }
 
@@ -106,7 +101,7 @@ export function table(
   rows: readonly (readonly string[])[],
   paint: (line: string, row: readonly string[]) => string = (line) => line,
 ): string[] {
-  const widthOf = (cell = "") => cell.replace(COLOR_REGEXP, "").length;
+  const widthOf = (cell = "") => stripVTControlCharacters(cell).length;
   const widths = headings.map((heading, at) =>
     rows.filter(({ length }) => at < length - 1 || length >= headings.length)
       .reduce((max, row) => Math.max(max, widthOf(row[at])), heading.length)
@@ -127,8 +122,6 @@ type Screen = Pick<typeof Deno.stderr, "writeSync">;
 
 /** Options of {@linkcode ProgressBar}. */
 export interface ProgressBarOptions {
-  /** Default: true. */
-  readonly isShown?: boolean;
   /** Default: standard error if that is a terminal; null draws nothing. */
   readonly screen?: Screen | null;
   /** A clock in milliseconds, for tests. */
@@ -161,11 +154,11 @@ export class ProgressBar {
 
   constructor(
     label: string,
-    { isShown = true, screen = defaultScreen(), now = () => performance.now() }:
+    { screen = defaultScreen(), now = () => performance.now() }:
       ProgressBarOptions = {},
   ) {
     this.#label = label;
-    this.#screen = isShown ? screen : null;
+    this.#screen = screen;
     this.#now = now;
     this.#startMs = now();
   }

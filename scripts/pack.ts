@@ -13,7 +13,7 @@
  */
 
 import { parseArgs } from "@std/cli/parse-args";
-import { taskArgs } from "../cli/launch/launcher.ts";
+import { taskArgs } from "../cli/arguments.ts";
 import { CLIENT_ENTRIES } from "./client_entries.ts";
 
 const USAGE = `Usage: deno task pack [-- --out DIR]

@@ -5,7 +5,8 @@
  * @module
  */
 
-import { runInForeground, subcommandOf } from "../cli/launch/launcher.ts";
+import { runInForeground } from "../cli/launch/launcher.ts";
+import { subcommandOf } from "./task_arguments.ts";
 
 /** By task and subcommand: a description, then the programs to run, each as `run FILE` or `test FILE`. */
 const TASKS: Record<string, Record<string, readonly string[]>> = {

@@ -13,7 +13,6 @@ import { UsageError } from "../exit.ts";
 import { duration, number, repeated, text, toggle } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
 import { STATE_FLAGS } from "../selection.ts";
-import { StopSignals } from "../terminal.ts";
 
 const RETAIN_MS = 24 * 3_600_000;
 
@@ -50,12 +49,11 @@ const backup = command({
     }
     const actions = await import("../backup.ts");
     if (verify) return await actions.verify(cli, cli.expect("FILE")[0]);
-    using stop = new StopSignals();
     if (follow) {
       const [directory] = cli.expect("DIR");
       if (directory === "-") throw new UsageError("--follow takes a directory");
       if (retainMs < 1000) throw new UsageError("--retain takes at least 1s");
-      return await actions.followCluster(cli, { directory, retainMs, stop });
+      return await actions.followCluster(cli, { directory, retainMs });
     }
     const [path, ...more] = data.length > 0
       ? cli.positionals
@@ -64,8 +62,8 @@ const backup = command({
     checkTarget(path, cli);
     const directories = [...data, ...more];
     await (data.length > 0
-      ? actions.saveDirectories(cli, { path, directories, stop })
-      : actions.saveCluster(cli, { path, stop }));
+      ? actions.saveDirectories(cli, { path, directories })
+      : actions.saveCluster(cli, path));
   },
 });
 
@@ -115,12 +113,9 @@ const restore = command({
     ...CLIENT_FLAGS,
   },
   async run(cli) {
-    const { database, as = database, at: atMs, "at-revision": atRevision } =
-      cli.flags;
     const actions = await import("../restore.ts");
     if (cli.flags.cancel) return await actions.cancel(cli);
-    const [path] = cli.expect("FILE");
-    await actions.restore(cli, { path, database, as, atMs, atRevision });
+    await actions.restore(cli, cli.flags);
   },
 });
 

@@ -132,7 +132,7 @@ export function overviewOf(list: DatabaseList): string[] {
     ...(list.restoring ?? []).map((name) =>
       `${name} is unavailable until dkv restore has finished`
     ),
-    ...list.drainingNodes.map((node) => drainingText(node, list.databases)),
+    ...list.drainingNodes.map((node) => drainingText(node, list)),
   ];
 }
 
@@ -157,12 +157,17 @@ export function leaderlessOf({ databases }: DatabaseList): string[] {
   return names.length === 0 ? [] : [`no leader known for: ${names.join(", ")}`];
 }
 
-function drainingText(
-  node: string,
-  databases: readonly DatabaseInfo[],
-): string {
-  const left = databases.flatMap(({ shards }) => shards)
-    .filter(({ nodes, leaving }) => [...nodes, ...leaving].includes(node));
+/** The databases and shards with a replica on a node, except `default`. */
+export function shardsOn(nodeId: string, { databases }: DatabaseList) {
+  return databases
+    .flatMap(({ name, shards }) =>
+      shards.map((one) => ({ ...one, database: name }))
+    )
+    .filter(({ nodes, leaving }) => [...nodes, ...leaving].includes(nodeId));
+}
+
+function drainingText(node: string, list: DatabaseList): string {
+  const left = shardsOn(node, list);
   if (left.length === 0) return `${node} is drained`;
   const state =
     `${node} is draining: databases and shards left: ${left.length}`;

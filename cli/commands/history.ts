@@ -8,9 +8,7 @@ import { bold, dim, green, red, yellow } from "@std/fmt/colors";
 import { hasCode } from "../../base/errors.ts";
 import { counted, printable, shortened } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
-import { keyAfter, toBytes, toRange } from "../../client/keys.ts";
-
-import type { Target } from "../../client/keys.ts";
+import { keyAfter, type Target, toBytes, toRange } from "../../client/keys.ts";
 import { bytesField, Entry } from "../../client/result.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import {
@@ -25,7 +23,7 @@ import { command, type Commands } from "../command.ts";
 import { connect, DATABASE_FLAGS, mapShards } from "../connection.ts";
 import { denoKvText } from "../denokv_text.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
-import { moment, number, toggle } from "../flags.ts";
+import { defined, moment, number, toggle } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
 import {
@@ -58,10 +56,8 @@ const history = command({
     await using client = await connectShard(cli, { key });
     let count = 0;
     for (let next = 0, more = true; more && count < limit;) {
-      const page = await client.request(HISTORY_METHODS.Versions, {
-        key,
-        revision: next,
-      });
+      const request = { key, revision: next };
+      const page = await client.request(HISTORY_METHODS.Versions, request);
       for (const version of page.versions.slice(0, limit - count)) {
         await printVersion(cli, version);
         count++;
@@ -211,10 +207,9 @@ async function forEachPage(
     }
     return await run(shard);
   }
-  await using client = await connect(cli);
   // No shard changes unless all of them have that moment.
-  await mapShards({ cli, client }, revisionsOf);
-  await mapShards({ cli, client }, run);
+  await mapShards(cli, revisionsOf);
+  await mapShards(cli, run);
 }
 
 const compact = command({
@@ -227,18 +222,14 @@ const compact = command({
   flags: DATABASE_FLAGS,
   async run(cli) {
     cli.expect();
-    await using client = await connect(cli);
-    const revisions = await mapShards({ cli, client }, compactAll);
+    const revisions = await mapShards(cli, compactAll);
     const [revision] = revisions;
-    await (revisions.length === 1
-      ? cli.print(
-        { revision },
-        `old versions before revision ${revision} deleted`,
-      )
-      : cli.print(
-        { revisions },
-        `old versions deleted in ${revisions.length} shards`,
-      ));
+    if (revisions.length === 1) {
+      const text = `old versions before revision ${revision} deleted`;
+      return await cli.print({ revision }, text);
+    }
+    const text = `old versions deleted in ${revisions.length} shards`;
+    await cli.print({ revisions }, text);
   },
 });
 
@@ -271,23 +262,27 @@ async function connectShard(cli: Invocation, target: Target): Promise<Client> {
       "Each shard has its own revisions, so this needs a prefix in one shard, such as ann/",
     );
   }
-  return await connect(cli, {
-    shard: `${database}#${shardOf(start, shards)}`,
-  });
+  const shard = `${database}#${shardOf(start, shards)}`;
+  return await connect(cli, { shard });
 }
 
-/** The client and the revision for a read at a Unix time. */
-export async function connectAt(
-  cli: Invocation,
-  { target, timeMs }: { target: Target; timeMs: number },
-): Promise<{ client: Client; revision: number }> {
-  const client = await connectShard(cli, target);
-  try {
-    return { client, revision: await locate(client, timeMs) };
-  } catch (error) {
-    await client.close();
-    throw error;
-  }
+/** Connects to the database; for `--at`, to the shard with the keys. */
+export function connectReader(
+  cli: Invocation<typeof STATE_FLAGS>,
+  target: Target,
+): Promise<Client> {
+  if (cli.flags.at === undefined) return connect(cli);
+  if (cli.flags.revision === undefined) return connectShard(cli, target);
+  throw new UsageError("--at and --revision exclude each other");
+}
+
+/** The options with which the client of {@linkcode connectReader} reads the state that the flags select. */
+export async function stateOf(
+  { flags: { at, revision, serializable } }: Invocation<typeof STATE_FLAGS>,
+  client: Client,
+) {
+  if (at !== undefined) revision = await locate(client, at);
+  return defined({ revision, serializable });
 }
 
 async function locate(client: Client, timeMs: number): Promise<number> {
@@ -301,10 +296,8 @@ function rangeOf(target: Target): Range {
 }
 
 function shown({ key, value }: EntryMessage): string {
-  return shortened(
-    denoKvText(key, value)?.value ?? printable(value),
-    SHOWN_CHARACTERS,
-  );
+  const text = denoKvText(key, value)?.value ?? printable(value);
+  return shortened(text, SHOWN_CHARACTERS);
 }
 
 function jsonOf(entry: EntryMessage | null): object | null {

@@ -19,11 +19,7 @@ import { EXIT, exitCodeOf } from "../exit.ts";
 import { defined, number, text, toggle } from "../flags.ts";
 import { BatchWriter, Source } from "../importer.ts";
 import type { Invocation } from "../invocation.ts";
-import {
-  formatRecord,
-  formatRevision,
-  type KeyValueRecord,
-} from "../json_lines.ts";
+import { formatRecord, type KeyValueRecord } from "../json_lines.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
 import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
 
@@ -68,24 +64,28 @@ const exportRecords = command({
     const keys = listedKeys(cli);
     const isAll = "prefix" in keys && keys.prefix === "";
     await using client = await connect(cli, { timeoutMs: TIMEOUT_MS });
-    const shards = { cli, client, timeoutMs: TIMEOUT_MS };
-    const stores = await mapShards(shards, async (one) => {
+    const options = { client, timeoutMs: TIMEOUT_MS };
+    const stores = await mapShards(cli, async (one) => {
       const status = await one.status();
       if (serializable) return status;
       // The node may be behind, or have no replica.
       return { ...status, revision: (await one.transact({})).revision };
-    });
+    }, options);
     const current = Math.max(...stores.map(({ revision }) => revision));
     const count = stores.reduce((sum, { keys }) => sum + keys, 0);
     const total = isAll ? count : null;
-    const progress = new ProgressBar("exporting", {
-      isShown: path !== undefined || !out.isTerminal,
-    });
+    const isHidden = path === undefined && out.isTerminal;
+    const progress = new ProgressBar(
+      "exporting",
+      isHidden ? { screen: null } : {},
+    );
     let records = 0;
     await writeTo(path, out, async (target) => {
-      const options = { ...keys, ...defined({ revision, serializable }) };
-      for await (const record of recordsOf(client, options)) {
-        if (records === 0) await target.write(formatRevision(current));
+      const listed = { ...keys, ...defined({ revision, serializable }) };
+      for await (const record of recordsOf(client, listed)) {
+        if (records === 0) {
+          await target.line(JSON.stringify({ revision: current }));
+        }
         await target.write(formatRecord(record));
         records++;
         progress.update(records, total === null ? null : records / total);
@@ -205,7 +205,7 @@ const importRecords = command({
   async run(cli) {
     const [path] = cli.expect("FILE");
     const { resume: isResumed, "skip-lines": skipped } = cli.flags;
-    const source = await Source.open(path, { isResumed, skipped });
+    const source = new Source(path, { isResumed, skipped });
     using stop = new StopSignals();
     let signals = 0;
     stop.onSignal((signal) => {
@@ -256,12 +256,13 @@ const importRecords = command({
  */
 async function continueAfter(
   revision: number,
-  database: { client: Client; cli: Invocation },
+  { client, cli }: { client: Client; cli: Invocation },
 ): Promise<void> {
   if (revision === 0) return;
   const obstacles = await mapShards(
-    { ...database, timeoutMs: TIMEOUT_MS },
+    cli,
     (shard) => raiseRevision(shard, revision),
+    { client, timeoutMs: TIMEOUT_MS },
   );
   const obstacle = obstacles.find((one) => one !== null);
   if (obstacle === undefined) return;

@@ -9,7 +9,6 @@ import { bold, dim, green, red } from "@std/fmt/colors";
 import { assert, DkvError, hasCode } from "../../base/errors.ts";
 import { formatCount, printable, shortened } from "../../base/text.ts";
 import type { Change, Client, Entry, Key } from "../../client/client.ts";
-import type { Target } from "../../client/keys.ts";
 import { bytesField } from "../../client/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import {
@@ -34,7 +33,7 @@ import {
 } from "../flags.ts";
 import { FILE_FLAGS, readValue } from "../input.ts";
 import type { Invocation } from "../invocation.ts";
-import { changeJson, entryJson } from "../json_lines.ts";
+import { entryJson } from "../json_lines.ts";
 import {
   keyOf,
   KEYS_FLAGS,
@@ -45,7 +44,7 @@ import {
   STATE_FLAGS,
 } from "../selection.ts";
 import { note, StopSignals, terminalColumns } from "../terminal.ts";
-import { connectAt } from "./history.ts";
+import { connectReader, stateOf } from "./history.ts";
 
 const TAB = new Uint8Array([0x09]);
 const NEWLINE = new Uint8Array([0x0a]);
@@ -83,15 +82,8 @@ const put = command({
     const isStdin = word === "-" && cli.afterDashes === null;
     const value = file || isStdin ? await readValue(file ?? "-") : word;
     await using client = await connect(cli);
-    const { revision, version } = await client.put(
-      key,
-      value,
-      defined({ lease, ttlMs }),
-    );
-    await cli.print(
-      { revision, version },
-      `revision ${revision}, version ${version}`,
-    );
+    const options = defined({ lease, ttlMs });
+    await printWrite(cli, await client.put(key, value, options));
   },
   operations: {
     put: operation({
@@ -101,13 +93,22 @@ const put = command({
         const [key, value] = expect("KEY", "VALUE");
         return { type: "put", key, value, ...defined({ ttlMs, lease }) };
       },
-      report: ({ version }) => ({
-        json: { type: "put", version },
-        lines: [`put: version ${version}`],
-      }),
+      report: (result) => reportWrite(result),
     }),
   },
 });
+
+function printWrite(
+  cli: Invocation,
+  { revision, version }: Record<"revision" | "version", number>,
+) {
+  const text = `revision ${revision}, version ${version}`;
+  return cli.print({ revision, version }, text);
+}
+
+function reportWrite({ type, version }: { type: string; version: number }) {
+  return { json: { type, version }, lines: [`${type}: version ${version}`] };
+}
 
 const get = command({
   usage: ["KEY"],
@@ -124,9 +125,8 @@ const get = command({
   async run(cli) {
     const [word] = cli.expect("KEY");
     const key = keyOf(word);
-    const reader = await connectReader(cli, { key });
-    await using client = reader.client;
-    const entry = await client.get(key, reader.options);
+    await using client = await connectReader(cli, { key });
+    const entry = await client.get(key, await stateOf(cli, client));
     if (entry === null) return notFound(`Key not found: ${word}`);
     const text = cli.out.isTerminal
       ? denoKvText(entry.keyBytes, entry.value)?.value ??
@@ -145,21 +145,6 @@ const get = command({
     }),
   },
 });
-
-/** A client, and the options with which it reads the state that the flags select. */
-async function connectReader(
-  cli: Invocation<typeof STATE_FLAGS>,
-  target: Target,
-) {
-  const { at: timeMs, revision, serializable } = cli.flags;
-  if (timeMs !== undefined && revision !== undefined) {
-    throw new UsageError("--at and --revision exclude each other");
-  }
-  const { client, ...state } = timeMs === undefined
-    ? { client: await connect(cli), revision }
-    : await connectAt(cli, { target, timeMs });
-  return { client, options: defined({ ...state, serializable }) };
-}
 
 const ttl = command({
   usage: ["KEY"],
@@ -216,11 +201,7 @@ const rename = command({
     const [from, to] = cli.expect("FROM", "TO");
     await using client = await connect(cli);
     try {
-      const { revision, version } = await client.rename(from, to);
-      await cli.print(
-        { revision, version },
-        `revision ${revision}, version ${version}`,
-      );
+      await printWrite(cli, await client.rename(from, to));
     } catch (error) {
       if (!hasCode(error, "KEY_NOT_FOUND")) throw error;
       return notFound(`Key not found: ${from}`);
@@ -233,10 +214,7 @@ const rename = command({
         const [from, to] = expect("FROM", "TO");
         return { type: "rename", from, to };
       },
-      report: ({ version }) => ({
-        json: { type: "rename", version },
-        lines: [`rename: version ${version}`],
-      }),
+      report: (result) => reportWrite(result),
     }),
   },
 });
@@ -290,14 +268,12 @@ function keysText(count: number): string {
 async function suggestPrefix(client: Client, key: Key): Promise<void> {
   if (typeof key !== "string") return;
   const options = { prefix: key, limit: 1, keysOnly: true, serializable: true };
-  let first: Entry | undefined;
-  try {
-    [first] = await Array.fromAsync(client.list(options));
-  } catch (error) {
+  const entries = await Array.fromAsync(client.list(options)).catch((error) => {
     // The hint isn't worth failing the command.
-    if (error instanceof DkvError) return;
-    throw error;
-  }
+    if (!(error instanceof DkvError)) throw error;
+  });
+  if (entries === undefined) return;
+  const [first] = entries;
   if (first?.key === key || first === undefined && !key.endsWith("/")) return;
   note(
     `dkv: There is no key ${key}. For all keys that start with it, use --prefix ${key}`,
@@ -332,15 +308,20 @@ const list = command({
   async run(cli) {
     const { limit, reverse, "keys-only": keysOnly } = cli.flags;
     const keys = listedKeys(cli);
-    const reader = await connectReader(cli, keys);
-    await using client = reader.client;
-    const options = defined({ ...reader.options, keysOnly, reverse, limit });
-    const columns = terminalColumns();
+    await using client = await connectReader(cli, keys);
+    const state = await stateOf(cli, client);
+    const options = defined({ ...state, keysOnly, reverse, limit });
+    const columns = keysOnly ? null : terminalColumns();
     let count = 0;
     for await (const entry of client.list({ ...keys, ...options })) {
       count++;
       if (cli.isJson) await cli.print(entryJson(entry, { keysOnly }), "");
-      else await printEntry(cli, { entry, keysOnly, columns });
+      else if (cli.out.isTerminal) {
+        await cli.print({}, entryText(entry, columns));
+      } else {
+        const rest = keysOnly ? [NEWLINE] : [TAB, entry.value, NEWLINE];
+        for (const part of [entry.keyBytes, ...rest]) await cli.out.write(part);
+      }
     }
     return count > 0 ? EXIT.done : EXIT.notFound;
   },
@@ -366,29 +347,15 @@ const list = command({
   },
 });
 
-async function printEntry(
-  { out }: Invocation,
-  { entry, keysOnly, columns }: {
-    entry: Entry;
-    keysOnly: boolean;
-    columns: number;
-  },
-): Promise<void> {
-  if (out.isTerminal) {
-    const denoKv = denoKvText(entry.keyBytes, entry.value);
-    const key = denoKv?.key ?? printable(entry.keyBytes);
-    if (keysOnly) return await out.line(bold(key));
-    const value = denoKv?.value ?? printable(entry.value);
-    const valueAt = key.length + TAB_COLUMNS - key.length % TAB_COLUMNS;
-    const left = Math.max(columns - valueAt, VALUE_COLUMNS_MIN);
-    return await out.line(`${bold(key)}\t${shortened(value, left)}`);
-  }
-  await out.write(entry.keyBytes);
-  if (!keysOnly) {
-    await out.write(TAB);
-    await out.write(entry.value);
-  }
-  await out.write(NEWLINE);
+/** The line of `dkv list` in a terminal with this width; only the key if `columns` is null. */
+function entryText(entry: Entry, columns: number | null): string {
+  const denoKv = denoKvText(entry.keyBytes, entry.value);
+  const key = denoKv?.key ?? printable(entry.keyBytes);
+  if (columns === null) return bold(key);
+  const value = denoKv?.value ?? printable(entry.value);
+  const valueAt = key.length + TAB_COLUMNS - key.length % TAB_COLUMNS;
+  const left = Math.max(columns - valueAt, VALUE_COLUMNS_MIN);
+  return `${bold(key)}\t${shortened(value, left)}`;
 }
 
 const browse = command({
@@ -409,9 +376,8 @@ const browse = command({
       search: Buffer.from(cli.flags.search ?? ""),
       serializable: cli.flags.serializable,
     };
-    await using client = await connect(cli);
     let count = 0;
-    await mapShards({ cli, client }, async (shard) => {
+    await mapShards(cli, async (shard) => {
       let start: Uint8Array = new Uint8Array(0);
       do {
         const page = await shard.request(KEY_VALUE_METHODS.Browse, {
@@ -470,8 +436,9 @@ const watch = command({
     }
     let count = 0;
     for await (const change of changes) {
-      await cli.print(changeJson(change), changeText(change, cli));
-      await cli.out.flush();
+      const { type, revision, keyBytes, entry } = change;
+      const json = entry ? entryJson(entry) : bytesField("key", keyBytes);
+      await cli.printNow({ type, revision, ...json }, changeText(change, cli));
       if (++count >= limit) break;
     }
   },

@@ -122,8 +122,7 @@ async function keepAlive(cli: LeaseInvocation, id: string): Promise<void> {
         throw signal.aborted ? signal.reason : error;
       });
     const text = `lease ${lease} expires in ${ttlMs} ms`;
-    await cli.print({ lease: `${lease}`, ttlMs }, text);
-    await cli.out.flush();
+    await cli.printNow({ lease: `${lease}`, ttlMs }, text);
     if (cli.flags.once) return;
     await stop.sleep(ttlMs / 3);
   } while (!signal.aborted);
@@ -178,16 +177,14 @@ const lock = command({
     const { ttl: ttlMs, wait: waitMs } = cli.flags;
     using stop = new StopSignals();
     await using client = await connect(cli, { stop });
-    const options = { value: processName(), signal: stop.abortSignal };
-    const waiting = client.lock(name, defined({ ttlMs, waitMs, ...options }));
+    const [value, signal] = [processName(), stop.abortSignal];
+    const waiting = client.lock(
+      name,
+      defined({ ttlMs, waitMs, value, signal }),
+    );
     let held: Lock;
     try {
-      held = await noteWait(waiting, {
-        client,
-        name,
-        value: options.value,
-        held: "held by",
-      });
+      held = await noteWait(waiting, { client, name, value, verb: "held" });
     } catch (error) {
       const isTaken = hasCode(error, "DEADLINE_EXCEEDED") &&
         waitMs !== undefined;
@@ -234,12 +231,12 @@ const elect = command({
     if (leader) {
       const entry = await election.leader({ signal });
       if (entry === null) return notFound(`Election ${name} has no leader`);
-      return await printLeader(cli, { entry, isRaw: !cli.out.isTerminal });
+      return await printLeader(cli, entry);
     }
     if (observe) {
       try {
         for await (const entry of election.observe({ signal })) {
-          await printLeader(cli, { entry, isRaw: false });
+          await printLeader(cli, entry);
         }
       } catch (error) {
         if (!signal.aborted) throw error;
@@ -247,12 +244,7 @@ const elect = command({
       return;
     }
     const waiting = election.campaign(value, defined({ signal, ttlMs }));
-    const held = await noteWait(waiting, {
-      client,
-      name,
-      value,
-      held: "led by",
-    });
+    const held = await noteWait(waiting, { client, name, value, verb: "led" });
     const hint = "elected; press Ctrl-C to resign";
     return await hold(cli, { held, stop, hint }).finally(() =>
       held.resign().catch(noteUnreleased)
@@ -260,15 +252,13 @@ const elect = command({
   },
 });
 
-async function printLeader(
-  cli: Invocation,
-  { entry, isRaw }: { entry: Entry | null; isRaw: boolean },
-): Promise<void> {
-  await cli.print(
+function printLeader(cli: Invocation, entry: Entry | null): Promise<void> {
+  // Like `dkv get`, `--leader` gives a pipe exactly the value.
+  const isRaw = cli.given.has("leader") && !cli.out.isTerminal;
+  return cli.printNow(
     { leader: entry && entryJson(entry), token: entry?.createRevision },
     entry === null ? dim("-") : isRaw ? entry.value : printable(entry.value),
   );
-  await cli.out.flush();
 }
 
 const locks = command({
@@ -283,9 +273,8 @@ const locks = command({
   flags: DATABASE_FLAGS,
   async run(cli) {
     const prefix = Buffer.from(keyOf(prefixOf(cli)));
-    await using client = await connect(cli);
     const lists = await mapShards(
-      { cli, client },
+      cli,
       (shard) => shard.request(KEY_VALUE_METHODS.ListLocks, { prefix }),
     );
     const all = lists.flatMap(({ locks }) => locks);
@@ -319,11 +308,11 @@ function processName(): string {
  * Waits for a lock or leadership. After a second, prints the current holder.
  *
  * @param options `name` is the name of the lock or election, `value` the value of this process, and
- * `held` what the holder does: `held by`.
+ * `verb` what the holder does: `held` or `led`.
  */
 async function noteWait<T>(
   waiting: Promise<T>,
-  { client, name, value, held }: Record<"name" | "value" | "held", string> & {
+  { client, name, value, verb }: Record<"name" | "value" | "verb", string> & {
     client: Client;
   },
 ): Promise<T> {
@@ -340,7 +329,7 @@ async function noteWait<T>(
     if (!holder || signal.aborted || holder.text() === value) return;
     // The value is empty if a program has set none for its lock.
     const who = holder.value.length > 0 ? holder.value : holder.keyBytes;
-    note(`dkv: Waiting for ${name}, ${held} ${printable(who)}`);
+    note(`dkv: Waiting for ${name}, ${verb} by ${printable(who)}`);
   }, QUIET_MS);
   return await waiting.finally(() => {
     clearTimeout(timer);
@@ -382,8 +371,7 @@ async function hold(
   { held, stop, hint }: { held: Held; stop: StopSignals; hint: string },
 ): Promise<number> {
   const { key, token } = held;
-  await cli.print({ key, token }, `${bold(key)}\ttoken ${token}`);
-  await cli.out.flush();
+  await cli.printNow({ key, token }, `${bold(key)}\ttoken ${token}`);
   if (cli.out.isTerminal) note(hint);
   const ended = Promise.withResolvers<number>();
   stop.onSignal(() => ended.resolve(EXIT.done));

@@ -8,7 +8,7 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
 import { joinHostPort, splitHostPort } from "../../base/host_port.ts";
-import type { Client, DatabaseList } from "../../client/client.ts";
+import type { Client } from "../../client/client.ts";
 import {
   isLimited,
   type MemberCondition,
@@ -16,7 +16,6 @@ import {
 } from "../../proto/formats/cluster_summary.ts";
 import {
   type ChangeMembersRequest,
-  type ChangeMembersResponse,
   CLUSTER_METHODS,
 } from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
@@ -27,6 +26,7 @@ import { typed } from "../installation.ts";
 import type { Invocation } from "../invocation.ts";
 import { Monitor } from "../monitor.ts";
 import { note, table } from "../terminal.ts";
+import { shardsOn } from "./databases.ts";
 
 const POLL_MS = 500;
 /** A change may have to wait for an election, and for the previous change. */
@@ -135,8 +135,7 @@ class Members {
     this.#monitor = monitor;
     this.#cli = cli;
     this.#client = client;
-    this.#endMs = performance.now() +
-      (cli.flags.wait ?? Infinity);
+    this.#endMs = performance.now() + (cli.flags.wait ?? Infinity);
   }
 
   /** Works without a majority, but then doesn't know the replicas. */
@@ -157,7 +156,7 @@ class Members {
       ["NODE", "ADDRESS", "ROLE", "REPLICAS", "STATE"],
       members.map((one) => Object.values(one).map((cell) => `${cell ?? "?"}`)),
     );
-    await this.#print({ members }, lines);
+    await this.#cli.printNow({ members }, lines);
   }
 
   async add(nodeId: string, address: string): Promise<void> {
@@ -165,15 +164,12 @@ class Members {
     const { isSameAddress } = await import("../../base/address.ts");
     const known = members.find((one) => one.nodeId === nodeId);
     if (known?.isStarted && isSameAddress(known.address, address)) {
-      return await this.#print(
-        { nodeId, address },
-        `${nodeId} is already a member`,
-      );
+      const text = `${nodeId} is already a member`;
+      return await this.#cli.printNow({ nodeId, address }, text);
     }
-    const setup = await this.#change({ nodeId, add: address });
-    await this.#printStart(
+    await this.#introduce(
+      { nodeId, add: address },
       `${nodeId} was added. Start it with an empty data directory:`,
-      { nodeId, address, setup },
     );
     const [first, ...others] = members.filter((one) => one !== known);
     if (first === undefined || others.length > 0) return;
@@ -193,16 +189,17 @@ class Members {
           `Start or add one, or run: ${undo}`,
       );
     }
-    await this.#print({ nodeId, isDrained: true }, `${nodeId} is drained`);
+    await this.#cli.printNow(
+      { nodeId, isDrained: true },
+      `${nodeId} is drained`,
+    );
   }
 
   async undrain(nodeId: string): Promise<void> {
     await this.#find(nodeId);
     await this.#client.databases.drain(nodeId, false);
-    await this.#print(
-      { nodeId, isDrained: false },
-      `${nodeId} can have replicas again`,
-    );
+    const text = `${nodeId} can have replicas again`;
+    await this.#cli.printNow({ nodeId, isDrained: false }, text);
   }
 
   /** Drains a running node first, so that no database loses a replica unless it must. */
@@ -227,7 +224,10 @@ class Members {
         `warning: no other node could take its replicas of ${stuck}. Add a node`,
       );
     }
-    await this.#print({ nodeId, isRemoved: true }, `${nodeId} was removed`);
+    await this.#cli.printNow(
+      { nodeId, isRemoved: true },
+      `${nodeId} was removed`,
+    );
   }
 
   /** Gives the id of a stopped node to another disk or machine. */
@@ -240,10 +240,9 @@ class Members {
       );
     }
     const address = moved ?? old.address;
-    const setup = await this.#change({ nodeId, move: address });
-    await this.#printStart(
+    await this.#introduce(
+      { nodeId, move: address },
       `The cluster expects ${nodeId} at ${address}. Start it with its latest data directory, or an empty one:`,
-      { nodeId, address, setup },
     );
   }
 
@@ -304,16 +303,14 @@ class Members {
     }
   }
 
-  async #printStart(
-    heading: string,
-    { nodeId, address, setup }: {
-      nodeId: string;
-      address: string;
-      setup: ChangeMembersResponse;
-    },
-  ): Promise<void> {
+  /** Adds or moves a node, and prints how to start it. */
+  async #introduce(change: ChangeMembersRequest, heading: string) {
+    const { nodeId } = change;
+    const address = change.add ?? change.move ?? "";
+    const { nodeOptions, httpPort: port, httpHosts } = await this.#change(
+      change,
+    );
     const { host } = splitHostPort(address);
-    const { nodeOptions, httpPort: port, httpHosts } = setup;
     // On a machine with other nodes, their HTTP port is taken.
     const isAlone = (await this.#client.status()).members.every((one) =>
       one.nodeId === nodeId || one.address === "" ||
@@ -334,10 +331,10 @@ class Members {
     const { provideCertificate } = await import("../certificate_folder.ts");
     const advice = await provideCertificate(this.#cli, owner);
     if (advice !== null) lines.push(advice);
-    await this.#print({ nodeId, address, options }, lines);
+    await this.#cli.printNow({ nodeId, address, options }, lines);
   }
 
-  #change(change: ChangeMembersRequest): Promise<ChangeMembersResponse> {
+  #change(change: ChangeMembersRequest) {
     return this.#client.request(CLUSTER_METHODS.ChangeMembers, change, {
       write: true,
     });
@@ -362,20 +359,6 @@ class Members {
       `The cluster has no node ${nodeId}, only ${ids}`,
     );
   }
-
-  async #print(json: object, text: string | string[]): Promise<void> {
-    await this.#cli.print(json, text);
-    await this.#cli.out.flush();
-  }
-}
-
-/** The databases and shards with a replica on a node, except `default`. */
-function shardsOn(nodeId: string, { databases }: DatabaseList) {
-  return databases
-    .flatMap(({ name, shards }) =>
-      shards.map((one) => ({ ...one, database: name }))
-    )
-    .filter(({ nodes, leaving }) => [...nodes, ...leaving].includes(nodeId));
 }
 
 /** IPv6 addresses and wildcards need quotes in a shell. */

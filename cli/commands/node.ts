@@ -7,7 +7,7 @@
 import { Logger } from "../../base/log.ts";
 import { command, type Commands } from "../command.ts";
 import { UsageError } from "../exit.ts";
-import { number, text, toggle, type ValuesOf } from "../flags.ts";
+import { defined, number, text, toggle, type ValuesOf } from "../flags.ts";
 import { certificatesBeside, mayRunDeno } from "../installation.ts";
 import type { Invocation } from "../invocation.ts";
 import type { NodeSpec } from "../launch/launcher.ts";
@@ -119,7 +119,7 @@ const cluster = command({
   async run(cli) {
     cli.expect();
     const { runCluster } = await import("../launch/cluster.ts");
-    return await runCluster(cli.flags);
+    return await runCluster(defined(cli.flags));
   },
 });
 

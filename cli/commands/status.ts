@@ -182,10 +182,9 @@ async function show(
 
 /** The highest known log index. A node's lag is its distance from this index. */
 function newestIndex(rows: readonly Row[]): number {
-  const statuses = rows.flatMap(({ status }) => status ?? []);
-  const indexes = statuses.flatMap((
-    one,
-  ) => [one.commitIndex, one.appliedIndex]);
+  const indexes = rows.flatMap(({ status }) =>
+    status ? [status.commitIndex, status.appliedIndex] : []
+  );
   return Math.max(0, ...indexes);
 }
 

@@ -138,7 +138,7 @@ async function clausesOf(cli: Invocation<typeof FLAGS>): Promise<Clauses> {
 
 async function readClauses(file: string): Promise<Clauses> {
   const clauses: Clauses = { if: [], then: [], else: [] };
-  for await (const { first, lines } of readLines(await streamOf(file))) {
+  for await (const { first, lines } of readLines(streamOf(file))) {
     for (const [at, line] of lines.entries()) {
       const where = `${file === "-" ? "line " : `${file}:`}${first + at}`;
       if (first + at > LINES_MAX) {

@@ -9,7 +9,6 @@ import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
 import { counted } from "../../base/text.ts";
 import type { Client, Entry, Watch } from "../../client/client.ts";
-import { verify } from "./report.ts";
 import { closedLoop } from "../load.ts";
 import { type DemoCluster, until } from "./cluster.ts";
 import {
@@ -18,6 +17,7 @@ import {
   printStates,
   printStep,
   seconds,
+  verify,
 } from "./report.ts";
 
 const WRITERS = 8;

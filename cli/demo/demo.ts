@@ -34,31 +34,27 @@ import {
   stepCount,
   WrongResult,
 } from "./report.ts";
-
 import * as steps from "./steps.ts";
 
 const PRIVATE_NODES = 3;
 /** Passes the addresses of the private cluster to the second process. */
 const ADDRESSES_VARIABLE = "DKV_DEMO_ADDRESSES";
 
-/** The flags of `dkv demo`. With neither, the demo looks for the cluster of the configuration file. */
-interface DemoOptions {
-  readonly endpoints: string | undefined;
-  readonly isPrivate: boolean;
-}
-
 /**
  * Runs the demo and returns the exit code. The ports of a private cluster aren't known before the start, so
  * the command starts itself again with `flagWords`, and with permission to connect only to its nodes.
+ * Without either option, the demo looks for the cluster of the configuration file.
  */
 export async function runDemo(
-  options: DemoOptions,
+  { endpoints, isPrivate }: {
+    endpoints: string | undefined;
+    isPrivate: boolean;
+  },
   flagWords: readonly string[],
 ): Promise<number> {
   try {
     const chosen = readVariable(ADDRESSES_VARIABLE)?.split(",");
     const own = chosen ?? freeAddresses(PRIVATE_NODES);
-    const { endpoints, isPrivate } = options;
     const config = isPrivate || endpoints ? null : readConfig(defaultConfig());
     const others = endpoints
       ? parseAddresses(endpoints)
@@ -111,26 +107,27 @@ async function run(places: Places): Promise<number> {
   onStop(() => interrupted.resolve(null));
   const cluster = new DemoCluster();
   // After Ctrl-C the steps fail because the cluster is gone. The race ignores that error.
-  const count = await Promise.race([
+  const result = await Promise.race([
     runSteps(cluster, places),
     interrupted.promise,
   ]).finally(() => cluster.close());
-  if (count === null) {
+  if (result === null) {
     printFailure("interrupted; everything was deleted");
     return EXIT.interrupted;
   }
-  const summary = bold(`${green("✓")} ${count} steps, all results verified`);
+  const summary = bold(
+    `${green("✓")} ${stepCount} steps, all results verified`,
+  );
   console.log(
     `\n${summary} ${dim(`in ${seconds(performance.now() - startedMs)}`)}\n`,
   );
   return EXIT.done;
 }
 
-/** Returns the number of steps. */
 async function runSteps(
   cluster: DemoCluster,
   { own, running, path }: Places,
-): Promise<number> {
+): Promise<void> {
   const isPrivate = running.length === 0;
   const title = (rest: string) =>
     console.log(`\n${bold("dkv demo")} ${dim(rest)}\n`);
@@ -163,7 +160,6 @@ async function runSteps(
     await steps.compete(cluster),
   ]);
   await (isPrivate ? crash(cluster) : steps.compare(cluster));
-  return stepCount();
 }
 
 function printFailure(text: string): void {

@@ -15,16 +15,12 @@ const BARS = "▁▂▃▄▅▆▇█";
 /** Fits a terminal of 80 columns. */
 const BARS_MAX = 72;
 
-let steps = 0;
-
 /** The number of steps so far. */
-export function stepCount(): number {
-  return steps;
-}
+export let stepCount = 0;
 
 /** Prints the heading of the next step. */
 export function printStep(text: string): void {
-  console.log(`\n${bold(`${cyan(String(++steps))}  ${text}`)}\n`);
+  console.log(`\n${bold(`${cyan(String(++stepCount))}  ${text}`)}\n`);
 }
 
 export function printNote(text: string): void {

@@ -7,9 +7,14 @@
 
 import { bold, green, red, yellow } from "@std/fmt/colors";
 import type { Watch } from "../../client/client.ts";
-import { verify } from "./report.ts";
 import type { DemoCluster, DemoNode } from "./cluster.ts";
-import { printNote, printStates, printStep, printTable } from "./report.ts";
+import {
+  printNote,
+  printStates,
+  printStep,
+  printTable,
+  verify,
+} from "./report.ts";
 
 /** A change that a step has made, and that the watch must receive. */
 interface MadeChange {

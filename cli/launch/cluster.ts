@@ -37,11 +37,7 @@ const LINE_REGEXP =
 
 /** `dkv cluster`, with the values of its flags. Returns the exit code. */
 export async function runCluster(
-  flags: {
-    nodes: number | undefined;
-    config: string | undefined;
-    data: string | undefined;
-  },
+  flags: { nodes?: number; config?: string; data?: string },
 ): Promise<number> {
   const { data = DEFAULT_DATA, nodes: count = null } = flags;
   const file = readConfig(flags.config ?? defaultConfig());

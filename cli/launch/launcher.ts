@@ -145,10 +145,7 @@ export function nodeArgs(spec: NodeSpec): string[] {
 }
 
 /** How a process ended. */
-export interface Exit {
-  readonly code: number;
-  readonly signal: Deno.Signal | null;
-}
+export type Exit = Pick<Deno.CommandStatus, "code" | "signal">;
 
 /** `exit code 1`, `SIGKILL`. */
 export function exitText(exit: Exit): string {
@@ -393,21 +390,6 @@ export function onStop(stop: (signal: Deno.Signal) => void): void {
   for (const signal of signals) {
     Deno.addSignalListener(signal, () => stop(signal));
   }
-}
-
-/** The arguments of a task. `deno task node -- --id node1` includes the two dashes, which are dropped. */
-export function taskArgs(args: readonly string[]): readonly string[] {
-  return args[0] === "--" ? args.slice(1) : args;
-}
-
-/** Splits the arguments of a task into its subcommand, if there is one, and the rest. */
-export function subcommandOf(
-  all: readonly string[],
-): { name?: string; args: readonly string[] } {
-  const [name = "-", ...rest] = taskArgs(all);
-  return name.startsWith("-")
-    ? { args: taskArgs(all) }
-    : { name, args: taskArgs(rest) };
 }
 
 /**

@@ -5,7 +5,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { subcommandOf } from "../../cli/launch/launcher.ts";
+import { subcommandOf } from "../task_arguments.ts";
 import { api } from "./api.ts";
 import { backup } from "./backup.ts";
 import { charts } from "./charts.ts";

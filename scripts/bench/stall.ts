@@ -10,7 +10,8 @@
 import { Buffer } from "node:buffer";
 import { setTimeout as delay } from "node:timers/promises";
 import { assert } from "@std/assert";
-import { closedLoop, openLoop } from "../../cli/load.ts";
+import { closedLoop } from "../../cli/load.ts";
+import { openLoop } from "./open_loop.ts";
 import { eventually, TestCluster } from "../../tests/harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
 import { peakGrowthOf } from "../../tests/harness/memory.ts";

@@ -5,12 +5,8 @@
  * @module
  */
 
-import {
-  closedLoop,
-  Histogram,
-  openLoop,
-  type Sample,
-} from "../../cli/load.ts";
+import { closedLoop, Histogram, type Sample } from "../../cli/load.ts";
+import { openLoop } from "./open_loop.ts";
 import { eventually } from "../../tests/harness/cluster.ts";
 import type { System } from "./system.ts";
 import { randomOf, zipfOf } from "./zipf.ts";

@@ -22,7 +22,6 @@ import {
   NodeProcess,
   type NodeSpec,
   READABLE_VARIABLES,
-  taskArgs,
 } from "../../cli/launch/launcher.ts";
 import { type Need, needs, type TempDir, tempDir } from "../harness/needs.ts";
 
@@ -154,11 +153,6 @@ needs(
     ]);
   },
 );
-
-Deno.test("launch: the two dashes of a task are dropped", () => {
-  assertEquals(taskArgs(["--", "--id", "x"]), ["--id", "x"]);
-  assertEquals(taskArgs(["--id", "--"]), ["--id", "--"]);
-});
 
 needs(LAUNCH_NEEDS, "launch: a node runs under exactly its flags", async () => {
   await using dir = await tempDir();

@@ -7,7 +7,8 @@ import {
   assertLess,
   assertRejects,
 } from "@std/assert";
-import { closedLoop, Histogram, openLoop } from "../../cli/load.ts";
+import { closedLoop, Histogram } from "../../cli/load.ts";
+import { openLoop } from "../../scripts/bench/open_loop.ts";
 
 Deno.test("load: quantiles are at most 1% off", () => {
   const histogram = new Histogram();

@@ -123,17 +123,12 @@ Deno.test("terminal: no bar if the total is unknown, nothing at all without a te
   bar.update(1000, null);
   assertEquals(screen.line, "importing  1,000 records  500/s");
   const { length } = screen.drawn;
-  const hidden = new ProgressBar("importing", {
-    ...screen.options,
-    isShown: false,
-  });
-  hidden.update(1, 0.5);
   const nowhere = new ProgressBar("importing", {
     ...screen.options,
     screen: null,
   });
   nowhere.update(1, 0.5);
   screen.nowMs += 1000;
-  assertEquals([hidden.end(), nowhere.end()], [1, 1]);
+  assertEquals(nowhere.end(), 1);
   assertEquals(screen.drawn.length, length);
 });
