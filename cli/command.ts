@@ -11,14 +11,14 @@ import type { Invocation } from "./invocation.ts";
 
 /** A command of `dkv`. */
 export interface Command<F extends Flags = Flags> {
-  /** The forms in which it can be called, without its name. */
-  readonly usage: readonly string[];
+  /** The forms in which it can be called, without its name. Without any, it refuses arguments. */
+  readonly usage?: readonly string[];
   /** What it does, starting with a verb. Shown in the list of commands. */
   readonly about: string;
   /** Paragraphs for its own help. A paragraph that starts with spaces keeps its line breaks. */
   readonly details?: readonly string[];
   /** Shell commands. The tests run them in this order. */
-  readonly examples: readonly string[];
+  readonly examples?: readonly string[];
   /** Names that other tools use for this command, which dkv answers with a suggestion. */
   readonly synonyms?: readonly string[];
   /** Possible values of the first argument, for shell completion. */

@@ -20,19 +20,11 @@ import { printable } from "../base/text.ts";
 /** Levels of nested objects to show; deeper ones are abbreviated. */
 const INSPECT_DEPTH = 8;
 
-/** A Deno KV entry as text. */
-export interface DenoKvText {
-  /** `denokv/default/["users", 1]` */
-  readonly key: string;
-  /** The value on one line, as `Deno.inspect` prints it. */
-  readonly value: string;
-}
-
-/** Formats a Deno KV entry. Returns null if the key doesn't belong to a Deno KV database. */
+/** Formats a Deno KV entry, with the value on one line. Null if the key doesn't belong to a Deno KV database. */
 export function denoKvText(
   key: Uint8Array,
   value: Uint8Array,
-): DenoKvText | null {
+): { key: string; value: string } | null {
   const entry = parseEntryKey(Buffer.from(key).toString("latin1"));
   if (entry === null) return null;
   const parts = decodeKey(Buffer.from(entry.key, "latin1"));
@@ -61,8 +53,6 @@ function inspect(value: unknown): string {
     depth: INSPECT_DEPTH,
     compact: true,
     breakLength: Infinity,
-    colors: false,
-    getters: false,
   });
   return printable(new TextEncoder().encode(text));
 }

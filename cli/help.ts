@@ -50,7 +50,7 @@ ${bold("dkv COMMAND --help")} shows details and examples.`;
 
 /** The text of `dkv COMMAND --help`. */
 export function commandHelp(name: string, command: Command): string {
-  const { usage, about, details = [], flags, examples } = command;
+  const { usage = [""], about, details = [], flags, examples = [] } = command;
   const forms = usage.map((form) => `${bold(`dkv ${name}`)} ${form}`.trimEnd());
   const parts = [
     `${about[0]?.toUpperCase()}${about.slice(1)}.`,

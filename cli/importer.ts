@@ -164,8 +164,7 @@ export class Source {
   /** Records that all lines up to this line are imported, and saves the progress from time to time. */
   async done(line: number): Promise<void> {
     this.doneLine = line;
-    if (performance.now() - this.#savedMs < SAVE_MS) return;
-    await this.save();
+    if (performance.now() - this.#savedMs >= SAVE_MS) await this.save();
   }
 
   async save(): Promise<void> {

@@ -70,6 +70,7 @@ function withoutTaskDashes(args: readonly string[]): readonly string[] {
 }
 
 async function run(command: Command, cli: Invocation): Promise<number> {
+  if (command.usage === undefined) cli.expect();
   // Before the action imports packages: Deno's own message about a failed download gives no advice.
   if (isLauncher(cli.name) && mayRunDeno()) await fetchPackages();
   try {

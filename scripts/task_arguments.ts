@@ -1,4 +1,8 @@
-/** The command line of a task with subcommands. */
+/**
+ * The command line of a task with subcommands.
+ *
+ * @module
+ */
 
 import { taskArgs } from "../cli/arguments.ts";
 

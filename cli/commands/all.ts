@@ -45,12 +45,10 @@ const completions = command({
 });
 
 const version = command({
-  usage: [""],
   about: "print the version",
   examples: ["dkv version"],
   flags: JSON_FLAGS,
   async run(cli) {
-    cli.expect();
     const { deno } = Deno.version;
     await cli.print({ version: RELEASE, deno }, `dkv ${RELEASE}, Deno ${deno}`);
   },

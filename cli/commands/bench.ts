@@ -29,7 +29,6 @@ type Measurement = Sample & { operation: string; failed: number };
 
 /** The command `bench`: uses keys under a random prefix and deletes them at the end. */
 export const bench = command({
-  usage: [""],
   about: "measure puts and gets",
   details: [
     "Writes keys under bench/ and deletes them at the end. All requests come from one process, so the result shows what a single program can expect, not the maximum throughput of the cluster.",
@@ -53,7 +52,6 @@ export const bench = command({
     ...DATABASE_FLAGS,
   },
   async run(cli) {
-    cli.expect();
     const { clients = CLIENTS, seconds = SECONDS } = cli.flags;
     const valueBytes = cli.flags["value-bytes"] ?? VALUE_BYTES;
     const pattern = crypto.getRandomValues(new Uint8Array(64));

@@ -213,7 +213,6 @@ async function forEachPage(
 }
 
 const compact = command({
-  usage: [""],
   about: "delete old versions of keys",
   details: [
     "The cluster does this itself after an hour. When a disk is full, delete keys first, and then their old versions, which frees the space. Watches and reads of earlier revisions fail afterwards.",
@@ -221,7 +220,6 @@ const compact = command({
   examples: ["dkv compact"],
   flags: DATABASE_FLAGS,
   async run(cli) {
-    cli.expect();
     const revisions = await mapShards(cli, compactAll);
     const [revision] = revisions;
     if (revisions.length === 1) {

@@ -40,7 +40,6 @@ const node = command({
     "Environment variables can replace all options except --without: DKV_ID, DKV_NODES, DKV_LISTEN_HTTP and so on. An option takes precedence over its variable, and both over the file. With --nodes, a file is read only if --config names one.",
   ],
   permissions: ["run", "write"],
-  examples: [],
   flags: FLAGS,
   variables: NODE_FLAGS,
   async run(cli) {
@@ -107,7 +106,6 @@ const cluster = command({
     "Runs the nodes of the configuration file until Ctrl-C, each as a process. With --nodes, new nodes join on free ports.",
   ],
   permissions: ["run", "write"],
-  examples: [],
   flags: {
     nodes: {
       ...number("number of nodes; default: as many as last time"),
@@ -130,7 +128,6 @@ const demo = command({
     "Uses the cluster of config/nodes.json if it is running, and otherwise starts a private one with three nodes and deletes it at the end. Only in a private cluster does it kill a node.",
   ],
   permissions: ["run", "write"],
-  examples: [],
   flags: {
     endpoints: text("HOST:PORT,…", "use the cluster with these nodes"),
     private: toggle("always start a private cluster"),

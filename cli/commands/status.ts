@@ -68,7 +68,6 @@ const STATUS_FLAGS = {
 
 /** Prints a table of all members, including the members that `--endpoints` leaves out. */
 const status = command({
-  usage: [""],
   about: "print the state of every node",
   details: [
     "The first line says how many nodes the cluster can lose. If it doesn't accept writes, the exit code is 5.",
@@ -79,7 +78,6 @@ const status = command({
   synonyms: ["endpoint-status"],
   flags: STATUS_FLAGS,
   async run(cli) {
-    cli.expect();
     const { watch, interval = INTERVAL_MS, wait, timeout = Infinity } =
       cli.flags;
     const waits = wait !== undefined;
@@ -237,7 +235,6 @@ function paint(line: string, [, , role]: readonly string[]): string {
 }
 
 const events = command({
-  usage: [""],
   about: "print the recent log lines of all nodes",
   details: [
     "Each running node remembers its last 200 lines, such as elections, moves, and slow or full disks. Only for the role root.",
@@ -245,7 +242,6 @@ const events = command({
   examples: ["dkv events"],
   flags: CLIENT_FLAGS,
   async run(cli) {
-    cli.expect();
     const all: (ActivityEvent & { nodeId: string })[] = [];
     const rows = await pollMembers(cli);
     for (const { address, status, error } of rows) {

@@ -19,10 +19,10 @@ import type { Actions, Invocation } from "../invocation.ts";
 import { KEYS_FLAGS, rangeOf } from "../selection.ts";
 import { note, table } from "../terminal.ts";
 
-/** An action that changes something. `names` are the arguments after the action. */
+/** An action that changes something. `names` are the arguments after the action; a missing one is empty. */
 type Action<F extends Flags> = (
   users: Users,
-  names: readonly string[],
+  names: readonly [string, string],
   cli: Invocation<F>,
 ) => Promise<void>;
 
@@ -32,13 +32,15 @@ async function changeOrList<F extends Flags>(
   actions: Actions<Action<F>>,
   list: (all: Awaited<ReturnType<Users["list"]>>) => Promise<void>,
 ): Promise<void> {
-  const [name = "list", ...names] = cli.positionals;
-  const isList = name === "list" && names.length === 0;
+  const [word = "list", name = "", second = ""] = cli.positionals;
+  const isList = word === "list" && cli.positionals.length <= 1;
   const action = isList ? null : cli.action(actions);
   const { Users } = await import("../../client/users.ts");
   await using client = await connect(cli);
   const users = new Users(client);
-  await (action ? action(users, names, cli) : list(await users.list()));
+  await (action
+    ? action(users, [name, second], cli)
+    : list(await users.list()));
 }
 
 // ------------------------------------------------------------------ roles
@@ -57,9 +59,9 @@ const ACCESSES: Readonly<Record<string, Access>> = {
 };
 
 const ROLE_ACTIONS: Actions<Action<typeof ROLE_FLAGS>> = {
-  add: [["NAME"], (users, [name = ""]) => users.addRole(name)],
-  del: [["NAME"], (users, [name = ""]) => users.deleteRole(name)],
-  grant: [["NAME", "ACCESS"], (users, [name = "", word = ""], cli) => {
+  add: [["NAME"], (users, [name]) => users.addRole(name)],
+  del: [["NAME"], (users, [name]) => users.deleteRole(name)],
+  grant: [["NAME", "ACCESS"], (users, [name, word], cli) => {
     const access = lookUp(ACCESSES, word);
     if (!access) {
       throw invalid("role grant", Object.keys(ACCESSES).join(", "), word);
@@ -67,7 +69,7 @@ const ROLE_ACTIONS: Actions<Action<typeof ROLE_FLAGS>> = {
     const options = defined({ database: cli.flags.database });
     return users.grantPermission(name, access, keysOf(cli), options);
   }],
-  revoke: [["NAME"], (users, [name = ""], cli) => {
+  revoke: [["NAME"], (users, [name], cli) => {
     const options = defined({ database: cli.flags.database });
     return users.revokePermission(name, keysOf(cli), options);
   }],
@@ -152,7 +154,7 @@ const USER_FLAGS = {
 };
 
 const USER_ACTIONS: Actions<Action<typeof USER_FLAGS>> = {
-  add: [["NAME"], async (users, [name = ""], cli) => {
+  add: [["NAME"], async (users, [name], cli) => {
     await addUser(users, { name, cli });
     // Only for a hint: the command has succeeded.
     const listed = await users.list(name).catch(() => null);
@@ -161,18 +163,12 @@ const USER_ACTIONS: Actions<Action<typeof USER_FLAGS>> = {
       "dkv: Users and roles have no effect yet. Enable them with: dkv auth enable",
     );
   }],
-  password: [["NAME"], async (users, [name = ""]) => {
+  password: [["NAME"], async (users, [name]) => {
     await users.setPassword(name, await newPassword(name));
   }],
-  del: [["NAME"], (users, [name = ""]) => users.delete(name)],
-  grant: [
-    ["NAME", "ROLE"],
-    (users, [name = "", role = ""]) => users.grantRole(name, role),
-  ],
-  revoke: [
-    ["NAME", "ROLE"],
-    (users, [name = "", role = ""]) => users.revokeRole(name, role),
-  ],
+  del: [["NAME"], (users, [name]) => users.delete(name)],
+  grant: [["NAME", "ROLE"], (users, names) => users.grantRole(...names)],
+  revoke: [["NAME", "ROLE"], (users, names) => users.revokeRole(...names)],
 };
 
 const user = command({

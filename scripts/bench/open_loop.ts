@@ -1,4 +1,8 @@
-/** Load at a fixed rate. It ends after a failure like the closed loop in `cli/load.ts`. */
+/**
+ * Load at a fixed rate. It ends after a failure like the closed loop in `cli/load.ts`.
+ *
+ * @module
+ */
 
 import { setTimeout as delay } from "node:timers/promises";
 import { Histogram, type LoopOptions, type Sample } from "../../cli/load.ts";

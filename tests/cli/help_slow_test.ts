@@ -28,7 +28,7 @@ const ENDLESS: readonly string[] = ["dkv elect team/lead worker-7"];
 const SEVERAL_NODES: readonly string[] = ["dkv transfer-leader"];
 
 /** Examples that delete what others need. */
-const LAST = ["del", "compact"].flatMap((name) => COMMANDS[name]!.examples);
+const LAST = ["del", "compact"].flatMap((name) => COMMANDS[name]!.examples!);
 
 /** Exit codes other than 0. */
 const CODES: Readonly<Record<string, number>> = {
@@ -72,7 +72,7 @@ async function runExamples(cluster: TestCluster): Promise<void> {
   Deno.mkdirSync(cluster.path("config"));
   Deno.copyFileSync(cluster.configPath, cluster.path("config/nodes.json"));
   const skipped = [...ENDLESS, ...SEVERAL_NODES, ...LAST];
-  const examples = Object.values(COMMANDS).map(({ examples }) =>
+  const examples = Object.values(COMMANDS).map(({ examples = [] }) =>
     examples.filter((line) => !skipped.includes(line))
   );
   const all = [...examples.flat(), ...LAST];
@@ -104,14 +104,10 @@ for (const shell of ["bash", "zsh", "fish"]) {
   terminalTest(`cli: ${shell} accepts its completion script`, async () => {
     await using dir = await tempDir();
     const path = `${dir.path}/completions`;
-    Deno.writeTextFileSync(
-      path,
-      (await run(["completions", shell], { inProcess: true })).out,
-    );
-    assertEquals(
-      await inTerminal(`${shell} -n ${shellWord(path)}`),
-      { code: 0, screen: "" },
-    );
+    const { out } = await run(["completions", shell], { inProcess: true });
+    Deno.writeTextFileSync(path, out);
+    const result = await inTerminal(`${shell} -n ${shellWord(path)}`);
+    assertEquals(result, { code: 0, screen: "" });
   }, { program: shell });
 }
 
@@ -121,23 +117,26 @@ terminalTest("cli: Ctrl-C in a terminal", async () => {
   await interruptNode(cluster);
 });
 
-/** Runs a shell command in an interactive terminal, with colors. */
-function openTerminal(
-  cluster: TestCluster,
-  name: string,
-  line: string,
-): Terminal {
-  const path = cluster.path(`${name}.sh`);
+/** Writes a script that can call `dkv`, and returns the command that runs it. */
+function scriptOf(cluster: TestCluster, lines: string): string {
+  const path = cluster.path(`${crypto.randomUUID()}.sh`);
+  // NO_COLOR may be set for the tests themselves.
   Deno.writeTextFileSync(
     path,
-    `unset NO_COLOR\n${shellPrelude(cluster)}exec ${line}\n`,
+    `unset NO_COLOR\n${shellPrelude(cluster)}${lines}\n`,
   );
-  return new Terminal(`exec bash ${shellWord(path)}`, endpoints(cluster));
+  return `bash ${shellWord(path)}`;
+}
+
+/** Runs a shell command in an interactive terminal, with colors. */
+function openTerminal(cluster: TestCluster, line: string): Terminal {
+  const script = scriptOf(cluster, `exec ${line}`);
+  return new Terminal(`exec ${script}`, endpoints(cluster));
 }
 
 /** `dkv elect` releases the leadership after Ctrl-C. */
 async function interruptElect(cluster: TestCluster): Promise<void> {
-  const terminal = openTerminal(cluster, "elect", "dkv elect team worker-7");
+  const terminal = openTerminal(cluster, "dkv elect team worker-7");
   await terminal.screen.until(/press Ctrl-C to resign\r\n/);
   const leader = await runOn(cluster, "elect", "team", "--leader");
   assertEquals([leader.code, leader.out], [0, "worker-7"]);
@@ -171,7 +170,7 @@ async function interruptLock(cluster: TestCluster): Promise<void> {
   Deno.writeTextFileSync(path, command);
   const runs = `deno run -q --no-config --no-lock --allow-run`;
   const line = `dkv lock jobs/b -- ${runs} ${shellWord(path)}`;
-  const terminal = openTerminal(cluster, "lock", line);
+  const terminal = openTerminal(cluster, line);
   await terminal.screen.until(/ready/);
   await terminal.interrupt();
   const { code, screen } = await terminal.end();
@@ -186,7 +185,7 @@ async function interruptNode(cluster: TestCluster): Promise<void> {
   const data = shellWord(cluster.dataDir("node1"));
   const config = shellWord(cluster.configPath);
   const line = `dkv node --id node1 --data ${data} --config ${config}`;
-  const terminal = openTerminal(cluster, "node", line);
+  const terminal = openTerminal(cluster, line);
   await terminal.screen.until(/listening on/);
   const put = await runOn(cluster, "put", "a", "b", "--timeout", "20s");
   assertEquals(put.code, 0, put.err);
@@ -204,7 +203,7 @@ async function watchStatus(
   cluster: TestCluster,
 ): Promise<{ code: number; screen: string }> {
   const line = "dkv status --watch --interval 100ms";
-  const terminal = openTerminal(cluster, "watch", line);
+  const terminal = openTerminal(cluster, line);
   await terminal.screen.until(/\[H.\[J[^]*\[H.\[J/);
   await terminal.interrupt();
   return await terminal.end();
@@ -212,20 +211,8 @@ async function watchStatus(
 
 /** Colors, escaped control characters, a table that refreshes, a progress bar, completion. */
 async function checkFormatting(cluster: TestCluster): Promise<void> {
-  const env = endpoints(cluster);
-  let scripts = 0;
-  const show = async (line: string, more: Record<string, string> = {}) => {
-    // NO_COLOR may be set for the tests themselves.
-    const clean = "NO_COLOR" in more ? "" : "unset NO_COLOR\n";
-    const text = `${clean}${shellPrelude(cluster)}${line}`;
-    const path = cluster.path(`line${++scripts}.sh`);
-    Deno.writeTextFileSync(path, text);
-    return await inTerminal(`bash ${shellWord(path)}`, {
-      ...env,
-      TERM: "xterm",
-      ...more,
-    });
-  };
+  const env = { ...endpoints(cluster), TERM: "xterm" };
+  const show = (line: string) => inTerminal(scriptOf(cluster, line), env);
   const put = `printf 'a\\033[2Jb\\377' | dkv put odd -`;
   assertEquals((await show(`${put} > /dev/null`)).screen, "");
   // Stored control characters must not reach the terminal.
@@ -242,8 +229,8 @@ async function checkFormatting(cluster: TestCluster): Promise<void> {
   const [colored, live, ...plain] = await Promise.all([
     show("dkv status"),
     watchStatus(cluster),
-    show("dkv status", { NO_COLOR: "1" }),
-    show("dkv status", { TERM: "dumb" }),
+    show("export NO_COLOR=1; dkv status"),
+    show("export TERM=dumb; dkv status"),
   ]);
   assertStringIncludes(colored.screen, "\x1b[32mnode1");
   for (const { code, screen } of plain) {
@@ -266,8 +253,5 @@ async function checkFormatting(cluster: TestCluster): Promise<void> {
     COMP_WORDS=(dkv lease gr) COMP_CWORD=2; _dkv; echo "\${COMPREPLY[*]}"
     COMP_WORDS=(dkv st) COMP_CWORD=1; _dkv; echo "\${COMPREPLY[*]}"
     COMP_WORDS=(dkv get --se) COMP_CWORD=2; _dkv; echo "\${COMPREPLY[*]}"`;
-  assertEquals(
-    (await show(script)).screen,
-    "grant\nstatus\n--serializable\n",
-  );
+  assertEquals((await show(script)).screen, "grant\nstatus\n--serializable\n");
 }
