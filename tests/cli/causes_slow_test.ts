@@ -14,6 +14,11 @@ clusterTest(
   "causes: a broken link, a stalled disk, lost shards and a lost majority",
   { proxied: true, program: `${ROOT}tests/harness/slow_disk_node.ts` },
   async (cluster) => {
+    const prints = (line: string, expected: string | RegExp) =>
+      eventuallyMatches(async () => {
+        const { out, err } = await runOn(cluster, ...line.split(" "));
+        return out + err;
+      }, new RegExp(expected));
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     await breakLink(cluster);
 
@@ -21,49 +26,26 @@ clusterTest(
     const stall = `${cluster.dataDir(other)}/stalled`;
     Deno.writeTextFileSync(stall, "");
     await kv.put("a", "1");
-    await prints(
-      cluster,
-      "status",
-      new RegExp(`^cannot lose.*${other} is stalled .*disk`),
-    );
-    await prints(
-      cluster,
-      `get a --timeout 2s --endpoints ${cluster.address(other)}`,
-      /stalled .*disk/,
-    );
+    await prints("status", `^cannot lose.*${other} is stalled .*disk`);
+    const direct = `--endpoints ${cluster.address(other)}`;
+    await prints(`get a --timeout 2s ${direct}`, /stalled .*disk/);
     Deno.removeSync(stall);
-    await prints(
-      cluster,
-      "status",
-      new RegExp(`^${other}: its disk has stalled`, "m"),
-    );
+    await prints("status", new RegExp(`^${other}: its disk has stalled`, "m"));
 
     await kv.databases.create("cache", { shards: 3, replicas: 1 });
     const waited = await runOn(cluster, "status", "--wait", "30s");
     assertEquals(waited.code, 0, waited.out);
     assertMatch(waited.out, /cache#\d was created with fewer than 3 replicas/);
     await cluster.kill("node3");
-    await prints(
-      cluster,
-      "database",
-      /^cache: no majority for 1 of 3 shards.* node3$/m,
-    );
-    await prints(
-      cluster,
-      "database list cache",
-      /^\d +none +node3 .*no majority/m,
-    );
+    await prints("database", /^cache: no majority for 1 of 3 shards.* node3$/m);
+    await prints("database list cache", /^\d +none +node3 .*no majority/m);
     assertEquals((await runOn(cluster, "status", "--wait", "1ms")).code, 5);
 
     await cluster.kill("node2");
-    await prints(
-      cluster,
-      "member list",
-      /^node1 .*no majority.*\nnode2 .*unreachable/m,
-    );
+    await prints("member list", /^node1 .*no majority.*\nnode2 .*unreachable/m);
     for (const command of ["database", "user", "member remove node3"]) {
       const line = `${command} --timeout 1600ms`;
-      await prints(cluster, line, /Only 1 of 3 nodes is running/);
+      await prints(line, /Only 1 of 3 nodes is running/);
     }
     // `dkv export` waits 30 seconds for a leader, so it must print the reason earlier.
     await using patient = start(["export"], { env: endpoints(cluster) });
@@ -114,15 +96,4 @@ async function breakLink(cluster: TestCluster): Promise<void> {
   assert(!reason.includes("election"), reason);
   cluster.reconnect(follower);
   await cluster.ready(follower);
-}
-
-async function prints(
-  cluster: TestCluster,
-  line: string,
-  expected: RegExp,
-): Promise<void> {
-  await eventuallyMatches(async () => {
-    const { out, err } = await runOn(cluster, ...line.split(" "));
-    return out + err;
-  }, expected);
 }

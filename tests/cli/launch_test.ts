@@ -20,10 +20,9 @@ import {
   nodeArgs,
   nodeFlags,
   NodeProcess,
-  type NodeSpec,
   READABLE_VARIABLES,
 } from "../../cli/launch/launcher.ts";
-import { type Need, needs, type TempDir, tempDir } from "../harness/needs.ts";
+import { type Need, needs, tempDir } from "../harness/needs.ts";
 
 const LAUNCH_NEEDS: readonly Need[] = ["read", "write", "run"];
 
@@ -64,32 +63,37 @@ const WELL_BEHAVED = `
   setInterval(() => {}, 1000);
 `;
 
-async function spec(dir: TempDir, program: string): Promise<NodeSpec> {
-  const path = `${dir.path}/nodes.json`;
-  await Deno.writeTextFile(path, CONFIG);
-  await Deno.writeTextFile(`${dir.path}/stub.js`, program);
-  return {
-    config: parseConfig(CONFIG, path),
-    id: "node1",
-    dataDir: `${dir.path}/data, of node1`,
-    program: `${dir.path}/stub.js`,
-  };
+/** Runs `program` in place of a node. */
+function launchTest(
+  name: string,
+  program: string,
+  fn: (node: NodeProcess) => Promise<void>,
+): void {
+  needs(LAUNCH_NEEDS, `launch: ${name}`, async () => {
+    await using dir = await tempDir();
+    const path = `${dir.path}/nodes.json`;
+    Deno.writeTextFileSync(path, CONFIG);
+    Deno.writeTextFileSync(`${dir.path}/stub.js`, program);
+    await using node = new NodeProcess({
+      config: parseConfig(CONFIG, path),
+      id: "node1",
+      dataDir: `${dir.path}/data, of node1`,
+      program: `${dir.path}/stub.js`,
+    });
+    await fn(node);
+  });
 }
 
-needs(
-  LAUNCH_NEEDS,
-  "launch: a data directory behind a symbolic link gets the permissions",
-  async () => {
-    await using dir = await tempDir();
-    const real = await Deno.realPath(dir.path);
-    // `Deno.symlink` needs permission for all files.
-    const link = `fs.symlinkSync(${JSON.stringify(real)}, "${real}/link")`;
-    await new Deno.Command("node", { args: ["-e", link] }).output();
-    const dataDir = `${real}/link/a/b`;
-    const flags = nodeFlags({ ...await spec(dir, ""), dataDir });
-    assert(flags.includes(`--allow-write=${real}/a/b`), flags.join(" "));
-  },
-);
+needs(LAUNCH_NEEDS, "launch: permissions follow a symbolic link", async () => {
+  await using dir = await tempDir();
+  const real = await Deno.realPath(dir.path);
+  // `Deno.symlink` needs permission for all files.
+  const link = `fs.symlinkSync(${JSON.stringify(real)}, "${real}/link")`;
+  await new Deno.Command("node", { args: ["-e", link] }).output();
+  const config = parseConfig(CONFIG, "c.json");
+  const flags = nodeFlags({ config, id: "node1", dataDir: `${real}/link/a/b` });
+  assert(flags.includes(`--allow-write=${real}/a/b`), flags.join(" "));
+});
 
 needs(["run"], "launch: a node gets five permissions, each scoped", () => {
   const config = parseConfig(CONFIG, "c.json");
@@ -154,113 +158,78 @@ needs(
   },
 );
 
-needs(LAUNCH_NEEDS, "launch: a node runs under exactly its flags", async () => {
-  await using dir = await tempDir();
-  const node = new NodeProcess(await spec(dir, WELL_BEHAVED));
-  try {
-    await node.waitForLine(LISTENING, 20_000);
-    const line = await node.waitForLine("{", 1000);
-    // Reading it requires all permissions.
-    const read = `Deno.readTextFileSync("/proc/${node.pid}/environ")`;
-    const { stdout } = await new Deno.Command("deno", {
-      args: ["eval", `console.log(${read})`],
-    }).output();
-    const environment = new TextDecoder().decode(stdout);
-    assertStringIncludes(environment, "MALLOC_ARENA_MAX=2\0");
-    const { dataDir, config } = node.spec;
-    assertEquals(JSON.parse(line), {
-      args: [
-        "node",
-        "--id",
-        "node1",
-        "--config",
-        config.path,
-        "--data",
-        dataDir,
-      ],
-      own: "granted",
-      peer: "granted",
-      otherPort: "prompt",
-      otherHost: "prompt",
-      allNet: "prompt",
-      readData: "granted",
-      writeData: "granted",
-      readConfig: "granted",
-      writeConfig: "prompt",
-      readAbove: "prompt",
-      readHome: "prompt",
-      grpcVariable: "granted",
-      otherVariable: "prompt",
-      run: "prompt",
-      sys: "prompt",
-      ffi: "prompt",
-    });
-  } finally {
-    const exit = await node.stop();
-    assertEquals(exit, { code: 0, signal: null });
-  }
+launchTest("a node has exactly its flags", WELL_BEHAVED, async (node) => {
+  await node.waitForLine(LISTENING, 20_000);
+  const line = await node.waitForLine("{", 1000);
+  // Reading it requires all permissions.
+  const read = `Deno.readTextFileSync("/proc/${node.pid}/environ")`;
+  const { stdout } = await new Deno.Command("deno", {
+    args: ["eval", `console.log(${read})`],
+  }).output();
+  const environment = new TextDecoder().decode(stdout);
+  assertStringIncludes(environment, "MALLOC_ARENA_MAX=2\0");
+  const { dataDir, config: { path } } = node.spec;
+  assertEquals(JSON.parse(line), {
+    args: ["node", "--id", "node1", "--config", path, "--data", dataDir],
+    own: "granted",
+    peer: "granted",
+    otherPort: "prompt",
+    otherHost: "prompt",
+    allNet: "prompt",
+    readData: "granted",
+    writeData: "granted",
+    readConfig: "granted",
+    writeConfig: "prompt",
+    readAbove: "prompt",
+    readHome: "prompt",
+    grpcVariable: "granted",
+    otherVariable: "prompt",
+    run: "prompt",
+    sys: "prompt",
+    ffi: "prompt",
+  });
+  assertEquals(await node.stop(), { code: 0, signal: null });
   assertEquals(node.lines.at(-1), "bye");
   node.kill("SIGTERM");
 });
 
-needs(
-  LAUNCH_NEEDS,
-  "launch: a node that exits early is reported with its last output",
-  async () => {
-    await using dir = await tempDir();
-    const node = new NodeProcess(
-      await spec(dir, `console.error("no way"); Deno.exit(3);`),
-    );
-    let ended = 0;
-    node.follow((line) => ended += line === null ? 1 : 0);
-    const error = await assertRejects(
-      () => node.waitForLine(LISTENING, 20_000),
-      DkvError,
-      `node1 did not print "listening on" before it ended with exit code 3`,
-    );
-    assertStringIncludes(error.message, "no way");
-    assertEquals([node.exit, ended], [{ code: 3, signal: null }, 1]);
-    await assertRejects(
-      () => node.waitForLine("x", 20_000),
-      DkvError,
-      "code 3",
-    );
-  },
-);
+const FAILING = `console.error("no way"); Deno.exit(3);`;
 
-needs(
-  LAUNCH_NEEDS,
-  "launch: a node that ignores SIGTERM is killed, even while suspended",
-  async () => {
-    await using dir = await tempDir();
-    const deaf = `
-    Deno.addSignalListener("SIGTERM", () => console.log("no"));
-    console.log("listening on"); setInterval(() => {}, 1000);`;
-    const node = new NodeProcess(await spec(dir, deaf));
-    await node.waitForLine(LISTENING, 20_000);
-    await assertRejects(() => node.waitForLine("never", 50), DkvError, "50 ms");
-    node.kill("SIGSTOP");
-    const exit = await node.stop(300);
-    assertEquals(exitText(exit), "SIGKILL");
-    assert(node.lines.includes("no"));
-  },
-);
+launchTest("an early exit is reported with output", FAILING, async (node) => {
+  let ended = 0;
+  node.follow((line) => ended += line === null ? 1 : 0);
+  const error = await assertRejects(
+    () => node.waitForLine(LISTENING, 20_000),
+    DkvError,
+    `node1 did not print "listening on" before it ended with exit code 3`,
+  );
+  assertStringIncludes(error.message, "no way");
+  assertEquals([node.exit, ended], [{ code: 3, signal: null }, 1]);
+  await assertRejects(() => node.waitForLine("x", 20_000), DkvError, "code 3");
+});
 
-needs(
-  LAUNCH_NEEDS,
-  "launch: the output that is kept of a node is limited",
-  async () => {
-    await using dir = await tempDir();
-    const chatty = `
-    console.log("é".repeat(100_000));
-    for (let at = 0; at < 5000; at++) console.log("line " + at);
-    Deno.stdout.writeSync(new TextEncoder().encode("last, unfinished"));`;
-    const node = new NodeProcess(await spec(dir, chatty));
-    const seen: string[] = [];
-    node.follow((line) => line !== null && seen.push(line));
-    await node.exited;
-    assertEquals([seen.length, node.lines.length], [5002, 2000]);
-    assertEquals(seen[0], "é".repeat(4000));
-    assertEquals(seen.slice(-2), ["line 4999", "last, unfinished"]);
-  },
-);
+const DEAF = `
+  Deno.addSignalListener("SIGTERM", () => console.log("no"));
+  console.log("listening on"); setInterval(() => {}, 1000);`;
+
+launchTest("a deaf node is killed, even if suspended", DEAF, async (node) => {
+  await node.waitForLine(LISTENING, 20_000);
+  await assertRejects(() => node.waitForLine("never", 50), DkvError, "50 ms");
+  node.kill("SIGSTOP");
+  assertEquals(exitText(await node.stop(300)), "SIGKILL");
+  assert(node.lines.includes("no"));
+});
+
+const CHATTY = `
+  console.log("é".repeat(100_000));
+  for (let at = 0; at < 5000; at++) console.log("line " + at);
+  Deno.stdout.writeSync(new TextEncoder().encode("last, unfinished"));`;
+
+launchTest("the output that is kept is limited", CHATTY, async (node) => {
+  const seen: string[] = [];
+  node.follow((line) => line !== null && seen.push(line));
+  await node.exited;
+  assertEquals([seen.length, node.lines.length], [5002, 2000]);
+  assertEquals(seen[0], "é".repeat(4000));
+  assertEquals(seen.slice(-2), ["line 4999", "last, unfinished"]);
+});

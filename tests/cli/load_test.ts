@@ -61,18 +61,14 @@ Deno.test("load: a load generator rejects only after all operations in flight ha
   for (const end of [{ forMs: 60_000 }, { count: 500 }]) {
     let now = 0;
     let issued = 0;
-    await assertRejects(
-      () =>
-        closedLoop(async (n) => {
-          issued++;
-          now++;
-          await new Promise((resolve) => setTimeout(resolve, 1 + n % 5));
-          now--;
-          if (n === 12) throw new Error("no twelfth");
-        }, { inFlight: 5, ...end }),
-      Error,
-      "no twelfth",
-    );
+    const loop = closedLoop(async (n) => {
+      issued++;
+      now++;
+      await new Promise((resolve) => setTimeout(resolve, 1 + n % 5));
+      now--;
+      if (n === 12) throw new Error("no twelfth");
+    }, { inFlight: 5, ...end });
+    await assertRejects(() => loop, Error, "no twelfth");
     assertEquals(now, 0);
     // No operation starts after the failure.
     assertLess(issued, 50);

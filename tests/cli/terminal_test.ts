@@ -10,15 +10,11 @@ import {
 } from "../../cli/terminal.ts";
 import { formatDuration, printable, shortened } from "../../base/text.ts";
 
-function bytes(...values: number[]): Uint8Array {
-  return new Uint8Array(values);
-}
-
 Deno.test("terminal: control characters are escaped", () => {
   const text = new TextEncoder().encode("ü\t\x1b[2J\x07\n\x9b😀");
   assertEquals(printable(text), "ü\\t\\x1b[2J\\x07\\n\\x9b😀");
   assertEquals(printable(text, { lines: true }), "ü\t\\x1b[2J\\x07\n\\x9b😀");
-  assertEquals(printable(bytes(0x61, 0xff, 0x00)), "a\\xff\\x00");
+  assertEquals(printable(Uint8Array.of(0x61, 0xff, 0x00)), "a\\xff\\x00");
 });
 
 Deno.test("terminal: output is complete and in order", async () => {
@@ -37,7 +33,6 @@ Deno.test("terminal: output is complete and in order", async () => {
     await out.write(part);
   }
   await out.flush();
-  assertEquals(got.length, wanted.length);
   assertEquals(new Uint8Array(got), new Uint8Array(wanted));
 });
 
@@ -123,10 +118,7 @@ Deno.test("terminal: no bar if the total is unknown, nothing at all without a te
   bar.update(1000, null);
   assertEquals(screen.line, "importing  1,000 records  500/s");
   const { length } = screen.drawn;
-  const nowhere = new ProgressBar("importing", {
-    ...screen.options,
-    screen: null,
-  });
+  const nowhere = new ProgressBar("", { ...screen.options, screen: null });
   nowhere.update(1, 0.5);
   screen.nowMs += 1000;
   assertEquals(nowhere.end(), 1);

@@ -13,6 +13,7 @@ import { needs, ROOT } from "../harness/needs.ts";
 import { type Container, type Machines, machinesTest } from "./machines.ts";
 import { writeSecretVolume } from "./secret_volume.ts";
 
+const DEPLOY = `${shellWord(ROOT)}config/deploy`;
 const IDS = ["node1", "node2", "node3"];
 
 function read(path: string): string {
@@ -51,14 +52,6 @@ function unit(name: string): string {
   return valuesOf("config/deploy/dkv.service", `${name}=`);
 }
 
-/** Runs `dkv` as the administrator, with the certificate that the page has created. */
-function administer(machines: Machines, line: string): Promise<string> {
-  return machines.run("admin", {
-    command: ["dkv", ...line.split(" "), "--certs", "/certs"],
-    mounts: [`${machines.directory}/data/certs/admin:/certs:ro`],
-  });
-}
-
 async function listening(nodes: readonly Subprocess[]): Promise<void> {
   for (const node of nodes) await node.waitForLine(LISTENING);
 }
@@ -89,9 +82,7 @@ machinesTest(
       await machines.add(id);
       const root = machines.rootOf(id);
       await machines.shell(
-        `cp -r bin/dkv data/certs/${id} ${
-          shellWord(ROOT)
-        }config/deploy/dkv.service machines/${id}`,
+        `cp -r bin/dkv data/certs/${id} ${DEPLOY}/dkv.service machines/${id}`,
       );
       const state = `/var/lib/${unit("StateDirectory")}`;
       const script = `touch /etc/passwd /etc/group
@@ -110,20 +101,20 @@ machinesTest(
       }));
     }
     await listening(nodes);
-    const analyze = (line: string) =>
-      machines.run("node1", {
-        command: [
-          "sh",
-          "-c",
-          `mkdir -p /run /tmp; systemd-analyze ${line} /etc/systemd/system/dkv.service`,
-        ],
-      });
+    const analyze = (line: string) => {
+      const script =
+        `mkdir -p /run /tmp; systemd-analyze ${line} /etc/systemd/system/dkv.service`;
+      return machines.run("node1", { command: ["sh", "-c", script] });
+    };
     assertEquals(await analyze("verify"), "");
     await analyze("security --offline=true --threshold=20");
-    await administer(
-      machines,
-      "status --wait 1m --endpoints 10.0.0.1,10.0.0.2,10.0.0.3",
-    );
+    const status =
+      "dkv status --wait 1m --endpoints 10.0.0.1,10.0.0.2,10.0.0.3";
+    // With the certificate that the page has created.
+    await machines.run("admin", {
+      command: [...status.split(" "), "--certs", "/certs"],
+      mounts: [`${machines.directory}/data/certs/admin:/certs:ro`],
+    });
     // Otherwise, systemd would report the unit as failed.
     assertEquals((await nodes[0]!.stop()).code, 0);
   },
@@ -166,9 +157,7 @@ machinesTest(
   async (machines) => {
     const { services } = JSON.parse(
       await machines.shell(
-        `docker-compose -f ${
-          shellWord(ROOT)
-        }config/deploy/compose.yaml --profile tools config --format json`,
+        `docker-compose -f ${DEPLOY}/compose.yaml --profile tools config --format json`,
       ),
     ) as { services: Record<string, Service> };
     const container = (name: string, changes: Partial<Service> = {}) =>
@@ -178,23 +167,19 @@ machinesTest(
     await machines.shell(
       `mkdir -p data/backups data/compose/{${IDS}}; ${owned} {${IDS}}`,
     );
-    await machines.run("admin", container("certs"));
-    assertEquals(await machines.run("admin", container("certs")), "");
+    const tool = (name: string, changes: Partial<Service> = {}) =>
+      machines.run("admin", container(name, changes));
+    await tool("certs");
+    assertEquals(await tool("certs"), "");
     const nodes = [];
     for (const id of IDS) {
       await machines.add(id);
       nodes.push(machines.start(id, container(id)));
     }
     await listening(nodes);
-    await machines.run(
-      "admin",
-      container("dkv", { command: ["status", "--wait", "1m"] }),
-    );
+    await tool("dkv", { command: ["status", "--wait", "1m"] });
     const backup = `${services["dkv"]!.working_dir}/all.backup`;
-    await machines.run(
-      "admin",
-      container("dkv", { command: ["backup", backup] }),
-    );
+    await tool("dkv", { command: ["backup", backup] });
     await machines.shell("test -s data/backups/all.backup");
     for (const id of IDS) {
       const { healthcheck, ports } = services[id]!;
@@ -204,12 +189,8 @@ machinesTest(
       });
       await eventually(`${id} is healthy`, () => machines.run(id, check));
       for (const { target } of ports) {
-        assertEquals(
-          await machines.probe(
-            `https://${machines.addressOf(id)}:${target}/livez`,
-          ),
-          200,
-        );
+        const url = `https://${machines.addressOf(id)}:${target}/livez`;
+        assertEquals(await machines.probe(url), 200);
       }
     }
   },
@@ -263,12 +244,9 @@ async function startWithKubeadm(
     "--data=data/store",
     "--certs=data/certs/store",
   ]);
-  await listening([
-    stack.adopt(
-      new Subprocess("deno", { args, cwd }),
-      async (node) => void await node.stop(),
-    ),
-  ]);
+  const node = new Subprocess("deno", { args, cwd });
+  stack.defer(async () => void await node.stop());
+  await node.waitForLine(LISTENING);
   return stack.use(
     await ControlPlane.start(addresses, [
       `--etcd-cafile=${cwd}/pki/etcd/ca.crt`,

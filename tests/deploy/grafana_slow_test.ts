@@ -12,9 +12,7 @@ programTest(
   ["prometheus"],
   "deploy: every panel of the dashboard has data",
   async () => {
-    await using cluster = await TestCluster.start({
-      kvConnect: {},
-    });
+    await using cluster = await TestCluster.start({ kvConnect: {} });
     const [address = ""] = freeAddresses(1);
     const scraped = {
       job_name: "any",
@@ -48,8 +46,10 @@ programTest(
         Number(value[1])
       );
     };
-    const metadata = await fetch(cluster.httpUrl("node1"), {
-      method: "POST",
+    const post = (url: string | URL, init: RequestInit) =>
+      fetch(url, { method: "POST", ...init });
+    const base = cluster.httpUrl("node1");
+    const metadata = await post(base, {
       headers: { authorization: "Bearer development" },
       body: '{"supportedVersions":[2]}',
     });
@@ -60,18 +60,12 @@ programTest(
         "x-denokv-version": "2",
         "x-denokv-database-id": databaseId,
       };
-      const url = new URL(
-        `${endpoint.url}/snapshot_read`,
-        cluster.httpUrl("node1"),
-      );
-      await (await fetch(url, { method: "POST", headers })).bytes();
+      const url = new URL(`${endpoint.url}/snapshot_read`, base);
+      await (await post(url, { headers })).bytes();
       await kv.queue("mail").enqueue("hello");
       await kv.count();
-      const request = { method: "POST", body: '{"key":"YQ=="}' };
-      await (await fetch(
-        `http://${cluster.address("node1")}/v3/kv/put`,
-        request,
-      )).text();
+      const gateway = `http://${cluster.address("node1")}/v3/kv/put`;
+      await (await post(gateway, { body: '{"key":"YQ=="}' })).text();
     };
     for (const { title, targets } of DASHBOARD.panels) {
       for (const { expr } of targets) {

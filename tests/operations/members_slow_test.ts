@@ -20,10 +20,7 @@ operationsTest(
     const { cluster } = page;
     const { port } = splitHostPort(cluster.address("node1"));
     for (const n of [4, 5, 6]) {
-      page.replacements.set(
-        `10.0.0.${n}:50051`,
-        `127.0.0.${n}:${port}`,
-      );
+      page.replacements.set(`10.0.0.${n}:50051`, `127.0.0.${n}:${port}`);
     }
     page.replacements.set("  dkv node ", TASK);
     await using nodes = new AsyncDisposableStack();
@@ -34,6 +31,10 @@ operationsTest(
       await node.waitForLine(LISTENING);
       return node;
     };
+
+    // The output depends on how quickly the nodes respond.
+    const prints = (line: string, expected: RegExp) =>
+      eventuallyMatches(() => outputOf(page, line), expected);
 
     await page.section("List the nodes").next({ retry: true });
     await checkRefusals(page);
@@ -55,7 +56,7 @@ operationsTest(
 
     // The node that leaves is the leader, and the only endpoint.
     page.env["DKV_ENDPOINTS"] = `127.0.0.4:${port}`;
-    await prints(page, "dkv transfer-leader node4", /node4 is the leader/);
+    await prints("dkv transfer-leader node4", /node4 is the leader/);
     await page.section("Remove a node").rest();
     await node4.exited;
 
@@ -64,21 +65,14 @@ operationsTest(
     await outputOf(page, "dkv status --wait 60s");
     await cluster.kill("node1");
     for (const database of ["default", "orders", "events"]) {
-      const keys = await outputOf(
-        page,
-        `dkv list --keys-only --timeout 30s --database ${database}`,
-      );
-      assertEquals(keys, "ann/1\nbob/1\neve/1\n");
+      const line = `dkv list --keys-only --timeout 30s --database ${database}`;
+      assertEquals(await outputOf(page, line), "ann/1\nbob/1\neve/1\n");
     }
     assertMatch(
       await outputOf(page, "dkv member remove node3"),
       /MEMBERSHIP_REFUSED/,
     );
-    await prints(
-      page,
-      "dkv member list",
-      /^node1 .* unreachable\nnode3 .* ready$/m,
-    );
+    await prints("dkv member list", /^node1 .* unreachable\nnode3 .* ready$/m);
     assertMatch(
       await outputOf(page, "dkv member remove node1"),
       /^node1 was removed/,
@@ -102,15 +96,6 @@ async function checkRefusals(page: OperationsPage): Promise<void> {
       ],
     ] as const
   ) assertMatch(await outputOf(page, line), expected);
-}
-
-/** Repeats a command whose output depends on how quickly the nodes respond. */
-async function prints(
-  page: OperationsPage,
-  line: string,
-  expected: RegExp,
-): Promise<void> {
-  await eventuallyMatches(() => outputOf(page, line), expected);
 }
 
 async function outputOf(page: OperationsPage, line: string): Promise<string> {

@@ -73,15 +73,12 @@ async function prepare(
       database: "orders",
       timeoutMs: 60_000,
     });
-    assert(
-      await ann.ttl("bob/1").then((leftMs) => leftMs! > 0 && leftMs! < HOUR_MS),
-    );
+    const leftMs = await ann.ttl("bob/1");
+    assert(leftMs! > 0 && leftMs! < HOUR_MS);
     assert((await ann.put("new", "")).revision > 1e9);
     await using watch = ann.watch({ prefix: "", from: 5 });
-    assertEquals(
-      (await assertRejects(() => Array.fromAsync(watch), DkvError)).code,
-      "REVISION_COMPACTED",
-    );
+    const error = await assertRejects(() => Array.fromAsync(watch), DkvError);
+    assertEquals(error.code, "REVISION_COMPACTED");
     using client = Deno.createHttpClient({ caCerts: [ca] });
     const response = await fetch(target.httpUrl("node1"), {
       client,
@@ -157,10 +154,7 @@ operationsTest(
     await Deno.mkdir(cluster.path("old"));
     await Deno.rename(cluster.dataDir("node1"), cluster.path("old/node1"));
     for (const id of ["node2", "node3"]) {
-      await Deno.remove(
-        cluster.dataDir(id),
-        { recursive: true },
-      );
+      await Deno.remove(cluster.dataDir(id), { recursive: true });
     }
     const section = page.section("Recover from a lost majority");
     await section.until("restore");
