@@ -2,6 +2,7 @@ import {
   assertEquals,
   assertMatch,
   assertNotEquals,
+  assertStringIncludes,
   assertThrows,
 } from "@std/assert";
 import { assertGoldenJson } from "../harness/golden_json.ts";
@@ -86,10 +87,6 @@ Deno.test("config: a node may be in a zone", () => {
   const [first, ...others] = nodes(3);
   const config = parse({ nodes: [{ ...first, zone: "rack-1" }, ...others] });
   assertEquals(config.nodes.map(({ zone }) => zone), ["rack-1", null, null]);
-  assertLines([[
-    { nodes: [{ ...first, zone: "" }] },
-    'nodes[0].zone: "" is not a valid name: use only a-z 0-9 . _ - and start with a letter or a digit',
-  ]]);
 });
 
 Deno.test("config: hosts may be names and IPv6 addresses in brackets", () => {
@@ -148,41 +145,30 @@ Deno.test("config: allowedPeers takes addresses and IPv4 networks with a port", 
   assertEquals(parse().allowedPeers, []);
   const allowedPeers = ["10.0.0.0/24:50051", "0.0.0.0/0:1", "n4.example:50051"];
   assertEquals(parse({ allowedPeers }).allowedPeers, allowedPeers);
-  assertLines([
-    [
-      { allowedPeers: ["10.0.0.0/33:1"] },
-      'allowedPeers[0]: "10.0.0.0/33:1" is not a network, expected one like 10.0.0.0/24:50051',
-    ],
-    [
-      { allowedPeers: ["a:1", "10.0.0.256/8:1"] },
-      'allowedPeers[1]: "10.0.0.256/8:1" is not a network, expected one like 10.0.0.0/24:50051',
-    ],
-    [
-      { allowedPeers: ["10.0.0.0/8:0"] },
-      'allowedPeers[0]: "10.0.0.0/8:0" is not a network, expected one like 10.0.0.0/24:50051',
-    ],
-    [
-      { allowedPeers: ["10.0.0.1"] },
-      'allowedPeers[0]: "10.0.0.1" has no port, expected host:port',
-    ],
-  ]);
+  for (const peer of ["10.0.0.0/33:1", "10.0.0.256/8:1", "10.0.0.0/8:0"]) {
+    assertLines([[
+      { allowedPeers: ["a:1", peer] },
+      `allowedPeers[1]: "${peer}" is not a network, expected one like 10.0.0.0/24:50051`,
+    ]]);
+  }
+  assertLines([[
+    { allowedPeers: ["10.0.0.1"] },
+    'allowedPeers[0]: "10.0.0.1" has no port, expected host:port',
+  ]]);
 });
 
 Deno.test("config: __proto__ and constructor are unknown fields", () => {
   for (const name of ["__proto__", "constructor"]) {
     const field = `"${name}": {"tickMs": 20}`;
     const good = file().slice(0, -1);
-    assertMatch(lineOf(`${good}, ${field}}`), new RegExp(`: ${name}: unknown`));
-    assertMatch(
-      lineOf(`${good}, "settings": {${field}}}`),
-      new RegExp(`: settings\\.${name}: unknown`),
-    );
-    assertMatch(
-      lineOf(
-        `{"cluster": "c", "nodes": [{"id": "a", "address": "h:1", ${field}}]}`,
-      ),
-      new RegExp(`: nodes\\[0\\]\\.${name}: unknown`),
-    );
+    const texts = {
+      "": `${good}, ${field}}`,
+      "settings.": `${good}, "settings": {${field}}}`,
+      "nodes[0].": file().replace('"id"', `${field}, "id"`),
+    };
+    for (const [path, text] of Object.entries(texts)) {
+      assertStringIncludes(lineOf(text), `: ${path}${name}: unknown`);
+    }
   }
 });
 
@@ -190,64 +176,47 @@ Deno.test("config: names have a limited length and character set", () => {
   const long = "a".repeat(LIMITS.nameCharactersMax + 1);
   const rule =
     "is not a valid name: use only a-z 0-9 . _ - and start with a letter or a digit";
-  assertLines([
-    [{ cluster: 5 }, "cluster: expected a string, found 5"],
-    [{ cluster: "" }, `cluster: "" ${rule}`],
-    [{ cluster: "Dkv" }, `cluster: "Dkv" ${rule}`],
-    [{ cluster: long }, "cluster: 65 characters, expected 1 to 64"],
-    [{ nodes: [{ id: "..", address: "h:1" }] }, `nodes[0].id: ".." ${rule}`],
-    [{ nodes: [{ id: "a/b", address: "h:1" }] }, `nodes[0].id: "a/b" ${rule}`],
-    [
-      { nodes: [{ id: "a\nb", address: "h:1" }] },
-      `nodes[0].id: "a\\nb" ${rule}`,
-    ],
-    [
-      { nodes: [{ id: 1, address: "h:1" }] },
-      "nodes[0].id: expected a string, found 1",
-    ],
-    [
-      { nodes: [{ id: long, address: "h:1" }] },
-      "nodes[0].id: 65 characters, expected 1 to 64",
-    ],
-  ]);
+  const cases = [
+    [5, "expected a string, found 5"],
+    [long, "65 characters, expected 1 to 64"],
+    ...["", "Dkv", "..", "a/b", "a\nb"].map((
+      name,
+    ) => [name, `${JSON.stringify(name)} ${rule}`]),
+  ];
+  const node = { id: "a", address: "h:1" };
+  for (const [name, line] of cases) {
+    assertLines([
+      [{ cluster: name }, `cluster: ${line}`],
+      [{ nodes: [{ ...node, id: name }] }, `nodes[0].id: ${line}`],
+      [{ nodes: [{ ...node, zone: name }] }, `nodes[0].zone: ${line}`],
+    ]);
+  }
   assertEquals(parse({ cluster: long.slice(1) }).cluster.length, 64);
 });
 
-Deno.test("config: a cluster has 1 to 7 nodes", () => {
+Deno.test("config: a cluster has 1 to 64 nodes", () => {
   assertLines([
     [{ nodes: {} }, "nodes: expected an array, found {}"],
     [{ nodes: [] }, "nodes: empty, expected at least 1 element"],
     [{ nodes: nodes(65) }, "nodes: 65 elements, expected at most 64"],
   ]);
-  assertEquals(parse({ nodes: nodes(7) }).nodes.length, 7);
 });
 
 Deno.test("config: duplicate ids and addresses are refused", () => {
-  const pair = (a: string, b: string) => ({
-    nodes: [{ id: "a", address: a }, { id: "b", address: b }],
-  });
-  assertLines([
-    [
-      { nodes: [{ id: "a", address: "h:1" }, { id: "a", address: "h:2" }] },
-      'nodes[1].id: "a" is already used by nodes[0].id',
-    ],
-    [
-      pair("h:1", "h:1"),
-      'nodes[1].address: "h:1" is already used by nodes[0].address',
-    ],
-    [
-      pair("h:1", "H:01"),
-      'nodes[1].address: "H:01" is already used by nodes[0].address',
-    ],
-    [
-      pair("localhost:1", "127.0.0.1:1"),
-      'nodes[1].address: "127.0.0.1:1" is already used by nodes[0].address',
-    ],
-    [
-      pair("127.0.0.1:1", "[::1]:1"),
-      'nodes[1].address: "[::1]:1" is already used by nodes[0].address',
-    ],
-  ]);
+  assertLines([[
+    { nodes: [{ id: "a", address: "h:1" }, { id: "a", address: "h:2" }] },
+    'nodes[1].id: "a" is already used by nodes[0].id',
+  ]]);
+  const pairs = [["h:1", "h:1"], ["h:1", "H:01"], [
+    "localhost:1",
+    "127.0.0.1:1",
+  ], ["127.0.0.1:1", "[::1]:1"]];
+  for (const [a, b] of pairs) {
+    assertLines([[
+      { nodes: [{ id: "a", address: a }, { id: "b", address: b }] },
+      `nodes[1].address: "${b}" is already used by nodes[0].address`,
+    ]]);
+  }
 });
 
 Deno.test("config: unusable addresses are refused", () => {

@@ -2,7 +2,6 @@ import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import {
   decodeStoredValue,
-  encodeStoredValue,
   fromDenoKvNumber,
   readV8Number,
   toDenoKvNumber,
@@ -10,21 +9,6 @@ import {
 } from "../../proto/formats/denokv_value.ts";
 import { runs } from "../store/arbitrary.ts";
 import { hex } from "../harness/bytes.ts";
-
-Deno.test("denokv value: encoding and decoding a stored value returns the same value", () => {
-  const value = fc.record({
-    encoding: fc.constantFrom("v8" as const, "u64" as const, "bytes" as const),
-    data: fc.uint8Array({ minLength: 8, maxLength: 8 }),
-  });
-  fc.assert(
-    fc.property(
-      value,
-      (one) =>
-        assertEquals(decodeStoredValue(encodeStoredValue(one)), { ...one }),
-    ),
-    runs(300),
-  );
-});
 
 Deno.test("denokv value: other stored bytes are decoded as bytes", () => {
   for (

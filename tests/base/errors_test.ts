@@ -1,21 +1,15 @@
-import { assertEquals, assertMatch } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import { DkvError, type ErrorCode, isErrorCode } from "../../base/errors.ts";
 
-Deno.test("errors: every code has a valid gRPC and HTTP status", () => {
-  for (const [code, row] of Object.entries(ERROR_TABLE)) {
-    assertMatch(code, /^[A-Z]+(_[A-Z]+)*$/);
-    assertEquals(row.grpc >= 1 && row.grpc <= 16, true, code);
-    assertEquals(row.http >= 400 && row.http <= 599, true, code);
-  }
-});
-
-Deno.test("errors: gRPC and HTTP statuses agree on whether the caller is at fault", () => {
+Deno.test("errors: gRPC and HTTP statuses are valid, and agree on whether the caller is at fault", () => {
   // INVALID_ARGUMENT, NOT_FOUND, ALREADY_EXISTS, OUT_OF_RANGE.
   const callers = [3, 5, 6, 11];
   // INTERNAL, UNAVAILABLE, DATA_LOSS.
   const servers = [13, 14, 15];
   for (const [code, { grpc, http }] of Object.entries(ERROR_TABLE)) {
+    assertMatch(code, /^[A-Z]+(_[A-Z]+)*$/);
+    assert(grpc >= 1 && grpc <= 16 && http >= 400 && http <= 599, code);
     if (callers.includes(grpc)) assertEquals(http < 500, true, code);
     if (servers.includes(grpc)) assertEquals(http >= 500, true, code);
   }

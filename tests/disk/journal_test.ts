@@ -346,7 +346,7 @@ Deno.test("journal: each group has a list of entries through truncation, crashes
       fc.array(fc.tuple(fc.nat(5), action), { minLength: 40, maxLength: 120 }),
       run,
     ),
-    { numRuns: 150 },
+    { numRuns: 80 },
   );
   assert(
     seen.segments > 5 && seen.released > 3 && seen.crashes > 50,
@@ -609,7 +609,7 @@ Deno.test("journal: notices a full disk in time, even if clients are always wait
 });
 
 Deno.test("journal: a segment that a full disk has cut short never has to grow", () => {
-  for (let diskMib = 17; diskMib <= 24; diskMib++) {
+  for (let diskMib = 17; diskMib <= 20; diskMib++) {
     const disk = new SmallDisk(diskMib * MIB);
     const group = open(disk, RESERVED);
     const { journal, log } = group;

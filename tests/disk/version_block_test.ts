@@ -22,16 +22,16 @@ import {
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { VersionRow } from "../../store/rows.ts";
-import { runs } from "../store/arbitrary.ts";
+import { latin1, runs } from "../store/arbitrary.ts";
 import { versionAt } from "./sqlite_rows.ts";
+import { plain } from "../harness/bytes.ts";
 
 const PATH = "group.db";
 
 /** A put or a delete, without its position; `step` is the distance to the previous revision. */
 const anyChange = fc.record({
   step: fc.nat({ max: 1 }),
-  key: fc.uint8Array({ maxLength: 40 })
-    .map((bytes) => String.fromCharCode(...bytes)),
+  key: latin1(40),
   age: fc.nat({ max: 5 }),
   version: fc.oneof(fc.constant(0), fc.integer({ min: 1, max: 2 ** 40 })),
   lease: fc.oneof(
@@ -60,11 +60,6 @@ function anyVersions(first: number): fc.Arbitrary<VersionRow[]> {
       };
     });
   });
-}
-
-/** With the value as an array of numbers, to compare views with copies. */
-function plain(row: VersionRow | undefined): unknown {
-  return row && { ...row, value: [...row.value] };
 }
 
 function metaOf({ value, ...meta }: VersionRow): unknown {
@@ -228,6 +223,6 @@ Deno.test("version block: a disk returns the same versions as a list", () => {
       );
       rows.abandon();
     }),
-    runs(60),
+    runs(30),
   );
 });

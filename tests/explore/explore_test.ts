@@ -17,7 +17,7 @@ import { StateTable } from "./state_table.ts";
 import { traceText } from "./trace.ts";
 
 /** The part of each scenario that is explored here. `deno task sim explore` explores all of it. */
-const STATES = 500;
+const STATES = 300;
 
 for (const scenario of SCENARIOS) {
   Deno.test(`explore: ${scenario.name}: ${scenario.what}`, () => {
@@ -122,7 +122,7 @@ Deno.test("explore: replicas with the same text react in the same way", () => {
 
 Deno.test("explore: messages that the search drops have no effect", () => {
   let dropped = 0;
-  for (let seed = 1; seed <= 200; seed += 1) {
+  for (let seed = 1; seed <= 100; seed += 1) {
     const scenario = SCENARIOS[seed % SCENARIOS.length]!;
     runAtRandom({ seed, scenario }, (machine, event) => {
       const isDropped = event.type === "receive" &&

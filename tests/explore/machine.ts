@@ -235,7 +235,6 @@ export class Machine {
     disk.synced = isCompacted ? written : {
       ...written,
       hardState: { ...written.hardState, commit: 0 },
-      state: [],
       applied: 0,
       configuration: this.#setup.configuration,
       configurationIndex: 0,

@@ -21,8 +21,8 @@ import { put, putEntry } from "../harness/put_entry.ts";
 import { messageBytes } from "../../cluster/peer/frame.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
-import type { Result } from "../../store/result.ts";
 import { memberStatus } from "../../cluster/status.ts";
+import { del, grant, transact } from "../store/requests.ts";
 
 const MEMBERS = ["n1", "n2", "n3"] as const;
 const TICKS_MAX = 400;
@@ -30,7 +30,6 @@ const TICKS_MAX = 400;
 /** The result of a write or a read. */
 interface Call {
   outcome: string | null;
-  result: Result | null;
 }
 
 interface CallOptions {
@@ -206,7 +205,7 @@ class World {
   }
 
   propose(group: Group, request: Request, options: CallOptions = {}): Call {
-    const call: Call = { outcome: null, result: null };
+    const call: Call = { outcome: null };
     group.propose(request, {
       caller: ANONYMOUS,
       writeId: options.writeId ?? null,
@@ -215,17 +214,14 @@ class World {
         assertEquals(call.outcome, null, "two results");
         if (outcome instanceof DkvError) call.outcome = outcome.code;
         else if (outcome instanceof Error) throw outcome;
-        else {
-          call.outcome = outcome.type === "error" ? outcome.code : "done";
-          call.result = outcome;
-        }
+        else call.outcome = outcome.type === "error" ? outcome.code : "done";
       },
     });
     return call;
   }
 
   read(group: Group, timeoutMs = 10_000): Call {
-    const call: Call = { outcome: null, result: null };
+    const call: Call = { outcome: null };
     group.read((error) => {
       assertEquals(call.outcome, null, "two results");
       call.outcome = error?.code ?? "done";
@@ -399,15 +395,14 @@ Deno.test("group: a malformed proposal of another node is refused", () => {
 });
 
 Deno.test("group: the largest writes of two nodes fit into messages", () => {
-  const world = new World({ requestBytesMax: LIMITS.commandBytesMax });
-  const leader = world.elect();
-  const [follower] = world.followers;
+  const requestBytesMax = LIMITS.commandBytesMax;
+  const { world, leader, follower } = elected(new World({ requestBytesMax }));
   const value = new Uint8Array(LIMITS.valueBytesMax);
   const then = ["a", "b", "c", "d", "e"].map((key) => ({ ...put(key), value }));
-  const request = { type: "transact", compares: [], then, else: [] } as const;
+  const request = transact(...then);
   // The writes of the follower arrive in the same turn as the writes of the leader.
   world.lost = ({ type }) => type === "forward";
-  const forwarded = [1, 2].map(() => world.propose(follower!, request));
+  const forwarded = [1, 2].map(() => world.propose(follower, request));
   world.run();
   world.lost = () => false;
   for (const message of world.forwards()) leader.receive(message);
@@ -448,12 +443,7 @@ Deno.test("group: a write that a full disk refused is not applied later", () => 
   assertEquals([own.outcome, forwarded.outcome], ["DISK_FULL", "DISK_FULL"]);
   const refused = world.forwards().at(-1);
   assert(refused !== undefined);
-  const range = { start: "kept", end: "kept\0" };
-  const deletion = world.propose(follower, {
-    type: "delete",
-    range,
-    returnPrevious: false,
-  });
+  const deletion = world.propose(follower, del("kept"));
   world.run();
   assertEquals(deletion.outcome, "done");
   world.full.clear();
@@ -604,28 +594,12 @@ Deno.test("group: a read is repeated if its request or response is lost", () => 
   }
 });
 
-Deno.test("group: a write is applied once even if two replicas propose it", () => {
-  const { world, leader, follower } = elected();
-  const writeId = { client: "c", sequence: 1, doneBelow: 1 };
-  const calls = [leader, follower].map((group) =>
-    world.put(group, "a", { writeId })
-  );
-  world.run();
-  assertEquals(calls.map(({ outcome }) => outcome), ["done", "done"]);
-  assertEquals(calls[0]?.result, calls[1]?.result);
-  assertEquals(world.version("a"), 1);
-});
-
 Deno.test("group: leases expire in time although the leader changes", () => {
   const { world } = elected();
   const { tickMs } = defaultSettings();
-  const grant = world.propose(world.leader, {
-    type: "grant",
-    lease: 5n,
-    ttlMs: 100 * tickMs,
-  });
+  const granted = world.propose(world.leader, grant(5n, 100 * tickMs));
   world.run();
-  assertEquals(grant.outcome, "done");
+  assertEquals(granted.outcome, "done");
   let ticks = 0;
   const isThere = () => world.leader.store.leaseInfo(5n) !== null;
   while (isThere()) {

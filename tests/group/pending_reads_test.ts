@@ -71,27 +71,26 @@ Deno.test("PendingReads: repeats a round without a response under a new id", () 
   assertEquals(fixture.results, ["new ready", "old ready"]);
 });
 
-Deno.test("PendingReads: a read ends once at its deadline, in any state", () => {
-  const fixture = new Fixture();
-  const { reads, results } = fixture;
-  fixture.add("confirmed", 5);
-  reads.confirm(reads.start(1), 10);
-  fixture.add("asked", 5);
-  const asked = reads.start(2);
-  fixture.add("waiting", 5);
-  fixture.add("patient", 6);
-  reads.expire(4);
-  assertEquals(results, []);
-  reads.expire(5);
-  assertEquals([...results].sort(), [
-    "asked NO_LEADER",
-    "confirmed NO_LEADER",
-    "waiting NO_LEADER",
-  ]);
-  reads.confirm(asked, 10);
-  reads.applied(10);
-  assertEquals(results.length, 3);
-  assertEquals(reads.size, 1);
+Deno.test("PendingReads: a read ends once at its deadline or on closing, in any state", () => {
+  for (const code of ["NO_LEADER", "SHUTTING_DOWN"]) {
+    const fixture = new Fixture();
+    const { reads, results } = fixture;
+    fixture.add("confirmed", 5);
+    reads.confirm(reads.start(1), 10);
+    fixture.add("asked", 5);
+    const asked = reads.start(2);
+    fixture.add("waiting", 5);
+    reads.expire(4);
+    assertEquals(results, []);
+    if (code === "SHUTTING_DOWN") reads.close();
+    fixture.add("patient", 6);
+    reads.expire(5);
+    reads.confirm(asked, 10);
+    reads.applied(10);
+    const names = ["asked", "confirmed", "waiting"];
+    assertEquals(results.toSorted(), names.map((name) => `${name} ${code}`));
+    assertEquals(reads.size, 1);
+  }
 });
 
 Deno.test("PendingReads: limits the pending reads", () => {
@@ -104,20 +103,4 @@ Deno.test("PendingReads: limits the pending reads", () => {
   fixture.reads.confirm(fixture.reads.start(1), 1);
   fixture.reads.applied(1);
   fixture.add("c");
-});
-
-Deno.test("PendingReads: closing ends all reads", () => {
-  const fixture = new Fixture();
-  fixture.add("confirmed");
-  fixture.reads.confirm(fixture.reads.start(1), 10);
-  fixture.add("asked");
-  fixture.reads.start(1);
-  fixture.add("waiting");
-  fixture.reads.close();
-  assertEquals([...fixture.results].sort(), [
-    "asked SHUTTING_DOWN",
-    "confirmed SHUTTING_DOWN",
-    "waiting SHUTTING_DOWN",
-  ]);
-  assertEquals(fixture.reads.size, 0);
 });

@@ -5,18 +5,17 @@ import {
   type CatalogueChange,
   decodeCommand,
   type Request,
-  type UserChange,
 } from "../../store/command.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import {
   Proposals,
   type ProposalsOptions,
 } from "../../cluster/group/proposals.ts";
-import { del } from "../store/requests.ts";
 import { growsStore } from "../../store/footprint.ts";
 import { commandOf } from "../../store/operations/table.ts";
 import { put } from "../harness/put_entry.ts";
 import type { Result } from "../../store/result.ts";
+import { changeUsers, del, transact } from "../store/requests.ts";
 
 const DONE: Result = { type: "done" };
 
@@ -99,29 +98,21 @@ Deno.test("proposals: are submitted in order, at least one at a time, with an or
   assertEquals(proposals.size, 3);
 });
 
-Deno.test("proposals: get one result; later ones are ignored", () => {
-  const fixture = new Fixture();
-  fixture.add("a", { deadlineTick: 5 });
-  fixture.submit(1);
-  fixture.proposals.settle(1, DONE);
-  fixture.proposals.settle(1, DONE);
-  fixture.proposals.expire(5);
-  fixture.proposals.close();
-  assertEquals(fixture.results.get("a"), "done");
-  assertEquals(fixture.proposals.size, 0);
-});
-
-Deno.test("proposals: settledBelow is the id of the oldest pending one", () => {
+Deno.test("proposals: get one result each, and settledBelow is the id of the oldest pending one", () => {
   const fixture = new Fixture();
   assertEquals(fixture.proposals.settledBelow, 1);
   for (const key of ["a", "b", "c"]) fixture.add(key);
   fixture.submit(1);
+  fixture.proposals.settle(2, DONE);
+  // The fixture fails if this second result arrives.
   fixture.proposals.settle(2, DONE);
   assertEquals(fixture.proposals.settledBelow, 1);
   fixture.proposals.settle(1, DONE);
   assertEquals(fixture.proposals.settledBelow, 3);
   fixture.proposals.settle(3, DONE);
   assertEquals(fixture.proposals.settledBelow, 4);
+  fixture.proposals.expire(100);
+  fixture.proposals.close();
 });
 
 Deno.test("proposals: an entry of a later term queues earlier ones again, in front", () => {
@@ -196,26 +187,22 @@ function catalogue(change: CatalogueChange): Request {
   return { type: "changeCatalogue", change };
 }
 
-function users(change: UserChange): Request {
-  return { type: "changeUsers", change };
-}
-
 Deno.test("proposals: a full disk refuses only writes that need space", () => {
   const range = { start: "a", end: null };
   const grows: [Request, boolean][] = [
     [put("a"), true],
     [{ type: "transact", compares: [], then: [], else: [put("a")] }, true],
-    [{ type: "transact", compares: [], then: [del("a")], else: [] }, false],
+    [transact(del("a")), false],
     [{ type: "grant", lease: 0n, ttlMs: 1000 }, true],
     [{ type: "delete", range, returnPrevious: false }, false],
     [{ type: "revoke", lease: 1n }, false],
     [{ type: "keepAlive", lease: 1n }, false],
     [{ type: "compact", revision: 1, raise: false }, false],
     [{ type: "identify", clusterId: "x" }, false],
-    [users({ type: "addRole", role: "r" }), true],
-    [users({ type: "grantRole", user: "u", role: "r" }), true],
-    [users({ type: "deleteRole", role: "r" }), false],
-    [users({ type: "revokeRole", user: "u", role: "r" }), false],
+    [changeUsers({ type: "addRole", role: "r" }), true],
+    [changeUsers({ type: "grantRole", user: "u", role: "r" }), true],
+    [changeUsers({ type: "deleteRole", role: "r" }), false],
+    [changeUsers({ type: "revokeRole", user: "u", role: "r" }), false],
     [
       catalogue({
         type: "createDatabase",

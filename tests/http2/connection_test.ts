@@ -43,29 +43,33 @@ function peerOf(role: "server" | "client"): Peer {
   return peer;
 }
 
-/** Sends frames to a connection with the open stream 1, and checks that the last is rejected. */
+/** For each rule, sends frames to a connection with the open stream 1, and checks that the last is rejected. */
 function rejects(
-  rule: string,
-  frames: readonly Uint8Array[],
+  role: "server" | "client",
   reaction: Reaction,
-  role: "server" | "client" = "server",
+  rules: Readonly<Record<string, readonly Uint8Array[]>>,
 ): void {
-  Deno.test(`http2/connection: ${rule}`, () => {
-    const peer = peerOf(role);
-    const before = peer.send(...frames.slice(0, -1));
-    const isFine = before.events.every(({ type }) =>
-      type === "headers" || type === "data" || type === "reset"
-    );
-    assert(isFine, "An earlier frame was rejected");
-    const { events, frames: sent } = peer.send(frames.at(-1)!);
-    const [type, code, end] = "connectionError" in reaction
-      ? [frame.GOAWAY, reaction.connectionError, "failed"]
-      : [frame.RST_STREAM, reaction.streamError, "reset"];
-    const answer = sent.find((one) => one.type === type);
-    assertEquals(answer?.payload.slice(-4), uint32(code));
-    assertEquals(events.at(-1)?.type, end);
-    assertEquals(peer.send(headers(99)).events.length, end === "reset" ? 1 : 0);
-  });
+  for (const [rule, frames] of Object.entries(rules)) {
+    Deno.test(`http2/connection: ${rule}`, () => {
+      const peer = peerOf(role);
+      const before = peer.send(...frames.slice(0, -1));
+      const isFine = before.events.every(({ type }) =>
+        type === "headers" || type === "data" || type === "reset"
+      );
+      assert(isFine, "An earlier frame was rejected");
+      const { events, frames: sent } = peer.send(frames.at(-1)!);
+      const [type, code, end] = "connectionError" in reaction
+        ? [frame.GOAWAY, reaction.connectionError, "failed"]
+        : [frame.RST_STREAM, reaction.streamError, "reset"];
+      const answer = sent.find((one) => one.type === type);
+      assertEquals(answer?.payload.slice(-4), uint32(code));
+      assertEquals(events.at(-1)?.type, end);
+      assertEquals(
+        peer.send(headers(99)).events.length,
+        end === "reset" ? 1 : 0,
+      );
+    });
+  }
 }
 
 /** Checks that malformed headers end their stream, and nothing else. */
@@ -100,33 +104,166 @@ function bytes(length: number): { payload: Uint8Array } {
   return { payload: new Uint8Array(length) };
 }
 
+/** A frame whose payload has only zeros. */
+function zeros(type: number, length: number, streamId = 0): Uint8Array {
+  return frameOf(type, { streamId, ...bytes(length) });
+}
+
+/** A server with an open stream 1, whose request has not ended. */
+function serverWithStream(...before: readonly Uint8Array[]) {
+  const peer = new Peer("server");
+  const [event] = peer.send(...before, headers(1)).events;
+  assert(event?.type === "headers");
+  return { peer, connection: peer.connection, stream: event.stream };
+}
+
+// ---------------------------------------------------------------- invalid frames
+
+const ANNOUNCED = [...REQUEST, "content-length", "3"];
+
+rejects("server", SIZE_ERROR, {
+  "4.2: a frame above 16,384 bytes": [data(1, 16_385)],
+  "6.3: PRIORITY with the wrong size": [zeros(PRIORITY, 4, 1)],
+  "6.4: RST_STREAM with the wrong size": [zeros(RST_STREAM, 5, 1)],
+  "6.5: SETTINGS with the wrong size": [zeros(SETTINGS, 5)],
+  "6.5: an acknowledgment of SETTINGS with content": [
+    frameOf(SETTINGS, { flags: frame.ACK, ...bytes(6) }),
+  ],
+  "6.7: PING with the wrong size": [zeros(PING, 7)],
+  "6.8: GOAWAY with the wrong size": [zeros(GOAWAY, 7)],
+  "6.9: WINDOW_UPDATE with the wrong size": [zeros(WINDOW_UPDATE, 3)],
+});
+
+rejects("server", { connectionError: frame.COMPRESSION_ERROR }, {
+  "4.3: a header block that can't be decoded": [
+    frameOf(HEADERS, { streamId: 3, flags: 4, payload: Uint8Array.of(0x80) }),
+  ],
+});
+
+rejects("server", PROTOCOL, {
+  "5.1: DATA on an idle stream": [data(3)],
+  "5.1: RST_STREAM on an idle stream": [reset(3)],
+  "5.1: WINDOW_UPDATE on an idle stream": [windowUpdate(3, 1)],
+  "5.1.1: a request on an even stream": [headers(2)],
+  "5.1.1: a stream id below the last one": [headers(7), headers(5)],
+  "6.1: DATA without a stream": [data(0)],
+  "6.1: more padding than DATA": [
+    headers(3),
+    data(3, 0),
+    paddedData(3, { length: 4, padding: 5 }),
+  ],
+  "6.2: HEADERS without a stream": [headers(0)],
+  "6.2: HEADERS with more padding than payload": [
+    frameOf(HEADERS, {
+      streamId: 3,
+      flags: PADDED | frame.END_HEADERS,
+      payload: Uint8Array.of(1),
+    }),
+  ],
+  "6.3: PRIORITY without a stream": [zeros(PRIORITY, 5)],
+  "6.3: a stream that depends on itself": [
+    frameOf(PRIORITY, { streamId: 1, payload: Uint8Array.of(0, 0, 0, 1, 0) }),
+  ],
+  "6.4: RST_STREAM without a stream": [reset(0)],
+  "6.5: SETTINGS on a stream": [zeros(SETTINGS, 0, 1)],
+  "6.5.2: an invalid ENABLE_PUSH": [settings([frame.ENABLE_PUSH, 2])],
+  "6.5.2: a frame size below 2^14": [settings([frame.MAX_FRAME_SIZE, 16_383])],
+  "6.5.2: a frame size of 2^24": [settings([frame.MAX_FRAME_SIZE, 2 ** 24])],
+  "6.7: PING on a stream": [zeros(PING, 8, 1)],
+  "6.8: GOAWAY on a stream": [zeros(GOAWAY, 8, 1)],
+  "6.9: WINDOW_UPDATE of 0 for the connection": [windowUpdate(0, 0)],
+  "6.10: CONTINUATION without HEADERS": [zeros(CONTINUATION, 0, 1)],
+  "6.10: a header block that another frame interrupts": [
+    zeros(HEADERS, 0, 3),
+    zeros(PING, 8),
+  ],
+  "6.10: a header block that continues on another stream": [
+    zeros(HEADERS, 0, 3),
+    zeros(CONTINUATION, 0, 5),
+  ],
+});
+
+rejects("server", { streamError: STREAM_CLOSED }, {
+  "5.1: DATA on a half-closed stream": [data(1)],
+  "5.1: HEADERS on a half-closed stream": [headers(1)],
+});
+
+rejects("server", { connectionError: STREAM_CLOSED }, {
+  "5.1: DATA on a stream that the peer has reset": [reset(1), data(1)],
+  "5.1: HEADERS on a stream that the peer has reset": [reset(1), headers(1)],
+});
+
+rejects("client", PROTOCOL, {
+  "5.1.1: a server opens a stream": [headers(2)],
+  "6.6: PUSH_PROMISE": [zeros(frame.PUSH_PROMISE, 4, 1)],
+});
+
+rejects("server", FLOW, {
+  "6.5.2: a window above 2^31-1": [
+    settings([frame.INITIAL_WINDOW_SIZE, 2 ** 31]),
+  ],
+  "6.9.1: a window of the connection above 2^31-1": [
+    windowUpdate(0, 2 ** 31 - 1),
+  ],
+  "6.9.2: SETTINGS that enlarge a stream's window above 2^31-1": [
+    windowUpdate(1, 2 ** 30),
+    settings([frame.INITIAL_WINDOW_SIZE, 2 ** 30 + 1]),
+  ],
+});
+
+rejects("server", { streamError: PROTOCOL_ERROR }, {
+  "6.9: WINDOW_UPDATE of 0 for a stream": [windowUpdate(1, 0)],
+  "8.1: HEADERS in the middle of a request": [
+    headers(3),
+    headers(3, ["a", "b"]),
+  ],
+  "8.3: a pseudo header in trailers": [
+    headers(3),
+    headers(3, [":path", "/"], END_STREAM),
+  ],
+  "8.1.1: a content-length without a body": [headers(3, ANNOUNCED, END_STREAM)],
+  "8.1.1: a short body": [headers(3, ANNOUNCED), data(3, 2, END_STREAM)],
+  "8.1.1: a long body": [headers(3, ANNOUNCED), data(3, 2), data(3, 2)],
+  "8.1.1: a short body with trailers": [
+    headers(3, ANNOUNCED),
+    data(3, 2),
+    headers(3, ["a", "b"], END_STREAM),
+  ],
+});
+
+rejects("server", { streamError: FLOW_CONTROL_ERROR }, {
+  "6.9.1: a stream's window above 2^31-1": [windowUpdate(1, 2 ** 31 - 1)],
+});
+
+rejects("client", { streamError: PROTOCOL_ERROR }, {
+  "8.1: DATA before the headers of a response": [data(1)],
+  "8.1: an interim response that ends the stream": [
+    headers(1, [":status", "103"], END_STREAM),
+  ],
+  "8.3.2: a response without a status": [headers(1, ["a", "b"])],
+});
+
+rejects("server", CALM, {
+  "10.5.1: a header block above the limit": [
+    zeros(HEADERS, 16_000, 3),
+    zeros(CONTINUATION, 4001, 3),
+  ],
+});
+
 // ---------------------------------------------------------------- 3 and 4: connections and frames
 
-Deno.test("http2/connection: 3.4: the preface may arrive in pieces, a wrong one ends the connection", () => {
+Deno.test("http2/connection: 3.4: the preface may arrive in pieces; a wrong one, or one without SETTINGS, ends the connection", () => {
   const limits = { streamsMax: 1, headerBytesMax: 1000, windowBytes: WINDOW };
   const start = concat(preface(), settings(), headers(1));
   const one = new Http2Connection("server", limits);
   const events = Array.from(start, (byte) => one.receive(Uint8Array.of(byte)));
   assertEquals(events.flat().map(({ type }) => type), ["headers"]);
-  const other = new Http2Connection("server", limits);
-  const [failure] = other.receive(new TextEncoder().encode("PRI * HTTP/1"));
-  assertEquals(failure?.type, "failed");
+  const wrong = new TextEncoder().encode("PRI * HTTP/1");
+  for (const bytes of [wrong, concat(preface(), headers(1))]) {
+    const [failure] = new Http2Connection("server", limits).receive(bytes);
+    assertEquals(failure?.type, "failed");
+  }
 });
-
-Deno.test("http2/connection: 3.4: the first frame must be SETTINGS", () => {
-  const limits = { streamsMax: 1, headerBytesMax: 1000, windowBytes: WINDOW };
-  const connection = new Http2Connection("server", limits);
-  const [failure] = connection.receive(concat(preface(), headers(1)));
-  assertEquals(failure?.type, "failed");
-});
-
-rejects("4.2: a frame above 16,384 bytes", [data(1, 16_385)], SIZE_ERROR);
-
-rejects(
-  "4.3: a header block that can't be decoded",
-  [frameOf(HEADERS, { streamId: 3, flags: 4, payload: Uint8Array.of(0x80) })],
-  { connectionError: frame.COMPRESSION_ERROR },
-);
 
 Deno.test("http2/connection: 4.3: the headers of refused and reset streams change the table", () => {
   const peer = new Peer("server", { streamsMax: 1 });
@@ -151,44 +288,16 @@ Deno.test("http2/connection: 4.3: the headers of refused and reset streams chang
 
 // ---------------------------------------------------------------- 5: streams
 
-rejects("5.1: DATA on an idle stream", [data(3)], PROTOCOL);
-rejects("5.1: RST_STREAM on an idle stream", [reset(3)], PROTOCOL);
-rejects("5.1: WINDOW_UPDATE on an idle stream", [windowUpdate(3, 1)], PROTOCOL);
-rejects("5.1: DATA on a half-closed stream", [data(1)], {
-  streamError: STREAM_CLOSED,
-});
-rejects("5.1: HEADERS on a half-closed stream", [headers(1)], {
-  streamError: STREAM_CLOSED,
-});
-rejects("5.1: DATA on a stream that the peer has reset", [reset(1), data(1)], {
-  connectionError: STREAM_CLOSED,
-});
-rejects(
-  "5.1: HEADERS on a stream that the peer has reset",
-  [reset(1), headers(1)],
-  { connectionError: STREAM_CLOSED },
-);
-
 Deno.test("http2/connection: 5.1: late frames on a stream that this end has reset are ignored", () => {
-  const peer = new Peer("server");
-  const [event] = peer.send(headers(1)).events;
-  assert(event?.type === "headers");
-  peer.connection.reset(event.stream, frame.CANCEL);
-  assertEquals(codeOf(parse(peer.connection.takeOutput())[0]!), frame.CANCEL);
+  const { peer, connection, stream } = serverWithStream();
+  connection.reset(stream, frame.CANCEL);
+  assertEquals(codeOf(parse(connection.takeOutput())[0]!), frame.CANCEL);
   const late = [data(1), windowUpdate(1, 1), headers(1, ["a", "b"]), reset(1)];
   assertEquals(peer.send(...late), { events: [], frames: [] });
   // The DATA counts for the window of the connection.
   const { frames } = peer.send(...Array(3).fill(data(1, 16_000)));
   assertEquals(frames.map((one) => one.payload), [uint32(48_001)]);
 });
-
-rejects("5.1.1: a request on an even stream", [headers(2)], PROTOCOL);
-rejects(
-  "5.1.1: a stream id below the last one",
-  [headers(7), headers(5)],
-  PROTOCOL,
-);
-rejects("5.1.1: a server opens a stream", [headers(2)], PROTOCOL, "client");
 
 Deno.test("http2/connection: 5.1.2: streams above the limit are refused", () => {
   const peer = new Peer("server", { streamsMax: 2 });
@@ -216,13 +325,6 @@ Deno.test("http2/connection: 5.5: unknown frames and settings are ignored", () =
 
 // ---------------------------------------------------------------- 6: frames
 
-rejects("6.1: DATA without a stream", [data(0)], PROTOCOL);
-rejects(
-  "6.1: more padding than DATA",
-  [headers(3), data(3, 0), paddedData(3, { length: 4, padding: 5 })],
-  PROTOCOL,
-);
-
 function paddedData(
   streamId: number,
   { length, padding }: { length: number; padding: number },
@@ -243,17 +345,6 @@ Deno.test("http2/connection: 6.1: padding is removed, but counts for the windows
   assertEquals(updates, [update, update]);
 });
 
-rejects("6.2: HEADERS without a stream", [headers(0)], PROTOCOL);
-rejects(
-  "6.2: HEADERS with more padding than payload",
-  [frameOf(HEADERS, {
-    streamId: 3,
-    flags: PADDED | frame.END_HEADERS,
-    payload: Uint8Array.of(1),
-  })],
-  PROTOCOL,
-);
-
 Deno.test("http2/connection: 6.2: the padding and priority of HEADERS are removed", () => {
   const peer = new Peer("server");
   const payload = concat(
@@ -268,84 +359,11 @@ Deno.test("http2/connection: 6.2: the padding and priority of HEADERS are remove
   assertEquals(event.headers, REQUEST);
 });
 
-rejects(
-  "6.3: PRIORITY without a stream",
-  [frameOf(PRIORITY, bytes(5))],
-  PROTOCOL,
-);
-rejects(
-  "6.3: PRIORITY with the wrong size",
-  [frameOf(PRIORITY, { streamId: 1, ...bytes(4) })],
-  SIZE_ERROR,
-);
-rejects(
-  "6.3: a stream that depends on itself",
-  [frameOf(PRIORITY, {
-    streamId: 1,
-    payload: Uint8Array.of(0, 0, 0, 1, 0),
-  })],
-  PROTOCOL,
-);
-
-rejects("6.4: RST_STREAM without a stream", [reset(0)], PROTOCOL);
-rejects(
-  "6.4: RST_STREAM with the wrong size",
-  [frameOf(RST_STREAM, { streamId: 1, ...bytes(5) })],
-  SIZE_ERROR,
-);
-
-rejects(
-  "6.5: SETTINGS on a stream",
-  [frameOf(SETTINGS, { streamId: 1 })],
-  PROTOCOL,
-);
-rejects(
-  "6.5: SETTINGS with the wrong size",
-  [frameOf(SETTINGS, bytes(5))],
-  SIZE_ERROR,
-);
-rejects(
-  "6.5: an acknowledgment of SETTINGS with content",
-  [frameOf(SETTINGS, { flags: frame.ACK, ...bytes(6) })],
-  SIZE_ERROR,
-);
-rejects(
-  "6.5.2: an invalid ENABLE_PUSH",
-  [settings([frame.ENABLE_PUSH, 2])],
-  PROTOCOL,
-);
-rejects(
-  "6.5.2: a window above 2^31-1",
-  [settings([frame.INITIAL_WINDOW_SIZE, 2 ** 31])],
-  FLOW,
-);
-for (const size of [16_383, 2 ** 24]) {
-  rejects(
-    `6.5.2: a frame size of ${size}`,
-    [settings([frame.MAX_FRAME_SIZE, size])],
-    PROTOCOL,
-  );
-}
-
 Deno.test("http2/connection: 6.5.3: SETTINGS are acknowledged, acknowledgments aren't", () => {
   const peer = new Peer("server");
   const { frames } = peer.send(settings(), frameOf(SETTINGS, { flags: 1 }));
   assertEquals(frames.map(({ type, flags }) => [type, flags]), [[SETTINGS, 1]]);
 });
-
-rejects(
-  "6.6: PUSH_PROMISE",
-  [frameOf(frame.PUSH_PROMISE, { streamId: 1, ...bytes(4) })],
-  PROTOCOL,
-  "client",
-);
-
-rejects(
-  "6.7: PING on a stream",
-  [frameOf(PING, { streamId: 1, ...bytes(8) })],
-  PROTOCOL,
-);
-rejects("6.7: PING with the wrong size", [frameOf(PING, bytes(7))], SIZE_ERROR);
 
 Deno.test("http2/connection: 6.7: PING is answered with the same content", () => {
   const peer = new Peer("server");
@@ -355,17 +373,6 @@ Deno.test("http2/connection: 6.7: PING is answered with the same content", () =>
   const { events } = peer.send(frameOf(PING, { flags: 1, payload }));
   assertEquals(events, [{ type: "pong" }]);
 });
-
-rejects(
-  "6.8: GOAWAY on a stream",
-  [frameOf(GOAWAY, { streamId: 1, ...bytes(8) })],
-  PROTOCOL,
-);
-rejects(
-  "6.8: GOAWAY with the wrong size",
-  [frameOf(GOAWAY, bytes(7))],
-  SIZE_ERROR,
-);
 
 Deno.test("http2/connection: 6.8: after GOAWAY, a client opens no streams", () => {
   const peer = peerOf("client");
@@ -382,32 +389,6 @@ Deno.test("http2/connection: 6.8: a server serves streams that were opened befor
   assertEquals(events.map(({ type }) => type), ["headers"]);
   assertEquals(frames[0]?.payload, concat(uint32(2 ** 31 - 1), uint32(0)));
 });
-
-rejects(
-  "6.9: WINDOW_UPDATE of 0 for a stream",
-  [windowUpdate(1, 0)],
-  { streamError: PROTOCOL_ERROR },
-);
-rejects(
-  "6.9: WINDOW_UPDATE of 0 for the connection",
-  [windowUpdate(0, 0)],
-  PROTOCOL,
-);
-rejects(
-  "6.9: WINDOW_UPDATE with the wrong size",
-  [frameOf(WINDOW_UPDATE, bytes(3))],
-  SIZE_ERROR,
-);
-rejects(
-  "6.9.1: a stream's window above 2^31-1",
-  [windowUpdate(1, 2 ** 31 - 1)],
-  { streamError: FLOW_CONTROL_ERROR },
-);
-rejects(
-  "6.9.1: a window of the connection above 2^31-1",
-  [windowUpdate(0, 2 ** 31 - 1)],
-  FLOW,
-);
 
 Deno.test("http2/connection: 6.9.1: the windows for received data are enlarged in time", () => {
   const peer = new Peer("server");
@@ -443,18 +424,15 @@ Deno.test("http2/connection: 6.9.1: data waits for the windows of the stream and
 });
 
 Deno.test("http2/connection: 6.9.1: only a piece that is sent once, and has left its queue, lends its memory to the next", () => {
-  const peer = new Peer("server");
-  const { connection } = peer;
-  const [event] = peer.send(headers(1)).events;
-  assert(event?.type === "headers");
+  const { peer, connection, stream } = serverWithStream();
   const received: Uint8Array[] = [];
   const bytes = 200_003;
   const [once, shared] = [1, 2].map((seed) =>
     new Uint8Array(bytes).map((_, at) => seed * at % 251)
   );
   const expected = concat(once!, shared!);
-  connection.sendData(event.stream, sendOnlyOnce(once!));
-  connection.sendData(event.stream, shared!);
+  connection.sendData(stream, sendOnlyOnce(once!));
+  connection.sendData(stream, shared!);
   const lent: ArrayBufferLike[] = [];
   while (connection.queuedBytes > 0) {
     const { frames } = peer.send(windowUpdate(0, 1000), windowUpdate(1, 1000));
@@ -465,20 +443,16 @@ Deno.test("http2/connection: 6.9.1: only a piece that is sent once, and has left
   assert(!lent.includes(shared!.buffer));
   const other = sendOnlyOnce(new Uint8Array(bytes));
   peer.send(windowUpdate(0, 2 * bytes), windowUpdate(1, 2 * bytes));
-  connection.sendData(event.stream, other);
+  connection.sendData(stream, other);
   connection.takeOutput();
   assert(allocate(bytes).buffer === other.buffer);
 });
 
 Deno.test("http2/connection: 6.9.2: SETTINGS change the windows of open streams, also below 0", () => {
-  const peer = new Peer("server");
-  const { connection } = peer;
-  const [event] = peer.send(
+  const { peer, connection, stream } = serverWithStream(
     settings([frame.INITIAL_WINDOW_SIZE, 100]),
-    headers(1),
-  ).events;
-  assert(event?.type === "headers");
-  connection.sendData(event.stream, new Uint8Array(1000));
+  );
+  connection.sendData(stream, new Uint8Array(1000));
   assertEquals(bytesOf(parse(connection.takeOutput()), 1), 100);
   const resize = (size: number) =>
     bytesOf(peer.send(settings([frame.INITIAL_WINDOW_SIZE, size])).frames, 1);
@@ -487,31 +461,6 @@ Deno.test("http2/connection: 6.9.2: SETTINGS change the windows of open streams,
   assertEquals(bytesOf(peer.send(windowUpdate(1, 1)).frames, 1), 1);
   assertEquals(resize(50), 10);
 });
-
-rejects(
-  "6.9.2: SETTINGS that enlarge a stream's window above 2^31-1",
-  [
-    windowUpdate(1, 2 ** 30),
-    settings([frame.INITIAL_WINDOW_SIZE, 2 ** 30 + 1]),
-  ],
-  FLOW,
-);
-
-rejects(
-  "6.10: CONTINUATION without HEADERS",
-  [frameOf(CONTINUATION, { streamId: 1 })],
-  PROTOCOL,
-);
-rejects(
-  "6.10: a header block that another frame interrupts",
-  [frameOf(HEADERS, { streamId: 3 }), frameOf(PING, bytes(8))],
-  PROTOCOL,
-);
-rejects(
-  "6.10: a header block that continues on another stream",
-  [frameOf(HEADERS, { streamId: 3 }), frameOf(CONTINUATION, { streamId: 5 })],
-  PROTOCOL,
-);
 
 Deno.test("http2/connection: 6.10: a header block may be divided anywhere", () => {
   const block = blockOf(REQUEST);
@@ -551,21 +500,6 @@ Deno.test("http2/connection: 6.10: large headers are sent in several frames", ()
 
 // ---------------------------------------------------------------- 8: requests and responses
 
-rejects(
-  "8.1: HEADERS in the middle of a request",
-  [headers(3), headers(3, ["a", "b"])],
-  { streamError: PROTOCOL_ERROR },
-);
-rejects("8.1: DATA before the headers of a response", [data(1)], {
-  streamError: PROTOCOL_ERROR,
-}, "client");
-rejects(
-  "8.1: an interim response that ends the stream",
-  [headers(1, [":status", "103"], END_STREAM)],
-  { streamError: PROTOCOL_ERROR },
-  "client",
-);
-
 Deno.test("http2/connection: 8.1: interim responses are skipped, and trailers are accepted", () => {
   const peer = peerOf("client");
   const { events } = peer.send(
@@ -582,32 +516,14 @@ Deno.test("http2/connection: 8.1: interim responses are skipped, and trailers ar
 });
 
 Deno.test("http2/connection: 8.1: a server that has responded early ends the request", () => {
-  const peer = new Peer("server");
-  const [event] = peer.send(headers(1)).events;
-  assert(event?.type === "headers");
+  const { peer, connection, stream } = serverWithStream();
   const constant = [":status", "405"];
-  peer.connection.sendHeaders(event.stream, { constant }, { isEnd: true });
+  connection.sendHeaders(stream, { constant }, { isEnd: true });
   const { frames } = peer.send(data(1));
   assertEquals(frames.map(({ type }) => type), [HEADERS, RST_STREAM]);
   assertEquals(codeOf(frames[1]!), frame.NO_ERROR);
-  assertEquals(peer.connection.streams, 0);
+  assertEquals(connection.streams, 0);
 });
-
-const ANNOUNCED = [...REQUEST, "content-length", "3"];
-const lengths: Readonly<Record<string, readonly Uint8Array[]>> = {
-  "no body": [headers(3, ANNOUNCED, END_STREAM)],
-  "a shorter body": [headers(3, ANNOUNCED), data(3, 2, END_STREAM)],
-  "a longer body": [headers(3, ANNOUNCED), data(3, 2), data(3, 2)],
-  "a shorter body with trailers": [
-    headers(3, ANNOUNCED),
-    data(3, 2),
-    headers(3, ["a", "b"], END_STREAM),
-  ],
-};
-for (const [name, frames] of Object.entries(lengths)) {
-  const reaction = { streamError: PROTOCOL_ERROR };
-  rejects(`8.1.1: a content-length with ${name}`, frames, reaction);
-}
 
 malformed("8.2.1: an uppercase name", [...REQUEST, "Name", "a"]);
 malformed("8.2.1: an empty name", [...REQUEST, "", "a"]);
@@ -622,14 +538,6 @@ malformed("8.3.1: no method", REQUEST.slice(2));
 malformed("8.3.1: an empty path", [
   ...[":method", "POST", ":scheme", "http", ":path", ""],
 ]);
-rejects(
-  "8.3: a pseudo header in trailers",
-  [headers(3), headers(3, [":path", "/"], END_STREAM)],
-  { streamError: PROTOCOL_ERROR },
-);
-rejects("8.3.2: a response without a status", [headers(1, ["a", "b"])], {
-  streamError: PROTOCOL_ERROR,
-}, "client");
 
 // ---------------------------------------------------------------- 10.5: denial of service
 
@@ -640,15 +548,6 @@ Deno.test("http2/connection: 10.5.1: a decoded header list above the limit reset
   assertEquals(events.map(({ type }) => type), ["reset", "headers"]);
   assertEquals(frames.map(codeOf), [frame.ENHANCE_YOUR_CALM]);
 });
-
-rejects(
-  "10.5.1: a header block above the limit",
-  [
-    frameOf(HEADERS, { streamId: 3, ...bytes(16_000) }),
-    frameOf(CONTINUATION, { streamId: 3, ...bytes(4001) }),
-  ],
-  CALM,
-);
 
 /** Ten thousand of each are accepted per second; a reset counts five times. */
 const floods: Readonly<Record<string, (id: number) => readonly Uint8Array[]>> =
@@ -752,16 +651,12 @@ Deno.test("http2/connection: 10.5: streams that are reset without a window leave
 });
 
 Deno.test("http2/connection: 10.5: the time to send many small pieces is linear", () => {
-  const peer = new Peer("server");
-  const { connection } = peer;
-  const [event] = peer.send(
+  const { connection, stream } = serverWithStream(
     settings([frame.INITIAL_WINDOW_SIZE, 2 ** 30]),
     windowUpdate(0, 2 ** 30),
-    headers(1),
-  ).events;
-  assert(event?.type === "headers");
+  );
   for (let i = 0; i < 200_000; i++) {
-    connection.sendData(event.stream, new Uint8Array(1));
+    connection.sendData(stream, new Uint8Array(1));
   }
   const start = performance.now();
   assertEquals(bytesOf(parse(connection.takeOutput()), 1), 200_000);
@@ -770,14 +665,11 @@ Deno.test("http2/connection: 10.5: the time to send many small pieces is linear"
 });
 
 Deno.test("http2/connection: 5.4.1: after a connection error, nothing but GOAWAY is sent", () => {
-  const peer = new Peer("server");
-  const { connection } = peer;
-  const [event] = peer.send(headers(1)).events;
-  assert(event?.type === "headers");
-  connection.sendData(event.stream, new Uint8Array(100_000));
+  const { peer, connection, stream } = serverWithStream();
+  connection.sendData(stream, new Uint8Array(100_000));
   const { frames } = peer.send(data(0), headers(3));
   assertEquals(frames.map(({ type }) => type), [GOAWAY]);
-  connection.sendData(event.stream, new Uint8Array(10));
-  connection.end(event.stream);
+  connection.sendData(stream, new Uint8Array(10));
+  connection.end(stream);
   assertEquals([connection.queuedBytes, connection.hasOutput], [0, false]);
 });

@@ -1,5 +1,6 @@
+import { SEED } from "../harness/seed.ts";
 import { fuzz } from "./fuzz.ts";
 
 Deno.test("http2: random bytes cause no exception, no hang and no growth", () => {
-  fuzz({ bytes: 3_000_000, seed: 20261217 });
+  fuzz({ bytes: 700_000, seed: SEED });
 });

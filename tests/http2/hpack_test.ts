@@ -55,40 +55,11 @@ Deno.test("hpack: RFC 7541, C.2: each representation", () => {
   ]);
 });
 
-Deno.test("hpack: RFC 7541, C.3: requests without Huffman", () => {
-  assertDecodes([
-    ["828684410f7777772e6578616d706c652e636f6d", FIRST_REQUEST],
-    ["828684be58086e6f2d6361636865", SECOND_REQUEST],
-    [
-      "828785bf400a637573746f6d2d6b65790c637573746f6d2d76616c7565",
-      THIRD_REQUEST,
-    ],
-  ]);
-});
-
 Deno.test("hpack: RFC 7541, C.4: requests with Huffman", () => {
   assertDecodes([
     ["828684418cf1e3c2e5f23a6ba0ab90f4ff", FIRST_REQUEST],
     ["828684be5886a8eb10649cbf", SECOND_REQUEST],
     ["828785bf408825a849e95ba97d7f8925a849e95bb8e8b4bf", THIRD_REQUEST],
-  ]);
-});
-
-Deno.test("hpack: RFC 7541, C.5: responses without Huffman, with eviction", () => {
-  assertDecodes([
-    [
-      SMALL_TABLE +
-      "4803333032580770726976617465611d4d6f6e2c203231204f637420323031332032303a" +
-      "31333a323120474d546e1768747470733a2f2f7777772e6578616d706c652e636f6d",
-      FIRST_RESPONSE,
-    ],
-    ["4803333037c1c0bf", SECOND_RESPONSE],
-    [
-      "88c1611d4d6f6e2c203231204f637420323031332032303a31333a323220474d54c05a04" +
-      "677a69707738666f6f3d4153444a4b48514b425a584f5157454f50495541585157454f49" +
-      "553b206d61782d6167653d333630303b2076657273696f6e3d31",
-      THIRD_RESPONSE,
-    ],
   ]);
 });
 

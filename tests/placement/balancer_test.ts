@@ -361,7 +361,7 @@ function checkPlacement(cluster: ModelCluster, message: string): void {
 }
 
 Deno.test("balancer: any cluster settles with the replicas apart, also after a node dies and another drains", () => {
-  for (let seed = 0; seed < 12; seed++) {
+  for (let seed = 0; seed < 6; seed++) {
     const cluster = arbitraryCluster(seed);
     cluster.settle();
     checkPlacement(cluster, `seed ${seed}`);

@@ -37,8 +37,6 @@ export interface DiskContents {
   readonly hardState: HardState;
   readonly base: Position;
   readonly entries: readonly Entry[];
-  /** The state: the text of each applied batch. */
-  readonly state: readonly string[];
   readonly applied: Index;
   /** The last applied configuration. */
   readonly configuration: Configuration;
@@ -55,7 +53,6 @@ export class MemoryDisk implements LogStorage {
       hardState: { term: 0, vote: null, commit: 0 },
       base: { index: 0, term: 0 },
       entries: [],
-      state: [],
       applied: 0,
       configuration,
       configurationIndex: 0,
@@ -105,16 +102,13 @@ export class MemoryDisk implements LogStorage {
   }
   apply(entries: readonly Entry[]): void {
     for (const entry of entries) {
-      const { applied, state } = this.written;
+      const { applied } = this.written;
       assert(
         entry.index === applied + 1,
         `Entry ${entry.index} applied after ${applied}`,
       );
       this.written = { ...this.written, applied: entry.index };
-      if (entry.type === "batch") {
-        const text = new TextDecoder().decode(entry.data);
-        this.written = { ...this.written, state: [...state, text] };
-      } else if (entry.type === "configuration") {
+      if (entry.type === "configuration") {
         const { configuration, index } = entry;
         this.written = {
           ...this.written,
@@ -137,12 +131,11 @@ export class MemoryDisk implements LogStorage {
     const { applied, configuration } = this.written;
     return { index: applied, term: this.term(applied), configuration };
   }
-  install(meta: SnapshotMeta, state: readonly string[]): void {
+  install(meta: SnapshotMeta): void {
     this.written = {
       hardState: this.written.hardState,
       base: { index: meta.index, term: meta.term },
       entries: [],
-      state,
       applied: meta.index,
       configuration: meta.configuration,
       configurationIndex: meta.index,
@@ -214,8 +207,6 @@ export class TestCluster {
   readonly nodes = new Map<MemberId, Node>();
   /** Messages in flight, oldest first. */
   queue: Message[] = [];
-  /** The states that accompany snapshot messages. */
-  readonly #files = new WeakMap<Message, readonly string[]>();
   readonly #limits: TestLimits;
   /** Called for every effect and every message sent, in order. */
   readonly observe: (id: MemberId, effect: Effect) => void;
@@ -312,8 +303,6 @@ export class TestCluster {
   deliver(message: Message): void {
     const node = this.node(message.to);
     if (node.replica === null) return;
-    const state = this.#files.get(message);
-    if (state !== undefined) this.#arriving = state;
     this.turn(message.to, { type: "message", message: message as CoreMessage });
   }
 
@@ -327,11 +316,7 @@ export class TestCluster {
     const node = this.node(from);
     const meta = node.disk.snapshot();
     const { term } = this.replica(from);
-    if (ok) {
-      const message: Message = { type: "snapshot", from, to, term, meta };
-      this.#files.set(message, node.disk.written.state);
-      this.send(message);
-    }
+    if (ok) this.send({ type: "snapshot", from, to, term, meta });
     const { index } = meta;
     this.turn(from, { type: "snapshotSent", member: to, ok, index });
   }
@@ -355,9 +340,6 @@ export class TestCluster {
     const { announceCommit } = this;
     this.step(node, { type: "flush", announceCommit });
   }
-
-  /** The state that accompanies the snapshot message being delivered. */
-  #arriving: readonly string[] = [];
 
   #perform(node: Node, effect: Effect): void {
     const { id, disk } = node;
@@ -387,7 +369,7 @@ export class TestCluster {
         if (!this.sendsSnapshots) return;
         return this.ship(id, { to: effect.member, ok: true });
       case "installSnapshot": {
-        disk.install(effect.meta, this.#arriving);
+        disk.install(effect.meta);
         const { meta } = effect;
         return this.step(node, { type: "snapshotInstalled", meta });
       }

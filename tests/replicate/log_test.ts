@@ -1,3 +1,5 @@
+/** What the scripts in `scripts/` don't show of the log. */
+
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { Log } from "../../replicate/log.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
@@ -46,18 +48,6 @@ function indexes(list: readonly Entry[]): number[] {
   return list.map((entry) => entry.index);
 }
 
-Deno.test("Log emits each entry once, with a truncation if it replaces others", () => {
-  const { log, write } = openLog();
-  log.append(entries(1, [1, 1, 1]));
-  assertEquals(write()?.entries.length, 3);
-  assertEquals(write(), null);
-  log.append(entries(2, [2]));
-  assertEquals(log.lastIndex, 2);
-  const second = write();
-  assertEquals(second?.truncateFrom, 2);
-  assertEquals(indexes(second!.entries), [2]);
-});
-
 Deno.test("Log needs no truncation to replace entries that were never emitted", () => {
   const { log, write } = openLog();
   log.append(entries(1, [1, 1]));
@@ -65,20 +55,6 @@ Deno.test("Log needs no truncation to replace entries that were never emitted", 
   const unwritten = write();
   assertEquals(unwritten?.truncateFrom, null);
   assertEquals(unwritten?.entries.map((entry) => entry.term), [1, 2, 2]);
-});
-
-Deno.test("Log ignores the end of a write whose entries were replaced meanwhile", () => {
-  const { log, write } = openLog();
-  log.append(entries(1, [1, 1, 1]));
-  write();
-  log.append(entries(2, [2, 2]));
-  write();
-  assertEquals(log.persisted({ index: 3, term: 1 }), false);
-  assertEquals(log.stable, 0);
-  assertEquals(log.persisted({ index: 1, term: 1 }), false);
-  assertEquals(log.stable, 1);
-  assertEquals(log.persisted({ index: 3, term: 2 }), true);
-  assertEquals(log.stable, 3);
 });
 
 Deno.test("Log never replaces a committed entry", () => {
@@ -101,17 +77,6 @@ Deno.test("findConflict returns the first entry that is missing or differs", () 
   assertEquals(log.findConflict(entries(2, [1, 2, 2])), 2);
   assertEquals(log.findConflict(entries(2, [1, 3])), 1);
   assertEquals(log.findConflict([]), 0);
-});
-
-Deno.test("findConflictByTerm skips whole terms", () => {
-  const { log } = openLog();
-  log.append(entries(1, [1, 3, 3, 3, 5, 5, 5]));
-  const hint = (index: number, term: number) =>
-    log.findConflictByTerm({ index, term });
-  assertEquals(hint(6, 2), { index: 1, term: 1 });
-  assertEquals(hint(6, 4), { index: 4, term: 3 });
-  assertEquals(hint(99, 9), { index: 7, term: 5 });
-  assertEquals(hint(6, 0), { index: 0, term: 0 });
 });
 
 Deno.test("isUpToDate compares the last term, then the length (Raft paper, 5.4.1)", () => {
@@ -150,17 +115,6 @@ Deno.test("entries stops at bytesMax, but returns at least one entry", () => {
   assertThrows(() => log.entries(3, 5, 1), Error, "outside 1..3");
 });
 
-Deno.test("takeCommitted returns the next entries when the last ones are applied", () => {
-  const { log } = openLog();
-  log.append(entries(1, [1, 1, 1], 84));
-  log.commitTo(3);
-  assertEquals(indexes(log.takeCommitted(200)), [1, 2]);
-  assertEquals(log.takeCommitted(200), []);
-  log.appliedTo(2);
-  assertEquals(indexes(log.takeCommitted(200)), [3]);
-  assertThrows(() => log.appliedTo(4), Error, "only 3 was emitted");
-});
-
 Deno.test("compactedTo drops entries, but keeps the term of the last one", () => {
   const { disk, log, sync } = openLog();
   log.append(entries(1, [1, 2, 3, 3]));
@@ -172,20 +126,6 @@ Deno.test("compactedTo drops entries, but keeps the term of the last one", () =>
   assertEquals([log.firstIndex, log.lastIndex], [3, 4]);
   assertEquals([log.term(1), log.term(2), log.term(3)], [null, 2, 3]);
   assertThrows(() => log.compactedTo(4), Error, "beyond applied 3");
-  log.assertInvariants();
-});
-
-Deno.test("reset keeps no entry of the old log", () => {
-  const { log, sync } = openLog();
-  log.append(entries(1, [1, 1, 1, 1, 1]));
-  sync();
-  log.append(entries(4, [2]));
-  log.reset({ index: 3, term: 2, configuration });
-  assertEquals([log.firstIndex, log.lastIndex, log.lastTerm], [4, 3, 2]);
-  assertEquals([log.stable, log.commit, log.applied], [3, 3, 3]);
-  assertEquals(log.takeUnwritten(), null);
-  log.append(entries(4, [2]));
-  assertEquals(log.takeUnwritten()?.truncateFrom, null);
   log.assertInvariants();
 });
 

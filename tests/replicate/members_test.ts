@@ -5,10 +5,8 @@ import {
   committedIndex,
   ConfigurationHistory,
   hasQuorum,
-  isJoint,
   leaveJoint,
   MEMBERS_MAX,
-  membersOf,
   placeOf,
   simpleConfiguration,
   voteResult,
@@ -90,25 +88,6 @@ Deno.test("hasQuorum needs both majorities of a joint configuration", () => {
   assert(!hasQuorum(joint, (id) => "bd".includes(id)));
 });
 
-Deno.test("a change of learners alone is not joint", () => {
-  const next = changeConfiguration(abc, { addLearners: ["m"], remove: ["l"] });
-  assertEquals(next, simpleConfiguration(["a", "b", "c"], ["m"]));
-});
-
-Deno.test("a change of voters is joint until leaveJoint", () => {
-  const change = { promote: ["l"], remove: ["a"], demote: ["b"] };
-  const next = changeConfiguration(abc, change);
-  assertEquals(next, {
-    voters: ["c", "l"],
-    votersOutgoing: ["a", "b", "c"],
-    learners: [],
-    learnersNext: ["b"],
-  });
-  assert(isJoint(next));
-  assertEquals(membersOf(next), ["a", "b", "c", "l"]);
-  assertEquals(leaveJoint(next), simpleConfiguration(["c", "l"], ["b"]));
-});
-
 Deno.test("changeConfiguration refuses impossible changes", () => {
   const current = changeConfiguration(abc, { places: [at("a", "h:1")] });
   const refused: [ConfigurationChange, RegExp][] = [
@@ -162,17 +141,6 @@ Deno.test("addresses are removed with their members, after the joint configurati
     remove: ["l", "n"],
   });
   assertEquals(none, simpleConfiguration(["a", "c"]));
-});
-
-Deno.test("ConfigurationHistory restores the previous configuration after a truncation", () => {
-  const history = new ConfigurationHistory({ index: 0, configuration: abc });
-  history.push({ index: 5, configuration: joint });
-  history.push({ index: 6, configuration: leaveJoint(joint) });
-  assert(!history.truncate(7));
-  assert(history.truncate(6));
-  assertEquals(history.latest.index, 5);
-  history.committed(5);
-  assertThrows(() => history.truncate(5), Error, "committed configuration");
 });
 
 Deno.test("a member may campaign until its removal is committed", () => {

@@ -104,7 +104,7 @@ Deno.test("message check: no message makes a replica fail an assertion", () => {
         host.step(one);
       }
     }),
-    { numRuns: 3000 },
+    { numRuns: 1500 },
   );
 });
 

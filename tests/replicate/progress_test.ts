@@ -1,3 +1,5 @@
+/** What the scripts in `scripts/` don't show of the progress of a follower. */
+
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { Inflights, Progress } from "../../replicate/progress.ts";
 
@@ -30,17 +32,6 @@ Deno.test("Inflights settles in order and counts bytes", () => {
   assertEquals([inflights.count, inflights.bytes], [0, 0]);
 });
 
-Deno.test("Progress probes with one append at a time", () => {
-  const progress = probing(5);
-  assertEquals(progress.due(9, 4), "entries");
-  progress.sent(9, { bytes: 50, commit: 4 });
-  assertEquals(progress.next, 5);
-  assertEquals(progress.due(9, 4), "nothing");
-  progress.tick();
-  progress.heartbeatReplied(9);
-  assertEquals(progress.due(9, 4), "entries");
-});
-
 Deno.test("Progress sends appends without waiting for acknowledgements, up to the limits", () => {
   const progress = replicating(4);
   assertEquals(progress.state, "replicate");
@@ -53,20 +44,6 @@ Deno.test("Progress sends appends without waiting for acknowledgements, up to th
   progress.sent(7, { bytes: 1000, commit: 4 });
   progress.acknowledged(6);
   assert(progress.isFull, "One large append fills the window by bytes");
-});
-
-Deno.test("Progress detects lost appends with an empty one when the window is full", () => {
-  const progress = replicating(4);
-  progress.sent(5, { bytes: 60, commit: 4 });
-  progress.sent(6, { bytes: 60, commit: 4 });
-  progress.heartbeatReplied(9);
-  assertEquals(progress.due(9, 4), "nothing", "An append has just been sent");
-  progress.tick();
-  progress.heartbeatReplied(9);
-  assertEquals(progress.due(9, 4), "empty");
-  progress.sent(6, { bytes: 0, commit: 4 });
-  assert(progress.rejected(6, 4));
-  assertEquals([progress.state, progress.next], ["probe", 5]);
 });
 
 Deno.test("Progress sends each commit index once", () => {
@@ -114,21 +91,6 @@ Deno.test("Progress keeps next above match in any order of replies", () => {
       progress.assertInvariants();
     }
   }
-});
-
-Deno.test("Progress waits for the snapshot, then for a reply", () => {
-  const progress = probing(3);
-  progress.becomeSnapshot();
-  assertEquals(progress.due(9, 9), "nothing");
-  progress.snapshotSent(7, true);
-  assertEquals([progress.state, progress.next], ["probe", 8]);
-  assertEquals(progress.due(9, 9), "nothing");
-  progress.tick();
-  progress.heartbeatReplied(9);
-  assertEquals(progress.due(9, 9), "entries");
-  progress.becomeSnapshot();
-  progress.snapshotSent(8, false);
-  assertEquals(progress.next, 1);
 });
 
 Deno.test("Progress leaves the snapshot state when the acknowledgement arrives before the report", () => {

@@ -90,17 +90,6 @@ Deno.test("a pre-vote request changes nothing, in any role", () => {
   }
 });
 
-Deno.test("pre-vote requests and leaders of an old term get a reply", () => {
-  const { receive } = startReplica();
-  const vote = { type: "vote", preVote: true, transfer: false };
-  const refusal = receive("2", { ...vote, lastIndex: 0, lastTerm: 0 }, 0)[0];
-  assert(refusal?.type === "send" && refusal.message.type === "voteReply");
-  assertEquals([refusal.message.granted, refusal.message.term], [false, 1]);
-  const reply = receive("2", HEARTBEAT, 0)[0];
-  assert(reply?.type === "send" && reply.message.type === "appendReply");
-  assertEquals([reply.message.index, reply.message.term], [0, 1]);
-});
-
 Deno.test("a commit index applies only to entries that match the leader's", () => {
   const { replica, receive } = startReplica();
   const entries = [batch(1, 1), batch(2, 1), batch(3, 1)];
@@ -125,35 +114,11 @@ Deno.test("an acknowledgement waits for its own write, not for an earlier one", 
   assertEquals(typesOf(receive("3", again, 2)), ["sendAfterPersist"]);
 });
 
-Deno.test("a rejection leaves only after its term is durable", () => {
-  const { receive, sync } = startReplica();
-  const gap = { ...APPEND, previousIndex: 5, previousTerm: 1, entries: [] };
-  const effects = receive("2", gap, 3);
-  assertEquals(typesOf(effects), ["persist", "sendAfterPersist", "role"]);
-  sync();
-  const again = receive("2", gap, 3);
-  assertEquals(typesOf(again), ["send"]);
-});
-
 Deno.test("the term and the entries are in one persist effect", () => {
   const { receive } = startReplica();
   const [first] = receive("2", { ...APPEND, entries: [batch(1, 4)] }, 4);
   assert(first?.type === "persist");
   assertEquals([first.hardState?.term, first.entries.length], [4, 1]);
-});
-
-Deno.test("a late reply to an earlier round confirms no later read", () => {
-  const { step, receive } = startLeader();
-  const reply = { type: "heartbeatReply" };
-  step({ type: "read", id: 1 });
-  step(FLUSH);
-  step({ type: "read", id: 2 });
-  step(FLUSH);
-  const first = receive("2", { ...reply, readRound: 1 }, 2);
-  assertEquals(first, [{ type: "readReady", id: 1, index: 1 }]);
-  assertEquals(receive("3", { ...reply, readRound: 1 }, 2), []);
-  const second = receive("3", { ...reply, readRound: 2 }, 2);
-  assertEquals(second, [{ type: "readReady", id: 2, index: 1 }]);
 });
 
 Deno.test("reads beyond the limit fail at once, and all pending reads fail when the leader steps down", () => {
@@ -168,45 +133,12 @@ Deno.test("reads beyond the limit fail at once, and all pending reads fail when 
   assertEquals(lost.length, READS_MAX);
 });
 
-Deno.test("replies that arrive out of order never reduce the progress", () => {
-  const { replica, step, receive } = startLeader();
-  step({ type: "propose", data: new Uint8Array(1) });
-  step(FLUSH);
-  receive("2", { type: "appendReply", index: 2 }, 2);
-  const reject = { hintIndex: 0, hintTerm: 0, lastIndex: 0 };
-  receive("2", { type: "appendReject", index: 1, ...reject }, 2);
-  receive("2", { type: "appendReply", index: 1 }, 2);
-  assertEquals(replica.progress().get("2"), {
-    match: 2,
-    next: 3,
-    state: "replicate",
-    isActive: true,
-  });
-});
-
-Deno.test("a snapshot replaces the configuration and the log", () => {
-  const { replica, receive, step } = startReplica();
-  const configuration = simpleConfiguration(["1", "9"]);
-  const entry = { type: "configuration", index: 1, term: 1, configuration };
-  receive("2", { ...APPEND, entries: [entry, batch(2, 1)] });
-  assertEquals(replica.configuration, configuration);
+Deno.test("appends are ignored while a snapshot is being installed", () => {
+  const { receive } = startReplica();
   const meta = { index: 2, term: 2, configuration: THREE };
   const effects = receive("3", { type: "snapshot", meta }, 2);
   assert(typesOf(effects).includes("installSnapshot"));
-  // Appends are ignored until the snapshot is installed.
   assertEquals(receive("3", { ...APPEND, entries: [] }, 2), []);
-  const installed = step({ type: "snapshotInstalled", meta });
-  assertEquals(typesOf(installed), [
-    "configuration",
-    "persist",
-    "sendAfterPersist",
-  ]);
-  assertEquals(replica.configuration, THREE);
-  assertEquals([replica.firstIndex, replica.commit, replica.applied], [
-    3,
-    2,
-    2,
-  ]);
 });
 
 Deno.test("a snapshot with an entry of a later term than its leader's is ignored", () => {

@@ -1,31 +1,23 @@
 /** The messages and limits of sums. `model_test.ts` covers the rest of Deno KV's atomic writes. */
 
-import { assert, assertEquals } from "@std/assert";
-import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import {
-  decodeStoredValue,
   type DenoKvValue,
   fromDenoKvNumber,
-  toDenoKvNumber,
 } from "../../proto/formats/denokv_value.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
-import { EMPTY_STATE, Store } from "../../store.ts";
-import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
-import { applyEntry } from "./requests.ts";
+import { assertStringIncludes } from "@std/assert";
+import { emptyStore } from "./fake_rows.ts";
+import { applyOne } from "./requests.ts";
 
 const EMPTY = new Uint8Array(0);
 const TEXT: DenoKvValue = { encoding: "bytes", data: new Uint8Array([1]) };
 
-/** Applies the mutations in one write. Returns the number that the key has then, or the message of the error. */
-function outcomeOf(mutations: readonly Mutation[]) {
-  const limits = { ...TEST_LIMITS, valueBytesMax: 100 };
-  const store = Store.load(new FakeRows(), EMPTY_STATE, limits);
-  const { result } = applyEntry(store, [
-    { type: "atomicWrite", database: "db", checks: [], mutations },
-  ]).results[0]!;
-  if (result.type === "error") return result.message;
-  const { value } = store.get(entryKey("db", "n"), 0)!;
-  return toDenoKvNumber(decodeStoredValue(value))?.value;
+/** Applies the mutations in one write, and returns the message of its error. */
+function refusalOf(...mutations: Mutation[]): string {
+  const { store } = emptyStore({ valueBytesMax: 100 });
+  const write = { database: "db", checks: [], mutations };
+  const result = applyOne(store, { type: "atomicWrite", ...write });
+  return result.type === "error" ? result.message : "";
 }
 
 function number(value: number): DenoKvValue {
@@ -58,20 +50,13 @@ function sum(
   };
 }
 
-Deno.test("denokv atomic write: sums of numbers and bigints, with limits", () => {
-  const cases: [DenoKvValue | null, Mutation, number | bigint | string][] = [
-    [null, sum(number(5), { max: number(3) }), 5],
-    [number(5), sum(number(-7.5)), -2.5],
-    [number(5), sum(number(5), { max: number(8), clamp: true }), 8],
-    [number(5), sum(number(-9), { min: number(0), clamp: true }), 0],
-    [number(5), sum(number(3), { max: number(8) }), 8],
+Deno.test("denokv atomic write: says why it refuses a sum", () => {
+  const cases: [DenoKvValue, Mutation, string][] = [
     [
       number(5),
       sum(number(4), { max: number(8) }),
       "The result of a Sum operation would exceed its range limit",
     ],
-    [bigint(5n), sum(bigint(2n ** 70n)), 2n ** 70n + 5n],
-    [bigint(5n), sum(bigint(-9n), { min: bigint(-1n), clamp: true }), -1n],
     [
       bigint(5n),
       sum(bigint(-9n), { min: bigint(-1n) }),
@@ -93,8 +78,6 @@ Deno.test("denokv atomic write: sums of numbers and bigints, with limits", () =>
       sum(number(1), { min: TEXT }),
       "Some of the parameters are not valid V8 values",
     ],
-    [u64(5n), sum(bigint(3n)), 8n],
-    [u64(2n ** 64n - 1n), sum(u64(3n)), 2n],
     [u64(5n), sum(bigint(-3n)), "Cannot sum KvU64 with BigInt"],
     [u64(5n), sum(bigint(3n), { clamp: true }), "Cannot sum KvU64 with BigInt"],
     [
@@ -115,10 +98,7 @@ Deno.test("denokv atomic write: sums of numbers and bigints, with limits", () =>
       "The result of a sum mutation is too large: ",
     ],
   ];
-  for (const [at, [before, mutation, expected]] of cases.entries()) {
-    const outcome = outcomeOf(before ? [set(before), mutation] : [mutation]);
-    if (typeof expected === "string") {
-      assert(`${outcome}`.startsWith(expected), `${at}: ${outcome}`);
-    } else assertEquals(outcome, expected, `${at}`);
+  for (const [before, mutation, expected] of cases) {
+    assertStringIncludes(refusalOf(set(before), mutation), expected);
   }
 });

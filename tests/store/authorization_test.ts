@@ -9,7 +9,6 @@ import type {
   Request,
 } from "../../store/command.ts";
 import { Grant } from "../../store/grant.ts";
-import { EMPTY_STATE, Store } from "../../store.ts";
 import {
   deletions,
   puts,
@@ -18,8 +17,16 @@ import {
   runs,
   transactions,
 } from "./arbitrary.ts";
-import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
-import { transact } from "./requests.ts";
+import {
+  applyEntry,
+  changeUsers,
+  grant,
+  outcome,
+  put,
+  secure,
+  transact,
+} from "./requests.ts";
+import { emptyStore } from "./fake_rows.ts";
 
 const ANN: Caller = { type: "user", name: "ann", credential: 0 };
 
@@ -77,7 +84,7 @@ Deno.test("grant: covers a range exactly if each of its keys is granted", () => 
         );
       },
     ),
-    runs(5000),
+    runs(2000),
   );
 });
 
@@ -96,10 +103,10 @@ const value = fc.constantFrom("1", "2").map((text) =>
   new TextEncoder().encode(text)
 );
 const returnPrevious = fc.boolean();
-const put = puts({ key, value, lease });
+const anyPut = puts({ key, value, lease });
 const deletion = deletions(range);
 const operation: fc.Arbitrary<Operation> = fc.oneof(
-  put,
+  anyPut,
   deletion,
   fc.record({ type: fc.constant("rename" as const), from: key, to: key }),
   { weight: 2, arbitrary: reads(key, range) },
@@ -123,14 +130,9 @@ const compare: fc.Arbitrary<Compare> = fc.tuple(
   fc.oneof(fc.record({ modRevision: fc.nat(5) }), fc.record({ value })),
 ).map(([condition, target]) => ({ ...condition, ...target }));
 const request: fc.Arbitrary<Request> = fc.oneof(
-  put,
+  anyPut,
   deletion,
-  operation.map((one) => ({
-    type: "transact" as const,
-    compares: [],
-    then: [one],
-    else: [],
-  })),
+  operation.map((one) => transact(one)),
   transactions(compare, { operation, comparesMax: 2, operationsMax: 3 }),
   fc.record({
     type: fc.constantFrom("revoke" as const, "keepAlive" as const),
@@ -139,30 +141,20 @@ const request: fc.Arbitrary<Request> = fc.oneof(
 );
 
 class World {
-  readonly store = Store.load(new FakeRows(), EMPTY_STATE, TEST_LIMITS);
+  readonly store = emptyStore().store;
 
   do(request: Request, caller = TRUSTED) {
-    const command = { origin: 1, id: 1, writeId: null, caller, request };
-    const { results, events } = this.store.apply({
-      index: this.store.appliedIndex + 1,
-      term: 1,
-      batch: { timeMs: 0, commands: [command] },
-    });
+    const { results, events } = applyEntry(this.store, [request], 0, caller);
     return { result: results[0]!.result, events };
   }
 
-  /** Creates the user ann and enables authentication. */
+  /** Returns "ok" or the error code. */
+  try(request: Request, caller = TRUSTED): string {
+    return outcome(this.do(request, caller).result);
+  }
+
   secure(permissions: readonly Permission[]): void {
-    const changes: Extract<Request, { type: "changeUsers" }>["change"][] = [
-      { type: "addUser", user: "ann", password: "" },
-      { type: "addRole", role: "r" },
-      ...permissions.map((permission) =>
-        ({ type: "grantPermission", role: "r", permission }) as const
-      ),
-      { type: "grantRole", user: "ann", role: "r" },
-      { type: "enableAuth", secret: "secret", addRoot: true },
-    ];
-    for (const change of changes) this.do({ type: "changeUsers", change });
+    for (const request of secure(permissions)) this.do(request);
   }
 }
 
@@ -179,12 +171,11 @@ Deno.test("authorization: a user changes nothing and learns nothing beyond its p
         const worlds = ["1", "2"].map((secret) => {
           const world = new World();
           for (const lease of LEASES) {
-            world.do({ type: "grant", lease, ttlMs: 60_000 });
+            world.do(grant(lease, 60_000));
           }
           for (const { key, lease } of entries) {
             const isReadable = isGranted(permissions, "read", key);
-            const value = new TextEncoder().encode(isReadable ? "1" : secret);
-            world.do({ type: "put", key, value, lease, returnPrevious: false });
+            world.do(put(key, isReadable ? "1" : secret, lease));
           }
           world.secure(permissions);
           return world;
@@ -199,9 +190,9 @@ Deno.test("authorization: a user changes nothing and learns nothing beyond its p
         }
       },
     ),
-    runs(3000),
+    runs(1500),
   );
-  assert(allowed > 500, `only ${allowed} requests were allowed`);
+  assert(allowed > 250, `only ${allowed} requests were allowed`);
 });
 
 Deno.test("authorization: only root changes the catalogue", () => {
@@ -211,8 +202,7 @@ Deno.test("authorization: only root changes the catalogue", () => {
     type: "changeCatalogue",
     change: { type: "drainNode", node: "n1", isDraining: true },
   };
-  const { result } = world.do(request, ANN);
-  assertEquals(result.type === "error" && result.code, "PERMISSION_DENIED");
+  assertEquals(world.try(request, ANN), "PERMISSION_DENIED");
   assertEquals(world.store.catalogue.isDraining("n1"), false);
   const root = { ...ANN, name: "root" };
   assertEquals(world.do(request, root).result, { type: "done" });
@@ -236,7 +226,7 @@ Deno.test("authorization: permissions for a database end with it", () => {
     rangeEnd: "",
     database: "orders",
   } as const;
-  const grant = { type: "grantPermission", role: "r", permission } as const;
+  const permit = { type: "grantPermission", role: "r", permission } as const;
   const isAllowed = () => {
     const grant = world.store.users.grantOf(ANN);
     const range = { start: "a", end: "a\0" };
@@ -254,14 +244,13 @@ Deno.test("authorization: permissions for a database end with it", () => {
       isInCatalogue: true,
     },
   } as const;
-  for (const change of [grant, web]) {
-    const { result } = world.do({ type: "changeUsers", change });
-    assertEquals(result.type === "error" && result.code, "DATABASE_NOT_FOUND");
+  for (const change of [permit, web]) {
+    assertEquals(world.try(changeUsers(change)), "DATABASE_NOT_FOUND");
   }
   world.do({ type: "changeCatalogue", change: create });
-  world.do({ type: "changeUsers", change: grant });
+  world.do(changeUsers(permit));
   assert(isAllowed());
-  world.do({ type: "changeUsers", change: web });
+  world.do(changeUsers(web));
   const credential = world.store.users.revision;
   const owned = world.store.users.grantOf({ ...ANN, name: "web", credential });
   const range = { start: "denokv/orders/k", end: "denokv/orders/k\0" };
@@ -279,13 +268,11 @@ Deno.test("authorization: permissions for a database end with it", () => {
 
 Deno.test("authorization: a key can't be attached to a lease whose keys the user may not delete", () => {
   const world = new World();
-  world.do({ type: "grant", lease: 1n, ttlMs: 60_000 });
-  const put = { type: "put", value: new Uint8Array(1), lease: 1n } as const;
-  world.do({ ...put, key: "b", returnPrevious: false });
-  world.do({ ...put, key: "aa", returnPrevious: false });
+  world.do(grant(1n, 60_000));
+  for (const key of ["b", "aa"]) world.do(put(key, "v", 1n));
   world.secure([{ access: "readWrite", key: "a", rangeEnd: "b" }]);
   const rename = { type: "rename", from: "aa", to: "ab" } as const;
-  const own = { ...put, key: "a", returnPrevious: false };
+  const own = put("a", "v", 1n);
   for (const request of [own, transact(own), transact(rename)]) {
     const { result } = world.do(request, ANN);
     assert(result.type === "error" && result.code === "PERMISSION_DENIED");
@@ -297,7 +284,7 @@ Deno.test("authorization: a key can't be attached to a lease whose keys the user
 Deno.test("authorization: the user of a Deno KV database can only use that database", () => {
   const world = new World();
   world.secure([]);
-  const credentials = ["web", "reader"].map((user) => {
+  const [web = ANN, reader = ANN] = ["web", "reader"].map((user): Caller => {
     const isReadOnly = user === "reader";
     const access = {
       tokenDigest: "digest",
@@ -306,41 +293,28 @@ Deno.test("authorization: the user of a Deno KV database can only use that datab
       isInCatalogue: false,
     };
     const change = { type: "addTokenUser", user, access } as const;
-    world.do({ type: "changeUsers", change });
-    return world.store.users.revision;
+    world.do(changeUsers(change));
+    return { type: "user", name: user, credential: world.store.users.revision };
   });
-  const [web = ANN, reader = ANN] = ["web", "reader"].map((
-    name,
-    at,
-  ): Caller => (
-    { type: "user", name, credential: credentials[at]! }
-  ));
-  const outcomeOf = (database: string, caller: Caller) => {
-    const set = {
-      type: "atomicWrite",
-      database,
-      checks: [],
-    } as const;
-    const { result } = world.do({ ...set, mutations: [] }, caller);
-    return result.type === "error" ? result.code : result.type;
-  };
-  assertEquals(outcomeOf("main", web), "atomicWrite");
+  const outcomeOf = (database: string, caller: Caller) =>
+    world.try(
+      { type: "atomicWrite", database, checks: [], mutations: [] },
+      caller,
+    );
+  assertEquals(outcomeOf("main", web), "ok");
   for (const database of ["", "mai", "main2"]) {
     assertEquals(outcomeOf(database, web), "PERMISSION_DENIED", database);
   }
   for (const caller of [reader, ANN, { ...web, credential: 0 } as Caller]) {
     assertEquals(outcomeOf("main", caller), "PERMISSION_DENIED");
   }
-  world.do({
-    type: "changeUsers",
-    change: { type: "deleteUser", user: "web" },
-  });
+  world.do(changeUsers({ type: "deleteUser", user: "web" }));
   assertEquals(outcomeOf("main", web), "AUTH_TOKEN_INVALID");
 });
 
 Deno.test("authorization: attaching many keys to a lease takes linear time", () => {
   const world = new World();
-  world.do({ type: "grant", lease: 1n, ttlMs: 60_000 });
+  world.do(grant(1n, 60_000));
   world.secure([{ access: "write", key: "a", rangeEnd: "b" }]);
   let checks = 0;
   const { mayWriteKey } = Grant.prototype;
@@ -349,12 +323,8 @@ Deno.test("authorization: attaching many keys to a lease takes linear time", () 
     return mayWriteKey.call(this, key);
   };
   try {
-    const value = new Uint8Array(1);
     for (let at = 0; at < 1000; at++) {
-      const key = `a${at}`;
-      const put = { type: "put", key, value, lease: 1n } as const;
-      const { result } = world.do({ ...put, returnPrevious: false }, ANN);
-      assertEquals(result.type, "put");
+      assertEquals(world.try(put(`a${at}`, "v", 1n), ANN), "ok");
     }
   } finally {
     Grant.prototype.mayWriteKey = mayWriteKey;

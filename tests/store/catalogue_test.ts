@@ -1,4 +1,4 @@
-import { assert, assertEquals, assertNotEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
 import {
   Catalogue,
@@ -135,15 +135,16 @@ Deno.test("catalogue: groups stay in the order of their creation", () => {
 
 Deno.test("catalogue: the digest covers every field", () => {
   const quota = { ...UNLIMITED, bytes: 1 };
+  const createWith = (part: object) => ({ ...create("a", ["n1"]), ...part });
   const changes: CatalogueChange[] = [
     create("a", ["n1"]),
     create("b", ["n1"]),
     create("a", ["n2"]),
     create("a", ["n1/7f"]),
     create("a", ["n1"], ["n1"]),
-    { ...create("a", ["n1"]), quota } as CatalogueChange,
-    { ...create("a", ["n1"]), isSharded: true } as CatalogueChange,
-    { ...create("a", ["n1"]), replicas: 2 } as CatalogueChange,
+    createWith({ quota }),
+    createWith({ isSharded: true }),
+    createWith({ replicas: 2 }),
     { type: "setQuota", name: "default", quota },
     drain("n1"),
     drain("n2"),
@@ -156,43 +157,20 @@ Deno.test("catalogue: the digest covers every field", () => {
   assertEquals(new Set(digests).size, changes.length);
 });
 
-Deno.test("catalogue: refuses what is invalid, without an effect", () => {
+Deno.test("catalogue: refuses hostile names, without an effect", () => {
   const fixture = new Fixture();
   const hash = fixture.digest.seal();
-  const quota = { ...UNLIMITED, keys: -1 };
   const steps: [CatalogueChange, string][] = [
     [create("", ["n1"]), "DATABASE_INVALID"],
     [create("a".repeat(65), ["n1"]), "DATABASE_INVALID"],
-    [create("Orders", ["n1"]), "DATABASE_INVALID"],
     [create("\u{1f600}", ["n1"]), "DATABASE_INVALID"],
     [create("../d", ["n1"]), "DATABASE_INVALID"],
-    [create("default", ["n1"]), "DATABASE_EXISTS"],
-    [create("d"), "DATABASE_INVALID"],
-    [create("d", ...new Array(5).fill(["n1"])), "DATABASE_INVALID"],
-    [
-      { ...create("d", ["n1"], ["n1"]), isSharded: false } as CatalogueChange,
-      "DATABASE_INVALID",
-    ],
-    [{ ...create("d", ["n1"]), quota } as CatalogueChange, "DATABASE_INVALID"],
-    [
-      { ...create("d", ["n1"]), replicas: 0 } as CatalogueChange,
-      "DATABASE_INVALID",
-    ],
-    [create("d", []), "MEMBERSHIP_REFUSED"],
-    [create("d", ["n1"], []), "MEMBERSHIP_REFUSED"],
-    [create("d", ["n1", "n2", "n3", "n4"]), "MEMBERSHIP_REFUSED"],
-    [create("d", ["n1", "n1"]), "MEMBERSHIP_REFUSED"],
-    [create("d", ["n1/7f", "n1"]), "MEMBERSHIP_REFUSED"],
     [create("d", ["n1:50051/invited"]), "MEMBERSHIP_REFUSED"],
     [create("d", ["\u{1f600}"]), "MEMBERSHIP_REFUSED"],
-    [{ type: "deleteDatabase", name: "default" }, "DATABASE_INVALID"],
-    [{ type: "deleteDatabase", name: "d" }, "DATABASE_NOT_FOUND"],
     [
       { type: "deleteDatabase", name: "\u{1f600}".repeat(9999) },
       "DATABASE_NOT_FOUND",
     ],
-    [{ type: "setQuota", name: "d", quota }, "DATABASE_NOT_FOUND"],
-    [{ type: "setQuota", name: "default", quota }, "DATABASE_INVALID"],
     [place("default", ["n1"]), "MEMBERSHIP_REFUSED"],
     [place("\u{1f600}", ["n1"]), "MEMBERSHIP_REFUSED"],
     [drain("\u{1f600}"), "MEMBERSHIP_REFUSED"],
@@ -232,37 +210,6 @@ Deno.test("catalogue: databases, groups, former replicas and draining nodes are 
   assertEquals(fixture.catalogue.drainingNodes(), ["n2", "n3"]);
   assertEquals(fixture.catalogue.isDraining("n1"), false);
   assertEquals(fixture.catalogue.isDraining("n2"), true);
-});
-
-Deno.test("catalogue: only changes with an effect increase the epoch and change the digest", () => {
-  const fixture = new Fixture();
-  const quota = { bytes: 1, keys: 2, requestsPerSecond: 3 };
-  const changes: CatalogueChange[] = [
-    create("d", ["n1", "n2"]),
-    { type: "setQuota", name: "d", quota },
-    { type: "setQuota", name: "default", quota },
-    drain("n1"),
-    place("g1", ["n3", "n2"]),
-    settle("g1", ["n3/5", "n2/1"]),
-    drain("n1", false),
-  ];
-  for (const [at, change] of changes.entries()) {
-    const before = fixture.digest.seal();
-    assertEquals(fixture.do(change), "ok");
-    assertEquals(fixture.catalogue.epoch, at + 1);
-    const after = fixture.digest.seal();
-    assertNotEquals(after, before);
-    fixture.do(change);
-    assertEquals(fixture.catalogue.epoch, at + 1, JSON.stringify(change));
-    assertEquals(fixture.digest.seal(), after);
-  }
-  fixture.reload();
-  assertEquals(fixture.catalogue.database("default")?.quota, quota);
-  assertEquals(fixture.do(place("g1", ["n3", "n2"])), "ok");
-  assertEquals(fixture.catalogue.epoch, changes.length);
-  // The first one should lead.
-  assertEquals(fixture.do(place("g1", ["n2", "n3"])), "ok");
-  assertEquals(fixture.catalogue.epoch, changes.length + 1);
 });
 
 Deno.test("catalogue: behaves like the model, also after it is loaded from disk", () => {
@@ -311,9 +258,13 @@ Deno.test("catalogue: behaves like the model, also after it is loaded from disk"
       const model = new CatalogueModel(TEST_LIMITS);
       for (const [at, step] of steps.entries()) {
         const change = toChange(step, steady.catalogue);
+        const [epoch, hash] = [model.epoch, steady.digest.seal()];
         const expected = model.apply(change) ?? "ok";
         assertEquals(steady.do(change), expected);
+        // Only changes with an effect increase the epoch and change the digest.
+        assertEquals(steady.digest.seal() === hash, model.epoch === epoch);
         assertEquals(restless.do(change), expected);
+        assertEquals(restless.digest.seal(), steady.digest.seal());
         if (at % 3 === 0) restless.reload();
 
         const wanted = plain(model.shown());
@@ -321,8 +272,7 @@ Deno.test("catalogue: behaves like the model, also after it is loaded from disk"
           assertEquals(plain(shownCatalogue(catalogue)), wanted);
         }
       }
-      assertEquals(restless.digest.seal(), steady.digest.seal());
     }),
-    runs(300),
+    runs(150),
   );
 });

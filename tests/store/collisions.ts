@@ -47,8 +47,10 @@ function collision(
   { before, rest }: { before: string; rest: string },
 ): [string, string] {
   for (const blocks = new Map<number, string>();;) {
-    const units = Array.from({ length: BLOCK_UNITS }, () => random.below(256));
-    const block = String.fromCharCode(...units);
+    let block = "";
+    while (block.length < BLOCK_UNITS) {
+      block += String.fromCharCode(random.below(256));
+    }
     const hash = hashOfKey(before + block + rest);
     const other = blocks.get(hash);
     if (other !== undefined && other !== block) return [other, block];

@@ -57,7 +57,7 @@ export function modelAtomicWrite(
   const order = [...checks.map(({ key }) => key)];
   for (const mutation of mutations) {
     const key = mutation.type === "setSuffixed"
-      ? `${mutation.key}\x02${hex(stamp(revision))}\0`
+      ? `${mutation.key}\x02${hexStamp(revision)}\0`
       : mutation.key;
     order.push(key);
     const before = after.has(key) ? after.get(key)! : stored(key);
@@ -198,19 +198,11 @@ function numericValue(value: number | bigint): Value {
   return { encoding: "v8", data };
 }
 
-/** 8 bytes, big-endian, as latin1. */
-function number(value: number): string {
-  const digits = value.toString(16).padStart(16, "0").match(/../g) ?? [];
-  return digits.map((two) => String.fromCharCode(parseInt(two, 16))).join("");
-}
-
 /** Converts a revision to a versionstamp. */
 export function stamp(revision: number): string {
-  return `${number(revision)}\0\0`;
+  return String.fromCharCode(...Uint8Array.fromHex(hexStamp(revision)));
 }
 
-function hex(latin1: string): string {
-  return [...latin1].map((unit) =>
-    unit.charCodeAt(0).toString(16).padStart(2, "0")
-  ).join("");
+function hexStamp(revision: number): string {
+  return `${revision.toString(16).padStart(16, "0")}0000`;
 }

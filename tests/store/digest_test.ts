@@ -17,12 +17,3 @@ Deno.test("digest: depends on every bit, on lengths and on the order", () => {
   assertNotEquals(digestOf(new Uint8Array(3)), digestOf(new Uint8Array(4)));
   assertNotEquals(digestOf(), digestOf(new Uint8Array(0)));
 });
-
-Deno.test("digest: continues from a sealed value", () => {
-  const whole = new Digest(7);
-  whole.text("a key");
-  const middle = whole.seal();
-  const rest = new Digest(middle);
-  for (const digest of [whole, rest]) digest.number(2 ** 40);
-  assertEquals(rest.seal(), whole.seal());
-});

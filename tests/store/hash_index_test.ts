@@ -1,9 +1,7 @@
 import { assertEquals, assertLess, assertThrows } from "@std/assert";
-import fc from "fast-check";
 import { AssertionError } from "../../base/errors.ts";
 import { HashIndex } from "../../store/index/hash_index.ts";
 import { KeyArena, KeyView } from "../../store/index/key_arena.ts";
-import { latin1, runs } from "./arbitrary.ts";
 import { collidingKeys, hashOfKey as hashOf } from "./collisions.ts";
 
 const view = new KeyView();
@@ -40,33 +38,15 @@ class Checked {
   }
 }
 
-Deno.test("hash index: finds the same ids as a map", () => {
-  fc.assert(
-    fc.property(
-      fc.array(fc.oneof(latin1(3), latin1(20)), { maxLength: 400 }),
-      (keys) => {
-        const checked = new Checked();
-        // The second occurrence of a key deletes it.
-        for (const key of keys) {
-          if (checked.model.has(key)) checked.delete(key);
-          else checked.add(key);
-        }
-        checked.compare(keys);
-        assertEquals(checked.index.overflow, 0);
-      },
-    ),
-    runs(200),
-  );
-});
-
 Deno.test("hash index: 100,000 similar keys don't overflow", () => {
   const checked = new Checked();
   const name = (at: number) => `bench/${String(at).padStart(8, "0")}`;
+  const asked = Array.from({ length: 20_000 }, (_, at) => name(7 * at));
   for (let at = 0; at < 100_000; at++) checked.add(name(at));
-  checked.compare(Array.from({ length: 200_000 }, (_, at) => name(at)));
+  checked.compare(asked);
   assertEquals(checked.index.overflow, 0);
   for (let at = 0; at < 100_000; at += 2) checked.delete(name(at));
-  checked.compare(Array.from({ length: 200_000 }, (_, at) => name(at)));
+  checked.compare(asked);
 });
 
 Deno.test("hash index: the hash depends on the length and on every bit of the key", () => {

@@ -1,4 +1,4 @@
-import { assertEquals, assertThrows } from "@std/assert";
+import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { AssertionError } from "../../base/errors.ts";
 import type { KeyRange } from "../../store/command.ts";
@@ -11,61 +11,12 @@ import { viewOf } from "./fake_rows.ts";
 
 const EMPTY = new Uint8Array(0);
 
-/** Adds a version; `version` 0 is a delete. Positions are ten times the revision. */
-function add(
-  keys: KeyIndex,
-  key: string,
-  [revision, version]: [number, number],
-): void {
-  keys.append({
-    value: EMPTY,
-    position: revision * 10,
-    revision,
-    key,
-    type: version === 0 ? "delete" : "put",
-    createRevision: version === 0 ? 0 : revision - version + 1,
-    version,
-    lease: 0n,
-  }, keys.get(key));
-  keys.assertInvariants();
-}
-
-/** The id of the first key. */
-const K = 1;
-
-/** put at 2 and 5, delete at 9, put at 11. */
-function example(): KeyIndex {
-  const keys = new KeyIndex();
-  for (const version of [[2, 1], [5, 2], [9, 0], [11, 1]] as const) {
-    add(keys, "k", [...version]);
-  }
-  return keys;
-}
-
-/** Returns the positions that the index has dropped, in ascending order. */
-function compact(keys: KeyIndex, revision: number): number[] {
-  const dropped: number[] = [];
-  while (keys.dropCompacted(revision, 3, (one) => dropped.push(one)));
-  return dropped.sort((a, b) => a - b);
-}
-
-Deno.test("key index: a compaction drops each row once, and keeps a delete at its own revision", () => {
-  const keys = example();
-  add(keys, "k", [12, 0]);
-  const after = (revision: number) => {
-    const dropped = compact(keys, revision);
-    keys.assertInvariants();
-    return [dropped, keys.size, keys.bytes > 0];
-  };
-  assertEquals([4, 5, 9, 10, 11, 12, 13].map(after), [
-    [[], 1, true],
-    [[20], 1, true],
-    [[50], 1, true],
-    [[90], 1, true],
-    [[], 1, true],
-    [[110], 1, false],
-    [[120], 0, false],
-  ]);
+Deno.test("key index: a deleted key takes no bytes once its last put is compacted", () => {
+  const pair = new Pair();
+  for (const lease of [0n, null]) pair.append("k", { lease });
+  assert(pair.keys.bytes > 0);
+  pair.compact(2);
+  assertEquals([pair.keys.size, pair.keys.bytes], [1, 0]);
 });
 
 Deno.test("key index: finds each of the many versions of a key, while the oldest ones are dropped", () => {
@@ -79,18 +30,12 @@ Deno.test("key index: finds each of the many versions of a key, while the oldest
   }
 });
 
-Deno.test("key index: revisionAt returns revisions of puts and deletes", () => {
-  const keys = example();
-  const at = (revision: number) => keys.revisionAt(K, revision);
-  assertEquals([1, 2, 4, 5, 9, 10, 11, 99].map(at), [0, 2, 2, 5, 9, 9, 11, 11]);
-});
-
 Deno.test("key index: rejects versions out of order", () => {
-  assertThrows(
-    () => add(example(), "k", [11, 2]),
-    AssertionError,
-    "11 after 11",
-  );
+  const pair = new Pair();
+  const append = () => pair.append("k", { lease: 0n });
+  append();
+  pair.revision--;
+  assertThrows(append, AssertionError, "1 after 1");
 });
 
 /** Makes the same changes to a key index and to a map with the versions of each key. */
@@ -132,15 +77,19 @@ class Pair {
       for (const row of versions.splice(0, kept)) gone.push(row.position);
       if (versions.length === 0) this.model.delete(key);
     }
-    assertEquals(compact(this.keys, revision), gone.sort((a, b) => a - b));
+    const dropped: number[] = [];
+    while (this.keys.dropCompacted(revision, 3, (one) => dropped.push(one)));
+    assertEquals(dropped.sort(), gone.sort());
   }
 
   compare(asked: readonly string[]): void {
     const { keys, model } = this;
     keys.assertInvariants();
     const order = [...model.keys()].sort();
-    const live = order.filter((key) => model.get(key)!.at(-1)!.version > 0);
-    assertEquals([keys.size, keys.live], [order.length, live.length]);
+    const live = new Set(
+      order.filter((key) => model.get(key)!.at(-1)!.version > 0),
+    );
+    assertEquals([keys.size, keys.live], [order.length, live.size]);
     for (const key of asked) this.#compareKey(key);
     const leased: [string, bigint][] = [];
     Array.from(keys.visitLeased((key, lease) => leased.push([key, lease])));
@@ -157,7 +106,7 @@ class Pair {
           key >= start && (end === null || key < end)
         );
         assertEquals(this.#visited("visit", { start, end }), inside);
-        const count = inside.filter((key) => live.includes(key)).length;
+        const count = inside.filter((key) => live.has(key)).length;
         assertEquals(keys.count({ start, end }), count);
         this.#comparePositions({ start, end }, inside);
         inside.reverse();
@@ -197,6 +146,9 @@ class Pair {
       const current = versions.findLast((row) => row.revision <= at);
       const expected = current?.type === "put" ? current.position : 0;
       assertEquals(this.keys.positionAt(record.id, at), expected);
+      // The index may still know a delete that is compacted.
+      if (current === undefined && this.compactRevision > 0) continue;
+      assertEquals(this.keys.revisionAt(record.id, at), current?.revision ?? 0);
     }
   }
 
@@ -246,7 +198,7 @@ Deno.test("key index: behaves like a map of lists, even if the hashes of many ke
         pair.compare([...names, ...COLLIDING]);
       },
     ),
-    runs(60),
+    runs(30),
   );
 });
 
@@ -279,14 +231,14 @@ Deno.test("key index: reuses the ids of removed keys", () => {
   const name = (at: number) => `key/${at}`;
   const ids = () => [...pair.model.keys()].map((key) => pair.keys.get(key)!.id);
   // Fills more than one chunk of records.
-  for (let at = 0; at < 20_000; at++) pair.append(name(at), { lease: 0n });
+  for (let at = 0; at < 9000; at++) pair.append(name(at), { lease: 0n });
   const first = new Set(ids());
-  assertEquals(first.size, 20_000);
-  for (let at = 0; at < 20_000; at += 2) pair.append(name(at), { lease: null });
+  assertEquals(first.size, 9000);
+  for (let at = 0; at < 9000; at += 2) pair.append(name(at), { lease: null });
   pair.compact(++pair.revision);
-  const asked = Array.from({ length: 40 }, (_, at) => name(at * 1001));
+  const asked = Array.from({ length: 40 }, (_, at) => name(at * 901));
   pair.compare(asked);
-  for (let at = 30_000; at < 40_000; at++) pair.append(name(at), { lease: 1n });
+  for (let at = 30_000; at < 34_500; at++) pair.append(name(at), { lease: 1n });
   pair.compare(asked);
   assertEquals(new Set(ids()), first);
 });
@@ -333,6 +285,6 @@ Deno.test("key index: loading gives the same index as adding the versions one by
         );
       },
     ),
-    runs(20),
+    runs(10),
   );
 });

@@ -16,7 +16,6 @@ import type {
   Request,
   StoredEntry,
   TransactRequest,
-  UserChange,
 } from "../../store/command.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import { CatalogueModel } from "./catalogue_model.ts";
@@ -32,6 +31,7 @@ import { unreachable } from "../../base/errors.ts";
 import { isWithin, targetOf } from "../../store/range.ts";
 import type { ListOptions, OperationResult, Result } from "../../store.ts";
 import { modelAtomicWrite } from "./denokv_model.ts";
+import { del } from "./requests.ts";
 
 export interface ModelEvent {
   readonly type: "put" | "delete";
@@ -136,7 +136,7 @@ export class Model {
       [...this.now.values()].some((entry) => entry.lease === lease);
     try {
       const refusal = this.#permissions.refusalOf(request, { caller, hasKeys });
-      if (refusal !== null) throw new Failure(refusal);
+      if (refusal !== null) fail(refusal);
       return this.#apply(request);
     } catch (error) {
       if (error instanceof Failure) return { type: "error", code: error.code };
@@ -170,44 +170,39 @@ export class Model {
         return this.#run([request])[0] as Result;
       }
       case "transact": {
-        if (pathsOf(request).some(writesTwice)) {
-          throw new Failure("DUPLICATE_KEY");
-        }
+        if (pathsOf(request).some(writesTwice)) fail("DUPLICATE_KEY");
         return this.#run([request])[0] as Result;
       }
       case "grant": {
         const { lease, ttlMs } = request;
-        if (ttlMs <= 0) throw new Failure("LEASE_INVALID");
-        if (this.leases.has(lease)) throw new Failure("LEASE_EXISTS");
+        if (ttlMs <= 0) fail("LEASE_INVALID");
+        if (this.leases.has(lease)) fail("LEASE_EXISTS");
         this.leases.set(lease, { ttlMs, deadlineMs: this.timeMs + ttlMs });
         return { type: "lease", lease, ttlMs };
       }
       case "revoke": {
-        if (!this.leases.has(request.lease)) {
-          throw new Failure("LEASE_NOT_FOUND");
-        }
+        if (!this.leases.has(request.lease)) fail("LEASE_NOT_FOUND");
         const deleted = this.#endLease(request.lease);
         return { type: "revoked", revision: this.revision, deleted };
       }
       case "keepAlive": {
         const lease = this.leases.get(request.lease);
-        if (lease === undefined) throw new Failure("LEASE_NOT_FOUND");
+        if (lease === undefined) fail("LEASE_NOT_FOUND");
         lease.deadlineMs = this.timeMs + lease.ttlMs;
         return { type: "lease", lease: request.lease, ttlMs: lease.ttlMs };
       }
       case "compact":
-        if (request.revision <= 0) throw new Failure("REVISION_INVALID");
+        if (request.revision <= 0) fail("REVISION_INVALID");
         if (request.revision > this.revision && !request.raise) {
-          throw new Failure("REVISION_FUTURE");
+          fail("REVISION_FUTURE");
         }
         if (request.revision <= this.compactRevision) {
-          throw new Failure("REVISION_COMPACTED");
+          fail("REVISION_COMPACTED");
         }
         this.compactRevision = request.revision;
         while (this.revision < request.revision) this.revisions.push(this.now);
         return { type: "done" };
       case "identify":
-        return { type: "done" };
       case "endSessions": // `tests/sim/oracle.ts` models sessions.
         return { type: "done" };
       case "restore":
@@ -216,23 +211,17 @@ export class Model {
         );
       case "atomicWrite":
         return this.#atomicWrite(request);
-      case "changeUsers":
-        return this.#changeUsers(request.change);
+      case "changeUsers": // Only some changes: `tests/etcd` compares the others with a real etcd.
       case "changeCatalogue": {
-        const code = this.catalogue.apply(request.change);
-        if (code !== null) throw new Failure(code);
+        const code = request.type === "changeUsers"
+          ? this.#permissions.change(request.change)
+          : this.catalogue.apply(request.change);
+        if (code !== null) fail(code);
         return { type: "done" };
       }
       default:
         return unreachable(request);
     }
-  }
-
-  /** Others are compared with a real etcd, in `tests/etcd`. */
-  #changeUsers(change: UserChange): Result {
-    const code = this.#permissions.change(change);
-    if (code !== null) throw new Failure(code);
-    return { type: "done" };
   }
 
   #atomicWrite(request: AtomicWriteRequest): Result {
@@ -241,16 +230,12 @@ export class Model {
       revision: this.revision + 1,
       valueBytesMax: this.#valueBytesMax,
     });
-    if ("error" in outcome) throw new Failure(outcome.error);
+    if ("error" in outcome) fail(outcome.error);
     if ("changes" in outcome) {
       this.#run(
         outcome.changes.map(([key, value, lease = 0n]) =>
           value === null
-            ? {
-              type: "delete",
-              range: { start: key, end: `${key}\0` },
-              returnPrevious: false,
-            }
+            ? del(key)
             : { type: "put", key, value, lease, returnPrevious: false }
         ),
       );
@@ -337,12 +322,12 @@ export class Model {
       : this.#atomicValue(operation, previous?.value);
     let lease = operation.lease ?? previous?.lease ?? 0n;
     if (lease !== 0n && !isDeadline(lease) && !this.leases.has(lease)) {
-      throw new Failure("LEASE_NOT_FOUND");
+      fail("LEASE_NOT_FOUND");
     }
-    if (key === "") throw new Failure("KEY_EMPTY");
+    if (key === "") fail("KEY_EMPTY");
     const { ttlMs } = operation;
     if (ttlMs !== undefined && lease === 0n) {
-      if (ttlMs <= 0) throw new Failure("LEASE_INVALID");
+      if (ttlMs <= 0) fail("LEASE_INVALID");
       lease = leaseOfDeadline(this.wallTimeMs + ttlMs);
     }
     const entry = {
@@ -386,10 +371,8 @@ export class Model {
   }
 
   #readable(revision: number): Keys {
-    if (revision > this.revision) throw new Failure("REVISION_FUTURE");
-    if (revision < this.compactRevision) {
-      throw new Failure("REVISION_COMPACTED");
-    }
+    if (revision > this.revision) fail("REVISION_FUTURE");
+    if (revision < this.compactRevision) fail("REVISION_COMPACTED");
     return this.at(revision);
   }
 
@@ -397,29 +380,27 @@ export class Model {
     const { operand, encoding } = operation;
     if (operation.function === "append") {
       const joined = [...current ?? [], ...operand];
-      if (joined.length > this.#valueBytesMax) {
-        throw new Failure("VALUE_TOO_LARGE");
-      }
+      if (joined.length > this.#valueBytesMax) fail("VALUE_TOO_LARGE");
       return Uint8Array.from(joined);
     }
     if (
       operation.function === "keep" || operation.function === "touch" ||
       operation.function === "set"
     ) {
-      if (current === undefined) throw new Failure("KEY_NOT_FOUND");
+      if (current === undefined) fail("KEY_NOT_FOUND");
       return operation.function === "set" ? operand : current;
     }
     const by = numberOf(operand, encoding);
-    if (by === null) throw new Failure("MALFORMED");
+    if (by === null) fail("MALFORMED");
     const number = current === undefined ? by : numberOf(current, encoding);
-    if (number === null) throw new Failure("VALUE_INVALID");
+    if (number === null) fail("VALUE_INVALID");
     const results = {
       add: current === undefined ? by : number + by,
       min: number < by ? number : by,
       max: number > by ? number : by,
     };
     const bytes = bytesOf(results[operation.function], encoding);
-    if (bytes === null) throw new Failure("VALUE_INVALID");
+    if (bytes === null) fail("VALUE_INVALID");
     return bytes;
   }
 
@@ -434,11 +415,7 @@ export class Model {
   }
 
   #deleteAll(entries: readonly StoredEntry[]): void {
-    this.#run(entries.map(({ key }) => ({
-      type: "delete",
-      range: { start: key, end: key + "\0" },
-      returnPrevious: false,
-    })));
+    this.#run(entries.map(({ key }) => del(key)));
   }
 
   #isTrue(compare: Compare): boolean {

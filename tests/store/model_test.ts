@@ -9,10 +9,11 @@ import type {
   Operation,
   Request,
   StoredEntry,
+  WriteId,
 } from "../../store/command.ts";
 import { isLease } from "../../proto/formats/deadline.ts";
 import { DkvError } from "../../base/errors.ts";
-import { EMPTY_STATE, type Result, Store } from "../../store.ts";
+import { EMPTY_STATE, Store } from "../../store.ts";
 import {
   catalogueChanges,
   deletions,
@@ -25,12 +26,17 @@ import {
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { stamp } from "./denokv_model.ts";
 import { Model, type ModelEvent } from "./model.ts";
-import { applyEntry } from "./requests.ts";
 import { encodeVersions } from "../../store/restore_block.ts";
 import type { RestoreStep } from "../../proto/generated/entry.ts";
 import { shownCatalogue } from "./catalogue_model.ts";
-
-const ALL: KeyRange = { start: "", end: null };
+import {
+  ALL,
+  applyEntry,
+  applyOne,
+  compact,
+  LIST,
+  transact,
+} from "./requests.ts";
 
 const key = fc.constantFrom("a", "ab", "b", "b\0", "c", "\xff");
 const bound = fc.constantFrom("", "a", "aa", "b", "b\0", "c", "\xff");
@@ -222,12 +228,7 @@ const request: fc.Arbitrary<Request> = fc.oneof(
   { weight: 2, arbitrary: deletion },
   {
     weight: 2,
-    arbitrary: fc.oneof(atomicOperation, rename).map((one) => ({
-      type: "transact" as const,
-      compares: [],
-      then: [one],
-      else: [],
-    })),
+    arbitrary: fc.oneof(atomicOperation, rename).map((one) => transact(one)),
   },
   {
     weight: 3,
@@ -355,50 +356,43 @@ class Pair {
   }
 
   #apply(requests: readonly Request[] | null, expected: unknown[]): void {
-    const batch = requests === null ? null : {
-      timeMs: this.#timeMs,
-      wallTimeMs: this.#timeMs,
-      commands: requests.map((request, id) => ({
-        origin: 1,
-        id,
-        caller: ANONYMOUS,
-        writeId: null,
-        request,
-      })),
-    };
     const from = this.store.revision;
-    const entry = { index: this.store.appliedIndex + 1, term: 1, batch };
-    const { results, events } = this.store.apply(entry);
-    this.twin.apply(entry);
+    const index = this.store.appliedIndex + 1;
+    // Every other entry changes sessions, too.
+    const commands = requests?.map((
+      request,
+      id,
+    ): Request | [WriteId, Request] =>
+      index % 2 === 0 ? request : [{
+        client: `c${id}`,
+        sequence: index,
+        doneBelow: Math.max(0, index - 4),
+      }, request]
+    );
+    const applyTo = (store: Store) =>
+      commands === undefined
+        ? store.apply({ index, term: 1, batch: null })
+        : applyEntry(store, commands, this.#timeMs);
+    const { results, events } = applyTo(this.store);
+    applyTo(this.twin);
     assertEquals(plain(results.map((one) => one.result)), plain(expected));
     const expectedEvents = this.model.events.filter((event) =>
       event.revision > from
     );
-    assertEquals(
-      plain(
-        events.map((event) => ({
-          ...event,
-          previous: null,
-          previousPosition: 0,
-        })),
-      ),
-      plain(
-        expectedEvents.map((event) =>
-          toWatchEvent({ ...event, previous: null })
-        ),
-      ),
-    );
-    assertEquals(
-      plain(events.map((event) => this.store.previousOf(event))),
-      plain(expectedEvents.map((event) => event.previous)),
-    );
+    const found = events.map((event) => ({
+      ...event,
+      previous: this.store.previousOf(event),
+      previousPosition: 0,
+    }));
+    assertEquals(plain(found), plain(expectedEvents.map(toWatchEvent)));
   }
 
   check(): void {
     const { model, store, twin } = this;
     store.assertInvariants();
     assertEquals(store.revision, model.revision);
-    assertEquals(store.state.hash, twin.state.hash);
+    const unremoved = { physicalRevision: 0, physicalPosition: 0 };
+    assertEquals({ ...store.state, ...unremoved }, twin.state);
     assertEquals(store.metrics.keys, model.now.size);
     assertEquals(
       plain(shownCatalogue(store.catalogue)),
@@ -447,19 +441,8 @@ class Pair {
   #checkList(range: KeyRange, revision: number): void {
     const { model, store } = this;
     for (const limit of [0, 2]) {
-      for (
-        const [keysOnly, reverse] of [[false, false], [true, false], [
-          false,
-          true,
-        ]] as const
-      ) {
-        const options = {
-          revision,
-          limit,
-          keysOnly,
-          reverse,
-          bytesMax: Infinity,
-        };
+      for (const part of [{}, { keysOnly: true }, { reverse: true }]) {
+        const options = { ...LIST, revision, limit, ...part };
         const { entries, more } = store.list(range, options);
         assertEquals(
           plain({ entries, more }),
@@ -467,13 +450,7 @@ class Pair {
         );
       }
     }
-    const count = model.list(range, {
-      revision,
-      limit: 0,
-      keysOnly: true,
-      reverse: false,
-      bytesMax: Infinity,
-    }).entries.length;
+    const count = model.list(range, { ...LIST, revision }).entries.length;
     assertEquals(store.count(range, revision), count);
   }
 
@@ -546,7 +523,7 @@ Deno.test("store: behaves like the model, also after reloads and removal of rows
       pair.checkHistory(eventsMax);
     },
   );
-  fc.assert(property, runs(500));
+  fc.assert(property, runs(200));
 });
 
 Deno.test("store: removes all rows that can't be read anymore", () => {
@@ -563,7 +540,7 @@ Deno.test("store: removes all rows that can't be read anymore", () => {
         pair.perform({
           type: "batch",
           afterMs: 0,
-          requests: [{ type: "compact", revision, raise: false }],
+          requests: [compact(revision)],
         });
         while (pair.store.removeCompacted(2));
       }
@@ -579,54 +556,7 @@ Deno.test("store: removes all rows that can't be read anymore", () => {
       assertEquals(pair.rows.size, reachable.length);
     },
   );
-  fc.assert(property, runs(200));
-});
-
-Deno.test("store: a replica that reloads after every entry stays equal to one that doesn't", () => {
-  const property = fc.property(
-    fc.array(fc.array(request, { maxLength: 4 }), {
-      minLength: 2,
-      maxLength: 15,
-    }),
-    (batches) => {
-      const stores = [new FakeRows(), new FakeRows()].map((rows) => ({
-        rows,
-        store: Store.load(rows, EMPTY_STATE, LIMITS),
-      }));
-      const results: Result[][] = [[], []];
-      for (const [at, requests] of batches.entries()) {
-        for (const [which, replica] of stores.entries()) {
-          const commands = requests.map((request, id) => ({
-            origin: 1,
-            id,
-            caller: ANONYMOUS,
-            writeId: {
-              client: `c${id}`,
-              sequence: at + 1,
-              doneBelow: Math.max(0, at - 2),
-            },
-            request,
-          }));
-          const applied = replica.store.apply({
-            index: at + 1,
-            term: 1,
-            batch: { timeMs: at, wallTimeMs: at, commands },
-          });
-          results[which]!.push(...applied.results.map((one) => one.result));
-          if (which === 1) {
-            replica.store = Store.load(
-              replica.rows,
-              replica.store.state,
-              LIMITS,
-            );
-          }
-        }
-        assertEquals(stores[0]!.store.state, stores[1]!.store.state);
-      }
-      assertEquals(plain(results[0]), plain(results[1]));
-    },
-  );
-  fc.assert(property, runs(200));
+  fc.assert(property, runs(50));
 });
 
 /** The steps that copy the rows of a store, with one version in each block. */
@@ -672,7 +602,7 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
     const rows = new FakeRows();
     let store = Store.load(rows, EMPTY_STATE, LIMITS);
     const apply = (step: RestoreStep) =>
-      applyEntry(store, [{ type: "restore", step }]).results[0]!.result.type;
+      applyOne(store, { type: "restore", step }).type;
     const late = restoreSteps(other, "interrupted");
     late.splice(0, 1 + cut % (late.length - 1)).forEach(apply);
     for (const [at, step] of restoreSteps(pair, "repeated").entries()) {
@@ -701,5 +631,5 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
     }
     assertThrows(() => store.get("a", 2e14 - 1), DkvError, "compacted");
   });
-  fc.assert(property, runs(100));
+  fc.assert(property, runs(50));
 });

@@ -1,6 +1,9 @@
+/** The edges of modifications, and their messages. `model_test.ts` covers the rest. */
+
 import { assert, assertEquals } from "@std/assert";
 import { checkOperand, modifiedValue } from "../../store/operations/modify.ts";
 import type { ModifyOperation } from "../../store/command.ts";
+import { atomic } from "./requests.ts";
 
 const INT64_MAX = "9223372036854775807";
 const INT64_MIN = "-9223372036854775808";
@@ -21,14 +24,7 @@ function operation(
   operand: Uint8Array,
   encoding: ModifyOperation["encoding"] = "decimal",
 ): ModifyOperation {
-  return {
-    type: "modify",
-    key: "k",
-    function: name,
-    encoding,
-    operand,
-    returnPrevious: false,
-  };
+  return atomic("k", "", { function: name, encoding, operand });
 }
 
 /** The new value as text, or the error code. */
@@ -44,29 +40,8 @@ function decimal(
   return "code" in outcome ? outcome.code : new TextDecoder().decode(outcome);
 }
 
-/** The new value as a number, or the error code. */
-function binary(
-  current: Uint8Array | null,
-  name: ModifyOperation["function"],
-  operand: Uint8Array,
-): bigint | string {
-  const outcome = modifiedValue(operation(name, operand, "uint64le"), {
-    current,
-    valueBytesMax: VALUE_BYTES_MAX,
-  });
-  if ("code" in outcome) return outcome.code;
-  assertEquals(outcome.length, 8);
-  return new DataView(outcome.buffer, outcome.byteOffset).getBigUint64(0, true);
-}
-
 Deno.test("modify: add sums decimal numbers and rejects overflow", () => {
-  const cases: [string | null, string, string][] = [
-    [null, "5", "5"],
-    [null, "-5", "-5"],
-    ["0", "0", "0"],
-    ["41", "1", "42"],
-    ["41", "-100", "-59"],
-    ["-1", "1", "0"],
+  const cases: [string, string, string][] = [
     ["9007199254740993", "2", "9007199254740995"],
     [`${2n ** 63n - 2n}`, "1", INT64_MAX],
     [INT64_MAX, "1", "VALUE_INVALID"],
@@ -123,32 +98,10 @@ Deno.test("modify: decimal numbers must be in canonical form", () => {
   }
 });
 
-Deno.test("modify: uint64le sums wrap around and compare as unsigned", () => {
-  const top = 2n ** 64n - 1n;
-  const cases: [bigint | null, bigint, bigint, bigint, bigint][] = [
-    [null, 5n, 5n, 5n, 5n],
-    [1n, 2n, 3n, 1n, 2n],
-    [top, 1n, 0n, 1n, top],
-    [top, 2n, 1n, 2n, top],
-    [top, top, top - 1n, top, top],
-    [2n ** 63n, 2n ** 63n, 0n, 2n ** 63n, 2n ** 63n],
-    [2n ** 63n, 1n, 2n ** 63n + 1n, 1n, 2n ** 63n],
-  ];
-  for (const [current, operand, add, min, max] of cases) {
-    const before = current === null ? null : uint64(current);
-    const by = uint64(operand);
-    assertEquals(binary(before, "add", by), add);
-    assertEquals(binary(before, "min", by), min);
-    assertEquals(binary(before, "max", by), max);
-  }
-  for (const length of [0, 7, 9]) {
-    const wrong = new Uint8Array(length);
-    assertEquals(binary(wrong, "add", uint64(1n)), "VALUE_INVALID");
-    assertEquals(binary(uint64(1n), "max", wrong), "MALFORMED");
-  }
-  // The value may be a view into a larger buffer.
-  const view = new Uint8Array([9, 9, 9, ...uint64(41n), 9]).subarray(3, 11);
-  assertEquals(binary(view, "add", uint64(1n)), 42n);
+Deno.test("modify: a uint64le value may be a view into a larger buffer", () => {
+  const current = Uint8Array.of(9, 9, 9, ...uint64(41n), 9).subarray(3, 11);
+  const add = operation("add", uint64(1n), "uint64le");
+  assertEquals(modifiedValue(add, { current, valueBytesMax: 8 }), uint64(42n));
 });
 
 Deno.test("modify: error messages are short, Latin-1, and name key, value and limit", () => {

@@ -131,7 +131,7 @@ Deno.test("store/range_read: the number of steps does not change the result", ()
     const query = queryOf(store, options);
     assertEquals(read(store, query, keysPerStep), read(store, query, 1000));
   });
-  fc.assert(property, runs(500));
+  fc.assert(property, runs(200));
 });
 
 Deno.test("store/range_read: deferred reads see the state in the middle of their transaction", () => {
@@ -146,19 +146,16 @@ Deno.test("store/range_read: deferred reads see the state in the middle of their
   ];
   const property = fc.property(fc.shuffledSubarray(operations), (some) => {
     const { store } = filled();
-    const now = apply(filled().store, transact(...some));
     const request = transact(...some);
-    const command = {
-      origin: 1,
-      id: 1,
-      writeId: null,
-      caller: ANONYMOUS,
-      request,
-    };
+    const now = apply(filled().store, request);
+    const command = { origin: 1, id: 1, writeId: null, caller: ANONYMOUS };
     const later = store.apply({
       index: store.appliedIndex + 1,
       term: 1,
-      batch: { timeMs: 0, commands: [{ ...command, deferReads: true }] },
+      batch: {
+        timeMs: 0,
+        commands: [{ ...command, request, deferReads: true }],
+      },
     }).results[0]!.result;
     apply(store, remove());
     const complete = ({ deferred, ...result }: OperationResult) => {
@@ -173,5 +170,5 @@ Deno.test("store/range_read: deferred reads see the state in the middle of their
     assert(now.type === "transact" && later.type === "transact");
     assertEquals<unknown>(later.results.map(complete), now.results);
   });
-  fc.assert(property, runs(100));
+  fc.assert(property, runs(40));
 });

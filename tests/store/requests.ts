@@ -4,14 +4,30 @@
  * @module
  */
 
-import type { Applied, Store } from "../../store.ts";
-import { ANONYMOUS } from "../../store/caller.ts";
+import type { Applied, Result, Store } from "../../store.ts";
+import { ANONYMOUS, type Caller } from "../../store/caller.ts";
 import type {
+  KeyRange,
   ModifyOperation,
   Operation,
+  Permission,
+  PutOperation,
   Request,
+  TransactRequest,
+  UserChange,
   WriteId,
 } from "../../store/command.ts";
+
+export const ALL: KeyRange = { start: "", end: null };
+
+/** The options that list everything in a range. */
+export const LIST = {
+  revision: 0,
+  limit: 0,
+  keysOnly: false,
+  reverse: false,
+  bytesMax: Infinity,
+};
 
 /** The options of a read inside a transaction. */
 export const CURRENT = { revision: 0, serializable: false } as const;
@@ -20,7 +36,7 @@ export function bytes(text: string): Uint8Array {
   return Uint8Array.from(text, (character) => character.charCodeAt(0));
 }
 
-export function put(key: string, value = "v", lease = 0n): Request & Operation {
+export function put(key: string, value = "v", lease = 0n): PutOperation {
   return {
     type: "put",
     key,
@@ -30,12 +46,23 @@ export function put(key: string, value = "v", lease = 0n): Request & Operation {
   };
 }
 
+export function delRange(range: KeyRange, returnPrevious = false) {
+  return { type: "delete", range, returnPrevious } as const;
+}
+
 export function del(key: string): Request & Operation {
-  return {
-    type: "delete",
-    range: { start: key, end: key + "\0" },
-    returnPrevious: false,
-  };
+  return delRange({ start: key, end: key + "\0" });
+}
+
+export function get(key: string) {
+  return { type: "get", key, ...CURRENT } as const;
+}
+
+/** Lists all keys inside a transaction. */
+export function list(
+  { limit = 0, keysOnly = false, reverse = false } = {},
+): Operation {
+  return { type: "list", ...CURRENT, range: ALL, limit, keysOnly, reverse };
 }
 
 export function atomic(
@@ -54,19 +81,45 @@ export function atomic(
   };
 }
 
-export function transact(...then: Operation[]): Request {
+export function transact(...then: Operation[]): TransactRequest {
   return { type: "transact", compares: [], then, else: [] };
 }
 
-/** Applies the next log entry, with requests of an anonymous client. `timeMs` is both the log time and the time of day. */
+export function grant(lease: bigint, ttlMs: number): Request {
+  return { type: "grant", lease, ttlMs };
+}
+
+export function compact(revision: number): Request {
+  return { type: "compact", revision, raise: false };
+}
+
+export function changeUsers(change: UserChange): Request {
+  return { type: "changeUsers", change };
+}
+
+/** Creates the user ann with the role r, and enables authentication. */
+export function secure(permissions: readonly Permission[]): Request[] {
+  return [
+    changeUsers({ type: "addUser", user: "ann", password: "" }),
+    changeUsers({ type: "addRole", role: "r" }),
+    ...permissions.map((permission) =>
+      changeUsers({ type: "grantPermission", role: "r", permission })
+    ),
+    changeUsers({ type: "grantRole", user: "ann", role: "r" }),
+    changeUsers({ type: "enableAuth", secret: "secret", addRoot: true }),
+  ];
+}
+
+/** Applies the next log entry. `timeMs` is both the log time and the time of day. */
 export function applyEntry(
   store: Store,
   requests: readonly (Request | [WriteId, Request])[],
   timeMs = 0,
+  caller: Caller = ANONYMOUS,
 ): Applied {
   const commands = requests.map((one, id) => {
     const [writeId, request] = Array.isArray(one) ? one : [null, one];
-    return { origin: 1, id, caller: ANONYMOUS, writeId, request };
+    return { origin: 1, id, caller, writeId, request };
   });
   const index = store.appliedIndex + 1;
   return store.apply({
@@ -74,4 +127,14 @@ export function applyEntry(
     term: 1,
     batch: { timeMs, wallTimeMs: timeMs, commands },
   });
+}
+
+/** Applies a log entry with one request, and returns its result. */
+export function applyOne(store: Store, request: Request): Result {
+  return applyEntry(store, [request]).results[0]!.result;
+}
+
+/** Returns "ok" or the error code. */
+export function outcome(result: Result): string {
+  return result.type === "error" ? result.code : "ok";
 }

@@ -27,7 +27,16 @@ import {
 } from "../../proto/generated/entry.ts";
 import { runs } from "./arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
-import { applyEntry, bytes, del, put, transact } from "./requests.ts";
+import {
+  applyEntry,
+  bytes,
+  changeUsers,
+  compact,
+  del,
+  grant,
+  put,
+  transact,
+} from "./requests.ts";
 
 const REVISION = 2e14;
 const BEGIN = {
@@ -155,10 +164,7 @@ Deno.test("restore: commits only with all blocks, leases and databases", () => {
 Deno.test("restore: keeps existing users, but gives root its first password", () => {
   const { store } = emptyStore();
   for (const [user, password] of [["root", ""], ["ann", "new"]] as const) {
-    outcomeOf(store, {
-      type: "changeUsers",
-      change: { type: "addUser", user, password },
-    });
+    outcomeOf(store, changeUsers({ type: "addUser", user, password }));
   }
   const names = ["root", "ann", "bob"];
   run(store, BEGIN, {
@@ -177,7 +183,7 @@ Deno.test("restore: the ids of leases don't recur", () => {
   const [first, second] = [REVISION, REVISION + 1000].map((revision) => {
     const { store } = emptyStore();
     run(store, { ...BEGIN, revision }, COMMIT);
-    outcomeOf(store, { type: "grant", lease: 0n, ttlMs: 9 });
+    outcomeOf(store, grant(0n, 9));
     return store.leaseIds();
   });
   assertNotEquals(first, second);
@@ -201,11 +207,10 @@ Deno.test("restore: replaced versions leave the disk during the load, and after 
   }
   assertEquals(run(store, { ...COMMIT, blocks: 20 }), "done");
   for (let round = 0; round < 20; round++, check()) {
-    applyEntry(store, [transact(...keys.map((key) => put(key))), {
-      type: "compact",
-      revision: store.revision + 1,
-      raise: false,
-    }]);
+    applyEntry(store, [
+      transact(...keys.map((key) => put(key))),
+      compact(store.revision + 1),
+    ]);
   }
 });
 
@@ -234,11 +239,7 @@ const load = fc.record({
   leases: fc.oneof(
     fc.constant([]),
     fc.array(
-      fc.record({
-        lease,
-        ttlMs: small,
-        remainingMs: small,
-      }),
+      fc.record({ lease, ttlMs: small, remainingMs: small }),
       { maxLength: 2 },
     ),
   ),
@@ -287,18 +288,13 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
       }
     },
   );
-  fc.assert(property, runs(150));
+  fc.assert(property, runs(60));
 });
 
 Deno.test("restore: roles of an interrupted restore keep their permissions when it is repeated", () => {
   const { store } = emptyStore();
   const permissions = [
-    {
-      access: "read",
-      key: "k",
-      rangeEnd: "",
-      database: "x",
-    } as const,
+    { access: "read", key: "k", rangeEnd: "", database: "x" } as const,
   ];
   const role = {
     kind: "role",

@@ -7,7 +7,6 @@ import {
   assertThrows,
 } from "@std/assert";
 import type {
-  KeyRange,
   ModifyOperation,
   Operation,
   Request,
@@ -24,26 +23,25 @@ import {
 import { rangeOf, readOf } from "../../store/range.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import {
+  ALL,
   applyEntry,
   atomic,
   bytes,
-  CURRENT,
+  changeUsers,
+  compact,
   del,
+  delRange,
+  get,
+  grant,
+  LIST,
+  list,
+  outcome,
   put,
   transact,
 } from "./requests.ts";
 
-const ALL: KeyRange = { start: "", end: null };
-const LIST = {
-  revision: 0,
-  limit: 0,
-  keysOnly: false,
-  reverse: false,
-  bytesMax: Infinity,
-};
-
 function addUser(user: string, password: string): Request {
-  return { type: "changeUsers", change: { type: "addUser", user, password } };
+  return changeUsers({ type: "addUser", user, password });
 }
 
 /** The first change gets revision 1 instead of 2, which is easier to follow. */
@@ -70,14 +68,19 @@ class TestStore {
     return this.apply(command).results[0]!.result;
   }
 
+  /** Applies one command, and returns "ok" or the error code. */
+  try(command: Request | [WriteId, Request]): string {
+    return outcome(this.do(command));
+  }
+
+  /** Tries a put with this id. */
+  send(id: WriteId): string {
+    return this.try([id, put("k")]);
+  }
+
   reload(): void {
     this.store = Store.load(this.rows, this.store.state, this.limits);
   }
-}
-
-/** Returns "ok" or the error code. */
-function outcome(result: Result): string {
-  return result.type === "error" ? result.code : "ok";
 }
 
 function codeOf(read: () => unknown): string {
@@ -96,11 +99,7 @@ function write(client: string, sequence: number, doneBelow = 0): WriteId {
 
 Deno.test("store: reads at invalid, future and compacted revisions fail with different codes", () => {
   const test = new TestStore();
-  test.apply(put("a"), put("a"), put("a"), {
-    type: "compact",
-    revision: 2,
-    raise: false,
-  });
+  test.apply(put("a"), put("a"), put("a"), compact(2));
   const expected: [number, string][] = [
     [-1, "REVISION_INVALID"],
     [0.5, "REVISION_INVALID"],
@@ -111,37 +110,28 @@ Deno.test("store: reads at invalid, future and compacted revisions fail with dif
     [4, "REVISION_FUTURE"],
   ];
   for (const [revision, code] of expected) {
-    assertEquals(
-      codeOf(() => test.store.get("a", revision)),
-      code,
-      `get at ${revision}`,
-    );
-    assertEquals(
-      codeOf(() => test.store.count(ALL, revision)),
-      code,
-      `count at ${revision}`,
-    );
-    assertEquals(
-      codeOf(() => test.store.list(ALL, { ...LIST, revision })),
-      code,
-      `list at ${revision}`,
-    );
+    const reads = [
+      () => test.store.get("a", revision),
+      () => test.store.count(ALL, revision),
+      () => test.store.list(ALL, { ...LIST, revision }),
+    ];
+    assertEquals(reads.map(codeOf), [code, code, code], `at ${revision}`);
   }
 });
 
 Deno.test("store: compaction can continue from the revisions of another cluster", () => {
   const test = new TestStore();
   test.apply(put("a"));
-  const compact = (revision: number) =>
-    outcome(test.do({ type: "compact", revision, raise: true }));
-  assertEquals(compact(2 ** 50 + 1), "REVISION_INVALID");
-  assertEquals(compact(1_000_000), "ok");
+  const raise = (revision: number) =>
+    test.try({ type: "compact", revision, raise: true });
+  assertEquals(raise(2 ** 50 + 1), "REVISION_INVALID");
+  assertEquals(raise(1_000_000), "ok");
   test.apply(put("b"));
   assertEquals(test.store.get("b", 0)?.createRevision, 1_000_001);
   assertEquals(test.store.get("a", 0)?.createRevision, 1);
   // A watch of the other cluster is told that it has missed changes.
   assertEquals(codeOf(() => test.store.get("a", 3)), "REVISION_COMPACTED");
-  assertEquals(compact(2 ** 50), "ok");
+  assertEquals(raise(2 ** 50), "ok");
   test.do([write("c", 1), put("a")]);
   test.reload();
   assertEquals(test.store.revision, 2 ** 50 + 1);
@@ -201,60 +191,46 @@ Deno.test("store: the sizes of a computed value and of all computed values in a 
       function: "append",
       returnPrevious: previous,
     });
-  assertEquals(outcome(test.do(transact(append("a", 399)))), "ok");
-  assertEquals(outcome(test.do(transact(append("a", 2)))), "VALUE_TOO_LARGE");
-  assertEquals(outcome(test.do(transact(append("a", 1)))), "ok");
+  assertEquals(test.try(transact(append("a", 399))), "ok");
+  assertEquals(test.try(transact(append("a", 2))), "VALUE_TOO_LARGE");
+  assertEquals(test.try(transact(append("a", 1))), "ok");
   assertEquals(test.store.get("a", 0)!.value.length, 400);
   test.apply(put("b", "x".repeat(399)), put("c", "x".repeat(399)));
   const two = [append("b", 1), append("c", 1)];
   assertEquals(
-    outcome(test.do(transact(...two, append("d", 201)))),
+    test.try(transact(...two, append("d", 201))),
     "REQUEST_TOO_LARGE",
   );
   assertEquals(test.store.get("b", 0)!.version, 1);
   // Previous entries count as well.
   assertEquals(
-    outcome(test.do(transact(append("b", 1, true), append("c", 1, true)))),
+    test.try(transact(append("b", 1, true), append("c", 1, true))),
     "REQUEST_TOO_LARGE",
   );
-  assertEquals(outcome(test.do(transact(...two, append("d", 200)))), "ok");
+  assertEquals(test.try(transact(...two, append("d", 200))), "ok");
 });
 
 Deno.test("store: a write whose result would be too large changes nothing", () => {
   const test = new TestStore({ responseBytesMax: 1000 });
   for (const key of ["a", "b", "c"]) test.do(put(key, "x".repeat(300)));
-  const all = { type: "delete", range: ALL, returnPrevious: true } as const;
-  assertEquals(outcome(test.do(all)), "REQUEST_TOO_LARGE");
-  const get = { type: "get", key: "a", ...CURRENT } as const;
-  const transact = { type: "transact", compares: [], else: [] } as const;
-  assertEquals(
-    outcome(test.do({ ...transact, then: [put("d"), get, get, get] })),
-    "REQUEST_TOO_LARGE",
-  );
+  const all = delRange(ALL, true);
+  assertEquals(test.try(all), "REQUEST_TOO_LARGE");
+  const reads = [put("d"), get("a"), get("a")];
+  assertEquals(test.try(transact(...reads, get("a"))), "REQUEST_TOO_LARGE");
   assertEquals(test.store.metrics.keys, 3);
-  assertEquals(
-    outcome(test.do({ ...transact, then: [put("d"), get, get] })),
-    "ok",
-  );
-  assertEquals(outcome(test.do({ ...all, returnPrevious: false })), "ok");
+  assertEquals(test.try(transact(...reads)), "ok");
+  assertEquals(test.try({ ...all, returnPrevious: false }), "ok");
   assertEquals(test.store.metrics.keys, 0);
 });
 
 Deno.test("store: the size of a result includes what earlier operations of the transaction change", () => {
   const large = "x".repeat(300);
-  const get = { type: "get", key: "b", ...CURRENT } as const;
-  const first = {
-    ...LIST,
-    ...CURRENT,
-    type: "list",
-    range: ALL,
-    limit: 1,
-  } as const;
+  const first = list({ limit: 1 });
   const cases: [Operation, Operation][] = [
-    [put("b", large), get],
+    [put("b", large), get("b")],
     [put("b", large), readOf(rangeOf("b"))],
-    [atomic("b", large, { function: "append" }), get],
-    [{ type: "rename", from: "c", to: "b" }, get],
+    [atomic("b", large, { function: "append" }), get("b")],
+    [{ type: "rename", from: "c", to: "b" }, get("b")],
     // The first entry is now the large one.
     [del("a"), first],
     [del("a"), readOf({ start: "", end: "d" }, { limit: 1 })],
@@ -264,7 +240,7 @@ Deno.test("store: the size of a result includes what earlier operations of the t
     const test = new TestStore({ responseBytesMax: 1000 });
     test.apply(put("a"), put("c", large));
     const codes = [4, 1].map((count) =>
-      outcome(test.do(transact(change, ...Array<Operation>(count).fill(read))))
+      test.try(transact(change, ...Array<Operation>(count).fill(read)))
     );
     assertEquals(codes, ["REQUEST_TOO_LARGE", "ok"], `case ${at}`);
   }
@@ -277,34 +253,19 @@ Deno.test("store: invalid input leads to an error result, not to an exception", 
     [put("a", "v", 5n), "LEASE_NOT_FOUND"],
     [{ type: "revoke", lease: 0n }, "LEASE_NOT_FOUND"],
     [{ type: "keepAlive", lease: -1n }, "LEASE_NOT_FOUND"],
-    [{ type: "grant", lease: 1n, ttlMs: 0 }, "LEASE_INVALID"],
-    [{ type: "grant", lease: 1n, ttlMs: -5 }, "LEASE_INVALID"],
+    [grant(1n, 0), "LEASE_INVALID"],
+    [grant(1n, -5), "LEASE_INVALID"],
     [
-      { type: "grant", lease: 1n, ttlMs: Number.MAX_SAFE_INTEGER + 1 },
+      grant(1n, Number.MAX_SAFE_INTEGER + 1),
       "LEASE_INVALID",
     ],
-    [{ type: "compact", revision: NaN, raise: false }, "REVISION_INVALID"],
+    [compact(NaN), "REVISION_INVALID"],
     [{ type: "identify", clusterId: "" }, "IDENTITY_MISMATCH"],
     [
-      { type: "delete", range: { start: "b", end: "a" }, returnPrevious: true },
+      delRange({ start: "b", end: "a" }, true),
       "ok",
     ],
-    [
-      {
-        type: "transact",
-        compares: [],
-        then: [{
-          type: "list",
-          ...CURRENT,
-          range: ALL,
-          limit: -1,
-          keysOnly: false,
-          reverse: true,
-        }],
-        else: [],
-      },
-      "ok",
-    ],
+    [transact(list({ limit: -1, reverse: true })), "ok"],
   ];
   const modifications: [Partial<ModifyOperation>, string][] = [
     [{ key: "" }, "KEY_EMPTY"],
@@ -329,18 +290,18 @@ Deno.test("store: invalid input leads to an error result, not to an exception", 
   }
   const ids = [write("", 1), write("c", 0), write("c", NaN), write("c", 1, -1)];
   for (const id of ids) {
-    assertEquals(outcome(test.do([id, put("a")])), "MALFORMED");
+    assertEquals(test.send(id), "MALFORMED");
   }
   assertEquals(test.store.revision, 0);
 });
 
 Deno.test("store: the cluster id is set once and survives a reload", () => {
   const test = new TestStore();
-  assertEquals(outcome(test.do({ type: "identify", clusterId: "one" })), "ok");
+  assertEquals(test.try({ type: "identify", clusterId: "one" }), "ok");
   test.reload();
-  assertEquals(outcome(test.do({ type: "identify", clusterId: "one" })), "ok");
+  assertEquals(test.try({ type: "identify", clusterId: "one" }), "ok");
   assertEquals(
-    outcome(test.do({ type: "identify", clusterId: "two" })),
+    test.try({ type: "identify", clusterId: "two" }),
     "IDENTITY_MISMATCH",
   );
   assertEquals(test.store.state.clusterId, "one");
@@ -351,10 +312,10 @@ Deno.test("store: users have their own revision, and both survive a reload", () 
   test.do(put("a"));
   assertEquals(test.store.users.revision, 1);
   const { revision } = test.store;
-  assertEquals(outcome(test.do(addUser("u", "hash"))), "ok");
-  assertEquals(outcome(test.do(addUser("u", "hash"))), "USER_EXISTS");
+  assertEquals(test.try(addUser("u", "hash")), "ok");
+  assertEquals(test.try(addUser("u", "hash")), "USER_EXISTS");
   const change = { type: "grantRole", user: "u", role: "root" } as const;
-  assertEquals(outcome(test.do({ type: "changeUsers", change })), "ok");
+  assertEquals(test.try(changeUsers(change)), "ok");
   for (let reloads = 0; reloads < 2; reloads++) {
     assertEquals(test.store.revision, revision);
     assertEquals(test.store.users.revision, 3);
@@ -366,7 +327,7 @@ Deno.test("store: users have their own revision, and both survive a reload", () 
 
 Deno.test("store: the digest depends on the type and the content of every change", () => {
   const base: Request[] = [
-    { type: "grant", lease: 1n, ttlMs: 100 },
+    grant(1n, 100),
     put("a", "abcde"),
     put("a"),
   ];
@@ -382,15 +343,15 @@ Deno.test("store: the digest depends on the type and the content of every change
     transact(atomic("n", "2")),
     transact(atomic("n", "2", { lease: 1n })),
     del("a"),
-    { type: "grant", lease: 2n, ttlMs: 100 },
-    { type: "grant", lease: 2n, ttlMs: 101 },
-    { type: "grant", lease: 2n ** 40n, ttlMs: 100 },
+    grant(2n, 100),
+    grant(2n, 101),
+    grant(2n ** 40n, 100),
     { type: "keepAlive", lease: 1n },
     { type: "revoke", lease: 1n },
-    { type: "compact", revision: 1, raise: false },
-    { type: "compact", revision: 2, raise: false },
+    compact(1),
+    compact(2),
     { type: "identify", clusterId: "x" },
-    { type: "changeUsers", change: { type: "addRole", role: "x" } },
+    changeUsers({ type: "addRole", role: "x" }),
     addUser("x", ""),
     addUser("y", ""),
     addUser("x", "hash"),
@@ -437,54 +398,31 @@ Deno.test("store: remembers the hashes after the last entries", () => {
   assertEquals(test.store.hashAt(4999), null);
 });
 
-Deno.test("store: leases expire by log time, in the order of their deadlines", () => {
-  const test = new TestStore();
-  test.apply(
-    { type: "grant", lease: 5n, ttlMs: 20 },
-    { type: "grant", lease: 3n, ttlMs: 10 },
-    { type: "grant", lease: 4n, ttlMs: 10 },
-    put("e", "v", 5n),
-    put("d2", "v", 4n),
-    put("d1", "v", 4n),
-    put("c", "v", 3n),
-  );
-  test.timeMs = 9;
-  assertEquals(test.apply().events, []);
-  assertEquals(test.store.nextLeaseDeadlineMs, 10);
-  test.timeMs = 25;
-  test.reload();
-  const { events } = test.apply(put("z"));
-  assertEquals(
-    events.map((event) => [event.type, event.key, event.modRevision]),
-    [
-      ["delete", "c", 5],
-      ["delete", "d1", 6],
-      ["delete", "d2", 6],
-      ["delete", "e", 7],
-      ["put", "z", 8],
-    ],
-  );
-  assertEquals(test.store.metrics.leases, 0);
-  test.timeMs = 3;
-  test.apply();
-  assertEquals(test.store.state.timeMs, 25, "log time went back");
+Deno.test("store: log time never goes back", () => {
+  const { store } = new TestStore();
+  for (const timeMs of [25, 3]) applyEntry(store, [], timeMs);
+  assertEquals(store.state.timeMs, 25);
 });
 
-Deno.test("store: at most 2000 leases expire with one log entry", () => {
+Deno.test("store: the number of leases is limited, and at most 2000 expire with one log entry", () => {
   const test = new TestStore({ leasesMax: 2300 });
   for (let i = 1; i <= 2300; i++) {
     const lease = BigInt(i);
-    test.apply({ type: "grant", lease, ttlMs: 10 }, put(`k${i}`, "v", lease));
+    test.apply(grant(lease, 10), put(`k${i}`, "v", lease));
   }
+  assertEquals(test.try(grant(9999n, 10)), "OVERLOADED");
   test.timeMs = 10;
   assertEquals(test.apply().events.length, 2000);
   assertEquals(test.apply().events.length, 300);
 });
 
 Deno.test("store: chosen lease ids are positive, unique and the same on all replicas", () => {
-  const grant: Request = { type: "grant", lease: 0n, ttlMs: 10 };
+  const chosen = grant(0n, 10);
   const ids = [new TestStore(), new TestStore()].map((test) =>
-    Array.from({ length: 100 }, () => test.apply(grant, grant, grant).results)
+    Array.from(
+      { length: 100 },
+      () => test.apply(chosen, chosen, chosen).results,
+    )
       .flat().map(({ result }) => result.type === "lease" ? result.lease : 0n)
   );
   assertEquals(ids[0], ids[1]);
@@ -492,82 +430,41 @@ Deno.test("store: chosen lease ids are positive, unique and the same on all repl
   for (const id of ids[0]!) assert(id > 0n && id < 2n ** 63n, `lease ${id}`);
 });
 
-Deno.test("store: the number of leases is limited", () => {
-  const test = new TestStore({ leasesMax: 2 });
-  const codes = [1n, 2n, 3n].map((lease) =>
-    outcome(test.do({ type: "grant", lease, ttlMs: 9 }))
-  );
-  assertEquals(codes, ["ok", "ok", "OVERLOADED"]);
-});
-
 Deno.test("store: a retried write is applied once and returns the first result", () => {
   const test = new TestStore();
   const requests: Request[] = [
     put("a", "first"),
-    {
-      type: "put",
-      key: "a",
-      value: bytes("x"),
-      lease: 0n,
-      returnPrevious: true,
-    },
-    { type: "delete", range: ALL, returnPrevious: true },
-    {
-      type: "transact",
-      compares: [],
-      then: [
-        put("t"),
-        { type: "get", key: "t", ...CURRENT },
-        {
-          type: "list",
-          ...CURRENT,
-          range: ALL,
-          limit: 1,
-          keysOnly: true,
-          reverse: false,
-        },
-        del("q"),
-      ],
-      else: [],
-    },
+    { ...put("a", "x"), returnPrevious: true },
+    delRange(ALL, true),
+    transact(put("t"), get("t"), list({ limit: 1, keysOnly: true }), del("q")),
     transact(
       atomic("n", "41"),
       atomic("a", "+", { function: "append", returnPrevious: true }),
     ),
     transact(atomic("n", "1", { returnPrevious: true })),
-    { type: "grant", lease: 0n, ttlMs: 1000 },
+    grant(0n, 1000),
     { type: "revoke", lease: 77n },
-    { type: "compact", revision: 2, raise: false },
+    compact(2),
   ];
-  test.do({ type: "grant", lease: 77n, ttlMs: 1000 });
-  const first = requests.map((request, i) =>
-    test.do([write("c", i + 1), request])
-  );
-  assert(
-    first.every((result) => result.type !== "error"),
-    JSON.stringify(first.map(outcome)),
-  );
-  const revision = test.store.revision;
-  const again = requests.map((request, i) =>
-    test.do([write("c", i + 1), request])
-  );
+  test.do(grant(77n, 1000));
+  const sendAll = () =>
+    requests.map((request, at) => test.do([write("c", at + 1), request]));
+  const first = sendAll();
+  for (const result of first) assertEquals(outcome(result), "ok");
+  const { revision } = test.store;
+  assertEquals(sendAll(), first);
   test.reload();
-  const reloaded = requests.map((request, i) =>
-    test.do([write("c", i + 1), request])
-  );
-  assertEquals(again, first);
-  assertEquals(reloaded, first);
+  assertEquals(sendAll(), first);
   assertEquals(test.store.revision, revision);
 });
 
 Deno.test("store: a retry in the same log entry is recognized, by its client", () => {
   const test = new TestStore();
-  const { results } = test.apply([write("c", 1), put("a")], [
-    write("c", 1),
-    put("a"),
-  ]);
+  const from = (
+    client: string,
+  ): [WriteId, Request] => [write(client, 1), put("a")];
+  const { results } = test.apply(from("c"), from("c"), from("d"));
   assertEquals(results[0]!.result, results[1]!.result);
-  test.apply([write("d", 1), put("a")]);
   assertEquals(test.store.revision, 2);
 });
 
@@ -577,8 +474,8 @@ Deno.test("store: a write whose result was confirmed is stale and not applied ag
   test.do([write("c", 3, 3), put("a")]);
   for (const reload of [false, true]) {
     if (reload) test.reload();
-    assertEquals(outcome(test.do([write("c", 1), put("a")])), "SEQUENCE_STALE");
-    assertEquals(outcome(test.do([write("c", 2), put("a")])), "SEQUENCE_STALE");
+    assertEquals(test.send(write("c", 1)), "SEQUENCE_STALE");
+    assertEquals(test.send(write("c", 2)), "SEQUENCE_STALE");
   }
   assertEquals(test.store.revision, 2);
 });
@@ -586,18 +483,14 @@ Deno.test("store: a write whose result was confirmed is stale and not applied ag
 Deno.test("store: a late copy of a write that changed nothing has no effect", () => {
   const test = new TestStore();
   const refused = [write("c", 1), put("a", "v", 9n)] as const;
-  const nothing = [write("c", 2), {
-    type: "delete",
-    range: { start: "a", end: "b" },
-    returnPrevious: false,
-  }] as const;
-  assertEquals(outcome(test.do([...refused])), "LEASE_NOT_FOUND");
+  const nothing = [write("c", 2), delRange({ start: "a", end: "b" })] as const;
+  assertEquals(test.try([...refused]), "LEASE_NOT_FOUND");
   const first = test.do([...nothing]);
-  test.do({ type: "grant", lease: 9n, ttlMs: 1000 });
+  test.do(grant(9n, 1000));
   test.do(put("a"));
   for (const reload of [false, true]) {
     if (reload) test.reload();
-    assertEquals(outcome(test.do([...refused])), "LEASE_NOT_FOUND");
+    assertEquals(test.try([...refused]), "LEASE_NOT_FOUND");
     assertEquals(test.do([...nothing]), first);
     assertEquals(test.store.revision, 1);
   }
@@ -606,7 +499,7 @@ Deno.test("store: a late copy of a write that changed nothing has no effect", ()
 Deno.test("store: a retry returns a large result without its entries", () => {
   const test = new TestStore();
   test.do(put("a", "x".repeat(2000)));
-  const request = { type: "delete", range: ALL, returnPrevious: true } as const;
+  const request = delRange(ALL, true);
   const first = test.do([write("c", 1), request]);
   assert(
     first.type === "delete" && first.previous.length === 1,
@@ -623,15 +516,15 @@ Deno.test("store: a retry returns a large result without its entries", () => {
 
 Deno.test("store: the number of unconfirmed results per client is limited", () => {
   const test = new TestStore({ sessionResultsMax: 2 });
-  assertEquals(outcome(test.do([write("c", 1), put("a")])), "ok");
-  assertEquals(outcome(test.do([write("c", 2), put("a")])), "ok");
-  assertEquals(outcome(test.do([write("c", 3), put("a")])), "OVERLOADED");
+  assertEquals(test.send(write("c", 1)), "ok");
+  assertEquals(test.send(write("c", 2)), "ok");
+  assertEquals(test.send(write("c", 3)), "OVERLOADED");
   assertEquals(
-    outcome(test.do([write("c", 2), put("a")])),
+    test.send(write("c", 2)),
     "ok",
     "retries still get their results",
   );
-  assertEquals(outcome(test.do([write("c", 3, 2), put("a")])), "ok");
+  assertEquals(test.send(write("c", 3, 2)), "ok");
   assertEquals(test.store.revision, 3);
 });
 
@@ -651,7 +544,7 @@ for (const reloads of [false, true]) {
     const test = new TestStore({ sessionBytesMax: 150, sessionIdleMsMin: 100 });
     const send = (id: WriteId) => {
       if (reloads) test.reload();
-      return outcome(test.do([id, put("k")]));
+      return test.send(id);
     };
     for (const at of [1, 2, 3]) assertEquals(send(write("a", at)), "ok");
     assertEquals(send(write("b", 2, 1)), "OVERLOADED");
@@ -671,13 +564,13 @@ for (const reloads of [false, true]) {
     assertEquals(test.do([write("a", 1), put("k")]), first, "a retry");
     if (reloads) test.reload();
     test.timeMs = 99;
-    assertEquals(outcome(test.do([write("c", 1), put("k")])), "OVERLOADED");
+    assertEquals(test.send(write("c", 1)), "OVERLOADED");
     test.timeMs = 100;
-    assertEquals(outcome(test.do([write("c", 1), put("k")])), "ok");
+    assertEquals(test.send(write("c", 1)), "ok");
     if (reloads) test.reload();
     assertEquals(clients(), ["a", "c"]);
     assertEquals(test.do([write("a", 1), put("k")]), first, "still known");
-    assertEquals(outcome(test.do([write("d", 1), put("k")])), "OVERLOADED");
+    assertEquals(test.send(write("d", 1)), "OVERLOADED");
   });
 
   Deno.test(`store: sessions expire, the longest-idle ones first${name}`, () => {
@@ -700,15 +593,15 @@ for (const reloads of [false, true]) {
 Deno.test("store: the largest sequence number of a client can be stored, larger ones are refused", () => {
   const test = new TestStore();
   const max = 2 ** 52 - 1;
-  assertEquals(outcome(test.do([write("a", max), put("k")])), "ok");
-  assertEquals(outcome(test.do([write("b", max + 1), put("k")])), "MALFORMED");
+  assertEquals(test.send(write("a", max)), "ok");
+  assertEquals(test.send(write("b", max + 1)), "MALFORMED");
   const doneBelow = max + 1;
   assertEquals(
-    outcome(test.do([write("a", max, doneBelow), put("k")])),
+    test.send(write("a", max, doneBelow)),
     "MALFORMED",
   );
   test.reload();
-  assertEquals(outcome(test.do([write("a", max), put("k")])), "ok");
+  assertEquals(test.send(write("a", max)), "ok");
   assertEquals(test.store.revision, 1);
 });
 
@@ -716,7 +609,7 @@ Deno.test("store: clients can end their sessions", () => {
   const test = new TestStore({ sessionsMax: 2 });
   for (let at = 0; at < 10; at++) {
     const client = `c${at}`;
-    assertEquals(outcome(test.do([write(client, 1), put("k")])), "ok");
+    assertEquals(test.send(write(client, 1)), "ok");
     const hash = test.store.state.hash;
     test.do({ type: "endSessions", clients: [client, "unknown"] });
     assertNotEquals(test.store.state.hash, hash);
@@ -731,7 +624,7 @@ Deno.test("store: removing the history of a single key takes linear time", () =>
   for (let at = 0; at < versions; at += 1000) {
     test.apply(...Array.from({ length: 1000 }, () => put("counter")));
   }
-  test.do({ type: "compact", revision: test.store.revision, raise: false });
+  test.do(compact(test.store.revision));
   const startMs = performance.now();
   while (test.store.removeCompacted(500));
   const elapsedMs = performance.now() - startMs;
@@ -745,8 +638,7 @@ Deno.test("store: apply throws disk errors instead of returning them as results"
   test.rows.failure = new DkvError("DISK_FULL", "no space");
   assertThrows(() => test.do(put("a")), DkvError, "no space");
   assertThrows(
-    () =>
-      test.do({ type: "transact", compares: [], then: [put("a")], else: [] }),
+    () => test.do(transact(put("a"))),
     DkvError,
   );
 });

@@ -92,27 +92,11 @@ Deno.test("users: each change increases the revision by one, errors don't", () =
     [{ type: "grantRole", user: "u", role: "r" }, "ok", 7],
     [{ type: "grantRole", user: "u", role: "r" }, "ok", 7],
     [{ type: "grantRole", user: "a", role: "r" }, "ok", 8],
-    [
-      grant("x", p),
-      "ROLE_NOT_FOUND",
-      8,
-    ],
+    [grant("x", p), "ROLE_NOT_FOUND", 8],
     [grant("r", p), "ok", 9],
-    [
-      revoke("r", permission("k")),
-      "PERMISSION_NOT_GRANTED",
-      9,
-    ],
-    [
-      revoke("x", p),
-      "ROLE_NOT_FOUND",
-      9,
-    ],
-    [
-      { type: "revokeRole", user: "a", role: "root" },
-      "ROLE_NOT_GRANTED",
-      9,
-    ],
+    [revoke("r", permission("k")), "PERMISSION_NOT_GRANTED", 9],
+    [revoke("x", p), "ROLE_NOT_FOUND", 9],
+    [{ type: "revokeRole", user: "a", role: "root" }, "ROLE_NOT_GRANTED", 9],
     [{ type: "revokeRole", user: "x", role: "r" }, "USER_NOT_FOUND", 9],
   ];
   for (const [change, expected, revision] of steps) {

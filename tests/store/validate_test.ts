@@ -11,7 +11,7 @@ import {
   type TransactRequest,
 } from "../../store/command.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
-import { atomic, bytes, CURRENT } from "./requests.ts";
+import { atomic, get, put, transact } from "./requests.ts";
 
 const OPTIONS = { transactionOperationsMax: 128 };
 
@@ -19,12 +19,9 @@ const OPTIONS = { transactionOperationsMax: 128 };
 function nested(count: number, depth: number): TransactRequest {
   const then = Array.from(
     { length: count },
-    (_, i): Operation =>
-      depth === 0
-        ? { type: "get", key: `${i}`, ...CURRENT }
-        : nested(count, depth - 1),
+    (_, i): Operation => depth === 0 ? get(`${i}`) : nested(count, depth - 1),
   );
-  return { type: "transact", compares: [], then, else: [] };
+  return transact(...then);
 }
 
 function refusal(request: Request): string {
@@ -37,9 +34,14 @@ function refusal(request: Request): string {
 
 Deno.test("validate: nested transactions have a limit in total", () => {
   checkRequest(nested(15, 2), OPTIONS);
-  const text = refusal(nested(30, 2));
-  assertStringIncludes(text, "TOO_MANY_OPERATIONS");
-  assertStringIncludes(text, `27930, at most ${LIMITS.nestedOperationsMax}`);
+  const thirty = (one: TransactRequest) =>
+    transact(...Array<TransactRequest>(30).fill(one));
+  // Empty transactions count, too.
+  for (const request of [nested(30, 2), thirty(thirty(thirty(transact())))]) {
+    const text = refusal(request);
+    assertStringIncludes(text, "TOO_MANY_OPERATIONS");
+    assertStringIncludes(text, `27930, at most ${LIMITS.nestedOperationsMax}`);
+  }
 });
 
 Deno.test("validate: the deepest valid transaction fits into a log entry", () => {
@@ -57,19 +59,11 @@ Deno.test("validate: the deepest valid transaction fits into a log entry", () =>
 });
 
 Deno.test("validate: options that a transaction would ignore are refused", () => {
-  const get = { type: "get", key: "a", ...CURRENT } as const;
   const writeId = { client: "c", sequence: 1, doneBelow: 0 };
   const invalid: Operation[] = [
-    { ...get, revision: 1 },
-    { ...get, serializable: true },
-    {
-      type: "put",
-      key: "a",
-      value: bytes(""),
-      lease: 0n,
-      returnPrevious: false,
-      writeId,
-    },
+    { ...get("a"), revision: 1 },
+    { ...get("a"), serializable: true },
+    { ...put("a"), writeId },
     { type: "delete", returnPrevious: false },
     { ...nested(1, 0), writeId },
     { ...nested(1, 0), compares: [{ key: "a", relation: "equal" }] },
@@ -87,14 +81,4 @@ Deno.test("validate: a check of Deno KV needs a key", () => {
   const checks = [{ key: "", versionstamp: "" }];
   const write = { database: "db", checks, mutations: [] };
   assertStringIncludes(refusal({ type: "atomicWrite", ...write }), "KEY_EMPTY");
-});
-
-Deno.test("validate: empty nested transactions count, too", () => {
-  const empty = { type: "transact", compares: [], then: [], else: [] } as const;
-  const thirty = (one: TransactRequest) => ({
-    ...empty,
-    then: Array<TransactRequest>(30).fill(one),
-  });
-  const text = refusal(thirty(thirty(thirty(empty))));
-  assertStringIncludes(text, `27930, at most ${LIMITS.nestedOperationsMax}`);
 });

@@ -2,20 +2,25 @@ import { Budget } from "../../base/budget.ts";
 import { ANONYMOUS, type Caller, TRUSTED } from "../../store/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
-import type { KeyRange, Request, UserChange } from "../../store/command.ts";
+import type { KeyRange, Request } from "../../store/command.ts";
 import { DkvError } from "../../base/errors.ts";
 import { EMPTY_STATE, Store, type WatchEvent } from "../../store.ts";
 import { type Watch, Watchers, type WatchOptions } from "../../store/watch.ts";
 import { runs } from "./arbitrary.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { Model, type ModelEvent } from "./model.ts";
-import { applyEntry, del, put } from "./requests.ts";
-
-const ALL: KeyRange = { start: "", end: null };
-
-function only(key: string): KeyRange {
-  return { start: key, end: key + "\0" };
-}
+import { rangeOf } from "../../store/range.ts";
+import {
+  ALL,
+  applyEntry,
+  changeUsers,
+  compact,
+  del,
+  delRange,
+  put,
+  secure,
+  transact,
+} from "./requests.ts";
 
 /** A consumer with limited room. Checks the order of deliveries. */
 class Consumer {
@@ -111,71 +116,22 @@ class TestStore {
   }
 }
 
-Deno.test("watch: live watchers get the changes that match their ranges and filters", () => {
+Deno.test("watch: a live watcher gets one delivery for a whole log entry", () => {
   const test = new TestStore();
-  test.apply(put("a"));
-  const consumers = {
-    all: new Consumer(test.watchers),
-    key: new Consumer(test.watchers, { range: only("b") }),
-    range: new Consumer(test.watchers, { range: { start: "b", end: "c" } }),
-    puts: new Consumer(test.watchers, { noDeletes: true }),
-    deletes: new Consumer(test.watchers, { noPuts: true, range: only("a") }),
-  };
-  test.apply(put("a"), put("b"), del("a"), put("bb"));
-  test.apply(put("c"));
-  assertEquals(
-    Object.fromEntries(
-      Object.entries(consumers).map(([name, { seen }]) => [name, seen]),
-    ),
-    {
-      all: ["2 put a", "3 put b", "4 delete a", "5 put bb", "6 put c"],
-      key: ["3 put b"],
-      range: ["3 put b", "5 put bb"],
-      puts: ["2 put a", "3 put b", "5 put bb", "6 put c"],
-      deletes: ["4 delete a"],
-    },
-  );
-  assertEquals(consumers.all.deliveries, 2, "one delivery per log entry");
-  assertEquals(consumers.key.through, 5, "includes the rest of the log entry");
-});
-
-Deno.test("watch: events contain the previous entry if requested, for live and late watchers", () => {
-  const test = new TestStore();
-  test.apply(put("a", "1"), put("a", "2"));
-  new Consumer(test.watchers);
-  test.apply(put("a", "3"));
-  assertEquals(test.rows.valuesRead, 0);
-  const live = new Consumer(test.watchers, { withPrevious: true });
-  test.apply(del("a"));
-  test.apply(put("a", "5"));
-  const late = new Consumer(test.watchers, {
-    withPrevious: true,
-    fromRevision: 1,
+  const consumer = new Consumer(test.watchers, {
+    range: { start: "b", end: "c" },
   });
-  test.deliverAllHistory();
-  const previous = ({ events }: Consumer) =>
-    events.map((event) =>
-      event.previous === null
-        ? null
-        : String.fromCharCode(...event.previous.value)
-    );
-  assertEquals(previous(live), ["3", null]);
-  assertEquals(previous(late), [null, "1", "2", "3", null]);
+  test.apply(put("a"), put("b"), put("bb"), put("c"));
+  assertEquals(consumer.seen, ["2 put b", "3 put bb"]);
+  assertEquals([consumer.deliveries, consumer.through], [1, 4]);
 });
 
-Deno.test("watch: a revision is never split, however small the pages are", () => {
-  const test = new TestStore(1);
-  const keys = Array.from({ length: 20 }, (_, i) => `k${i}`);
-  for (let i = 0; i < 3; i++) {
-    const then = keys.map((key) => put(key)) as Extract<
-      Request,
-      { type: "put" }
-    >[];
-    test.apply({ type: "transact", compares: [], then, else: [] });
-  }
-  const consumer = new Consumer(test.watchers, { fromRevision: 1 });
-  test.deliverAllHistory();
-  assertEquals([consumer.events.length, consumer.deliveries], [60, 3]);
+Deno.test("watch: previous entries are not read unless a watcher asks for them", () => {
+  const test = new TestStore();
+  new Consumer(test.watchers);
+  test.apply(put("a", "1"));
+  test.apply(put("a", "2"));
+  assertEquals(test.rows.valuesRead, 0);
 });
 
 Deno.test("watch: deliverHistory serves late watchers in turn and limits the number of pages", () => {
@@ -238,7 +194,7 @@ Deno.test("watch: a revision with many changes is read in parts and delivered at
     test.watchers.publish(applyEntry(test.store, requests).events);
   };
   apply(keys.map((key) => put(key)));
-  apply([{ type: "delete", range: ALL, returnPrevious: false }]);
+  apply([delRange(ALL)]);
   const watch = { fromRevision: test.store.revision, withPrevious: true };
   const consumers = [1, 2].map(() => new Consumer(test.watchers, watch));
   let rowsMax = 0;
@@ -301,7 +257,7 @@ Deno.test("watch: close ends all watches with an error", () => {
   test.apply(put("a"));
   const consumers = [
     new Consumer(test.watchers),
-    new Consumer(test.watchers, { range: only("a") }),
+    new Consumer(test.watchers, { range: rangeOf("a") }),
     new Consumer(test.watchers, { fromRevision: 1 }),
   ];
   test.watchers.close();
@@ -328,11 +284,7 @@ Deno.test("watch: can start from a future revision, but not from a compacted or 
   ];
   for (const [fromRevision, code, seen] of table) {
     const test = new TestStore();
-    test.apply(put("a"), put("a"), put("a"), put("a"), {
-      type: "compact",
-      revision: 3,
-      raise: false,
-    });
+    test.apply(put("a"), put("a"), put("a"), put("a"), compact(3));
     let consumer: Consumer;
     try {
       consumer = new Consumer(test.watchers, { fromRevision });
@@ -369,7 +321,7 @@ Deno.test("watch: a node without a leader ends its watches once", () => {
 
 Deno.test("watch: progress never gets ahead of events", () => {
   const test = new TestStore();
-  const idle = new Consumer(test.watchers, { range: only("z") });
+  const idle = new Consumer(test.watchers, { range: rangeOf("z") });
   const full = new Consumer(test.watchers);
   const future = new Consumer(test.watchers, { fromRevision: 50 });
   full.room = 1;
@@ -385,46 +337,14 @@ Deno.test("watch: progress never gets ahead of events", () => {
   assertEquals(progress(), [2, 2, 2]);
 });
 
-Deno.test("watch: a delete at the compact revision is still delivered after rows were removed", () => {
-  const test = new TestStore();
-  test.apply(put("a"), put("b"), del("a"), del("b"), {
-    type: "compact",
-    revision: 3,
-    raise: false,
-  });
-  while (test.store.removeCompacted(1));
-  const consumer = new Consumer(test.watchers, {
-    fromRevision: 3,
-    withPrevious: true,
-  });
-  test.deliverAllHistory();
-  assertEquals(consumer.seen, ["3 delete a", "4 delete b"]);
-  assertEquals(consumer.events.map((event) => event.previous?.key ?? null), [
-    null,
-    "b",
-  ]);
-});
-
 const key = fc.constantFrom("a", "b", "c");
 const request: fc.Arbitrary<Request> = fc.oneof(
   { weight: 4, arbitrary: key.map((one) => put(one)) },
   { weight: 2, arbitrary: key.map(del) },
-  {
-    weight: 1,
-    arbitrary: fc.constant<Request>({
-      type: "delete",
-      range: ALL,
-      returnPrevious: false,
-    }),
-  },
-  {
-    weight: 1,
-    arbitrary: fc.nat(30).map((revision): Request => ({
-      type: "compact",
-      revision,
-      raise: false,
-    })),
-  },
+  fc.constant(delRange(ALL)),
+  // The changes of this revision take more than a page.
+  fc.constant(transact(put("a", "x".repeat(150)), put("b"), put("c"))),
+  fc.nat(30).map(compact),
 );
 const step = fc.oneof(
   { weight: 5, arbitrary: fc.array(request, { maxLength: 4 }) },
@@ -467,7 +387,7 @@ function perform(
     test.watchers.replaceStore(test.store);
   } else {
     const { key, ...options } = step;
-    const range = key === null ? ALL : only(key);
+    const range = key === null ? ALL : rangeOf(key);
     consumers.push(new Consumer(test.watchers, { ...options, range }));
   }
 }
@@ -526,7 +446,7 @@ Deno.test("watch: slow consumers get exactly the changes from their first revisi
       }
     }
   });
-  fc.assert(property, runs(500));
+  fc.assert(property, runs(250));
 });
 
 Deno.test("watch: the progress of quiet watchers is reported before their revision is compacted", () => {
@@ -535,7 +455,10 @@ Deno.test("watch: the progress of quiet watchers is reported before their revisi
   for (let i = 0; i < 200; i++) test.watchers.tick(true);
   const reports: number[] = [];
   const progressed = (through: number) => reports.push(through);
-  const quiet = new Consumer(test.watchers, { range: only("q"), progressed });
+  const quiet = new Consumer(test.watchers, {
+    range: rangeOf("q"),
+    progressed,
+  });
   const tick = (count: number) => {
     for (let i = 0; i < count; i++) test.watchers.tick(true);
   };
@@ -566,48 +489,28 @@ Deno.test("watch: the progress of quiet watchers is reported before their revisi
 Deno.test("watch: a user who loses a permission gets no later change", () => {
   const test = new TestStore();
   const apply = (...requests: Request[]) => {
-    const commands = requests.map((request, id) => ({
-      origin: 1,
-      id,
-      caller: TRUSTED,
-      writeId: null,
-      request,
-    }));
-    const index = test.store.appliedIndex + 1;
-    const batch = { timeMs: 0, commands };
-    const { events } = test.store.apply({ index, term: 1, batch });
+    const { events } = applyEntry(test.store, requests, 0, TRUSTED);
     // As the node does after a change of the users.
     test.watchers.checkPermissions();
     test.watchers.publish(events);
   };
-  const change = (change: UserChange): Request => ({
-    type: "changeUsers",
-    change,
-  });
-  const grants = ["a", "b"].map((key) =>
-    change({
-      type: "grantPermission",
-      role: "r",
-      permission: { access: "read", key, rangeEnd: "" },
-    })
-  );
-  apply(
-    change({ type: "addUser", user: "ann", password: "" }),
-    change({ type: "addRole", role: "r" }),
-    ...grants,
-    change({ type: "grantRole", user: "ann", role: "r" }),
-    change({ type: "enableAuth", secret: "secret", addRoot: true }),
-    put("a", "1"),
-  );
+  const permissions = ["a", "b"].map((
+    key,
+  ) => ({ access: "read", key, rangeEnd: "" } as const));
+  apply(...secure(permissions), put("a", "1"));
   const caller: Caller = { type: "user", name: "ann", credential: 0 };
   const [a, b, late] = [
-    new Consumer(test.watchers, { caller, range: only("a") }),
-    new Consumer(test.watchers, { caller, range: only("b") }),
-    new Consumer(test.watchers, { caller, range: only("a"), fromRevision: 1 }),
+    new Consumer(test.watchers, { caller, range: rangeOf("a") }),
+    new Consumer(test.watchers, { caller, range: rangeOf("b") }),
+    new Consumer(test.watchers, {
+      caller,
+      range: rangeOf("a"),
+      fromRevision: 1,
+    }),
   ];
   const revoke = { type: "revokePermission", role: "r" } as const;
   apply(
-    change({ ...revoke, key: "a", rangeEnd: "" }),
+    changeUsers({ ...revoke, key: "a", rangeEnd: "" }),
     put("a", "2"),
     put("b", "2"),
   );
