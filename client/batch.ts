@@ -152,23 +152,16 @@ export function deleteMany(
   { returnPrevious = false, ...call }: DeleteOptions,
 ): Promise<DeleteResult> {
   return allDeleted(
-    groupsOf(requests, keys).flatMap(partsOf).map(async (part) => {
-      const then = part.map((
-        key,
-      ) => ({ type: "delete", key, returnPrevious } as const));
+    groupsOf(requests, keys).flatMap(partsOf).map(async (keys) => {
+      const type = "delete" as const;
+      const then = keys.map((key) => ({ type, key, returnPrevious }));
       const { revision, results } = await requests.transact({ then }, call);
       // After a retry, the store may have dropped the results. It still has the state before the delete.
       if (results.length === 0) {
-        return await deletedAt(requests, {
-          keys: part,
-          revision,
-          returnPrevious,
-        });
+        return await deletedAt(requests, { keys, revision, returnPrevious });
       }
-      return {
-        ...sumOf(results.filter((one) => one.type === "delete")),
-        revision,
-      };
+      const deletes = results.filter((one) => one.type === type);
+      return { ...sumOf(deletes), revision };
     }),
   );
 }
@@ -210,10 +203,9 @@ function groupsOf(requests: Requests, keys: readonly Key[]): Key[][] {
 }
 
 function partsOf(keys: readonly Key[]): Key[][] {
-  const length = Math.ceil(keys.length / TRANSACTION_KEYS_MAX);
-  return Array.from(
-    { length },
-    (_, at) =>
-      keys.slice(at * TRANSACTION_KEYS_MAX, (at + 1) * TRANSACTION_KEYS_MAX),
-  );
+  const parts = [];
+  for (let at = 0; at < keys.length; at += TRANSACTION_KEYS_MAX) {
+    parts.push(keys.slice(at, at + TRANSACTION_KEYS_MAX));
+  }
+  return parts;
 }

@@ -96,7 +96,7 @@ export interface Connecting {
 export class ServerLimits {
   /** Calls on a new connection, until the server's first frame says how many it takes. RFC 9113, 6.5.2. */
   callsMax = 100;
-  /** The total size of the requests of a call. */
+  /** The total size of the requests of a call. Only proxies limit it. */
   callBytesMax = Infinity;
 
   /**
@@ -132,7 +132,7 @@ export function cannotReach(address: string, reason: string): DkvError {
   return new DkvError("UNREACHABLE", `Cannot reach ${address}: ${reason}`);
 }
 
-function noResponse(address: string): DkvError {
+export function noResponse(address: string): DkvError {
   return new DkvError("UNREACHABLE", `${address} does not respond`);
 }
 
@@ -161,8 +161,8 @@ export class Channel {
    */
   constructor(
     address: string,
-    { connecting, limits, onClose, onLate = () => false }: {
-      onLate?: () => boolean;
+    { connecting, limits, onClose, onLate }: {
+      onLate: () => boolean;
       connecting: Connecting;
       limits: ServerLimits;
       onClose: () => void;
@@ -226,10 +226,7 @@ export class Channel {
     const call = new ClientCall(handlers, {
       http2,
       stream,
-      address: this.address,
-      schedule: () => this.#schedule(),
-      flush: () => this.flush(),
-      retire: () => this.retire(),
+      channel: this,
       onClose: () => {
         clearTimeout(timer);
         signal?.removeEventListener("abort", abort);
@@ -248,14 +245,10 @@ export class Channel {
     const isLogin = this.#connecting.mustLogIn &&
       (method === CLUSTER_STATUS || method === USERS_LOG_IN);
     const token = isLogin ? "" : this.#connecting.token;
+    const scheme = this.#connecting.tls ? "https" : "http";
     http2.sendHeaders(stream, {
       constant: [
-        ...[
-          ":method",
-          "POST",
-          ":scheme",
-          this.#connecting.tls ? "https" : "http",
-        ],
+        ...[":method", "POST", ":scheme", scheme],
         ...[":path", method.path, ":authority", this.address],
         ...["content-type", "application/grpc", "te", "trailers"],
         ...token === "" ? [] : ["token", token],
@@ -265,7 +258,7 @@ export class Channel {
         ...database === "" ? [] : ["dkv-database", database],
       ],
     });
-    this.#schedule();
+    this.schedule();
     return call;
   }
 
@@ -278,7 +271,10 @@ export class Channel {
     }
   }
 
-  /** Closes the connection when its calls have ended, and its setup has. */
+  /**
+   * Closes the connection when its calls have ended, and its setup has. Later calls use a new connection,
+   * which a load balancer can give to another node.
+   */
   retire(): void {
     this.#isRetired = true;
     if (this.#calls.size === 0 && this.#hasReceived) this.close();
@@ -306,7 +302,7 @@ export class Channel {
   }
 
   /** Everything that is sent in one iteration of the event loop leaves in one write. */
-  #schedule(): void {
+  schedule(): void {
     if (this.#isBlocked || this.#isClosed) return;
     this.#flush ??= setImmediate(() => {
       this.#flush = undefined;
@@ -327,7 +323,7 @@ export class Channel {
     // Not a Buffer, whose views take longer to make.
     const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
     for (const event of this.#http2.receive(bytes)) this.#onEvent(event);
-    if (this.#http2.hasOutput) this.#schedule();
+    if (this.#http2.hasOutput) this.schedule();
   }
 
   #onEvent(event: Http2Event<ClientCall>): void {
@@ -378,15 +374,9 @@ export class Channel {
 }
 
 interface CallContext {
+  readonly channel: Channel;
   readonly http2: Http2Connection<ClientCall>;
   readonly stream: Http2Stream<ClientCall>;
-  readonly address: string;
-  /** Sends the pending frames in this event-loop iteration. */
-  readonly schedule: () => void;
-  /** Sends it now. */
-  readonly flush: () => void;
-  /** Closes the connection when its calls have ended. */
-  readonly retire: () => void;
   readonly onClose: () => void;
 }
 
@@ -394,6 +384,8 @@ interface CallContext {
 export class ClientCall {
   readonly #handlers: CallHandlers;
   readonly #context: CallContext;
+  /** Its connection. */
+  readonly channel: Channel;
   #reader: MessageReader | null = null;
   /** True once the node has asked for a new connection. The call may go on. */
   isGoingAway = false;
@@ -405,6 +397,7 @@ export class ClientCall {
   constructor(handlers: CallHandlers, context: CallContext) {
     this.#handlers = handlers;
     this.#context = context;
+    this.channel = context.channel;
   }
 
   get streamId(): number {
@@ -414,13 +407,7 @@ export class ClientCall {
   /** Sends a message in this event-loop iteration. */
   send(message: Uint8Array): void {
     this.queue((writer) => writer.raw(message), message.length);
-    this.#context.schedule();
-  }
-
-  /** Sends a message immediately, with everything that is ready. */
-  sendNow(message: Uint8Array): void {
-    this.send(message);
-    this.#context.flush();
+    this.channel.schedule();
   }
 
   /** Sends the message that `write` writes when {@linkcode Channel.flush} is called. */
@@ -442,9 +429,9 @@ export class ClientCall {
 
   /** Sends no more messages. */
   end(): void {
-    const { http2, stream, schedule } = this.#context;
+    const { http2, stream } = this.#context;
     http2.end(stream);
-    schedule();
+    this.channel.schedule();
   }
 
   /** The node stops sending when it has used up its window, until {@linkcode resume}. */
@@ -453,18 +440,18 @@ export class ClientCall {
   }
 
   resume(): void {
-    const { http2, stream, schedule } = this.#context;
+    const { http2, stream } = this.#context;
     if (!this.#isClosed) http2.resume(stream);
-    schedule();
+    this.channel.schedule();
   }
 
   /** Ends the call without calling `onEnd`. */
   cancel(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    const { http2, stream, schedule, onClose } = this.#context;
+    const { http2, stream, onClose } = this.#context;
     http2.reset(stream, CANCEL);
-    schedule();
+    this.channel.schedule();
     onClose();
   }
 
@@ -475,16 +462,8 @@ export class ClientCall {
     this.#handlers.onEnd(error);
   }
 
-  /**
-   * Later calls use a new connection, which a load balancer can give to another node. Calls on this
-   * connection may still end.
-   */
-  retireConnection(): void {
-    this.#context.retire();
-  }
-
   onHeaders(headers: Headers, isEnd: boolean): void {
-    const { address } = this.#context;
+    const { address } = this.channel;
     if (isTooLarge(headers)) {
       const text =
         `The request is too large for the proxy at ${address}. In nginx, set client_max_body_size 0`;
@@ -502,7 +481,7 @@ export class ClientCall {
 
   onData(data: Uint8Array, isEnd: boolean): void {
     if (this.#isClosed || this.#reader === null) return;
-    const { address } = this.#context;
+    const { address } = this.channel;
     let messages: Uint8Array[];
     try {
       messages = this.#reader.read(data);

@@ -41,7 +41,7 @@ import {
   parseTarget,
   TLS_OPTIONS,
 } from "./connect_target.ts";
-import { Connections, type Identity } from "./connections.ts";
+import { Connections } from "./connections.ts";
 import { Databases } from "./databases.ts";
 import { type Endpoint, Endpoints, type RetryOptions } from "./endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
@@ -180,8 +180,13 @@ export async function connect(
     // The name is part of the headers, which are ASCII.
     throw new DkvError("DATABASE_NOT_FOUND", `Database not found: ${database}`);
   }
+  if ((user === undefined) !== (password === undefined)) {
+    throw new TypeError("user and password must be passed together");
+  }
+  if (typeof tls === "object") checkOptions(tls, TLS_OPTIONS);
   const connections = new Connections(target.addresses, {
-    ...identityOf({ tls, user, password }),
+    tls: tls === true ? {} : tls || null,
+    login: user === undefined ? null : { user, password: password ?? "" },
     timeoutMs,
   });
   const all = new Endpoints(connections, database);
@@ -194,24 +199,6 @@ export async function connect(
     throw error;
   }
   return Client.over(all);
-}
-
-/** @throws {TypeError} if an option is missing or unknown. */
-function identityOf(
-  { tls = false, user, password }: {
-    [Name in "tls" | "user" | "password"]: ConnectOptions[Name];
-  },
-): Identity {
-  if ((user === undefined) !== (password === undefined)) {
-    throw new TypeError("user and password must be passed together");
-  }
-  if (typeof tls === "object") checkOptions(tls, TLS_OPTIONS);
-  return {
-    tls: tls === true ? {} : tls || null,
-    login: user === undefined || password === undefined
-      ? null
-      : { user, password },
-  };
 }
 
 /**
@@ -297,9 +284,8 @@ export class Client extends Keyspace implements AsyncDisposable {
       options;
     if (address === undefined) {
       return await this.#endpoints.retry(
-        (endpoint, { attemptMs }) =>
-          endpoint.status({ timeoutMs: attemptMs, signal }),
-        { timeoutMs, signal },
+        (endpoint, attempt) => endpoint.status(attempt),
+        options,
       );
     }
     const endpoint = this.#endpoints.all.find((one) => one.address === address);

@@ -17,7 +17,7 @@ const LOGIN_MS_MIN = 1000;
 const TIMEOUT_MS = 5000;
 
 /** How a client identifies itself to the nodes, and the nodes to the client. */
-export interface Identity {
+interface Identity {
   /** Null for connections without TLS. */
   readonly tls?: TlsOptions | null;
   readonly login?: api.LogInRequest | null;

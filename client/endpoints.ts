@@ -75,10 +75,8 @@ export function callOf<Request, Response>(
   return { method, request: encode(method.writeRequest, request) };
 }
 
-/** One attempt of {@linkcode Endpoints.retry}. */
-export interface Attempt {
-  /** The timeout of this attempt. */
-  readonly attemptMs: number;
+/** One attempt of {@linkcode Endpoints.retry}: its timeout, and the signal of the call. */
+export interface Attempt extends CallLimits {
   /** True if an earlier attempt may have taken effect. */
   readonly maybeApplied: boolean;
 }
@@ -110,14 +108,14 @@ export class Endpoint {
   avoidedMs = -Infinity;
   /** The number of its status queries in flight. */
   probes = 0;
-  readonly #connection: NodeConnection;
+  readonly connection: NodeConnection;
   readonly #database: string;
   #probeMs = PROBE_MS;
 
   /** Without a database, calls are for `default`. */
   constructor(connection: NodeConnection, database = "") {
     this.address = connection.address;
-    this.#connection = connection;
+    this.connection = connection;
     this.#database = database;
   }
 
@@ -126,22 +124,14 @@ export class Endpoint {
     return this.serving && !this.proxies;
   }
 
-  /** The total size of the requests that a call may send. Only proxies limit it. */
-  get callBytesMax(): number {
-    return this.#connection.limits.callBytesMax;
-  }
-
   /** Starts a call, which can take any number of messages in both directions. */
   open(
     method: Method,
     handlers: CallHandlers,
     limits: CallLimits = {},
   ): ClientCall {
-    const database = this.#database;
-    return this.#connection.channel.call(method, handlers, {
-      ...limits,
-      database,
-    });
+    const options = { ...limits, database: this.#database };
+    return this.connection.channel.call(method, handlers, options);
   }
 
   /**
@@ -167,7 +157,7 @@ export class Endpoint {
       onEnd(error) {
         if (error === null && response !== null) return resolve(response);
         const isAvoided = error !== null && shouldAvoidNode(error);
-        if (isAvoided && !limits.signal?.aborted) call.retireConnection();
+        if (isAvoided && !limits.signal?.aborted) call.channel.retire();
         reject(error ?? cannotReach(address, "the response is empty"));
       },
     }, limits);
@@ -178,9 +168,7 @@ export class Endpoint {
 
   /** Queries the status of the node, without retries. */
   async status(limits: CallLimits): Promise<NodeStatus> {
-    return nodeStatusOf(
-      await this.call(callOf(CLUSTER_STATUS, {}), limits),
-    );
+    return nodeStatusOf(await this.call(callOf(CLUSTER_STATUS, {}), limits));
   }
 
   /** Like {@linkcode status}, with a timeout that adapts to a slow network or node. */
@@ -194,11 +182,6 @@ export class Endpoint {
       const twiceMs = 2 * (performance.now() - startMs);
       this.#probeMs = Math.min(Math.max(twiceMs, PROBE_MS), PROBE_MS_MAX);
     }
-  }
-
-  /** The next call opens a new connection. Calls on the current connection may still end. */
-  reset(): void {
-    this.#connection.reset();
   }
 }
 
@@ -296,9 +279,10 @@ export class Endpoints {
     options: RetryOptions,
   ): Promise<Result> {
     const { signal, write = false, spread = false } = options;
-    const { timeoutMs = this.connections.timeoutMs } = options;
+    const { timeoutMs: totalMs = this.connections.timeoutMs } = options;
+    const { firstAttemptMs = ATTEMPT_MS } = options;
     if (this.connections.isClosing) throw closedError();
-    const deadlineMs = performance.now() + timeoutMs;
+    const deadlineMs = performance.now() + totalMs;
     let maybeApplied = false;
     /** The last attempt may have too little time to get this response again. */
     let noLeader: DkvError | undefined;
@@ -308,12 +292,9 @@ export class Endpoints {
         const reader = spread ? this.nextReader() : null;
         const endpoint = reader ?? await this.#findUntil(deadlineMs, signal);
         const leftMs = Math.max(1, deadlineMs - performance.now());
-        const attemptMs = Math.min(
-          (options.firstAttemptMs ?? ATTEMPT_MS) * 2 ** tries,
-          leftMs,
-        );
+        const timeoutMs = Math.min(firstAttemptMs * 2 ** tries, leftMs);
         try {
-          return await attempt(endpoint, { attemptMs, maybeApplied });
+          return await attempt(endpoint, { timeoutMs, signal, maybeApplied });
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           if (error.code === "NO_LEADER") noLeader = error;
@@ -348,14 +329,14 @@ export class Endpoints {
     },
   ): Promise<Response> {
     const call = callOf(method, request);
-    const { signal, write, alreadyDone } = options;
+    const { write, alreadyDone } = options;
     if (write) this.connections.beginWrite();
     try {
-      return await this.retry(async (endpoint, { attemptMs, maybeApplied }) => {
+      return await this.retry(async (endpoint, attempt) => {
         try {
-          return await endpoint.call(call, { timeoutMs: attemptMs, signal });
+          return await endpoint.call(call, attempt);
         } catch (error) {
-          const isDone = maybeApplied && alreadyDone &&
+          const isDone = attempt.maybeApplied && alreadyDone &&
             hasCode(error, alreadyDone);
           if (!isDone) throw error;
           return method.readResponse(responseReader(NO_BYTES));
@@ -453,7 +434,8 @@ export class Endpoints {
     const timers: ReturnType<typeof setTimeout>[] = [];
     const query = async (endpoint: Endpoint) => {
       try {
-        const { leads, serves, notReady } = await this.#query(endpoint);
+        const { role, leader, notReady } = await this.#query(endpoint);
+        const serves = leader !== "";
         if (!serves) {
           const text = `${endpoint.nodeId}: ${
             notReady || "the database has no leader"
@@ -461,7 +443,8 @@ export class Endpoints {
           this.#reason = response = new DkvError("NO_LEADER", text);
         }
         const avoided = now - endpoint.avoidedMs < AVOID_MS;
-        const rank = (leads ? 2 : serves ? 1 : 0) - (avoided ? 3 : 0);
+        const rank = (role === "leader" ? 2 : serves ? 1 : 0) -
+          (avoided ? 3 : 0);
         if (best === null || rank > best.rank) best = { endpoint, rank };
         if (rank === 2) return finish();
         const leftMs = Math.max(0, now + PROBE_MS - performance.now());
@@ -472,8 +455,9 @@ export class Endpoints {
         if (error.code === "CONFIG_INVALID") {
           if (error.cause === undefined) final = error; // A node's message.
           else reject(this.#forbidden(error));
-        } else if (!error.code.startsWith("DATABASE_")) endpoint.reset();
-        else final = error;
+        } else if (!error.code.startsWith("DATABASE_")) {
+          endpoint.connection.reset();
+        } else final = error;
         if (error.code !== "UNREACHABLE") response = error;
         this.#reason = response ?? this.#unreachable(error);
         // This node may come back long before a silent node has timed out.
@@ -500,9 +484,7 @@ export class Endpoints {
   }
 
   /** Queries the status of a node and updates its endpoint. */
-  async #query(
-    endpoint: Endpoint,
-  ): Promise<{ leads: boolean; serves: boolean; notReady: string }> {
+  async #query(endpoint: Endpoint): Promise<NodeStatus> {
     const status = await endpoint.probe();
     endpoint.nodeId = status.nodeId;
     endpoint.proxies = status.proxies;
@@ -510,13 +492,8 @@ export class Endpoints {
       this.shards = status.shards;
       this.shardedDatabase = status.database;
     }
-    const serves = status.leader !== "";
-    this.#setServing(endpoint, { serving: serves });
-    return {
-      leads: status.role === "leader",
-      serves,
-      notReady: status.notReady,
-    };
+    this.#setServing(endpoint, { serving: status.leader !== "" });
+    return status;
   }
 
   #setServing(endpoint: Endpoint, { serving }: { serving: boolean }): void {
@@ -538,7 +515,7 @@ export class Endpoints {
       if (endpoint.hasData || endpoint.probes > 0) continue;
       this.#query(endpoint).catch((error) => {
         this.avoid(endpoint, error);
-        endpoint.reset();
+        endpoint.connection.reset();
       });
     }
   }
@@ -555,20 +532,8 @@ export class Endpoints {
 
 /** True if a retry, perhaps on another node, may succeed after this error. */
 export function isTransient(error: DkvError): boolean {
-  switch (error.code) {
-    case "NO_LEADER":
-    case "NOT_LEADER":
-    case "SHUTTING_DOWN":
-    case "UNREACHABLE":
-    case "OVERLOADED":
-    case "OUT_OF_ORDER":
-    case "DATABASE_RESTORING":
-    case "OUTCOME_UNKNOWN":
-    case "AUTH_TOKEN_INVALID":
-      return true;
-    default:
-      return false;
-  }
+  return shouldAvoidNode(error) || error.code === "OVERLOADED" ||
+    error.code === "OUT_OF_ORDER" || error.code === "DATABASE_RESTORING";
 }
 
 /** True if the attempt certainly had no effect. An unreachable node may have received it. */
@@ -576,10 +541,18 @@ function hadNoEffect(error: DkvError): boolean {
   return error.noEffect && error.code !== "UNREACHABLE";
 }
 
+const NODE_FAILURES: readonly ErrorCode[] = [
+  "NO_LEADER",
+  "NOT_LEADER",
+  "SHUTTING_DOWN",
+  "UNREACHABLE",
+  "OUTCOME_UNKNOWN",
+  "AUTH_TOKEN_INVALID",
+];
+
 /** True if the next requests should go to another node. */
 export function shouldAvoidNode(error: DkvError): boolean {
-  return isTransient(error) && error.code !== "OVERLOADED" &&
-    error.code !== "OUT_OF_ORDER" && error.code !== "DATABASE_RESTORING";
+  return NODE_FAILURES.includes(error.code);
 }
 
 /** Waits for this time, or until the signal is aborted. */

@@ -65,7 +65,7 @@ import {
   type Transaction,
   type TransactResult,
 } from "./operation.ts";
-import { prefixOf } from "./recipes/candidate.ts";
+import { prefixOf, tryWin, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
 import {
   checkSchema,
@@ -73,12 +73,10 @@ import {
   type StandardSchema,
 } from "./recipes/json_schema.ts";
 import {
-  acquire,
-  type Lock,
+  Lock,
   LOCK_OPTIONS,
   type LockOptions,
   TRY_LOCK_OPTIONS,
-  tryAcquire,
 } from "./recipes/lock.ts";
 import { Queue } from "./recipes/queue.ts";
 import { checkQueueName } from "./recipes/queue_message.ts";
@@ -685,10 +683,7 @@ export class Keyspace {
   watch(options: WatchOptions | (Target & WatchOptions) = {}): Watch {
     checkOptions(options, WATCH_OPTIONS);
     checkTarget(options, { optional: true });
-    return this.#requests.watch(
-      hasTarget(options) ? options : { prefix: "" },
-      options,
-    );
+    return this.#requests.watch(options);
   }
 
   // ---------------------------------------------------------------- queues
@@ -710,10 +705,7 @@ export class Keyspace {
   }
 
   #queue(name: string): Queue {
-    return new Queue(name, {
-      parent: this,
-      keys: this.prefix(queuePrefix(name)),
-    });
+    return new Queue(name, this.prefix(queuePrefix(name)));
   }
 
   /**
@@ -789,7 +781,7 @@ export class Keyspace {
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
     checkArgument("name", { kind: "text", value: name });
     checkOptions(options, LOCK_OPTIONS);
-    return await acquire(this.#candidates(name), name, options);
+    return new Lock(await win(this.#candidates(name), { name, ...options }));
   }
 
   /**
@@ -811,7 +803,8 @@ export class Keyspace {
   ): Promise<Lock | null> {
     checkArgument("name", { kind: "text", value: name });
     checkOptions(options, TRY_LOCK_OPTIONS);
-    return await tryAcquire(this.#candidates(name), name, options);
+    const won = await tryWin(this.#candidates(name), { name, ...options });
+    return won && new Lock(won);
   }
 
   /**
@@ -935,12 +928,6 @@ function toNumber({ value }: ModifyResult): bigint {
 /** `Array.isArray` doesn't narrow a readonly array. */
 function isArray(target: unknown): target is readonly Key[] {
   return Array.isArray(target);
-}
-
-function hasTarget(
-  options: WatchOptions | (Target & WatchOptions),
-): options is Target & WatchOptions {
-  return "key" in options || "prefix" in options || "range" in options;
 }
 
 // A view and its keyspace refer to each other, so they share a module.

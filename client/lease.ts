@@ -78,10 +78,7 @@ export interface LeaseStatus {
  * @internal
  */
 export interface LeaseCallbacks {
-  keepAlive(
-    lease: bigint,
-    options: { readonly timeoutMs: number },
-  ): Promise<{ ttlMs: number }>;
+  keepAlive(lease: bigint, options: CallOptions): Promise<unknown>;
   revoke(lease: bigint, options: CallOptions): Promise<void>;
   /** Called when the lease stops renewing itself. */
   ended(): void;
@@ -283,18 +280,11 @@ export class Leases {
     options: CallOptions,
   ): Promise<{ ttlMs: number }> {
     const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
-    const { signal } = options;
-    return await this.#endpoints.retry(
-      async (endpoint, { attemptMs }) => {
-        const { ttlMs, error } = await endpoint.call(call, {
-          timeoutMs: attemptMs,
-          signal,
-        });
-        if (error !== null) throw errorOf(error);
-        return { ttlMs };
-      },
-      { ...options, write: true },
-    ).catch((error) => {
+    return await this.#endpoints.retry(async (endpoint, attempt) => {
+      const { ttlMs, error } = await endpoint.call(call, attempt);
+      if (error !== null) throw errorOf(error);
+      return { ttlMs };
+    }, { ...options, write: true }).catch((error) => {
       // Once the lease has ended, it doesn't matter whether an earlier attempt renewed it.
       throw hasCode(error?.cause, "LEASE_NOT_FOUND") ? error.cause : error;
     });

@@ -18,31 +18,27 @@ import {
   readListResponse,
   writeListRequest,
 } from "../proto/generated/kvstore_client.ts";
-import { CALL_OPTIONS, type OptionKinds } from "./arguments.ts";
+import type { OptionKinds } from "./arguments.ts";
 import { type CallLimits, cannotReach } from "./channel.ts";
 import type { Endpoint, Endpoints } from "./endpoints.ts";
 import { keyAfter, type KeyRange, type Keys, toRange } from "./keys.ts";
 import { responseReader, toInteger } from "./messages.ts";
-import { GET_OPTIONS } from "./operation.ts";
+import { GET_OPTIONS, type GetOptions } from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 
 /** Options of {@linkcode Client.list}. */
-export interface ListOptions {
+export interface ListOptions extends GetOptions {
   /** List the keys with this prefix. Default: all keys. */
   readonly prefix?: string | Uint8Array;
   /** List the keys in this range, instead of a prefix. */
   readonly range?: KeyRange;
-  /** Read the store as it was at this revision. Default: the current revision. */
-  readonly revision?: number;
   /** Return at most this many entries. Default: no limit. */
   readonly limit?: number;
   /** Return keys without their values. */
   readonly keysOnly?: boolean;
   /** Start at the last key. */
   readonly reverse?: boolean;
-  /** Read the state of any single node, which may be stale. Works without a majority. */
-  readonly serializable?: boolean;
   /** Timeout in milliseconds for each MiB of entries, not for the whole iteration. */
   readonly timeoutMs?: number;
   /** Ends the iteration: it throws the signal's reason. */
@@ -50,15 +46,18 @@ export interface ListOptions {
 }
 
 /** @internal */
-export const LIST_OPTIONS = {
-  ...CALL_OPTIONS,
+export const COUNT_OPTIONS = {
+  ...GET_OPTIONS,
   prefix: "bytes",
   range: "object",
-  revision: "integer",
+} as const satisfies OptionKinds<CountOptions>;
+
+/** @internal */
+export const LIST_OPTIONS = {
+  ...COUNT_OPTIONS,
   limit: "number",
   keysOnly: "boolean",
   reverse: "boolean",
-  serializable: "boolean",
 } as const satisfies OptionKinds<ListOptions>;
 
 /** A call ends when it has returned this much. */
@@ -100,12 +99,7 @@ export async function* list(
       serializable,
     });
     const { pages, isCutOff } = await endpoints.retry(
-      (endpoint, { attemptMs }) =>
-        fetch(endpoint, {
-          request,
-          timeoutMs: attemptMs,
-          signal: options.signal,
-        }),
+      (endpoint, attempt) => fetch(endpoint, { request, ...attempt }),
       // Serializable reads stay on one node: others may not have reached the first page's revision.
       { ...options, spread: !serializable },
     );
@@ -195,13 +189,6 @@ export const PAGE_OPTIONS = {
   cursor: "cursor",
 } as const satisfies OptionKinds<PageOptions>;
 
-/** @internal */
-export const COUNT_OPTIONS = {
-  ...GET_OPTIONS,
-  prefix: "bytes",
-  range: "object",
-} as const satisfies OptionKinds<CountOptions>;
-
 const LIMIT = 100;
 
 /** @internal */
@@ -214,18 +201,16 @@ export async function page(
   const { reverse = false } = options;
   const range = cursor ? rangeAfter(cursor, { ...all, reverse }) : all;
   const entries: Entry[] = [];
-  let last: Entry | undefined;
   if (range === null) return { entries, cursor: null };
   // One more than the page takes shows whether there is another page.
   for await (
     const entry of store.list({ ...others, range, limit: limit + 1 })
   ) {
     if (entries.length === limit) {
-      const { keyBytes } = last as Entry;
+      const { keyBytes } = entries.at(-1)!;
       return { entries, cursor: Buffer.from(keyBytes).toString("base64url") };
     }
     entries.push(entry);
-    last = entry;
   }
   return { entries, cursor: null };
 }

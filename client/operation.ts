@@ -6,6 +6,7 @@
  */
 
 import { NO_BYTES } from "../base/protobuf.ts";
+import { queuePrefix } from "../proto/formats/queue_format.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
@@ -94,12 +95,17 @@ export interface DeleteOptions extends CallOptions {
   readonly returnPrevious?: boolean;
 }
 
-export const PUT_OPTIONS = {
-  ...CALL_OPTIONS,
+/** The options of all operations that write a value. */
+const WRITE_OPTIONS = {
   lease: "lease",
   ttlMs: "number",
-  keepTtl: "boolean",
   returnPrevious: "boolean",
+} as const;
+
+export const PUT_OPTIONS = {
+  ...CALL_OPTIONS,
+  ...WRITE_OPTIONS,
+  keepTtl: "boolean",
 } as const satisfies OptionKinds<PutOptions>;
 
 export const INCREMENT = {
@@ -121,25 +127,14 @@ export const DELETE_OPTIONS = {
 // ------------------------------------------------------------------ operations
 
 /** Stores a value. */
-export interface PutOperation {
+export interface PutOperation
+  extends Pick<PutOptions, "lease" | "ttlMs" | "returnPrevious"> {
   /** The kind of operation. */
   readonly type: "put";
   /** The key to write. */
   readonly key: Key;
   /** The value to store. */
   readonly value: Value;
-  /**
-   * The id of the lease to attach the key to. Default: none; a key that was attached to a lease is
-   * detached.
-   */
-  readonly lease?: bigint;
-  /**
-   * Milliseconds after which the key is deleted, unless another write comes first. Default: none; a
-   * TTL that the key had is removed. Can't be combined with `lease`.
-   */
-  readonly ttlMs?: number;
-  /** Return the entry that was replaced. */
-  readonly returnPrevious?: boolean;
 }
 
 /** Reads one key. */
@@ -235,9 +230,9 @@ export type Operation =
 
 /** The result of a put. */
 export interface PutResult {
-  /** The revision of this put. */
+  /** The revision of this write. */
   readonly revision: number;
-  /** The new version of the key: 1 if the put created it. */
+  /** The new version of the key: 1 if the write created it. */
   readonly version: number;
   /** With `returnPrevious`: the entry that was replaced; null if there was none. */
   readonly previous: Entry | null;
@@ -254,15 +249,9 @@ export interface DeleteResult {
 }
 
 /** The result of computing a new value in the store, for example by `append`. */
-export interface ModifyResult {
-  /** The revision of this change. */
-  readonly revision: number;
-  /** The new version of the key. */
-  readonly version: number;
+export interface ModifyResult extends PutResult {
   /** The new value: decimal numbers as text, `uint64le` numbers as 8 bytes. */
   readonly value: Uint8Array;
-  /** With `returnPrevious`: the entry that was replaced; null if there was none. */
-  readonly previous: Entry | null;
 }
 
 /** The result of one operation; `type` is the type of the operation. */
@@ -318,13 +307,7 @@ interface Definition<Type extends OperationType> {
 
 const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
   put: {
-    fields: {
-      key: "bytes",
-      value: "bytes",
-      lease: "lease",
-      ttlMs: "number",
-      returnPrevious: "boolean",
-    },
+    fields: { key: "bytes", value: "bytes", ...WRITE_OPTIONS },
     check({ key, value }) {
       checkBytes("key", key);
       checkBytes("value", value);
@@ -408,9 +391,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
   modify: {
     fields: {
       key: "bytes",
-      lease: "lease",
-      ttlMs: "number",
-      returnPrevious: "boolean",
+      ...WRITE_OPTIONS,
       function: "function",
       operand: "any",
       encoding: "encoding",
@@ -728,11 +709,7 @@ export class Atomic<CommitOptions> {
     value: Value,
     options: { readonly lease?: bigint; readonly ttlMs?: number } = {},
   ): this {
-    checkOptions(options, {
-      lease: "lease",
-      ttlMs: "number",
-      returnPrevious: "boolean",
-    });
+    checkOptions(options, WRITE_OPTIONS);
     return this.add({ type: "put", key, value, ...options });
   }
 
@@ -747,14 +724,8 @@ export class Atomic<CommitOptions> {
   /** Adds to a decimal number. A missing key counts as 0. */
   increment(key: Key, options: Increment = {}): this {
     checkOptions(options, INCREMENT);
-    const { by = 1, ttlMs } = options;
-    return this.add({
-      type: "modify",
-      key,
-      function: "add",
-      operand: by,
-      ...(ttlMs === undefined ? {} : { ttlMs }),
-    });
+    const { by: operand = 1, ...ttl } = options;
+    return this.add({ type: "modify", key, function: "add", operand, ...ttl });
   }
 
   /** Lowers a decimal number to `limit` if it is larger. A missing key is set to `limit`. */
@@ -794,8 +765,8 @@ export class Atomic<CommitOptions> {
     checkBytes("value", value);
     checkOptions(options, MESSAGE_OPTIONS);
     this.#then.push(() => {
-      const { id: _, ...put } = newMessage(queue, { ...options, value });
-      return { type: "put", ...put };
+      const { key, value: bytes } = newMessage({ ...options, value });
+      return { type: "put", key: queuePrefix(queue) + key, value: bytes };
     });
     return this;
   }

@@ -42,7 +42,7 @@ import {
 import { SlidingMap } from "../base/sliding_map.ts";
 import { blockerOf, CallOrder, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
-import { cannotReach, type ClientCall } from "./channel.ts";
+import { cannotReach, type ClientCall, noResponse } from "./channel.ts";
 import { closedError, type Connections } from "./connections.ts";
 import type { FullTarget } from "./keys.ts";
 import { errorOf, responseReader } from "./messages.ts";
@@ -333,7 +333,7 @@ export class Pipeline {
       );
     if (!isSafe) return;
     // Sent at once, without waiting for a response: the process may be about to exit.
-    stream?.call.sendNow(
+    stream?.call.send(
       encode(writePipelineRequest, {
         client: this.#client,
         doneBelow: 0,
@@ -341,6 +341,7 @@ export class Pipeline {
         endsSession: true,
       }),
     );
+    stream?.call.channel.flush();
   }
 
   // ---------------------------------------------------------------- sending
@@ -404,7 +405,8 @@ export class Pipeline {
     const bytes = HEAD_BYTES + Math.max(MESSAGE_BYTES, length);
     for (const stream of this.#open.values()) {
       const { call, endpoint, inFlight } = stream;
-      if (call.sentBytes + bytes <= endpoint.callBytesMax) continue;
+      const { callBytesMax } = endpoint.connection.limits;
+      if (call.sentBytes + bytes <= callBytesMax) continue;
       if (inFlight.size > 0) return false;
       this.#open.delete(endpoint);
       this.#drop(stream);
@@ -573,10 +575,6 @@ export class Pipeline {
     if (shouldAvoidNode(error)) this.#retire(stream, error);
     if (INVALID_CODES.includes(error.code)) pending.maybeApplied = false;
     if (!isTransient(error)) return this.#fail(pending, error);
-    this.#retryLater(pending, error);
-  }
-
-  #retryLater(pending: PendingOperation, error: DkvError): void {
     pending.error = error;
     const pauseMs = Math.min(
       PAUSE_MS_MIN * 2 ** Math.min(pending.attempts, 10),
@@ -594,7 +592,7 @@ export class Pipeline {
     if (!this.#isOpen(stream)) return;
     this.#open.delete(stream.endpoint);
     this.#endpoints.avoid(stream.endpoint, error);
-    stream.call.retireConnection();
+    stream.call.channel.retire();
     if (stream.inFlight.size === 0) this.#drop(stream);
   }
 
@@ -672,20 +670,11 @@ export class Pipeline {
 
   /** Rejects an operation: with OUTCOME_UNKNOWN if it is a write that may have taken effect. */
   #fail(pending: PendingOperation, error: DkvError): void {
-    const sent = pending.sequence > 0 && this.#mayTakeEffect(pending);
-    const unknown = sent &&
+    const unknown = mayTakeEffect(pending) &&
       !(error instanceof OutcomeUnknownError);
     this.#settle(pending).resolve(
       rejected(unknown ? new OutcomeUnknownError(error) : error),
     );
-  }
-
-  #mayTakeEffect(pending: PendingOperation): boolean {
-    if (pending.maybeApplied) return true;
-    for (const { inFlight } of this.#streams) {
-      if (inFlight.get(pending.id) === pending) return true;
-    }
-    return false;
   }
 
   /** All writes with a lower sequence number are settled. */
@@ -707,9 +696,8 @@ export class Pipeline {
   #listen(pending: PendingOperation, signal: AbortSignal): void {
     const abort = () => {
       const { reason } = signal;
-      const sent = pending.sequence > 0 && this.#mayTakeEffect(pending);
       this.#settle(pending).reject(
-        sent ? new OutcomeUnknownError(reason) : reason,
+        mayTakeEffect(pending) ? new OutcomeUnknownError(reason) : reason,
       );
     };
     signal.addEventListener("abort", abort);
@@ -751,9 +739,7 @@ export class Pipeline {
     for (const stream of this.#streams) {
       const inFlight = stream.inFlight.values();
       if (inFlight.every(({ responseDueMs }) => now < responseDueMs)) continue;
-      const { address } = stream.endpoint;
-      const text = `${address} does not respond`;
-      this.#lose(stream, new DkvError("UNREACHABLE", text));
+      this.#lose(stream, noResponse(stream.endpoint.address));
     }
     let firstMs = Infinity;
     for (const { deadlineMs } of this.#unsettled()) {
@@ -789,6 +775,11 @@ export class Pipeline {
       : "The deadline passed before the operation could be sent: it waited for too many others";
     this.#fail(pending, new DkvError("DEADLINE_EXCEEDED", text));
   }
+}
+
+/** True for a write that a node has received, or may have. */
+function mayTakeEffect(pending: PendingOperation): boolean {
+  return pending.sequence > 0 && (pending.maybeApplied || pending.isInFlight);
 }
 
 function encodeOperation(operation: api.PipelineOperation): Uint8Array {

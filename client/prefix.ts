@@ -11,15 +11,7 @@
  */
 
 import type * as api from "../proto/generated/kvstore_client.ts";
-import {
-  type FullTarget,
-  type Key,
-  type Keys,
-  prefixEnd,
-  type Target,
-  toBytes,
-  toRange,
-} from "./keys.ts";
+import { type Key, type Keys, prefixEnd, toBytes, toRange } from "./keys.ts";
 import { type Change, changeOf, Entry } from "./result.ts";
 
 /** The prefix of a client. It is empty for a client of the whole database. */
@@ -63,10 +55,6 @@ export class Prefix {
     };
   }
 
-  target(target: Target): FullTarget {
-    return "key" in target ? this.key(target.key) : this.range(target);
-  }
-
   // ---------------------------------------------------------------- from the cluster
 
   includes(key: Uint8Array): boolean {
@@ -91,14 +79,10 @@ export class Prefix {
     });
   }
 
-  change(event: api.Event): Change {
-    const entry = this.entry(event.entry);
-    return changeOf({
-      type: event.kind,
-      keyBytes: entry.keyBytes,
-      revision: entry.modRevision,
-      entry: event.kind === "put" ? entry : null,
-      previous: event.previous && this.entry(event.previous),
+  change({ kind, entry, previous }: api.Event): Change {
+    return changeOf(this.entry(entry), {
+      type: kind,
+      previous: previous && this.entry(previous),
     });
   }
 }

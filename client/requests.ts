@@ -14,13 +14,7 @@ import type * as api from "../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_COUNT } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Endpoints } from "./endpoints.ts";
-import {
-  type FullTarget,
-  type Key,
-  keyAfter,
-  type Target,
-  toBytes,
-} from "./keys.ts";
+import { type FullTarget, type Key, keyAfter, toBytes } from "./keys.ts";
 import type { Leases, LeaseStatus } from "./lease.ts";
 import {
   type CountOptions,
@@ -186,33 +180,29 @@ export class Requests {
   }
 
   async count(options: CountOptions): Promise<number> {
-    const { revision = 0, serializable = false, timeoutMs, signal } = options;
+    const { revision = 0, serializable = false } = options;
     const range = this.prefix.range(listedKeys(options));
+    const request = { range, revision, serializable };
+    const call = { ...options, spread: !serializable };
     const responses = await Promise.all(
       this.#storesWith(range, revision).map(({ endpoints }) =>
-        endpoints.call(KEY_VALUE_COUNT, {
-          range,
-          revision,
-          serializable,
-        }, { timeoutMs, signal, spread: !serializable })
+        endpoints.call(KEY_VALUE_COUNT, request, call)
       ),
     );
     return responses.reduce((sum, { count }) => sum + count, 0);
   }
 
-  watch(keys: Target, watched: WatchOptions): Watch {
-    const { from = "" } = watched;
+  watch(watched: WatchOptions & ListOptions & { key?: Key }): Watch {
+    const { from = "", key } = watched;
     const options = { ...watched, prefix: this.prefix };
-    const target = this.prefix.target(keys);
-    const stores = this.#storesWith(
-      target,
-      typeof from === "number" ? from : 0,
-    );
+    const target = key === undefined
+      ? this.prefix.range(listedKeys(watched))
+      : this.prefix.key(key);
+    const revision = typeof from === "number" ? from : 0;
+    const stores = this.#storesWith(target, revision);
     if (stores.length === 1) return stores[0]!.watch(target, options);
-    const tokens = splitToken(
-      typeof from === "string" ? from : "",
-      stores.length,
-    );
+    const token = typeof from === "string" ? from : "";
+    const tokens = splitToken(token, stores.length);
     return new ShardedWatch(
       stores.length,
       (at, take) =>

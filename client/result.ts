@@ -190,15 +190,11 @@ export type Change =
     }
   );
 
-/** The fields that a {@linkcode Change} is made of. */
-type ChangeFields = Pick<
-  KeyChange,
-  "type" | "keyBytes" | "revision" | "entry" | "previous"
->;
+type ChangeFields = Pick<Change, "type" | "previous">;
 
 /** @internal */
-export function changeOf(fields: ChangeFields): Change {
-  return new KeyChange(fields) as Change;
+export function changeOf(entry: Entry, fields: ChangeFields): Change {
+  return new KeyChange(entry, fields) as Change;
 }
 
 class KeyChange {
@@ -209,12 +205,13 @@ class KeyChange {
   readonly entry: Entry | null;
   readonly previous: Entry | null;
 
-  constructor({ type, keyBytes, revision, entry, previous }: ChangeFields) {
+  /** For a delete, `entry` has only the key and the revision. */
+  constructor(entry: Entry, { type, previous }: ChangeFields) {
     this.type = type;
-    this.key = entry?.key ?? decoder.decode(keyBytes);
-    this.keyBytes = keyBytes;
-    this.revision = revision;
-    this.entry = entry;
+    this.key = entry.key;
+    this.keyBytes = entry.keyBytes;
+    this.revision = entry.modRevision;
+    this.entry = type === "put" ? entry : null;
     this.previous = previous;
   }
 

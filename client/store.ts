@@ -40,7 +40,7 @@ export class Store {
   close(): void {
     this.#isClosed = true;
     this.pipeline.close();
-    for (const watch of [...this.#watches]) watch.fail(closedError());
+    for (const watch of [...this.#watches]) watch.end(closedError());
     this.leases.close();
     this.endpoints.close();
   }

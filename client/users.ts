@@ -189,11 +189,7 @@ export class Users {
   ): Promise<void> {
     checkTexts({ role });
     checkArgument("access", { kind: "access", value: access });
-    const permission = {
-      access,
-      range: rangeOf(keys),
-      database: databaseOf(options),
-    };
+    const permission = { access, ...scopeOf(keys, options) };
     await this.#change({ type: "grantPermission", role, permission });
   }
 
@@ -204,11 +200,7 @@ export class Users {
     options: DatabaseOption = {},
   ): Promise<void> {
     checkTexts({ role });
-    const permission = {
-      access: "read",
-      range: rangeOf(keys),
-      database: databaseOf(options),
-    } as const;
+    const permission = { access: "read", ...scopeOf(keys, options) } as const;
     await this.#change({ type: "revokePermission", role, permission });
   }
 
@@ -225,13 +217,24 @@ export class Users {
   /** All users and roles, or one user with its roles, which that user may see as well. */
   async list(user = ""): Promise<UserList> {
     checkTexts({ user });
-    return toUserList(
-      await this.#client.request(
-        USERS_LIST_USERS,
-        { user },
-        this.#options,
-      ),
+    const { isAuthEnabled, users, roles } = await this.#client.request(
+      USERS_LIST_USERS,
+      { user },
+      this.#options,
     );
+    return {
+      isAuthEnabled,
+      users: users.map(({ denoKvDatabase, isReadOnly, ...user }) =>
+        denoKvDatabase === "" ? user : { ...user, denoKvDatabase, isReadOnly }
+      ),
+      roles: roles.map(({ name, permissions }) => ({
+        name,
+        permissions: permissions.map(({ range, ...rest }) => ({
+          ...rest,
+          ...range,
+        })),
+      })),
+    };
   }
 
   async #change(
@@ -258,26 +261,8 @@ function databaseOf(options: DatabaseOption): string {
 }
 
 /** An undefined prefix must not become a permission for all keys. */
-function rangeOf(keys: Keys): api.Range {
+function scopeOf(keys: Keys, options: DatabaseOption) {
   checkOptions(keys, { prefix: "bytes", range: "object" });
   checkTarget(keys);
-  return toRange(keys);
-}
-
-function toUserList(
-  { isAuthEnabled, users, roles }: api.ListUsersResponse,
-): UserList {
-  return {
-    isAuthEnabled,
-    users: users.map(({ denoKvDatabase, isReadOnly, ...user }) =>
-      denoKvDatabase === "" ? user : { ...user, denoKvDatabase, isReadOnly }
-    ),
-    roles: roles.map(({ name, permissions }) => ({
-      name,
-      permissions: permissions.map(({ range, ...rest }) => ({
-        ...rest,
-        ...range,
-      })),
-    })),
-  };
+  return { range: toRange(keys), database: databaseOf(options) };
 }

@@ -107,10 +107,7 @@ interface Position {
 }
 
 /** Why a stream ended: the buffer is full, the watch ended, or an error. */
-type End =
-  | { type: "full" }
-  | { type: "stopped" }
-  | { type: "failed"; error: DkvError };
+type End = "full" | "stopped" | DkvError;
 
 /**
  * The changes of the watched keys, for `for await`. `Client.watch` opens a watch. It ends when the
@@ -206,7 +203,7 @@ export class StoreWatch implements Watch {
     if (this.#isInCurrent) this.#current = this.#readCurrent();
     this.#started.promise.catch(() => {}); // `started` is optional: no unhandled rejection.
     const { signal } = options;
-    if (signal?.aborted) this.#end(signal.reason);
+    if (signal?.aborted) this.end(signal.reason);
     else {
       signal?.addEventListener("abort", this.#onAbort);
       void this.#run();
@@ -278,13 +275,8 @@ export class StoreWatch implements Watch {
     // The token must not skip the discarded changes.
     this.#next = this.#buffer[this.#first]?.revision ?? this.#next;
     this.#buffer = [];
-    this.#end(undefined);
+    this.end(undefined);
     return Promise.resolve({ done: true, value: undefined });
-  }
-
-  /** Ends the watch with an error, when the client is closed. */
-  fail(error: unknown): void {
-    this.#end(error);
   }
 
   [Symbol.asyncIterator](): this {
@@ -328,19 +320,12 @@ export class StoreWatch implements Watch {
       const { value: entry } = await current.next();
       if (entry && this.#ended === null) {
         this.#consumed.changes++;
-        const { keyBytes, modRevision: revision } = entry;
-        const change = changeOf({
-          type: "put",
-          keyBytes,
-          revision,
-          entry,
-          previous: null,
-        });
+        const change = changeOf(entry, { type: "put", previous: null });
         this.#options.take?.(change);
         return change;
       }
     } catch (error) {
-      this.#end(error);
+      this.end(error);
     }
     // Changes must not follow incomplete entries.
     if (this.#isInCurrent) this.#buffer = [];
@@ -348,9 +333,10 @@ export class StoreWatch implements Watch {
     return null;
   }
 
-  readonly #onAbort = () => this.#end(this.#options.signal?.reason);
+  readonly #onAbort = () => this.end(this.#options.signal?.reason);
 
-  #end(error: unknown): void {
+  /** Ends the watch. The iteration throws the error, unless it is undefined. */
+  end(error: unknown): void {
     if (this.#ended !== null) return;
     this.#ended = { error };
     this.#options.signal?.removeEventListener("abort", this.#onAbort);
@@ -375,7 +361,7 @@ export class StoreWatch implements Watch {
       try {
         endpoint = this.#endpoints.nextReader() ?? await this.#endpoints.find();
       } catch (error) {
-        return this.#end(error);
+        return this.end(error);
       }
       if (this.#ended !== null) return;
       const before = this.#next;
@@ -384,23 +370,15 @@ export class StoreWatch implements Watch {
       // A proxy ends a quiet stream at every idle timeout, which isn't a reason to back off.
       const hasLasted = performance.now() > lastedAtMs;
       if (this.#next > before || hasLasted) pauseMs = PAUSE_MS_MIN;
-      switch (end.type) {
-        case "stopped":
-          return;
-        case "full":
-          await this.#drain();
-          break;
-        case "failed":
-          if (!isTransient(end.error)) return this.#end(end.error);
-          if (shouldAvoidNode(end.error)) {
-            this.#endpoints.avoid(endpoint, end.error);
-          }
-          await this.#pause(pauseMs * (0.5 + Math.random()));
-          pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX);
-          break;
-        default:
-          unreachable(end);
+      if (end === "stopped") return;
+      if (end === "full") {
+        await this.#drain();
+        continue;
       }
+      if (!isTransient(end)) return this.end(end);
+      if (shouldAvoidNode(end)) this.#endpoints.avoid(endpoint, end);
+      await this.#pause(pauseMs * (0.5 + Math.random()));
+      pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX);
     }
   }
 
@@ -408,8 +386,8 @@ export class StoreWatch implements Watch {
   #stream(endpoint: Endpoint): Promise<End> {
     const { promise, resolve } = Promise.withResolvers<End>();
     const failed = (error: DkvError) => {
-      if (shouldAvoidNode(error)) call.retireConnection();
-      resolve({ type: "failed", error });
+      if (shouldAvoidNode(error)) call.channel.retire();
+      resolve(error);
     };
     const { address } = endpoint;
     const timer = setTimeout(() => {
@@ -423,7 +401,7 @@ export class StoreWatch implements Watch {
         try {
           const end = this.#receive(bytes, () => clearTimeout(timer));
           if (end === null) return;
-          if (end.type === "failed") failed(end.error);
+          if (end instanceof DkvError) failed(end);
           else resolve(end);
         } catch (error) {
           failed(error as DkvError);
@@ -433,7 +411,7 @@ export class StoreWatch implements Watch {
       onEnd: (error) =>
         failed(error ?? cannotReach(address, "the stream ended")),
     });
-    this.#interrupt = () => resolve({ type: "stopped" });
+    this.#interrupt = () => resolve("stopped");
     const target = this.#target;
     call.send(encode(writeWatchRequest, {
       type: "create",
@@ -460,7 +438,7 @@ export class StoreWatch implements Watch {
         opened();
         this.#openMs = OPEN_MS;
         if (this.#isOtherCluster(response.clusterId, header.revision)) {
-          return { type: "failed", error: replaced() };
+          return replaced();
         }
         this.#next = response.fromRevision;
         this.#started.resolve(response.fromRevision);
@@ -473,14 +451,11 @@ export class StoreWatch implements Watch {
         }
         this.#next = Math.max(this.#next, response.throughRevision + 1);
         this.#wake();
-        return this.#bufferBytes > BUFFER_BYTES_MAX ? { type: "full" } : null;
+        return this.#bufferBytes > BUFFER_BYTES_MAX ? "full" : null;
       case "cancelled":
-        return {
-          type: "failed",
-          error: response.error
-            ? errorOf(response.error)
-            : new DkvError("UNREACHABLE", "The node ended the watch"),
-        };
+        return response.error
+          ? errorOf(response.error)
+          : new DkvError("UNREACHABLE", "The node ended the watch");
       default:
         unreachable(response);
     }
@@ -490,10 +465,7 @@ export class StoreWatch implements Watch {
    * True if the cluster or the database was created again since the watch began. A cluster
    * has no id in its first moment, but its revisions never decrease.
    */
-  #isOtherCluster(
-    clusterId: string,
-    revision: number,
-  ): boolean {
+  #isOtherCluster(clusterId: string, revision: number): boolean {
     const isOther = revision < this.#revision ||
       !clusterId.endsWith(this.#clusterId);
     this.#clusterId ||= clusterId.slice(-ID_CHARACTERS);

@@ -8,11 +8,8 @@
 import { Buffer } from "node:buffer";
 import { hasCode } from "../../base/errors.ts";
 import {
-  DENO_KV_QUEUE,
-  DENO_KV_QUEUES,
-} from "../../proto/formats/queue_format.ts";
-import {
   KvU64,
+  queueKey,
   toKey,
   toValue,
   toWrittenKey,
@@ -171,7 +168,7 @@ export class AtomicOperation {
     if (backoffSchedule !== undefined) checkBackoff(backoffSchedule);
     const serialized = this.#target.serializer.serialize(value);
     this.#mutations.push(() => {
-      const message = newMessage(DENO_KV_QUEUE, {
+      const message = newMessage({
         value: serialized,
         delayMs,
         ...backoffSchedule && { backoffMs: backoffSchedule },
@@ -179,11 +176,10 @@ export class AtomicOperation {
           Buffer.from(toKey(key)).toString("latin1")
         ),
       });
-      const key = Buffer.from(DENO_KV_QUEUES + message.key, "latin1");
       // The store adds the first byte again.
       return {
         kind: "set",
-        key,
+        key: queueKey(message.key),
         value: message.value.subarray(1),
         encoding: "bytes",
       };

@@ -18,9 +18,7 @@ import { Buffer } from "node:buffer";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import {
   decodeMessage,
-  DENO_KV_QUEUE,
   DENO_KV_QUEUES,
-  queuePrefix,
 } from "../../proto/formats/queue_format.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import { type CallOptions, checkArgument, checkOptions } from "../arguments.ts";
@@ -28,6 +26,7 @@ import { type Client, connect } from "../client.ts";
 import { AtomicOperation, COMMIT_VERSIONSTAMP } from "./atomic.ts";
 import {
   fromEntry,
+  queueKey,
   toKey,
   versionstampBytes,
   versionstampOf,
@@ -139,10 +138,7 @@ export class Kv implements Disposable, AsyncDisposable {
    *
    * @internal
    */
-  constructor(
-    client: Client,
-    options: KvOptions,
-  ) {
+  constructor(client: Client, options: KvOptions) {
     this.#client = client;
     this.#options = options;
     this.#keys = client.prefix(`denokv/${options.name}/`);
@@ -241,10 +237,7 @@ export class Kv implements Disposable, AsyncDisposable {
     if (this.#closed !== null) throw new Error("Queue already closed");
     checkArgument("handler", { kind: "callback", value: handler });
     const { serializer, concurrency } = this.#options;
-    const keys = this.#keys.prefix(
-      Buffer.from(DENO_KV_QUEUES + queuePrefix(DENO_KV_QUEUE), "latin1"),
-    );
-    const started = QueueListener.start(keys, {
+    const started = QueueListener.start(this.#keys.prefix(queueKey("")), {
       concurrency,
       handler: ({ value }) => handler(deserializeWith(serializer, value) as T),
       undelivered: (claim, options) => this.#undelivered(claim, options),
@@ -261,10 +254,7 @@ export class Kv implements Disposable, AsyncDisposable {
     );
     const keys = keysIfUndelivered.filter((one) => one !== "");
     if (keys.length === 0) return false;
-    const key = Buffer.from(
-      DENO_KV_QUEUES + queuePrefix(DENO_KV_QUEUE) + claim.key,
-      "latin1",
-    );
+    const key = queueKey(claim.key);
     try {
       await this.#client.atomicWrite({
         database: this.#options.name,
@@ -311,10 +301,8 @@ export class Kv implements Disposable, AsyncDisposable {
   ): ReadableStream<{ [K in keyof T]: KvEntryMaybe<T[K]> }> {
     this.#checkOpen();
     const stop = new AbortController();
-    const states = this.#states<T>(keys, {
-      encoded: keys.map(toKey),
-      signal: stop.signal,
-    });
+    const encoded = keys.map(toKey);
+    const states = this.#states<T>(keys, { encoded, signal: stop.signal });
     return new ReadableStream({
       pull: async (controller) => {
         const next = await states.next().catch((error) => {

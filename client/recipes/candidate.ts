@@ -57,8 +57,8 @@ export const WAIT_OPTIONS = {
 interface CandidateOptions extends WaitOptions {
   /** The name of the lock or election. The keys of its candidates are `name/…`. */
   readonly name: string;
-  /** The value of the candidate's key, for others to read. */
-  readonly value: Value;
+  /** The value of the candidate's key, for others to read. Default: empty. */
+  readonly value?: Value;
 }
 
 const TTL_MS = 10_000;
@@ -74,209 +74,120 @@ class StillQueuedError extends DkvError {
 }
 
 /** One candidate in the queue. */
-export class Candidate {
+export interface Candidate {
+  readonly store: CandidateStore;
+  readonly name: string;
+  readonly lease: Lease;
   readonly key: string;
   /** The fencing token: the revision that created the key. */
   readonly token: number;
-  readonly #store: CandidateStore;
-  readonly #name: string;
-  readonly #lease: Lease;
-  readonly #deleted = new AbortController();
-  /** Aborted by {@linkcode leave}; ends the watch on the candidate's own key. */
-  readonly #left = new AbortController();
-  readonly #signal: AbortSignal;
+}
 
-  private constructor(
-    store: CandidateStore,
-    { name, lease, key, token }: {
-      name: string;
-      lease: Lease;
-      key: string;
-      token: number;
-    },
-  ) {
-    this.#store = store;
-    this.#name = name;
-    this.#lease = lease;
-    this.key = key;
-    this.token = token;
-    this.#signal = AbortSignal.any([lease.signal, this.#deleted.signal]);
+/**
+ * Enters the queue with a new lease, and resolves when this candidate is first.
+ *
+ * @throws the reason of the signal; {@linkcode DkvError} DEADLINE_EXCEEDED after `waitMs`,
+ * LEASE_NOT_FOUND if the place in the queue was lost.
+ */
+export async function win(
+  store: CandidateStore,
+  options: CandidateOptions,
+): Promise<Candidate> {
+  const { name, waitMs = Infinity, signal } = options;
+  const late = new AbortController();
+  const timer = after(waitMs, () => {
+    const text = `${name} was not free within ${waitMs} ms`;
+    late.abort(new DkvError("DEADLINE_EXCEEDED", text));
+  });
+  const either = signal ? AbortSignal.any([signal, late.signal]) : late.signal;
+  try {
+    return await enter(store, { ...options, signal: either, waits: true });
+  } catch (error) {
+    if (error instanceof StillQueuedError && !signal?.aborted) throw error;
+    // Not OutcomeUnknownError: if the put took effect, the key is deleted with its lease.
+    throw either.aborted ? either.reason : error;
+  } finally {
+    clearTimeout(timer);
   }
+}
 
-  /**
-   * Enters the queue with a new lease, and resolves when this candidate is first.
-   *
-   * @throws the reason of the signal; {@linkcode DkvError} DEADLINE_EXCEEDED after `waitMs`,
-   * LEASE_NOT_FOUND if the place in the queue was lost.
-   */
-  static async win(
-    store: CandidateStore,
-    { name, value, ttlMs = TTL_MS, waitMs = Infinity, signal }:
-      CandidateOptions,
-  ): Promise<Candidate> {
-    const late = new AbortController();
-    const timer = after(waitMs, () => {
-      const text = `${name} was not free within ${waitMs} ms`;
-      late.abort(new DkvError("DEADLINE_EXCEEDED", text));
-    });
-    const either = signal === undefined
-      ? late.signal
-      : AbortSignal.any([signal, late.signal]);
-    try {
-      const lease = await store.lease({ ttlMs, signal: either });
-      return await Candidate.#enter(store, {
-        name,
-        value,
-        lease,
-        signal: either,
-        waits: true,
-      });
-    } catch (error) {
-      if (error instanceof StillQueuedError && !signal?.aborted) throw error;
-      // Not OutcomeUnknownError: if the put took effect, the key is deleted with its lease.
-      throw either.aborted ? either.reason : error;
-    } finally {
-      clearTimeout(timer);
-    }
+/** Like {@linkcode win}, but returns null instead of waiting for other candidates. */
+export async function tryWin(
+  store: CandidateStore,
+  options: Omit<CandidateOptions, "waitMs">,
+): Promise<Candidate | null> {
+  const { name, signal = new AbortController().signal } = options;
+  // Entering and leaving the queue would notify every program that watches it.
+  const others = candidatesOf(store, { name, keysOnly: true, signal });
+  for await (const _ of others) return null;
+  try {
+    return await enter(store, { ...options, signal, waits: false });
+  } catch (error) {
+    if (error instanceof TakenError) return null;
+    throw error;
   }
+}
 
-  /** Like {@linkcode win}, but returns null instead of waiting for other candidates. */
-  static async tryWin(
-    store: CandidateStore,
-    options: Omit<CandidateOptions, "waitMs">,
-  ): Promise<Candidate | null> {
-    const { name, value, ttlMs = TTL_MS } = options;
-    const { signal = new AbortController().signal } = options;
-    // Entering and leaving the queue would notify every program that watches it.
-    if (await hasCandidate(store, { name, signal })) return null;
-    const lease = await store.lease({ ttlMs, signal });
-    try {
-      return await Candidate.#enter(store, {
-        name,
-        value,
-        lease,
-        signal,
-        waits: false,
-      });
-    } catch (error) {
-      if (error instanceof TakenError) return null;
-      throw error;
-    }
-  }
-
-  /**
-   * Creates the key and waits until it is the oldest. Revokes the lease if that fails.
-   *
-   * @throws {TakenError} if it isn't the oldest, and `waits` is false.
-   */
-  static async #enter(
-    store: CandidateStore,
-    { name, value, lease, signal, waits }: {
-      name: string;
-      value: Value;
-      lease: Lease;
-      signal: AbortSignal;
-      waits: boolean;
-    },
-  ): Promise<Candidate> {
-    try {
-      const key = prefixOf(name) + lease.id.toString(16).padStart(16, "0");
-      const { revision } = await store.transact({
-        then: [{ type: "put", key, value, lease: lease.id }],
-      }, { signal: AbortSignal.any([lease.signal, signal]) });
-      const candidate = new Candidate(store, {
-        name,
-        lease,
-        key,
-        token: revision,
-      });
-      await candidate.#first(signal, waits);
-      return candidate;
-    } catch (error) {
-      const hasLeft = await revokeAfter(error, lease);
-      const cause = AbortSignal.any([signal, lease.signal]).reason ?? error;
-      if (!hasLeft && cause instanceof DkvError) {
-        throw new StillQueuedError(cause.code, cause.message, { cause });
-      }
-      // Here, too, the outcome of the put doesn't matter once the lease is lost.
-      throw lease.signal.aborted && !signal.aborted
-        ? lease.signal.reason
-        : error;
-    }
-  }
-
-  /** Aborted when the lease is lost or the key was deleted. */
-  get signal(): AbortSignal {
-    return this.#signal;
-  }
-
-  /** A comparison that holds as long as the candidate's key exists. */
-  get guard(): Compare {
-    return withFullKey(this.#store.fullKey(this.key), this.token);
-  }
-
-  /** The lease that the candidate's key is attached to. */
-  get lease(): bigint {
-    return this.#lease.id;
-  }
-
-  /** Leaves the queue by revoking the lease. */
-  async leave(options: CallOptions): Promise<void> {
-    checkOptions(options, CALL_OPTIONS);
-    this.#left.abort();
-    await this.#lease.revoke(options);
-  }
-
-  async #first(signal: AbortSignal, waits: boolean): Promise<void> {
-    const either = AbortSignal.any([this.signal, signal]);
+/**
+ * Creates a lease and the key, and waits until the key is the oldest. Revokes the lease if that fails.
+ *
+ * @throws {TakenError} if the key isn't the oldest, and `waits` is false.
+ */
+async function enter(
+  store: CandidateStore,
+  options: CandidateOptions & { signal: AbortSignal; waits: boolean },
+): Promise<Candidate> {
+  const { name, value = "", ttlMs = TTL_MS, signal, waits } = options;
+  const lease = await store.lease({ ttlMs, signal });
+  const key = prefixOf(name) + lease.id.toString(16).padStart(16, "0");
+  const either = AbortSignal.any([lease.signal, signal]);
+  try {
+    const { revision: token } = await store.transact({
+      then: [{ type: "put", key, value, lease: lease.id }],
+    }, { signal: either });
+    const candidate = { store, name, lease, key, token };
     while (true) {
-      const predecessor = await this.#predecessor(either);
-      if (predecessor === null) break;
+      const predecessor = await predecessorOf(candidate, either);
+      if (predecessor === null) return candidate;
       if (!waits) throw new TakenError();
-      await deleted(this.#store, predecessor, either);
+      await deleted(store, predecessor, either);
     }
-    void this.#watchOwnKey();
-  }
-
-  /** The candidate directly before this candidate; null if this candidate is first. */
-  async #predecessor(signal: AbortSignal): Promise<Entry | null> {
-    let predecessor: Entry | null = null;
-    let exists = false;
-    const keys = { prefix: prefixOf(this.#name), keysOnly: true, signal };
-    for await (const entry of this.#store.list(keys)) {
-      if (!isCandidate(entry, this.#name)) continue;
-      const { createRevision } = entry;
-      if (createRevision === this.token) exists = true;
-      if (createRevision >= this.token) continue;
-      if (
-        predecessor === null || createRevision > predecessor.createRevision
-      ) {
-        predecessor = entry;
-      }
+  } catch (error) {
+    const hasLeft = await revokeAfter(error, lease);
+    const cause = AbortSignal.any([signal, lease.signal]).reason ?? error;
+    if (!hasLeft && cause instanceof DkvError) {
+      throw new StillQueuedError(cause.code, cause.message, { cause });
     }
-    if (!exists) throw this.#lost();
-    return predecessor;
+    // Here, too, the outcome of the put doesn't matter once the lease is lost.
+    throw lease.signal.aborted && !signal.aborted ? lease.signal.reason : error;
   }
+}
 
-  /** Aborts the signal if the candidate's key is deleted. */
-  async #watchOwnKey(): Promise<void> {
-    const own = { key: this.key, createRevision: this.token };
-    const signal = AbortSignal.any([this.signal, this.#left.signal]);
-    try {
-      await deleted(this.#store, own, signal);
-      this.#deleted.abort(this.#lost());
-    } catch (error) {
-      // The watch failed, for example because the client was closed, so a loss would go unnoticed.
-      if (!signal.aborted) this.#deleted.abort(error);
-    }
+/** The candidate directly before this candidate; null if this candidate is first. */
+async function predecessorOf(
+  candidate: Candidate,
+  signal: AbortSignal,
+): Promise<Entry | null> {
+  const { store, name, token } = candidate;
+  let predecessor: Entry | null = null;
+  let exists = false;
+  const entries = candidatesOf(store, { name, keysOnly: true, signal });
+  for await (const entry of entries) {
+    const { createRevision } = entry;
+    if (createRevision === token) exists = true;
+    const isCloser: boolean =
+      createRevision > (predecessor?.createRevision ?? 0);
+    if (isCloser && createRevision < token) predecessor = entry;
   }
+  if (!exists) throw lostError(candidate);
+  return predecessor;
+}
 
-  #lost(): DkvError {
-    return new DkvError(
-      "LEASE_NOT_FOUND",
-      `The place in the queue for ${this.#name} was lost: its key ${this.key} was deleted`,
-    );
-  }
+function lostError({ name, key }: Candidate): DkvError {
+  return new DkvError(
+    "LEASE_NOT_FOUND",
+    `The place in the queue for ${name} was lost: its key ${key} was deleted`,
+  );
 }
 
 /** What a held {@linkcode Lock} and a {@linkcode Leadership} have in common. */
@@ -284,15 +195,24 @@ export abstract class Holding implements AsyncDisposable {
   /** The name of the lock or election. */
   readonly name: string;
   readonly #candidate: Candidate;
+  readonly #deleted = new AbortController();
+  /** Aborted by {@linkcode leave}; ends the watch on the holder's key. */
+  readonly #left = new AbortController();
+  readonly #signal: AbortSignal;
 
   /**
    * Use `Client.lock` or `Election.campaign`.
    *
    * @internal
    */
-  constructor(name: string, candidate: Candidate) {
-    this.name = name;
+  constructor(candidate: Candidate) {
+    this.name = candidate.name;
     this.#candidate = candidate;
+    this.#signal = AbortSignal.any([
+      candidate.lease.signal,
+      this.#deleted.signal,
+    ]);
+    void this.#watchOwnKey();
   }
 
   /**
@@ -310,7 +230,7 @@ export abstract class Holding implements AsyncDisposable {
 
   /** The id of the lease that the holder's key is attached to. */
   get lease(): bigint {
-    return this.#candidate.lease;
+    return this.#candidate.lease.id;
   }
 
   /**
@@ -318,7 +238,7 @@ export abstract class Holding implements AsyncDisposable {
    * was deleted. Stop the work that depends on it. `release` and `resign` do not abort it.
    */
   get signal(): AbortSignal {
-    return this.#candidate.signal;
+    return this.#signal;
   }
 
   /**
@@ -326,7 +246,7 @@ export abstract class Holding implements AsyncDisposable {
    * with this guard changes nothing after the loss, however late it arrives.
    */
   get guard(): Compare {
-    return this.#candidate.guard;
+    return withFullKey(this.#candidate.store.fullKey(this.key), this.token);
   }
 
   /** Releases the lock or resigns, for `await using`. */
@@ -336,7 +256,22 @@ export abstract class Holding implements AsyncDisposable {
 
   /** @internal */
   protected async leave(options: CallOptions = {}): Promise<void> {
-    await this.#candidate.leave(options);
+    checkOptions(options, CALL_OPTIONS);
+    this.#left.abort();
+    await this.#candidate.lease.revoke(options);
+  }
+
+  /** Aborts the signal if the holder's key is deleted. */
+  async #watchOwnKey(): Promise<void> {
+    const own = { key: this.key, createRevision: this.token };
+    const signal = AbortSignal.any([this.signal, this.#left.signal]);
+    try {
+      await deleted(this.#candidate.store, own, signal);
+      this.#deleted.abort(lostError(this.#candidate));
+    } catch (error) {
+      // The watch failed, for example because the client was closed, so a loss would go unnoticed.
+      if (!signal.aborted) this.#deleted.abort(error);
+    }
   }
 }
 
@@ -345,21 +280,16 @@ export function prefixOf(name: string): string {
   return `${name}/`;
 }
 
-/** True for a key that is named after its own lease. etcd's clients write no leading zeros. */
-export function isCandidate({ key, lease }: Entry, name: string): boolean {
-  const id = key.slice(prefixOf(name).length).replace(/^0+/, "");
-  return lease !== 0n && id === lease.toString(16);
-}
-
-async function hasCandidate(
+/** The keys of a queue that are named after their own leases. etcd's clients write no leading zeros. */
+export async function* candidatesOf(
   store: CandidateStore,
-  { name, signal }: { name: string; signal: AbortSignal },
-): Promise<boolean> {
-  const keys = { prefix: prefixOf(name), keysOnly: true, signal };
-  for await (const entry of store.list(keys)) {
-    if (isCandidate(entry, name)) return true;
+  { name, ...options }: CallOptions & { name: string; keysOnly?: boolean },
+): AsyncGenerator<Entry> {
+  const prefix = prefixOf(name);
+  for await (const entry of store.list({ prefix, ...options })) {
+    const id = entry.key.slice(prefix.length).replace(/^0+/, "");
+    if (entry.lease !== 0n && id === entry.lease.toString(16)) yield entry;
   }
-  return false;
 }
 
 /** Resolves when the key that was created at this revision no longer exists. */

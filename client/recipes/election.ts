@@ -13,12 +13,13 @@ import {
   checkOptions,
 } from "../arguments.ts";
 import {
-  Candidate,
+  type Candidate,
+  candidatesOf,
   Holding,
-  isCandidate,
   prefixOf,
   WAIT_OPTIONS,
   type WaitOptions,
+  win,
 } from "./candidate.ts";
 import type { Value } from "../keys.ts";
 import type { CandidateStore } from "./store.ts";
@@ -71,9 +72,7 @@ export class Election {
     checkBytes("value", value);
     checkOptions(options, WAIT_OPTIONS);
     const { name } = this;
-    const store = this.#store;
-    const candidate = await Candidate.win(store, { name, value, ...options });
-    return new Leadership(store, { name, candidate });
+    return new Leadership(await win(this.#store, { name, value, ...options }));
   }
 
   /**
@@ -82,9 +81,8 @@ export class Election {
   async leader(options: CallOptions = {}): Promise<Entry | null> {
     checkOptions(options, CALL_OPTIONS);
     let leader: Entry | null = null;
-    const keys = { prefix: prefixOf(this.name), ...options };
-    for await (const entry of this.#store.list(keys)) {
-      if (!isCandidate(entry, this.name)) continue;
+    const { name } = this;
+    for await (const entry of candidatesOf(this.#store, { name, ...options })) {
       if (leader === null || entry.createRevision < leader.createRevision) {
         leader = entry;
       }
@@ -122,7 +120,7 @@ export class Election {
     const { signal } = options;
     const changes = this.#store.watch({
       prefix: prefixOf(this.name),
-      ...(signal === undefined ? {} : { signal }),
+      ...signal && { signal },
     });
     try {
       await changes.started();
@@ -164,12 +162,9 @@ export class Leadership extends Holding {
    *
    * @internal
    */
-  constructor(
-    store: CandidateStore,
-    { name, candidate }: { name: string; candidate: Candidate },
-  ) {
-    super(name, candidate);
-    this.#store = store;
+  constructor(candidate: Candidate) {
+    super(candidate);
+    this.#store = candidate.store;
   }
 
   /**

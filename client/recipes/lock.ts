@@ -5,13 +5,7 @@
  */
 
 import type { CallOptions, OptionKinds } from "../arguments.ts";
-import {
-  Candidate,
-  Holding,
-  WAIT_OPTIONS,
-  type WaitOptions,
-} from "./candidate.ts";
-import type { CandidateStore } from "./store.ts";
+import { Holding, WAIT_OPTIONS, type WaitOptions } from "./candidate.ts";
 
 /** Options of {@linkcode Client.lock}. */
 export interface LockOptions extends WaitOptions {
@@ -53,32 +47,4 @@ export class Lock extends Holding {
   async release(options: CallOptions = {}): Promise<void> {
     await this.leave(options);
   }
-}
-
-/**
- * Waits for a lock.
- *
- * @internal
- */
-export async function acquire(
-  store: CandidateStore,
-  name: string,
-  { value = "", ...options }: LockOptions,
-): Promise<Lock> {
-  const candidate = await Candidate.win(store, { name, value, ...options });
-  return new Lock(name, candidate);
-}
-
-/**
- * Acquires a lock if it is free; returns null if it isn't.
- *
- * @internal
- */
-export async function tryAcquire(
-  store: CandidateStore,
-  name: string,
-  { value = "", ...options }: Omit<LockOptions, "waitMs">,
-): Promise<Lock | null> {
-  const candidate = await Candidate.tryWin(store, { name, value, ...options });
-  return candidate && new Lock(name, candidate);
 }

@@ -77,20 +77,15 @@ const RETRIES_IN_FLIGHT = 64;
 export class Queue {
   /** The name that was passed to `Client.queue`. */
   readonly name: string;
-  readonly #parent: QueueStore;
   readonly #keys: QueueStore;
 
   /**
-   * Use `Client.queue`. `keys` are the keys of `parent` with the prefix of the queue.
+   * Use `Client.queue`. `keys` are the keys with the prefix of the queue.
    *
    * @internal
    */
-  constructor(
-    name: string,
-    { parent, keys }: Record<"parent" | "keys", QueueStore>,
-  ) {
+  constructor(name: string, keys: QueueStore) {
     this.name = name;
-    this.#parent = parent;
     this.#keys = keys;
   }
 
@@ -108,8 +103,8 @@ export class Queue {
     checkBytes("value", value);
     checkOptions(options, { ...MESSAGE_OPTIONS, ...CALL_OPTIONS });
     const { delayMs: _, backoffMs: __, ...call } = options;
-    const message = newMessage(this.name, { ...options, value });
-    await this.#parent.put(message.key, message.value, call);
+    const message = newMessage({ ...options, value });
+    await this.#keys.put(message.key, message.value, call);
     return message.id;
   }
 

@@ -12,7 +12,6 @@ import {
   idOf,
   type MessageHeader,
   newMessageId,
-  queuePrefix,
   waitingKey,
 } from "../../proto/formats/queue_format.ts";
 import { checkArgument, type OptionKinds } from "../arguments.ts";
@@ -97,13 +96,12 @@ export function checkQueueName(name: string): void {
 }
 
 /**
- * The key and the value that add a message to a queue.
+ * The key and the value that add a message to a queue. The key is without the prefix of the queue.
  *
  * @throws {DkvError} VALUE_TOO_LARGE
  * @internal
  */
 export function newMessage(
-  queue: string,
   message: MessageOptions & Pick<MessageHeader, "keysIfUndelivered"> & {
     value: Value;
   },
@@ -124,5 +122,5 @@ export function newMessage(
   const nowMs = Date.now();
   const id = newMessageId(nowMs);
   const key = waitingKey(id, delayMs > 0 ? nowMs + delayMs : null);
-  return { id, key: queuePrefix(queue) + key, value };
+  return { id, key, value };
 }

@@ -1,6 +1,6 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
-import { Candidate } from "../../client/recipes/candidate.ts";
+import { win } from "../../client/recipes/candidate.ts";
 import type { CandidateStore } from "../../client/recipes/store.ts";
 import { Lease } from "../../client/lease.ts";
 import { FakeTime } from "./fake_time.ts";
@@ -52,7 +52,7 @@ Deno.test("lease: a candidate that loses its lease while entering the queue gets
     },
   };
   const lost = await assertRejects(
-    () => Candidate.win(store as CandidateStore, { name: "q", value: "" }),
+    () => win(store as CandidateStore, { name: "q", value: "" }),
     DkvError,
   );
   assertEquals(lost.code, "LEASE_NOT_FOUND");

@@ -9,7 +9,7 @@ import {
 import { DkvError } from "../../base/errors.ts";
 import type { Entry } from "../../client/client.ts";
 import type { CandidateStore } from "../../client/recipes/store.ts";
-import { acquire } from "../../client/recipes/lock.ts";
+import { win } from "../../client/recipes/candidate.ts";
 import { eventually } from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";
 import {
@@ -165,12 +165,12 @@ clientSteps("lock", {
       for (let at = 0; at < 50; at++) {
         const options = at === 30 ? { signal: leave.signal } : {};
         waiting.push(
-          acquire(store, "jobs", options).then(async (lock) => {
+          win(store, { name: "jobs", ...options }).then(async ({ lease }) => {
             assertEquals(++holders, 1, "two programs hold the lock");
             granted.push(at);
             await kv.get("something else");
             holders--;
-            await lock.release();
+            await lease.revoke();
           }, (error) => assertEquals(error, "enough")),
         );
         await eventually("the candidate is queued", () => lists > at);

@@ -24,19 +24,12 @@ function bytes(text: string): Uint8Array {
 }
 
 function putOf(entry: Entry): Change {
-  const { keyBytes, modRevision: revision } = entry;
-  return changeOf({ type: "put", keyBytes, revision, entry, previous: null });
+  return changeOf(entry, { type: "put", previous: null });
 }
 
 function deleteOf(previous: Entry): Change {
-  const { keyBytes } = previous;
-  const fields = {
-    type: "delete",
-    keyBytes,
-    revision: 8,
-    entry: null,
-  } as const;
-  return changeOf({ ...fields, previous });
+  const deleted = entryOf(previous.key, { modRevision: 8 });
+  return changeOf(deleted, { type: "delete", previous });
 }
 
 const ANN = { key: "ann", value: "Ann", createRevision: 5, modRevision: 7 };
