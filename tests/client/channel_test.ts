@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { once } from "node:events";
 import { createServer, type Server, type Socket } from "node:net";
-import { DkvError } from "../../base/errors.ts";
+import type { DkvError, ErrorCode } from "../../base/errors.ts";
 import type { CallHandlers } from "../../client/channel.ts";
 import { connect } from "../../client/client.ts";
 import { Connections, NodeConnection } from "../../client/connections.ts";
@@ -12,7 +12,7 @@ import { Http2Connection } from "../../base/http2/connection.ts";
 import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { eventually } from "../harness/cluster.ts";
-import { type Need, needs, tempDir } from "../harness/needs.ts";
+import { needs, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 import { FakeTime } from "./fake_time.ts";
 import { rejectsWith } from "./helpers.ts";
@@ -66,25 +66,28 @@ interface ServerOptions {
   readonly respond: (stream: Stream, connection: Connection) => void;
 }
 
+/** Returns a connection to the server, on a free port. */
+async function listen(server: Server): Promise<NodeConnection> {
+  await once(server.listen({ host: "127.0.0.1", port: 0 }), "listening");
+  const { port } = server.address() as { port: number };
+  return new NodeConnection(`127.0.0.1:${port}`, PLAIN);
+}
+
 class FakeServer implements AsyncDisposable {
   readonly connections: Connection[] = [];
   readonly connection: NodeConnection;
   readonly endpoint: Endpoint;
   readonly #server: Server;
 
-  private constructor(server: Server, port: number) {
+  private constructor(server: Server, connection: NodeConnection) {
     this.#server = server;
-    this.connection = new NodeConnection(`127.0.0.1:${port}`, PLAIN);
+    this.connection = connection;
     this.endpoint = new Endpoint(this.connection);
   }
 
   static async start(options: Partial<ServerOptions> = {}) {
     const server = createServer();
-    const { promise, resolve } = Promise.withResolvers<void>();
-    server.listen({ host: "127.0.0.1", port: 0 }, resolve);
-    await promise;
-    const { port } = server.address() as { port: number };
-    const fake = new FakeServer(server, port);
+    const fake = new FakeServer(server, await listen(server));
     const all = { streamsMax: 100, respond: succeed, ...options };
     server.on("connection", (socket: Socket) => {
       fake.connections.push(new Connection(socket, all));
@@ -115,18 +118,24 @@ const HEADERS = {
   constant: [":status", "200", "content-type", "application/grpc"],
 };
 
-/** Responds with an empty message. */
-function succeed(stream: Stream, { http2 }: Connection): void {
+/** Responds with a message and its prefix. Default: an empty message. */
+function succeed(
+  stream: Stream,
+  { http2 }: Connection,
+  bytes = [0, 0, 0, 0, 0],
+): void {
   http2.sendHeaders(stream, HEADERS);
-  http2.sendData(stream, new Uint8Array(5));
+  http2.sendData(stream, new Uint8Array(bytes));
   http2.end(stream, { constant: ["grpc-status", "0"] });
 }
 
 const IGNORED: CallHandlers = { onMessage() {}, onEnd() {} };
 
-const NET: readonly Need[] = ["net"];
+function test(name: string, fn: () => Promise<void>): void {
+  needs(["net"], `channel: ${name}`, fn);
+}
 
-needs(NET, "channel: calls of one turn arrive together", async () => {
+test("calls of one turn arrive together", async () => {
   await using server = await FakeServer.start();
   await server.call();
   const [connection] = server.connections;
@@ -138,84 +147,72 @@ needs(NET, "channel: calls of one turn arrive together", async () => {
   assertEquals(connection.paths[0], "/kvstore.v1.KeyValue/Grant");
 });
 
-needs(
-  NET,
-  "channel: a large message passes through small windows",
-  async () => {
-    const { promise, resolve } = Promise.withResolvers<void>();
-    await using server = await FakeServer.start({
-      respond(stream, connection) {
+test("a large message passes through small windows", async () => {
+  const { promise, resolve } = Promise.withResolvers<void>();
+  await using server = await FakeServer.start({
+    respond(stream, connection) {
+      succeed(stream, connection);
+      resolve();
+    },
+  });
+  const call = server.endpoint.open(Grant, IGNORED);
+  call.send(new Uint8Array(3_000_000));
+  call.end();
+  await promise;
+});
+
+test("calls beyond the server's limit use another connection", async () => {
+  const waiting: (() => void)[] = [];
+  await using server = await FakeServer.start({
+    streamsMax: 2,
+    respond(stream, connection) {
+      waiting.push(() => {
         succeed(stream, connection);
-        resolve();
-      },
-    });
-    const call = server.endpoint.open(Grant, IGNORED);
-    call.send(new Uint8Array(3_000_000));
-    call.end();
-    await promise;
-  },
-);
-
-needs(
-  NET,
-  "channel: calls beyond the server's limit use another connection",
-  async () => {
-    const waiting: (() => void)[] = [];
-    await using server = await FakeServer.start({
-      streamsMax: 2,
-      respond(stream, connection) {
-        waiting.push(() => {
-          succeed(stream, connection);
-          connection.flush();
-        });
-        if (waiting.length === 1) waiting[0]!();
-      },
-    });
-    await server.call();
-    const calls = Array.from({ length: 2 }, () => server.call());
-    await eventually("two calls", () => waiting.length === 3);
-    calls.push(server.call());
-    await eventually("a third call", () => waiting.length === 4);
-    assertEquals(server.connections.length, 2);
-    for (const respond of waiting.slice(1)) respond();
-    await Promise.all(calls);
-    await eventually(
-      "the full connection is closed",
-      () => server.connections[0]?.isClosed,
-    );
-    assertEquals(server.connections[1]?.isClosed, false);
-  },
-);
-
-needs(
-  NET,
-  "channel: no call is lost when the server sends GOAWAY",
-  async () => {
-    await using server = await FakeServer.start({
-      respond(stream, connection) {
-        connection.http2.goAway();
         connection.flush();
-        setTimeout(() => {
-          succeed(stream, connection);
-          connection.flush();
-        }, 50);
-      },
-    });
-    for (let round = 1; round <= 3; round++) {
-      await Promise.all([server.call(), server.call()]);
-      assertEquals(server.connections.length, round);
-    }
-  },
-);
+      });
+      if (waiting.length === 1) waiting[0]!();
+    },
+  });
+  await server.call();
+  const calls = Array.from({ length: 2 }, () => server.call());
+  await eventually("two calls", () => waiting.length === 3);
+  calls.push(server.call());
+  await eventually("a third call", () => waiting.length === 4);
+  assertEquals(server.connections.length, 2);
+  for (const respond of waiting.slice(1)) respond();
+  await Promise.all(calls);
+  await eventually(
+    "the full connection is closed",
+    () => server.connections[0]?.isClosed,
+  );
+  assertEquals(server.connections[1]?.isClosed, false);
+});
 
-needs(NET, "channel: errors name the node and the reason", async () => {
+test("no call is lost when the server sends GOAWAY", async () => {
+  await using server = await FakeServer.start({
+    respond(stream, connection) {
+      connection.http2.goAway();
+      connection.flush();
+      setTimeout(() => {
+        succeed(stream, connection);
+        connection.flush();
+      }, 50);
+    },
+  });
+  for (let round = 1; round <= 3; round++) {
+    await Promise.all([server.call(), server.call()]);
+    assertEquals(server.connections.length, round);
+  }
+});
+
+test("errors name the node and the reason", async () => {
   const respondWith = (...trailers: string[]) => ({
     respond: (stream: Stream, { http2 }: Connection) =>
       http2.sendHeaders(stream, {
         constant: [":status", "200", ...trailers],
       }, { isEnd: true }),
   });
-  const cases: [string[], string, RegExp][] = [
+  const cases: [string[], ErrorCode, RegExp][] = [
     [["grpc-status", "0"], "UNREACHABLE", /^Cannot reach .*: the response is/],
     [["grpc-status", "12", "grpc-message", "no"], "MALFORMED", /^127.*: no$/],
     [["grpc-status", "14", "grpc-message", "a%C3%A4 %"], "UNREACHABLE", /%C3/],
@@ -234,49 +231,36 @@ needs(NET, "channel: errors name the node and the reason", async () => {
   ];
   for (const [trailers, code, message] of cases) {
     await using server = await FakeServer.start(respondWith(...trailers));
-    const error = await server.call().then(() => null, (error) => error);
-    assert(error instanceof DkvError);
-    assertEquals(error.code, code);
-    assertMatch(error.message, message);
+    assertMatch((await rejectsWith(code, server.call())).message, message);
   }
 });
 
-needs(
-  NET,
-  "channel: a call ends at its timeout or with its connection",
-  async () => {
-    await using server = await FakeServer.start({ respond() {} });
-    const late = await rejectsWith("UNREACHABLE", server.call(50));
-    assertMatch(late.message, /^127\.0\.0\.1:\d+ does not respond$/);
-    const lost = rejectsWith("UNREACHABLE", server.call());
-    await eventually(
-      "the call after a timeout has a new connection",
-      () => server.connections[1]?.paths.length === 1,
-    );
-    server.connections[1]?.destroy();
-    // Closing a socket with unread bytes resets the connection.
-    assertMatch((await lost).message, /(closed the connection|ECONNRESET)$/);
-    // The next call opens a new connection.
-    const closed = rejectsWith("UNREACHABLE", server.call());
-    await eventually("a connection", () => server.connections.length === 3);
-    server.connection.close();
-    await closed;
-    await rejectsWith("CANCELLED", server.call());
-  },
-);
+test("a call ends at its timeout or with its connection", async () => {
+  await using server = await FakeServer.start({ respond() {} });
+  const late = await rejectsWith("UNREACHABLE", server.call(50));
+  assertMatch(late.message, /^127\.0\.0\.1:\d+ does not respond$/);
+  const lost = rejectsWith("UNREACHABLE", server.call());
+  await eventually(
+    "the call after a timeout has a new connection",
+    () => server.connections[1]?.paths.length === 1,
+  );
+  server.connections[1]?.destroy();
+  // Closing a socket with unread bytes resets the connection.
+  assertMatch((await lost).message, /(closed the connection|ECONNRESET)$/);
+  // The next call opens a new connection.
+  const closed = rejectsWith("UNREACHABLE", server.call());
+  await eventually("a connection", () => server.connections.length === 3);
+  server.connection.close();
+  await closed;
+  await rejectsWith("CANCELLED", server.call());
+});
 
-needs(NET, "channel: a server that stops responding is noticed", async () => {
+test("a server that stops responding is noticed", async () => {
   const server = createServer((socket) => {
     socket.on("error", () => {});
     socket.resume();
   });
-  const { promise, resolve } = Promise.withResolvers<void>();
-  server.listen({ host: "127.0.0.1", port: 0 }, resolve);
-  await promise;
-  const { port } = server.address() as { port: number };
-  const endpoint = new Endpoint(
-    new NodeConnection(`127.0.0.1:${port}`, PLAIN),
-  );
+  const endpoint = new Endpoint(await listen(server));
   using time = new FakeTime();
   const accepted = once(server, "connection");
   let error: DkvError | null | undefined;
@@ -293,58 +277,48 @@ needs(NET, "channel: a server that stops responding is noticed", async () => {
   server.close();
 });
 
-needs(
-  NET,
-  "channel: after an aborted call, the client stays with its node",
-  async () => {
-    const leaderField = [4 << 3 | 2, 1, "a".charCodeAt(0)];
-    await using server = await FakeServer.start({
-      respond(stream, { http2, paths }) {
-        if (!paths.at(-1)?.endsWith("/Status")) return;
-        http2.sendHeaders(stream, HEADERS);
-        http2.sendData(stream, new Uint8Array([0, 0, 0, 0, 3, ...leaderField]));
-        http2.end(stream, { constant: ["grpc-status", "0"] });
-      },
-    });
-    const connections = new Connections([server.endpoint.address]);
-    const endpoints = new Endpoints(connections);
-    using _ = {
-      [Symbol.dispose]() {
-        endpoints.close();
-        connections.close();
-      },
-    };
-    const current = await endpoints.find();
-    const abort = new AbortController();
-    const call = endpoints.call(
-      Grant,
-      { ttlMs: 1, lease: 0n },
-      { timeoutMs: 5000, signal: abort.signal },
-    );
-    const ended = call.catch((error) => error);
-    await eventually(
-      "the call arrives",
-      () => server.connections[0]?.paths.length === 2,
-    );
-    abort.abort("enough");
-    assertEquals(await ended, "enough");
-    assertEquals(endpoints.current, current);
-  },
-);
-
-needs(NET, "channel: a compressed response is refused", async () => {
+test("after an aborted call, the client stays with its node", async () => {
+  const leaderField = [4 << 3 | 2, 1, "a".charCodeAt(0)];
   await using server = await FakeServer.start({
-    respond(stream, { http2 }) {
-      http2.sendHeaders(stream, HEADERS);
-      http2.sendData(stream, new Uint8Array([1, 0, 0, 0, 1, 0]));
-      http2.end(stream, { constant: ["grpc-status", "0"] });
+    respond(stream, connection) {
+      if (!connection.paths.at(-1)?.endsWith("/Status")) return;
+      succeed(stream, connection, [0, 0, 0, 0, 3, ...leaderField]);
     },
+  });
+  const connections = new Connections([server.endpoint.address]);
+  const endpoints = new Endpoints(connections);
+  using _ = {
+    [Symbol.dispose]() {
+      endpoints.close();
+      connections.close();
+    },
+  };
+  const current = await endpoints.find();
+  const abort = new AbortController();
+  const call = endpoints.call(
+    Grant,
+    { ttlMs: 1, lease: 0n },
+    { timeoutMs: 5000, signal: abort.signal },
+  );
+  const ended = call.catch((error) => error);
+  await eventually(
+    "the call arrives",
+    () => server.connections[0]?.paths.length === 2,
+  );
+  abort.abort("enough");
+  assertEquals(await ended, "enough");
+  assertEquals(endpoints.current, current);
+});
+
+test("a compressed response is refused", async () => {
+  await using server = await FakeServer.start({
+    respond: (stream, to) => succeed(stream, to, [1, 0, 0, 0, 1, 0]),
   });
   const { message } = await rejectsWith("MALFORMED", server.call());
   assertMatch(message, /: The message is compressed, which is not supported$/);
 });
 
-needs(NET, "channel: another protocol is reported as such", async () => {
+test("another protocol is reported as such", async () => {
   const server = Deno.serve(
     { hostname: "127.0.0.1", port: 0, onListen() {} },
     () => new Response("hello"),

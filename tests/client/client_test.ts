@@ -17,7 +17,14 @@ import {
 import { EtcdClient } from "../etcd/client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
-import { clientSteps, keysOf, open, rejectsWith } from "./helpers.ts";
+import {
+  clientSteps,
+  create,
+  keysOf,
+  open,
+  rejectsWith,
+  untilKeys,
+} from "./helpers.ts";
 
 const HOUR_MS = 3_600_000;
 
@@ -64,12 +71,11 @@ clientSteps("client", {
       "DATABASE_NOT_FOUND",
       connect(cluster.addresses, { database: "orders" }),
     );
-    await kv.databases.create("orders", { quota: { keys: 10 } });
+    await using orders = await create(cluster, "orders", {
+      quota: { keys: 10 },
+    });
     await rejectsWith("DATABASE_EXISTS", kv.databases.create("orders"));
     await rejectsWith("DATABASE_INVALID", kv.databases.create("Orders"));
-    await using orders = await connect(cluster.addresses, {
-      database: "orders",
-    });
     assertEquals(await orders.get("a"), null);
     const { revision } = await orders.put("a", "in orders");
     assertEquals(revision, 2, "the first write, whatever happens in default");
@@ -221,13 +227,7 @@ clientSteps("client", {
     await using shop = await connect(url, { timeoutMs: 60_000 });
     await shop.put("in", "shop");
     assertEquals(await kv.get("in"), null);
-    const { out } = await runOn(
-      cluster,
-      "get",
-      "in",
-      "--endpoints",
-      url,
-    );
+    const { out } = await runOn(cluster, "get", "in", "--endpoints", url);
     assertEquals(out, "shop");
   },
 
@@ -266,10 +266,7 @@ clientSteps("client", {
     await using rival = await open(cluster);
     const lock = await kv.lock("jobs", { ttlMs: 5000 });
     const waiting = rival.lock("jobs");
-    await eventually(
-      "the rival is queued",
-      async () => (await keysOf(kv, "jobs/")).length === 2,
-    );
+    await untilKeys(kv, "jobs/", 2);
     const leader = await cluster.leader();
     await cluster.kill(leader);
     const { ok } = await kv.atomic().guard(lock.guard).put("a", "b").commit();
@@ -338,10 +335,6 @@ clientSteps("client", {
     assertEquals(stale?.text(), "1");
 
     await cluster.killAll();
-    const { code } = await assertRejects(
-      () => kv.get("a", { timeoutMs: 1000 }),
-      DkvError,
-    );
-    assertEquals(code, "UNREACHABLE");
+    await rejectsWith("UNREACHABLE", kv.get("a", { timeoutMs: 1000 }));
   },
 }, { kvConnect: {} });

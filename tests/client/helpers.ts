@@ -6,14 +6,23 @@
 
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
-import { type Client, connect, type Keyspace } from "../../client/client.ts";
 import {
+  type Client,
+  connect,
+  type CreateDatabaseOptions,
+  type Keyspace,
+  type ListOptions,
+} from "../../client/client.ts";
+import {
+  eventually,
   ONE_NODE,
   type TestCluster,
   type TestClusterOptions,
 } from "../harness/cluster.ts";
 import { createKinds, type TestDatabase } from "../harness/kinds.ts";
 import { clusterSteps } from "../harness/steps.ts";
+
+const timeoutMs = 60_000;
 
 type Step = (kv: Client, cluster: TestCluster) => Promise<void>;
 
@@ -30,9 +39,7 @@ export function clientSteps(
       Object.entries(steps).map((
         [name, step],
       ) => [name, async ({ cluster }) => {
-        await using kv = await connect(cluster.addresses, {
-          timeoutMs: 60_000,
-        });
+        await using kv = await connect(cluster.addresses, { timeoutMs });
         await kv.delete({ prefix: "" });
         await step(kv, cluster);
       }]),
@@ -68,9 +75,43 @@ export async function open(
   return await connect(addresses, { timeoutMs: 10_000 });
 }
 
-/** The keys with a prefix. */
-export async function keysOf(kv: Keyspace, prefix: string): Promise<string[]> {
-  return (await Array.fromAsync(kv.list({ prefix }))).map(({ key }) => key);
+/** Creates a database, and connects to it. */
+export async function create(
+  cluster: TestCluster,
+  database: string,
+  options: CreateDatabaseOptions = {},
+): Promise<Client> {
+  await using admin = await connect(cluster.addresses, { timeoutMs });
+  await admin.databases.create(database, options);
+  return await connect(cluster.addresses, { database, timeoutMs });
+}
+
+/** The keys with a prefix, or the keys of a list with these options. */
+export function keysOf(
+  kv: Keyspace,
+  keys: string | ListOptions,
+): Promise<string[]> {
+  const options = typeof keys === "string" ? { prefix: keys } : keys;
+  return Array.fromAsync(kv.list(options), ({ key }) => key);
+}
+
+/** Waits until this many keys have the prefix. */
+export async function untilKeys(
+  kv: Keyspace,
+  prefix: string,
+  count: number,
+): Promise<void> {
+  const has = async () => await kv.count({ prefix }) === count;
+  await eventually(`${count} keys in ${prefix}`, has);
+}
+
+/** Waits until a lease has more time left than before. */
+export async function untilRenewed(kv: Keyspace, lease: bigint): Promise<void> {
+  let lastMs = Infinity;
+  await eventually("a renewal", async () => {
+    const { remainingMs } = await kv.timeToLive(lease);
+    return lastMs < (lastMs = remainingMs);
+  });
 }
 
 /** Resolves with the reason when a signal is aborted. */

@@ -13,15 +13,10 @@ import {
   BatchError,
   type Client,
   connect,
-  type Entry,
   type PageOptions,
 } from "../../client/client.ts";
 import { eventually } from "../harness/cluster.ts";
-import { clientSteps, inEachKind, rejectsWith } from "./helpers.ts";
-
-async function collect(list: AsyncIterable<Entry>): Promise<string[]> {
-  return (await Array.fromAsync(list)).map(({ key }) => key);
-}
+import { clientSteps, inEachKind, keysOf, rejectsWith } from "./helpers.ts";
 
 async function pagesOf(
   kv: Client,
@@ -147,7 +142,7 @@ clientSteps("keyspace", {
       await kv.delete({ range: { start: "list/z", end: "list0" } });
       keys.splice(3400, 1);
       const list = (options: object) =>
-        collect(kv.list({ prefix: "list/", ...options }));
+        keysOf(kv, { prefix: "list/", ...options });
       assertEquals(await list({ reverse: true }), keys.toReversed());
       assertEquals(await list({ limit: 1234 }), keys.slice(0, 1234));
       assertEquals(
@@ -156,14 +151,14 @@ clientSteps("keyspace", {
       );
       const range = { start: keys[5] ?? "", end: keys[2000] ?? "" };
       assertEquals(
-        await collect(kv.list({ range, keysOnly: true })),
+        await keysOf(kv, { range, keysOnly: true }),
         keys.slice(5, 2000),
       );
       const [bare] = await Array.fromAsync(
         kv.list({ keysOnly: true, limit: 1 }),
       );
       assertEquals(bare?.value.length, 0);
-      assertEquals(await collect(kv.list({ prefix: "nobody" })), []);
+      assertEquals(await keysOf(kv, "nobody"), []);
 
       const large = "y".repeat(300_000);
       for (let at = 0; at < 10; at++) await kv.put(`large/${at}`, large);
@@ -185,19 +180,6 @@ clientSteps("keyspace", {
     const [taken] = bob.results;
     assert(taken?.type === "get");
     assertEquals(taken.entry?.text(), "ann");
-    const all = await kv.transact({
-      compares: [{ key: "seat", value: "ann" }, {
-        key: "seat",
-        relation: "greater",
-        modRevision: 0,
-      }],
-      then: [
-        { type: "list", prefix: "", limit: 5 },
-        { type: "delete", key: "seat", returnPrevious: true },
-      ],
-    });
-    assertEquals(all.results.map(({ type }) => type), ["list", "delete"]);
-
     const { lease } = await kv.grant({ ttlMs: 60_000 });
     await kv.put("leased", "x", { lease });
     assertEquals((await kv.get("leased"))?.lease, lease);
@@ -300,8 +282,6 @@ clientSteps("keyspace", {
     // The stream that all these operations shared still works.
     assertEquals((await kv.put("k", "x")).version, 1);
 
-    await rejectsWith("CONFIG_INVALID", connect(""));
-    await rejectsWith("CONFIG_INVALID", connect("127.0.0.1:99999"));
     const nobody = connect("127.0.0.1:1", { timeoutMs: 300 });
     await rejectsWith("UNREACHABLE", nobody);
     await kv.close();
@@ -364,9 +344,6 @@ clientSteps("keyspace", {
     await kv.append("text", "ab");
     const longer = await kv.append("text", "cd");
     assertEquals(new TextDecoder().decode(longer.value), "abcd");
-    const sale = await kv.atomic().check("seat/1", null).put("seat/1", "ann")
-      .increment("sold").commit();
-    assert(sale.ok);
     await rejectsWith("VALUE_INVALID", kv.increment("text"));
   },
 

@@ -7,7 +7,6 @@ import {
   assertRejects,
 } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import type { Entry } from "../../client/client.ts";
 import type { CandidateStore } from "../../client/recipes/store.ts";
 import { win } from "../../client/recipes/candidate.ts";
 import { eventually } from "../harness/cluster.ts";
@@ -19,9 +18,20 @@ import {
   keysOf,
   open,
   rejectsWith,
+  untilKeys,
+  untilRenewed,
 } from "./helpers.ts";
 
 const TTL_MS = 1000;
+const STOP = new Error("stopped");
+
+async function assertStopped(call: Promise<unknown>): Promise<void> {
+  assertEquals(await assertRejects(() => call), STOP);
+}
+
+async function untilLost({ signal }: { signal: AbortSignal }): Promise<void> {
+  await rejectsWith("LEASE_NOT_FOUND", Promise.reject(await aborted(signal)));
+}
 
 clientSteps("lock", {
   "a lease is renewed until it is revoked, lost, or its client is closed":
@@ -29,11 +39,7 @@ clientSteps("lock", {
       const kv = client.prefix("ann/");
       const lease = await kv.lease({ ttlMs: 5 * TTL_MS });
       await kv.put("worker", "here", { lease: lease.id });
-      let lastMs = Infinity;
-      await eventually("a renewal", async () => {
-        const { remainingMs } = await kv.timeToLive(lease.id);
-        return lastMs < (lastMs = remainingMs);
-      });
+      await untilRenewed(kv, lease.id);
       assertEquals(lease.signal.aborted, false);
       await lease.revoke();
       await lease.revoke();
@@ -42,9 +48,7 @@ clientSteps("lock", {
 
       const other = await kv.lease({ ttlMs: TTL_MS });
       await kv.revoke(other.id);
-      const reason = await aborted(other.signal);
-      assert(reason instanceof DkvError);
-      assertEquals(reason.code, "LEASE_NOT_FOUND");
+      await untilLost(other);
       await other.revoke();
 
       const startMs = performance.now();
@@ -67,24 +71,18 @@ clientSteps("lock", {
     const tokens: number[] = [first.token];
     const waiting = [1, 2, 3].map(async (at) => {
       // One after the other, so that the order is known.
-      await eventually(
-        "the earlier candidates are queued",
-        async () => (await keysOf(kv, "jobs/")).length === at,
-      );
+      await untilKeys(kv, "jobs/", at);
       await using lock = await kv.lock("jobs");
       order.push(at);
       tokens.push(lock.token);
     });
-    await eventually(
-      "all are queued",
-      async () => (await keysOf(kv, "jobs/")).length === 4,
-    );
+    await untilKeys(kv, "jobs/", 4);
 
     await rejectsWith("DEADLINE_EXCEEDED", kv.lock("jobs", { waitMs: 50 }));
     const controller = new AbortController();
     const aborting = kv.lock("jobs", { signal: controller.signal });
-    controller.abort(new Error("never mind"));
-    await assertRejects(() => aborting, Error, "never mind");
+    controller.abort(STOP);
+    await assertStopped(aborting);
     assertEquals((await keysOf(kv, "jobs/")).length, 4, "both left the queue");
 
     assertEquals(order, []);
@@ -96,16 +94,12 @@ clientSteps("lock", {
 
     const taken = await kv.lock("jobs");
     await kv.delete(taken.key);
-    const reason = await aborted(taken.signal);
-    assert(reason instanceof DkvError);
-    assertEquals(reason.code, "LEASE_NOT_FOUND");
+    await untilLost(taken);
     await taken.release();
   },
 
   "the guard stops the writes of a former holder": async (kv, cluster) => {
-    const [address] = cluster.addresses;
-    assert(address !== undefined);
-    await using proxy = new Proxy(address);
+    await using proxy = new Proxy(cluster.address("node1"));
     await using cut = await open(cluster, [proxy.address]);
 
     const old = await cut.lock("jobs", { ttlMs: TTL_MS });
@@ -201,7 +195,7 @@ clientSteps("lock", {
     const seen: (string | null)[] = [];
     const stop = new AbortController();
     const observing = (async () => {
-      const leaders: AsyncIterable<Entry | null> = observer.election("boss")
+      const leaders = observer.election("boss")
         .observe({ signal: stop.signal });
       for await (const leader of leaders) seen.push(leader?.text() ?? null);
     })();
@@ -214,10 +208,7 @@ clientSteps("lock", {
     const ann = await election.campaign("ann");
     await sees("ann");
     const campaign = election.campaign("ben");
-    await eventually(
-      "ben is a candidate",
-      async () => (await keysOf(kv, "boss/")).length === 2,
-    );
+    await untilKeys(kv, "boss/", 2);
     await ann.proclaim("ann, busy");
     await sees("ann, busy");
     assertEquals((await election.leader())?.createRevision, ann.token);
@@ -228,8 +219,8 @@ clientSteps("lock", {
     await rejectsWith("LEASE_NOT_FOUND", ann.proclaim("again"));
     await ben.resign();
     await sees(null);
-    stop.abort(new Error("stopped"));
-    await assertRejects(() => observing, Error, "stopped");
+    stop.abort(STOP);
+    await assertStopped(observing);
   },
 
   "every wait ends at its timeout or when its signal is aborted": async (
@@ -251,12 +242,9 @@ clientSteps("lock", {
     const stop = new AbortController();
     const patient = kv.lock("taken", { waitMs: 2 ** 31, signal: stop.signal });
     patient.catch(() => {});
-    await eventually(
-      "a second candidate",
-      async () => (await keysOf(kv, "taken/")).length === 2,
-    );
-    stop.abort(new Error("enough"));
-    await assertRejects(() => patient, Error, "enough");
+    await untilKeys(kv, "taken/", 2);
+    stop.abort(STOP);
+    await assertStopped(patient);
     assertEquals(held.signal.aborted, false);
 
     // Neither data below the name nor the lock of a longer name counts as a holder.
@@ -269,36 +257,21 @@ clientSteps("lock", {
       assertEquals(await kv.tryLock("user/1"), null);
     }
 
-    const stopped = AbortSignal.abort(new Error("stopped"));
-    const signal = stopped;
-    await assertRejects(() => kv.lock("free", { signal }), Error, "stopped");
+    const signal = AbortSignal.abort(STOP);
+    await assertStopped(kv.lock("free", { signal }));
     assertEquals(await keysOf(kv, "free/"), []);
-    await assertRejects(
-      () => elected.proclaim("more", { signal }),
-      Error,
-      "stopped",
-    );
-    await assertRejects(
-      () => kv.election("lead").leader({ signal }),
-      Error,
-      "stopped",
-    );
+    await assertStopped(elected.proclaim("more", { signal }));
+    await assertStopped(kv.election("lead").leader({ signal }));
     await elected.resign({ timeoutMs: 2000 });
     assertEquals(await kv.election("lead").leader(), null);
 
     for (let at = 0; at < 10; at++) await kv.put(`listed/${at}`, "");
     const midway = new AbortController();
     const seen: string[] = [];
-    await assertRejects(
-      async () => {
-        const entries = kv.list({ prefix: "listed/", signal: midway.signal });
-        for await (const { key } of entries) {
-          if (seen.push(key) === 3) midway.abort(new Error("stopped midway"));
-        }
-      },
-      Error,
-      "stopped midway",
-    );
+    const entries = kv.list({ prefix: "listed/", signal: midway.signal });
+    await assertStopped(Array.fromAsync(entries, ({ key }) => {
+      if (seen.push(key) === 3) midway.abort(STOP);
+    }));
     assertEquals(seen, ["listed/0", "listed/1", "listed/2"]);
 
     await held.release({ timeoutMs: 2000 });
@@ -306,14 +279,11 @@ clientSteps("lock", {
     const leave = new AbortController();
     const queued = kv.lock("queue", { signal: leave.signal });
     queued.catch(() => {});
-    await eventually(
-      "a queued candidate",
-      async () => (await keysOf(kv, "queue/")).length === 2,
-    );
+    await untilKeys(kv, "queue/", 2);
     await cluster.kill("node1");
     const startMs = performance.now();
-    leave.abort(new Error("no more"));
-    await assertRejects(() => queued, Error, "no more");
+    leave.abort(STOP);
+    await assertStopped(queued);
     await rejectsWith("DEADLINE_EXCEEDED", kv.lock("other", { waitMs: 100 }));
     await using watch = kv.watch({ key: "a" });
     await assertRejects(
@@ -321,7 +291,7 @@ clientSteps("lock", {
       DkvError,
       "did not open within 100 ms",
     );
-    await assertRejects(() => watch.started({ signal }), Error, "stopped");
+    await assertStopped(watch.started({ signal }));
     assert(performance.now() - startMs < 4500, "a call ignored its timeout");
   },
 }, { nodes: 1 });

@@ -152,8 +152,7 @@ test("closing the client ends its session, unless a write got no response", asyn
   // These sessions must stay, or have never begun.
   node.messages.length = 0;
   const reader = await open(node);
-  node.behave = ({ operations }) =>
-    operations.map(({ id }) => ({ id, get: {} }));
+  node.behave = mixed;
   await reader.get("a");
   await reader.close();
   const writer = await open(node);
@@ -392,20 +391,6 @@ test("a large value doesn't block the operations after it", async () => {
   await everything;
 });
 
-/** Starts three fake nodes; the first is the leader. */
-async function startThree(
-  stack: AsyncDisposableStack,
-): Promise<[FakeNode, FakeNode, FakeNode]> {
-  const start = async (nodeId: string) => {
-    const role = nodeId === "n1" ? "leader" : "follower";
-    const node = stack.use(await FakeNode.start(mixed, role));
-    node.nodeId = nodeId;
-    node.leader = "n1";
-    return node;
-  };
-  return [await start("n1"), await start("n2"), await start("n3")];
-}
-
 /** Responds to puts and gets. */
 const mixed = ({ operations }: Message) =>
   operations.map(({ id, sequence }) =>
@@ -417,71 +402,84 @@ function counts(nodes: readonly FakeNode[]): number[] {
   return nodes.map(({ operations }) => operations.length);
 }
 
-/** Reads until every follower has received a read. */
-async function useAllFollowers(
-  kv: Client,
-  nodes: readonly FakeNode[],
-): Promise<void> {
-  await eventually("a read at each follower", async () => {
-    await kv.get("a");
-    return counts(nodes).slice(1).every((count) => count > 0);
+type Three = [leader: FakeNode, FakeNode, FakeNode];
+
+/** A test with three fake nodes. The client has found all of them, and they have forgotten their messages. */
+function testThree(
+  name: string,
+  fn: (kv: Client, nodes: Three) => Promise<void>,
+): void {
+  test(name, async () => {
+    using stack = new DisposableStack();
+    const start = async (nodeId: string) => {
+      const role = nodeId === "n1" ? "leader" : "follower";
+      const node = stack.use(await FakeNode.start(mixed, role));
+      return Object.assign(node, { nodeId, leader: "n1" });
+    };
+    const nodes: Three = [
+      await start("n1"),
+      await start("n2"),
+      await start("n3"),
+    ];
+    await using kv = await open(...nodes);
+    await eventually("a read at each follower", async () => {
+      await kv.get("a");
+      return counts(nodes).slice(1).every((count) => count > 0);
+    });
+    for (const node of nodes) node.messages.length = 0;
+    await fn(kv, nodes);
   });
 }
 
-test("reads are spread over the followers, writes go to the leader", async () => {
-  await using stack = new AsyncDisposableStack();
-  const nodes = await startThree(stack);
-  await using kv = await open(...nodes);
-  await useAllFollowers(kv, nodes);
-  for (const node of nodes) node.messages.length = 0;
-  for (let at = 0; at < 30; at++) await kv.get("a");
-  assertEquals(counts(nodes), [0, 15, 15]);
-  for (let at = 0; at < 30; at++) await kv.put("a", "b");
-  assertEquals(counts(nodes), [30, 15, 15]);
-  // Operations issued together form one message, which goes to the leader if it contains a write.
-  await Promise.all([kv.get("a"), kv.put("b", "b"), kv.get("c")]);
-  assertEquals(counts(nodes), [33, 15, 15]);
-  assertEquals(nodes[0].messages.at(-1)?.operations.length, 3);
-});
+testThree(
+  "reads are spread over the followers, writes go to the leader",
+  async (kv, nodes) => {
+    for (let at = 0; at < 30; at++) await kv.get("a");
+    assertEquals(counts(nodes), [0, 15, 15]);
+    for (let at = 0; at < 30; at++) await kv.put("a", "b");
+    assertEquals(counts(nodes), [30, 15, 15]);
+    // Operations issued together form one message, which goes to the leader if it contains a write.
+    await Promise.all([kv.get("a"), kv.put("b", "b"), kv.get("c")]);
+    assertEquals(counts(nodes), [33, 15, 15]);
+    assertEquals(nodes[0].messages.at(-1)?.operations.length, 3);
+  },
+);
 
-test("many reads that are issued together are divided among the followers", async () => {
-  await using stack = new AsyncDisposableStack();
-  const nodes = await startThree(stack);
-  await using kv = await open(...nodes);
-  await useAllFollowers(kv, nodes);
-  for (const node of nodes) node.messages.length = 0;
-  await Promise.all(Array.from({ length: 256 }, (_, at) => kv.get(`${at}`)));
-  assertEquals(counts(nodes), [0, 128, 128]);
-});
+testThree(
+  "many reads that are issued together are divided among the followers",
+  async (kv, nodes) => {
+    await Promise.all(Array.from({ length: 256 }, (_, at) => kv.get(`${at}`)));
+    assertEquals(counts(nodes), [0, 128, 128]);
+  },
+);
 
-test("writes go to the leader that a response names", async () => {
-  await using stack = new AsyncDisposableStack();
-  const nodes = await startThree(stack);
-  await using kv = await open(...nodes);
-  await useAllFollowers(kv, nodes);
-  for (const node of nodes) node.leader = "n3";
-  await kv.put("a", "b"); // The response names the new leader.
-  for (const node of nodes) node.messages.length = 0;
-  for (let at = 0; at < 5; at++) await kv.put("a", "b");
-  assertEquals(counts(nodes), [0, 0, 5]);
-});
+testThree(
+  "writes go to the leader that a response names",
+  async (kv, nodes) => {
+    for (const node of nodes) node.leader = "n3";
+    await kv.put("a", "b"); // The response names the new leader.
+    for (const node of nodes) node.messages.length = 0;
+    for (let at = 0; at < 5; at++) await kv.put("a", "b");
+    assertEquals(counts(nodes), [0, 0, 5]);
+  },
+);
 
-test("reads avoid a node without a leader until it has one again", async () => {
-  await using stack = new AsyncDisposableStack();
-  const nodes = await startThree(stack);
-  await using kv = await open(...nodes);
-  const [, lagging] = nodes;
-  lagging.behave = failing("NO_LEADER");
-  await eventually("a read at the node without a leader", async () => {
-    await kv.get("a");
-    return lagging.operations.length > 0;
-  });
-  lagging.messages.length = 0;
-  for (let at = 0; at < 30; at++) await kv.get("a");
-  assertEquals(lagging.operations.length, 0);
-  lagging.behave = mixed;
-  await eventually("a read at the node after its recovery", async () => {
-    await kv.get("a");
-    return lagging.operations.length > 0;
-  });
-});
+testThree(
+  "reads avoid a node without a leader until it has one again",
+  async (kv, nodes) => {
+    const [, lagging] = nodes;
+    lagging.behave = failing("NO_LEADER");
+    await eventually("a read at the node without a leader", async () => {
+      await kv.get("a");
+      return lagging.operations.length > 0;
+    });
+    lagging.messages.length = 0;
+    for (let at = 0; at < 30; at++) await kv.get("a");
+    assertEquals(lagging.operations.length, 0);
+    lagging.behave = mixed;
+    await eventually("a read at the node after its recovery", async () => {
+      await kv.get("a");
+      return lagging.operations.length > 0;
+    });
+  },
+);

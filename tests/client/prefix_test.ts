@@ -78,13 +78,11 @@ async function transactions(kv: Client, a: Keyspace): Promise<void> {
 
 async function ranges(kv: Client, a: Keyspace): Promise<void> {
   await Promise.all(["l", "m"].map((key) => a.put(key, "")));
-  const list = async (options: object) =>
-    (await Array.fromAsync(a.list(options))).map(({ key }) => key);
-  assertEquals(await list({}), ["k", "l", "m", "n"]);
-  assertEquals(await list({ reverse: true, limit: 2 }), ["n", "m"]);
-  assertEquals(await list({ range: {} }), ["k", "l", "m", "n"]);
-  assertEquals(await list({ range: { start: "l" } }), ["l", "m", "n"]);
-  assertEquals(await list({ range: { end: "m" } }), ["k", "l"]);
+  assertEquals(await keysOf(a, {}), ["k", "l", "m", "n"]);
+  assertEquals(await keysOf(a, { reverse: true, limit: 2 }), ["n", "m"]);
+  assertEquals(await keysOf(a, { range: {} }), ["k", "l", "m", "n"]);
+  assertEquals(await keysOf(a, { range: { start: "l" } }), ["l", "m", "n"]);
+  assertEquals(await keysOf(a, { range: { end: "m" } }), ["k", "l"]);
   assertEquals(await a.count(), 4);
   assertEquals(await a.count({ range: { start: "l", end: "n" } }), 2);
   const first = await a.page({ limit: 3 });

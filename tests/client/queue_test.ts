@@ -1,16 +1,19 @@
 /** Queues, on one node. `torture/queue.ts` kills their leaders and listeners. */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { type Client, connect, type Queue } from "../../client/client.ts";
-import { eventually, type TestCluster } from "../harness/cluster.ts";
+import type { Queue } from "../../client/client.ts";
+import { eventually } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
-import { aborted, clientSteps, keysOf, rejectsWith } from "./helpers.ts";
+import {
+  aborted,
+  clientSteps,
+  create,
+  rejectsWith,
+  untilKeys,
+  untilRenewed,
+} from "./helpers.ts";
 
 const quiet = { onError: () => {} };
-
-function open(cluster: TestCluster, database: string): Promise<Client> {
-  return connect(cluster.addresses, { database, timeoutMs: 60_000 });
-}
 
 async function counts(queue: Queue): Promise<number[]> {
   const { ready, delayed, running, dead } = await queue.status();
@@ -47,10 +50,7 @@ clientSteps("queue", {
       seen.delete("late");
       assertEquals([...seen.keys()], ["a", "c", "d"]);
       // Without a lease, nothing is left to renew.
-      await eventually(
-        "no listener has a key",
-        async () => (await keysOf(kv, "queue:order/listeners/")).length === 0,
-      );
+      await untilKeys(kv, "queue:order/listeners/", 0);
     },
 
   "a message that fails too often is a dead letter, until it is retried or dropped":
@@ -92,8 +92,7 @@ clientSteps("queue", {
     admin,
     cluster,
   ) => {
-    await admin.databases.create("limited");
-    await using kv = await open(cluster, "limited");
+    await using kv = await create(cluster, "limited");
     const queue = kv.queue("mail");
     await Promise.all(
       Array.from({ length: 400 }, () => queue.enqueue("", { backoffMs: [] })),
@@ -111,9 +110,8 @@ clientSteps("queue", {
   },
 
   "listeners share messages up to their concurrency, also in a sharded database":
-    async (admin, cluster) => {
-      await admin.databases.create("sharded", { shards: 2 });
-      await using kv = await open(cluster, "sharded");
+    async (_, cluster) => {
+      await using kv = await create(cluster, "sharded", { shards: 2 });
       const queue = kv.queue("share");
       await Promise.all(
         Array.from({ length: 20 }, (_, at) => queue.enqueue(`${at}`)),
@@ -139,18 +137,14 @@ clientSteps("queue", {
       assertEquals([seen.flat().length, new Set(seen.flat()).size], [20, 20]);
     },
 
-  "listeners empty a queue that has filled its quota": async (
-    admin,
-    cluster,
-  ) => {
+  "listeners empty a queue that has filled its quota": async (_, cluster) => {
     for (
       const [name, quota] of Object.entries({
         keys: { keys: 20 },
         bytes: { bytes: 1_000_000 },
       })
     ) {
-      await admin.databases.create(name, { quota });
-      await using kv = await open(cluster, name);
+      await using kv = await create(cluster, name, { quota });
       const queue = kv.queue("full");
       const fill = async () => {
         while (true) await queue.enqueue(new Uint8Array(20_000));
@@ -178,11 +172,7 @@ clientSteps("queue", {
       const { entries: [listener] } = await kv.page({
         prefix: "queue:long/listeners/",
       });
-      let lastMs = Infinity;
-      await eventually("a renewal", async () => {
-        const { remainingMs } = await kv.timeToLive(listener!.lease);
-        return lastMs < (lastMs = remainingMs);
-      });
+      await untilRenewed(kv, listener!.lease);
       assertEquals([attempts, signal.aborted], [[], false]);
       await kv.revoke(listener!.lease);
       await aborted(signal);

@@ -1,9 +1,14 @@
 /** `rename` together with the other features of a database. The model test covers its effect on the store. */
 
 import { assert, assertEquals } from "@std/assert";
-import { connect } from "../../client/client.ts";
 import { shardOf } from "../../proto/formats/shard_key.ts";
-import { clientSteps, inEachKind, keysOf, rejectsWith } from "./helpers.ts";
+import {
+  clientSteps,
+  create,
+  inEachKind,
+  keysOf,
+  rejectsWith,
+} from "./helpers.ts";
 
 clientSteps("rename", {
   "keeps the value and a renewed TTL, in one revision": inEachKind(
@@ -55,19 +60,17 @@ clientSteps("rename", {
   },
 
   async "needs no new key of a quota, but room for its value, and one shard"(
-    kv,
+    _,
     cluster,
   ) {
     const quota = { keys: 1, bytes: 1_500_000 };
-    await kv.databases.create("small", { quota });
-    await using small = await connect(cluster.addresses, { database: "small" });
+    await using small = await create(cluster, "small", { quota });
     await small.put("a", "1");
     await small.rename("a", "b");
     await small.put("b", "x".repeat(900_000));
     await rejectsWith("QUOTA_EXCEEDED", small.rename("b", "c"));
 
-    await kv.databases.create("two", { shards: 2 });
-    await using two = await connect(cluster.addresses, { database: "two" });
+    await using two = await create(cluster, "two", { shards: 2 });
     const other = ["b", "c", "d", "e", "f"].find((key) =>
       shardOf(key, 2) !== shardOf("a", 2)
     )!;

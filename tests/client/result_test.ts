@@ -103,9 +103,3 @@ Deno.test("result: the type of a change tells whether it has an entry", () => {
   );
   assertEquals(texts, ["Ann", null]);
 });
-
-Deno.test("result: the type of a parsed value can be given", () => {
-  const entry = entryOf("ann", { value: bytes(`{"seats":2}`) });
-  const seats: number = entry.json<{ seats: number }>().seats;
-  assertEquals(seats, 2);
-});

@@ -6,15 +6,14 @@ import { shardOf } from "../../proto/formats/shard_key.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { clusterTest } from "../harness/cluster.ts";
-import { open, rejectsWith } from "./helpers.ts";
+import { create, rejectsWith } from "./helpers.ts";
 
 clusterTest(
   "sharded: no key gets into the wrong shard, also if the database is created again",
   { nodes: 1 },
   async (cluster) => {
     await using admin = await connect(cluster.addresses, { timeoutMs: 60_000 });
-    await admin.databases.create("events", { shards: 2 });
-    await using old = await connect(cluster.addresses, { database: "events" });
+    await using old = await create(cluster, "events", { shards: 2 });
     await old.put("a", "");
     await admin.databases.delete("events");
     await admin.databases.create("events", { shards: 3 });
@@ -39,13 +38,8 @@ clusterTest(
   "sharded: the shards share the limits of their database, and other databases have their own",
   { nodes: 1 },
   async (cluster) => {
-    await using kv = await open(cluster);
-    await kv.databases.create("events", { shards: 32, timeoutMs: 60_000 });
-    await kv.databases.create("other", { timeoutMs: 60_000 });
-    await using events = await connect(cluster.addresses, {
-      database: "events",
-      timeoutMs: 60_000,
-    });
+    await using events = await create(cluster, "events", { shards: 32 });
+    await using _other = await create(cluster, "other");
     await events.count();
     // One client stays within the limit. Writes that are refused and retried would change their order.
     const keys = 1000;
@@ -89,11 +83,7 @@ clusterTest(
     await using admin = await connect(cluster.addresses, { timeoutMs });
     for (const layout of [{}, { shards: 3 }]) {
       const database = "events";
-      await admin.databases.create(database, layout);
-      await using kv = await connect(cluster.addresses, {
-        database,
-        timeoutMs,
-      });
+      await using kv = await create(cluster, database, layout);
       const keys = Array.from({ length: 10 }, (_, at) => `user${at}`);
       for (const key of keys) await kv.put(key, "");
       const seen: string[] = [];

@@ -2,56 +2,37 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { shardOf } from "../../proto/formats/shard_key.ts";
-import { type Change, type Client, connect } from "../../client/client.ts";
-import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
-import { keysOf, open, rejectsWith } from "./helpers.ts";
+import type { Change, Client } from "../../client/client.ts";
+import { clientSteps, create, keysOf, rejectsWith } from "./helpers.ts";
 
 const SHARDS = 4;
 const USERS = ["ann", "bob", "cat", "dan", "eve", "fay", "gus", "hal"];
 /** With several parts, so that byte order differs from the order of the shards. */
 const KEYS = USERS.flatMap((user) => [`${user}/1`, `${user}/2`]);
 
-async function withSharded(
-  cluster: { readonly addresses: string[] },
-  test: (events: Client) => Promise<void>,
-): Promise<void> {
-  await using events = await connect(cluster.addresses, {
-    database: "events",
-    timeoutMs: 20_000,
-  });
-  await test(events);
-}
-
-clusterTest(
-  "sharded: one client reads and writes all shards",
-  ONE_NODE,
-  async (cluster) => {
-    await using kv = await open(cluster);
-    await kv.databases.create("events", { shards: SHARDS });
-    const used = new Set(
-      USERS.map((user) => shardOf(new TextEncoder().encode(user), SHARDS)),
-    );
+clientSteps("sharded", {
+  async "one client reads and writes all shards"(kv, cluster) {
+    await using events = await create(cluster, "events", { shards: SHARDS });
+    const used = new Set(USERS.map((user) => shardOf(user, SHARDS)));
     assertEquals(used.size, SHARDS, "the test uses all shards");
-    await withSharded(cluster, checkKeys);
-    await withSharded(cluster, checkTogether);
-    await withSharded(cluster, checkCoordination);
-    await withSharded(cluster, checkWatch);
+    await checkKeys(events);
+    await checkTogether(events);
+    await checkCoordination(events);
+    await checkWatch(events);
     assertEquals(await kv.count(), 0, "nothing is in default");
   },
-);
+});
 
 async function checkKeys(events: Client): Promise<void> {
   await Promise.all(KEYS.map((key) => events.put(key, key)));
   for (const key of KEYS) assertEquals((await events.get(key))?.text(), key);
   assertEquals(await events.count(), KEYS.length);
   assertEquals(await events.count({ prefix: "ann/" }), 2);
-  const list = async (options: Parameters<Client["list"]>[0]) =>
-    (await Array.fromAsync(events.list(options))).map(({ key }) => key);
-  assertEquals(await list({}), KEYS);
-  assertEquals(await list({ reverse: true }), KEYS.toReversed());
-  assertEquals(await list({ limit: 3 }), KEYS.slice(0, 3));
+  assertEquals(await keysOf(events, {}), KEYS);
+  assertEquals(await keysOf(events, { reverse: true }), KEYS.toReversed());
+  assertEquals(await keysOf(events, { limit: 3 }), KEYS.slice(0, 3));
   const range = { start: "b", end: "d" };
-  assertEquals(await list({ range }), KEYS.slice(2, 6));
+  assertEquals(await keysOf(events, { range }), KEYS.slice(2, 6));
   assertEquals(await keysOf(events, "ann/"), KEYS.slice(0, 2));
 
   // Pages work with cursors, which are keys.
@@ -163,18 +144,10 @@ async function checkWatch(events: Client): Promise<void> {
   const bob = events.watch({ prefix: "bob/", from: revision });
   assertEquals((await bob.next()).value?.key, "bob/1");
   await bob.return();
-  await rejectsWith(
-    "CROSS_SHARD",
-    (async () => {
-      await events.watch({ from: revision }).next();
-    })(),
-  );
-  await rejectsWith(
-    "MALFORMED",
-    (async () => {
-      await events.watch({ from: "5.0" }).next();
-    })(),
-  );
+  const next = async (from: number | string) =>
+    await events.watch({ from }).next();
+  await rejectsWith("CROSS_SHARD", next(revision));
+  await rejectsWith("MALFORMED", next("5.0"));
 
   // The current entries come first, and again until all of a shard were delivered.
   seen.length = 0;
