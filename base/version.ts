@@ -41,7 +41,7 @@ export function checkDirectoryFormat(directory: string, format: unknown): void {
     : "Use the release that the node ran last";
   throw new DkvError(
     "FORMAT_UNSUPPORTED",
-    `Cannot use data directory ${directory}: it has format ${format}, dkv ${RELEASE} reads formats ` +
-      `${CLUSTER_VERSION_MIN} to ${CLUSTER_VERSION_MAX}. Nothing was changed. ${advice}`,
+    `Cannot use data directory ${directory}: it has format ${format}, dkv ${RELEASE} reads at least ` +
+      `${CLUSTER_VERSION_MIN} and at most ${CLUSTER_VERSION_MAX}. Nothing was changed. ${advice}`,
   );
 }

@@ -136,12 +136,12 @@ export class QuotaCheck {
     throw this.#exceeded(`more than ${limit} requests per second`);
   }
 
-  /** Returns the number of new keys. */
+  /** Returns the number of new keys. A value that moves to another key adds none. */
   #checkKeys(entries: readonly StoreAccess[], limit: number): number {
     const store = this.#options.store();
     const added = new Set(
       entries.filter(({ key, from }) =>
-        !store.has(key) && (from === undefined || !store.has(from))
+        (from ?? key) === key && !store.has(key)
       ).map(({ key }) => key),
     ).size;
     const keys = store.metrics.keys + this.#pendingKeys;

@@ -67,6 +67,7 @@ clientSteps("rename", {
     await using small = await create(cluster, "small", { quota });
     await small.put("a", "1");
     await small.rename("a", "b");
+    await rejectsWith("KEY_NOT_FOUND", small.rename("a", "c"));
     await small.put("b", "x".repeat(900_000));
     await rejectsWith("QUOTA_EXCEEDED", small.rename("b", "c"));
 
