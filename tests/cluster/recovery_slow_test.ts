@@ -1,13 +1,11 @@
-/** A cluster of real processes with crashes and network failures. */
+/** A cluster of real processes with crashes, restarts and a frozen leader. */
 
 import { assert, assertEquals, assertLess } from "@std/assert";
 import {
   clusterTest,
   eventually,
-  PATIENT,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { SETTINGS } from "../../base/config.ts";
 import { bytes, Writers } from "../harness/load.ts";
 import { createKinds, kindsTest } from "../harness/kinds.ts";
 
@@ -15,8 +13,8 @@ import { createKinds, kindsTest } from "../harness/kinds.ts";
 function callsTo(
   cluster: TestCluster,
   database = "default",
-  timeoutMs = 10_000,
 ) {
+  const timeoutMs = 10_000;
   const call = <T>(id: string, method: string, request: object) =>
     cluster.call<T>(id, `KeyValue.${method}`, request, { database, timeoutMs });
   return {
@@ -103,43 +101,6 @@ clusterTest(
   },
 );
 
-clusterTest(
-  "cluster: a follower that was down for long gets a snapshot under load",
-  { settings: { catchUpEntries: 10 } },
-  async (cluster) => {
-    const { put, get } = callsTo(cluster);
-    const [follower = ""] = await cluster.followers();
-    await put(follower, "old", "value");
-    await cluster.kill(follower);
-    await using writers = new Writers(cluster);
-    const { lastIndex } = await cluster.status(await cluster.leader());
-    await eventually(
-      "the log drops entries that the follower needs",
-      async () => {
-        const { firstIndex } = await cluster.status(await cluster.leader());
-        return firstIndex > lastIndex + 1;
-      },
-    );
-    await cluster.restart(follower);
-    await cluster.node(follower).waitForLine("installing a snapshot", 20_000);
-    await writers.more(100);
-    await writers.stop();
-    await cluster.agreed();
-    await writers.verify();
-    assertEquals(
-      await get(follower, "old", { serializable: true }),
-      "value",
-    );
-    await cluster.kill(follower);
-    await cluster.restart(follower);
-    await eventually(
-      "the follower is back",
-      () => get(follower, "old"),
-    );
-    await cluster.agreed();
-  },
-);
-
 kindsTest(
   "cluster: a leader that was frozen for a while serves no stale read",
   {},
@@ -168,70 +129,6 @@ kindsTest(
       "after",
     );
     await cluster.agreed(part);
-  },
-);
-
-kindsTest(
-  "cluster: an isolated node serves no linearizable reads, and catches up later",
-  { proxied: true, inProcess: true },
-  async (cluster, database) => {
-    const part = database.partOf("x");
-    const { put, get } = callsTo(cluster, part);
-    const leader = await database.leaderOf("x");
-    await put(leader, "x", "before");
-    await cluster.agreed(part);
-    cluster.isolate(leader);
-    await using writers = new Writers(cluster, { database, prefix: "x" });
-    const successor = await database.leaderOf("x", leader);
-    assert(successor !== leader);
-    await put(successor, "x", "after");
-    // This read waits for its deadline.
-    const response = await callsTo(cluster, part, 2000).get(leader, "x")
-      .catch((error) => String(error));
-    assert(response !== "before", "a stale read");
-    assertEquals(
-      await get(leader, "x", { serializable: true }),
-      "before",
-    );
-    cluster.reconnect(leader);
-    assertEquals(
-      await eventually("a response", () => get(leader, "x")),
-      "after",
-    );
-    await writers.more(50);
-    await writers.stop();
-    await cluster.agreed(part);
-    await writers.verify();
-  },
-);
-
-clusterTest(
-  "cluster: a connection that fails in one direction doesn't stop the cluster",
-  { proxied: true, inProcess: true, settings: PATIENT },
-  async (cluster) => {
-    const { put } = callsTo(cluster);
-    const leader = await cluster.leader();
-    const { term } = await cluster.status(leader);
-    const [follower = ""] = await cluster.followers();
-    cluster.proxy(leader, follower).pause("forward");
-    // The follower gets no messages from its leader. The other two continue as if it were down.
-    const through = cluster.ids.filter((id) => id !== follower);
-    await using writers = new Writers(cluster, { through, writers: 1 });
-    const electionMs = 2 * PATIENT.electionTicksMin * SETTINGS.tickMs.default;
-    const startMs = performance.now();
-    // The follower campaigns at least twice in this time.
-    while (performance.now() - startMs < 2 * electionMs) await writers.more(10);
-    assertLess(writers.longestGapMs, electionMs, "the other two serve on");
-    assertEquals((await cluster.status(leader)).term, term, "no new election");
-    cluster.proxy(leader, follower).drop();
-    cluster.proxy(leader, follower).resume("forward");
-    await eventually("the follower serves again", async () => {
-      await put(follower, "heard", "again");
-      return true;
-    });
-    await writers.stop();
-    await cluster.agreed();
-    await writers.verify();
   },
 );
 

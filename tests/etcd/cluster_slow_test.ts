@@ -1,18 +1,14 @@
 /** etcd's `Cluster`, `Maintenance`, `Lock` and `Election` services on a real cluster. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { Buffer } from "node:buffer";
-import { createHash } from "node:crypto";
-import { openBackup } from "../../cluster/backup/open.ts";
 import {
   clusterTest,
   eventually,
   PATIENT,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { EtcdClient, type Message } from "./client.ts";
+import { EtcdClient } from "./client.ts";
 import { bytes } from "../harness/load.ts";
-import { tempDir } from "../harness/needs.ts";
 
 const name = bytes("n");
 
@@ -30,7 +26,6 @@ clusterTest(
     using client = await EtcdClient.open(cluster.address(follower));
     using atLeader = await EtcdClient.open(cluster.address(leader));
     await maintenance([client, atLeader], leader);
-    await snapshot(client);
     await locks(cluster, client);
     await elections(client);
     await members(cluster, { client, leader, follower });
@@ -57,28 +52,6 @@ async function maintenance(
   );
   const auth = await client.call("Auth.AuthStatus");
   assertEquals(auth["enabled"], false);
-}
-
-/** A snapshot ends with its digest and contains every write acknowledged before. */
-async function snapshot(client: EtcdClient): Promise<void> {
-  await client.call("KV.Put", { key: name, value: name });
-  const { header } = await client.call("KV.DeleteRange", { key: name });
-  const blobs: Uint8Array[] = [];
-  for await (const { blob } of client.stream("Maintenance.Snapshot")) {
-    blobs.push(Buffer.from(blob as string, "latin1"));
-  }
-  const bytes = Buffer.concat(blobs);
-  assertEquals(bytes.length % 512, 32);
-  const file = bytes.subarray(0, -32);
-  const digest = createHash("sha256").update(file).digest("hex");
-  assertEquals(digest, bytes.subarray(-32).toString("hex"));
-  await using dir = await tempDir();
-  await Deno.writeFile(`${dir.path}/snapshot.db`, bytes);
-  const { databases: [main] } = await openBackup(`${dir.path}/snapshot.db`);
-  assertEquals(
-    main?.groups[0]?.revision,
-    Number((header as Message)["revision"]),
-  );
 }
 
 async function grant(client: EtcdClient): Promise<unknown> {

@@ -280,7 +280,7 @@ const MEMBERS: readonly Group[] = [
 
 /**
  * Users and roles. There is no user `root`, so `auth enable` fails on both servers;
- * `auth_slow_test.ts` has the case in which only dkv refuses.
+ * `auth_slow_test.ts` compares the cases with that user.
  */
 const AUTHENTICATION: readonly Group[] = [
   [

@@ -25,7 +25,6 @@ export class Writers implements AsyncDisposable {
   readonly #cluster: TestCluster;
   readonly #prefix: string;
   readonly #partOf: (key: string) => string;
-  readonly #through: readonly string[] | null;
   readonly #loops: Promise<void>[] = [];
   /** For each key, the last acknowledged number and the last number that may have been written. */
   readonly #keys = new Map<string, { acknowledged: number; tried: number }>();
@@ -41,12 +40,9 @@ export class Writers implements AsyncDisposable {
       /** Default: `default`. */
       database?: TestDatabase;
       writers?: number;
-      /** The nodes to send writes to. Default: all running nodes. */
-      through?: readonly string[];
     } = {},
   ) {
     this.#cluster = cluster;
-    this.#through = options.through ?? null;
     this.#partOf = options.database?.partOf ?? (() => "default");
     this.#prefix = options.prefix ?? "load";
     for (let at = 0; at < (options.writers ?? 8); at++) {
@@ -101,9 +97,7 @@ export class Writers implements AsyncDisposable {
     const account = { acknowledged: 0, tried: 0 };
     this.#keys.set(key, account);
     for (let node = at; !this.#stopping; node++) {
-      const ids = this.#cluster.running().filter((id) =>
-        this.#through?.includes(id) ?? true
-      );
+      const ids = this.#cluster.running();
       const id = ids[node % ids.length];
       if (id === undefined) {
         await delay(PAUSE_MS);

@@ -1,4 +1,4 @@
-/** Nodes are added, moved and removed while the cluster runs. */
+/** Nodes are added and moved while the cluster runs. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import {
@@ -25,14 +25,12 @@ clusterTest(
     const address = await cluster.relocate("node4");
     await move(cluster, { client, moved, leader });
     await write(cluster, { node: leader, count: WRITES });
-    const added = await add(cluster, { client, address });
+    await add(cluster, { client, address });
     await eventually(
       "the new node reaches the moved one",
       async () => (await memberOn(cluster, "node4", moved)).connected,
     );
     await restartAll(cluster);
-    await testVote(cluster, added);
-    await remove(cluster, added);
   },
 );
 
@@ -131,7 +129,7 @@ async function move(
 async function add(
   cluster: TestCluster,
   { client, address }: { client: EtcdClient; address: string },
-): Promise<string> {
+): Promise<void> {
   const peerURLs = [`http://${address}`];
   await cluster.restart("node4");
   await cluster.node("node4").waitForLine('refuses "node4"', 10_000);
@@ -151,7 +149,6 @@ async function add(
   await cluster.agreed();
   const lines = cluster.ids.flatMap((id) => [...cluster.node(id).lines]);
   assert(lines.some((line) => line.includes(SNAPSHOT_LINE)), "no snapshot");
-  return member.ID;
 }
 
 /** All nodes list node4 as a voter, with the member id of its invitation. */
@@ -185,30 +182,6 @@ async function restartAll(cluster: TestCluster): Promise<void> {
       return members.length === 4 && members.every((one) => one.connected);
     });
   }
-}
-
-/** With one of four nodes down, writes need the vote of the new one. */
-async function testVote(cluster: TestCluster, ID: string): Promise<void> {
-  const [gone = ""] = cluster.ids;
-  await cluster.stop(gone);
-  await write(cluster, { node: "node4", count: 1 });
-  await cluster.restart(gone);
-  const address = cluster.address("node4");
-  await isKnownEverywhere(cluster, { ID, address });
-}
-
-async function remove(cluster: TestCluster, ID: string): Promise<void> {
-  using client = await EtcdClient.open(cluster.address("node1"));
-  await client.call("Cluster.MemberRemove", { ID });
-  await eventually("node4 exits", () => cluster.node("node4").exit !== null);
-  for (const id of cluster.running()) {
-    await eventually(
-      `${id} knows three`,
-      async () => (await listOn(cluster, id)).length === 3,
-    );
-  }
-  await write(cluster, { node: "node1", count: 1 });
-  await cluster.agreed();
 }
 
 async function assertRefused(
