@@ -6,7 +6,7 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { focus, reload, tags } from "./view.ts";
+import { focus, problemLine, reload, tags } from "./view.ts";
 
 const {
   button,
@@ -164,7 +164,7 @@ function Questions({ action, outcome, run, close }: QuestionsProps): VNode {
       )
     ),
     commandLine(action.command(answer)),
-    outcome.error && p({ class: "state failed", role: "alert" }, outcome.error),
+    outcome.error && problemLine(outcome.error),
     div(
       { class: "buttons" },
       span({ class: "note", role: "status" }, outcome.progress),

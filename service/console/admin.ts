@@ -30,13 +30,15 @@ import { call, stream } from "./api.ts";
 import { bytesOf, commandText, databaseOption, lineOf } from "./display.ts";
 import { sizeText } from "./units.ts";
 import { href } from "./location.ts";
-import { POLL, pollMembers } from "./overview.ts";
+import { leaderOf, POLL, pollMembers } from "./overview.ts";
 import {
   badge,
   card,
   download,
   empty,
   grid,
+  gridOr,
+  note,
   type PageProps,
   tags,
   useLoad,
@@ -71,8 +73,7 @@ export function Administration(
     card(
       "Backup",
       actionButton("Download", BACKUP, ""),
-      p(
-        { class: "note" },
+      note(
         "One file with all databases, users and roles. dkv restore loads it into any cluster.",
       ),
     ),
@@ -284,8 +285,7 @@ function Members({ drainingNodes }: Pick<PageProps, "drainingNodes">): VNode {
     "Members",
     actionButton("Add a node", ADD_MEMBER, ""),
     when(loaded, (rows) => {
-      const leader = rows.find(({ status }) => status?.role === "leader")
-        ?.status?.nodeId;
+      const leader = leaderOf(rows);
       const cells = membersOf(rows).map((member) => {
         const { nodeId, address, problem, isRunning } = member;
         const state = {
@@ -328,15 +328,10 @@ const ADD_ROLE: Action = {
   title: "New role",
   verb: "Create",
   questions: [{ name: "Name" }],
-  ...change(
-    CHANGE_USERS,
-    (
-      answer,
-    ) => [["role", "add", answer("Name") || "NAME"], {
-      type: "addRole",
-      value: answer("Name"),
-    }],
-  ),
+  ...change(CHANGE_USERS, (answer) => [
+    ["role", "add", answer("Name") || "NAME"],
+    { type: "addRole", value: answer("Name") },
+  ]),
 };
 
 function removal(kind: "user" | "role", name: string): Action {
@@ -347,15 +342,10 @@ function removal(kind: "user" | "role", name: string): Action {
       ? `Programs that sign in as ${name} stop working.`
       : `All users lose what ${name} allows.`,
     isDestructive: true,
-    ...change(
-      CHANGE_USERS,
-      () => [
-        [kind, "del", name],
-        kind === "user"
-          ? { type: "deleteUser", value: name }
-          : { type: "deleteRole", value: name },
-      ],
-    ),
+    ...change(CHANGE_USERS, () => [
+      [kind, "del", name],
+      { type: kind === "user" ? "deleteUser" : "deleteRole", value: name },
+    ]),
   };
 }
 
@@ -375,32 +365,20 @@ function userTable(
       verb: verb === "grant" ? "Grant" : "Revoke",
       ...verb === "revoke" && { isDestructive: true },
       questions: [{ name: "Role", kind: choices }],
-      ...change(
-        CHANGE_USERS,
-        (
-          answer,
-        ) => [["user", verb, user, answer("Role")], {
-          type: `${verb}Role`,
-          user,
-          role: answer("Role"),
-        }],
-      ),
+      ...change(CHANGE_USERS, (answer) => [
+        ["user", verb, user, answer("Role")],
+        { type: `${verb}Role`, user, role: answer("Role") },
+      ]),
     });
     const password: Action = {
       title: `Password of ${user}`,
       verb: "Change",
       about: `All logins of ${user} end.`,
       questions: [{ name: "New password", kind: "password" }],
-      ...change(
-        CHANGE_USERS,
-        (
-          answer,
-        ) => [["user", "password", user], {
-          type: "setPassword",
-          user,
-          password: answer("New password"),
-        }],
-      ),
+      ...change(CHANGE_USERS, (answer) => [
+        ["user", "password", user],
+        { type: "setPassword", user, password: answer("New password") },
+      ]),
     };
     const actions = denoKvDatabase ? [] : [
       others.length > 0 && actionButton("Grant", membership("grant", others)),
@@ -416,13 +394,10 @@ function userTable(
     ]];
   });
   return [
-    rows.length === 0
-      ? empty("There are no users.")
-      : grid(["Name", "Roles", "_Actions"], rows),
+    gridOr("There are no users.", ["Name", "Roles", "_Actions"], rows),
     !isAuthEnabled &&
     [
-      p(
-        { class: "note" },
+      note(
         "Authentication is off, so permissions have no effect. To turn it on:",
       ),
       commandLine("dkv auth enable"),
@@ -443,11 +418,9 @@ function grantAction(role: string, databases: readonly Database[]): Action {
       { name: "Prefix of the keys", isOptional: true },
     ],
     ...change(CHANGE_USERS, (answer) => {
-      const [access, database, prefix] = [
-        answer("Access"),
-        answer("Database"),
-        answer("Prefix of the keys"),
-      ];
+      const access = answer("Access");
+      const database = answer("Database");
+      const prefix = answer("Prefix of the keys");
       const permission = {
         access: access === "read" || access === "write" ? access : "readWrite",
         database,
@@ -512,9 +485,7 @@ function roleTable(
       actionButton("Delete", removal("role", role)),
     ]];
   });
-  return rows.length === 0
-    ? empty("There are no roles.")
-    : grid(["Name", "Allows", "_Actions"], rows);
+  return gridOr("There are no roles.", ["Name", "Allows", "_Actions"], rows);
 }
 
 // ------------------------------------------------------------------ backup

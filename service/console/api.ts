@@ -11,6 +11,7 @@ import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import {
   type Compare,
   type Database,
+  type Entry,
   KEY_VALUE_METHODS,
   type Operation,
   type Range,
@@ -94,6 +95,26 @@ export async function* stream<Request, Response>(
     if (!isLost) throw error;
   }
   throw lost(path);
+}
+
+/** Makes the same call in each shard. */
+export function callShards<Request, Response>(
+  method: ClientMethod<Request, Response>,
+  request: NoInfer<Request>,
+  { shards, ...options }: { shards: readonly string[]; signal?: AbortSignal },
+): Promise<Response[]> {
+  return Promise.all(
+    shards.map((database) => call(method, request, { ...options, database })),
+  );
+}
+
+/** The entries of all pages of a list. */
+export async function listEntries(
+  request: Parameters<typeof KEY_VALUE_METHODS.List.writeRequest>[1],
+  options: CallOptions,
+): Promise<Entry[]> {
+  const pages = stream(KEY_VALUE_METHODS.List, request, options);
+  return (await Array.fromAsync(pages)).flatMap(({ entries }) => entries);
 }
 
 /** The messages of a body, with their prefixes. */

@@ -24,8 +24,11 @@ import { currentPlace, href, type Place } from "./location.ts";
 import { Overview, soon, statusOf } from "./overview.ts";
 import {
   empty,
+  labeled,
   type Loaded,
   type PageProps,
+  problemLine,
+  quietButton,
   tags,
   useLoad,
   when,
@@ -193,10 +196,7 @@ function topBar(current: string | null, nodeId: string): VNode {
       { class: "who" },
       nodeId && span({ class: "note" }, `on ${nodeId}`),
       current !== null && session.user &&
-        button(
-          { class: "quiet", onClick: signOut },
-          `Sign out ${session.user}`,
-        ),
+        quietButton(`Sign out ${session.user}`, signOut),
     ),
   );
 }
@@ -229,15 +229,10 @@ function SignIn(
   const onSubmit = async (event: Event) => {
     event.preventDefault();
     const fields = new FormData(event.target as HTMLFormElement);
-    const [user, password] = [
-      String(fields.get("user")),
-      String(fields.get("password")),
-    ];
+    const user = String(fields.get("user"));
+    const password = String(fields.get("password"));
     try {
-      const { token } = await call(USERS_METHODS.LogIn, {
-        user,
-        password,
-      });
+      const { token } = await call(USERS_METHODS.LogIn, { user, password });
       session.begin(user, token);
       // Nothing of the previous user stays in memory.
       location.reload();
@@ -251,21 +246,19 @@ function SignIn(
     { class: "card sign-in", onSubmit },
     h1(null, "Sign in"),
     notReady && p({ class: "banner" }, `This node is not ready: ${notReady}.`),
-    label(
-      null,
-      span(null, "User"),
+    labeled(
+      "User",
       input({ name: "user", required: true, autocomplete: "username" }),
     ),
-    label(
-      null,
-      span(null, "Password"),
+    labeled(
+      "Password",
       input({
         name: "password",
         type: "password",
         autocomplete: "current-password",
       }),
     ),
-    problem && p({ class: "state failed", role: "alert" }, problem),
+    problem && problemLine(problem),
     button({ class: "primary" }, "Sign in"),
   );
 }

@@ -13,14 +13,19 @@ import { folderRange } from "../../proto/formats/folder.ts";
 import {
   type Difference,
   type DiffRequest,
-  type Entry,
   HISTORY_METHODS,
-  KEY_VALUE_METHODS,
   type LocateResponse,
   type Range,
 } from "../../proto/generated/console.ts";
 import { type Action, actionButton } from "./action.ts";
-import { type Bytes, call, keyRange, shardsOf, stream } from "./api.ts";
+import {
+  type Bytes,
+  call,
+  callShards,
+  keyRange,
+  listEntries,
+  shardsOf,
+} from "./api.ts";
 import {
   commandText,
   databaseOption,
@@ -40,7 +45,9 @@ import {
   entryField,
   grid,
   type Loaded,
+  note,
   type PageProps,
+  quietButton,
   tags,
   useLoad,
   when,
@@ -102,11 +109,7 @@ function locate(
   timeMs: number,
   signal: AbortSignal,
 ): Promise<LocateResponse[]> {
-  return Promise.all(
-    shards.map((database) =>
-      call(HISTORY_METHODS.Locate, { timeMs }, { database, signal })
-    ),
-  );
+  return callShards(HISTORY_METHODS.Locate, { timeMs }, { shards, signal });
 }
 
 export function History(
@@ -258,16 +261,9 @@ function controls(
       }),
     ),
     when(bounds, (bounds) => [
+      h(Slider, { ...bounds, parameter: "at", valueMs: atMs, exact: revision }),
       h(Slider, {
         ...bounds,
-        name: "From",
-        parameter: "at",
-        valueMs: atMs,
-        exact: revision,
-      }),
-      h(Slider, {
-        ...bounds,
-        name: "Until",
         parameter: "until",
         valueMs: untilMs || bounds.nowMs,
       }),
@@ -277,7 +273,6 @@ function controls(
 }
 
 interface SliderProps extends Bounds {
-  readonly name: string;
   readonly parameter: "at" | "until";
   readonly valueMs: number;
   /** The revision that is selected instead of a time, if any. */
@@ -285,8 +280,9 @@ interface SliderProps extends Bounds {
 }
 
 function Slider(
-  { name, parameter, valueMs, oldestMs, nowMs, exact }: SliderProps,
+  { parameter, valueMs, oldestMs, nowMs, exact }: SliderProps,
 ): VNode {
+  const name = parameter === "at" ? "From" : "Until";
   const [draggedMs, drag] = useState<number | null>(null);
   useEffect(() => drag(null), [valueMs]);
   const shownMs = draggedMs ?? valueMs;
@@ -349,10 +345,7 @@ async function* pagesOf<Page extends { next: Bytes }>(
         range: { ...span.range, start },
         countOnly,
       };
-      const page = await call(method, request, {
-        database,
-        signal,
-      });
+      const page = await call(method, request, { database, signal });
       yield page;
       start = page.next;
     } while (start !== "");
@@ -370,12 +363,7 @@ function Changes({ span, selected }: SpanProps): VNode {
   const inputs = [span.range, span.shards];
   const list = useLoad(async (signal) => {
     const all: Difference[] = [];
-    for await (
-      const page of pagesOf(HISTORY_METHODS.Diff, {
-        span,
-        signal,
-      })
-    ) {
+    for await (const page of pagesOf(HISTORY_METHODS.Diff, { span, signal })) {
       if (all.push(...page.differences) >= limit) break;
     }
     return all;
@@ -403,8 +391,7 @@ function Changes({ span, selected }: SpanProps): VNode {
       }
       return [
         counts && selected === undefined &&
-        p(
-          { class: "note" },
+        note(
           Object.entries(counts).map(([name, count]) =>
             `${formatCount(count)} ${name}`
           ).join(", "),
@@ -417,10 +404,7 @@ function Changes({ span, selected }: SpanProps): VNode {
           })
         ),
         total > all.length &&
-        button({
-          class: "quiet",
-          onClick: () => setLimit(all.length + PAGE_KEYS),
-        }, "Show more"),
+        quietButton("Show more", () => setLimit(all.length + PAGE_KEYS)),
       ];
     }),
   );
@@ -514,26 +498,14 @@ function revertAction(
 function State({ span, selected }: SpanProps): VNode {
   const [limit, setLimit] = useState(PAGE_KEYS);
   const loaded = useLoad(async (signal) => {
-    const all: Entry[] = [];
-    await Promise.all(
-      span.shards.map(async ({ database, fromRevision: revision }) => {
-        const request = {
-          range: span.range,
-          revision,
-          limit: limit + 1,
-          keysOnly: selected === undefined,
-        };
-        for await (
-          const page of stream(KEY_VALUE_METHODS.List, request, {
-            database,
-            signal,
-          })
-        ) {
-          all.push(...page.entries);
-        }
-      }),
+    const { range, shards } = span;
+    const query = { range, limit: limit + 1, keysOnly: selected === undefined };
+    const lists = await Promise.all(
+      shards.map(({ database, fromRevision: revision }) =>
+        listEntries({ ...query, revision }, { database, signal })
+      ),
     );
-    return all.sort((a, b) => a.key < b.key ? -1 : 1);
+    return lists.flat().sort((a, b) => a.key < b.key ? -1 : 1);
   }, [span.range, span.shards, limit]);
   return card(
     `As it was at ${span.fromText}`,
@@ -557,10 +529,8 @@ function State({ span, selected }: SpanProps): VNode {
       ]);
       return [
         grid(["Key", "#Version", "#Revision"], rows),
-        all.length > limit && button({
-          class: "quiet",
-          onClick: () => setLimit(limit + PAGE_KEYS),
-        }, "Show more"),
+        all.length > limit &&
+        quietButton("Show more", () => setLimit(limit + PAGE_KEYS)),
       ];
     }),
   );
@@ -598,10 +568,7 @@ function Versions(
           : badge("deleted", "bad"),
       ]);
       const page = (text: string, revision: number) =>
-        button(
-          { class: "quiet", onClick: () => setFirst({ key, revision }) },
-          text,
-        );
+        quietButton(text, () => setFirst({ key, revision }));
       return [
         grid(["Revision", "Time", "Value"], rows),
         revision > 0 && page("Newest", 0),

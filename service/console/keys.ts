@@ -20,6 +20,7 @@ import { type Action, actionButton } from "./action.ts";
 import {
   type Bytes,
   call,
+  callShards,
   hasCode,
   keyRange,
   session,
@@ -46,7 +47,9 @@ import {
   empty,
   entryField,
   focus,
+  note,
   type PageProps,
+  quietButton,
   tags,
   useLoad,
   when,
@@ -197,10 +200,9 @@ function Level(props: LevelProps): ComponentChildren {
       })
     ),
     next !== "" &&
-    (extended === id ? h(Level, { ...props, start: next }) : li(
-      null,
-      button({ class: "quiet", onClick: () => extend(id) }, "Show more"),
-    )),
+    (extended === id
+      ? h(Level, { ...props, start: next })
+      : li(null, quietButton("Show more", () => extend(id)))),
   ];
 }
 
@@ -304,10 +306,7 @@ function KeyPanel(
         ),
         h(ValueView, { entry }),
         isLarge &&
-        p(
-          { class: "note" },
-          "To change a value of this size, use dkv put --file.",
-        ),
+        note("To change a value of this size, use dkv put --file."),
       ];
     }),
   );
@@ -320,14 +319,9 @@ async function countKeys(
   },
 ): Promise<number> {
   const range = folderRange(prefix);
-  const counts = await Promise.all(
-    shardsOf(database, range).map((database) =>
-      call(KEY_VALUE_METHODS.Count, {
-        range,
-        serializable: isStale,
-      }, { database, signal })
-    ),
-  );
+  const request = { range, serializable: isStale };
+  const options = { shards: shardsOf(database, range), signal };
+  const counts = await callShards(KEY_VALUE_METHODS.Count, request, options);
   return counts.reduce((sum, { count }) => sum + count, 0);
 }
 
@@ -448,13 +442,9 @@ function deleteFolderAction(
         } keys at once can cause elections. Delete smaller folders.`;
         throw new Error(text);
       }
-      const results = await Promise.all(
-        shards.map((database) =>
-          call(KEY_VALUE_METHODS.Delete, {
-            range,
-          }, { database })
-        ),
-      );
+      const results = await callShards(KEY_VALUE_METHODS.Delete, { range }, {
+        shards,
+      });
       const deleted = results.reduce((sum, { deleted }) => sum + deleted, 0);
       const revision = shards.length === 1
         ? String(results[0]!.revision - 1)

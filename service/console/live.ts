@@ -31,8 +31,9 @@ import { type Action, actionButton } from "./action.ts";
 import {
   ApiError,
   type Bytes,
-  call,
+  callShards,
   hasCode,
+  listEntries,
   shardsOf,
   stream,
   writeIf,
@@ -56,13 +57,15 @@ import {
   entryField,
   failure,
   grid,
+  gridOr,
+  note,
   type PageProps,
   tags,
   useLoad,
   when,
 } from "./view.ts";
 
-const { a, button, code, div, label, option, p, select, span } = tags;
+const { a, button, code, div, label, option, select, span } = tags;
 
 interface Change {
   readonly key: Bytes;
@@ -254,8 +257,7 @@ function Changes({ database, prefix, parameters }: Props): VNode {
     tools,
     state instanceof Error && failure(state),
     state === "sampling" &&
-      p(
-        { class: "note" },
+      note(
         "There are too many changes to show all. Choose a longer prefix, or use dkv watch.",
       ),
     rows.length > 0
@@ -268,13 +270,10 @@ function Changes({ database, prefix, parameters }: Props): VNode {
 // ------------------------------------------------------------------ locks
 
 function Locks({ database, prefix }: Props): VNode {
+  const shards = shardsOf(database, folderRange(prefix));
   const loaded = useLoad(
     (signal) =>
-      Promise.all(
-        shardsOf(database, folderRange(prefix)).map((database) =>
-          call(KEY_VALUE_METHODS.ListLocks, { prefix }, { database, signal })
-        ),
-      ),
+      callShards(KEY_VALUE_METHODS.ListLocks, { prefix }, { shards, signal }),
     [prefix],
     POLL,
   );
@@ -295,14 +294,13 @@ function Locks({ database, prefix }: Props): VNode {
         ])
       );
       return [
-        rows.length === 0
-          ? empty("No lock is held.")
-          : grid(["Name", "State", "Lease", "#Revision"], rows),
-        lists.some(({ more }) => more) &&
-        p(
-          { class: "note" },
-          "This list is incomplete. Choose a longer prefix.",
+        gridOr(
+          "No lock is held.",
+          ["Name", "State", "Lease", "#Revision"],
+          rows,
         ),
+        lists.some(({ more }) => more) &&
+        note("This list is incomplete. Choose a longer prefix."),
       ];
     }),
   );
@@ -377,12 +375,15 @@ function Queues(props: Props): VNode {
         }, formatCount(dead)),
       ]);
       return [
-        rows.length === 0
-          ? empty("No queue has messages.")
-          : grid(["Name", "#Ready", "#Delayed", "#Running", "#Dead"], rows),
+        gridOr("No queue has messages.", [
+          "Name",
+          "#Ready",
+          "#Delayed",
+          "#Running",
+          "#Dead",
+        ], rows),
         more &&
-        p(
-          { class: "note" },
+        note(
           `These are the first ${QUEUES_MAX}. For others, enter a prefix such as queue:m.`,
         ),
       ];
@@ -394,16 +395,11 @@ function DeadLetters({ database, queue }: PageProps & { queue: Bytes }): VNode {
   const isDenoKv = partsOf(queue).name === DENO_KV_QUEUE;
   const range = folderRange(`${queue}dead/`);
   const [shard = ""] = shardsOf(database, range);
-  const loaded = useLoad(async (signal) => {
-    const request = { range, limit: DEAD_LETTERS_MAX };
-    const pages = await Array.fromAsync(
-      stream(KEY_VALUE_METHODS.List, request, {
-        database: shard,
-        signal,
-      }),
-    );
-    return pages.flatMap(({ entries }) => entries);
-  }, [queue]);
+  const request = { range, limit: DEAD_LETTERS_MAX };
+  const loaded = useLoad(
+    (signal) => listEntries(request, { database: shard, signal }),
+    [queue],
+  );
   const tools = a({
     class: "button quiet",
     href: hrefWith({ queue: undefined }),
@@ -433,9 +429,8 @@ function DeadLetters({ database, queue }: PageProps & { queue: Bytes }): VNode {
           ],
         ];
       });
-      return rows.length === 0
-        ? empty("This queue has no dead letters.")
-        : grid(["Sent", "Message", "Last error", "_Actions"], rows);
+      const headings = ["Sent", "Message", "Last error", "_Actions"];
+      return gridOr("This queue has no dead letters.", headings, rows);
     }),
   );
 }

@@ -88,6 +88,15 @@ export async function pollMembers(signal: AbortSignal): Promise<Row[]> {
     : [{ address: "", status: own }, ...rows];
 }
 
+/** The leader of the database default. */
+export function leaderOf(rows: readonly Row[]): string | undefined {
+  return rows.find(({ status }) => status?.role === "leader")?.status?.nodeId;
+}
+
+function downOf(rows: readonly Row[]): string[] {
+  return membersOf(rows).flatMap((one) => one.isRunning ? [] : one.nodeId);
+}
+
 export function Overview({ databases }: PageProps): ComponentChildren {
   const members = useLoad(pollMembers, [], POLL);
   const rows = members.data ?? [];
@@ -179,9 +188,7 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
     );
   }
   const upgrade = upgradeOf(rows);
-  const down = membersOf(rows).filter(({ isRunning }) => !isRunning).map((
-    { nodeId },
-  ) => nodeId);
+  const down = downOf(rows);
   // One node can't tell whether the others are down, or it is cut off.
   const advice = acceptsWrites
     ? `Start ${
@@ -260,13 +267,9 @@ function replicaMap(
   rows: readonly Row[],
   databases: readonly Database[],
 ): VNode {
-  const members = membersOf(rows);
-  const nodes = members.map(({ nodeId }) => nodeId);
-  const down = members.filter(({ isRunning }) => !isRunning).map(({ nodeId }) =>
-    nodeId
-  );
-  const leader = rows.find(({ status }) => status?.role === "leader")?.status
-    ?.nodeId;
+  const nodes = membersOf(rows).map(({ nodeId }) => nodeId);
+  const down = downOf(rows);
+  const leader = leaderOf(rows);
   const main = { replicas: nodes, unavailable: down, leader, isMoving: false };
   const cell = (
     shards: readonly typeof main[] | Database["shards"],

@@ -30,9 +30,19 @@ import {
   hexDump,
   indentedJson,
 } from "./editor.ts";
-import { download, empty, focus, reload, tags } from "./view.ts";
+import {
+  download,
+  empty,
+  focus,
+  labeled,
+  note,
+  problemLine,
+  quietButton,
+  reload,
+  tags,
+} from "./view.ts";
 
-const { button, div, form, label, p, pre, span, strong, textarea } = tags;
+const { button, div, form, p, pre, span, strong, textarea } = tags;
 
 type Value = Pick<Entry, "key" | "value">;
 
@@ -82,15 +92,14 @@ export function ValueView({ entry }: { entry: Value }): VNode {
         { class: "switch", role: "group", "aria-label": "Show the value as" },
         tabs,
       ),
-      button({ class: "quiet", onClick: save }, "Download"),
+      quietButton("Download", save),
     ),
     pre(
       { class: shown === "Bytes" ? "value dump" : "value", tabIndex: 0 },
       forms.get(shown),
     ),
     entry.value.length > SHOWN_BYTES_MAX &&
-      p(
-        { class: "note" },
+      note(
         `These are the first ${sizeText(SHOWN_BYTES_MAX)} of ${
           sizeText(entry.value.length)
         }.`,
@@ -204,12 +213,8 @@ export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
   const value = original.form === "text" && text.length < 60 ? text : "VALUE";
   return form(
     { class: "editor", onSubmit },
-    label(
-      null,
-      span(
-        null,
-        original.form === "hex" ? "Value, as hexadecimal bytes" : "Value",
-      ),
+    labeled(
+      original.form === "hex" ? "Value, as hexadecimal bytes" : "Value",
       textarea({
         value: text,
         ref: focus,
@@ -219,7 +224,7 @@ export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
       }),
     ),
     conflict && conflictView(conflict),
-    problem && p({ class: "state failed", role: "alert" }, problem),
+    problem && problemLine(problem),
     commandLine(saveCommand(entry.key, { value, seen, shard })),
     div(
       { class: "buttons" },

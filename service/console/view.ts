@@ -140,6 +140,23 @@ export function empty(text: string): VNode {
   return p({ class: "state" }, text);
 }
 
+export function note(text: string): VNode {
+  return p({ class: "note" }, text);
+}
+
+/** Why the input of a form was refused. */
+export function problemLine(text: string): VNode {
+  return p({ class: "state failed", role: "alert" }, text);
+}
+
+export function quietButton(text: string, onClick: () => void): VNode {
+  return button({ class: "quiet", onClick }, text);
+}
+
+export function labeled(name: string, control: VNode): VNode {
+  return label(null, span(null, name), control);
+}
+
 /** A part of a page, with buttons or notes beside its title. */
 export function card(
   title: ComponentChild,
@@ -187,6 +204,15 @@ export function grid(
   );
 }
 
+/** A {@linkcode grid}, or `emptyText` if it has no rows. */
+export function gridOr(
+  emptyText: string,
+  headings: readonly string[],
+  rows: readonly ComponentChildren[][],
+): VNode {
+  return rows.length === 0 ? empty(emptyText) : grid(headings, rows);
+}
+
 export function badge(
   text: string,
   tone: "good" | "warn" | "bad" | "plain" = "plain",
@@ -219,7 +245,7 @@ export function entryField(
   });
   return form(
     { class: "field", onSubmit },
-    label(null, span(null, name), field),
+    labeled(name, field),
   );
 }
 
