@@ -5,6 +5,7 @@
  * @module
  */
 
+import type { CallHandle } from "../../base/call.ts";
 import type { DenoKvLimits } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import {
@@ -25,6 +26,8 @@ import type {
 } from "../../store/command.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
 import { readOf } from "../../store/range.ts";
+import type { Caller } from "../../store/caller.ts";
+import type { KeyValueService } from "../key_value_service.ts";
 import { requestReader } from "../server/call.ts";
 
 const VERSIONSTAMP_BYTES = 10;
@@ -42,8 +45,19 @@ export class RequestError extends Error {
   }
 }
 
+/** A request on the data path, whose token is valid. */
+export interface DataCall extends Scope {
+  /** For the database of the catalogue that has the data. */
+  readonly service: KeyValueService;
+  /** Whose permissions count. */
+  readonly caller: Caller;
+  readonly reader: CallHandle;
+  /** Reports a defect or damaged data, after the response has begun. */
+  onError(error: unknown): void;
+}
+
 /** The Deno KV database of a request, and the node's limits for it. */
-export interface Scope {
+interface Scope {
   readonly database: string;
   readonly limits: DenoKvLimits;
 }

@@ -35,9 +35,9 @@ import {
   textResponse,
 } from "../server/http_routes.ts";
 import {
+  type DataCall,
   refuse,
   RequestError,
-  type Scope,
   toAtomicWrite,
   toReads,
   toWatchedKeys,
@@ -48,7 +48,6 @@ import { writeAtomicWriteOutput } from "../../proto/generated/kvconnect.ts";
 import { snapshotRead } from "./snapshot_reads.ts";
 import { KeysWatch } from "./watch.ts";
 import type { TokenUser } from "../authentication.ts";
-import type { KeyValueService } from "../key_value_service.ts";
 import type { CallHandle } from "../../base/call.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { type CallProxy, hopOf } from "../server/proxy.ts";
@@ -71,16 +70,6 @@ const WRITE_WAIT_MS = 60_000;
 
 const ADVICE =
   "An administrator can create one with: dkv user add NAME --deno-kv DATABASE";
-
-/** A request on the data path, whose token is valid. */
-interface DataCall extends Scope {
-  /** For the database of the catalogue that has the data. */
-  readonly service: KeyValueService;
-  readonly caller: Access["caller"];
-  readonly reader: CallHandle;
-  /** Reports a defect or damaged data, after the response has begun. */
-  onError(error: unknown): void;
-}
 
 /** Serves the clients of Deno KV on one node. */
 export class KvConnect {

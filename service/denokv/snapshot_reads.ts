@@ -7,25 +7,12 @@
  */
 
 import { type Encoded, lengthOf, type Parts } from "../../base/bytes.ts";
-import type { CallHandle } from "../../base/call.ts";
 import { encode } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import * as kv from "../../proto/generated/kvconnect.ts";
-import type { Caller } from "../../store/caller.ts";
 import type { RangeOperation, StoredEntry } from "../../store/command.ts";
 import { sumBytes } from "../../store/result.ts";
-import type { KeyValueService } from "../key_value_service.ts";
-import { fromEntry } from "./convert.ts";
-
-interface ReadOptions {
-  /** For the database that has the data. */
-  readonly service: KeyValueService;
-  readonly database: string;
-  /** The request that the read is for. */
-  readonly reader: CallHandle;
-  /** Whose permissions count. */
-  readonly caller: Caller;
-}
+import { type DataCall, fromEntry } from "./convert.ts";
 
 /** The number of the field `SnapshotReadOutput.ranges`. */
 const RANGES = 1;
@@ -57,7 +44,7 @@ interface Page {
  */
 export function snapshotRead(
   operations: readonly RangeOperation[],
-  { service, database, reader, caller }: ReadOptions,
+  { service, database, reader, caller }: DataCall,
 ): Promise<Encoded> {
   return service.read(operations, {
     reader,

@@ -8,22 +8,11 @@
  * @module
  */
 
-import type { Caller } from "../../store/caller.ts";
 import { encode } from "../../base/protobuf.ts";
 import { writeWatchOutput } from "../../proto/generated/kvconnect.ts";
-import { fromEntry } from "./convert.ts";
+import { type DataCall, fromEntry } from "./convert.ts";
 import type { BodySource } from "../server/http_routes.ts";
-import type { KeyValueService } from "../key_value_service.ts";
 import { rangeOf } from "../../store/range.ts";
-
-interface WatchBodyOptions {
-  readonly service: KeyValueService;
-  /** Whose permissions count. */
-  readonly caller: Caller;
-  readonly database: string;
-  /** Called if a frame can't be created. */
-  readonly onError: (error: unknown) => void;
-}
 
 /** An empty frame is sent after this time without changes. */
 const PING_MS = 5000;
@@ -33,7 +22,7 @@ const PING = new Uint8Array(PREFIX_BYTES);
 
 export class KeysWatch implements BodySource {
   readonly #keys: readonly string[];
-  readonly #options: WatchBodyOptions;
+  readonly #options: DataCall;
   readonly #stops: (() => void)[] = [];
   /** True if the state has changed since the last frame. */
   #isDirty = true;
@@ -45,7 +34,7 @@ export class KeysWatch implements BodySource {
    *
    * @throws {DkvError} OVERLOADED
    */
-  constructor(keys: readonly string[], options: WatchBodyOptions) {
+  constructor(keys: readonly string[], options: DataCall) {
     this.#keys = keys;
     this.#options = options;
     try {
