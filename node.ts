@@ -363,11 +363,7 @@ export class Node {
       gateway: whenServing(({ etcd }) => etcd.gateway),
       denoKv: whenServing(({ denoKv }) => (request) => denoKv.route(request)),
       console: [consoleFiles(), whenServing(({ consoleApi }) => consoleApi)],
-      health: {
-        get readiness() {
-          return readiness();
-        },
-      },
+      readiness,
       alarms: () =>
         this.#state === "running" ? this.#services?.etcd.alarms ?? [] : [],
       writeMetrics: (text) => this.#writeMetrics(text),
@@ -520,8 +516,7 @@ export class Node {
 
   #makeServices(host: NodeHost<Peers>): Services {
     const { config, id, logger } = this.#options;
-    const { settings } = config;
-    const onFatalError = (error: unknown) => this.#fail(error);
+    const { proxy } = this.#server;
     const { admin, router } = this.#openServices(host);
     const context = {
       admin,
@@ -529,13 +524,13 @@ export class Node {
       nodeId: id,
       backups: this.#makeBackups(host, admin),
       isSecure: this.#credentials.isSecure,
-      onFatalError,
+      config,
+      onFatalError: (error: unknown) => this.#fail(error),
       log: (text: string, fields: LogFields) => logger.error(text, fields),
     };
     const grpc = new GrpcServices({
       ...context,
-      config,
-      settings,
+      settings: config.settings,
       activity: (sinceMs) => this.#activity.since(sinceMs),
       status: async (database = DEFAULT) => ({
         ...statusOf(host, config),
@@ -547,20 +542,15 @@ export class Node {
     });
     const etcd = new EtcdServices({
       ...context,
-      config,
       disk: {
         sizeOf: (group) =>
           host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
         defragment: () => host.defragment(),
         writeRefusal: () => host.writeRefusal ?? host.indexMemory.refusal,
       },
-      proxy: this.#server.proxy,
+      proxy,
     });
-    const denoKv = new KvConnect({
-      ...context,
-      config,
-      proxy: this.#server.proxy,
-    });
+    const denoKv = new KvConnect({ ...context, proxy });
     grpc.addTo(this.#server, { reflectAlso: etcd.definition });
     etcd.addTo(this.#server);
     const api = consoleApi({ dkv: grpc.root, etcd: etcd.root });

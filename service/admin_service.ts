@@ -129,13 +129,9 @@ export class AdminService {
 
   /** True for a client that hasn't logged in, or whose token is forged or has expired. */
   isUnauthenticated(credentials: Credentials): boolean {
-    try {
-      const caller = this.authentication.callerOf(credentials);
-      return this.#admission.refusalOfUnauthenticated(caller) !== null;
-    } catch (error) {
-      if (error instanceof DkvError) return true;
-      throw error;
-    }
+    const caller = this.authentication.validCallerOf(credentials);
+    return caller === null ||
+      this.#admission.refusalOfUnauthenticated(caller) !== null;
   }
 
   /**
@@ -259,11 +255,8 @@ export class AdminService {
     options: CallOptions,
   ): Promise<void> {
     const action = `${alarm.isRaised ? "raise" : "disarm"} alarm ${alarm.name}`;
-    await this.#changeCatalogue(
-      action,
-      options,
-      () => ({ type: "setAlarm", ...alarm }),
-    );
+    const change = { type: "setAlarm", ...alarm } as const;
+    await this.#changeCatalogue(action, options, () => change);
   }
 
   // ---------------------------------------------------------------- members

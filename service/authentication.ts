@@ -112,6 +112,16 @@ export class Authentication {
     return { type: "user", name: toName(user), credential: 0 };
   }
 
+  /** Like {@linkcode callerOf}, but null for invalid credentials. */
+  validCallerOf(credentials: Credentials): Caller | null {
+    try {
+      return this.callerOf(credentials);
+    } catch (error) {
+      if (error instanceof DkvError) return null;
+      throw error;
+    }
+  }
+
   /**
    * Like {@linkcode callerOf}, but with an invalid token, each request on the stream fails instead of the
    * stream. The client then knows that the request had no effect.
@@ -148,20 +158,13 @@ export class Authentication {
 
   /**
    * The database for calls that don't name one; undefined for `default`, and if the credentials are
-   * invalid.
+   * invalid, which makes the call itself fail.
    */
   databaseOf(credentials: Credentials): string | undefined {
     const { token, user } = credentials;
     if (token === undefined && user === null || !this.isEnabled) return;
-    try {
-      const caller = this.callerOf(credentials);
-      return caller.type === "user"
-        ? this.#users().databaseOf(caller.name)
-        : undefined;
-    } catch (error) {
-      if (error instanceof DkvError) return; // The call fails with the same error.
-      throw error;
-    }
+    const caller = this.validCallerOf(credentials);
+    if (caller?.type === "user") return this.#users().databaseOf(caller.name);
   }
 
   /**
@@ -180,13 +183,10 @@ export class Authentication {
 
   /** False if the client may do nothing in a database or shard, as far as this node knows. */
   mayUse(credentials: Credentials, name: string): boolean {
-    try {
-      const grant = this.#users().grantOf(this.callerOf(credentials));
-      return !("type" in grant) && grant.mayUse(name.split("#", 1)[0]!);
-    } catch (error) {
-      if (error instanceof DkvError) return false;
-      throw error;
-    }
+    const caller = this.validCallerOf(credentials);
+    if (caller === null) return false;
+    const grant = this.#users().grantOf(caller);
+    return !("type" in grant) && grant.mayUse(name.split("#", 1)[0]!);
   }
 
   /**

@@ -7,14 +7,11 @@
 
 import { Buffer } from "node:buffer";
 import * as grpc from "@grpc/grpc-js";
-import type { NodeCertificate } from "./node_certificate.ts";
+import type { NodeCertificate, TlsFiles } from "./node_certificate.ts";
 import { type CertificateNames, subjectOf } from "./subject.ts";
 
 /** A part of the options of `node:tls`. */
-export interface PeerTlsOptions {
-  readonly ca: string;
-  readonly cert: string;
-  readonly key: string;
+export interface PeerTlsOptions extends TlsFiles {
   readonly checkServerIdentity: (
     host: string,
     certificate: CertificateNames,

@@ -32,6 +32,7 @@ import {
   type AcceptedRequest,
   type HttpRequest,
   type HttpResponse,
+  jsonResponse,
   textResponse,
 } from "../server/http_routes.ts";
 import {
@@ -282,16 +283,13 @@ function metadataResponse(
   const scheme = isSecure ? "https" : "http";
   const url = version === 1 ? `${scheme}://${request.authority}/v2` : "./v2";
   const expiresAt = new Date(Date.now() + METADATA_TTL_MS).toISOString();
-  const metadata = {
+  return jsonResponse(200, {
     version,
     databaseId: database.id,
     endpoints: [{ url, consistency: "strong" }],
     token,
     expiresAt,
-  };
-  const text = JSON.stringify(metadata);
-  const type = "application/json";
-  return { status: 200, type, body: new TextEncoder().encode(text) };
+  });
 }
 
 function supportedVersions(body: Uint8Array): readonly unknown[] {

@@ -6,8 +6,11 @@
 
 import * as grpc from "@grpc/grpc-js";
 import type { Encoded } from "../../base/bytes.ts";
+import type { Cancel } from "../../base/clock.ts";
+import type { OutputBudgets } from "../../base/resources.ts";
+import type { Step } from "../../base/scheduler.ts";
 import { headerOf } from "../../base/http2/headers.ts";
-import type { Headers } from "../../base/http2/hpack.ts";
+import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import type { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -40,6 +43,25 @@ export interface StreamOwner {
 }
 
 export type CallStream = Http2Stream<StreamOwner>;
+
+/** What every call needs from its connection. */
+export interface Sender {
+  /** The address of the client, with its port. */
+  readonly peer: string;
+  /** The budgets for the unread responses on the call's connection. */
+  readonly output: OutputBudgets;
+  /**
+   * False if more than `bytesMax` is queued. While clients leave too much unread, false if anything is
+   * queued.
+   */
+  hasRoom(stream: CallStream, bytesMax: number): boolean;
+  sendHeaders(stream: CallStream, headers: HeaderList): void;
+  /** See `Scheduler.run`. */
+  runJob(step: Step): Cancel | null;
+  askToReconnect(): void;
+  /** Called once for each call, when it is over. */
+  onDone(call: StreamOwner): void;
+}
 
 /**
  * Replaces a call that is over. Its stream stays until the client has read the response, and must not

@@ -7,18 +7,18 @@
 
 import { lengthOf, type Pieces } from "../../base/bytes.ts";
 import type { Cancel } from "../../base/clock.ts";
-import type { Step } from "../../base/scheduler.ts";
 import type { OutputBudgets } from "../../base/resources.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import type { DkvError } from "../../base/errors.ts";
 import { headerOf } from "../../base/http2/headers.ts";
-import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
+import type { Headers } from "../../base/http2/hpack.ts";
 import type { CallHandle } from "../../base/call.ts";
 import {
   CALL_BYTES,
   type CallStream,
   QUEUED_BYTES_MAX,
   REQUEST_TICKS_MAX,
+  type Sender,
   type StreamOwner,
 } from "./call.ts";
 import {
@@ -30,23 +30,13 @@ import {
   textResponse,
 } from "./http_routes.ts";
 
-/** What a call needs from its connection. */
-export interface HttpSender {
-  /** The budgets for the unread responses on the call's connection. */
-  readonly output: OutputBudgets;
-  /** The address of the client, with its port. */
-  readonly peer: string;
-  hasRoom(stream: CallStream, bytesMax: number): boolean;
+/** What a plain HTTP request needs from its connection. */
+export interface HttpSender extends Sender {
   /** Asks a client that waits for it to send the body. */
   continue(stream: CallStream): void;
-  sendHeaders(stream: CallStream, headers: HeaderList): void;
   sendBody(stream: CallStream, data: Uint8Array | Pieces): void;
-  /** See `Scheduler.run`. */
-  runJob(step: Step): Cancel | null;
   end(stream: CallStream): void;
   reset(stream: CallStream): void;
-  askToReconnect(): void;
-  onDone(call: StreamOwner): void;
 }
 
 export interface HttpCallOptions {

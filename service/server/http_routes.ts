@@ -217,9 +217,11 @@ function quoted(host: string): string {
 }
 
 export function textResponse(status: number, text: string): HttpResponse {
-  return {
-    status,
-    type: "text/plain; charset=utf-8",
-    body: new TextEncoder().encode(`${text}\n`),
-  };
+  const body = new TextEncoder().encode(`${text}\n`);
+  return { status, type: "text/plain; charset=utf-8", body };
+}
+
+export function jsonResponse(status: number, value: object): HttpResponse {
+  const body = new TextEncoder().encode(JSON.stringify(value));
+  return { status, type: "application/json", body };
 }

@@ -11,13 +11,14 @@ import { type Config, hostNamesOf } from "../../base/config.ts";
 import {
   type HttpResponse,
   HttpRoutes,
+  jsonResponse,
   type Route,
   textResponse,
 } from "./http_routes.ts";
 import { isProxied } from "./proxy.ts";
 
 export interface MonitoringOptions {
-  readonly health: { readonly readiness: Readiness };
+  readonly readiness: () => Readiness;
   /** The types of etcd's alarms that affect this node. Default: none. */
   readonly alarms?: () => readonly string[];
   writeMetrics(text: MetricsText): void;
@@ -83,18 +84,20 @@ function monitoringRoute(options: MonitoringOptions): Route {
   const pages: Readonly<Record<string, (query: string) => HttpResponse>> = {
     "/health": (query) => {
       const { isReady, reason } = healthOf(options, new URLSearchParams(query));
-      return json(isReady ? 200 : 503, { health: String(isReady), reason });
+      const health = String(isReady);
+      return jsonResponse(isReady ? 200 : 503, { health, reason });
     },
     // A restart helps with nothing that a node can report: after a fatal error, it exits by itself.
-    "/livez": () => probe({ ...options.health.readiness, isReady: true }),
-    "/readyz": () => probe(options.health.readiness),
+    "/livez": () => probe({ ...options.readiness(), isReady: true }),
+    "/readyz": () => probe(options.readiness()),
     "/metrics": () => {
       const text = new MetricsText();
       options.writeMetrics(text);
-      return page(200, { type: MetricsText.type, text: text.toString() });
+      const body = new TextEncoder().encode(text.toString());
+      return { status: 200, type: MetricsText.type, body };
     },
     "/version": () =>
-      json(200, {
+      jsonResponse(200, {
         etcdserver: ETCD_VERSION,
         etcdcluster: ETCD_CLUSTER_VERSION,
       }),
@@ -113,13 +116,14 @@ function monitoringRoute(options: MonitoringOptions): Route {
 
 /** With the parameters of etcd 3.5.30, whose liveness probes use `?exclude=NOSPACE&serializable=true`. */
 function healthOf(
-  { health: { readiness }, alarms }: MonitoringOptions,
+  options: MonitoringOptions,
   query: URLSearchParams,
 ): Readiness {
+  const readiness = options.readiness();
   if (!readiness.isReady && !query.has("serializable", "true")) {
     return readiness;
   }
-  const alarm = alarms?.().find((type) => !query.has("exclude", type));
+  const alarm = options.alarms?.().find((type) => !query.has("exclude", type));
   return alarm === undefined
     ? { ...readiness, isReady: true }
     : { isReady: false, reason: `ALARM ${alarm}` };
@@ -129,18 +133,4 @@ function healthOf(
 function probe({ isReady, reason }: Readiness): HttpResponse {
   const text = `${isReady ? "ok" : "not ready"}${reason && `\n${reason}`}`;
   return textResponse(isReady ? 200 : 503, text);
-}
-
-function json(status: number, value: Record<string, string>): HttpResponse {
-  return page(status, {
-    type: "application/json",
-    text: JSON.stringify(value),
-  });
-}
-
-function page(
-  status: number,
-  { type, text }: { type: string; text: string },
-): HttpResponse {
-  return { status, type, body: new TextEncoder().encode(text) };
 }

@@ -128,18 +128,14 @@ export class GrpcServer {
 
   /** Like the method of grpc-js's server. */
   addService(
-    definition: grpc.ServiceDefinition,
+    service: grpc.ServiceDefinition,
     implementation: grpc.UntypedServiceImplementation,
   ): void {
-    for (const [name, method] of Object.entries(definition)) {
+    for (const [name, definition] of Object.entries(service)) {
       const handler = implementation[name];
       if (handler === undefined) continue;
-      const statistics = new CallStatistics(method);
-      this.#methods.set(method.path, {
-        definition: method,
-        handler,
-        statistics,
-      });
+      const statistics = new CallStatistics(definition);
+      this.#methods.set(definition.path, { definition, handler, statistics });
     }
   }
 

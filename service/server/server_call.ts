@@ -12,7 +12,6 @@ import {
   toBuffer,
 } from "../../base/bytes.ts";
 import type { Cancel } from "../../base/clock.ts";
-import type { Step } from "../../base/scheduler.ts";
 import type { OutputBudgets } from "../../base/resources.ts";
 import * as grpc from "@grpc/grpc-js";
 import { EventEmitter } from "node:events";
@@ -30,6 +29,7 @@ import {
   InvalidRequest,
   QUEUED_BYTES_MAX,
   REQUEST_TICKS_MAX,
+  type Sender,
   type StreamOwner,
   toStatus,
 } from "./call.ts";
@@ -58,17 +58,8 @@ export interface CallInfo {
 }
 
 /** Sends what calls respond. */
-export interface CallSender {
-  readonly peer: string;
+export interface CallSender extends Sender {
   readonly clock: BatchClock;
-  /** The budgets for the unread responses on the call's connection. */
-  readonly output: OutputBudgets;
-  /**
-   * False if more than `bytesMax` is queued. While clients leave too much unread, false if anything is
-   * queued.
-   */
-  hasRoom(stream: CallStream, bytesMax: number): boolean;
-  sendHeaders(stream: CallStream, headers: HeaderList): void;
   sendMessage(stream: CallStream, message: Uint8Array | Pieces): void;
   sendBody(stream: CallStream, data: Uint8Array): void;
   end(stream: CallStream, trailers: HeaderList): void;
@@ -76,15 +67,10 @@ export interface CallSender {
   mayInflate(bytes: number): boolean;
   /** True for the methods for other nodes, which never wait. */
   isPriorityCall(path: string): boolean;
-  /** See `Scheduler.run`. */
-  runJob(step: Step): Cancel | null;
   /** The error for a large request if nobody has logged in on this connection; otherwise null. */
   refusalOfUnauthenticated(info: CallInfo): DkvError | null;
   /** Called when input that had to wait was handled, which changes the memory of the request. */
   onResumed(stream: CallStream): void;
-  askToReconnect(): void;
-  /** Called once for each call, when it is over. */
-  onDone(call: StreamOwner): void;
 }
 
 type Status = Partial<grpc.StatusObject>;

@@ -59,7 +59,7 @@ async function start(revision: number, proxyTo: () => string | null) {
     gateway: () => null,
     console: [],
     denoKv: (request) => kv.route(request),
-    health: { readiness: { isReady: true, reason: "" } },
+    readiness: () => ({ isReady: true, reason: "" }),
     writeMetrics: () => {},
     onFatalError,
   });

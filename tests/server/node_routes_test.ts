@@ -23,7 +23,7 @@ needs(
       console: [],
       gateway: () => ({ status: 200, type: "", body: new Uint8Array() }),
       denoKv: () => ({ status: 200, type: "", body: new Uint8Array() }),
-      health: { readiness: { isReady: true, reason: "" } },
+      readiness: () => ({ isReady: true, reason: "" }),
       writeMetrics: () => {},
       onFatalError: () => {},
     });
