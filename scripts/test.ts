@@ -13,8 +13,11 @@ import { Readable } from "node:stream";
 import { stripVTControlCharacters } from "node:util";
 
 const SLOW = "**/*_slow_test.ts";
-/** Tests of real nodes wait for about half of their time: for elections, leases and disks. */
-const JOBS_PER_CORE = 2;
+/**
+ * Ordinary tests wait for about half of their time: for elections, leases and disks. Each slow test runs
+ * several nodes: more jobs would starve the nodes, and leaders would lose their majority.
+ */
+const JOBS_PER_CORE = Deno.args[0] === "slow" ? 1 : 2;
 const SLOWEST_SHOWN = 3;
 /** `deno test` names a test that has been running for this long. */
 const HANG_SECONDS = 240;

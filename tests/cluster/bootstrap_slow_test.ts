@@ -108,6 +108,26 @@ clusterTest(
 );
 
 clusterTest(
+  "bootstrap: an operator can start a cluster without one of its nodes",
+  {},
+  async (cluster) => {
+    // All disks are lost, and node3 doesn't come back.
+    await cluster.killAll();
+    for (const id of cluster.ids) {
+      await Deno.remove(cluster.dataDir(id), { recursive: true });
+    }
+    cluster.launch("node2");
+    await cluster.node("node2").waitForLine("waiting for", WAIT_MS);
+    await cluster.restart("node1", ["--without", "node3"]);
+    await cluster.node("node2").waitForLine("listening on", WAIT_MS);
+    await cluster.call("node1", "KeyValue.Put", PUT, { timeoutMs: WAIT_MS });
+    // Without data, it joins later.
+    await cluster.restart("node3");
+    await hasValue(cluster, "node3");
+  },
+);
+
+clusterTest(
   "bootstrap: a node that was started with a wrong directory says so, and can go back",
   {},
   async (cluster) => {

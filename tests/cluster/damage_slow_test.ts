@@ -1,6 +1,7 @@
 /** Real nodes with a damaged or too new file of one replica. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import { existsSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
 import { connect } from "../../client/client.ts";
@@ -171,6 +172,54 @@ clusterTest(
     );
     await cluster.node(sender).waitForLine("default.db is damaged");
     assertEquals((await cluster.status(wiped)).keys, 0);
+  },
+);
+
+clusterTest(
+  "damage: a follower gets the snapshot of a database from the intact replica, and the damaged one is replaced",
+  { settings: { catchUpEntries: 10 } },
+  async (cluster) => {
+    const database = await createDatabase(cluster, { name: "plain" });
+    await fill(database, MARK.repeat(100));
+    await cluster.agreed("plain");
+    for (const id of cluster.ids) await cluster.stop(id);
+    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+    await cluster.agreed("plain");
+    const statusOf = (id: string) => cluster.status(id, { database: "plain" });
+    const { lastIndex } = await statusOf("node3");
+    await cluster.stop("node3");
+    await using kv = await database.connect();
+    await eventually("the entries that node3 lacks are dropped", async () => {
+      await kv.put("later", "value");
+      const others = await Promise.all(["node1", "node2"].map(statusOf));
+      return others.every(({ firstIndex }) => firstIndex > lastIndex + 10);
+    });
+    const leader = await database.leaderOf("later");
+    flipValue(`${cluster.dataDir(leader)}/g1.db`);
+    await cluster.restart("node3");
+    await eventually(
+      "node3 has the later key",
+      async () => (await statusOf("node3")).keys > KEYS.length,
+      60_000,
+    );
+    const hasLogged = (text: string) =>
+      cluster.node("node3").lines.some((line) => line.includes(text));
+    // After an election on a busy machine, the intact replica may have sent the first snapshot.
+    if (hasLogged("The snapshot is unusable")) {
+      await eventually(
+        "the damaged file is set aside",
+        () => existsSync(`${cluster.dataDir(leader)}/g1.db.damaged`),
+        60_000,
+      );
+    }
+    // A node verifies its files when it starts.
+    await cluster.stop("node3");
+    await cluster.restart("node3");
+    for (const address of cluster.addresses) {
+      await assertValues(database, { value: MARK.repeat(100), address });
+    }
+    assert(!hasLogged("g1.db is damaged"));
+    assertEquals(cluster.running(), [...cluster.ids]);
   },
 );
 

@@ -69,7 +69,7 @@ clusterTest(
 async function leads(cluster: TestCluster, target: string): Promise<void> {
   await eventually(`${target} leads`, async () => {
     const { leader } = await cluster.status(target);
-    if (leader === target) return true;
+    if (leader === target || leader === "") return leader === target;
     await cluster.call(leader, "Cluster.TransferLeadership", {
       nodeId: target,
     });
