@@ -45,9 +45,13 @@ const METHODS_WITHOUT: readonly string[] = [
   "revoke",
   "keepAlive",
   "timeToLive",
+  // `JsonView`: `json` makes it, and has its example.
+  "constructor",
+  "get",
+  "put",
+  "update",
   // Internal.
   "over",
-  "request",
   "atomicWrite",
   // Every example closes its client with `await using`.
   "close",

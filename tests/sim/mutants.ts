@@ -401,7 +401,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "move-to-dead-node",
     options: "--groups 4 --only move",
-    seed: 23,
+    seed: 53,
     what: "the balancer waits forever for a new replica on a dead node",
     file: "cluster/balancing.ts",
     find: "report?.voters.includes(id) ?? id !== incoming",
@@ -435,7 +435,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "divergence-unreported",
     options: "--groups 3 --only diverge",
-    seed: 3,
+    seed: 32,
     what: "a node reports different data only for default",
     file: "cluster/health.ts",
     find: "this.#warning = this.#findWarning();",
