@@ -47,7 +47,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "entries-before-term",
     options: "--groups 1 --only partition,crash,transfer",
-    seed: 23,
+    seed: 32,
     what: "entries become durable before their term",
     file: "cluster/group/group.ts",
     find: "this.#disk.appendEntries(effect.entries, effect.truncateFrom);",
@@ -240,7 +240,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "log-time-ignored",
     options: "--groups 1 --only partition,crash,transfer",
-    seed: 7,
+    seed: 18,
     what: "a follower ignores the log time in the entries",
     file: "cluster/group/log_clock.ts",
     find: 'if (newest?.type === "batch") this.set(batchTimeMs(newest.data));',
@@ -302,7 +302,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "local-read",
-    seed: 8,
+    seed: 15,
     what: "a linearizable read doesn't wait for its read index to be applied",
     file: "cluster/group/pending_reads.ts",
     find: "this.#confirmed.push({ index, reads: round.reads });",
@@ -311,7 +311,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "snapshot-in-later-term",
     options: "--groups 1 --only wipe,transfer,suspend --clients 6",
-    seed: 37,
+    seed: 54,
     what:
       "a leader sends a snapshot in a later term than the one that requested it",
     file: "cluster/group/group.ts",
@@ -401,7 +401,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "move-to-dead-node",
     options: "--groups 4 --only move",
-    seed: 53,
+    seed: 98,
     what: "the balancer waits forever for a new replica on a dead node",
     file: "cluster/balancing.ts",
     find: "report?.voters.includes(id) ?? id !== incoming",
