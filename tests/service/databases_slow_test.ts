@@ -64,6 +64,8 @@ clusterTest(
   "databases: each has its own keys and revisions, also when its leader changes, until it is deleted",
   { inProcess: true, settings: PATIENT },
   async (cluster) => {
+    // Until a node is ready, it says that it may not know the database yet.
+    await cluster.ready("node1");
     await assertRejects(() => put(cluster), Error, "Database not found");
     await createOrders(cluster);
     const states = await cluster.agreed(database);
