@@ -83,7 +83,8 @@ async function errorOf(run: Case[0], responses: Response[]): Promise<DkvError> {
       } else call.write(next, () => results ?? call.end());
     },
   );
-  await using kv = await connect(node.address);
+  // No case waits for this timeout, and a busy machine can take longer than the default.
+  await using kv = await connect(node.address, { timeoutMs: 60_000 });
   return await assertRejects(() => run(kv), DkvError);
 }
 
