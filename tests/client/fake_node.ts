@@ -43,3 +43,10 @@ export async function serveFake<Request>(
     [Symbol.dispose]: () => server.forceShutdown(),
   };
 }
+
+/** Stops the client's clock, so that the client sends nothing again while a response is late. */
+export function stopClock(): Disposable {
+  const nowMs = performance.now();
+  performance.now = () => nowMs;
+  return { [Symbol.dispose]: () => Reflect.deleteProperty(performance, "now") };
+}

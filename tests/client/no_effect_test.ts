@@ -7,7 +7,7 @@ import { DkvError } from "../../base/errors.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
-import { serveFake } from "./fake_node.ts";
+import { serveFake, stopClock } from "./fake_node.ts";
 
 /** A message, or the gRPC status of a call that breaks. Later calls are refused. */
 type Response = object | number;
@@ -83,14 +83,19 @@ async function errorOf(run: Case[0], responses: Response[]): Promise<DkvError> {
       } else call.write(next, () => results ?? call.end());
     },
   );
-  // No case waits for this timeout, and a busy machine can take longer than the default.
-  await using kv = await connect(node.address, { timeoutMs: 60_000 });
+  await using kv = await connect(node.address);
   return await assertRejects(() => run(kv), DkvError);
+}
+
+/** The error of a method whose first attempt is refused. A second attempt would leave the outcome unknown. */
+async function refusalOf(run: Case[0]): Promise<DkvError> {
+  using _clock = stopClock();
+  return await errorOf(run, []);
 }
 
 for (const [name, [run, ...responses]] of Object.entries(CASES)) {
   needs(NODE_NEEDS, `noEffect: ${name}`, async () => {
-    const first = await errorOf(run, []);
+    const first = await refusalOf(run);
     assertEquals([first.code, first.noEffect], [REFUSAL, true]);
     const later = await errorOf(run, responses);
     assertEquals(later.noEffect, false, later.message);

@@ -15,7 +15,7 @@ import {
 import { DkvError } from "../../base/errors.ts";
 import { eventually } from "../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
-import { type FakeCall, serveFake } from "./fake_node.ts";
+import { type FakeCall, serveFake, stopClock } from "./fake_node.ts";
 
 /** An operation as the node receives it. */
 interface Operation {
@@ -99,13 +99,6 @@ class FakeNode implements Disposable {
 
 async function open(...nodes: FakeNode[]): Promise<Client> {
   return await connect(nodes.map(({ address }) => address));
-}
-
-/** Stops the client's clock, so that the client sends nothing again while the test holds back a response. */
-function stopClock(): Disposable {
-  const nowMs = performance.now();
-  performance.now = () => nowMs;
-  return { [Symbol.dispose]: () => Reflect.deleteProperty(performance, "now") };
 }
 
 function test(name: string, fn: () => Promise<void>): void {
