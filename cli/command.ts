@@ -13,7 +13,7 @@ import type { Invocation } from "./invocation.ts";
 export interface Command<F extends Flags = Flags> {
   /** The forms in which it can be called, without its name. Without any, it refuses arguments. */
   readonly usage?: readonly string[];
-  /** What it does, starting with a verb. Shown in the list of commands. */
+  /** What the command does, starting with a verb. The list of commands shows this text. */
   readonly about: string;
   /** Paragraphs for its own help. A paragraph that starts with spaces keeps its line breaks. */
   readonly details?: readonly string[];

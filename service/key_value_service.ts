@@ -111,7 +111,7 @@ export interface KeyValueServiceOptions
 }
 
 export interface WriteOptions extends CallOptions {
-  /** Identifies the write, so that a retry is not applied again. Without it, there are no retries. */
+  /** Identifies the write, so that a retry is not applied again. A write without an id is not retried. */
   readonly writeId?: WriteId | null;
   /** For a transaction that only reads: read what this node has applied, which may be stale. */
   readonly serializable?: boolean;

@@ -28,7 +28,7 @@ export interface BalancerNode extends NodeLocation {
   /** Log time since when the node is unreachable, or null if it is up. */
   readonly downSinceMs: number | null;
   readonly isDraining: boolean;
-  /** The node stores what it has, but accepts no more replicas. */
+  /** The node keeps its replicas, but accepts no new replicas. */
   readonly isDiskFull: boolean;
 }
 

@@ -47,7 +47,7 @@ interface Slot {
 
 /** A longer bigint takes every node too long to decode, add and encode. */
 const SUM_BYTES_MAX = 1024;
-/** Stands for the versionstamp in a key, which is only known when the write is applied. */
+/** A placeholder in a key: the store knows the versionstamp only when it applies the write. */
 const NEW_SUFFIX = "\xff".repeat(22);
 
 export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {

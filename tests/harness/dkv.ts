@@ -48,7 +48,7 @@ export function denoArgs(
     "--frozen",
     "--no-prompt",
     "--cached-only",
-    // Nodes and commands share one code cache, and V8 discards what it compiled with other flags.
+    // Nodes and commands share one code cache, and V8 discards code that was compiled with other flags.
     `--v8-flags=${NODE_V8_FLAGS}`,
     `-P=${permissions}`,
     ...net.length > 0 ? [`--allow-net=${net.join(",")}`] : [],
