@@ -8,6 +8,7 @@ import { bold, dim } from "@std/fmt/colors";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { printable } from "../../base/text.ts";
 import type { Client, Entry, Keyspace, Lock } from "../../client/client.ts";
+import { holderName } from "../../client/holder.ts";
 import { bytesField } from "../../client/result.ts";
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { lookUp } from "../arguments.ts";
@@ -177,7 +178,7 @@ const lock = command({
     const { ttl: ttlMs, wait: waitMs } = cli.flags;
     using stop = new StopSignals();
     await using client = await connect(cli, { stop });
-    const [value, signal] = [processName(), stop.abortSignal];
+    const [value, signal] = [holderName(), stop.abortSignal];
     const waiting = client.lock(
       name,
       defined({ ttlMs, waitMs, value, signal }),
@@ -293,16 +294,6 @@ const locks = command({
     if (all.length === 0) return notFound("No lock is held");
   },
 });
-
-/** How other programs see this process while it holds a lock: `build7, process 4711`. */
-function processName(): string {
-  const name = `process ${Deno.pid}`;
-  const { state } = Deno.permissions.querySync({
-    name: "sys",
-    kind: "hostname",
-  });
-  return state === "granted" ? `${Deno.hostname()}, ${name}` : name;
-}
 
 /**
  * Waits for a lock or leadership. After a second, prints the current holder.
