@@ -50,7 +50,7 @@ import {
   checkKey,
   checkLease,
   checkRevision,
-  checkSizes,
+  checkWrite,
   printable,
 } from "../store/operations/validate.ts";
 import type { Settings } from "../base/config.ts";
@@ -303,7 +303,7 @@ export class KeyValueService {
       );
     }
     this.admission.timeoutOf(waiter);
-    checkSizes(footprint, this.settings.requestBytesMax);
+    checkWrite(footprint, this.settings.requestBytesMax);
     const { caller, timeoutMs } = waiter;
     // In `default`, every replica checks the permissions again.
     if (this.admission.refusalOf(footprint, caller) === null) {

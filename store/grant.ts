@@ -6,7 +6,7 @@
  */
 
 import { DEFAULT } from "./catalogue.ts";
-import { type Key, type KeyRange, rangeOf } from "./range.ts";
+import { type Key, type KeyRange, pathsOf, rangeOf } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Permission } from "../proto/generated/entry.ts";
 
@@ -102,7 +102,7 @@ export class Grant {
     if (this.#ranges === null || covers(this.#ranges[access], range)) {
       return null;
     }
-    return this.denied(`${access} ${rangeText(range)}`);
+    return this.denied(`${access} ${rangeText(pathsOf(range))}`);
   }
 
   denied(what: string): ErrorResult {
@@ -141,11 +141,9 @@ function isBefore(end: Key | null, other: Key | null): boolean {
   return end !== null && (other === null || end < other);
 }
 
-/** True if one of the sorted `ranges` contains the other range. */
-export function covers(
-  ranges: readonly KeyRange[],
-  { start, end }: KeyRange,
-): boolean {
+/** True if one of the sorted `ranges` contains `range`. For bookkeeping, its paths count. */
+export function covers(ranges: readonly KeyRange[], range: KeyRange): boolean {
+  const { start, end } = pathsOf(range);
   let low = 0;
   let high = ranges.length;
   while (low < high) {

@@ -11,8 +11,14 @@
  *
  * @module
  */
-import type { Key } from "../base/latin1.ts";
+import { type Key, prefixEnd } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
+import {
+  BOOKKEEPING,
+  BOOKKEEPING_HEAD_BYTES,
+  isBookkeeping,
+  pathOf,
+} from "../proto/formats/bookkeeping.ts";
 import type { Entry, Range, RangeRequest } from "../proto/generated/kvstore.ts";
 
 export type { Key };
@@ -40,8 +46,30 @@ export function isOneKey({ start, end }: KeyRange): boolean {
   return end === keyAfter(start);
 }
 
-export function isWithin({ start, end }: KeyRange, key: Key): boolean {
-  return key >= start && (end === null || key < end);
+/**
+ * Where a range really ends: a range that starts among data has only data, and a range that starts in one
+ * kind of bookkeeping has only that kind. Null for no upper bound.
+ */
+export function endOf({ start, end }: KeyRange): Key | null {
+  const bound = isBookkeeping(start)
+    ? prefixEnd(start.slice(0, BOOKKEEPING_HEAD_BYTES))
+    : BOOKKEEPING;
+  return bound !== "" && (end === null || end > bound) ? bound : end;
+}
+
+/** The paths of a range of bookkeeping. A range of data stays as it is. */
+export function pathsOf(range: KeyRange): KeyRange {
+  const { start, end } = range;
+  if (!isBookkeeping(start)) return range;
+  const head = start.slice(0, BOOKKEEPING_HEAD_BYTES);
+  const isOneKind = head !== BOOKKEEPING && end?.startsWith(head);
+  return { start: pathOf(start), end: isOneKind ? pathOf(end!) : null };
+}
+
+export function isWithin(range: KeyRange, key: Key): boolean {
+  if (key < range.start) return false;
+  const end = endOf(range);
+  return end === null || key < end;
 }
 
 export function overlap(a: KeyRange, b: KeyRange): boolean {

@@ -6,7 +6,7 @@
  * @module
  */
 
-import type { Key, KeyRange } from "./range.ts";
+import { endOf, type Key, type KeyRange } from "./range.ts";
 
 /** Sorts after every key, because keys have only code units up to 0xff. */
 const NO_END = "\u0100";
@@ -58,7 +58,7 @@ export class RangeIndex<T> {
   }
 
   #change(range: KeyRange, change: (values: Set<T>) => void): void {
-    const bounds = { start: range.start, end: range.end ?? NO_END };
+    const bounds = { start: range.start, end: endOf(range) ?? NO_END };
     this.#root = update(this.#root, bounds, change);
   }
 }

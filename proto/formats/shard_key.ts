@@ -11,12 +11,13 @@
  *
  * Keys with the same shard key are in the same shard, so a transaction can use them together. The
  * prefix `ann/` determines the shard, so that its keys can be listed and watched in one shard. That is
- * why later braces don't count.
+ * why later braces don't count. A queue or a lock is in the shard of its path (`bookkeeping.ts`).
  *
  * @module
  */
 
 import { toLatin1 } from "../../base/latin1.ts";
+import { pathOfBytes } from "./bookkeeping.ts";
 
 const SLASH = 0x2f;
 const OPEN = 0x7b;
@@ -29,8 +30,9 @@ const encoder = new TextEncoder();
 
 /** The part of a key that determines its shard. Clients must not change how it is found. */
 export function shardKeyOf(key: Uint8Array): Uint8Array {
-  const slash = key.indexOf(SLASH);
-  const first = slash < 0 ? key : key.subarray(0, slash);
+  const path = pathOfBytes(key);
+  const slash = path.indexOf(SLASH);
+  const first = slash < 0 ? path : path.subarray(0, slash);
   const open = first.indexOf(OPEN);
   const close = open < 0 ? -1 : first.indexOf(CLOSE, open + 1);
   // As in Redis Cluster, `{}` doesn't count.
@@ -65,8 +67,7 @@ export function shardOf(key: string | Uint8Array, shards: number): number {
   for (let at = 0; at < key.length; at++) {
     const byte = typeof key === "string" ? key.charCodeAt(at) : key[at]!;
     if (byte === SLASH) break;
-    const isText = typeof key === "string" && byte >= 0x80;
-    if (byte === OPEN || isText) return shardOfAny(key, shards);
+    if (byte === OPEN || byte >= 0x80) return shardOfAny(key, shards);
     hash = Math.imul(hash ^ byte, HASH_PRIME);
   }
   return spread(hash) % shards;

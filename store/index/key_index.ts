@@ -15,6 +15,7 @@
  */
 import { assert } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { BOOKKEEPING } from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf, isLease } from "../../proto/formats/deadline.ts";
 import { DeadlineHeap } from "./deadline_heap.ts";
 import { inSteps, sortByKey } from "./key_sort.ts";
@@ -635,7 +636,7 @@ export class KeyIndex {
     this.#order.assertInvariants();
     this.#hashIndex.assertInvariants();
     this.deadlines.assertInvariants();
-    this.visit({ start: "", end: null }, (id) => {
+    const check = (id: number) => {
       const key = this.key(id);
       assert(
         this.#find(sought.ofString(key)) === id,
@@ -643,7 +644,9 @@ export class KeyIndex {
       );
       if (this.isLive(id)) live++;
       return ids.push(id) > 0;
-    });
+    };
+    this.visit({ start: "", end: null }, check);
+    this.visit({ start: BOOKKEEPING, end: null }, check);
     records.assertInvariants(ids);
     assert(
       live === this.#live,

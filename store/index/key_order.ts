@@ -15,7 +15,7 @@
  */
 
 import { assert } from "../../base/errors.ts";
-import type { KeyRange } from "../command.ts";
+import { endOf, type KeyRange } from "../range.ts";
 import { type KeyArena, KeyView } from "./key_arena.ts";
 
 /** A full leaf is divided into two halves. */
@@ -212,12 +212,13 @@ export class KeyOrder {
     return count;
   }
 
-  #places({ start, end }: KeyRange): { first: Place; end: Place } {
+  #places(range: KeyRange): { first: Place; end: Place } {
+    const end = endOf(range);
     const last = this.#leaves.length - 1;
     const after = end === null
       ? { leaf: last, at: this.#leaves[last]!.size }
       : this.#find(sought.ofString(end));
-    return { first: this.#find(sought.ofString(start)), end: after };
+    return { first: this.#find(sought.ofString(range.start)), end: after };
   }
 
   /** Finds the place before the first key that is `key` or a later one. */

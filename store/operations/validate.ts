@@ -6,6 +6,11 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import {
+  BOOKKEEPING,
+  bookkeepingKey,
+  isBookkeeping,
+} from "../../proto/formats/bookkeeping.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { findIn, type Footprint, rangeOfAccess } from "../footprint.ts";
 import type { Key, Target } from "../range.ts";
@@ -20,8 +25,11 @@ export function checkTarget({ key, range }: Target): void {
   throw new DkvError("MALFORMED", "The request has neither a key nor a range");
 }
 
-/** Checks the keys and values of a write. As in etcd, each may be as large as a request. */
-export function checkSizes(footprint: Footprint, bytesMax: number): void {
+/**
+ * Checks the keys and values of a write. As in etcd, each may be as large as a request. The keys of queues
+ * are only for the operations of queues.
+ */
+export function checkWrite(footprint: Footprint, bytesMax: number): void {
   const check = (what: "key" | "value", bytes: number) => {
     if (bytes <= bytesMax) return;
     throw new DkvError(
@@ -36,12 +44,28 @@ export function checkSizes(footprint: Footprint, bytesMax: number): void {
       check("key", Math.max(range.start.length, range.end?.length ?? 0) - 1);
     }
     if (access.type === "compare") check("value", access.value?.length ?? 0);
+    if (access.type === "delete") checkWritable(access.range.start);
     if (access.type === "store") {
+      checkWritable(access.key);
+      if (access.from !== undefined) checkWritable(access.from);
       check("key", Math.max(access.key.length, access.from?.length ?? 0));
       check("value", access.valueBytes);
     }
     return null;
   });
+}
+
+/** No index depends on the keys of locks, so ordinary writes can't break an invariant there. */
+const LOCKS = bookkeepingKey("lock", "");
+
+function checkWritable(key: Key): void {
+  if (!isBookkeeping(key) || key.startsWith(LOCKS)) return;
+  throw new DkvError(
+    "MALFORMED",
+    `Keys that begin with ${BOOKKEEPING.length} bytes 0xff are reserved for queues and locks: ${
+      printable(key)
+    }`,
+  );
 }
 
 export function checkRevision(

@@ -1,0 +1,46 @@
+/**
+ * The keys in which the store keeps its queues and locks. They sort after all keys of programs, like the
+ * system keys of FoundationDB:
+ *
+ * ```text
+ *   data          orders/17
+ *   bookkeeping   ff ff … ff   l      jobs/nightly/…
+ *                 BOOKKEEPING  kind   path
+ * ```
+ *
+ * A range ends where its part of the key space ends (`endOf` in `store/range.ts`). So lists, counts, watches,
+ * deletes and reverts of data never reach bookkeeping, while snapshots, backups and quotas cover bookkeeping
+ * like any key. Permissions and shards go by the path, as if the path were the key.
+ *
+ * @module
+ */
+
+import type { Key } from "../../base/latin1.ts";
+
+/** The first key after the data. It is longer than the highest UUID, which programs do use as a key. */
+export const BOOKKEEPING: Key = "\xff".repeat(17);
+/** The bytes before the path. */
+export const BOOKKEEPING_HEAD_BYTES: number = BOOKKEEPING.length + 1;
+
+const KINDS = { lock: "l", queue: "q" } as const;
+
+export function bookkeepingKey(kind: keyof typeof KINDS, path: Key): Key {
+  return BOOKKEEPING + KINDS[kind] + path;
+}
+
+export function isBookkeeping(key: Key): boolean {
+  return key >= BOOKKEEPING;
+}
+
+/** The path of a bookkeeping key. A key of data is its own path. */
+export function pathOf(key: Key): Key {
+  return isBookkeeping(key) ? key.slice(BOOKKEEPING_HEAD_BYTES) : key;
+}
+
+/** Like {@linkcode pathOf}, for bytes. The result is a view. */
+export function pathOfBytes(key: Uint8Array): Uint8Array {
+  for (let at = 0; at < BOOKKEEPING.length; at++) {
+    if (key[at] !== 0xff) return key;
+  }
+  return key.subarray(BOOKKEEPING_HEAD_BYTES);
+}
