@@ -13,6 +13,7 @@ import {
   type Config,
   hostNamesOf,
   initialMembersOf,
+  isBehindProxy,
   isLocal,
   nodeOf,
 } from "./base/config.ts";
@@ -21,6 +22,7 @@ import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
 import { KvConnect } from "./service/denokv/kv_connect.ts";
 import { EtcdServices } from "./service/etcd/services.ts";
+import type { Credentials } from "./service/authentication.ts";
 import { NodeRoutes } from "./service/server/node_routes.ts";
 import { consoleApi, consoleFiles } from "./service/console/routes.ts";
 import { Activity } from "./cluster/activity.ts";
@@ -64,6 +66,8 @@ import { Audit } from "./service/audit.ts";
 // For `mod.ts`, which loads everything that needs a package through this module.
 export { nodeOf, parseConfig, readConfig } from "./base/config.ts";
 
+const UNPROTECTED =
+  "With httpHosts, other machines can reach this node, so its HTTP APIs need a login. Run: dkv auth enable";
 const LIST_DATABASES = "/kvstore.v1.Databases/ListDatabases";
 /** How long a stopping node waits for open requests. */
 const STOP_GRACE_MS = 5000;
@@ -248,13 +252,16 @@ export class Node {
     this.#end(undefined);
   }
 
-  #writeMetrics(text: MetricsText): void {
+  #writeMetrics(text: MetricsText, reader: Credentials): void {
     const host = this.#host;
     if (host === null) this.#metrics.writeWaiting(text);
     else {
       const { directory } = this.#options;
       const { connections } = this.#server;
-      this.#metrics.write(text, { host, directory, connections });
+      const admin = this.#isHttpUnprotected ? null : this.#services?.admin;
+      const caller = admin?.authentication.validCallerOf(reader) ?? null;
+      const mayCount = (name: string) => admin?.mayCount(caller, name) ?? false;
+      this.#metrics.write(text, { host, directory, connections, mayCount });
     }
     this.#metrics.writeCertificate(text, this.#certificate);
     this.#server.writeMetrics(text);
@@ -357,18 +364,39 @@ export class Node {
         this.#services === null
           ? textResponse(503, readiness().reason)
           : routeOf(this.#services)(request);
+    const guarded = (route: Route): Route => (request) => {
+      const decision = route(request);
+      const isCall = decision !== null && "method" in decision;
+      return isCall && this.#isHttpUnprotected
+        ? textResponse(403, UNPROTECTED)
+        : decision;
+    };
     return new NodeRoutes({
       config,
       isSecure: this.#credentials.isSecure,
-      gateway: whenServing(({ etcd }) => etcd.gateway),
+      gateway: whenServing(({ etcd }) => guarded(etcd.gateway)),
       denoKv: whenServing(({ denoKv }) => (request) => denoKv.route(request)),
-      console: [consoleFiles(), whenServing(({ consoleApi }) => consoleApi)],
+      console: [
+        consoleFiles(),
+        whenServing(({ consoleApi }) => guarded(consoleApi)),
+      ],
       readiness,
       alarms: () =>
         this.#state === "running" ? this.#services?.etcd.alarms ?? [] : [],
-      writeMetrics: (text) => this.#writeMetrics(text),
+      writeMetrics: (text, reader) => this.#writeMetrics(text, reader),
       onFatalError: (error) => this.#fail(error),
     });
+  }
+
+  /**
+   * True if a proxy lets other machines use this node without a login. The node then serves data only over
+   * gRPC, with which its operator can enable authentication.
+   */
+  get #isHttpUnprotected(): boolean {
+    const { config, id } = this.#options;
+    return isBehindProxy(config) && !config.isInsecure &&
+      isLocal(nodeOf(config, id)) &&
+      !this.#services?.admin.authentication.isEnabled;
   }
 
   /** Takes part in the cluster as soon as that is possible. */

@@ -345,6 +345,11 @@ export function isLocal(node: NodeConfig): boolean {
     .every((address) => address === null || isLoopback(address.host));
 }
 
+/** True if `httpHosts` shows that a proxy passes HTTP requests from other machines on to the nodes. */
+export function isBehindProxy({ httpHosts }: Config): boolean {
+  return !httpHosts.every(isLoopback);
+}
+
 /** The names of hosts in the configuration: other names in a request's `Host` header are refused. */
 export function hostNamesOf(config: Config): ReadonlySet<string> {
   const hosts = config.nodes.flatMap(({ host, http }) => [host, http?.host]);

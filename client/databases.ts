@@ -125,7 +125,7 @@ export class Databases {
     this.#endpoints = endpoints;
   }
 
-  /** All databases, and where their data is. */
+  /** The databases for which the user has a permission, and where their data is. */
   async list(options: CallOptions = {}): Promise<DatabaseList> {
     checkOptions(options, CALL_OPTIONS);
     const { databases, drainingNodes, restoring } = await this.#endpoints.call(

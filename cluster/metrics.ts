@@ -72,13 +72,17 @@ export class NodeMetrics {
     ]);
   }
 
-  /** `connections` counts the open connections of clients and other nodes. */
+  /**
+   * `connections` counts the open connections of clients and other nodes. Metrics about the contents of a
+   * database are left out unless the reader `mayCount` its keys.
+   */
   write(
     text: MetricsText,
-    { host, directory, connections }: {
+    { host, directory, connections, mayCount }: {
       host: NodeHost<Peers>;
       directory: string;
       connections: number;
+      mayCount(database: string): boolean;
     },
   ): void {
     this.#writeRaft(text, host);
@@ -86,7 +90,11 @@ export class NodeMetrics {
     writePeers(text, host);
     writeStore(text, host);
     writeGroups(text, host);
-    writeQueueMetrics(text, host.replicas.all);
+    if (mayCount(DEFAULT)) writeContents(text, host.group);
+    writeQueueMetrics(
+      text,
+      host.replicas.all.filter(({ database }) => mayCount(database)),
+    );
     this.#writeProcess(text, connections);
     writeVersions(text, host);
   }
@@ -304,14 +312,21 @@ function writeGroups(
   ]);
 }
 
+function writeContents(text: MetricsText, { store }: Group): void {
+  text.gauges([
+    ["dkv_keys", "Keys.", store.metrics.keys],
+    ["dkv_revision", "The current revision.", store.revision],
+    ["dkv_leases", "Leases.", store.metrics.leases],
+  ]);
+}
+
 function writeStore(
   text: MetricsText,
   { group, indexMemory }: NodeHost,
 ): void {
   const { store, watchers } = group;
-  const { keys, sessions, leases } = store.metrics;
+  const { sessions } = store.metrics;
   text.gauges([
-    ["dkv_keys", "Keys.", keys],
     [
       "dkv_index_bytes",
       "Memory for the keys of all databases and their history.",
@@ -322,8 +337,6 @@ function writeStore(
       "At this size, the node refuses writes.",
       indexMemory.bytesMax,
     ],
-    ["dkv_revision", "The current revision.", store.revision],
-    ["dkv_leases", "Leases.", leases],
     ["dkv_sessions", "Clients whose writes are recognized.", sessions],
     ["dkv_watchers", "Watches on this node.", watchers.size],
   ]);

@@ -41,7 +41,8 @@ import type {
 } from "../cluster/placement/planned_cluster.ts";
 import type { GroupHealth } from "../cluster/placement/redundancy.ts";
 import { printable } from "../store/operations/validate.ts";
-import { TRUSTED } from "../store/caller.ts";
+import { type Caller, TRUSTED } from "../store/caller.ts";
+import type { Grant } from "../store/grant.ts";
 import type { Request } from "../store/command.ts";
 import type { Settings } from "../base/config.ts";
 import type { Access } from "../store/footprint.ts";
@@ -132,6 +133,21 @@ export class AdminService {
     const caller = this.authentication.validCallerOf(credentials);
     return caller === null ||
       this.#admission.refusalOfUnauthenticated(caller) !== null;
+  }
+
+  /** True if the caller may read all keys of a database or shard. Nobody else learns their number or size. */
+  mayCount(caller: Caller | null, name: string): boolean {
+    const grant = this.#grantOf(caller)?.in(name.split("#", 1)[0]!);
+    return grant?.refusal("read", { start: "\0", end: null }) === null;
+  }
+
+  /** Null if the caller may do nothing on this node. */
+  #grantOf(caller: Caller | null): Grant | null {
+    if (caller === null || !this.#admission.isAllowed(LIST, caller)) {
+      return null;
+    }
+    const grant = this.#group.store.users.grantOf(caller);
+    return "type" in grant ? null : grant;
   }
 
   /**
@@ -334,26 +350,33 @@ export class AdminService {
 
   // ---------------------------------------------------------------- databases
 
+  /** `default`, and the databases for which the caller has a permission. */
   async listDatabases(
     options: CallOptions,
   ): Promise<ListDatabasesResponse> {
     await this.#admission.checkNow(LIST, options);
-    const { catalogue, restoring } = this.#group.store;
+    const { catalogue } = this.#group.store;
+    const grant = this.#grantOf(options.caller);
+    const mayKnow = (name: string) => name === DEFAULT || grant?.mayUse(name);
+    const restoring = this.#group.store.restoring.filter(mayKnow);
     const loads = new Map(
       this.#options.state().groups.map((group) => [group.id, group]),
     );
-    const visible = catalogue.databases().filter((one) => !one.isRestoring);
+    const visible = catalogue.databases().filter((one) =>
+      !one.isRestoring && mayKnow(one.name)
+    );
     const databases = visible.map((database) => ({
       ...database,
       shards: database.groups
         .map((id) => catalogue.group(id))
         .filter((group) => group !== null)
-        .map((group) =>
-          shardInfo(group, {
+        .map((group) => ({
+          ...shardInfo(group, {
             load: loads.get(group.id),
             health: this.#options.healthOf(group),
-          })
-        ),
+          }),
+          ...!this.mayCount(options.caller, database.name) && { bytes: 0 },
+        })),
     }));
     // Removed nodes stay draining in the catalogue, so that they can't join again by themselves.
     const drainingNodes = this.#membership.list()

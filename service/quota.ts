@@ -8,6 +8,7 @@
 
 import { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
+import { counted } from "../base/text.ts";
 import { queueFolderOf } from "../proto/formats/queue_format.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../proto/generated/kvstore.ts";
@@ -146,7 +147,9 @@ export class QuotaCheck {
     ).size;
     const keys = store.metrics.keys + this.#pendingKeys;
     if (added === 0 || keys + added <= limit) return added;
-    throw this.#exceeded(`${keys} keys and ${added} more, at most ${limit}`);
+    throw this.#exceeded(
+      `no room for ${counted(added, "more key")}, at most ${limit}`,
+    );
   }
 
   /** Returns the size of the entries. */
@@ -164,9 +167,10 @@ export class QuotaCheck {
     }
     const bytes = this.#bytes + this.#pendingBytes;
     if (bytes + added < limit) return added;
-    throw this.#exceeded(`${bytes} bytes and ${added} more, at most ${limit}`);
+    throw this.#exceeded(`no room for ${added} more bytes, at most ${limit}`);
   }
 
+  /** `what` must not say how much is used: the user may not be allowed to count the keys. */
   #exceeded(what: string): DkvError {
     const { database, catalogue } = this.#options;
     const isSharded = catalogue().database(database)?.isSharded;

@@ -6,8 +6,7 @@
  */
 
 import { createHash } from "node:crypto";
-import { isLoopback } from "../../base/address.ts";
-import { type Config, isLocal } from "../../base/config.ts";
+import { type Config, isBehindProxy, isLocal } from "../../base/config.ts";
 import { ANONYMOUS, type Caller } from "../../store/caller.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import type { TokenUser } from "../authentication.ts";
@@ -33,13 +32,11 @@ export interface Access {
 
 /**
  * The access of {@linkcode DEVELOPMENT_TOKEN}; null if other machines can reach a node. All nodes count,
- * because they proxy requests to each other. A name in `httpHosts` means that a proxy is in front of them.
+ * because they proxy requests to each other.
  */
-export function developmentAccess(
-  { cluster, nodes, httpHosts }: Config,
-): Access | null {
-  if (!nodes.every(isLocal) || !httpHosts.every(isLoopback)) return null;
-  const id = databaseId(cluster, DEFAULT);
+export function developmentAccess(config: Config): Access | null {
+  if (!config.nodes.every(isLocal) || isBehindProxy(config)) return null;
+  const id = databaseId(config.cluster, DEFAULT);
   return { database: { name: DEFAULT, id, home: DEFAULT }, caller: ANONYMOUS };
 }
 

@@ -46,9 +46,17 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
     { caller, reader: { database: name, credentials } },
   ) {
     const all = await status(name);
-    const mayUse = admin.authentication.mayUse(credentials, name ?? DEFAULT);
-    if (mayUse && service.admission.isAllowed({ type: "look" }, caller)) {
-      return { ...all, header: { ...header(), revision: all.revision } };
+    const mayUse = (one = DEFAULT) =>
+      admin.authentication.mayUse(credentials, one);
+    if (mayUse(name) && service.admission.isAllowed({ type: "look" }, caller)) {
+      return {
+        ...all,
+        header: { ...header(), revision: all.revision },
+        ...!admin.mayCount(caller, name ?? DEFAULT) &&
+          { keys: 0, stateHash: "" },
+        ...all.weakestShard !== "" && !mayUse(all.weakestShard) &&
+          { weakestShard: "another database" },
+      };
     }
     // `notReady` and `warning` need no login, because `/readyz` shows them to everyone.
     const { role, leader, notReady, warning, shards, proxies, database } = all;

@@ -20,7 +20,9 @@ import {
   REQUEST_TICKS_MAX,
   type Sender,
   type StreamOwner,
+  tokenOf,
 } from "./call.ts";
+import type { Subject } from "../../base/tls/subject.ts";
 import {
   type AcceptedRequest,
   type BodySource,
@@ -244,7 +246,7 @@ export class HttpCall implements StreamOwner, CallHandle {
   }
 }
 
-export function requestOf(headers: Headers): HttpRequest {
+export function requestOf(headers: Headers, subject: Subject): HttpRequest {
   const method = headerOf(headers, ":method") ?? "";
   const [path = ""] = (headerOf(headers, ":path") ?? "").split("?", 1);
   const host = headerOf(headers, "host") ?? "";
@@ -253,6 +255,7 @@ export function requestOf(headers: Headers): HttpRequest {
     method: method === "HEAD" ? "GET" : method,
     path,
     authority: headerOf(headers, ":authority") ?? host,
+    credentials: { token: tokenOf(headers), ...subject },
     header: (name) => headerOf(headers, name) ?? null,
   };
 }

@@ -15,6 +15,7 @@ import {
   REQUEST_BOUNDS_S,
 } from "../../base/metrics.ts";
 import type { CallHandle } from "../../base/call.ts";
+import type { Credentials } from "../authentication.ts";
 
 export interface HttpRequest {
   readonly method: string;
@@ -22,6 +23,7 @@ export interface HttpRequest {
   readonly path: string;
   /** The host and port that the client has connected to, as far as it knows. */
   readonly authority: string;
+  readonly credentials: Credentials;
   /** The value of a header; null if it is missing. The name must be in lowercase. */
   header(name: string): string | null;
 }

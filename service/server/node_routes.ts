@@ -15,13 +15,14 @@ import {
   type Route,
   textResponse,
 } from "./http_routes.ts";
+import type { Credentials } from "../authentication.ts";
 import { isProxied } from "./proxy.ts";
 
 export interface MonitoringOptions {
   readonly readiness: () => Readiness;
   /** The types of etcd's alarms that affect this node. Default: none. */
   readonly alarms?: () => readonly string[];
-  writeMetrics(text: MetricsText): void;
+  writeMetrics(text: MetricsText, reader: Credentials): void;
 }
 
 /**
@@ -56,8 +57,8 @@ export class NodeRoutes {
     const shared = { hostNames: hostNamesOf(config), isSecure, onFatalError };
     const monitoring = monitoringRoute({
       ...options,
-      writeMetrics: (text) => {
-        options.writeMetrics(text);
+      writeMetrics: (text, reader) => {
+        options.writeMetrics(text, reader);
         this.httpPort.writeMetrics(text);
       },
     });
@@ -79,9 +80,11 @@ export class NodeRoutes {
   }
 }
 
+type Page = (query: string, reader: Credentials) => HttpResponse;
+
 /** Responds like etcd to `/health`, `/livez`, `/readyz`, `/metrics` and `/version`. */
 function monitoringRoute(options: MonitoringOptions): Route {
-  const pages: Readonly<Record<string, (query: string) => HttpResponse>> = {
+  const pages: Readonly<Record<string, Page>> = {
     "/health": (query) => {
       const { isReady, reason } = healthOf(options, new URLSearchParams(query));
       const health = String(isReady);
@@ -90,9 +93,9 @@ function monitoringRoute(options: MonitoringOptions): Route {
     // A restart helps with nothing that a node can report: after a fatal error, it exits by itself.
     "/livez": () => probe({ ...options.readiness(), isReady: true }),
     "/readyz": () => probe(options.readiness()),
-    "/metrics": () => {
+    "/metrics": (_, reader) => {
       const text = new MetricsText();
-      options.writeMetrics(text);
+      options.writeMetrics(text, reader);
       const body = new TextEncoder().encode(text.toString());
       return { status: 200, type: MetricsText.type, body };
     },
@@ -102,14 +105,15 @@ function monitoringRoute(options: MonitoringOptions): Route {
         etcdcluster: ETCD_CLUSTER_VERSION,
       }),
   };
-  return ({ method, path, header }) => {
+  return ({ method, path, header, credentials }) => {
     const respond = Object.hasOwn(pages, path) ? pages[path] : undefined;
     if (respond === undefined || method !== "GET") return null;
     return {
       name: path.slice(1),
       bytesMax: IGNORED_BODY_BYTES_MAX,
       hasPriority: true,
-      respond: () => respond(header(":path")?.slice(path.length) ?? ""),
+      respond: () =>
+        respond(header(":path")?.slice(path.length) ?? "", credentials),
     };
   };
 }

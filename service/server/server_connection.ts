@@ -568,7 +568,7 @@ export class ServerConnection implements CallSender, HttpSender {
     const { routes, isSpare } = this.#options;
     // A spare connection serves one request, so that monitoring tools still get a response.
     this.#isFinishing ||= isSpare;
-    const request = requestOf(headers);
+    const request = requestOf(headers, this.#subject);
     const accepted = routes.accept(request, { isSpare });
     this.#isFromConsole ||= "browser" in accepted;
     if ("method" in accepted) {

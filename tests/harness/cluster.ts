@@ -56,6 +56,8 @@ export interface TestClusterOptions {
   readonly spares?: number;
   /** Other addresses that the nodes may connect to. Default: none. */
   readonly allowedPeers?: readonly string[];
+  /** `httpHosts` in the configuration file. Default: none. */
+  readonly httpHosts?: readonly string[];
   /** `kvConnect` in the configuration file. If set, the nodes also serve HTTP. */
   readonly kvConnect?: object;
   /** `settings` in the configuration file. */
@@ -576,6 +578,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
       cluster: "test",
       nodes,
       ...(allowedPeers.length > 0 && { allowedPeers }),
+      httpHosts: this.#options.httpHosts,
       kvConnect,
       settings,
     };

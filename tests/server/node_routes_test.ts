@@ -2,6 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
+import { NOBODY } from "../../base/tls/subject.ts";
 import type { HttpRoutes } from "../../service/server/http_routes.ts";
 import { imported, needs } from "../harness/needs.ts";
 
@@ -38,6 +39,7 @@ needs(
           method,
           path,
           authority: host,
+          credentials: { ...NOBODY, token: undefined },
           header: (name) => headers[name] ?? null,
         }, { isSpare: false });
         return "status" in response && response.status !== 200 ? [] : [path];

@@ -21,7 +21,7 @@ clusterTest(
     const error = await rejectsWith("QUOTA_EXCEEDED", small.put("c", "1"));
     assertEquals(
       error.message.includes(
-        "small has reached its quota: 2 keys and 1 more, at most 2",
+        "small has reached its quota: no room for 1 more key, at most 2",
       ),
       true,
       error.message,

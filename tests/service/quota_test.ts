@@ -84,7 +84,7 @@ Deno.test("quota: at the limit of keys, only updates and deletes are possible", 
   assertThrows(
     () => fixture.check.checkWrite(commandOf(PUT).footprint(PUT)),
     DkvError,
-    "Database orders has reached its quota: 10 keys and 1 more, at most 10",
+    "Database orders has reached its quota: no room for 1 more key, at most 10",
   );
   assertEquals(fixture.write({ ...PUT, key: "old" }), "ok");
   assertEquals(fixture.write(DELETE), "ok");
@@ -137,7 +137,7 @@ Deno.test("quota: each shard gets its part", () => {
   assertThrows(
     () => fixture.check.checkWrite(commandOf(PUT).footprint(PUT)),
     DkvError,
-    "4 keys and 1 more, at most 4 in each shard",
+    "no room for 1 more key, at most 4 in each shard",
   );
 });
 
