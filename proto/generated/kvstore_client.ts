@@ -326,7 +326,7 @@ export const USERS_METHODS: {
   ListUsers: USERS_LIST_USERS,
 };
 
-/** Returns all databases, and where they are. */
+/** Returns `default` and the databases for which the user has a permission, and where they are. */
 export const DATABASES_LIST_DATABASES: pb.ClientMethod<ListDatabasesRequest, ListDatabasesResponse, "unary"> = {
   path: "/kvstore.v1.Databases/ListDatabases",
   kind: "unary",
@@ -5913,7 +5913,7 @@ export interface StatusResponse {
   readonly compactRevision: number;
   /** A hash of the state. Nodes with the same applied index have the same hash. */
   readonly stateHash: string;
-  /** The number of keys. */
+  /** The number of keys; 0 unless the user may read them all. */
   readonly keys: number;
   /** The size of the node's files, in bytes. */
   readonly diskBytes: number;
@@ -7579,7 +7579,7 @@ export interface Shard {
   readonly leader: string;
   /** What the group needs on the node of its leader, estimated, in percent of a CPU core. */
   readonly loadPercent: number;
-  /** The size of one replica. */
+  /** The size of one replica; 0 unless the user may read all keys. */
   readonly bytes: number;
   /** Nodes that keep their replica until the move is complete. */
   readonly leaving: readonly (string)[];
