@@ -67,6 +67,12 @@ export const ERROR_TABLE = {
     means:
       "the lease expired or was revoked, which deleted its keys; a lock or leadership that used it is lost",
   },
+  MESSAGE_NOT_HELD: {
+    grpc: 9,
+    http: 409,
+    means:
+      "the listener has lost the message, so its transaction changed nothing",
+  },
   LEASE_EXISTS: {
     grpc: 6,
     http: 409,

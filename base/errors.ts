@@ -43,6 +43,7 @@ export type ErrorCode =
   | "REVISION_FUTURE"
   | "REVISION_COMPACTED"
   | "LEASE_NOT_FOUND"
+  | "MESSAGE_NOT_HELD"
   | "LEASE_EXISTS"
   | "LEASE_INVALID"
   | "TOO_MANY_OPERATIONS"
@@ -110,6 +111,7 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
   REVISION_COMPACTED:
     "open a new watch without `from`, then read all keys again",
   LEASE_NOT_FOUND: "stop the work that depends on it, then create a new lease",
+  MESSAGE_NOT_HELD: "nothing: another delivery has the message",
   LEASE_EXISTS: "pass another id, or none",
   LEASE_INVALID: "use a value in the range that the message shows",
   TOO_MANY_OPERATIONS:

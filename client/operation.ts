@@ -274,7 +274,7 @@ export type OperationResult =
 type OperationType = api.Operation["type"];
 
 /** The client doesn't offer the operations that exist for etcd's API. */
-type OfferedType = Exclude<OperationType, "range" | "transact">;
+type OfferedType = Operation["type"];
 
 /** The member of a union with this `type`. */
 type Member<Union, Type> = Extract<Union, { readonly type: Type }>;

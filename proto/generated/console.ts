@@ -81,6 +81,51 @@ export const KEY_VALUE_METHODS: {
   ListLocks: KEY_VALUE_LIST_LOCKS,
 };
 
+/** Returns one page of the queues below a prefix that the user may read. */
+export const QUEUES_LIST_QUEUES: pb.ClientMethod<ListQueuesRequest, ListQueuesResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/ListQueues",
+  kind: "unary",
+  writeRequest: writeListQueuesRequest,
+  readResponse: readListQueuesResponse,
+};
+
+/** Returns the counts, the listeners and the schedules of a queue. */
+export const QUEUES_GET_QUEUE: pb.ClientMethod<GetQueueRequest, GetQueueResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/GetQueue",
+  kind: "unary",
+  writeRequest: writeGetQueueRequest,
+  readResponse: readGetQueueResponse,
+};
+
+/** Returns one page of the messages in a state. */
+export const QUEUES_LIST_MESSAGES: pb.ClientMethod<ListMessagesRequest, ListMessagesResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/ListMessages",
+  kind: "unary",
+  writeRequest: writeListMessagesRequest,
+  readResponse: readListMessagesResponse,
+};
+
+/** Returns one message with its whole value. */
+export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/GetMessage",
+  kind: "unary",
+  writeRequest: writeGetMessageRequest,
+  readResponse: readGetMessageResponse,
+};
+
+/** Queues of messages. The store hands each message to one listener at a time, until a listener has finished it. All changes are operations of a transaction (`Operation`), so they can commit with other writes:  1. Send `enqueue` in KeyValue.Transact. 2. Call Listen with a random lease id and a TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send `finish`. The same commit hands the next message to the listener. 4. To stop, send `stop_listening`.  The field `queue` is always PREFIX + "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions and the shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes. */
+export const QUEUES_METHODS: {
+  readonly ListQueues: typeof QUEUES_LIST_QUEUES;
+  readonly GetQueue: typeof QUEUES_GET_QUEUE;
+  readonly ListMessages: typeof QUEUES_LIST_MESSAGES;
+  readonly GetMessage: typeof QUEUES_GET_MESSAGE;
+} = {
+  ListQueues: QUEUES_LIST_QUEUES,
+  GetQueue: QUEUES_GET_QUEUE,
+  ListMessages: QUEUES_LIST_MESSAGES,
+  GetMessage: QUEUES_GET_MESSAGE,
+};
+
 /** Returns the revision that was current at a time. Fails with REVISION_COMPACTED if it is unknown. */
 export const HISTORY_LOCATE: pb.ClientMethod<LocateRequest, LocateResponse, "unary"> = {
   path: "/kvstore.v1.History/Locate",
@@ -1025,7 +1070,7 @@ export interface RangeResponse {
 }
 
 /** An operation of a transaction. store/operations/ has a module for each. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest;
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest;
 
 export function writeOperation(writer: pb.Writer, message: Operation): void {
   switch (message?.type) {
@@ -1077,10 +1122,40 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
       writer.close(opened);
       break;
     }
+    case "enqueue": {
+      const opened = writer.open(9);
+      writeEnqueueRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "finish": {
+      const opened = writer.open(10);
+      writeFinishRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "changeMessages": {
+      const opened = writer.open(11);
+      writeChangeMessagesRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "stopListening": {
+      const opened = writer.open(12);
+      writeStopListeningRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "schedule": {
+      const opened = writer.open(13);
+      writeScheduleRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
   }
 }
 
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse;
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
   let $result: pb.Mutable<OperationResult> | null = null;
@@ -1134,7 +1209,37 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 74: {
+        const outer = reader.enter();
+        $result = readOperationResult_enqueue(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 82: {
+        const outer = reader.enter();
+        $result = readOperationResult_finish(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 90: {
+        const outer = reader.enter();
+        $result = readOperationResult_changeMessages(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 98: {
+        const outer = reader.enter();
+        $result = readOperationResult_stopListening(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 106: {
+        const outer = reader.enter();
+        $result = readOperationResult_schedule(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
@@ -1386,6 +1491,81 @@ function readOperationResult_rename(reader: pb.Reader) {
     }
   }
   return { type: "rename" as const, revision: $revision, version: $version };
+}
+
+function readOperationResult_enqueue(reader: pb.Reader) {
+  let $id: EnqueueResponse["id"] = "";
+  let $isNew: EnqueueResponse["isNew"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 16: {
+        $isNew = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "enqueue" as const, id: $id, isNew: $isNew };
+}
+
+function readOperationResult_finish(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "finish" as const, count: $count };
+}
+
+function readOperationResult_changeMessages(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "changeMessages" as const, count: $count };
+}
+
+function readOperationResult_stopListening(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "stopListening" as const, count: $count };
+}
+
+function readOperationResult_schedule(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "schedule" as const, count: $count };
 }
 
 export interface TransactRequest {
@@ -1692,6 +1872,769 @@ export function readLockCandidate(reader: pb.Reader): LockCandidate {
     }
   }
   return { lease: $lease, revision: $revision };
+}
+
+/** Adds a message. Needs the permission to write the queue. */
+export interface EnqueueRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** At most 1 MiB. */
+  readonly value?: string | undefined;
+  /** At most 255 bytes; empty lets the store choose one. While a message with this id exists in any state, and for `keep_id_ms` after its completion, the request changes nothing. */
+  readonly id?: string | undefined;
+  /** The message is due after this time. */
+  readonly delayMs?: number | undefined;
+  /** From -1,000,000 to 1,000,000. Among the messages that are due, the highest priority comes first, and then the message that became due first. */
+  readonly priority?: number | undefined;
+  /** At most 255 bytes. Messages with the same order key run one at a time, in the order of their enqueues, whatever their delays, priorities and retries. The next one runs when a message is completed or dead. */
+  readonly orderKey?: string | undefined;
+  /** Absent for 100, 1000, 5000, 30,000 and 60,000 ms, as in Deno KV. */
+  readonly backoff?: Backoff | undefined;
+  /** Only with `id`. Absent for one hour. */
+  readonly keepIdMs?: number | undefined;
+  /** Only in the queue of Deno KV, as Deno encodes them. Instead of becoming dead, the message is written to these keys. */
+  readonly keysIfUndelivered?: readonly (string)[] | undefined;
+}
+
+export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest): void {
+  if (message.queue !== undefined) {
+    writer.latin1(1, message.queue);
+  }
+  if (message.value !== undefined) {
+    writer.latin1(2, message.value);
+  }
+  if (message.id !== undefined) {
+    writer.string(3, message.id);
+  }
+  if (message.delayMs !== undefined) {
+    writer.int64(4, message.delayMs);
+  }
+  if (message.priority !== undefined) {
+    writer.int64(5, message.priority);
+  }
+  if (message.orderKey !== undefined) {
+    writer.string(6, message.orderKey);
+  }
+  if (message.backoff !== undefined) {
+    const opened = writer.open(7);
+    writeBackoff(writer, message.backoff);
+    writer.close(opened);
+  }
+  if (message.keepIdMs !== undefined) {
+    writer.int64(8, message.keepIdMs);
+  }
+  if (message.keysIfUndelivered !== undefined) {
+    for (const one of message.keysIfUndelivered) {
+      writer.latin1(9, one);
+    }
+  }
+}
+
+/** How a message is retried. */
+export interface Backoff {
+  /** The pause before each retry, at most 100. A message that fails once more is dead. */
+  readonly pausesMs: readonly (number)[];
+}
+
+export function writeBackoff(writer: pb.Writer, message: Backoff): void {
+  if (message.pausesMs.length !== 0) {
+    const opened = writer.open(1);
+    for (const one of message.pausesMs) {
+      writer.packedInt64(one);
+    }
+    writer.close(opened);
+  }
+}
+
+export interface EnqueueResponse {
+  /** The id of the message. */
+  readonly id: string;
+  /** False if the id was in use. */
+  readonly isNew: boolean;
+}
+
+/** Ends a delivery. If the listener no longer holds it, the whole transaction fails with MESSAGE_NOT_HELD. So the other writes of a transaction that completes a message happen exactly once. */
+export interface FinishRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** The lease of the listener. */
+  readonly lease?: bigint | undefined;
+  /** The id of the message. */
+  readonly id?: string | undefined;
+  /** As in QueueMessage. */
+  readonly delivery?: number | undefined;
+  /** Empty completes the message, which removes it. Otherwise, the message has failed: the error, then its causes, together at most 16 and 32,768 characters. */
+  readonly errors?: readonly (Failure)[] | undefined;
+}
+
+export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
+  if (message.queue !== undefined) {
+    writer.latin1(1, message.queue);
+  }
+  if (message.lease !== undefined) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.id !== undefined) {
+    writer.string(3, message.id);
+  }
+  if (message.delivery !== undefined) {
+    writer.int64(4, message.delivery);
+  }
+  if (message.errors !== undefined) {
+    for (const one of message.errors) {
+      const opened = writer.open(5);
+      writeFailure(writer, one);
+      writer.close(opened);
+    }
+  }
+}
+
+/** An error of a handler, or a cause of that error. */
+export interface Failure {
+  /** Its class, such as TypeError. */
+  readonly name: string;
+  /** Its text. */
+  readonly message: string;
+  /** Where it was thrown. */
+  readonly stack: string;
+}
+
+export function readFailure(reader: pb.Reader): Failure {
+  let $name: Failure["name"] = "";
+  let $message: Failure["message"] = "";
+  let $stack: Failure["stack"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        $message = reader.string();
+        break;
+      }
+      case 26: {
+        $stack = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { name: $name, message: $message, stack: $stack };
+}
+
+export function writeFailure(writer: pb.Writer, message: Failure): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.message !== "") {
+    writer.string(2, message.message);
+  }
+  if (message.stack !== "") {
+    writer.string(3, message.stack);
+  }
+}
+
+/** Changes one message, or up to 256 of the dead messages. Other messages than the action names stay as they are. */
+export interface ChangeMessagesRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** What to do. */
+  readonly action?: ChangeMessagesRequestAction | undefined;
+  /** The id of the message; empty with `all_through_revision`. */
+  readonly id?: string | undefined;
+  /** Drop or retry the messages that were dead at this revision. Repeat the request until its count is 0. */
+  readonly allThroughRevision?: number | undefined;
+}
+
+export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMessagesRequest): void {
+  if (message.queue !== undefined) {
+    writer.latin1(1, message.queue);
+  }
+  if (message.action !== undefined) {
+    writer.int64(2, numberOfChangeMessagesRequestAction(message.action));
+  }
+  if (message.id !== undefined) {
+    writer.string(3, message.id);
+  }
+  if (message.allThroughRevision !== undefined) {
+    writer.int64(4, message.allThroughRevision);
+  }
+}
+
+/** What to do. */
+export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry";
+
+export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestAction): number {
+  if (name === "cancel") return 0;
+  if (name === "drop") return 1;
+  if (name === "retry") return 2;
+  throw new RangeError(`Unknown action: ${name}`);
+}
+
+/** Ends the deliveries to a listener. Its messages that aren't in `started` become ready again, as if they had never been delivered, so the program must not start any more of them. No message counts as a crash. */
+export interface StopListeningRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** The lease of the listener. The request doesn't revoke it. */
+  readonly lease?: bigint | undefined;
+  /** The ids of the messages that handlers have. The listener can still finish them, unless it leaves. */
+  readonly started?: readonly (string)[] | undefined;
+  /** Remove the listener. The started messages become ready, too, and their attempt counts. */
+  readonly leave?: boolean | undefined;
+}
+
+export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
+  if (message.queue !== undefined) {
+    writer.latin1(1, message.queue);
+  }
+  if (message.lease !== undefined) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.started !== undefined) {
+    for (const one of message.started) {
+      writer.string(3, one);
+    }
+  }
+  if (message.leave !== undefined) {
+    writer.boolean(4, message.leave);
+  }
+}
+
+/** Declares a recurring message. Repeating a declaration changes nothing, so each occurrence is enqueued once. All occurrences that pass while the cluster is down become one message. */
+export interface ScheduleRequest {
+  /** The queue, and the message of each occurrence. It must have no id and no delay. */
+  readonly message?: EnqueueRequest | undefined;
+  /** 1 to 200 bytes, unique in the queue. An occurrence has the id NAME@TIME. */
+  readonly name?: string | undefined;
+  /** Occur at the multiples of this interval in Unix time, at least 100. Without it and `cron`, the request removes the schedule. */
+  readonly everyMs?: number | undefined;
+  /** Five fields, or six with seconds first; Sunday is 0 or 7. */
+  readonly cron?: string | undefined;
+  /** For `cron`: a name such as Europe/Berlin; empty for UTC. A time that the clocks skip occurs as much later as they jump; a time that they repeat occurs once. */
+  readonly timeZone?: string | undefined;
+  /** Also enqueue an occurrence while the previous one still waits for its first delivery. Default: skip it. */
+  readonly pileUp?: boolean | undefined;
+}
+
+export function writeScheduleRequest(writer: pb.Writer, message: ScheduleRequest): void {
+  if (message.message !== undefined) {
+    const opened = writer.open(1);
+    writeEnqueueRequest(writer, message.message);
+    writer.close(opened);
+  }
+  if (message.name !== undefined) {
+    writer.string(2, message.name);
+  }
+  if (message.everyMs !== undefined) {
+    writer.int64(3, message.everyMs);
+  }
+  if (message.cron !== undefined) {
+    writer.string(4, message.cron);
+  }
+  if (message.timeZone !== undefined) {
+    writer.string(5, message.timeZone);
+  }
+  if (message.pileUp !== undefined) {
+    writer.boolean(6, message.pileUp);
+  }
+}
+
+export interface QueueChangeResponse {
+  /** The number of messages or schedules that the operation has changed. */
+  readonly count: number;
+}
+
+/** A message of a queue. */
+export interface QueueMessage {
+  /** Unique in its queue. */
+  readonly id: string;
+  /** ListMessages may cut it. */
+  readonly value: string;
+  /** The size of the whole value. */
+  readonly valueBytes: number;
+  /** Where it is. */
+  readonly state: QueueMessageState;
+  /** The number of the running or next delivery, from 1. For a dead message, it is 1 more than the deliveries. */
+  readonly attempt: number;
+  /** When it was enqueued. */
+  readonly enqueuedAtMs: number;
+  /** When it is or was due; for a dead message, when it died. */
+  readonly dueAtMs: number;
+  /** As in EnqueueRequest. */
+  readonly priority: number;
+  /** As in EnqueueRequest. */
+  readonly orderKey: string;
+  /** Why the last delivery failed: the error, then its causes. */
+  readonly errors: readonly (Failure)[];
+  /** Of a running message: the revision that handed it out. With the id, it identifies the delivery. */
+  readonly delivery: number;
+  /** Of a running message: as in ListenRequest. Empty in ListenResponse. */
+  readonly holder: string;
+}
+
+export function readQueueMessage(reader: pb.Reader): QueueMessage {
+  let $id: QueueMessage["id"] = "";
+  let $value: QueueMessage["value"] = "";
+  let $valueBytes: QueueMessage["valueBytes"] = 0;
+  let $state: QueueMessage["state"] = "ready";
+  let $attempt: QueueMessage["attempt"] = 0;
+  let $enqueuedAtMs: QueueMessage["enqueuedAtMs"] = 0;
+  let $dueAtMs: QueueMessage["dueAtMs"] = 0;
+  let $priority: QueueMessage["priority"] = 0;
+  let $orderKey: QueueMessage["orderKey"] = "";
+  const $errors: QueueMessage["errors"][number][] = [];
+  let $delivery: QueueMessage["delivery"] = 0;
+  let $holder: QueueMessage["holder"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 18: {
+        $value = reader.latin1();
+        break;
+      }
+      case 24: {
+        $valueBytes = reader.int64("valueBytes");
+        break;
+      }
+      case 32: {
+        $state = readQueueMessageState(reader);
+        break;
+      }
+      case 40: {
+        $attempt = reader.int64("attempt");
+        break;
+      }
+      case 48: {
+        $enqueuedAtMs = reader.int64("enqueuedAtMs");
+        break;
+      }
+      case 56: {
+        $dueAtMs = reader.int64("dueAtMs");
+        break;
+      }
+      case 64: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 74: {
+        $orderKey = reader.string();
+        break;
+      }
+      case 82: {
+        const outer = reader.enter();
+        reader.countElement($errors);
+        $errors.push(readFailure(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 88: {
+        $delivery = reader.int64("delivery");
+        break;
+      }
+      case 98: {
+        $holder = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
+    }
+  }
+  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderKey: $orderKey, errors: $errors, delivery: $delivery, holder: $holder };
+}
+
+/** Where a message is. */
+export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead";
+
+export function readQueueMessageState(reader: pb.Reader): QueueMessageState {
+  const number = reader.int64();
+  if (number === 0) return "ready";
+  if (number === 1) return "blocked";
+  if (number === 2) return "delayed";
+  if (number === 3) return "running";
+  if (number === 4) return "dead";
+  throw reader.malformed(`unknown state ${number}`);
+}
+
+export function numberOfQueueMessageState(name: QueueMessageState): number {
+  if (name === "ready") return 0;
+  if (name === "blocked") return 1;
+  if (name === "delayed") return 2;
+  if (name === "running") return 3;
+  if (name === "dead") return 4;
+  throw new RangeError(`Unknown state: ${name}`);
+}
+
+export interface ListQueuesRequest {
+  /** Empty for all queues. */
+  readonly prefix?: string | undefined;
+  /** The `next` of the previous page. */
+  readonly start?: string | undefined;
+}
+
+export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesRequest): void {
+  if (message.prefix !== undefined) {
+    writer.latin1(1, message.prefix);
+  }
+  if (message.start !== undefined) {
+    writer.latin1(2, message.start);
+  }
+}
+
+export interface ListQueuesResponse {
+  readonly header: Header | null;
+  /** In the order of `queue`. A queue exists while it has messages, listeners, schedules or kept ids. */
+  readonly queues: readonly (QueueStatus)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: string;
+}
+
+export function readListQueuesResponse(reader: pb.Reader): ListQueuesResponse {
+  let $header: ListQueuesResponse["header"] | null = null;
+  const $queues: ListQueuesResponse["queues"][number][] = [];
+  let $next: ListQueuesResponse["next"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($queues);
+        $queues.push(readQueueStatus(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { header: $header, queues: $queues, next: $next };
+}
+
+/** The number of messages in each state, at one moment. */
+export interface QueueStatus {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string;
+  /** See QueueMessage.State. */
+  readonly ready: number;
+  /** See QueueMessage.State. */
+  readonly blocked: number;
+  /** See QueueMessage.State. */
+  readonly delayed: number;
+  /** See QueueMessage.State. */
+  readonly running: number;
+  /** See QueueMessage.State. */
+  readonly dead: number;
+  /** How long the oldest ready message has been due; 0 if none is ready. */
+  readonly ageMs: number;
+}
+
+export function readQueueStatus(reader: pb.Reader): QueueStatus {
+  let $queue: QueueStatus["queue"] = "";
+  let $ready: QueueStatus["ready"] = 0;
+  let $blocked: QueueStatus["blocked"] = 0;
+  let $delayed: QueueStatus["delayed"] = 0;
+  let $running: QueueStatus["running"] = 0;
+  let $dead: QueueStatus["dead"] = 0;
+  let $ageMs: QueueStatus["ageMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 16: {
+        $ready = reader.int64("ready");
+        break;
+      }
+      case 24: {
+        $blocked = reader.int64("blocked");
+        break;
+      }
+      case 32: {
+        $delayed = reader.int64("delayed");
+        break;
+      }
+      case 40: {
+        $running = reader.int64("running");
+        break;
+      }
+      case 48: {
+        $dead = reader.int64("dead");
+        break;
+      }
+      case 56: {
+        $ageMs = reader.int64("ageMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs };
+}
+
+export interface GetQueueRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+}
+
+export function writeGetQueueRequest(writer: pb.Writer, message: GetQueueRequest): void {
+  if (message.queue !== undefined) {
+    writer.latin1(1, message.queue);
+  }
+}
+
+export interface GetQueueResponse {
+  readonly header: Header | null;
+  /** Its counts. */
+  readonly status: QueueStatus | null;
+  /** The first 1000. */
+  readonly listeners: readonly (QueueListener)[];
+  /** The first 1000, sorted by name. */
+  readonly schedules: readonly (QueueSchedule)[];
+}
+
+export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
+  let $header: GetQueueResponse["header"] | null = null;
+  let $status: GetQueueResponse["status"] | null = null;
+  const $listeners: GetQueueResponse["listeners"][number][] = [];
+  const $schedules: GetQueueResponse["schedules"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $status = readQueueStatus(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($listeners);
+        $listeners.push(readQueueListener(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($schedules);
+        $schedules.push(readQueueSchedule(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules };
+}
+
+/** A listener of a queue. */
+export interface QueueListener {
+  /** As in ListenRequest. */
+  readonly holder: string;
+  /** As in ListenRequest; 0 while it stops or has no stream. */
+  readonly concurrency: number;
+  /** The number of messages that it holds. */
+  readonly running: number;
+}
+
+export function readQueueListener(reader: pb.Reader): QueueListener {
+  let $holder: QueueListener["holder"] = "";
+  let $concurrency: QueueListener["concurrency"] = 0;
+  let $running: QueueListener["running"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $holder = reader.string();
+        break;
+      }
+      case 16: {
+        $concurrency = reader.int64("concurrency");
+        break;
+      }
+      case 24: {
+        $running = reader.int64("running");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { holder: $holder, concurrency: $concurrency, running: $running };
+}
+
+/** A schedule, without its message. */
+export interface QueueSchedule {
+  /** As in ScheduleRequest. */
+  readonly name: string;
+  /** As in ScheduleRequest. */
+  readonly everyMs: number;
+  /** As in ScheduleRequest. */
+  readonly cron: string;
+  /** As in ScheduleRequest. */
+  readonly timeZone: string;
+  /** Its next occurrence; 0 if it has none. */
+  readonly nextAtMs: number;
+}
+
+export function readQueueSchedule(reader: pb.Reader): QueueSchedule {
+  let $name: QueueSchedule["name"] = "";
+  let $everyMs: QueueSchedule["everyMs"] = 0;
+  let $cron: QueueSchedule["cron"] = "";
+  let $timeZone: QueueSchedule["timeZone"] = "";
+  let $nextAtMs: QueueSchedule["nextAtMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $everyMs = reader.int64("everyMs");
+        break;
+      }
+      case 26: {
+        $cron = reader.string();
+        break;
+      }
+      case 34: {
+        $timeZone = reader.string();
+        break;
+      }
+      case 40: {
+        $nextAtMs = reader.int64("nextAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, nextAtMs: $nextAtMs };
+}
+
+export interface ListMessagesRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** Ready and delayed messages come in the order of their delivery, dead ones in the order of their deaths, blocked ones by order key, and running ones by listener. */
+  readonly state?: QueueMessageState | undefined;
+  /** The `next` of the previous page. */
+  readonly start?: string | undefined;
+  /** The maximum number of messages; 0 for 1000. A page also ends after it has read 4 MiB. */
+  readonly limit?: number | undefined;
+  /** Cut each value after this many bytes; absent for whole values. */
+  readonly valueBytesMax?: number | undefined;
+}
+
+export function writeListMessagesRequest(writer: pb.Writer, message: ListMessagesRequest): void {
+  if (message.queue !== undefined) {
+    writer.latin1(1, message.queue);
+  }
+  if (message.state !== undefined) {
+    writer.int64(2, numberOfQueueMessageState(message.state));
+  }
+  if (message.start !== undefined) {
+    writer.latin1(3, message.start);
+  }
+  if (message.limit !== undefined) {
+    writer.int64(4, message.limit);
+  }
+  if (message.valueBytesMax !== undefined) {
+    writer.int64(5, message.valueBytesMax);
+  }
+}
+
+export interface ListMessagesResponse {
+  readonly header: Header | null;
+  /** In the order that the request describes. */
+  readonly messages: readonly (QueueMessage)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: string;
+}
+
+export function readListMessagesResponse(reader: pb.Reader): ListMessagesResponse {
+  let $header: ListMessagesResponse["header"] | null = null;
+  const $messages: ListMessagesResponse["messages"][number][] = [];
+  let $next: ListMessagesResponse["next"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($messages);
+        $messages.push(readQueueMessage(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { header: $header, messages: $messages, next: $next };
+}
+
+export interface GetMessageRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue?: string | undefined;
+  /** The id of the message. */
+  readonly id?: string | undefined;
+}
+
+export function writeGetMessageRequest(writer: pb.Writer, message: GetMessageRequest): void {
+  if (message.queue !== undefined) {
+    writer.latin1(1, message.queue);
+  }
+  if (message.id !== undefined) {
+    writer.string(2, message.id);
+  }
+}
+
+export interface GetMessageResponse {
+  readonly header: Header | null;
+  /** Absent if the queue has no message with this id. */
+  readonly message: QueueMessage | null;
+}
+
+export function readGetMessageResponse(reader: pb.Reader): GetMessageResponse {
+  let $header: GetMessageResponse["header"] | null = null;
+  let $message: GetMessageResponse["message"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $message = readQueueMessage(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { header: $header, message: $message };
 }
 
 export interface LocateRequest {

@@ -171,6 +171,61 @@ export const KEY_VALUE_METHODS: {
   ListLocks: KEY_VALUE_LIST_LOCKS,
 };
 
+/** Makes the caller a listener, and returns its messages as the store hands them out. The stream first returns an empty response, then the messages that the listener already holds. If it breaks, call it again on any node, and ignore the deliveries that the program held at the time of that call. */
+export const QUEUES_LISTEN: pb.ClientMethod<ListenRequest, ListenResponse, "stream"> = {
+  path: "/kvstore.v1.Queues/Listen",
+  kind: "stream",
+  writeRequest: writeListenRequest,
+  readResponse: readListenResponse,
+};
+
+/** Returns one page of the queues below a prefix that the user may read. */
+export const QUEUES_LIST_QUEUES: pb.ClientMethod<ListQueuesRequest, ListQueuesResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/ListQueues",
+  kind: "unary",
+  writeRequest: writeListQueuesRequest,
+  readResponse: readListQueuesResponse,
+};
+
+/** Returns the counts, the listeners and the schedules of a queue. */
+export const QUEUES_GET_QUEUE: pb.ClientMethod<GetQueueRequest, GetQueueResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/GetQueue",
+  kind: "unary",
+  writeRequest: writeGetQueueRequest,
+  readResponse: readGetQueueResponse,
+};
+
+/** Returns one page of the messages in a state. */
+export const QUEUES_LIST_MESSAGES: pb.ClientMethod<ListMessagesRequest, ListMessagesResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/ListMessages",
+  kind: "unary",
+  writeRequest: writeListMessagesRequest,
+  readResponse: readListMessagesResponse,
+};
+
+/** Returns one message with its whole value. */
+export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/GetMessage",
+  kind: "unary",
+  writeRequest: writeGetMessageRequest,
+  readResponse: readGetMessageResponse,
+};
+
+/** Queues of messages. The store hands each message to one listener at a time, until a listener has finished it. All changes are operations of a transaction (`Operation`), so they can commit with other writes:  1. Send `enqueue` in KeyValue.Transact. 2. Call Listen with a random lease id and a TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send `finish`. The same commit hands the next message to the listener. 4. To stop, send `stop_listening`.  The field `queue` is always PREFIX + "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions and the shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes. */
+export const QUEUES_METHODS: {
+  readonly Listen: typeof QUEUES_LISTEN;
+  readonly ListQueues: typeof QUEUES_LIST_QUEUES;
+  readonly GetQueue: typeof QUEUES_GET_QUEUE;
+  readonly ListMessages: typeof QUEUES_LIST_MESSAGES;
+  readonly GetMessage: typeof QUEUES_GET_MESSAGE;
+} = {
+  Listen: QUEUES_LISTEN,
+  ListQueues: QUEUES_LIST_QUEUES,
+  GetQueue: QUEUES_GET_QUEUE,
+  ListMessages: QUEUES_LIST_MESSAGES,
+  GetMessage: QUEUES_GET_MESSAGE,
+};
+
 /** Returns the revision that was current at a time. Fails with REVISION_COMPACTED if it is unknown. */
 export const HISTORY_LOCATE: pb.ClientMethod<LocateRequest, LocateResponse, "unary"> = {
   path: "/kvstore.v1.History/Locate",
@@ -1915,7 +1970,7 @@ export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): v
 }
 
 /** An operation of a transaction. store/operations/ has a module for each. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest;
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest;
 
 export function readOperation(reader: pb.Reader): Operation {
   let $operation: pb.Mutable<Operation> | null = null;
@@ -1969,7 +2024,37 @@ export function readOperation(reader: pb.Reader): Operation {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 74: {
+        const outer = reader.enter();
+        $operation = readOperation_enqueue(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 82: {
+        const outer = reader.enter();
+        $operation = readOperation_finish(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 90: {
+        const outer = reader.enter();
+        $operation = readOperation_changeMessages(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 98: {
+        const outer = reader.enter();
+        $operation = readOperation_stopListening(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 106: {
+        const outer = reader.enter();
+        $operation = readOperation_schedule(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
     }
   }
   if ($operation === null) throw reader.malformed("Operation is empty, or has an unknown operation");
@@ -2023,6 +2108,36 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
     case "rename": {
       const opened = writer.open(8, message.from.length + 2 + message.to.length + 2);
       writeRenameRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "enqueue": {
+      const opened = writer.open(9, message.queue.length + 2 + message.value.length + 2);
+      writeEnqueueRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "finish": {
+      const opened = writer.open(10, message.queue.length + 2);
+      writeFinishRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "changeMessages": {
+      const opened = writer.open(11, message.queue.length + 2);
+      writeChangeMessagesRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "stopListening": {
+      const opened = writer.open(12, message.queue.length + 2);
+      writeStopListeningRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "schedule": {
+      const opened = writer.open(13);
+      writeScheduleRequest(writer, message);
       writer.close(opened);
       break;
     }
@@ -2340,7 +2455,201 @@ function readOperation_rename(reader: pb.Reader) {
   return { type: "rename" as const, from: $from, to: $to };
 }
 
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse;
+function readOperation_enqueue(reader: pb.Reader) {
+  let $queue: EnqueueRequest["queue"] = pb.NO_BYTES;
+  let $value: EnqueueRequest["value"] = pb.NO_BYTES;
+  let $id: EnqueueRequest["id"] = "";
+  let $delayMs: EnqueueRequest["delayMs"] = 0;
+  let $priority: EnqueueRequest["priority"] = 0;
+  let $orderKey: EnqueueRequest["orderKey"] = "";
+  let $backoff: EnqueueRequest["backoff"] | null = null;
+  let $keepIdMs: EnqueueRequest["keepIdMs"];
+  const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 18: {
+        $value = reader.textOrBytes();
+        break;
+      }
+      case 26: {
+        $id = reader.string();
+        break;
+      }
+      case 32: {
+        $delayMs = reader.int64("delayMs");
+        break;
+      }
+      case 40: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 50: {
+        $orderKey = reader.string();
+        break;
+      }
+      case 58: {
+        const outer = reader.enter();
+        $backoff = readBackoff(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 64: {
+        $keepIdMs = reader.int64("keepIdMs");
+        break;
+      }
+      case 74: {
+        reader.countElement($keysIfUndelivered);
+        $keysIfUndelivered.push(reader.textOrBytes());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    }
+  }
+  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered };
+}
+
+function readOperation_finish(reader: pb.Reader) {
+  let $queue: FinishRequest["queue"] = pb.NO_BYTES;
+  let $lease: FinishRequest["lease"] = 0n;
+  let $id: FinishRequest["id"] = "";
+  let $delivery: FinishRequest["delivery"] = 0;
+  const $errors: FinishRequest["errors"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 26: {
+        $id = reader.string();
+        break;
+      }
+      case 32: {
+        $delivery = reader.int64("delivery");
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        reader.countElement($errors);
+        $errors.push(readFailure(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type: "finish" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors };
+}
+
+function readOperation_changeMessages(reader: pb.Reader) {
+  let $queue: ChangeMessagesRequest["queue"] = pb.NO_BYTES;
+  let $action: ChangeMessagesRequest["action"] = "cancel";
+  let $id: ChangeMessagesRequest["id"] = "";
+  let $allThroughRevision: ChangeMessagesRequest["allThroughRevision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $action = readChangeMessagesRequestAction(reader);
+        break;
+      }
+      case 26: {
+        $id = reader.string();
+        break;
+      }
+      case 32: {
+        $allThroughRevision = reader.int64("allThroughRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type: "changeMessages" as const, queue: $queue, action: $action, id: $id, allThroughRevision: $allThroughRevision };
+}
+
+function readOperation_stopListening(reader: pb.Reader) {
+  let $queue: StopListeningRequest["queue"] = pb.NO_BYTES;
+  let $lease: StopListeningRequest["lease"] = 0n;
+  const $started: StopListeningRequest["started"][number][] = [];
+  let $leave: StopListeningRequest["leave"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 26: {
+        reader.countElement($started);
+        $started.push(reader.string());
+        break;
+      }
+      case 32: {
+        $leave = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type: "stopListening" as const, queue: $queue, lease: $lease, started: $started, leave: $leave };
+}
+
+function readOperation_schedule(reader: pb.Reader) {
+  let $message: ScheduleRequest["message"] | null = null;
+  let $name: ScheduleRequest["name"] = "";
+  let $everyMs: ScheduleRequest["everyMs"] = 0;
+  let $cron: ScheduleRequest["cron"] = "";
+  let $timeZone: ScheduleRequest["timeZone"] = "";
+  let $pileUp: ScheduleRequest["pileUp"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $message = readEnqueueRequest(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        $name = reader.string();
+        break;
+      }
+      case 24: {
+        $everyMs = reader.int64("everyMs");
+        break;
+      }
+      case 34: {
+        $cron = reader.string();
+        break;
+      }
+      case 42: {
+        $timeZone = reader.string();
+        break;
+      }
+      case 48: {
+        $pileUp = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { type: "schedule" as const, message: $message, name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, pileUp: $pileUp };
+}
+
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
   let $result: pb.Mutable<OperationResult> | null = null;
@@ -2394,7 +2703,37 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 74: {
+        const outer = reader.enter();
+        $result = readOperationResult_enqueue(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 82: {
+        const outer = reader.enter();
+        $result = readOperationResult_finish(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 90: {
+        const outer = reader.enter();
+        $result = readOperationResult_changeMessages(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 98: {
+        const outer = reader.enter();
+        $result = readOperationResult_stopListening(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 106: {
+        const outer = reader.enter();
+        $result = readOperationResult_schedule(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
@@ -2448,6 +2787,36 @@ export function writeOperationResult(writer: pb.Writer, message: OperationResult
     case "rename": {
       const opened = writer.open(8);
       writeRenameResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "enqueue": {
+      const opened = writer.open(9);
+      writeEnqueueResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "finish": {
+      const opened = writer.open(10);
+      writeQueueChangeResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "changeMessages": {
+      const opened = writer.open(11);
+      writeQueueChangeResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "stopListening": {
+      const opened = writer.open(12);
+      writeQueueChangeResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "schedule": {
+      const opened = writer.open(13);
+      writeQueueChangeResponse(writer, message);
       writer.close(opened);
       break;
     }
@@ -2699,6 +3068,81 @@ function readOperationResult_rename(reader: pb.Reader) {
     }
   }
   return { type: "rename" as const, revision: $revision, version: $version };
+}
+
+function readOperationResult_enqueue(reader: pb.Reader) {
+  let $id: EnqueueResponse["id"] = "";
+  let $isNew: EnqueueResponse["isNew"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 16: {
+        $isNew = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "enqueue" as const, id: $id, isNew: $isNew };
+}
+
+function readOperationResult_finish(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "finish" as const, count: $count };
+}
+
+function readOperationResult_changeMessages(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "changeMessages" as const, count: $count };
+}
+
+function readOperationResult_stopListening(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "stopListening" as const, count: $count };
+}
+
+function readOperationResult_schedule(reader: pb.Reader) {
+  let $count: QueueChangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "schedule" as const, count: $count };
 }
 
 export interface TransactRequest {
@@ -3736,6 +4180,7 @@ function readPipelineOperation_atomicWrite(reader: pb.Reader) {
   let $database: AtomicWriteRequest["database"] = "";
   const $checks: AtomicWriteRequest["checks"][number][] = [];
   const $mutations: AtomicWriteRequest["mutations"][number][] = [];
+  let $enqueues: NonNullable<AtomicWriteRequest["enqueues"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3756,10 +4201,17 @@ function readPipelineOperation_atomicWrite(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($enqueues ??= []);
+        $enqueues.push(readEnqueueRequest(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "atomicWrite" as const, database: $database, checks: $checks, mutations: $mutations };
+  return { type: "atomicWrite" as const, database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
 }
 
 /** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
@@ -3770,12 +4222,15 @@ export interface AtomicWriteRequest {
   readonly checks: readonly (AtomicCheck)[];
   /** Each sees the changes of the earlier ones. */
   readonly mutations: readonly (AtomicMutation)[];
+  /** The queue of Deno KV is "denokv/NAME/\xffqueue:denokv/". Its values are in V8's format. */
+  readonly enqueues?: readonly (EnqueueRequest)[] | undefined;
 }
 
 export function readAtomicWriteRequest(reader: pb.Reader): AtomicWriteRequest {
   let $database: AtomicWriteRequest["database"] = "";
   const $checks: AtomicWriteRequest["checks"][number][] = [];
   const $mutations: AtomicWriteRequest["mutations"][number][] = [];
+  let $enqueues: NonNullable<AtomicWriteRequest["enqueues"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3796,10 +4251,17 @@ export function readAtomicWriteRequest(reader: pb.Reader): AtomicWriteRequest {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($enqueues ??= []);
+        $enqueues.push(readEnqueueRequest(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { database: $database, checks: $checks, mutations: $mutations };
+  return { database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
 }
 
 export function writeAtomicWriteRequest(writer: pb.Writer, message: AtomicWriteRequest): void {
@@ -3815,6 +4277,13 @@ export function writeAtomicWriteRequest(writer: pb.Writer, message: AtomicWriteR
     const opened = writer.open(3, one.key.length + 2 + one.value.length + 2);
     writeAtomicMutation(writer, one);
     writer.close(opened);
+  }
+  if (message.enqueues !== undefined) {
+    for (const one of message.enqueues) {
+      const opened = writer.open(4, one.queue.length + 2 + one.value.length + 2);
+      writeEnqueueRequest(writer, one);
+      writer.close(opened);
+    }
   }
 }
 
@@ -5055,6 +5524,1396 @@ export function writeLockCandidate(writer: pb.Writer, message: LockCandidate): v
   }
   if (message.revision !== 0) {
     writer.int64(2, message.revision);
+  }
+}
+
+/** Adds a message. Needs the permission to write the queue. */
+export interface EnqueueRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /** At most 1 MiB. */
+  readonly value: string | Uint8Array;
+  /** At most 255 bytes; empty lets the store choose one. While a message with this id exists in any state, and for `keep_id_ms` after its completion, the request changes nothing. */
+  readonly id: string;
+  /** The message is due after this time. */
+  readonly delayMs: number;
+  /** From -1,000,000 to 1,000,000. Among the messages that are due, the highest priority comes first, and then the message that became due first. */
+  readonly priority: number;
+  /** At most 255 bytes. Messages with the same order key run one at a time, in the order of their enqueues, whatever their delays, priorities and retries. The next one runs when a message is completed or dead. */
+  readonly orderKey: string;
+  /** Absent for 100, 1000, 5000, 30,000 and 60,000 ms, as in Deno KV. */
+  readonly backoff: Backoff | null;
+  /** Only with `id`. Absent for one hour. */
+  readonly keepIdMs?: number | undefined;
+  /** Only in the queue of Deno KV, as Deno encodes them. Instead of becoming dead, the message is written to these keys. */
+  readonly keysIfUndelivered: readonly (string | Uint8Array)[];
+}
+
+export function readEnqueueRequest(reader: pb.Reader): EnqueueRequest {
+  let $queue: EnqueueRequest["queue"] = pb.NO_BYTES;
+  let $value: EnqueueRequest["value"] = pb.NO_BYTES;
+  let $id: EnqueueRequest["id"] = "";
+  let $delayMs: EnqueueRequest["delayMs"] = 0;
+  let $priority: EnqueueRequest["priority"] = 0;
+  let $orderKey: EnqueueRequest["orderKey"] = "";
+  let $backoff: EnqueueRequest["backoff"] | null = null;
+  let $keepIdMs: EnqueueRequest["keepIdMs"];
+  const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 18: {
+        $value = reader.textOrBytes();
+        break;
+      }
+      case 26: {
+        $id = reader.string();
+        break;
+      }
+      case 32: {
+        $delayMs = reader.int64("delayMs");
+        break;
+      }
+      case 40: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 50: {
+        $orderKey = reader.string();
+        break;
+      }
+      case 58: {
+        const outer = reader.enter();
+        $backoff = readBackoff(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 64: {
+        $keepIdMs = reader.int64("keepIdMs");
+        break;
+      }
+      case 74: {
+        reader.countElement($keysIfUndelivered);
+        $keysIfUndelivered.push(reader.textOrBytes());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    }
+  }
+  return { queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered };
+}
+
+export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.value.length !== 0) {
+    writer.textOrBytes(2, message.value);
+  }
+  if (message.id !== "") {
+    writer.string(3, message.id);
+  }
+  if (message.delayMs !== 0) {
+    writer.int64(4, message.delayMs);
+  }
+  if (message.priority !== 0) {
+    writer.int64(5, message.priority);
+  }
+  if (message.orderKey !== "") {
+    writer.string(6, message.orderKey);
+  }
+  if (message.backoff !== null) {
+    const opened = writer.open(7);
+    writeBackoff(writer, message.backoff);
+    writer.close(opened);
+  }
+  if (message.keepIdMs !== undefined) {
+    writer.int64(8, message.keepIdMs);
+  }
+  for (const one of message.keysIfUndelivered) {
+    writer.textOrBytes(9, one);
+  }
+}
+
+/** How a message is retried. */
+export interface Backoff {
+  /** The pause before each retry, at most 100. A message that fails once more is dead. */
+  readonly pausesMs: readonly (number)[];
+}
+
+export function readBackoff(reader: pb.Reader): Backoff {
+  const $pausesMs: Backoff["pausesMs"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        reader.countElement($pausesMs);
+        $pausesMs.push(reader.int64("pausesMs"));
+        break;
+      }
+      case 10: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($pausesMs);
+          $pausesMs.push(reader.int64("pausesMs"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { pausesMs: $pausesMs };
+}
+
+export function writeBackoff(writer: pb.Writer, message: Backoff): void {
+  if (message.pausesMs.length !== 0) {
+    const opened = writer.open(1);
+    for (const one of message.pausesMs) {
+      writer.packedInt64(one);
+    }
+    writer.close(opened);
+  }
+}
+
+export interface EnqueueResponse {
+  /** The id of the message. */
+  readonly id: string;
+  /** False if the id was in use. */
+  readonly isNew: boolean;
+}
+
+export function readEnqueueResponse(reader: pb.Reader): EnqueueResponse {
+  let $id: EnqueueResponse["id"] = "";
+  let $isNew: EnqueueResponse["isNew"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 16: {
+        $isNew = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { id: $id, isNew: $isNew };
+}
+
+export function writeEnqueueResponse(writer: pb.Writer, message: EnqueueResponse): void {
+  if (message.id !== "") {
+    writer.string(1, message.id);
+  }
+  if (message.isNew !== false) {
+    writer.boolean(2, message.isNew);
+  }
+}
+
+/** Ends a delivery. If the listener no longer holds it, the whole transaction fails with MESSAGE_NOT_HELD. So the other writes of a transaction that completes a message happen exactly once. */
+export interface FinishRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /** The lease of the listener. */
+  readonly lease: bigint;
+  /** The id of the message. */
+  readonly id: string;
+  /** As in QueueMessage. */
+  readonly delivery: number;
+  /** Empty completes the message, which removes it. Otherwise, the message has failed: the error, then its causes, together at most 16 and 32,768 characters. */
+  readonly errors: readonly (Failure)[];
+}
+
+export function readFinishRequest(reader: pb.Reader): FinishRequest {
+  let $queue: FinishRequest["queue"] = pb.NO_BYTES;
+  let $lease: FinishRequest["lease"] = 0n;
+  let $id: FinishRequest["id"] = "";
+  let $delivery: FinishRequest["delivery"] = 0;
+  const $errors: FinishRequest["errors"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 26: {
+        $id = reader.string();
+        break;
+      }
+      case 32: {
+        $delivery = reader.int64("delivery");
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        reader.countElement($errors);
+        $errors.push(readFailure(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors };
+}
+
+export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.id !== "") {
+    writer.string(3, message.id);
+  }
+  if (message.delivery !== 0) {
+    writer.int64(4, message.delivery);
+  }
+  for (const one of message.errors) {
+    const opened = writer.open(5);
+    writeFailure(writer, one);
+    writer.close(opened);
+  }
+}
+
+/** An error of a handler, or a cause of that error. */
+export interface Failure {
+  /** Its class, such as TypeError. */
+  readonly name: string;
+  /** Its text. */
+  readonly message: string;
+  /** Where it was thrown. */
+  readonly stack: string;
+}
+
+export function readFailure(reader: pb.Reader): Failure {
+  let $name: Failure["name"] = "";
+  let $message: Failure["message"] = "";
+  let $stack: Failure["stack"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        $message = reader.string();
+        break;
+      }
+      case 26: {
+        $stack = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { name: $name, message: $message, stack: $stack };
+}
+
+export function writeFailure(writer: pb.Writer, message: Failure): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.message !== "") {
+    writer.string(2, message.message);
+  }
+  if (message.stack !== "") {
+    writer.string(3, message.stack);
+  }
+}
+
+/** Changes one message, or up to 256 of the dead messages. Other messages than the action names stay as they are. */
+export interface ChangeMessagesRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /** What to do. */
+  readonly action: ChangeMessagesRequestAction;
+  /** The id of the message; empty with `all_through_revision`. */
+  readonly id: string;
+  /** Drop or retry the messages that were dead at this revision. Repeat the request until its count is 0. */
+  readonly allThroughRevision: number;
+}
+
+export function readChangeMessagesRequest(reader: pb.Reader): ChangeMessagesRequest {
+  let $queue: ChangeMessagesRequest["queue"] = pb.NO_BYTES;
+  let $action: ChangeMessagesRequest["action"] = "cancel";
+  let $id: ChangeMessagesRequest["id"] = "";
+  let $allThroughRevision: ChangeMessagesRequest["allThroughRevision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $action = readChangeMessagesRequestAction(reader);
+        break;
+      }
+      case 26: {
+        $id = reader.string();
+        break;
+      }
+      case 32: {
+        $allThroughRevision = reader.int64("allThroughRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { queue: $queue, action: $action, id: $id, allThroughRevision: $allThroughRevision };
+}
+
+export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMessagesRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.action !== "cancel") {
+    writer.int64(2, numberOfChangeMessagesRequestAction(message.action));
+  }
+  if (message.id !== "") {
+    writer.string(3, message.id);
+  }
+  if (message.allThroughRevision !== 0) {
+    writer.int64(4, message.allThroughRevision);
+  }
+}
+
+/** What to do. */
+export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry";
+
+export function readChangeMessagesRequestAction(reader: pb.Reader): ChangeMessagesRequestAction {
+  const number = reader.int64();
+  if (number === 0) return "cancel";
+  if (number === 1) return "drop";
+  if (number === 2) return "retry";
+  throw reader.malformed(`unknown action ${number}`);
+}
+
+export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestAction): number {
+  if (name === "cancel") return 0;
+  if (name === "drop") return 1;
+  if (name === "retry") return 2;
+  throw new RangeError(`Unknown action: ${name}`);
+}
+
+/** Ends the deliveries to a listener. Its messages that aren't in `started` become ready again, as if they had never been delivered, so the program must not start any more of them. No message counts as a crash. */
+export interface StopListeningRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /** The lease of the listener. The request doesn't revoke it. */
+  readonly lease: bigint;
+  /** The ids of the messages that handlers have. The listener can still finish them, unless it leaves. */
+  readonly started: readonly (string)[];
+  /** Remove the listener. The started messages become ready, too, and their attempt counts. */
+  readonly leave: boolean;
+}
+
+export function readStopListeningRequest(reader: pb.Reader): StopListeningRequest {
+  let $queue: StopListeningRequest["queue"] = pb.NO_BYTES;
+  let $lease: StopListeningRequest["lease"] = 0n;
+  const $started: StopListeningRequest["started"][number][] = [];
+  let $leave: StopListeningRequest["leave"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 26: {
+        reader.countElement($started);
+        $started.push(reader.string());
+        break;
+      }
+      case 32: {
+        $leave = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { queue: $queue, lease: $lease, started: $started, leave: $leave };
+}
+
+export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(2, message.lease);
+  }
+  for (const one of message.started) {
+    writer.string(3, one);
+  }
+  if (message.leave !== false) {
+    writer.boolean(4, message.leave);
+  }
+}
+
+/** Declares a recurring message. Repeating a declaration changes nothing, so each occurrence is enqueued once. All occurrences that pass while the cluster is down become one message. */
+export interface ScheduleRequest {
+  /** The queue, and the message of each occurrence. It must have no id and no delay. */
+  readonly message: EnqueueRequest | null;
+  /** 1 to 200 bytes, unique in the queue. An occurrence has the id NAME@TIME. */
+  readonly name: string;
+  /** Occur at the multiples of this interval in Unix time, at least 100. Without it and `cron`, the request removes the schedule. */
+  readonly everyMs: number;
+  /** Five fields, or six with seconds first; Sunday is 0 or 7. */
+  readonly cron: string;
+  /** For `cron`: a name such as Europe/Berlin; empty for UTC. A time that the clocks skip occurs as much later as they jump; a time that they repeat occurs once. */
+  readonly timeZone: string;
+  /** Also enqueue an occurrence while the previous one still waits for its first delivery. Default: skip it. */
+  readonly pileUp: boolean;
+}
+
+export function readScheduleRequest(reader: pb.Reader): ScheduleRequest {
+  let $message: ScheduleRequest["message"] | null = null;
+  let $name: ScheduleRequest["name"] = "";
+  let $everyMs: ScheduleRequest["everyMs"] = 0;
+  let $cron: ScheduleRequest["cron"] = "";
+  let $timeZone: ScheduleRequest["timeZone"] = "";
+  let $pileUp: ScheduleRequest["pileUp"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $message = readEnqueueRequest(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        $name = reader.string();
+        break;
+      }
+      case 24: {
+        $everyMs = reader.int64("everyMs");
+        break;
+      }
+      case 34: {
+        $cron = reader.string();
+        break;
+      }
+      case 42: {
+        $timeZone = reader.string();
+        break;
+      }
+      case 48: {
+        $pileUp = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { message: $message, name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, pileUp: $pileUp };
+}
+
+export function writeScheduleRequest(writer: pb.Writer, message: ScheduleRequest): void {
+  if (message.message !== null) {
+    const opened = writer.open(1, message.message.queue.length + 2 + message.message.value.length + 2);
+    writeEnqueueRequest(writer, message.message);
+    writer.close(opened);
+  }
+  if (message.name !== "") {
+    writer.string(2, message.name);
+  }
+  if (message.everyMs !== 0) {
+    writer.int64(3, message.everyMs);
+  }
+  if (message.cron !== "") {
+    writer.string(4, message.cron);
+  }
+  if (message.timeZone !== "") {
+    writer.string(5, message.timeZone);
+  }
+  if (message.pileUp !== false) {
+    writer.boolean(6, message.pileUp);
+  }
+}
+
+export interface QueueChangeResponse {
+  /** The number of messages or schedules that the operation has changed. */
+  readonly count: number;
+}
+
+export function readQueueChangeResponse(reader: pb.Reader): QueueChangeResponse {
+  let $count: QueueChangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { count: $count };
+}
+
+export function writeQueueChangeResponse(writer: pb.Writer, message: QueueChangeResponse): void {
+  if (message.count !== 0) {
+    writer.int64(1, message.count);
+  }
+}
+
+/** Needs the permissions to read and write the queue. It works with a full disk or quota, too. */
+export interface ListenRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /** Identifies the listener in its queue. When the lease ends, the stream fails with LEASE_NOT_FOUND. The messages of the listener then run one at a time, and a message that was alone in 10 such losses is dead. 0 writes nothing and takes no messages: after its first response, the stream ends as soon as a message is ready. */
+  readonly lease: bigint;
+  /** Create the lease with this TTL, unless it exists; 0 if it must exist. */
+  readonly ttlMs: number;
+  /** How many messages the listener holds at most, from 1 to 10,000. */
+  readonly concurrency: number;
+  /** For people: the host and the process of the listener. At most 255 characters. */
+  readonly holder: string;
+}
+
+export function readListenRequest(reader: pb.Reader): ListenRequest {
+  let $queue: ListenRequest["queue"] = pb.NO_BYTES;
+  let $lease: ListenRequest["lease"] = 0n;
+  let $ttlMs: ListenRequest["ttlMs"] = 0;
+  let $concurrency: ListenRequest["concurrency"] = 0;
+  let $holder: ListenRequest["holder"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 24: {
+        $ttlMs = reader.int64("ttlMs");
+        break;
+      }
+      case 32: {
+        $concurrency = reader.int64("concurrency");
+        break;
+      }
+      case 42: {
+        $holder = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder };
+}
+
+export function writeListenRequest(writer: pb.Writer, message: ListenRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.ttlMs !== 0) {
+    writer.int64(3, message.ttlMs);
+  }
+  if (message.concurrency !== 0) {
+    writer.int64(4, message.concurrency);
+  }
+  if (message.holder !== "") {
+    writer.string(5, message.holder);
+  }
+}
+
+export interface ListenResponse {
+  readonly header: Header | null;
+  /** In the order in which the store has handed them out. */
+  readonly messages: readonly (QueueMessage)[];
+}
+
+export function readListenResponse(reader: pb.Reader): ListenResponse {
+  let $header: ListenResponse["header"] | null = null;
+  const $messages: ListenResponse["messages"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($messages);
+        $messages.push(readQueueMessage(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { header: $header, messages: $messages };
+}
+
+export function writeListenResponse(writer: pb.Writer, message: ListenResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const one of message.messages) {
+    const opened = writer.open(2, one.value.length + 2);
+    writeQueueMessage(writer, one);
+    writer.close(opened);
+  }
+}
+
+/** A message of a queue. */
+export interface QueueMessage {
+  /** Unique in its queue. */
+  readonly id: string;
+  /** ListMessages may cut it. */
+  readonly value: Uint8Array;
+  /** The size of the whole value. */
+  readonly valueBytes: number;
+  /** Where it is. */
+  readonly state: QueueMessageState;
+  /** The number of the running or next delivery, from 1. For a dead message, it is 1 more than the deliveries. */
+  readonly attempt: number;
+  /** When it was enqueued. */
+  readonly enqueuedAtMs: number;
+  /** When it is or was due; for a dead message, when it died. */
+  readonly dueAtMs: number;
+  /** As in EnqueueRequest. */
+  readonly priority: number;
+  /** As in EnqueueRequest. */
+  readonly orderKey: string;
+  /** Why the last delivery failed: the error, then its causes. */
+  readonly errors: readonly (Failure)[];
+  /** Of a running message: the revision that handed it out. With the id, it identifies the delivery. */
+  readonly delivery: number;
+  /** Of a running message: as in ListenRequest. Empty in ListenResponse. */
+  readonly holder: string;
+}
+
+export function readQueueMessage(reader: pb.Reader): QueueMessage {
+  let $id: QueueMessage["id"] = "";
+  let $value: QueueMessage["value"] = pb.NO_BYTES;
+  let $valueBytes: QueueMessage["valueBytes"] = 0;
+  let $state: QueueMessage["state"] = "ready";
+  let $attempt: QueueMessage["attempt"] = 0;
+  let $enqueuedAtMs: QueueMessage["enqueuedAtMs"] = 0;
+  let $dueAtMs: QueueMessage["dueAtMs"] = 0;
+  let $priority: QueueMessage["priority"] = 0;
+  let $orderKey: QueueMessage["orderKey"] = "";
+  const $errors: QueueMessage["errors"][number][] = [];
+  let $delivery: QueueMessage["delivery"] = 0;
+  let $holder: QueueMessage["holder"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 18: {
+        $value = reader.copy();
+        break;
+      }
+      case 24: {
+        $valueBytes = reader.int64("valueBytes");
+        break;
+      }
+      case 32: {
+        $state = readQueueMessageState(reader);
+        break;
+      }
+      case 40: {
+        $attempt = reader.int64("attempt");
+        break;
+      }
+      case 48: {
+        $enqueuedAtMs = reader.int64("enqueuedAtMs");
+        break;
+      }
+      case 56: {
+        $dueAtMs = reader.int64("dueAtMs");
+        break;
+      }
+      case 64: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 74: {
+        $orderKey = reader.string();
+        break;
+      }
+      case 82: {
+        const outer = reader.enter();
+        reader.countElement($errors);
+        $errors.push(readFailure(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 88: {
+        $delivery = reader.int64("delivery");
+        break;
+      }
+      case 98: {
+        $holder = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
+    }
+  }
+  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderKey: $orderKey, errors: $errors, delivery: $delivery, holder: $holder };
+}
+
+export function writeQueueMessage(writer: pb.Writer, message: QueueMessage): void {
+  if (message.id !== "") {
+    writer.string(1, message.id);
+  }
+  if (message.value.length !== 0) {
+    writer.bytes(2, message.value);
+  }
+  if (message.valueBytes !== 0) {
+    writer.int64(3, message.valueBytes);
+  }
+  if (message.state !== "ready") {
+    writer.int64(4, numberOfQueueMessageState(message.state));
+  }
+  if (message.attempt !== 0) {
+    writer.int64(5, message.attempt);
+  }
+  if (message.enqueuedAtMs !== 0) {
+    writer.int64(6, message.enqueuedAtMs);
+  }
+  if (message.dueAtMs !== 0) {
+    writer.int64(7, message.dueAtMs);
+  }
+  if (message.priority !== 0) {
+    writer.int64(8, message.priority);
+  }
+  if (message.orderKey !== "") {
+    writer.string(9, message.orderKey);
+  }
+  for (const one of message.errors) {
+    const opened = writer.open(10);
+    writeFailure(writer, one);
+    writer.close(opened);
+  }
+  if (message.delivery !== 0) {
+    writer.int64(11, message.delivery);
+  }
+  if (message.holder !== "") {
+    writer.string(12, message.holder);
+  }
+}
+
+/** Where a message is. */
+export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead";
+
+export function readQueueMessageState(reader: pb.Reader): QueueMessageState {
+  const number = reader.int64();
+  if (number === 0) return "ready";
+  if (number === 1) return "blocked";
+  if (number === 2) return "delayed";
+  if (number === 3) return "running";
+  if (number === 4) return "dead";
+  throw reader.malformed(`unknown state ${number}`);
+}
+
+export function numberOfQueueMessageState(name: QueueMessageState): number {
+  if (name === "ready") return 0;
+  if (name === "blocked") return 1;
+  if (name === "delayed") return 2;
+  if (name === "running") return 3;
+  if (name === "dead") return 4;
+  throw new RangeError(`Unknown state: ${name}`);
+}
+
+export interface ListQueuesRequest {
+  /** Empty for all queues. */
+  readonly prefix: string | Uint8Array;
+  /** The `next` of the previous page. */
+  readonly start: string | Uint8Array;
+}
+
+export function readListQueuesRequest(reader: pb.Reader): ListQueuesRequest {
+  let $prefix: ListQueuesRequest["prefix"] = pb.NO_BYTES;
+  let $start: ListQueuesRequest["start"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $prefix = reader.textOrBytes();
+        break;
+      }
+      case 18: {
+        $start = reader.textOrBytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { prefix: $prefix, start: $start };
+}
+
+export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesRequest): void {
+  if (message.prefix.length !== 0) {
+    writer.textOrBytes(1, message.prefix);
+  }
+  if (message.start.length !== 0) {
+    writer.textOrBytes(2, message.start);
+  }
+}
+
+export interface ListQueuesResponse {
+  readonly header: Header | null;
+  /** In the order of `queue`. A queue exists while it has messages, listeners, schedules or kept ids. */
+  readonly queues: readonly (QueueStatus)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: Uint8Array;
+}
+
+export function readListQueuesResponse(reader: pb.Reader): ListQueuesResponse {
+  let $header: ListQueuesResponse["header"] | null = null;
+  const $queues: ListQueuesResponse["queues"][number][] = [];
+  let $next: ListQueuesResponse["next"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($queues);
+        $queues.push(readQueueStatus(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        $next = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { header: $header, queues: $queues, next: $next };
+}
+
+export function writeListQueuesResponse(writer: pb.Writer, message: ListQueuesResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const one of message.queues) {
+    const opened = writer.open(2, one.queue.length + 2);
+    writeQueueStatus(writer, one);
+    writer.close(opened);
+  }
+  if (message.next.length !== 0) {
+    writer.bytes(3, message.next);
+  }
+}
+
+/** The number of messages in each state, at one moment. */
+export interface QueueStatus {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: Uint8Array;
+  /** See QueueMessage.State. */
+  readonly ready: number;
+  /** See QueueMessage.State. */
+  readonly blocked: number;
+  /** See QueueMessage.State. */
+  readonly delayed: number;
+  /** See QueueMessage.State. */
+  readonly running: number;
+  /** See QueueMessage.State. */
+  readonly dead: number;
+  /** How long the oldest ready message has been due; 0 if none is ready. */
+  readonly ageMs: number;
+}
+
+export function readQueueStatus(reader: pb.Reader): QueueStatus {
+  let $queue: QueueStatus["queue"] = pb.NO_BYTES;
+  let $ready: QueueStatus["ready"] = 0;
+  let $blocked: QueueStatus["blocked"] = 0;
+  let $delayed: QueueStatus["delayed"] = 0;
+  let $running: QueueStatus["running"] = 0;
+  let $dead: QueueStatus["dead"] = 0;
+  let $ageMs: QueueStatus["ageMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.copy();
+        break;
+      }
+      case 16: {
+        $ready = reader.int64("ready");
+        break;
+      }
+      case 24: {
+        $blocked = reader.int64("blocked");
+        break;
+      }
+      case 32: {
+        $delayed = reader.int64("delayed");
+        break;
+      }
+      case 40: {
+        $running = reader.int64("running");
+        break;
+      }
+      case 48: {
+        $dead = reader.int64("dead");
+        break;
+      }
+      case 56: {
+        $ageMs = reader.int64("ageMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs };
+}
+
+export function writeQueueStatus(writer: pb.Writer, message: QueueStatus): void {
+  if (message.queue.length !== 0) {
+    writer.bytes(1, message.queue);
+  }
+  if (message.ready !== 0) {
+    writer.int64(2, message.ready);
+  }
+  if (message.blocked !== 0) {
+    writer.int64(3, message.blocked);
+  }
+  if (message.delayed !== 0) {
+    writer.int64(4, message.delayed);
+  }
+  if (message.running !== 0) {
+    writer.int64(5, message.running);
+  }
+  if (message.dead !== 0) {
+    writer.int64(6, message.dead);
+  }
+  if (message.ageMs !== 0) {
+    writer.int64(7, message.ageMs);
+  }
+}
+
+export interface GetQueueRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+}
+
+export function readGetQueueRequest(reader: pb.Reader): GetQueueRequest {
+  let $queue: GetQueueRequest["queue"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { queue: $queue };
+}
+
+export function writeGetQueueRequest(writer: pb.Writer, message: GetQueueRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+}
+
+export interface GetQueueResponse {
+  readonly header: Header | null;
+  /** Its counts. */
+  readonly status: QueueStatus;
+  /** The first 1000. */
+  readonly listeners: readonly (QueueListener)[];
+  /** The first 1000, sorted by name. */
+  readonly schedules: readonly (QueueSchedule)[];
+}
+
+export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
+  let $header: GetQueueResponse["header"] | null = null;
+  let $status: GetQueueResponse["status"] | null = null;
+  const $listeners: GetQueueResponse["listeners"][number][] = [];
+  const $schedules: GetQueueResponse["schedules"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $status = readQueueStatus(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($listeners);
+        $listeners.push(readQueueListener(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($schedules);
+        $schedules.push(readQueueSchedule(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  $status ??= reader.absent(readQueueStatus);
+  return { header: $header, status: $status, listeners: $listeners, schedules: $schedules };
+}
+
+export function writeGetQueueResponse(writer: pb.Writer, message: GetQueueResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.status !== null) {
+    const opened = writer.open(2, message.status.queue.length + 2);
+    writeQueueStatus(writer, message.status);
+    writer.close(opened);
+  }
+  for (const one of message.listeners) {
+    const opened = writer.open(3);
+    writeQueueListener(writer, one);
+    writer.close(opened);
+  }
+  for (const one of message.schedules) {
+    const opened = writer.open(4);
+    writeQueueSchedule(writer, one);
+    writer.close(opened);
+  }
+}
+
+/** A listener of a queue. */
+export interface QueueListener {
+  /** As in ListenRequest. */
+  readonly holder: string;
+  /** As in ListenRequest; 0 while it stops or has no stream. */
+  readonly concurrency: number;
+  /** The number of messages that it holds. */
+  readonly running: number;
+}
+
+export function readQueueListener(reader: pb.Reader): QueueListener {
+  let $holder: QueueListener["holder"] = "";
+  let $concurrency: QueueListener["concurrency"] = 0;
+  let $running: QueueListener["running"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $holder = reader.string();
+        break;
+      }
+      case 16: {
+        $concurrency = reader.int64("concurrency");
+        break;
+      }
+      case 24: {
+        $running = reader.int64("running");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { holder: $holder, concurrency: $concurrency, running: $running };
+}
+
+export function writeQueueListener(writer: pb.Writer, message: QueueListener): void {
+  if (message.holder !== "") {
+    writer.string(1, message.holder);
+  }
+  if (message.concurrency !== 0) {
+    writer.int64(2, message.concurrency);
+  }
+  if (message.running !== 0) {
+    writer.int64(3, message.running);
+  }
+}
+
+/** A schedule, without its message. */
+export interface QueueSchedule {
+  /** As in ScheduleRequest. */
+  readonly name: string;
+  /** As in ScheduleRequest. */
+  readonly everyMs: number;
+  /** As in ScheduleRequest. */
+  readonly cron: string;
+  /** As in ScheduleRequest. */
+  readonly timeZone: string;
+  /** Its next occurrence; 0 if it has none. */
+  readonly nextAtMs: number;
+}
+
+export function readQueueSchedule(reader: pb.Reader): QueueSchedule {
+  let $name: QueueSchedule["name"] = "";
+  let $everyMs: QueueSchedule["everyMs"] = 0;
+  let $cron: QueueSchedule["cron"] = "";
+  let $timeZone: QueueSchedule["timeZone"] = "";
+  let $nextAtMs: QueueSchedule["nextAtMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $everyMs = reader.int64("everyMs");
+        break;
+      }
+      case 26: {
+        $cron = reader.string();
+        break;
+      }
+      case 34: {
+        $timeZone = reader.string();
+        break;
+      }
+      case 40: {
+        $nextAtMs = reader.int64("nextAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, nextAtMs: $nextAtMs };
+}
+
+export function writeQueueSchedule(writer: pb.Writer, message: QueueSchedule): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.everyMs !== 0) {
+    writer.int64(2, message.everyMs);
+  }
+  if (message.cron !== "") {
+    writer.string(3, message.cron);
+  }
+  if (message.timeZone !== "") {
+    writer.string(4, message.timeZone);
+  }
+  if (message.nextAtMs !== 0) {
+    writer.int64(5, message.nextAtMs);
+  }
+}
+
+export interface ListMessagesRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /** Ready and delayed messages come in the order of their delivery, dead ones in the order of their deaths, blocked ones by order key, and running ones by listener. */
+  readonly state: QueueMessageState;
+  /** The `next` of the previous page. */
+  readonly start: string | Uint8Array;
+  /** The maximum number of messages; 0 for 1000. A page also ends after it has read 4 MiB. */
+  readonly limit: number;
+  /** Cut each value after this many bytes; absent for whole values. */
+  readonly valueBytesMax?: number | undefined;
+}
+
+export function readListMessagesRequest(reader: pb.Reader): ListMessagesRequest {
+  let $queue: ListMessagesRequest["queue"] = pb.NO_BYTES;
+  let $state: ListMessagesRequest["state"] = "ready";
+  let $start: ListMessagesRequest["start"] = pb.NO_BYTES;
+  let $limit: ListMessagesRequest["limit"] = 0;
+  let $valueBytesMax: ListMessagesRequest["valueBytesMax"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $state = readQueueMessageState(reader);
+        break;
+      }
+      case 26: {
+        $start = reader.textOrBytes();
+        break;
+      }
+      case 32: {
+        $limit = reader.int64("limit");
+        break;
+      }
+      case 40: {
+        $valueBytesMax = reader.int64("valueBytesMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { queue: $queue, state: $state, start: $start, limit: $limit, valueBytesMax: $valueBytesMax };
+}
+
+export function writeListMessagesRequest(writer: pb.Writer, message: ListMessagesRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.state !== "ready") {
+    writer.int64(2, numberOfQueueMessageState(message.state));
+  }
+  if (message.start.length !== 0) {
+    writer.textOrBytes(3, message.start);
+  }
+  if (message.limit !== 0) {
+    writer.int64(4, message.limit);
+  }
+  if (message.valueBytesMax !== undefined) {
+    writer.int64(5, message.valueBytesMax);
+  }
+}
+
+export interface ListMessagesResponse {
+  readonly header: Header | null;
+  /** In the order that the request describes. */
+  readonly messages: readonly (QueueMessage)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: Uint8Array;
+}
+
+export function readListMessagesResponse(reader: pb.Reader): ListMessagesResponse {
+  let $header: ListMessagesResponse["header"] | null = null;
+  const $messages: ListMessagesResponse["messages"][number][] = [];
+  let $next: ListMessagesResponse["next"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($messages);
+        $messages.push(readQueueMessage(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        $next = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { header: $header, messages: $messages, next: $next };
+}
+
+export function writeListMessagesResponse(writer: pb.Writer, message: ListMessagesResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const one of message.messages) {
+    const opened = writer.open(2, one.value.length + 2);
+    writeQueueMessage(writer, one);
+    writer.close(opened);
+  }
+  if (message.next.length !== 0) {
+    writer.bytes(3, message.next);
+  }
+}
+
+export interface GetMessageRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /** The id of the message. */
+  readonly id: string;
+}
+
+export function readGetMessageRequest(reader: pb.Reader): GetMessageRequest {
+  let $queue: GetMessageRequest["queue"] = pb.NO_BYTES;
+  let $id: GetMessageRequest["id"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.textOrBytes();
+        break;
+      }
+      case 18: {
+        $id = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { queue: $queue, id: $id };
+}
+
+export function writeGetMessageRequest(writer: pb.Writer, message: GetMessageRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.id !== "") {
+    writer.string(2, message.id);
+  }
+}
+
+export interface GetMessageResponse {
+  readonly header: Header | null;
+  /** Absent if the queue has no message with this id. */
+  readonly message: QueueMessage | null;
+}
+
+export function readGetMessageResponse(reader: pb.Reader): GetMessageResponse {
+  let $header: GetMessageResponse["header"] | null = null;
+  let $message: GetMessageResponse["message"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $message = readQueueMessage(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { header: $header, message: $message };
+}
+
+export function writeGetMessageResponse(writer: pb.Writer, message: GetMessageResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.message !== null) {
+    const opened = writer.open(2, message.message.value.length + 2);
+    writeQueueMessage(writer, message.message);
+    writer.close(opened);
   }
 }
 

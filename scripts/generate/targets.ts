@@ -48,6 +48,12 @@ const KVSTORE: Target = {
       "utf8",
     ],
     ["string", /^ChangeUsersRequest\.|^AtomicWriteRequest\.database$/, "utf8"],
+    // They become parts of keys.
+    [
+      "string",
+      /\.(id|orderKey|started)$|^(ScheduleRequest|QueueSchedule)\.name$/,
+      "utf8",
+    ],
     // The log has this message, and a replica must be able to read whatever a node has written there.
     ["string", /^Membership\./, "latin1"],
     ["int64", /\.lease$/, "bigint"],
@@ -56,8 +62,9 @@ const KVSTORE: Target = {
     ["int64", /^CreateWatch\.fromRevision$/, "wide"],
     ["int64", /evision/, "revision"],
   ],
-  required: /^(?!Delete|CreateWatch)\w+\.(range|quota)$/,
-  optional: /\.(header|writeId)$/,
+  required:
+    /^(?!Delete|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$/,
+  optional: /\.(header|writeId|enqueues)$/,
 };
 
 const PEER: Target = {
@@ -83,8 +90,8 @@ export const TARGETS: readonly Target[] = [
       ["bytes", /./, "copy"],
     ],
     required:
-      /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest)\.range)$/,
-    optional: /\.writeId$/,
+      /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest)\.range|GetQueueResponse\.status)$/,
+    optional: /\.(writeId|enqueues)$/,
   },
   {
     // Browsers download it.
@@ -97,7 +104,7 @@ export const TARGETS: readonly Target[] = [
     ],
     side: "client",
     methods:
-      /\.v1\.(History|Users|Databases|Cluster\.(?!Finalize)|KeyValue\.(Get|Delete|List|Transact|Count|Browse))|\.Watch\.Watch$/,
+      /\.v1\.(History|Users|Databases|Queues\.(?!Listen)|Cluster\.(?!Finalize)|KeyValue\.(Get|Delete|List|Transact|Count|Browse))|\.Watch\.Watch$/,
     scalars: [["bytes", /./, "latin1"], ["int64", /\.lease$/, "bigint"], [
       "uint64",
       /Id$/,

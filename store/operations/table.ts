@@ -35,11 +35,24 @@ import { REVOKE } from "./revoke.ts";
 import { defineTransact } from "./transact.ts";
 import { printable } from "./validate.ts";
 
+const UNFINISHED: OperationDefinition<Operation> = {
+  check() {
+    throw new DkvError("MALFORMED", "Queue operations are not served yet");
+  },
+  footprint: () => ({ type: "look" }),
+  apply: () => ({ type: "error", code: "MALFORMED", message: "Not served" }),
+};
+
 /** What a transaction can do. */
 const OPERATIONS: {
   readonly [One in Operation as One["type"]]: OperationDefinition<One>;
 } = {
   delete: DELETE,
+  changeMessages: UNFINISHED,
+  enqueue: UNFINISHED,
+  finish: UNFINISHED,
+  schedule: UNFINISHED,
+  stopListening: UNFINISHED,
   get: GET,
   list: LIST,
   modify: MODIFY,

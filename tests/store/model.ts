@@ -299,7 +299,7 @@ export class Model {
           };
         }
         default:
-          return unreachable(operation);
+          throw new Error(`queue_model_test.ts covers ${operation.type}`);
       }
     };
     const results = operations.map(run);
@@ -446,7 +446,7 @@ function deleteRange(
 
 /** Except for a range, a result has the revision of the store after its transaction. */
 function stamped(result: OperationResult, revision: number): OperationResult {
-  if (result.type === "get" || result.type === "range") return result;
+  if (!("revision" in result) || result.type === "range") return result;
   if (result.type !== "transact") return { ...result, revision };
   const results = result.results.map((one) => stamped(one, revision));
   return { ...result, revision, results };
