@@ -20,7 +20,8 @@ export function statusOf(host: NodeHost, { cluster, nodes }: Config) {
     role: roleOf(group),
     leader: leader === null ? "" : nodeOfMember(leader),
     ...replicaStatus(group),
-    diskBytes: host.storage.rows.bytes,
+    diskBytes: host.replicas.all
+      .reduce((sum, { disk }) => sum + disk.rows.bytes, 0),
     version: RELEASE,
     clusterVersion: group.clusterVersion,
     clusterVersionMax: CLUSTER_VERSION_MAX,

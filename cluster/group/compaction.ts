@@ -10,13 +10,15 @@
  * @module
  */
 
+import type { Point } from "../disk/timeline_block.ts";
+import type { Boundary } from "../disk/timeline_table.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { StoreMetrics } from "../../store.ts";
-import type { StoreState } from "../../store/rows.ts";
+import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
 
-/** The age of a revision is known to within `historyMs` divided by this. */
-const SAMPLES = 64;
-/** Compact at least this many revisions at a time: each compaction costs an entry in the log. */
+/** At most this many compactions by age in `historyMs`: each compaction costs an entry in the log. */
+const AGE_STEPS = 64;
+/** A compaction by count takes at least this many revisions, for the same reason. */
 const STEP_REVISIONS = 1000;
 
 /** How much history to keep; see `base/config.ts`. */
@@ -25,46 +27,73 @@ export interface HistorySettings {
   readonly historyRevisionsMax: number;
 }
 
-/** Chooses the revision to compact to, by age and by count. Leader only. */
+/** See `Group.timeline`. */
+export type Timeline = (isReached: (point: Point) => boolean) => Boundary;
+
+/** True if a compaction can discard anything. */
+export function hasHistory(
+  { revision, compactRevision }: Pick<
+    StoreState,
+    "revision" | "compactRevision"
+  >,
+): boolean {
+  return revision > Math.max(compactRevision, EMPTY_STATE.revision);
+}
+
+/**
+ * Chooses the revision to compact to, by age and by count. Leader only. The ages come from the timeline on
+ * disk, so they outlast restarts and changes of the leader.
+ */
 export class CompactionPolicy {
   readonly #settings: HistorySettings;
-  /** The current revision at several log times, oldest first; at most a few more than SAMPLES. */
-  #samples: { timeMs: number; revision: number }[] = [];
-  /** The highest revision returned so far; its command may not be applied yet. */
-  #target = 0;
+  readonly #timeline: Timeline;
+  /** The first change that is left to compact. A search of the timeline is too slow for every call. */
+  #oldest: Point | null = null;
+  /** The highest revision returned so far, whose command may not be applied yet, and the log time then. */
+  #last = { revision: 0, timeMs: -Infinity };
 
-  constructor(settings: HistorySettings) {
+  constructor(settings: HistorySettings, timeline: Timeline) {
     this.#settings = settings;
+    this.#timeline = timeline;
   }
 
-  /** Call when the role changes: a new leader doesn't know how old the revisions are. */
+  /** Call when the role changes: the last command may be lost. */
   reset(): void {
-    this.#samples = [];
-    this.#target = 0;
+    this.#oldest = null;
+    this.#last = { revision: 0, timeMs: -Infinity };
   }
 
-  /** The revision to compact to now, or null. Call regularly, so that revisions are sampled. */
+  /** The revision to compact to now, or null. */
   next(
     now: { timeMs: number; revision: number; compactRevision: number },
   ): number | null {
     const { historyMs, historyRevisionsMax } = this.#settings;
     const { timeMs, revision, compactRevision } = now;
-    const samples = this.#samples;
-    const lastMs = samples.at(-1)?.timeMs ?? -Infinity;
-    if (timeMs - lastMs >= historyMs / SAMPLES) {
-      samples.push({ timeMs, revision });
-    }
-    let target = revision - historyRevisionsMax;
-    while (
-      samples[0] !== undefined && samples[0].timeMs <= timeMs - historyMs
-    ) {
-      target = Math.max(target, samples[0].revision);
-      samples.shift();
-    }
+    const done = Math.max(compactRevision, this.#last.revision);
+    if (!hasHistory({ revision, compactRevision: done })) return null;
     const step = Math.min(STEP_REVISIONS, historyRevisionsMax / 10);
-    if (target < compactRevision + step || target <= this.#target) return null;
-    this.#target = target;
+    const byCount = revision - historyRevisionsMax;
+    const isAgeDue = timeMs - this.#last.timeMs >= historyMs / AGE_STEPS;
+    const target = Math.max(
+      byCount >= done + step ? byCount : 0,
+      isAgeDue ? this.#revisionAt(timeMs - historyMs, done) : 0,
+    );
+    if (target <= done) return null;
+    this.#last = { revision: target, timeMs };
     return target;
+  }
+
+  /** The revision at a log time; 0 if no change after the revision `done` is that old. */
+  #revisionAt(timeMs: number, done: number): number {
+    const isLeft = ({ revision }: Point) =>
+      hasHistory({ revision, compactRevision: done });
+    if (this.#oldest === null || !isLeft(this.#oldest)) {
+      this.#oldest = this.#timeline(isLeft).after;
+    }
+    if (this.#oldest === null || this.#oldest.timeMs > timeMs) return 0;
+    // A timeline that has reached its size limit no longer has that time.
+    const { before } = this.#timeline((point) => point.timeMs > timeMs);
+    return (before ?? this.#oldest).revision;
   }
 }
 
@@ -85,6 +114,11 @@ const TICK_STEPS_MIN = 4;
  * each key.
  */
 const WAITING_ROWS = { historyPart: 1 / 2, perKeyMax: 3 } as const;
+/**
+ * A few rows can have any size. So a removal also begins when the previous removal is this long ago for each
+ * compacted row, which keeps removals below 1% of the time, or at the latest after this share of `historyMs`.
+ */
+const WAITING_TIME = { perRowMs: 10, historyPart: 1 / 8 } as const;
 
 /**
  * The pin of a full backup, which also pauses a removal in progress. It lasts too long for a waiting
@@ -107,12 +141,21 @@ export class RowRemoval {
    * begin sooner.
    */
   rowsPerKeyMin = 1;
+  /** The current log time. In an idle group, the time of the store stands still. */
+  timeMs = 0;
+  readonly #waitMsMax: number;
+  /** The log time of the last step. */
+  #removedMs = 0;
   #isForced = false;
   #isRunning = false;
   /** The store's position at the last call of {@linkcode stepsInTick}. */
   #position = 0;
   /** The revisions that readers have pinned, each with the log time of its pin. */
   readonly #pins = new Set<{ revision: number; timeMs: number }>();
+
+  constructor(historyMs = Infinity) {
+    this.#waitMsMax = WAITING_TIME.historyPart * historyMs;
+  }
 
   /**
    * Keeps the rows of a revision and all later ones, or {@linkcode ALL_ROWS}, even if they are compacted, until
@@ -145,8 +188,10 @@ export class RowRemoval {
   isDue({ state, metrics }: CompactableStore): boolean {
     const rows = compactedRows(state);
     const hasBegun = state.physicalPosition > 0;
-    this.#isRunning = hasBegun ||
-      rows > 0 && rows >= this.#rowsMin(state, metrics) || this.#isForced;
+    const waitMs = Math.min(WAITING_TIME.perRowMs * rows, this.#waitMsMax);
+    const isWorthwhile = rows >= this.#rowsMin(state, metrics) ||
+      this.timeMs - this.#removedMs >= waitMs;
+    this.#isRunning = hasBegun || rows > 0 && isWorthwhile || this.#isForced;
     return this.#isRunning;
   }
 
@@ -174,13 +219,14 @@ export class RowRemoval {
 
   /** Deletes the next rows. Returns true if more are due. */
   step(store: CompactableStore, { isDiskFull = false } = {}): boolean {
-    const { timeMs, compactRevision, physicalRevision } = store.state;
+    const { compactRevision, physicalRevision } = store.state;
     const isUrgent = this.#isForced || isDiskFull;
     const pinned = this.#pins.values()
-      .filter((pin) => timeMs - pin.timeMs < LIMITS.pinnedHistoryMsMax)
+      .filter((pin) => this.timeMs - pin.timeMs < LIMITS.pinnedHistoryMsMax)
       .filter(({ revision }) => revision !== ALL_ROWS || !isUrgent)
       .reduce((min, { revision }) => Math.min(min, revision), compactRevision);
     if (pinned < physicalRevision) return false;
+    this.#removedMs = this.timeMs;
     if (store.removeCompacted(STEP_ROWS, pinned)) return this.isDue(store);
     this.#isForced &&= pinned < compactRevision;
     return false;

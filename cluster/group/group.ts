@@ -40,7 +40,7 @@ import {
 } from "./forwarded_proposals.ts";
 import { placesReplicas, toAppliedEntry } from "../disk/applied_entry.ts";
 import { FullDisks } from "./full_disks.ts";
-import { CompactionPolicy, RowRemoval } from "./compaction.ts";
+import { CompactionPolicy, hasHistory, RowRemoval } from "./compaction.ts";
 import { EndedSessions } from "./ended_sessions.ts";
 import {
   type GroupInput,
@@ -118,7 +118,7 @@ export class Group {
   readonly member: MemberId;
   /** Shared with the other shards of the database. */
   readonly budgets: GroupBudgets;
-  readonly rowRemoval = new RowRemoval();
+  readonly rowRemoval: RowRemoval;
   readonly stateCheck: StateCheck;
   readonly #options: GroupOptions;
   readonly #out: GroupOutputs;
@@ -191,7 +191,11 @@ export class Group {
     this.#out = options.outputs;
     this.#disk = disk;
     this.stateCheck = new StateCheck(() => this.#onVerdict(), disk);
-    this.#compaction = new CompactionPolicy(settings);
+    this.#compaction = new CompactionPolicy(
+      settings,
+      (isReached) => this.timeline(isReached),
+    );
+    this.rowRemoval = new RowRemoval(settings.historyMs);
     this.#clock = new LogClock({
       tickMs: settings.tickMs,
       sinceTickMs: options.outputs.sinceTickMs ?? null,
@@ -1027,7 +1031,8 @@ export class Group {
   #onQuiescentTick(): void {
     this.#clock.tick({ hasLeader: true });
     if (this.watchers.size > 0) this.watchers.tick(true);
-    if (this.#core.role === "leader" && this.hasExpired()) {
+    const isLeader = this.#core.role === "leader";
+    if (isLeader && (this.hasExpired() || this.#isTimeEntryDue)) {
       this.quiescence.disturb();
     }
     if (!this.quiescence.isHousekeepingDue && !this.rowRemoval.isRunning) {
@@ -1035,7 +1040,14 @@ export class Group {
     }
     this.#removeRows();
     this.#disk.commitSoon();
-    if (this.#core.role === "leader") this.#compactHistory();
+    if (isLeader) this.#compactHistory();
+  }
+
+  /** True if the leader must write an entry only for the log time in it. */
+  get #isTimeEntryDue(): boolean {
+    const { historyMs } = this.#options.settings;
+    return this.#clock.isEntryDue(this.#store.nextLeaseDeadlineMs) ||
+      this.#clock.isEntryDueForHistory(historyMs) && hasHistory(this.#store);
   }
 
   #removeRows(): void {
@@ -1043,6 +1055,7 @@ export class Group {
       revision: this.#store.state.physicalRevision,
       timeMs: this.#clock.timeMs - this.#options.settings.historyMs,
     });
+    this.rowRemoval.timeMs = this.#clock.timeMs;
     if (!this.rowRemoval.isDue(this.#store)) return;
     let stepsLeft = this.rowRemoval.stepsInTick(this.#store);
     this.#runJob("removeRows", () => {
@@ -1089,8 +1102,7 @@ export class Group {
       const change = { type: "enableAuth", secret, addRoot: true } as const;
       if (secret !== "") this.#proposeOwn({ type: "changeUsers", change });
     }
-    const deadlineMs = this.#store.nextLeaseDeadlineMs;
-    if (this.#clock.isEntryDue(deadlineMs)) this.#proposeBatch([]);
+    if (this.#isTimeEntryDue) this.#proposeBatch([]);
     if (this.hasExpired()) this.#proposeExpiry();
     const written = Math.max(this.#writtenVersion, this.#store.clusterVersion);
     if (written < this.clusterVersion && this.#proposals.queued === 0) {

@@ -22,6 +22,8 @@ import type { StoreState } from "../../store/rows.ts";
 
 /** While leases exist, log time is written at least this often: a new leader continues from it. */
 const ENTRY_INTERVAL_MS = 1000;
+/** While there is history to compact, log time is written this many times in `historyMs`, for restarts. */
+const ENTRIES_PER_HISTORY = 32;
 
 export interface LogClockOptions {
   /** The time to continue from; see {@linkcode newestTimeMs}. */
@@ -59,6 +61,12 @@ export class LogClock {
     const idleMs = this.#timeMs - this.#writtenMs;
     return deadlineMs <= this.#timeMs && idleMs > 0 ||
       idleMs >= ENTRY_INTERVAL_MS;
+  }
+
+  /** True if the leader must write an entry, so that a restart doesn't make the history young again. */
+  isEntryDueForHistory(historyMs: number): boolean {
+    return this.#timeMs - this.#writtenMs >=
+      Math.max(ENTRY_INTERVAL_MS, historyMs / ENTRIES_PER_HISTORY);
   }
 
   tick({ hasLeader }: { hasLeader: boolean }): void {

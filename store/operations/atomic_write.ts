@@ -38,7 +38,7 @@ import { checkCount, checkKey, printable } from "./validate.ts";
 interface Slot {
   /** Empty if the store doesn't have the key. */
   readonly versionstamp: string;
-  /** The value after the mutations so far; null if there is none. */
+  /** The value after the mutations so far; null if there is none. Only set if `isChanged`. */
   current: DenoKvValue | null;
   /** Unix time at which a changed value expires; 0 for never. */
   expireAtMs: number;
@@ -126,15 +126,23 @@ class Overlay {
   slot(key: Key): Slot {
     const known = this.#slots.get(key);
     if (known !== undefined) return known;
-    const entry = this.#store.mvcc.get(entryKey(this.#database, key), 0);
+    const record = this.#store.mvcc.find(entryKey(this.#database, key));
     const slot = {
-      versionstamp: entry === null ? "" : toVersionstamp(entry.modRevision),
-      current: entry && decodeStoredValue(entry.value),
+      versionstamp: record ? toVersionstamp(record.revision) : "",
+      current: null,
       expireAtMs: 0,
       isChanged: false,
     };
     this.#slots.set(key, slot);
     return slot;
+  }
+
+  /** Only arithmetic reads a stored value, and it fails at the first large value. So a write reads few bytes. */
+  #valueOf(key: Key): DenoKvValue | null {
+    const { isChanged, current } = this.slot(key);
+    if (isChanged) return current;
+    const entry = this.#store.mvcc.get(entryKey(this.#database, key), 0);
+    return entry && decodeStoredValue(entry.value);
   }
 
   mutate(mutation: Mutation): ErrorResult | null {
@@ -156,7 +164,7 @@ class Overlay {
       case "sum":
       case "min":
       case "max": {
-        const { current } = this.slot(mutation.key);
+        const current = this.#valueOf(mutation.key);
         const value = mutation.type === "sum"
           ? sum(current, mutation)
           : extreme(current, mutation);

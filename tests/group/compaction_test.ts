@@ -2,31 +2,59 @@ import { assert, assertEquals } from "@std/assert";
 import {
   CompactionPolicy,
   RowRemoval,
+  type Timeline,
 } from "../../cluster/group/compaction.ts";
+import { ORIGIN } from "../../cluster/disk/timeline_block.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
 
-Deno.test("compaction policy: compacts what is older than historyMs", () => {
-  const policy = new CompactionPolicy({
-    historyMs: 6400,
-    historyRevisionsMax: 1e6,
-  });
-  const next = (timeMs: number, revision: number, compactRevision = 0) =>
-    policy.next({ timeMs, revision, compactRevision });
-  assertEquals(next(0, 5000), null);
-  assertEquals(next(100, 9000), null);
-  assertEquals(next(6399, 9000), null);
-  assertEquals(next(6400, 9000), 5000);
-  assertEquals(next(6450, 9000), null, "5000 was returned before");
-  assertEquals(next(6500, 9000, 5000), 9000);
+/** A timeline with these pairs of a log time and a revision, which the caller may change. */
+function timelineOf(pairs: [timeMs: number, revision: number][]): Timeline {
+  return (isReached) => {
+    const points = pairs.map(([timeMs, revision]) => ({
+      ...ORIGIN,
+      timeMs,
+      revision,
+    }));
+    return {
+      before: points.findLast((point) => !isReached(point)) ?? null,
+      after: points.find(isReached) ?? null,
+    };
+  };
+}
+
+const BY_AGE = { historyMs: 6400, historyRevisionsMax: 1e6 };
+
+Deno.test("compaction policy: compacts what is older than historyMs, however little it is", () => {
+  const timeline = timelineOf([[0, 1], [100, 2], [110, 3], [150, 4], [900, 5]]);
+  const policy = new CompactionPolicy(BY_AGE, timeline);
+  const next = (timeMs: number, compactRevision = 0) =>
+    policy.next({ timeMs, revision: 5, compactRevision });
+  assertEquals(next(6499), null);
+  assertEquals(next(6510), 3);
+  assertEquals(next(6600), null, "too soon after the last compaction");
+  assertEquals(next(6700, 3), 4);
+  assertEquals(next(7000, 3), null, "4 was returned before");
   policy.reset();
-  assertEquals(next(9000, 9999), null, "a new leader knows no ages");
+  assertEquals(next(7000, 3), 4, "the command may be lost");
+  assertEquals(next(7300, 4), 5);
+  assertEquals(next(99_000, 5), null);
+});
+
+Deno.test("compaction policy: compacts although the timeline is shorter than the history", () => {
+  const pairs: [number, number][] = [[100, 2], [5000, 3]];
+  const policy = new CompactionPolicy(BY_AGE, timelineOf(pairs));
+  const next = (timeMs: number) =>
+    policy.next({ timeMs, revision: 3, compactRevision: 0 });
+  assertEquals(next(200), null);
+  pairs.shift();
+  assertEquals(next(6500), 2);
 });
 
 Deno.test("compaction policy: keeps at most historyRevisionsMax revisions", () => {
   const policy = new CompactionPolicy({
     historyMs: 1e9,
     historyRevisionsMax: 1000,
-  });
+  }, timelineOf([[0, 2]]));
   const next = (revision: number, compactRevision: number) =>
     policy.next({ timeMs: 1, revision, compactRevision });
   assertEquals(next(1099, 0), null, "fewer than a step of 100");
@@ -76,6 +104,18 @@ Deno.test("row removal: waits for a row per key, and for up to three if the hist
     300,
   ]);
   assertEquals([beginsAt(1e6, 1 / 4), beginsAt(1e6, 0)], [25, 1]);
+});
+
+Deno.test("row removal: doesn't wait for more rows for long, since a few can have any size", () => {
+  const beginsAtMs = (rows: number) => {
+    const store = new FakeStore();
+    store.metrics.keys = 1e6;
+    store.compact(rows);
+    const removal = new RowRemoval(80_000);
+    while (!removal.isDue(store) && removal.timeMs < 1e6) removal.timeMs += 10;
+    return removal.timeMs;
+  };
+  assertEquals([0, 5, 500, 50_000].map(beginsAtMs), [1e6, 50, 5000, 10_000]);
 });
 
 Deno.test("row removal: counts the rows that transactions wrote, not the transactions", () => {

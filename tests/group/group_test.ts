@@ -1058,16 +1058,38 @@ Deno.test("group: a sleeping group replaces its leader when the node of the lead
   assertEquals(leader.core.lastIndex, world.leader.core.lastIndex);
 });
 
-Deno.test("group: a sleeping group deletes old versions when they are due", () => {
-  const settings = { historyMs: 30_000, historyRevisionsMax: 1000 };
-  const { world, leader } = mayQuiesce(settings);
-  for (let count = 0; count < 200; count++) world.put(leader, "a");
-  const removed = () =>
-    [...world.groups.values()].map(({ store }) => store.state.physicalRevision);
-  world.tick(500);
-  assertEquals(removed(), [0, 0, 0]);
-  world.tick(300);
-  assertEquals(removed(), [201, 201, 201]);
+/** 2,400 ticks. */
+const SHORT_HISTORY = { historyMs: 120_000 };
+
+function removedIn({ groups }: World): number[] {
+  return [...groups.values()].map(({ store }) => store.state.physicalRevision);
+}
+
+Deno.test("group: a sleeping group deletes old versions when they are due, however few they are", () => {
+  const { world, leader } = mayQuiesce(SHORT_HISTORY);
+  for (const key of "abcdefa") world.put(leader, key);
+  world.tick(2350);
+  assertEquals(removedIn(world), [0, 0, 0]);
+  world.tick(200);
+  assertEquals(removedIn(world), [8, 8, 8]);
+  assertEquals(world.sentIn(500), [], "without history, it needs no time");
+});
+
+Deno.test("group: the history of an idle group ages although all replicas keep restarting", () => {
+  let { world } = mayQuiesce(SHORT_HISTORY);
+  for (const key of "aa") world.write(world.leader, key);
+  const runAndRestart = (times: number) => {
+    for (let count = 0; count < times; count++) {
+      world.tick(400);
+      for (const group of world.groups.values()) group.close();
+      const disks = [...world.disks.values()];
+      world = new World(SHORT_HISTORY, [], { disks, mayQuiesce: true });
+    }
+  };
+  runAndRestart(5);
+  assertEquals(removedIn(world), [0, 0, 0]);
+  runAndRestart(3);
+  assertEquals(removedIn(world), [3, 3, 3]);
 });
 
 Deno.test("group: a backlog is applied in steps, between which Raft goes on and reads wait", () => {

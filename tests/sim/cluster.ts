@@ -18,6 +18,7 @@ import {
   DEFAULT,
   type GroupId,
 } from "../../store/catalogue.ts";
+import { EMPTY_STATE } from "../../store/rows.ts";
 import { Administrator } from "./administrator.ts";
 import { Placements } from "./checks/placements.ts";
 import { Clock } from "./clock.ts";
@@ -39,6 +40,8 @@ const ONE_GROUP = { progressMs: 20_000, settleMs: 20_000, calmMs: 0 };
 const MANY_GROUPS = { progressMs: 60_000, settleMs: 300_000, calmMs: 20_000 };
 /** How often the goal of a phase is tested. No multiple of a tick, so that it also meets idle nodes. */
 const POLL_MS = 73;
+/** A run waits for the end of a history that is at most this long. */
+const HISTORY_END_MS = 5000;
 
 export class Cluster {
   readonly plan: Plan;
@@ -262,5 +265,22 @@ export class Cluster {
     for (const [at, { watches }] of groups.entries()) {
       for (const watch of watches) watch.complete(revisions[at]!);
     }
+    this.#awaitEndOfHistory(groups, revisions);
+  }
+
+  /** With a short `historyMs`, every replica must remove the old versions, however few they are. */
+  #awaitEndOfHistory(groups: SimGroup[], revisions: number[]): void {
+    if (this.config.settings.historyMs > HISTORY_END_MS) return;
+    const problem = this.#await(
+      this.#bounds.settleMs,
+      () =>
+        groups.find(({ members }, at) =>
+          revisions[at]! > EMPTY_STATE.revision &&
+          members.some(({ group }) =>
+            group!.store.state.physicalRevision < revisions[at]!
+          )
+        ),
+    );
+    must(!problem, "history goes when its time is over", () => `${problem}`);
   }
 }

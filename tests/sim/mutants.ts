@@ -81,6 +81,20 @@ export const MUTANTS: readonly Mutant[] = [
       "const all = this.#waiting.splice(0).flatMap((w) => w.reads); this.#count -= all.length; if (all.length >= 0) return all;",
   },
   {
+    name: "few-revisions-stay",
+    what: "old history is only compacted if it has many revisions",
+    file: "cluster/group/compaction.ts",
+    find: "if (target <= done) return null;",
+    replace: "if (target < done + step) return null;",
+  },
+  {
+    name: "few-rows-stay",
+    what: "compacted rows are only removed if there are many",
+    file: "cluster/group/compaction.ts",
+    find: "this.timeMs - this.#removedMs >= waitMs;",
+    replace: "waitMs < 0;",
+  },
+  {
     name: "two-changes",
     options: "--groups 1 --only membership,partition",
     seed: 8,

@@ -5,7 +5,7 @@ import {
   fromDenoKvNumber,
 } from "../../proto/formats/denokv_value.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
-import { assertStringIncludes } from "@std/assert";
+import { assertEquals, assertStringIncludes } from "@std/assert";
 import { emptyStore } from "./fake_rows.ts";
 import { applyOne } from "./requests.ts";
 
@@ -49,6 +49,23 @@ function sum(
     clamp: limits.clamp ?? false,
   };
 }
+
+Deno.test("denokv atomic write: reads no value that it only checks, replaces or deletes", () => {
+  const { store, rows } = emptyStore();
+  const write = (mutation: Mutation) =>
+    applyOne(store, {
+      type: "atomicWrite",
+      database: "db",
+      checks: [{ key: "other", versionstamp: "" }],
+      mutations: [mutation],
+    });
+  write(set(TEXT));
+  write(set(TEXT));
+  write({ type: "delete", key: "n" });
+  write({ type: "set", key: "other", value: TEXT, expireAtMs: 0 });
+  write(set(TEXT));
+  assertEquals([store.metrics.keys, rows.valuesRead], [1, 0]);
+});
 
 Deno.test("denokv atomic write: says why it refuses a sum", () => {
   const cases: [DenoKvValue, Mutation, string][] = [

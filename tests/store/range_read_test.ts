@@ -99,11 +99,8 @@ Deno.test("store/range_read: a pin keeps a compacted revision until it ends or e
     apply(store, { type: "compact", revision: store.revision, raise: false });
     while (removal.step(store));
     assertEquals(read(store, query).entries.length, KEYS.length);
-    const timeMs = store.state.timeMs + LIMITS.pinnedHistoryMsMax;
-    const index = store.appliedIndex + 1;
-    if (expires) {
-      store.apply({ index, term: 1, batch: { timeMs, commands: [] } });
-    } else unpin();
+    if (expires) removal.timeMs = store.timeMs + LIMITS.pinnedHistoryMsMax;
+    else unpin();
     while (removal.step(store));
     assertEquals(
       assertThrows(() => read(store, query), DkvError).code,
