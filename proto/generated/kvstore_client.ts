@@ -7774,7 +7774,7 @@ export interface StatusResponse {
   readonly stateHash: string;
   /** The number of keys; 0 unless the user may read them all. */
   readonly keys: number;
-  /** The size of the node's files, in bytes. */
+  /** The size of the files of all databases on the node, in bytes, without the journal. */
   readonly diskBytes: number;
   /** The version of dkv. */
   readonly version: string;
