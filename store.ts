@@ -180,6 +180,8 @@ export class Store {
       revision: mvcc.revision,
       position: mvcc.position,
       compactRevision: mvcc.compactRevision,
+      watchableRevision: mvcc.watchableRevision,
+      removedDeletes: mvcc.removedDeletes,
       physicalRevision: mvcc.physicalRevision,
       physicalPosition: mvcc.physicalPosition,
       appliedIndex: this.#appliedIndex,
@@ -441,6 +443,11 @@ export class Store {
   /** Counts the keys in a range at a revision. Throws like {@linkcode Store.get}. */
   count(range: KeyRange, revision: number): number {
     return this.#mvcc.count(range, revision);
+  }
+
+  /** See {@linkcode Mvcc.hasChangesFrom}. */
+  hasChangesFrom(range: KeyRange, fromRevision: number): boolean {
+    return this.#mvcc.hasChangesFrom(range, fromRevision);
   }
 
   /** Reads changes from the history. Throws like {@linkcode Store.get}. */

@@ -83,6 +83,7 @@ import type {
 } from "../store.ts";
 import type { Watch, WatchOptions } from "../store/watch.ts";
 import { changesCluster } from "../store/restore.ts";
+import type { CompactRequest } from "../proto/generated/kvstore.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import { Buffer } from "node:buffer";
@@ -199,6 +200,10 @@ export class KeyValueService {
   get leader(): string {
     const { leader } = this.#group.core;
     return leader === null ? "" : nodeOfMember(leader);
+  }
+
+  get lacksLeader(): boolean {
+    return this.#group.lacksLeader;
   }
 
   get isLeader(): boolean {
@@ -669,6 +674,13 @@ export class KeyValueService {
     return this.#group.watchers.add(options);
   }
 
+  /** True if a watch can't start at a revision only because of automatic compactions. */
+  isLostToAutomaticCompaction(range: KeyRange, fromRevision: number): boolean {
+    const { store } = this.#group;
+    return !store.hasChangesFrom(range, fromRevision) &&
+      fromRevision >= store.state.watchableRevision;
+  }
+
   /** Call when a watcher that refused events can take more. */
   resumeWatches(): void {
     this.#group.resumeWatches();
@@ -727,11 +739,11 @@ export class KeyValueService {
 
   /** Drops all versions that are older than the versions at `revision`. */
   async compact(
-    { revision, raise = false }: { revision: number; raise?: boolean },
+    request: { revision: number } & Partial<CompactRequest>,
     options: CallOptions,
   ): Promise<void> {
     const write = () =>
-      this.write({ type: "compact", revision, raise }, options);
+      this.write({ type: "compact", raise: false, ...request }, options);
     await this.#audit.run("compact the history", options, write);
   }
 

@@ -21,6 +21,12 @@ import {
   keyAfter,
   type ReadPoint,
 } from "./range.ts";
+import {
+  type DeletedSpan,
+  mayHaveDelete,
+  spanOf,
+  summarize,
+} from "./removed_deletes.ts";
 import { entryBytes } from "./result.ts";
 import type {
   StoreState,
@@ -37,6 +43,8 @@ const KEYS_PER_ROW = 64;
 const DROPS_PER_ROW = 8;
 /** The memory of a position that waits for the removal of its row. */
 const DROPPED_BYTES = 8;
+/** A range with more recently changed keys counts as changed before the compaction, too. */
+const QUIET_KEYS_SEARCHED_MAX = 10_000;
 
 /**
  * A change of a key, with the entry after it. For a delete only `key` and `modRevision` are set.
@@ -140,6 +148,8 @@ export class Mvcc {
   #revision: number;
   #position: number;
   #compactRevision: number;
+  #watchableRevision: number;
+  #removedDeletes: readonly DeletedSpan[];
   #physicalRevision: number;
   #physicalPosition: number;
   /** The rows that the index has dropped, and the disk still has. */
@@ -157,6 +167,8 @@ export class Mvcc {
     this.#revision = state.revision;
     this.#position = state.position;
     this.#compactRevision = state.compactRevision;
+    this.#watchableRevision = state.watchableRevision;
+    this.#removedDeletes = state.removedDeletes;
     this.#physicalRevision = state.physicalRevision;
     this.#physicalPosition = state.physicalPosition;
     this.#restoredRevision = state.restore?.revision ?? 0;
@@ -191,18 +203,14 @@ export class Mvcc {
     return this.#keys.bytes + DROPPED_BYTES * this.#dropped.size;
   }
 
-  get state(): Pick<
-    StoreState,
-    | "revision"
-    | "position"
-    | "compactRevision"
-    | "physicalRevision"
-    | "physicalPosition"
-  > {
+  /** This module's part of {@linkcode StoreState}. */
+  get state() {
     return {
       revision: this.#revision,
       position: this.#position,
       compactRevision: this.#compactRevision,
+      watchableRevision: this.#watchableRevision,
+      removedDeletes: this.#removedDeletes,
       physicalRevision: this.#physicalRevision,
       physicalPosition: this.#physicalPosition,
     };
@@ -570,6 +578,23 @@ export class Mvcc {
     };
   }
 
+  /**
+   * True if the history still has every change of a range from a revision on. After automatic compactions,
+   * that holds for a range that didn't change between the revision and the compact revision. A put at the
+   * revision itself is kept then, too: etcd's client for Go resumes a watch without events from there.
+   */
+  hasChangesFrom(range: KeyRange, fromRevision: number): boolean {
+    if (fromRevision >= this.#compactRevision) return true;
+    if (fromRevision < this.#watchableRevision) return false;
+    const { revision, rest } = this.lastChange(range, {
+      after: fromRevision,
+      through: this.#compactRevision,
+      keysMax: QUIET_KEYS_SEARCHED_MAX,
+    });
+    return revision === fromRevision && rest === null &&
+      !mayHaveDelete(this.#removedDeletes, { range, fromRevision });
+  }
+
   /** Reads changes from the history, for watchers that are behind. */
   history(options: HistoryOptions): HistoryPage {
     const { fromRevision, eventsMax, bytesMax, rowsMax } = options;
@@ -578,7 +603,9 @@ export class Mvcc {
       nextPosition: this.#position + 1,
     };
     if (fromRevision > this.#revision) return { events: [], rows: 0, ...atEnd };
-    this.#readable(fromRevision);
+    if (!this.hasChangesFrom(options.range, fromRevision)) {
+      throw this.#compacted(fromRevision);
+    }
     const events: WatchEvent[] = [];
     let bytes = 0;
     let rows = 0;
@@ -688,12 +715,16 @@ export class Mvcc {
    * Makes older revisions unreadable. `removeCompacted` removes their rows later. If the store hasn't
    * reached the revision, it continues from there.
    */
-  compact(revision: number): void {
+  compact(revision: number, { isAutomatic = false } = {}): void {
     assert(
       revision > this.#compactRevision,
       `Cannot compact to ${revision}: compacted to ${this.#compactRevision}`,
     );
     this.#compactRevision = revision;
+    if (!isAutomatic) {
+      this.#watchableRevision = revision;
+      this.#removedDeletes = [];
+    }
     this.#revision = Math.max(this.#revision, revision);
   }
 
@@ -724,16 +755,33 @@ export class Mvcc {
       this.#physicalRevision = wanted;
     }
     const target = this.#physicalRevision;
+    if (this.#dropVersions(target, DROPS_PER_ROW * rowsMax)) return true;
     const dropped = this.#dropped;
-    const drop = (position: number) => dropped.add(position);
-    if (this.#keys.dropCompacted(target, DROPS_PER_ROW * rowsMax, drop)) {
-      return true;
-    }
     const positions = dropped.first(rowsMax);
     const count = this.#rows.removeVersions(positions);
     dropped.removeFirst(count);
     this.#physicalPosition = dropped.size === 0 ? 0 : positions[count - 1]! + 1;
     return dropped.size > 0 || target < wanted;
+  }
+
+  /** Drops compacted versions from the index, and notes the deletes among them. True if more are left. */
+  #dropVersions(target: number, countMax: number): boolean {
+    const spans: DeletedSpan[] = [];
+    const hasMore = this.#keys.dropCompacted(
+      target,
+      countMax,
+      (position, deleted) => {
+        this.#dropped.add(position);
+        if (
+          deleted === undefined || deleted.revision < this.#watchableRevision
+        ) return;
+        spans.push(spanOf(this.#keys.key(deleted.id), deleted.revision));
+      },
+    );
+    if (spans.length > 0) {
+      this.#removedDeletes = summarize([...this.#removedDeletes, ...spans]);
+    }
+    return hasMore;
   }
 
   /** Throws if an invariant is violated. For tests: it checks everything in memory. */

@@ -8,6 +8,7 @@ import type { CatalogueRows, CatalogueState } from "./catalogue.ts";
 import type { Key } from "./command.ts";
 import type { KeyView } from "./index/key_arena.ts";
 import type { LeaseRows } from "./leases.ts";
+import type { DeletedSpan } from "./removed_deletes.ts";
 import type { SessionRows } from "./sessions.ts";
 import type { UserRows, UserState } from "./users.ts";
 
@@ -78,8 +79,12 @@ export interface StoreState extends UserState, CatalogueState {
   readonly revision: number;
   /** The position of the last row that was written. */
   readonly position: number;
-  /** Older revisions can't be read or watched anymore. */
+  /** Older revisions can't be read anymore, and watched only as `Mvcc.hasChangesFrom` says. */
   readonly compactRevision: number;
+  /** The revision of the last compaction that wasn't automatic. No watch can start before it. */
+  readonly watchableRevision: number;
+  /** The removed deletes since `watchableRevision`. Differs between replicas. */
+  readonly removedDeletes: readonly DeletedSpan[];
   /**
    * The compact revision up to which rows have been removed, or are being removed. Differs between
    * replicas.
@@ -126,6 +131,8 @@ export const EMPTY_STATE: StoreState = {
   revision: 1,
   position: 0,
   compactRevision: 0,
+  watchableRevision: 0,
+  removedDeletes: [],
   physicalRevision: 0,
   physicalPosition: 0,
   timeMs: 0,

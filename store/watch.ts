@@ -34,6 +34,7 @@ import type {
   HistoryOptions,
   HistoryPage,
   Store,
+  StoreState,
   WatchEvent,
 } from "../store.ts";
 
@@ -100,6 +101,8 @@ export interface WatchStore {
   readonly revision: number;
   readonly compactRevision: number;
   readonly isRestoring: boolean;
+  readonly state: Pick<StoreState, "removedDeletes">;
+  hasChangesFrom: Store["hasChangesFrom"];
   history(options: HistoryOptions): HistoryPage;
   previousOf(event: WatchEvent): ReturnType<Store["previousOf"]>;
   refusalOf: Store["refusalOf"];
@@ -169,6 +172,8 @@ export class Watchers {
   #toReport: Watcher[] = [];
   /** The revision at the last report, and the time since. */
   #reported: { revision: number; ticks: number };
+  /** The removed deletes at the last report. With further ones, a watch may need a report to resume. */
+  #reportedDeletes: StoreState["removedDeletes"];
   /** The revision at the last checkpoint of all watchers. */
   #checkpointed = 0;
 
@@ -178,6 +183,7 @@ export class Watchers {
     this.#limits = limits;
     this.#published = store.revision;
     this.#reported = { revision: store.revision, ticks: 0 };
+    this.#reportedDeletes = store.state.removedDeletes;
   }
 
   get size(): number {
@@ -323,7 +329,9 @@ export class Watchers {
     for (const watcher of late) {
       if (turns-- === 0) break;
       const { compactRevision } = this.#store;
-      if (watcher.nextRevision < compactRevision) {
+      if (
+        !this.#store.hasChangesFrom(watcher.options.range, watcher.nextRevision)
+      ) {
         this.#cancelCompacted(watcher, compactRevision);
         continue;
       }
@@ -449,7 +457,10 @@ export class Watchers {
     const ms = ++this.#reported.ticks * tickMs;
     const isDue = ms * PROGRESS_PARTS >= historyMs ||
       revisions * PROGRESS_PARTS >= historyRevisionsMax;
-    if (isDue && revisions > 0 && this.#toReport.length === 0) {
+    const { removedDeletes } = this.#store.state;
+    const isNew = revisions > 0 || removedDeletes !== this.#reportedDeletes;
+    if (isDue && isNew && this.#toReport.length === 0) {
+      this.#reportedDeletes = removedDeletes;
       this.#reported = { revision: this.#published, ticks: 0 };
       this.#toReport = this.#all().filter(({ options }) => options.progressed);
     }

@@ -141,6 +141,7 @@ export class Group {
   #ticks = 0;
   #givenTicks = 0;
   #leaderlessMs = 0;
+  #hasKnownLeader = false;
   #hasUrgentMessages = false;
   #isFilled = false;
   isClosed = false;
@@ -304,6 +305,16 @@ export class Group {
   /** The number of ticks since the start, including the ticks that wait for the next cycle. */
   get ticks(): number {
     return this.#givenTicks;
+  }
+
+  /**
+   * True if this replica has lost its leader, or has found none within `requestTimeoutMs` of its start.
+   * etcd accepts no connections before its first leader, so its clients don't expect "no leader" then.
+   */
+  get lacksLeader(): boolean {
+    const { tickMs, requestTimeoutMs } = this.#options.settings;
+    return this.#core.leader === null &&
+      (this.#hasKnownLeader || this.#ticks * tickMs > requestTimeoutMs);
   }
 
   /** The number of writes and reads without a result. */
@@ -1133,7 +1144,12 @@ export class Group {
     const { timeMs } = this.#clock;
     const next = this.#compaction.next({ timeMs, revision, compactRevision });
     if (next === null) return;
-    this.#proposeOwn({ type: "compact", revision: next, raise: false });
+    this.#proposeOwn({
+      type: "compact",
+      revision: next,
+      raise: false,
+      isAutomatic: true,
+    });
   }
 
   /** Drops applied entries from the log, but keeps some for followers that are behind. */
@@ -1153,6 +1169,7 @@ export class Group {
   }
 
   #onRole({ role, term, leader }: Effect & { type: "role" }): void {
+    this.#hasKnownLeader ||= leader !== null;
     this.#forwarded.clear();
     this.fullDisks.clear();
     this.leadership.roleChanged();

@@ -478,6 +478,7 @@ function readCommand_keepAlive(reader: pb.Reader) {
 function readCommand_compact(reader: pb.Reader) {
   let $revision: imported.CompactRequest["revision"] = 0;
   let $raise: imported.CompactRequest["raise"] = false;
+  let $isAutomatic: imported.CompactRequest["isAutomatic"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -488,10 +489,14 @@ function readCommand_compact(reader: pb.Reader) {
         $raise = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $isAutomatic = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "compact" as const, revision: $revision, raise: $raise };
+  return { type: "compact" as const, revision: $revision, raise: $raise, isAutomatic: $isAutomatic };
 }
 
 function readCommand_identify(reader: pb.Reader) {

@@ -15,6 +15,7 @@ import type { Caller } from "../../store/caller.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
 import type { KeyRange } from "../../store/command.ts";
 import {
+  LeaderRequired,
   limitInFlight,
   requiresLeader,
   ResponseWriter,
@@ -44,12 +45,12 @@ interface Entry {
   readonly progressNotify: boolean;
   /** As requested; 0 for changes from now on. */
   readonly fromRevision: number;
+  /** Where a client resumes that has got only the events. */
+  resumeRevision: number;
   /** True if nothing has been sent for this watch since the last progress interval began. */
   isQuiet: boolean;
 }
 
-/** How often progress is reported to watches with `progress_notify`; the same as in etcd. */
-const PROGRESS_INTERVAL_MS = 10 * 60_000;
 /** How often a progress request checks whether all watches have caught up. */
 const PROGRESS_POLL_MS = 20;
 /** A watch that is opened this soon after another watch may deliver a write from in between. */
@@ -79,7 +80,9 @@ export function serveWatch(
 
 /** etcd's client for Go gives up a watch after "no leader", and resumes it after "leader changed". */
 function resumable(error: unknown): unknown {
-  return hasCode(error, "NO_LEADER") ? new EtcdError("leaderChanged") : error;
+  const isResumed = hasCode(error, "NO_LEADER") &&
+    !(error instanceof LeaderRequired);
+  return isResumed ? new EtcdError("leaderChanged") : error;
 }
 
 /** The error as etcd 3.5.30 formats it in `cancel_reason`. Throws it if it must end the whole stream. */
@@ -200,13 +203,14 @@ class EtcdWatchStream {
       fragment,
       progressNotify,
       fromRevision,
+      resumeRevision: fromRevision || this.#context.service.revision,
       isQuiet: false,
     });
     this.#write({ watchId, created: true });
     if (!progressNotify) return;
     this.#progressTimer ??= setInterval(
       () => this.#notifyProgress(),
-      PROGRESS_INTERVAL_MS,
+      this.#context.config.settings.watchProgressMs,
     );
   }
 
@@ -257,9 +261,17 @@ class EtcdWatchStream {
       noDeletes: request.filters.includes("nodelete"),
       hasRoom: () => this.#writer.hasRoom,
       deliver: (events, through) => this.#deliver(watchId, { events, through }),
-      ...(request.progressNotify
-        ? { progressed: (revision) => this.#reportProgress(watchId, revision) }
-        : {}),
+      progressed: (revision) => {
+        // etcd sends no progress that a client didn't ask for, and programs may take it for a change.
+        // So only a watch that would otherwise end at its next reconnect gets it.
+        const { resumeRevision } = this.#watches.get(watchId)!;
+        const isNeeded = request.progressNotify ||
+          this.#context.service.isLostToAutomaticCompaction(
+            range,
+            resumeRevision,
+          );
+        if (isNeeded) this.#reportProgress(watchId, revision);
+      },
       isPatient: !this.#requiresLeader,
       cancel: (error, compactRevision) =>
         this.#onEnded(watchId, { error, compactRevision }),
@@ -314,7 +326,10 @@ class EtcdWatchStream {
   ): boolean {
     if (!this.#writer.hasRoom) return false;
     const entry = this.#watches.get(watchId);
-    if (entry !== undefined) entry.isQuiet = false;
+    if (entry !== undefined) {
+      entry.isQuiet = false;
+      entry.resumeRevision = events.at(-1)!.modRevision + 1;
+    }
     const fragments = entry?.fragment
       ? splitEvents(events, this.#context.config.settings.requestBytesMax)
       : [events];

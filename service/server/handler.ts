@@ -257,6 +257,17 @@ export function requiresLeader(call: Pick<DuplexStream, "header">): boolean {
   return call.header(REQUIRE_LEADER_HEADER) === "true";
 }
 
+/** Refuses a new call that {@linkcode requiresLeader}. */
+export class LeaderRequired extends DkvError {}
+
+/** As in etcd, a call that requires a leader fails at once without one, whether or not it is a stream. */
+function checkLeader(context: UnaryContext, call: ServerCall): void {
+  const lacksLeader = context.service.lacksLeader && !context.needsNoLeader;
+  if (lacksLeader && requiresLeader(call)) {
+    throw new LeaderRequired("NO_LEADER", "The node has no leader");
+  }
+}
+
 function unaryHandler<Request, C extends UnaryContext>(
   context: C,
   handler: UnaryHandler<Request, object, C>,
@@ -267,10 +278,7 @@ function unaryHandler<Request, C extends UnaryContext>(
       const found = contextOrWait(context, call);
       const own = found instanceof Promise ? await found : found;
       const options = optionsOf(call, own);
-      const lacksLeader = own.service.leader === "" && !context.needsNoLeader;
-      if (lacksLeader && requiresLeader(call)) {
-        throw new DkvError("NO_LEADER", "The node has no leader");
-      }
+      checkLeader(own, call);
       // Check before the call, which may end the caller's own login.
       const mayInspect = own.service.admission.isAllowed(
         INSPECT,
@@ -298,6 +306,7 @@ function streamHandler<Request, C extends UnaryContext>(
       const writer = new ResponseWriter(call);
       const signal = signalOf(call);
       const own = contextOf(context, call);
+      checkLeader(own, call);
       const responses = respond(call.request as Request, own, {
         signal,
         ...optionsOf(call, own),
@@ -335,6 +344,7 @@ function duplexHandler<C extends UnaryContext>(
   return (call) => {
     try {
       const own = contextOf(context, call);
+      checkLeader(own, call);
       const { authentication } = own.admin;
       const { credentials } = call;
       const caller = authentication.callerOfStream(credentials);

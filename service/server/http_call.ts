@@ -51,6 +51,8 @@ export interface HttpCallOptions {
 
 /** The memory of a header's name or value besides its characters, approximately. */
 const TEXT_OVERHEAD_BYTES = 16;
+/** For streams: nginx would otherwise hold back the end of a message until its buffer is full. */
+export const UNBUFFERED: Headers = ["x-accel-buffering", "no"];
 const EMPTY: Uint8Array = new Uint8Array(0);
 
 export class HttpCall implements StreamOwner, CallHandle {
@@ -201,7 +203,9 @@ export class HttpCall implements StreamOwner, CallHandle {
     // Health checks are about this very node.
     if (status === 503 && !this.#accepted?.hasPriority) sender.askToReconnect();
     const bytes = isBytes ? lengthOf([body].flat()) : body.bytes;
-    const length = bytes === undefined ? [] : ["content-length", String(bytes)];
+    const length = bytes === undefined
+      ? UNBUFFERED
+      : ["content-length", String(bytes)];
     sender.sendHeaders(stream, {
       constant: [":status", String(status), "content-type", type],
       variable: ["date", new Date().toUTCString(), ...length, ...headers],

@@ -26,7 +26,7 @@ import type { Headers } from "../../base/http2/hpack.ts";
 import { PREFIX_BYTES, prefixOf } from "../../base/http2/message_reader.ts";
 import type { CallStream } from "./call.ts";
 import { REASONS } from "./http1_connection.ts";
-import type { HttpSender } from "./http_call.ts";
+import { type HttpSender, UNBUFFERED } from "./http_call.ts";
 import type { JsonMethod } from "./http_routes.ts";
 import { JsonPrinter } from "./proto_json.ts";
 
@@ -185,9 +185,10 @@ export class JsonResponse {
     const type = browser ? "application/grpc-web" : "application/json";
     if (!this.#hasSentHeaders) {
       this.#hasSentHeaders = true;
+      const buffering = this.#isStream ? UNBUFFERED : [];
       sender.sendHeaders(stream, {
         constant: [":status", `${status}`, "content-type", type],
-        variable: ["date", new Date().toUTCString(), ...headers],
+        variable: ["date", new Date().toUTCString(), ...buffering, ...headers],
       });
     }
     const body = joinBytes(this.#printed.splice(0));

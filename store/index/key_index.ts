@@ -168,16 +168,19 @@ class Records {
     return place;
   }
 
-  /** Forgets the next delete before a revision. `id` is 0 if its key has a later version. */
-  dropTombstone(before: number): { position: number; id: number } | null {
+  /** Forgets the next delete before a revision. */
+  dropTombstone(
+    before: number,
+  ): Record<"position" | "id" | "revision", number> | null {
     const tombstones = this.#tombstones;
     const { first } = tombstones;
     if (first === tombstones.end) return null;
-    if (tombstones.get(first, TOMBSTONE.revision) >= before) return null;
+    const revision = tombstones.get(first, TOMBSTONE.revision);
+    if (revision >= before) return null;
     const position = tombstones.get(first, TOMBSTONE.position);
     const id = tombstones.get(first, TOMBSTONE.id);
     tombstones.shift();
-    return { position, id: this.position(id) === position ? id : 0 };
+    return { position, id, revision };
   }
 
   /** Removes a key whose only version is a delete. */
@@ -595,12 +598,15 @@ export class KeyIndex {
 
   /**
    * Forgets up to `countMax` versions that no read or watch from `revision` on needs, and passes the
-   * positions of their rows to `onDropped`. Returns false if none is left.
+   * positions of their rows to `onDropped`, for a delete with its key's id and its revision. Returns false if none is left.
    */
   dropCompacted(
     revision: number,
     countMax: number,
-    onDropped: (position: number) => void,
+    onDropped: (
+      position: number,
+      deleted?: { id: number; revision: number },
+    ) => void,
   ): boolean {
     const records = this.#records;
     for (let count = 0; count < countMax; count++) {
@@ -611,8 +617,8 @@ export class KeyIndex {
       const tombstone = records.dropTombstone(revision);
       if (tombstone === null) return false;
       const { position, id } = tombstone;
-      onDropped(position);
-      if (id === 0) continue;
+      onDropped(position, tombstone);
+      if (records.position(id) !== position) continue; // The key has a later version.
       this.#order.delete(id);
       this.#hashIndex.delete(records.keys.view(id, sought));
       records.remove(id);

@@ -34,7 +34,7 @@ export const COMPACT: CommandDefinition<CompactRequest, "done"> = {
   apply(request, { store: { mvcc, digest } }) {
     const error = compactionError(request, mvcc);
     if (error !== null) return error;
-    mvcc.compact(request.revision);
+    mvcc.compact(request.revision, { isAutomatic: request.isAutomatic });
     digest.number(DIGEST_KIND);
     digest.number(request.revision);
     return { type: "done" };

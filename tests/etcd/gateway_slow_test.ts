@@ -135,7 +135,7 @@ clusterTest(
       body:
         `${create}${create}{"cancel_request":{"watch_id":1}}{"progress_request":{}}`,
     });
-    await watch.until(/"watch_id":"-1"/);
+    assertMatch(await watch.until(/"watch_id":"-1"/), /x-accel-buffering: no/);
     const value = new Uint8Array(300_000);
     await cluster.call("node1", "KeyValue.Put", { key, value }, PATIENT);
     await watch.until(/\]\}\}\n/);

@@ -3,10 +3,13 @@
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { LIMITS } from "../../base/limits.ts";
-import { ONE_NODE } from "../harness/cluster.ts";
+import { connect } from "../../mod.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import { GrpcClient } from "../harness/grpc_client.ts";
 import { bytes } from "../harness/load.ts";
 import { assertRefused, type Rpc } from "../harness/rpc.ts";
 import { clusterSteps } from "../harness/steps.ts";
+import { ETCD_API } from "./client.ts";
 
 /** The fields of all responses. */
 interface Response {
@@ -163,3 +166,41 @@ clusterSteps("etcd", { ...ONE_NODE, protos: ["etcd/election.proto"] }, {
     assertEquals([String(kv.value), kv.lease], ["new", "7"]);
   },
 });
+
+clusterTest(
+  "etcd: quiet watches outlast automatic compactions, and get progress only if they ask for it or need it",
+  { ...ONE_NODE, settings: { historyRevisionsMax: 100, watchProgressMs: 100 } },
+  async (cluster) => {
+    using client = await GrpcClient.open(cluster.address("node1"), ETCD_API);
+    const watch = (key: string, options: object = {}) => {
+      const stream = client.duplex("Watch.Watch").on("error", () => {});
+      const responses: Response[] = [];
+      stream.on("data", (response) => responses.push(response));
+      stream.write({ create_request: { key: bytes(key), ...options } });
+      return responses;
+    };
+    const asking = watch("quiet", { progress_notify: true });
+    await eventually("progress without any write", () => asking.length > 2);
+    const quiet = watch("quiet");
+    const amidDeletes = watch("busy/1500x");
+    await eventually("both are open", () => quiet[0] && amidDeletes[0]);
+    await using kv = await connect(cluster.addresses);
+    const keys = Array.from({ length: 1000 }, (_, at) => `busy/${1000 + at}`);
+    await Promise.all(keys.map((key) => kv.put(key, "")));
+    await Promise.all(keys.map((key) => kv.delete(key)));
+    await eventually("the watch among deleted keys gets progress", async () => {
+      await kv.put("other", "");
+      return amidDeletes.length > 1;
+    });
+    const resumed = watch("quiet", { start_revision: 2 });
+    const missing = watch("busy/1000", { start_revision: 2 });
+    await kv.put("quiet", "");
+    await eventually("all respond", () => quiet[1] && resumed[1] && missing[1]);
+    assertEquals(
+      [quiet, resumed, missing].map((
+        [, next],
+      ) => [next!.events.length, next!.canceled]),
+      [[1, false], [1, false], [0, true]],
+    );
+  },
+);

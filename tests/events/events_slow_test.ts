@@ -349,6 +349,14 @@ clusterTest(
             ({ details }) => details === "etcdserver: no leader",
           ),
     );
+    for (const method of ["Watch.Watch", "Lease.LeaseKeepAlive"]) {
+      // Nothing is sent, so the error can't be the timeout of a request.
+      const stream = etcd.duplex(method, { hasleader: "true" });
+      const { details } = await new Promise<Error & { details?: string }>((
+        resolve,
+      ) => stream.on("error", resolve));
+      assertEquals(details, "etcdserver: no leader");
+    }
     // etcd's client logs in whenever it resumes a watch, and gives the watch up if that fails.
     const login = etcd.unary("Auth.Authenticate", { name: "root", password }, {
       metadata: { hasleader: "true" },

@@ -185,6 +185,7 @@ test("a client that doesn't read a stream stops it", async (running) => {
   await socket.write(bytes(`GET /endless HTTP/1.1\r\n${HOST}\r\n`));
   const buffer = new Uint8Array(1000);
   assert(await socket.read(buffer) !== null);
+  assertMatch(new TextDecoder().decode(buffer), /x-accel-buffering: no/);
   // What the client has not read stays within bounds: the source waits.
   await new Promise((resolve) => setTimeout(resolve, 100));
   assert(running.server.resources.unsentBytes.used < 2 * 1024 * 1024);

@@ -116,8 +116,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 12,
     what: "compaction drops a delete that a watch can start at",
     file: "store/index/key_index.ts",
-    find: "TOMBSTONE.revision) >= before",
-    replace: "TOMBSTONE.revision) > before",
+    find: "if (revision >= before) return null",
+    replace: "if (revision > before) return null",
   },
   {
     name: "failed-write-ignored",

@@ -391,7 +391,11 @@ class Pair {
     const { model, store, twin } = this;
     store.assertInvariants();
     assertEquals(store.revision, model.revision);
-    const unremoved = { physicalRevision: 0, physicalPosition: 0 };
+    const unremoved = {
+      physicalRevision: 0,
+      physicalPosition: 0,
+      removedDeletes: [],
+    };
     assertEquals({ ...store.state, ...unremoved }, twin.state);
     assertEquals(store.metrics.keys, model.now.size);
     assertEquals(

@@ -337,6 +337,50 @@ Deno.test("watch: progress never gets ahead of events", () => {
   assertEquals(progress(), [2, 2, 2]);
 });
 
+function automatic(revision: number): Request {
+  return { type: "compact", revision, raise: false, isAutomatic: true };
+}
+
+Deno.test("watch: a watch starts before an automatic compaction if it misses no change, also after a restart", () => {
+  const test = new TestStore();
+  const long = "x".repeat(200);
+  const churn = Array.from({ length: 3000 }, (_, at) => `busy/${at * 7919}`);
+  test.apply(put("quiet/a"), put("gone"), put("quiet/b"), del("quiet/b"));
+  const { revision: fromRevision } = test.store;
+  const outcomeOf = (range: KeyRange, first = fromRevision + 1) => {
+    const consumer = new Consumer(test.watchers, {
+      range,
+      fromRevision: first,
+    });
+    test.deliverAllHistory();
+    consumer.watch.stop();
+    return consumer.canceled?.code ?? consumer.seen.join();
+  };
+  test.apply(put("first"), put("changed"), del("gone"), put(long), del(long));
+  test.apply(...churn.flatMap((key) => [put(key), del(key)]), put("last"));
+  test.apply(automatic(test.store.revision), del("quiet/a"));
+  const quiet = { start: "quiet/", end: "quiet0" };
+  const deleted = `${test.store.revision} delete quiet/a`;
+  const lost = ["changed", "gone", long, ...churn].map(rangeOf);
+  for (const isRemoved of [false, true]) {
+    if (isRemoved) {
+      while (test.store.removeCompacted(100));
+      const state = JSON.stringify(test.store.state);
+      assert(state.length < 20_000, "the summary of deletes is bounded");
+      test.store = Store.load(test.rows, JSON.parse(state), TEST_LIMITS);
+      test.watchers.replaceStore(test.store);
+    }
+    assertEquals(outcomeOf(quiet), deleted);
+    assertEquals(outcomeOf(rangeOf("first")), `${fromRevision + 1} put first`);
+    assertEquals(outcomeOf(quiet, fromRevision - 1), "REVISION_COMPACTED");
+    const outcomes = new Set(lost.map((range) => outcomeOf(range)));
+    assertEquals([...outcomes], ["REVISION_COMPACTED"]);
+  }
+  // As in etcd, a compaction that a client has requested ends every earlier watch.
+  test.apply(compact(test.store.revision));
+  assertEquals(outcomeOf(quiet), "REVISION_COMPACTED");
+});
+
 const key = fc.constantFrom("a", "b", "c");
 const request: fc.Arbitrary<Request> = fc.oneof(
   { weight: 4, arbitrary: key.map((one) => put(one)) },
@@ -345,6 +389,7 @@ const request: fc.Arbitrary<Request> = fc.oneof(
   // The changes of this revision take more than a page.
   fc.constant(transact(put("a", "x".repeat(150)), put("b"), put("c"))),
   fc.nat(30).map(compact),
+  { weight: 2, arbitrary: fc.nat(30).map(automatic) },
 );
 const step = fc.oneof(
   { weight: 5, arbitrary: fc.array(request, { maxLength: 4 }) },
