@@ -5,11 +5,10 @@ import { Buffer } from "node:buffer";
 import { LIMITS } from "../../base/limits.ts";
 import { connect } from "../../mod.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
-import { GrpcClient } from "../harness/grpc_client.ts";
+import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 import { bytes } from "../harness/load.ts";
 import { assertRefused, type Rpc } from "../harness/rpc.ts";
 import { clusterSteps } from "../harness/steps.ts";
-import { ETCD_API } from "./client.ts";
 
 /** The fields of all responses. */
 interface Response {
