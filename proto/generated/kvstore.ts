@@ -5077,11 +5077,14 @@ export interface CompactRequest {
   readonly revision: number;
   /** Continue from this revision if the store hasn't reached it. Otherwise, that is an error. */
   readonly raise: boolean;
+  /** As in the cluster's own compactions: a watch can still start earlier if it misses no change. */
+  readonly isAutomatic?: boolean | undefined;
 }
 
 export function readCompactRequest(reader: pb.Reader): CompactRequest {
   let $revision: CompactRequest["revision"] = 0;
   let $raise: CompactRequest["raise"] = false;
+  let $isAutomatic: CompactRequest["isAutomatic"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -5092,10 +5095,14 @@ export function readCompactRequest(reader: pb.Reader): CompactRequest {
         $raise = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $isAutomatic = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { revision: $revision, raise: $raise };
+  return { revision: $revision, raise: $raise, isAutomatic: $isAutomatic };
 }
 
 export function writeCompactRequest(writer: pb.Writer, message: CompactRequest): void {
@@ -5104,6 +5111,9 @@ export function writeCompactRequest(writer: pb.Writer, message: CompactRequest):
   }
   if (message.raise !== false) {
     writer.boolean(2, message.raise);
+  }
+  if (message.isAutomatic !== undefined) {
+    writer.boolean(3, message.isAutomatic);
   }
 }
 
