@@ -284,7 +284,12 @@ function parseJson(text: string, path: string): unknown {
   try {
     return JSON.parse(text.replace(/^\uFEFF/, ""));
   } catch (error) {
-    refuse(path, `not JSON: ${error instanceof Error ? error.message : error}`);
+    // V8 quotes the text around the mistake, and the file may be a key or have a token.
+    const reason = (error as Error).message.replace(
+      /^.* is not valid JSON$/s,
+      "Unexpected token",
+    );
+    refuse(path, `not JSON: ${reason}`);
   }
 }
 

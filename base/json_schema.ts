@@ -5,6 +5,7 @@
  */
 
 import { z } from "zod";
+import { withoutSecrets } from "./text.ts";
 
 /**
  * Returns the value with its defaults filled in.
@@ -34,7 +35,7 @@ export function integer(min: number, max: number): z.ZodInt {
     error: ({ input }) =>
       Number.isInteger(input)
         ? `${input} is out of range, expected ${min} to ${max}`
-        : `expected an integer, found ${show(input)}`,
+        : `expected an integer, found ${kindOf(input)}`,
   }).min(min).max(max);
 }
 
@@ -44,14 +45,24 @@ export function checkedString(
 ): z.ZodString {
   return z.string().superRefine((text, context) => {
     const problem = problemOf(text);
-    if (problem !== null) context.addIssue(problem);
+    if (problem === null) return;
+    // The problem may quote any part of the text.
+    context.addIssue(problemOf(withoutSecrets(text)) ?? "invalid");
   });
 }
 
-/** Formats a value for a message; long ones are cut. */
+/** Quotes a name or an address for a message; long ones are cut. */
 export function show(value: unknown): string {
-  const text = JSON.stringify(value) ?? "nothing";
+  const text = JSON.stringify(withoutSecrets(String(value)));
   return text.length <= 60 ? text : `${text.slice(0, 57)}…`;
+}
+
+/** Describes a value of the wrong type. It may be a secret in the wrong place, so text is not repeated. */
+function kindOf(value: unknown): string {
+  const json = JSON.stringify(value) ?? "nothing";
+  if (!/^["[{]/.test(json) || /^("\d{0,5}"|\[]|{})$/.test(json)) return json;
+  if (typeof value === "string") return "a string";
+  return Array.isArray(value) ? "an array" : "an object";
 }
 
 const TYPE_NAMES: Readonly<Record<string, string>> = {
@@ -66,7 +77,7 @@ function describe(issue: z.core.$ZodRawIssue): string | undefined {
   if (input === undefined) return "missing";
   if (code === "invalid_type") {
     const expected = TYPE_NAMES[issue.expected] ?? `a ${issue.expected}`;
-    return `expected ${expected}, found ${show(input)}`;
+    return `expected ${expected}, found ${kindOf(input)}`;
   }
   if (code === "unrecognized_keys" && inst instanceof z.ZodObject) {
     return `unknown field, known: ${Object.keys(inst.shape).join(", ")}`;

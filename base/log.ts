@@ -7,6 +7,8 @@
  * @module
  */
 
+import { escaped } from "./text.ts";
+
 /** Log levels, the least important first. */
 export const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
 
@@ -134,7 +136,7 @@ function jsonLine(
       ? value
       : cut(plainText(value));
   }
-  return JSON.stringify(line);
+  return escaped(JSON.stringify(line));
 }
 
 /** Quotes a value unless it is a single word. */

@@ -16,26 +16,43 @@ export function decodeUtf8(bytes: Uint8Array): string | null {
 }
 
 /**
- * Formats bytes as text. Control characters are escaped, because stored data must not move
- * the cursor of a terminal or change its colors; so is everything except ASCII if the bytes aren't UTF-8.
- *
- * @param options `lines` keeps newlines and tabs.
+ * Formats bytes as {@linkcode escaped} text. If the bytes aren't UTF-8, everything except ASCII is escaped.
  */
 export function printable(bytes: Uint8Array, { lines = false } = {}): string {
   const text = decodeUtf8(bytes);
-  if (text === null) {
-    return Array.from(
-      bytes,
-      (byte) =>
-        byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : hex(byte),
-    ).join("");
-  }
-  // deno-lint-ignore no-control-regex -- the pattern must match control characters
-  return text.replace(/[\u0000-\u001f\u007f-\u009f]/g, (character) => {
+  if (text !== null) return escaped(text, { lines });
+  return Array.from(
+    bytes,
+    (byte) =>
+      byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : hex(byte),
+  ).join("");
+}
+
+/**
+ * Escapes control characters, because stored data must not move the cursor of a terminal or change its
+ * colors. The characters that `JSON.stringify` leaves as they are get JSON's escapes, so JSON keeps its meaning.
+ *
+ * @param options `lines` keeps newlines and tabs.
+ */
+export function escaped(text: string, { lines = false } = {}): string {
+  return text.replace(/\p{Cc}/gu, (character) => {
     if (character === "\n") return lines ? character : "\\n";
     if (character === "\t") return lines ? character : "\\t";
-    return hex(character.charCodeAt(0));
+    const code = character.charCodeAt(0);
+    return code < 0x20 ? hex(code) : `\\u00${code.toString(16)}`;
   });
+}
+
+/**
+ * For a message that repeats a wrong setting: removes a login before an address, and a PEM file, also in
+ * base64, that was given in place of its path. The placeholder `USER:PASSWORD@` stays.
+ */
+export function withoutSecrets(text: string): string {
+  return text.replace(
+    /(-----BEGIN|LS0tLS1CRUdJTi).*/s,
+    "… (contents of a PEM file)",
+  )
+    .replace(/(?<![^\s"'=])[^\s"'=:]*:\S*(?<!:PASSWORD)@/g, "…@");
 }
 
 function hex(code: number): string {

@@ -15,7 +15,7 @@ import {
   type DenoKvValue,
   toDenoKvNumber,
 } from "../proto/formats/denokv_value.ts";
-import { printable } from "../base/text.ts";
+import { escaped, printable } from "../base/text.ts";
 
 /** Levels of nested objects to show; deeper ones are abbreviated. */
 const INSPECT_DEPTH = 8;
@@ -54,5 +54,5 @@ function inspect(value: unknown): string {
     compact: true,
     breakLength: Infinity,
   });
-  return printable(new TextEncoder().encode(text));
+  return escaped(text);
 }

@@ -4,10 +4,10 @@
  * @module
  */
 
-import { bold, dim } from "@std/fmt/colors";
 import { type Command, type Commands, HELP_FLAGS } from "./command.ts";
 import { CLIENT_FLAGS } from "./connection.ts";
 import type { Flags } from "./flags.ts";
+import { bold, dim } from "./terminal.ts";
 
 /** The words that fit in 80 columns, if more text follows. */
 const LONG_LINE_REGEXP = /(?=.{81})(.{1,80}) /g;

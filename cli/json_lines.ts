@@ -67,7 +67,7 @@ export function entryJson(
   };
 }
 
-/** Formats a line of an export, including the newline. */
+/** Formats a line of an export, without the newline. */
 export function formatRecord(
   { key, value, expiresAtMs }: KeyValueRecord,
 ): string {
@@ -76,7 +76,7 @@ export function formatRecord(
     ...bytesField("value", value),
     ...expiresAtMs !== undefined && { expiresAt: new Date(expiresAtMs) },
   };
-  return `${JSON.stringify(record)}\n`;
+  return JSON.stringify(record);
 }
 
 /**

@@ -9,6 +9,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
+import { withoutSecrets } from "../base/text.ts";
 import { lookUp, parseArguments } from "./arguments.ts";
 import type { Command } from "./command.ts";
 import { COMMANDS } from "./commands/all.ts";
@@ -94,7 +95,8 @@ function report(error: unknown, command: string): number {
     const help = about === "" || about === "help"
       ? "dkv help"
       : `dkv ${about} --help`;
-    note(`dkv: ${oneLine(error.message)}. See: ${help}`.replace("?. ", "? "));
+    const text = oneLine(withoutSecrets(error.message));
+    note(`dkv: ${text}. See: ${help}`.replace("?. ", "? "));
     return EXIT.usage;
   }
   if (error instanceof StoppedError) return exitCodeOf(error.signal);
@@ -103,13 +105,13 @@ function report(error: unknown, command: string): number {
     return error.code === "UNREACHABLE" ? EXIT.unreachable : EXIT.error;
   }
   if (error instanceof Deno.errors.NotCapable) {
-    note(`dkv: missing permission: ${oneLine(error.message)}`);
+    note(`dkv: missing permission: ${oneLine(withoutSecrets(error.message))}`);
     return EXIT.error;
   }
   // The program that reads from the pipe has exited, as in `dkv list | head`.
   if (error instanceof Deno.errors.BrokenPipe) return EXIT.done;
   if (error instanceof CommandError || isSystemError(error)) {
-    note(`dkv: ${oneLine(error.message)}`);
+    note(`dkv: ${oneLine(withoutSecrets(error.message))}`);
     return EXIT.error;
   }
   note(`dkv: internal error, please report it: ${describe(error)}`);

@@ -5,8 +5,9 @@
  * @module
  */
 
-import { formatCount, formatDuration } from "../base/text.ts";
-import { bold, setColorEnabled } from "@std/fmt/colors";
+import { escaped, formatCount, formatDuration } from "../base/text.ts";
+import * as colors from "@std/fmt/colors";
+import { randomHex } from "../base/random.ts";
 import { TIMER_MS_MAX } from "../base/timer.ts";
 import { setTimeout as delay } from "node:timers/promises";
 import { stripVTControlCharacters } from "node:util";
@@ -20,6 +21,26 @@ const BAR_WIDTH = 24;
 const RATE_MS = 3000;
 
 const encoder = new TextEncoder();
+
+/** Stands for the escape character of dkv's own colors until the text is printed. Stored data can't guess it. */
+const OWN_ESCAPE = randomHex(8);
+
+export const bold = ownColor(colors.bold);
+export const dim = ownColor(colors.dim);
+export const cyan = ownColor(colors.cyan);
+export const red = ownColor(colors.red);
+export const green = ownColor(colors.green);
+export const yellow = ownColor(colors.yellow);
+
+function ownColor(paint: (text: string) => string): (text: string) => string {
+  return (text) =>
+    paint(escaped(text, { lines: true })).replaceAll("\x1b", OWN_ESCAPE);
+}
+
+/** All text of commands passes through here. Only newlines, tabs and the colors of this module stay in effect. */
+export function forTerminal(text: string): string {
+  return escaped(text, { lines: true }).replaceAll(OWN_ESCAPE, "\x1b");
+}
 
 /** The part of `Deno.stdout` that {@linkcode Output} uses. */
 type Sink = Pick<typeof Deno.stdout, "write" | "isTerminal">;
@@ -36,9 +57,8 @@ export class Output {
     this.isTerminal = sink.isTerminal();
   }
 
-  /** Writes text or bytes unchanged. */
-  async write(data: string | Uint8Array): Promise<void> {
-    const bytes = typeof data === "string" ? encoder.encode(data) : data;
+  /** Writes bytes unchanged. Stored bytes are only for pipes and files. */
+  async write(bytes: Uint8Array): Promise<void> {
     if (this.#end + bytes.length > this.#buffer.length) await this.flush();
     if (bytes.length > this.#buffer.length) {
       return await writeAll(this.#sink, bytes);
@@ -47,9 +67,9 @@ export class Output {
     this.#end += bytes.length;
   }
 
-  /** Writes text and a newline. */
+  /** Writes escaped text and a newline. */
   async line(text: string): Promise<void> {
-    await this.write(`${text}\n`);
+    await this.write(encoder.encode(`${forTerminal(text)}\n`));
   }
 
   /** Writes out everything that is still buffered. */
@@ -62,12 +82,12 @@ export class Output {
 
 /** Prints a line to standard error: errors, and notes that aren't part of a command's result. */
 export function note(text: string): void {
-  Deno.stderr.writeSync(encoder.encode(`${text}\n`));
+  Deno.stderr.writeSync(encoder.encode(`${forTerminal(text)}\n`));
 }
 
 /** Turns colors on if standard output is a terminal that supports them and NO_COLOR is unset. */
 export function configureColors(): void {
-  setColorEnabled(
+  colors.setColorEnabled(
     !Deno.noColor && Deno.stdout.isTerminal() && !isDumbTerminal(),
   );
 }
@@ -101,13 +121,14 @@ export function table(
   rows: readonly (readonly string[])[],
   paint: (line: string, row: readonly string[]) => string = (line) => line,
 ): string[] {
-  const widthOf = (cell = "") => stripVTControlCharacters(cell).length;
+  const widthOf = (cell = "") =>
+    stripVTControlCharacters(forTerminal(escaped(cell))).length;
   const widths = headings.map((heading, at) =>
     rows.filter(({ length }) => at < length - 1 || length >= headings.length)
       .reduce((max, row) => Math.max(max, widthOf(row[at])), heading.length)
   );
   const padded = (cell: string, at: number) =>
-    cell + " ".repeat(Math.max(0, (widths[at] ?? 0) - widthOf(cell)));
+    escaped(cell) + " ".repeat(Math.max(0, (widths[at] ?? 0) - widthOf(cell)));
   const line = (row: readonly string[]) => row.map(padded).join("  ").trimEnd();
   return [bold(line(headings)), ...rows.map((row) => paint(line(row), row))];
 }

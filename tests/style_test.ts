@@ -393,6 +393,20 @@ needs(["read"], "style: modules do not print, but for the command line", () => {
   assertEquals(hits(code, /\bconsole\.\w+\(/), []);
 });
 
+needs(
+  ["read"],
+  "style: commands print only through cli/terminal.ts, which escapes",
+  () => {
+    const commands = modules().filter(({ path }) =>
+      path.startsWith("cli/commands/")
+    );
+    assertEquals(
+      hits(commands, /fmt\/colors|console\.\w+\(|Deno\.std(out|err)/),
+      [],
+    );
+  },
+);
+
 needs(["read"], "style: any is for the edges alone", () => {
   const code = sources().filter(({ path }) =>
     path.endsWith(".ts") && !ANY_ALLOWED.includes(path)

@@ -8,6 +8,7 @@
 import type { X509Certificate } from "node:crypto";
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { DkvError } from "../errors.ts";
+import { withoutSecrets } from "../text.ts";
 import { counted } from "../text.ts";
 import {
   type CertificatePaths,
@@ -182,7 +183,7 @@ function read(source: string | CertificatePaths): Contents {
   } catch (error) {
     if (error instanceof DkvError) throw error;
     const text = `Cannot read the certificate of the node: ${error}`;
-    throw new DkvError("CONFIG_INVALID", text, { cause: error });
+    throw new DkvError("CONFIG_INVALID", withoutSecrets(text));
   }
 }
 

@@ -4,7 +4,6 @@
  * @module
  */
 
-import { bold, dim, green, red, yellow } from "@std/fmt/colors";
 import { hasCode } from "../../base/errors.ts";
 import { counted, printable, shortened } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
@@ -33,7 +32,7 @@ import {
   selectsAll,
   STATE_FLAGS,
 } from "../selection.ts";
-import { note } from "../terminal.ts";
+import { bold, dim, green, note, red, yellow } from "../terminal.ts";
 
 /** How much of a value a line shows. `--json` prints all of it. */
 const SHOWN_CHARACTERS = 60;

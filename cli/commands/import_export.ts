@@ -86,7 +86,7 @@ const exportRecords = command({
         if (records === 0) {
           await target.line(JSON.stringify({ revision: current }));
         }
-        await target.write(formatRecord(record));
+        await target.line(formatRecord(record));
         records++;
         progress.update(records, total === null ? null : records / total);
       }

@@ -5,7 +5,6 @@
  */
 
 import { format } from "@std/fmt/bytes";
-import { bold, dim, green, red } from "@std/fmt/colors";
 import { assert, DkvError, hasCode } from "../../base/errors.ts";
 import { formatCount, printable, shortened } from "../../base/text.ts";
 import type { Change, Client, Entry, Key } from "../../client/client.ts";
@@ -43,7 +42,15 @@ import {
   selectsAll,
   STATE_FLAGS,
 } from "../selection.ts";
-import { note, StopSignals, terminalColumns } from "../terminal.ts";
+import {
+  bold,
+  dim,
+  green,
+  note,
+  red,
+  StopSignals,
+  terminalColumns,
+} from "../terminal.ts";
 import { connectReader, stateOf } from "./history.ts";
 
 const TAB = new Uint8Array([0x09]);
@@ -444,15 +451,19 @@ const watch = command({
   },
 });
 
+/** Like `dkv list`, it gives a pipe exactly the bytes of keys and values. */
 function changeText(
   { type, revision, keyBytes, entry }: Change,
   { out }: Invocation,
-): string {
+): string | Uint8Array {
   const label = type === "put" ? green("put") : red("del");
-  const text = (bytes: Uint8Array) =>
-    out.isTerminal ? printable(bytes) : new TextDecoder().decode(bytes);
-  const value = entry === null ? "" : `\t${text(entry.value)}`;
-  return `${dim(String(revision))}\t${label}\t${bold(text(keyBytes))}${value}`;
+  const head = `${dim(String(revision))}\t${label}\t`;
+  if (!out.isTerminal) {
+    const rest = entry === null ? [NEWLINE] : [TAB, entry.value, NEWLINE];
+    return Buffer.concat([Buffer.from(head), keyBytes, ...rest]);
+  }
+  const value = entry === null ? "" : `\t${printable(entry.value)}`;
+  return `${head}${bold(printable(keyBytes))}${value}`;
 }
 
 const incr = command({

@@ -4,7 +4,6 @@
  * @module
  */
 
-import { bold, dim } from "@std/fmt/colors";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { printable } from "../../base/text.ts";
 import type { Client, Entry, Keyspace, Lock } from "../../client/client.ts";
@@ -26,7 +25,14 @@ import {
 import type { Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
 import { keyOf, prefixOf } from "../selection.ts";
-import { note, oneLine, signalTo, StopSignals } from "../terminal.ts";
+import {
+  bold,
+  dim,
+  note,
+  oneLine,
+  signalTo,
+  StopSignals,
+} from "../terminal.ts";
 
 /** A command that ignores SIGTERM for this long is killed. */
 const TERMINATE_MS_MAX = 5000;

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { withoutSecrets } from "../../base/text.ts";
 import { Logger } from "../../base/log.ts";
 import { command, type Commands } from "../command.ts";
 import { UsageError } from "../exit.ts";
@@ -92,6 +93,12 @@ function certificatesOf(
   flags: ValuesOf<typeof FLAGS>,
 ): NodeSpec["certificates"] {
   const { "tls-ca": ca, "tls-cert": cert, "tls-key": key } = flags;
+  // The launcher would pass the text on as an argument, which other users of the machine can see.
+  if (key !== undefined && withoutSecrets(key) !== key) {
+    throw new UsageError(
+      "--tls-key takes the path of a file, not its contents",
+    );
+  }
   if (ca && cert && key) return { ca, cert, key };
   if ((ca ?? cert ?? key) === undefined) return flags.certs;
   throw new UsageError(

@@ -5,7 +5,6 @@
  */
 
 import { format } from "@std/fmt/bytes";
-import { dim, green, red, yellow } from "@std/fmt/colors";
 import { DkvError } from "../../base/errors.ts";
 import type { NodeStatus } from "../../client/client.ts";
 import {
@@ -39,18 +38,22 @@ import {
   STATUS_TIMEOUT_MS,
 } from "../monitor.ts";
 import {
+  dim,
+  green,
   isDumbTerminal,
   note,
   oneLine,
+  red,
   StopSignals,
   table,
+  yellow,
 } from "../terminal.ts";
 import { leaderlessOf, overviewOf } from "./databases.ts";
 
 const INTERVAL_MS = 1000;
 const WAIT_INTERVAL_MS = 250;
 const INTERVAL_MS_MIN = 100;
-const CLEAR_SCREEN = "\x1b[H\x1b[J";
+const CLEAR_SCREEN = new TextEncoder().encode("\x1b[H\x1b[J");
 
 const STATUS_FLAGS = {
   watch: toggle("refresh the table until Ctrl-C"),

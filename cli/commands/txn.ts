@@ -15,7 +15,6 @@
  * @module
  */
 
-import { green, yellow } from "@std/fmt/colors";
 import { LIMITS } from "../../base/limits.ts";
 import type { Compare, Operation, Relation } from "../../client/client.ts";
 import { lookUp, parseFlags } from "../arguments.ts";
@@ -27,6 +26,7 @@ import { FILE_FLAGS, streamOf } from "../input.ts";
 import type { Invocation } from "../invocation.ts";
 import { readLines } from "../json_lines.ts";
 import { KEY_COMMANDS } from "./keys.ts";
+import { green, yellow } from "../terminal.ts";
 
 /** Room for the conditions, both lists of operations, and comments. */
 const LINES_MAX = 10 * LIMITS.transactionOperationsMax;

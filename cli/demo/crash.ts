@@ -4,7 +4,7 @@
  * @module
  */
 
-import { bold } from "@std/fmt/colors";
+import { bold } from "../terminal.ts";
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
 import { counted } from "../../base/text.ts";

@@ -4,9 +4,16 @@
  * @module
  */
 
-import { bold, cyan, dim, green, yellow } from "@std/fmt/colors";
 import type { NodeStatus } from "../../client/client.ts";
-import { table } from "../terminal.ts";
+import {
+  bold,
+  cyan,
+  dim,
+  forTerminal,
+  green,
+  table,
+  yellow,
+} from "../terminal.ts";
 
 /** A result differs from what dkv guarantees. */
 export class WrongResult extends Error {}
@@ -18,17 +25,21 @@ const BARS_MAX = 72;
 /** The number of steps so far. */
 export let stepCount = 0;
 
+function print(text: string): void {
+  console.log(forTerminal(text));
+}
+
 /** Prints the heading of the next step. */
 export function printStep(text: string): void {
-  console.log(`\n${bold(`${cyan(String(++stepCount))}  ${text}`)}\n`);
+  print(`\n${bold(`${cyan(String(++stepCount))}  ${text}`)}\n`);
 }
 
 export function printNote(text: string): void {
-  console.log(`   ${dim(text)}`);
+  print(`   ${dim(text)}`);
 }
 
 export function printTable(headings: string[], rows: string[][]): void {
-  console.log(`   ${table(headings, rows).join("\n   ")}\n`);
+  print(`   ${table(headings, rows).join("\n   ")}\n`);
 }
 
 /**
@@ -39,7 +50,7 @@ export function printTable(headings: string[], rows: string[][]): void {
  */
 export function verify(holds: boolean, text: string, actual: string): void {
   if (!holds) throw new WrongResult(`wrong result: ${text}: ${actual}`);
-  console.log(`   ${green("✓")} ${text}`);
+  print(`   ${green("✓")} ${text}`);
 }
 
 /** Prints a table of the nodes. Returns true if all of them have the same state. */
@@ -76,8 +87,8 @@ export function printBars(
     return bar === undefined ? dim("·") : green(bar);
   });
   printNote(`acknowledged writes per ${intervalMs} ms, at most ${most}`);
-  console.log(`   ${bars.join("")}`);
-  console.log(`   ${" ".repeat(columnOf(markMs))}${yellow(`↑ ${mark}`)}\n`);
+  print(`   ${bars.join("")}`);
+  print(`   ${" ".repeat(columnOf(markMs))}${yellow(`↑ ${mark}`)}\n`);
 }
 
 /** `0.84 s`. */

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { bold, green, red, yellow } from "@std/fmt/colors";
+import { bold, green, red, yellow } from "../terminal.ts";
 import type { Watch } from "../../client/client.ts";
 import type { DemoCluster, DemoNode } from "./cluster.ts";
 import {

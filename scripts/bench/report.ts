@@ -7,7 +7,7 @@
 import { existsSync } from "node:fs";
 import * as os from "node:os";
 import { closedLoop } from "../../cli/load.ts";
-import { table } from "../../cli/terminal.ts";
+import { forTerminal, table } from "../../cli/terminal.ts";
 import { ROOT, tempDir } from "../../tests/harness/needs.ts";
 import { outcomeOf } from "../../tests/harness/outcome.ts";
 
@@ -69,7 +69,9 @@ export function targetCells(ratios: number[], { atLeast, atMost }: Bounds) {
 
 export function printTables(tables: Tables): void {
   for (const { title, headings, rows } of textsOf(tables)) {
-    console.log(["", title, "", ...table(headings, rows)].join("\n"));
+    console.log(
+      ["", title, "", ...table(headings, rows).map(forTerminal)].join("\n"),
+    );
   }
 }
 

@@ -112,6 +112,30 @@ Deno.test("config: invalid JSON is refused with one line", () => {
   assertEquals(parseConfig(`\uFEFF${file()}`, PATH).cluster, "dkv");
 });
 
+Deno.test("config: errors repeat no secrets", () => {
+  const secret = "hunter2";
+  const login = `ann:${secret}@db`;
+  const pem = `-----BEGIN PRIVATE KEY-----\n${secret}`;
+  const texts = [`{"token": ${secret}}`, secret];
+  for (const value of [secret, { token: secret }, [secret]]) {
+    texts.push(
+      file({ insecure: value }),
+      file({ settings: { tickMs: value } }),
+    );
+  }
+  for (const text of [login, `${login}:1`, `https://${login}:1/`, pem]) {
+    texts.push(
+      file({ cluster: text }),
+      file({ nodes: [{ id: "a", address: text }] }),
+      file({ httpHosts: [text] }),
+      file({ allowedPeers: [text] }),
+    );
+  }
+  for (const text of texts) {
+    assertEquals(lineOf(text).includes(secret), false, lineOf(text));
+  }
+});
+
 Deno.test("config: missing, unknown and mistyped fields are refused", () => {
   assertEquals(lineOf("[]"), `${PATH}: expected an object, found []`);
   assertEquals(lineOf("null"), `${PATH}: expected an object, found null`);
@@ -127,7 +151,7 @@ Deno.test("config: missing, unknown and mistyped fields are refused", () => {
       "nodes[0].port: unknown field, known: id, address, http, zone, listen, listenHttp",
     ],
     [{ nodes: [{ id: "a" }] }, "nodes[0].address: missing"],
-    [{ nodes: ["a"] }, 'nodes[0]: expected an object, found "a"'],
+    [{ nodes: ["a"] }, "nodes[0]: expected an object, found a string"],
     [{ settings: [] }, "settings: expected an object, found []"],
     [{ settings: null }, "settings: expected an object, found null"],
   ]);

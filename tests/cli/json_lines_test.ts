@@ -28,7 +28,7 @@ Deno.test("json_lines: formatting and parsing restore any bytes", () => {
   );
   fc.assert(fc.property(bytes, bytes, (key, value) => {
     const line = formatRecord({ key, value });
-    assertEquals(line.indexOf("\n"), line.length - 1);
+    assertEquals(line.indexOf("\n"), -1);
     assertEquals(parseRecord(line), { key, value });
   }));
   assertEquals(parseRecord("  \r"), null);

@@ -1,7 +1,7 @@
 /** What all commands share: usage errors, exit codes, passwords, signals and permissions. */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { ROOT } from "../harness/dkv.ts";
+import { ROOT, run } from "../harness/dkv.ts";
 import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 import { CommandLine } from "./command_line.ts";
@@ -181,6 +181,22 @@ test("a missing permission is named", async () => {
   const message = /^dkv: missing permission: .*--allow-read.*\n$/;
   await narrow.exits("put a --file LICENSE", 4, message);
   await narrow.exits("node --id node1", 1, /^dkv: .*no permission.*\n$/);
+});
+
+test("errors repeat no key that was given in place of its file, and no login", async () => {
+  const pem = "-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----";
+  const env = {
+    DKV_CA: pem,
+    DKV_TLS_CA: pem,
+    DKV_TLS_CERT: pem,
+    DKV_TLS_KEY: pem,
+  };
+  for (
+    const line of ["get a", "node --id node1", "node --nodes ann:hunter2@db"]
+  ) {
+    const { code, err } = await run(line.split(" "), { env });
+    assertEquals([code > 0, err.includes("hunter2")], [true, false], err);
+  }
 });
 
 test("a node that cannot start prints the reason in one line", async () => {

@@ -3,6 +3,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { setColorEnabled } from "@std/fmt/colors";
 import {
+  bold,
   Output,
   ProgressBar,
   type ProgressBarOptions,
@@ -12,8 +13,8 @@ import { formatDuration, printable, shortened } from "../../base/text.ts";
 
 Deno.test("terminal: control characters are escaped", () => {
   const text = new TextEncoder().encode("ü\t\x1b[2J\x07\n\x9b😀");
-  assertEquals(printable(text), "ü\\t\\x1b[2J\\x07\\n\\x9b😀");
-  assertEquals(printable(text, { lines: true }), "ü\t\\x1b[2J\\x07\n\\x9b😀");
+  assertEquals(printable(text), "ü\\t\\x1b[2J\\x07\\n\\u009b😀");
+  assertEquals(printable(text, { lines: true }), "ü\t\\x1b[2J\\x07\n\\u009b😀");
   assertEquals(printable(Uint8Array.of(0x61, 0xff, 0x00)), "a\\xff\\x00");
 });
 
@@ -34,6 +35,29 @@ Deno.test("terminal: output is complete and in order", async () => {
   }
   await out.flush();
   assertEquals(new Uint8Array(got), new Uint8Array(wanted));
+});
+
+Deno.test("terminal: only the colors of dkv itself reach the terminal, and JSON keeps its meaning", async () => {
+  let got = "";
+  const write = (part: Uint8Array) => {
+    got += new TextDecoder().decode(part);
+    return Promise.resolve(part.length);
+  };
+  const out = new Output({ write, isTerminal: () => true });
+  const stored = "\x1b[1m\r\x7f\x9b";
+  const shown = "\\x1b[1m\\x0d\\u007f\\u009b";
+  setColorEnabled(true);
+  await out.line(JSON.stringify(stored));
+  await out.line(stored + bold(stored));
+  await out.line(table(["A", "B"], [[`${stored}\n`, "b"]])[1]!);
+  await out.flush();
+  const [json = "", ...lines] = got.split("\n");
+  assertEquals([JSON.parse(json), /\p{Cc}/u.test(json)], [stored, false]);
+  assertEquals(lines, [
+    shown + (Deno.noColor ? shown : `\x1b[1m${shown}\x1b[22m`),
+    `${shown}\\n  b`,
+    "",
+  ]);
 });
 
 Deno.test("terminal: a text is shortened between two characters", () => {
