@@ -1,0 +1,34 @@
+/**
+ * The path by which requests name a queue: any prefix, followed by `queue:NAME/`. A queue has the permissions
+ * and the shard of the keys that begin with its path.
+ *
+ * @module
+ */
+
+/** The name of the only queue of a Deno KV database. */
+export const DENO_KV_QUEUE = "denokv";
+/**
+ * Follows the prefix of a Deno KV database in the path of its queue, as latin1. No key of Deno KV begins with
+ * this byte, and a permission for the database includes it.
+ */
+export const DENO_KV_QUEUES = "\xff";
+
+/** The end of the path of the queue with this name. */
+export function queuePath(name: string): string {
+  return `queue:${name}/`;
+}
+
+/** The path of the queue of a Deno KV database. Both are latin1. */
+export function denoKvQueuePath(database: string): string {
+  return `denokv/${database}/${DENO_KV_QUEUES}${queuePath(DENO_KV_QUEUE)}`;
+}
+
+/** Splits the path of a queue; null if it is none. */
+export function queuePartsOf(
+  path: string,
+): { prefix: string; name: string } | null {
+  const at = path.indexOf("queue:", path.lastIndexOf("/", path.length - 2) + 1);
+  const name = path.slice(at + "queue:".length, -1);
+  const isPath = at >= 0 && name !== "" && path.endsWith("/");
+  return isPath ? { prefix: path.slice(0, at), name } : null;
+}
