@@ -65,7 +65,7 @@ import {
   type Transaction,
   type TransactResult,
 } from "./operation.ts";
-import { prefixOf, tryWin, win } from "./recipes/candidate.ts";
+import { type Contest, tryWin, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
 import {
   checkSchema,
@@ -781,7 +781,7 @@ export class Keyspace {
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
     checkArgument("name", { kind: "text", value: name });
     checkOptions(options, LOCK_OPTIONS);
-    return new Lock(await win(this.#candidates(name), { name, ...options }));
+    return new Lock(await win(this.#contest(name), options));
   }
 
   /**
@@ -803,7 +803,7 @@ export class Keyspace {
   ): Promise<Lock | null> {
     checkArgument("name", { kind: "text", value: name });
     checkOptions(options, TRY_LOCK_OPTIONS);
-    const won = await tryWin(this.#candidates(name), { name, ...options });
+    const won = await tryWin(this.#contest(name), options);
     return won && new Lock(won);
   }
 
@@ -821,7 +821,7 @@ export class Keyspace {
    */
   election(name: string): Election {
     checkArgument("name", { kind: "text", value: name });
-    return new Election(name, this.#candidates(name));
+    return new Election(this.#contest(name));
   }
 
   // ---------------------------------------------------------------- leases
@@ -890,10 +890,13 @@ export class Keyspace {
     return await this.#requests.timeToLive(lease, options);
   }
 
-  /** The client for a lock or an election, whose keys and leases are in one shard. */
-  #candidates(name: string): Keyspace {
+  #contest(name: string): Contest {
     const requests = this.#requests;
-    return new Keyspace(requests.within(prefixOf(name), requests.prefix));
+    return {
+      name,
+      candidates: new Keyspace(requests.candidates(name)),
+      lock: (request, options) => requests.lock({ ...request, name }, options),
+    };
   }
 
   async #modify(

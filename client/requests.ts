@@ -6,12 +6,16 @@
  */
 
 import { assert, hasCode } from "../base/errors.ts";
-import { toLatin1 } from "../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { allWrites } from "../base/outcome.ts";
+import { lockPrefix } from "../proto/formats/lock_key.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
-import { KEY_VALUE_COUNT } from "../proto/generated/kvstore_client.ts";
+import {
+  KEY_VALUE_COUNT,
+  KEY_VALUE_LOCK,
+} from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Endpoints } from "./endpoints.ts";
 import { type FullTarget, type Key, keyAfter, toBytes } from "./keys.ts";
@@ -84,6 +88,25 @@ export class Requests {
     return new Requests(store ?? this.#stores, {
       prefix,
       isSharded: this.#isSharded,
+    });
+  }
+
+  /** The requests for the keys of the candidates for a lock or an election. */
+  candidates(name: string): Requests {
+    const path = toLatin1(toBytes(this.prefix.add(name)));
+    return this.within(`${name}/`, new Prefix(fromLatin1(lockPrefix(path))));
+  }
+
+  /** Calls `Lock` of `kvstore.proto`. Only the first attempt has all of `timeoutMs`. */
+  lock(
+    request: api.LockRequest & { name: string },
+    options: CallOptions,
+  ): Promise<api.LockResponse> {
+    const name = this.prefix.add(request.name);
+    const { endpoints } = this.#storeWith(this.prefix.add(`${request.name}/`))!;
+    return endpoints.call(KEY_VALUE_LOCK, { ...request, name }, {
+      ...options,
+      firstAttemptMs: options.timeoutMs,
     });
   }
 

@@ -14,6 +14,13 @@
  */
 
 import { queueFolderOf } from "../proto/formats/queue_format.ts";
+import { pathOf } from "../proto/formats/bookkeeping.ts";
+import {
+  isLockKey,
+  lockPrefix,
+  parseCandidateKey,
+} from "../proto/formats/lock_key.ts";
+import type { LockCandidate, LockQueue } from "../proto/generated/kvstore.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Store } from "../store.ts";
 import { folderOf, folderRange } from "../proto/formats/folder.ts";
@@ -136,41 +143,35 @@ function folderNode(source: RangeSource, key: Key): TreeNode {
 
 // ------------------------------------------------------------------ locks
 
-/** A lock or an election, by the convention of etcd: each candidate has the key `NAME/LEASE`. */
-export interface LockQueue {
-  readonly name: Key;
-  /** The holder, then the candidates that wait, in order. */
-  readonly candidates: { lease: bigint; revision: number }[];
-}
-
 const CANDIDATES_MAX = 1000;
-/** A slash, a sign and 16 digits. */
-const LEASE_CHARACTERS_MAX = 18;
 
-/** The locks whose keys have a prefix. With `more`, there are too many candidates, and any may be missing. */
+/** The locks of both APIs whose names have a prefix. With `more`, there are too many candidates, and any may be missing. */
 export function* findLocks(
   store: () => Store,
   prefix: Key,
 ): Steps<{ locks: LockQueue[]; more: boolean }> {
   const range = rangeBelow(prefix);
-  const byName = new Map<Key, LockQueue["candidates"]>();
+  const queues = new Map<Key, LockQueue & { candidates: LockCandidate[] }>();
   const { ranges } = store();
   let found = 0;
   let bytes = 0;
   const isFull = () => found >= CANDIDATES_MAX || bytes >= PAGE_BYTES;
   const steps = ranges.visitLeased((key, lease) => {
-    if (isFull() || !isWithin(range, key)) return;
-    const [, id] = key.slice(-LEASE_CHARACTERS_MAX).match(/\/0*([^/]+)$/) ?? [];
-    if (id !== lease.toString(16) || queueFolderOf(key) !== undefined) return;
-    const name = key.slice(0, key.lastIndexOf("/"));
-    const candidates = byName.get(name) ?? [];
-    candidates.push({ lease, revision: ranges.find(key)!.createRevision });
-    byName.set(name, candidates);
+    if (isFull() || !isWithin(range, pathOf(key))) return;
+    const candidate = parseCandidateKey(key, lease);
+    if (candidate === null || queueFolderOf(key) !== undefined) return;
+    const { name, holder } = candidate;
+    // Locks of the two APIs don't exclude each other, even if they have the same name.
+    const id = isLockKey(key) ? lockPrefix(name) : name;
+    const queue = queues.get(id) ?? { name, candidates: [] };
+    const revision = ranges.find(key)!.createRevision;
+    queue.candidates.push({ lease, revision, holder });
+    queues.set(id, queue);
     found++;
     bytes += key.length;
   });
   while (!isFull() && !steps.next().done) yield;
-  const locks = Array.from(byName, ([name, candidates]) => ({
+  const locks = Array.from(queues.values(), ({ name, candidates }) => ({
     name,
     candidates: candidates.sort((a, b) => a.revision - b.revision),
   }));

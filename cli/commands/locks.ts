@@ -161,7 +161,7 @@ const lock = command({
   about: "run a command while holding a lock",
   details: [
     "Exits with the exit code of COMMAND. Without COMMAND, dkv holds the lock until Ctrl-C.",
-    "COMMAND gets the lock's key in $DKV_LOCK_KEY and a fencing token in $DKV_LOCK_TOKEN. The token is greater than those of all earlier holders.",
+    "COMMAND gets a fencing token in $DKV_LOCK_TOKEN. It is greater than the tokens of all earlier holders.",
     "If the lock is lost, dkv stops COMMAND with SIGTERM, or with SIGKILL after 5 s, and exits with code 4.",
   ],
   permissions: ["run"],
@@ -272,7 +272,7 @@ const locks = command({
   usage: ["[PREFIX]"],
   about: "print the holders and waiters of locks",
   details: [
-    "Also prints the leaders and candidates of elections, and the locks of etcd's clients. To end a lock, revoke its lease. The exit code is 1 if no lock is held.",
+    "Also prints the leaders and candidates of elections, and the locks of etcd's clients. To end a lock, revoke its lease, which --json prints. The exit code is 1 if no lock is held.",
   ],
   examples: [
     "dkv lock jobs/nightly -- sleep 3 & until dkv locks jobs/; do sleep 0.1; done",
@@ -286,11 +286,18 @@ const locks = command({
     );
     const all = lists.flatMap(({ locks }) => locks);
     for (const { name, candidates } of all) {
-      for (const [at, { lease, revision }] of candidates.entries()) {
+      for (const [at, { lease, revision, holder }] of candidates.entries()) {
+        const who = holder.length > 0 ? printable(holder) : `lease ${lease}`;
         const state = at === 0 ? "holds" : "waits";
         await cli.print(
-          { ...bytesField("name", name), state, lease: `${lease}`, revision },
-          `${printable(name)}\t${state}\tlease ${lease}\trevision ${revision}`,
+          {
+            ...bytesField("name", name),
+            state,
+            ...bytesField("holder", holder),
+            lease: `${lease}`,
+            revision,
+          },
+          `${printable(name)}\t${state}\t${who}\trevision ${revision}`,
         );
       }
     }
@@ -324,8 +331,10 @@ async function noteWait<T>(
     );
     // On a slow cluster, this process may hold the lock before it knows.
     if (!holder || signal.aborted || holder.text() === value) return;
-    // The value is empty if a program has set none for its lock.
-    const who = holder.value.length > 0 ? holder.value : holder.keyBytes;
+    // Unless a program has set a value for its lock, the key names the program, after the lease.
+    const who = holder.value.length > 0
+      ? holder.value
+      : holder.keyBytes.subarray(holder.key.indexOf(" ") + 1);
     note(`dkv: Waiting for ${name}, ${verb} by ${printable(who)}`);
   }, QUIET_MS);
   return await waiting.finally(() => {
@@ -342,14 +351,14 @@ function noteUnreleased(error: unknown): void {
 }
 
 /** A lock or a leadership. Its signal is aborted when it is lost. */
-type Held = Pick<Lock, "key" | "token" | "signal">;
+type Held = Pick<Lock, "name" | "token" | "signal">;
 
 /** Until the result is disposed of: reports the loss of the lock, and then calls `then`. */
-function onLoss({ key, signal }: Held, then: () => void): Disposable {
+function onLoss({ name, signal }: Held, then: () => void): Disposable {
   const listener = () => {
     const { reason } = signal;
     const why = reason instanceof Error ? reason.message : String(reason);
-    note(`dkv: Lost ${key}: ${oneLine(why)}`);
+    note(`dkv: Lost ${name}: ${oneLine(why)}`);
     then();
   };
   if (signal.aborted) listener();
@@ -360,15 +369,15 @@ function onLoss({ key, signal }: Held, then: () => void): Disposable {
 }
 
 /**
- * Prints the key and the token, then waits for a signal or until the lock is lost. `hint` is for a
+ * Prints the name and the token, then waits for a signal or until the lock is lost. `hint` is for a
  * user at a terminal.
  */
 async function hold(
   cli: Invocation,
   { held, stop, hint }: { held: Held; stop: StopSignals; hint: string },
 ): Promise<number> {
-  const { key, token } = held;
-  await cli.printNow({ key, token }, `${bold(key)}\ttoken ${token}`);
+  const { name, token } = held;
+  await cli.printNow({ name, token }, `${bold(name)}\ttoken ${token}`);
   if (cli.out.isTerminal) note(hint);
   const ended = Promise.withResolvers<number>();
   stop.onSignal(() => ended.resolve(EXIT.done));
@@ -387,7 +396,7 @@ async function runWhileHeld(
   try {
     child = new Deno.Command(command, {
       args,
-      env: { DKV_LOCK_KEY: held.key, DKV_LOCK_TOKEN: String(held.token) },
+      env: { DKV_LOCK_TOKEN: String(held.token) },
     }).spawn();
   } catch (error) {
     const isAbsent = error instanceof Deno.errors.NotFound;

@@ -1,36 +1,24 @@
 /**
- * The queue behind locks and elections, built like etcd's `client/v3/concurrency`: the oldest
- * candidate holds the lock, or leads.
- *
- * ```text
- *   jobs/nightly/00c1…   created at revision 40   holds the lock
- *   jobs/nightly/7f02…   created at revision 43   watches the key created at 40
- *   jobs/nightly/1b9e…   created at revision 51   watches the key created at 43
- * ```
- *
- * Each candidate has one key, named after its lease and attached to it. It watches only the key
- * before its own, so a release wakes one candidate, not all of them. The revision that created the
- * key is the fencing token: it increases from holder to holder, and a transaction that compares it
- * fails once the holder has lost the lock.
- *
- * Other keys with the prefix aren't candidates: data, the candidates of a longer name, and imported keys
- * without a lease.
+ * A candidate for a lock or an election. The nodes keep the queue and wait in it (`service/locks.ts`). The
+ * candidate keeps its lease alive, and notices when it has lost the lock.
  *
  * @module
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { after } from "../../base/timer.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
+import { isTransient } from "../endpoints.ts";
+import { holderName } from "../holder.ts";
 import type { Value } from "../keys.ts";
 import type { Lease } from "../lease.ts";
 import { type Compare, withFullKey } from "../operation.ts";
-import type { Entry } from "../result.ts";
 import type { CandidateStore } from "./store.ts";
 
 /** Options for waiting for a lock or an election. */
@@ -53,18 +41,25 @@ export const WAIT_OPTIONS = {
   signal: "signal",
 } as const satisfies OptionKinds<WaitOptions>;
 
-/** The queue to enter, and how. */
-interface CandidateOptions extends WaitOptions {
-  /** The name of the lock or election. The keys of its candidates are `name/…`. */
+/** A lock or an election, as its candidates reach it. */
+export interface Contest {
   readonly name: string;
+  /** The keys of its candidates. */
+  readonly candidates: CandidateStore;
+  lock(
+    request: Omit<api.LockRequest, "name">,
+    options: CallOptions,
+  ): Promise<api.LockResponse>;
+}
+
+interface CandidateOptions extends WaitOptions {
   /** The value of the candidate's key, for others to read. Default: empty. */
   readonly value?: Value;
 }
 
 const TTL_MS = 10_000;
-
-/** Ends an attempt that doesn't wait for other candidates. */
-class TakenError extends Error {}
+/** A node responds after half of this time, so a node that is silent for longer has failed. */
+const CALL_MS = 6000;
 
 /** The error of a candidate that failed to leave the queue, and delays others until its lease expires. */
 class StillQueuedError extends DkvError {
@@ -75,10 +70,10 @@ class StillQueuedError extends DkvError {
 
 /** One candidate in the queue. */
 export interface Candidate {
-  readonly store: CandidateStore;
-  readonly name: string;
+  readonly contest: Contest;
   readonly lease: Lease;
-  readonly key: string;
+  /** Its key in the store, with all prefixes. */
+  readonly key: Uint8Array;
   /** The fencing token: the revision that created the key. */
   readonly token: number;
 }
@@ -90,10 +85,11 @@ export interface Candidate {
  * LEASE_NOT_FOUND if the place in the queue was lost.
  */
 export async function win(
-  store: CandidateStore,
+  contest: Contest,
   options: CandidateOptions,
 ): Promise<Candidate> {
-  const { name, waitMs = Infinity, signal } = options;
+  const { name } = contest;
+  const { waitMs = Infinity, signal } = options;
   const late = new AbortController();
   const timer = after(waitMs, () => {
     const text = `${name} was not free within ${waitMs} ms`;
@@ -101,10 +97,14 @@ export async function win(
   });
   const either = signal ? AbortSignal.any([signal, late.signal]) : late.signal;
   try {
-    return await enter(store, { ...options, signal: either, waits: true });
+    return (await enter(contest, {
+      ...options,
+      signal: either,
+      ifFree: false,
+    }))!;
   } catch (error) {
     if (error instanceof StillQueuedError && !signal?.aborted) throw error;
-    // Not OutcomeUnknownError: if the put took effect, the key is deleted with its lease.
+    // Not OutcomeUnknownError: a lease without a key expires unnoticed.
     throw either.aborted ? either.reason : error;
   } finally {
     clearTimeout(timer);
@@ -112,82 +112,53 @@ export async function win(
 }
 
 /** Like {@linkcode win}, but returns null instead of waiting for other candidates. */
-export async function tryWin(
-  store: CandidateStore,
+export function tryWin(
+  contest: Contest,
   options: Omit<CandidateOptions, "waitMs">,
 ): Promise<Candidate | null> {
-  const { name, signal = new AbortController().signal } = options;
-  // Entering and leaving the queue would notify every program that watches it.
-  const others = candidatesOf(store, { name, keysOnly: true, signal });
-  for await (const _ of others) return null;
-  try {
-    return await enter(store, { ...options, signal, waits: false });
-  } catch (error) {
-    if (error instanceof TakenError) return null;
-    throw error;
-  }
+  const { signal = new AbortController().signal } = options;
+  return enter(contest, { ...options, signal, ifFree: true });
 }
 
-/**
- * Creates a lease and the key, and waits until the key is the oldest. Revokes the lease if that fails.
- *
- * @throws {TakenError} if the key isn't the oldest, and `waits` is false.
- */
+/** Creates a lease, and waits with it for the lock. Revokes the lease unless it gets the lock. */
 async function enter(
-  store: CandidateStore,
-  options: CandidateOptions & { signal: AbortSignal; waits: boolean },
-): Promise<Candidate> {
-  const { name, value = "", ttlMs = TTL_MS, signal, waits } = options;
-  const lease = await store.lease({ ttlMs, signal });
-  const key = prefixOf(name) + lease.id.toString(16).padStart(16, "0");
-  const either = AbortSignal.any([lease.signal, signal]);
+  contest: Contest,
+  options: CandidateOptions & { signal: AbortSignal; ifFree: boolean },
+): Promise<Candidate | null> {
+  const { value = "", ttlMs = TTL_MS, signal, ifFree } = options;
+  const lease = await contest.candidates.lease({ ttlMs, signal });
+  const either = AbortSignal.any([signal, lease.signal]);
+  const request = { lease: lease.id, holder: holderName(), value, ifFree };
   try {
-    const { revision: token } = await store.transact({
-      then: [{ type: "put", key, value, lease: lease.id }],
-    }, { signal: either });
-    const candidate = { store, name, lease, key, token };
-    while (true) {
-      const predecessor = await predecessorOf(candidate, either);
-      if (predecessor === null) return candidate;
-      if (!waits) throw new TakenError();
-      await deleted(store, predecessor, either);
+    for (let revision = 0;;) {
+      const place = await contest.lock({ ...request, revision }, {
+        timeoutMs: CALL_MS,
+        signal: either,
+      }).catch((error) =>
+        either.aborted ? Promise.reject(error) : outlast(error)
+      );
+      if (place === null) continue;
+      ({ revision } = place);
+      if (place.isHeld) {
+        return { contest, lease, key: place.key, token: revision };
+      }
+      if (revision === 0) break;
     }
   } catch (error) {
-    const hasLeft = await revokeAfter(error, lease);
-    const cause = AbortSignal.any([signal, lease.signal]).reason ?? error;
-    if (!hasLeft && cause instanceof DkvError) {
-      throw new StillQueuedError(cause.code, cause.message, { cause });
-    }
-    // Here, too, the outcome of the put doesn't matter once the lease is lost.
-    throw lease.signal.aborted && !signal.aborted ? lease.signal.reason : error;
+    const cause = either.reason ?? error;
+    const hasLeft = await revoke(lease);
+    if (hasLeft || !(cause instanceof DkvError)) throw cause;
+    throw new StillQueuedError(cause.code, cause.message, { cause });
   }
+  await revoke(lease);
+  return null;
 }
 
-/** The candidate directly before this candidate; null if this candidate is first. */
-async function predecessorOf(
-  candidate: Candidate,
-  signal: AbortSignal,
-): Promise<Entry | null> {
-  const { store, name, token } = candidate;
-  let predecessor: Entry | null = null;
-  let exists = false;
-  const entries = candidatesOf(store, { name, keysOnly: true, signal });
-  for await (const entry of entries) {
-    const { createRevision } = entry;
-    if (createRevision === token) exists = true;
-    const isCloser: boolean =
-      createRevision > (predecessor?.createRevision ?? 0);
-    if (isCloser && createRevision < token) predecessor = entry;
-  }
-  if (!exists) throw lostError(candidate);
-  return predecessor;
-}
-
-function lostError({ name, key }: Candidate): DkvError {
-  return new DkvError(
-    "LEASE_NOT_FOUND",
-    `The place in the queue for ${name} was lost: its key ${key} was deleted`,
-  );
+/** A candidate outlasts an outage for as long as its lease does. Throws any other error again. */
+function outlast(error: unknown): null {
+  if (!(error instanceof DkvError)) throw error;
+  if (isTransient(error) || error.code === "DEADLINE_EXCEEDED") return null;
+  throw error;
 }
 
 /** What a held {@linkcode Lock} and a {@linkcode Leadership} have in common. */
@@ -206,7 +177,7 @@ export abstract class Holding implements AsyncDisposable {
    * @internal
    */
   constructor(candidate: Candidate) {
-    this.name = candidate.name;
+    this.name = candidate.contest.name;
     this.#candidate = candidate;
     this.#signal = AbortSignal.any([
       candidate.lease.signal,
@@ -223,19 +194,14 @@ export abstract class Holding implements AsyncDisposable {
     return this.#candidate.token;
   }
 
-  /** The key that represents the holder in the store. */
-  get key(): string {
-    return this.#candidate.key;
-  }
-
-  /** The id of the lease that the holder's key is attached to. */
+  /** The id of the holder's lease. Revoking it ends the lock or leadership. */
   get lease(): bigint {
     return this.#candidate.lease.id;
   }
 
   /**
-   * Aborted when the lock or leadership is lost, because its lease could not be renewed or its key
-   * was deleted. Stop the work that depends on it. `release` and `resign` do not abort it.
+   * Aborted when the lock or leadership is lost, because its lease could not be renewed or was
+   * revoked. Stop the work that depends on it. `release` and `resign` do not abort it.
    */
   get signal(): AbortSignal {
     return this.#signal;
@@ -246,7 +212,7 @@ export abstract class Holding implements AsyncDisposable {
    * with this guard changes nothing after the loss, however late it arrives.
    */
   get guard(): Compare {
-    return withFullKey(this.#candidate.store.fullKey(this.key), this.token);
+    return withFullKey(this.#candidate.key, this.token);
   }
 
   /** Releases the lock or resigns, for `await using`. */
@@ -261,13 +227,13 @@ export abstract class Holding implements AsyncDisposable {
     await this.#candidate.lease.revoke(options);
   }
 
-  /** Aborts the signal if the holder's key is deleted. */
+  /** Aborts the signal at once when somebody revokes the lease, not only at its next renewal. */
   async #watchOwnKey(): Promise<void> {
-    const own = { key: this.key, createRevision: this.token };
     const signal = AbortSignal.any([this.signal, this.#left.signal]);
     try {
-      await deleted(this.#candidate.store, own, signal);
-      this.#deleted.abort(lostError(this.#candidate));
+      await deleted(this.#candidate, signal);
+      const text = `${this.name} was lost: its lease ${this.lease} has ended`;
+      this.#deleted.abort(new DkvError("LEASE_NOT_FOUND", text));
     } catch (error) {
       // The watch failed, for example because the client was closed, so a loss would go unnoticed.
       if (!signal.aborted) this.#deleted.abort(error);
@@ -275,36 +241,25 @@ export abstract class Holding implements AsyncDisposable {
   }
 }
 
-/** The prefix of the keys of a queue. */
-export function prefixOf(name: string): string {
-  return `${name}/`;
+/** The key of a candidate among the keys of its contest. */
+export function ownKey({ contest, key }: Candidate): Uint8Array {
+  return key.subarray(contest.candidates.fullKey("").length);
 }
 
-/** The keys of a queue that are named after their own leases. etcd's clients write no leading zeros. */
-export async function* candidatesOf(
-  store: CandidateStore,
-  { name, ...options }: CallOptions & { name: string; keysOnly?: boolean },
-): AsyncGenerator<Entry> {
-  const prefix = prefixOf(name);
-  for await (const entry of store.list({ prefix, ...options })) {
-    const id = entry.key.slice(prefix.length).replace(/^0+/, "");
-    if (entry.lease !== 0n && id === entry.lease.toString(16)) yield entry;
-  }
-}
-
-/** Resolves when the key that was created at this revision no longer exists. */
+/** Resolves when the key of the candidate no longer exists. */
 async function deleted(
-  store: CandidateStore,
-  { key, createRevision }: Pick<Entry, "key" | "createRevision">,
+  candidate: Candidate,
   signal: AbortSignal,
 ): Promise<void> {
+  const store = candidate.contest.candidates;
+  const key = ownKey(candidate);
   while (true) {
     const watch = store.watch({ key, noPuts: true, signal });
     try {
       // The watch must be open before the read, so that no deletion between the two is missed.
       await watch.started();
       const entry = await store.get(key, { signal });
-      if (entry?.createRevision !== createRevision) return;
+      if (entry?.createRevision !== candidate.token) return;
       await watch.next();
       return;
     } catch (error) {
@@ -319,17 +274,14 @@ async function deleted(
 /** Bounds how long a call that was aborted still takes. */
 const REVOKE_MS = 1000;
 
-/**
- * Revokes the lease of a candidate that failed with `error`. If that fails as well, the lease
- * expires on its own, so the caller only reports the first error. Returns false in that case.
- */
-async function revokeAfter(error: unknown, lease: Lease): Promise<boolean> {
+/** Revokes the lease of a candidate that leaves. False if that fails; the lease then expires on its own. */
+async function revoke(lease: Lease): Promise<boolean> {
   try {
     await lease.revoke({ timeoutMs: REVOKE_MS });
     // A closed client revokes nothing.
     return !hasCode(lease.signal.reason, "CANCELLED");
-  } catch (second) {
-    if (second instanceof DkvError) return false;
-    throw new AggregateError([error, second]);
+  } catch (error) {
+    if (error instanceof DkvError) return false;
+    throw error;
   }
 }

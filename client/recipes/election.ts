@@ -14,15 +14,14 @@ import {
 } from "../arguments.ts";
 import {
   type Candidate,
-  candidatesOf,
+  type Contest,
   Holding,
-  prefixOf,
+  ownKey,
   WAIT_OPTIONS,
   type WaitOptions,
   win,
 } from "./candidate.ts";
 import type { Value } from "../keys.ts";
-import type { CandidateStore } from "./store.ts";
 import type { Entry } from "../result.ts";
 
 /** Options of {@linkcode Election.campaign}. */
@@ -47,16 +46,16 @@ export type CampaignOptions = WaitOptions;
 export class Election {
   /** The name that all candidates use. */
   readonly name: string;
-  readonly #store: CandidateStore;
+  readonly #contest: Contest;
 
   /**
    * Use `Client.election`.
    *
    * @internal
    */
-  constructor(name: string, store: CandidateStore) {
-    this.name = name;
-    this.#store = store;
+  constructor(contest: Contest) {
+    this.name = contest.name;
+    this.#contest = contest;
   }
 
   /**
@@ -71,18 +70,17 @@ export class Election {
   ): Promise<Leadership> {
     checkBytes("value", value);
     checkOptions(options, WAIT_OPTIONS);
-    const { name } = this;
-    return new Leadership(await win(this.#store, { name, value, ...options }));
+    return new Leadership(await win(this.#contest, { value, ...options }));
   }
 
   /**
-   * Returns the entry of the leader, with its description as the value; null if there is no leader.
+   * Returns the entry of the leader, with its description as the value; null if there is no leader. The
+   * key is the leader's lease in hexadecimal, a space, and its host and process.
    */
   async leader(options: CallOptions = {}): Promise<Entry | null> {
     checkOptions(options, CALL_OPTIONS);
     let leader: Entry | null = null;
-    const { name } = this;
-    for await (const entry of candidatesOf(this.#store, { name, ...options })) {
+    for await (const entry of this.#contest.candidates.list(options)) {
       if (leader === null || entry.createRevision < leader.createRevision) {
         leader = entry;
       }
@@ -118,8 +116,8 @@ export class Election {
   /** Yields the leader whenever it may have changed. */
   async *#leaders(options: CallOptions): AsyncGenerator<Entry | null> {
     const { signal } = options;
-    const changes = this.#store.watch({
-      prefix: prefixOf(this.name),
+    const changes = this.#contest.candidates.watch({
+      prefix: "",
       ...signal && { signal },
     });
     try {
@@ -155,7 +153,7 @@ export class Election {
  * ```
  */
 export class Leadership extends Holding {
-  readonly #store: CandidateStore;
+  readonly #candidate: Candidate;
 
   /**
    * Use {@linkcode Election.campaign}.
@@ -164,7 +162,7 @@ export class Leadership extends Holding {
    */
   constructor(candidate: Candidate) {
     super(candidate);
-    this.#store = candidate.store;
+    this.#candidate = candidate;
   }
 
   /**
@@ -174,9 +172,11 @@ export class Leadership extends Holding {
    */
   async proclaim(value: Value, options: CallOptions = {}): Promise<void> {
     checkBytes("value", value);
-    const { succeeded } = await this.#store.transact({
+    const { candidates } = this.#candidate.contest;
+    const key = ownKey(this.#candidate);
+    const { succeeded } = await candidates.transact({
       compares: [this.guard],
-      then: [{ type: "put", key: this.key, value, lease: this.lease }],
+      then: [{ type: "put", key, value, lease: this.lease }],
     }, options);
     if (succeeded) return;
     const text = `The leadership of ${this.name} is lost`;

@@ -9,7 +9,7 @@ import { Holding, WAIT_OPTIONS, type WaitOptions } from "./candidate.ts";
 
 /** Options of {@linkcode Client.lock}. */
 export interface LockOptions extends WaitOptions {
-  /** A text that others can read as the value of the holder's key. Default: empty. */
+  /** A text that others can read with `kv.election(name).leader()`. Default: empty. */
   readonly value?: string;
 }
 

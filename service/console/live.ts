@@ -284,19 +284,19 @@ function Locks({ database, prefix }: Props): VNode {
       const rows = lists.flatMap(({ locks }) => locks).flatMap((
         { name, candidates },
       ) =>
-        candidates.map(({ lease, revision }, at) => [
+        candidates.map(({ lease, revision, holder }, at) => [
           at === 0
             ? code(null, keyText(name))
             : span({ class: "unseen" }, keyText(name)),
           at === 0 ? badge("holds", "good") : badge("waits"),
-          code(null, String(lease)),
+          holder === "" ? code(null, `lease ${lease}`) : keyText(holder),
           revision,
         ])
       );
       return [
         gridOr(
           "No lock is held.",
-          ["Name", "State", "Lease", "#Revision"],
+          ["Name", "State", "Program", "#Revision"],
           rows,
         ),
         lists.some(({ more }) => more) &&

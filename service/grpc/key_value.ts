@@ -27,6 +27,7 @@ import {
   type ServedService,
   serveRenewals,
 } from "../server/handler.ts";
+import { serveLock } from "./lock.ts";
 import { servePipeline } from "./pipeline.ts";
 import { readReceivedRequest } from "./pipeline_codec.ts";
 import {
@@ -83,6 +84,7 @@ const HANDLERS: HandlersOf<Methods, Context> = {
 
   Watch: serveWatch,
   Pipeline: servePipeline,
+  Lock: serveLock,
 
   Grant: (request, { service }, options) =>
     service.write({ type: "grant", ...request }, options),

@@ -110,6 +110,7 @@ const LOGIN_PATHS: readonly string[] = [
 
 /** Like streams, these calls wait for other clients, for any time. */
 const WAITING_PATHS: readonly string[] = [
+  "/kvstore.v1.KeyValue/Lock",
   "/v3lockpb.Lock/Lock",
   "/v3electionpb.Election/Campaign",
 ];

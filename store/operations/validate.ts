@@ -6,11 +6,8 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import {
-  BOOKKEEPING,
-  bookkeepingKey,
-  isBookkeeping,
-} from "../../proto/formats/bookkeeping.ts";
+import { BOOKKEEPING, isBookkeeping } from "../../proto/formats/bookkeeping.ts";
+import { isLockKey } from "../../proto/formats/lock_key.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { findIn, type Footprint, rangeOfAccess } from "../footprint.ts";
 import type { Key, Target } from "../range.ts";
@@ -56,10 +53,8 @@ export function checkWrite(footprint: Footprint, bytesMax: number): void {
 }
 
 /** No index depends on the keys of locks, so ordinary writes can't break an invariant there. */
-const LOCKS = bookkeepingKey("lock", "");
-
 function checkWritable(key: Key): void {
-  if (!isBookkeeping(key) || key.startsWith(LOCKS)) return;
+  if (!isBookkeeping(key) || isLockKey(key)) return;
   throw new DkvError(
     "MALFORMED",
     `Keys that begin with ${BOOKKEEPING.length} bytes 0xff are reserved for queues and locks: ${

@@ -146,7 +146,7 @@ async function interruptElect(cluster: TestCluster): Promise<void> {
   assertMatch(
     screen,
     // deno-lint-ignore no-control-regex -- bold
-    /^\x1b\[1mteam\/[0-9a-f]{16}\x1b\[22m\ttoken \d+\nelected; press Ctrl-C to resign\n(\^C)?$/,
+    /^\x1b\[1mteam\x1b\[22m\ttoken \d+\nelected; press Ctrl-C to resign\n(\^C)?$/,
   );
   assertEquals((await runOn(cluster, "elect", "team", "--leader")).code, 1);
 }
@@ -176,7 +176,7 @@ async function interruptLock(cluster: TestCluster): Promise<void> {
   const { code, screen } = await terminal.end();
   assertMatch(screen, /^ready\n(\^C)?interrupts: 1\n$/);
   assertEquals(code, 7);
-  assertEquals((await runOn(cluster, "list", "jobs/b")).code, 1);
+  assertEquals((await runOn(cluster, "locks", "jobs/b")).code, 1);
 }
 
 /** `dkv node` stops in order after Ctrl-C. */

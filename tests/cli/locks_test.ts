@@ -56,11 +56,9 @@ async function renewals(dkv: CommandLine, address: string): Promise<void> {
 async function locks(dkv: CommandLine, address: string): Promise<void> {
   // The process of the test may not run these programs.
   const own = dkv.with({ inProcess: false });
-  const script = 'echo "$DKV_LOCK_KEY $DKV_LOCK_TOKEN"; exit 7';
+  const script = "echo $DKV_LOCK_TOKEN; exit 7";
   const first = await own.run(`lock jobs/a -- sh -c '${script}'`);
   assertEquals([first.code, first.err], [7, ""]);
-  const [key = "", token = ""] = first.out.trim().split(" ");
-  assertMatch(key, /^jobs\/a\/[0-9a-f]{16}$/);
   // The lock was released: otherwise the next commands would wait for it.
   await own.exits("lock jobs/a -- nil", 127, "dkv: nil: command not found\n");
   await own.with({ permissions: "client", net: [address] }).exits(
@@ -68,17 +66,17 @@ async function locks(dkv: CommandLine, address: string): Promise<void> {
     4,
     /^dkv: missing permission: .*--allow-run.*\n$/,
   );
-  await dkv.exits("list jobs/", 1, "");
+  await dkv.exits("locks jobs/", 1, /./);
 
   const sleeper =
     'trap "echo terminated; exit" TERM; echo $DKV_LOCK_TOKEN; sleep 60 > /dev/null 2>&1 & wait';
   const holder = dkv.start(`lock jobs/a -- sh -c '${sleeper}'`);
   await holder.out.until(/\d+\n/);
-  assertGreater(Number(holder.out.text), Number(token));
-  const [held] = await dkv.json("list jobs/");
+  assertGreater(Number(holder.out.text), Number(first.out));
+  const [held] = await dkv.json("locks jobs/");
   await dkv.exits("lock jobs/a --wait 200ms", 1, /not free within 200 ms/);
   // A waiting command says who holds the lock. When it is terminated, it leaves the queue.
-  const queued = async () => (await dkv.json("list jobs/")).length;
+  const queued = async () => (await dkv.json("locks jobs/")).length;
   const patient = dkv.start("lock jobs/a -- true");
   await patient.err.until(/\n/);
   assertEquals(await queued(), 2);
@@ -86,15 +84,16 @@ async function locks(dkv: CommandLine, address: string): Promise<void> {
   assertEquals([code, await queued()], [143, 1]);
   const who = `[^ ]+, process ${holder.pid}`;
   assertMatch(err, new RegExp(`^dkv: Waiting for jobs/a, held by ${who}\n$`));
+  assertMatch(String(held.holder), new RegExp(`^${who}$`));
 
-  // The lock is lost when its key is deleted: the command is terminated.
+  // The lock is lost when its lease is revoked: the command is terminated.
   const next = dkv.start("lock jobs/a -- echo mine");
   await eventually("a waiter in the queue", async () => await queued() > 1);
-  await dkv.prints(`del ${held.key}`);
+  await dkv.prints(`lease revoke ${held.lease}`);
   const lost = await holder.end();
   assertEquals(lost.code, 4);
   assertMatch(lost.out, /terminated\n/);
-  assertMatch(lost.err, /^dkv: Lost jobs\/a\/\w+: [^\n]*was deleted\n$/);
+  assertMatch(lost.err, /^dkv: Lost jobs\/a: [^\n]*lease[^\n]*\n$/);
   assertEquals((await next.end()).out, "mine\n");
 }
 
@@ -104,7 +103,7 @@ async function elections(dkv: CommandLine): Promise<void> {
   const observer = dkv.start("elect team --observe");
   await observer.out.until(/^-\n/);
   const ann = dkv.start("elect team ann");
-  await ann.out.until(/team\/\w+\ttoken \d+\n/);
+  await ann.out.until(/team\ttoken \d+\n/);
   await observer.out.until(/ann\n/);
   const bob = dkv.start("elect team bob --json");
   await bob.err.until(/\n/);

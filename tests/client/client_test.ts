@@ -23,7 +23,7 @@ import {
   keysOf,
   open,
   rejectsWith,
-  untilKeys,
+  untilCandidates,
 } from "./helpers.ts";
 
 const HOUR_MS = 3_600_000;
@@ -92,7 +92,7 @@ clientSteps("client", {
     const { lease } = await orders.grant({ ttlMs: 60_000 });
     await rejectsWith("LEASE_NOT_FOUND", kv.keepAlive(lease));
     const lock = await orders.lock("jobs");
-    assertEquals(await kv.count({ prefix: "jobs" }), 0);
+    assertEquals(await kv.election("jobs").leader(), null);
     await lock.release();
 
     // The leader of the database gets the writes, not the leader of the cluster.
@@ -266,7 +266,7 @@ clientSteps("client", {
     await using rival = await open(cluster);
     const lock = await kv.lock("jobs", { ttlMs: 5000 });
     const waiting = rival.lock("jobs");
-    await untilKeys(kv, "jobs/", 2);
+    await untilCandidates(kv, "jobs", 2);
     const leader = await cluster.leader();
     await cluster.kill(leader);
     const { ok } = await kv.atomic().guard(lock.guard).put("a", "b").commit();

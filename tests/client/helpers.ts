@@ -13,6 +13,7 @@ import {
   type Keyspace,
   type ListOptions,
 } from "../../client/client.ts";
+import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import {
   eventually,
   ONE_NODE,
@@ -103,6 +104,26 @@ export async function untilKeys(
 ): Promise<void> {
   const has = async () => await kv.count({ prefix }) === count;
   await eventually(`${count} keys in ${prefix}`, has);
+}
+
+/** Waits until this many programs hold a lock of either API or wait for it, in a database without shards. */
+export async function untilCandidates(
+  kv: Client,
+  name: string,
+  count: number,
+): Promise<void> {
+  const has = async () => await countCandidates(kv, name) === count;
+  await eventually(`${count} candidates for ${name}`, has);
+}
+
+export async function countCandidates(
+  kv: Client,
+  name: string,
+): Promise<number> {
+  const { locks } = await kv.request(KEY_VALUE_METHODS.ListLocks, {
+    prefix: `${name}/`,
+  });
+  return locks[0]?.candidates.length ?? 0;
 }
 
 /** Waits until a lease has more time left than before. */

@@ -1,6 +1,6 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
-import { win } from "../../client/recipes/candidate.ts";
+import { type Contest, win } from "../../client/recipes/candidate.ts";
 import type { CandidateStore } from "../../client/recipes/store.ts";
 import { Lease } from "../../client/lease.ts";
 import { FakeTime } from "./fake_time.ts";
@@ -40,9 +40,13 @@ Deno.test("lease: revoke succeeds if the lease has already expired", async () =>
 
 Deno.test("lease: a candidate that loses its lease while entering the queue gets LEASE_NOT_FOUND", async () => {
   const lease = leaseOf([], { ttlMs: 20 });
-  const store: Pick<CandidateStore, "lease" | "transact"> = {
+  const store: Pick<CandidateStore, "lease"> = {
     lease: () => Promise.resolve(lease),
-    transact: (_, { signal } = {}) => {
+  };
+  const contest: Contest = {
+    name: "q",
+    candidates: store as CandidateStore,
+    lock: (_, { signal }) => {
       const { promise, reject } = Promise.withResolvers<never>();
       signal?.addEventListener(
         "abort",
@@ -52,7 +56,7 @@ Deno.test("lease: a candidate that loses its lease while entering the queue gets
     },
   };
   const lost = await assertRejects(
-    () => win(store as CandidateStore, { name: "q", value: "" }),
+    () => win(contest, {}),
     DkvError,
   );
   assertEquals(lost.code, "LEASE_NOT_FOUND");

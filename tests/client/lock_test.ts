@@ -7,18 +7,17 @@ import {
   assertRejects,
 } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import type { CandidateStore } from "../../client/recipes/store.ts";
-import { win } from "../../client/recipes/candidate.ts";
 import { eventually } from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";
 import {
   aborted,
   clientSteps,
+  countCandidates,
   inEachKind,
   keysOf,
   open,
   rejectsWith,
-  untilKeys,
+  untilCandidates,
   untilRenewed,
 } from "./helpers.ts";
 
@@ -66,34 +65,34 @@ clientSteps("lock", {
 
   "it passes from one waiting program to the next": async (kv) => {
     const first = await kv.lock("jobs", { value: "first" });
-    assertEquals((await kv.get(first.key))?.text(), "first");
+    assertEquals((await kv.election("jobs").leader())?.text(), "first");
     const order: number[] = [];
     const tokens: number[] = [first.token];
     const waiting = [1, 2, 3].map(async (at) => {
       // One after the other, so that the order is known.
-      await untilKeys(kv, "jobs/", at);
+      await untilCandidates(kv, "jobs", at);
       await using lock = await kv.lock("jobs");
       order.push(at);
       tokens.push(lock.token);
     });
-    await untilKeys(kv, "jobs/", 4);
+    await untilCandidates(kv, "jobs", 4);
 
     await rejectsWith("DEADLINE_EXCEEDED", kv.lock("jobs", { waitMs: 50 }));
     const controller = new AbortController();
     const aborting = kv.lock("jobs", { signal: controller.signal });
     controller.abort(STOP);
     await assertStopped(aborting);
-    assertEquals((await keysOf(kv, "jobs/")).length, 4, "both left the queue");
+    assertEquals(await countCandidates(kv, "jobs"), 4, "both left the queue");
 
     assertEquals(order, []);
     await first.release();
     await Promise.all(waiting);
     assertEquals(order, [1, 2, 3]);
     assertEquals(tokens, tokens.toSorted((a, b) => a - b));
-    assertEquals(await keysOf(kv, "jobs/"), []);
+    assertEquals(await countCandidates(kv, "jobs"), 0);
 
     const taken = await kv.lock("jobs");
-    await kv.delete(taken.key);
+    await kv.revoke(taken.lease);
     await untilLost(taken);
     await taken.release();
   },
@@ -136,56 +135,26 @@ clientSteps("lock", {
     assertEquals(again?.name, "free");
   },
 
-  "fifty candidates get it in order, and a release wakes only the next one":
-    async (kv) => {
-      // A candidate lists the queue when it enters, and whenever it is woken.
-      let lists = 0;
-      const store: CandidateStore = {
-        fullKey: (key) => key,
-        get: kv.get.bind(kv),
-        lease: kv.lease.bind(kv),
-        transact: kv.transact.bind(kv),
-        watch: kv.watch.bind(kv),
-        async *list(options) {
-          yield* kv.list(options);
-          lists++;
-        },
-      };
-      const first = await kv.lock("jobs");
-      const leave = new AbortController();
-      const granted: number[] = [];
-      let holders = 0;
-      const waiting: Promise<unknown>[] = [];
-      for (let at = 0; at < 50; at++) {
-        const options = at === 30 ? { signal: leave.signal } : {};
-        waiting.push(
-          win(store, { name: "jobs", ...options }).then(async ({ lease }) => {
-            assertEquals(++holders, 1, "two programs hold the lock");
-            granted.push(at);
-            await kv.get("something else");
-            holders--;
-            await lease.revoke();
-          }, (error) => assertEquals(error, "enough")),
-        );
-        await eventually("the candidate is queued", () => lists > at);
-      }
-      // A candidate that gives up wakes the next one, which continues to wait.
-      leave.abort("enough");
-      await eventually("the next candidate has woken", () => lists > 50);
-      assertEquals(granted, []);
-      await first.release();
-      await Promise.all(waiting);
-      assertEquals(granted, [...waiting.keys()].filter((at) => at !== 30));
-      assertEquals([lists, await keysOf(kv, "jobs/")], [50 + 1 + 49, []]);
-    },
+  "it is no data: lists, counts, watches and deletes don't reach it":
+    inEachKind(async (client) => {
+      const kv = client.prefix("app/");
+      await using watch = client.watch({ prefix: "" });
+      await watch.started();
+      await using lock = await kv.lock("user/ann");
+      await kv.put("user/ann", "Ann");
+      assertEquals((await watch.next()).value?.key, "app/user/ann");
+      assertEquals(await keysOf(client, ""), ["app/user/ann"]);
+      assertEquals(await keysOf(client, { reverse: true }), ["app/user/ann"]);
+      assertEquals(await client.count({ prefix: "" }), 1);
+      const end = new Uint8Array(40).fill(0xff);
+      assertEquals((await client.delete({ range: { end } })).deleted, 1);
+      assertEquals(await kv.tryLock("user/ann"), null);
+      assert((await kv.atomic().guard(lock.guard).put("a", "").commit()).ok);
 
-  "a key without a lease doesn't hold it, nor lead": async (kv) => {
-    // As after the import of a backup that was made while the lock was held.
-    await kv.put("jobs/00000000000000aa", "");
-    assertEquals(await kv.election("jobs").leader(), null);
-    await using lock = await kv.lock("jobs", { waitMs: 30_000 });
-    assertEquals((await kv.election("jobs").leader())?.key, lock.key);
-  },
+      await client.put(end.subarray(0, 16), "the highest UUID is data");
+      await rejectsWith("MALFORMED", client.put(end, ""));
+      await rejectsWith("MALFORMED", kv.lock("user/\0"));
+    }),
 
   "candidates lead one after the other, and observers see each leader": async (
     kv,
@@ -208,7 +177,7 @@ clientSteps("lock", {
     const ann = await election.campaign("ann");
     await sees("ann");
     const campaign = election.campaign("ben");
-    await untilKeys(kv, "boss/", 2);
+    await untilCandidates(kv, "boss", 2);
     await ann.proclaim("ann, busy");
     await sees("ann, busy");
     assertEquals((await election.leader())?.createRevision, ann.token);
@@ -242,7 +211,7 @@ clientSteps("lock", {
     const stop = new AbortController();
     const patient = kv.lock("taken", { waitMs: 2 ** 31, signal: stop.signal });
     patient.catch(() => {});
-    await untilKeys(kv, "taken/", 2);
+    await untilCandidates(kv, "taken", 2);
     stop.abort(STOP);
     await assertStopped(patient);
     assertEquals(held.signal.aborted, false);
@@ -259,7 +228,7 @@ clientSteps("lock", {
 
     const signal = AbortSignal.abort(STOP);
     await assertStopped(kv.lock("free", { signal }));
-    assertEquals(await keysOf(kv, "free/"), []);
+    assertEquals(await countCandidates(kv, "free"), 0);
     await assertStopped(elected.proclaim("more", { signal }));
     await assertStopped(kv.election("lead").leader({ signal }));
     await elected.resign({ timeoutMs: 2000 });
@@ -279,7 +248,7 @@ clientSteps("lock", {
     const leave = new AbortController();
     const queued = kv.lock("queue", { signal: leave.signal });
     queued.catch(() => {});
-    await untilKeys(kv, "queue/", 2);
+    await untilCandidates(kv, "queue", 2);
     await cluster.kill("node1");
     const startMs = performance.now();
     leave.abort(STOP);

@@ -114,8 +114,7 @@ async function leases(kv: Client, a: Keyspace): Promise<void> {
   const decoder = new TextDecoder();
   assertEquals(keys.map((key) => decoder.decode(key)), ["leased"]);
   await using lock = await a.lock("job");
-  assert(lock.key.startsWith("job/"));
-  assertEquals((await keysOf(kv, "a/job/")).length, 1);
+  assertEquals(await kv.tryLock("a/job"), null);
   // The guard works in every client.
   for (const client of [kv, a, a.prefix("b/")]) {
     const guarded = client.atomic().guard(lock.guard).put("done", "");

@@ -9,7 +9,7 @@ import type { Client } from "../../client/client.ts";
 
 import { lastLine, start } from "../denokv/process.ts";
 import { GatewayClient } from "../etcd/gateway_client.ts";
-import { eventually } from "../harness/cluster.ts";
+import { untilCandidates } from "../client/helpers.ts";
 import type { GrpcClient } from "../harness/grpc_client.ts";
 import { bytes } from "../harness/load.ts";
 import { Duplex, ResponseStream } from "../harness/rpc.ts";
@@ -107,9 +107,7 @@ export const CALLS: Record<string, Open> = {
   "etcd Campaign": (scene) => waitInEtcd("Election.Campaign", scene),
 
   async "etcd Observe"({ name, root, etcd, metadata }) {
-    const leadership = await root.election(name).campaign("old", {
-      ttlMs: LONG_MS,
-    });
+    const holder = await holdInEtcd(root, name);
     const open = () =>
       new ResponseStream(
         etcd.stream<Wire>(
@@ -125,7 +123,7 @@ export const CALLS: Record<string, Open> = {
     const first = open();
     await first.expect();
     return {
-      finish: () => leadership.proclaim("new").then(() => check(first)),
+      finish: () => holder.proclaim("new").then(() => check(first)),
       resume: () => check(open()),
     };
   },
@@ -228,11 +226,17 @@ export async function grant(
 export function queued(
   { name, root }: Pick<Scene, "name" | "root">,
   length: number,
-): Promise<boolean> {
-  return eventually(
-    `${length} in the queue`,
-    async () => await root.count({ prefix: `${name}/` }) === length,
-  );
+): Promise<void> {
+  return untilCandidates(root, name, length);
+}
+
+/** Takes a free lock of etcd's API as etcd's clients do, with a key of its own. */
+export async function holdInEtcd(root: Scene["root"], name: string) {
+  const lease = await root.lease({ ttlMs: LONG_MS });
+  const proclaim = (value: string) =>
+    root.put(`${name}/${lease.id.toString(16)}`, value, { lease: lease.id });
+  await proclaim("old");
+  return { proclaim, release: () => lease.revoke() };
 }
 
 /** @param open Sends a request on a new stream, and returns a function that reads the next response. */
@@ -259,7 +263,7 @@ async function watchInEtcd(
 
 async function waitInEtcd(method: string, scene: Scene): Promise<OpenCall> {
   const { name, root, etcd, metadata } = scene;
-  const holder = await root.lock(name, { ttlMs: LONG_MS });
+  const holder = await holdInEtcd(root, name);
   const request = { name: bytes(name), lease: await grant(scene) };
   const call = () =>
     etcd.unary<void>(method, request, {

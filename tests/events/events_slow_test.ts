@@ -17,6 +17,7 @@ import { ROOT } from "../harness/needs.ts";
 import {
   CALLS,
   grant,
+  holdInEtcd,
   LONG_MS,
   type OpenCall,
   queued,
@@ -328,7 +329,7 @@ clusterTest(
     const lease = await grant({ etcd, metadata: () => ({}) });
     const abort = new AbortController();
     const wait = async (name: string) => {
-      const holder = await root.lock(name, { ttlMs: LONG_MS });
+      const holder = await holdInEtcd(root, name);
       etcd.unary("Lock.Lock", { name: bytes(name), lease }, {
         signal: abort.signal,
       }).catch(() => {});
@@ -430,7 +431,7 @@ clusterTest(
     await using root = await connect(cluster.address(other), PATIENT);
     using etcd = await GrpcClient.open(cluster.address(stopping), ETCD_API);
     const lease = await grant({ etcd, metadata: () => ({}) });
-    await root.lock("l", { ttlMs: LONG_MS });
+    await holdInEtcd(root, "l");
     const status = etcd.unary("Lock.Lock", { name: bytes("l"), lease })
       .catch(({ code }) => code);
     await queued({ root, name: "l" }, 2);

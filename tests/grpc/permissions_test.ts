@@ -60,6 +60,7 @@ const REQUESTS: Readonly<Record<string, object>> = {
   "kvstore.v1.KeyValue.Revoke": { lease: 1 },
   "kvstore.v1.KeyValue.KeepAlive": { lease: 1 },
   "kvstore.v1.KeyValue.TimeToLive": { lease: 1 },
+  "kvstore.v1.KeyValue.Lock": { name: KEY, lease: 1 },
   "kvstore.v1.KeyValue.Compact": { revision: 2 },
   "kvstore.v1.Cluster.ChangeMembers": { nodeId: "n", add: "127.0.0.1:1" },
   "kvstore.v1.Users.ChangeUsers": { addRole: "r" },

@@ -15,6 +15,7 @@ import {
   KEY_VALUE_METHODS,
 } from "../../proto/generated/kvstore_client.ts";
 import { type Client, connect, DkvError } from "../../client/client.ts";
+import { untilCandidates } from "../client/helpers.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
@@ -219,17 +220,20 @@ clusterTest(
     ]);
     await kv.put("session", "s", { ttlMs: 3_600_000 });
     const { lease } = (await kv.get("session"))!;
-    const lock = await kv.lock("released");
+    const ended = await kv.lease({ ttlMs: 60_000 });
+    await kv.put("released", "", { lease: ended.id });
     const { revision: fromRevision } = await kv.put("code", "4711", {
       ttlMs: 100,
     });
-    await lock.release();
+    await ended.revoke();
     await eventually(
       "the code has expired",
       async () => await kv.get("code") === null,
     );
     await kv.delete({ prefix: "" });
-    await using _held = await kv.lock("held");
+    await using held = await kv.lease({ ttlMs: 60_000 });
+    await kv.put("held", "", { lease: held.id });
+    await using _lock = await kv.lock("job");
     const { revision: toRevision } = await kv.put("new", "n");
     await kv.put("later", "newer");
     const revert = async () => {
@@ -249,6 +253,7 @@ clusterTest(
       kv.list({ keysOnly: true }),
       ({ key }) => key.split("/")[0],
     );
+    assertEquals(await kv.tryLock("job"), null);
     assertEquals(keys, ["held", "large1", "large2", "later", "session"]);
     assertEquals([
       (await kv.get("later"))?.text(),
@@ -393,10 +398,7 @@ clusterTest(
     assertEquals((await runOn(cluster, "locks")).code, 1);
     const held = await kv.lock("jobs/a");
     const waiting = kv.lock("jobs/a");
-    await eventually(
-      "a waiter",
-      async () => await kv.count({ prefix: "jobs/" }) === 2,
-    );
+    await untilCandidates(kv, "jobs/a", 2);
     assertEquals(
       (await json("locks", "jobs/")).map(({ name, state }) => [name, state]),
       [["jobs/a", "holds"], ["jobs/a", "waits"]],

@@ -90,7 +90,11 @@ const atomicOperation = withTtl(fc.record({
   operand: value,
   lease: fc.option(lease, { nil: undefined }),
   returnPrevious,
-}));
+})).filter((one) => {
+  // The model has no renewals, which change a deadline without a new version.
+  const keepsValue = one.function === "keep" || one.function === "touch";
+  return !keepsValue || one.returnPrevious || one.ttlMs === undefined;
+});
 const rename = fc.record({
   type: fc.constant("rename" as const),
   from: key,

@@ -1,0 +1,54 @@
+/**
+ * The keys of the candidates for a lock or an election:
+ *
+ * ```text
+ *   dkv's API    bookkeeping with the path   NAME / 00 LEASE HOLDER
+ *   etcd's API   data with the key           NAME / LEASE
+ * ```
+ *
+ * `LEASE` is hexadecimal. The zero byte keeps the candidates for `a/b` out of the range of the lock `a`.
+ *
+ * @module
+ */
+
+import type { Key } from "../../base/latin1.ts";
+import { bookkeepingKey, pathOf } from "./bookkeeping.ts";
+
+/** Follows the name of a lock of dkv's API, so a name must not contain it. */
+export const NAME_END = "/\0";
+const LOCKS = bookkeepingKey("lock", "");
+/** A slash, a sign and 16 digits. */
+const LEASE_CHARACTERS_MAX = 18;
+
+/** What the keys of all candidates for a lock of dkv's API begin with. */
+export function lockPrefix(name: Key): Key {
+  return LOCKS + name + NAME_END;
+}
+
+export function candidateKey(
+  { name, lease, holder }: { name: Key; lease: bigint; holder: string },
+): Key {
+  return `${lockPrefix(name)}${lease.toString(16)} ${holder}`;
+}
+
+/** True for a key in the bookkeeping of locks. */
+export function isLockKey(key: Key): boolean {
+  return key.startsWith(LOCKS);
+}
+
+/** Reads the key of a candidate of either API; null for another key. `holder` is empty for etcd's API. */
+export function parseCandidateKey(
+  key: Key,
+  lease: bigint,
+): { name: Key; holder: string } | null {
+  if (isLockKey(key)) {
+    const path = pathOf(key);
+    const end = path.indexOf(NAME_END);
+    const holder = path.slice(path.indexOf(" ", end) + 1);
+    return end < 0 ? null : { name: path.slice(0, end), holder };
+  }
+  // Some of etcd's clients write leading zeros.
+  const [, id] = key.slice(-LEASE_CHARACTERS_MAX).match(/\/0*([^/]+)$/) ?? [];
+  if (id !== lease.toString(16) || key !== pathOf(key)) return null;
+  return { name: key.slice(0, key.lastIndexOf("/")), holder: "" };
+}

@@ -1,0 +1,58 @@
+/**
+ * The handler of `KeyValue.Lock`. Unlike a call of etcd's API, a call that ends leaves its candidate in the
+ * queue: the client calls again, at any node, or revokes its lease.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { after } from "../../base/timer.ts";
+import {
+  candidateKey,
+  lockPrefix,
+  NAME_END,
+} from "../../proto/formats/lock_key.ts";
+import type {
+  LockRequest,
+  LockResponse,
+} from "../../proto/generated/kvstore.ts";
+import { checkLease, printable } from "../../store/operations/validate.ts";
+import { enter, waitUntilFirst } from "../locks.ts";
+import {
+  type Context,
+  type HandlerOptions,
+  signalOf,
+} from "../server/handler.ts";
+
+export async function serveLock(
+  request: LockRequest,
+  { service }: Context,
+  { caller, timeoutMs, reader }: HandlerOptions,
+): Promise<LockResponse> {
+  const { name, lease } = request;
+  checkLease(lease);
+  if (name.includes(NAME_END)) {
+    const text = `The name of a lock must not contain ${printable(NAME_END)}: ${
+      printable(name)
+    }`;
+    throw new DkvError("MALFORMED", text);
+  }
+  const client = { service, write: { caller, timeoutMs, writeId: null } };
+  const key = candidateKey(request);
+  const ticket = { prefix: lockPrefix(name), key, lease };
+  const revision = request.revision ||
+    (await enter(client, ticket, request)).entry?.createRevision;
+  if (revision === undefined) return { isHeld: false, key, revision: 0 };
+  const place = { ...ticket, createRevision: revision };
+  const late = new AbortController();
+  const timer = after((timeoutMs ?? Infinity) / 2, () => late.abort());
+  const signal = AbortSignal.any([signalOf(reader), late.signal]);
+  const end = await waitUntilFirst(client, place, signal).finally(() =>
+    clearTimeout(timer)
+  );
+  if (end !== "lost") return { isHeld: end === "first", key, revision };
+  const text = `The place in the queue for ${
+    printable(name)
+  } was lost with lease ${lease}`;
+  throw new DkvError("LEASE_NOT_FOUND", text);
+}

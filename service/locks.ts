@@ -1,0 +1,224 @@
+/**
+ * The wait for a lock, in dkv's API and in etcd's. An election is a lock whose candidates have values.
+ *
+ * Each candidate has a key, which is attached to its lease, and the candidate with the oldest key holds the
+ * lock. Each of the others waits for the key just before its own key, so a release wakes one candidate.
+ * This is the design of etcd's `client/v3/concurrency`.
+ *
+ * ```text
+ *   name/7587  created at revision 11   holds the lock
+ *   name/7590  created at revision 14   waits until name/7587 is deleted or its lease expires
+ * ```
+ *
+ * The revision that created a key is the fencing token: it increases from holder to holder. A key without
+ * a lease isn't part of the queue: it was imported from a backup, and nobody would delete it.
+ *
+ * @module
+ */
+
+import { hasCode } from "../base/errors.ts";
+import { prefixEnd } from "../base/latin1.ts";
+import { isLease } from "../proto/formats/deadline.ts";
+import type { WatchEvent } from "../store.ts";
+import type { Compare } from "../store/command.ts";
+import {
+  type Key,
+  type KeyRange,
+  rangeOf,
+  type StoredEntry,
+} from "../store/range.ts";
+import type { Watch } from "../store/watch.ts";
+import type { KeyValueService, WriteOptions } from "./key_value_service.ts";
+
+/** How much is buffered for a slow client. Each event counts with the overhead. */
+const EVENT_BYTES_MAX = 256 * 1024;
+const EVENT_OVERHEAD_BYTES = 256;
+
+/** Who is in a queue, and the options of its reads and writes. */
+export interface LockClient {
+  readonly service: KeyValueService;
+  readonly write: WriteOptions;
+  /** Ends the waits for changes with its reason. */
+  readonly stopping?: AbortSignal;
+}
+
+/** A key for a queue. */
+export interface Ticket {
+  /** What all keys of the queue begin with. */
+  readonly prefix: Key;
+  readonly key: Key;
+  readonly lease: bigint;
+}
+
+/** A key in the queue. */
+export interface Place extends Ticket {
+  readonly createRevision: number;
+}
+
+export type Position = Omit<Place, "prefix">;
+
+export function queueRange(prefix: Key): KeyRange {
+  return { start: prefix, end: prefixEnd(prefix) };
+}
+
+export function createdAt(key: Key, revision: number): Compare {
+  return { key, relation: "equal", createRevision: revision };
+}
+
+/**
+ * Adds a key to the queue, unless the key is there already. With `ifFree`, it also adds no key to a queue
+ * that has other keys. Returns the revision of the attempt, and the key's entry if the key is in the queue.
+ */
+export async function enter(
+  { service, write }: LockClient,
+  { prefix, key, lease }: Ticket,
+  { value, ifFree = false }: { value: Uint8Array; ifFree?: boolean },
+): Promise<{ revision: number; entry: StoredEntry | null }> {
+  const { start, end } = queueRange(prefix);
+  const get = { type: "get", key, revision: 0, serializable: false } as const;
+  const { revision, results } = await service.write({
+    type: "transact",
+    compares: [ifFree ? { ...createdAt(start, 0), end } : createdAt(key, 0)],
+    then: [{ type: "put", key, value, lease, returnPrevious: false }, get],
+    else: [get],
+  }, write);
+  const found = results.at(-1);
+  return { revision, entry: found?.type === "get" ? found.entry : null };
+}
+
+/** Resolves when the key is first in the queue, has left the queue, or the signal is aborted. */
+export async function waitUntilFirst(
+  client: LockClient,
+  place: Place,
+  signal: AbortSignal,
+): Promise<"first" | "lost" | "aborted"> {
+  do {
+    const { isQueued, ahead, revision } = await aheadOf(client, place);
+    if (!isQueued) return "lost";
+    if (ahead === null) return "first";
+    const changes = changesOf(client, {
+      ranges: [rangeOf(ahead.key), rangeOf(place.key)],
+      fromRevision: revision + 1,
+      signal,
+    });
+    try {
+      for await (const { type } of changes) if (type === "delete") break;
+    } catch (error) {
+      // Only the current queue matters, so the next round does without the history.
+      if (!hasCode(error, "REVISION_COMPACTED")) throw error;
+    }
+  } while (!signal.aborted);
+  return "aborted";
+}
+
+/** A queue at one revision, in pages: it may be too large to keep for each call. */
+export function pagesOf(
+  { service, write }: LockClient,
+  { prefix, revision = 0, keysOnly = false }: {
+    prefix: Key;
+    revision?: number;
+    keysOnly?: boolean;
+  },
+): ReturnType<KeyValueService["list"]> {
+  return service.list({
+    ...write,
+    range: queueRange(prefix),
+    revision,
+    limit: 0,
+    keysOnly,
+    reverse: false,
+    serializable: false,
+  });
+}
+
+/** The key right before a place, and whether the key of the place is still in the queue. */
+export async function aheadOf(
+  client: LockClient,
+  place: Place,
+): Promise<{ ahead: Position | null; isQueued: boolean; revision: number }> {
+  let ahead: Position | null = null;
+  let revision = 0;
+  let isQueued = false;
+  const { prefix } = place;
+  for await (const page of pagesOf(client, { prefix, keysOnly: true })) {
+    ({ revision } = page);
+    for (const { key, createRevision, lease } of page.entries) {
+      const other = { key, createRevision, lease };
+      if (key === place.key) isQueued = createRevision === place.createRevision;
+      const isCloser = ahead === null || isBefore(ahead, other);
+      if (isCloser && isBefore(other, place)) ahead = other;
+    }
+  }
+  return { ahead, isQueued, revision };
+}
+
+/** Keys without a lease are not in the queue. Null is its end. */
+export function isBefore(one: Position, other: Position | null): boolean {
+  return isLease(one.lease) &&
+    one.createRevision < (other?.createRevision ?? Infinity);
+}
+
+/** The changes in some ranges, until the signal is aborted or the caller stops iterating. */
+export async function* changesOf(
+  { service, write, stopping }: LockClient,
+  options: {
+    ranges: readonly KeyRange[];
+    fromRevision: number;
+    signal: AbortSignal;
+  },
+): AsyncGenerator<WatchEvent> {
+  const { ranges, fromRevision, signal } = options;
+  let queue: WatchEvent[] = [];
+  let bytes = 0;
+  let failure: Error | null = null;
+  let wake = () => {};
+  const onAbort = () => wake();
+  signal.addEventListener("abort", onAbort);
+  stopping?.addEventListener("abort", onAbort);
+  const open = (range: KeyRange) =>
+    service.watch({
+      caller: write.caller,
+      range,
+      fromRevision,
+      withPrevious: false,
+      noPuts: false,
+      noDeletes: false,
+      hasRoom: () => bytes < EVENT_BYTES_MAX,
+      deliver: (events) => {
+        if (bytes >= EVENT_BYTES_MAX) return false;
+        for (const event of events) {
+          queue.push(event);
+          bytes += EVENT_OVERHEAD_BYTES + event.key.length + event.value.length;
+        }
+        wake();
+        return true;
+      },
+      cancel: (error) => {
+        failure = error;
+        wake();
+      },
+    });
+  const watches: Watch[] = [];
+  try {
+    for (const range of ranges) watches.push(open(range));
+    while (!signal.aborted) {
+      if (queue.length > 0) {
+        const events = queue;
+        queue = [];
+        bytes = 0;
+        yield* events;
+        continue;
+      }
+      if (failure !== null) throw failure;
+      stopping?.throwIfAborted();
+      const { promise, resolve } = Promise.withResolvers<void>();
+      wake = resolve;
+      service.resumeWatches();
+      await promise;
+    }
+  } finally {
+    signal.removeEventListener("abort", onAbort);
+    stopping?.removeEventListener("abort", onAbort);
+    for (const watch of watches) watch.stop();
+  }
+}
