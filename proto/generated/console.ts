@@ -1819,7 +1819,7 @@ export function readListLocksResponse(reader: pb.Reader): ListLocksResponse {
 
 /** A lock or an election. */
 export interface LockQueue {
-  /** Its keys are this name, a `/`, and a lease in hexadecimal. */
+  /** As in LockRequest, or in a request of etcd's API. */
   readonly name: string;
   /** The holder, then the candidates that wait, in order. */
   readonly candidates: readonly (LockCandidate)[];
@@ -1853,11 +1853,14 @@ export interface LockCandidate {
   readonly lease: bigint;
   /** The revision that created its key, which is the holder's fencing token. */
   readonly revision: number;
+  /** Its host and process; empty for a client of etcd's API. */
+  readonly holder: string;
 }
 
 export function readLockCandidate(reader: pb.Reader): LockCandidate {
   let $lease: LockCandidate["lease"] = 0n;
   let $revision: LockCandidate["revision"] = 0;
+  let $holder: LockCandidate["holder"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1868,10 +1871,14 @@ export function readLockCandidate(reader: pb.Reader): LockCandidate {
         $revision = reader.int64("revision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 26: {
+        $holder = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { lease: $lease, revision: $revision };
+  return { lease: $lease, revision: $revision, holder: $holder };
 }
 
 /** Adds a message. Needs the permission to write the queue. */

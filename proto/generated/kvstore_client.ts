@@ -126,6 +126,14 @@ export const KEY_VALUE_BROWSE: pb.ClientMethod<BrowseRequest, BrowseResponse, "u
   readResponse: readBrowseResponse,
 };
 
+/** Enters the queue for a lock or an election, and waits for the candidates ahead. A call with a deadline returns after half of its time, so that the client can tell a long wait from a silent node. Repeating a call has no effect. To release the lock or to leave the queue, revoke the lease. */
+export const KEY_VALUE_LOCK: pb.ClientMethod<LockRequest, LockResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Lock",
+  kind: "unary",
+  writeRequest: writeLockRequest,
+  readResponse: readLockResponse,
+};
+
 /** Returns the locks and elections below a prefix, with their holders and waiters. */
 export const KEY_VALUE_LIST_LOCKS: pb.ClientMethod<ListLocksRequest, ListLocksResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/ListLocks",
@@ -151,6 +159,7 @@ export const KEY_VALUE_METHODS: {
   readonly Compact: typeof KEY_VALUE_COMPACT;
   readonly Restore: typeof KEY_VALUE_RESTORE;
   readonly Browse: typeof KEY_VALUE_BROWSE;
+  readonly Lock: typeof KEY_VALUE_LOCK;
   readonly ListLocks: typeof KEY_VALUE_LIST_LOCKS;
 } = {
   Put: KEY_VALUE_PUT,
@@ -168,6 +177,7 @@ export const KEY_VALUE_METHODS: {
   Compact: KEY_VALUE_COMPACT,
   Restore: KEY_VALUE_RESTORE,
   Browse: KEY_VALUE_BROWSE,
+  Lock: KEY_VALUE_LOCK,
   ListLocks: KEY_VALUE_LIST_LOCKS,
 };
 
@@ -5382,6 +5392,139 @@ export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {
   }
 }
 
+export interface LockRequest {
+  /** Permissions and the shard are the same as for keys that begin with the name and a `/`. */
+  readonly name: string | Uint8Array;
+  /** Each candidate needs a lease of its own. The call fails with LEASE_NOT_FOUND if the lease ends. */
+  readonly lease: bigint;
+  /** The candidate's host and process, for people. It must be the same in each call. */
+  readonly holder: string | Uint8Array;
+  /** What observers of an election see. Only the call that enters the queue stores it. */
+  readonly value: string | Uint8Array;
+  /** Enter the queue only if it is empty. */
+  readonly ifFree: boolean;
+  /** The revision of the previous response, to go on waiting without a write; 0 in the first call. */
+  readonly revision: number;
+}
+
+export function readLockRequest(reader: pb.Reader): LockRequest {
+  let $name: LockRequest["name"] = pb.NO_BYTES;
+  let $lease: LockRequest["lease"] = 0n;
+  let $holder: LockRequest["holder"] = pb.NO_BYTES;
+  let $value: LockRequest["value"] = pb.NO_BYTES;
+  let $ifFree: LockRequest["ifFree"] = false;
+  let $revision: LockRequest["revision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.textOrBytes();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 26: {
+        $holder = reader.textOrBytes();
+        break;
+      }
+      case 34: {
+        $value = reader.textOrBytes();
+        break;
+      }
+      case 40: {
+        $ifFree = reader.bool();
+        break;
+      }
+      case 48: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { name: $name, lease: $lease, holder: $holder, value: $value, ifFree: $ifFree, revision: $revision };
+}
+
+export function writeLockRequest(writer: pb.Writer, message: LockRequest): void {
+  if (message.name.length !== 0) {
+    writer.textOrBytes(1, message.name);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.holder.length !== 0) {
+    writer.textOrBytes(3, message.holder);
+  }
+  if (message.value.length !== 0) {
+    writer.textOrBytes(4, message.value);
+  }
+  if (message.ifFree !== false) {
+    writer.boolean(5, message.ifFree);
+  }
+  if (message.revision !== 0) {
+    writer.int64(6, message.revision);
+  }
+}
+
+export interface LockResponse {
+  readonly header: Header | null;
+  /** False if the candidate still waits, or hasn't entered the queue because of `if_free`. */
+  readonly isHeld: boolean;
+  /** The candidate's key. A transaction that compares its create_revision fails once the lock is lost. */
+  readonly key: Uint8Array;
+  /** The revision that created the key, which is the fencing token; 0 if the candidate hasn't entered. */
+  readonly revision: number;
+}
+
+export function readLockResponse(reader: pb.Reader): LockResponse {
+  let $header: LockResponse["header"] | null = null;
+  let $isHeld: LockResponse["isHeld"] = false;
+  let $key: LockResponse["key"] = pb.NO_BYTES;
+  let $revision: LockResponse["revision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $isHeld = reader.bool();
+        break;
+      }
+      case 26: {
+        $key = reader.copy();
+        break;
+      }
+      case 32: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { header: $header, isHeld: $isHeld, key: $key, revision: $revision };
+}
+
+export function writeLockResponse(writer: pb.Writer, message: LockResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.isHeld !== false) {
+    writer.boolean(2, message.isHeld);
+  }
+  if (message.key.length !== 0) {
+    writer.bytes(3, message.key);
+  }
+  if (message.revision !== 0) {
+    writer.int64(4, message.revision);
+  }
+}
+
 export interface ListLocksRequest {
   /** Empty for all locks. */
   readonly prefix: string | Uint8Array;
@@ -5462,7 +5605,7 @@ export function writeListLocksResponse(writer: pb.Writer, message: ListLocksResp
 
 /** A lock or an election. */
 export interface LockQueue {
-  /** Its keys are this name, a `/`, and a lease in hexadecimal. */
+  /** As in LockRequest, or in a request of etcd's API. */
   readonly name: Uint8Array;
   /** The holder, then the candidates that wait, in order. */
   readonly candidates: readonly (LockCandidate)[];
@@ -5495,7 +5638,7 @@ export function writeLockQueue(writer: pb.Writer, message: LockQueue): void {
     writer.bytes(1, message.name);
   }
   for (const one of message.candidates) {
-    const opened = writer.open(2);
+    const opened = writer.open(2, one.holder.length + 2);
     writeLockCandidate(writer, one);
     writer.close(opened);
   }
@@ -5507,11 +5650,14 @@ export interface LockCandidate {
   readonly lease: bigint;
   /** The revision that created its key, which is the holder's fencing token. */
   readonly revision: number;
+  /** Its host and process; empty for a client of etcd's API. */
+  readonly holder: Uint8Array;
 }
 
 export function readLockCandidate(reader: pb.Reader): LockCandidate {
   let $lease: LockCandidate["lease"] = 0n;
   let $revision: LockCandidate["revision"] = 0;
+  let $holder: LockCandidate["holder"] = pb.NO_BYTES;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -5522,10 +5668,14 @@ export function readLockCandidate(reader: pb.Reader): LockCandidate {
         $revision = reader.int64("revision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 26: {
+        $holder = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { lease: $lease, revision: $revision };
+  return { lease: $lease, revision: $revision, holder: $holder };
 }
 
 export function writeLockCandidate(writer: pb.Writer, message: LockCandidate): void {
@@ -5534,6 +5684,9 @@ export function writeLockCandidate(writer: pb.Writer, message: LockCandidate): v
   }
   if (message.revision !== 0) {
     writer.int64(2, message.revision);
+  }
+  if (message.holder.length !== 0) {
+    writer.bytes(3, message.holder);
   }
 }
 
