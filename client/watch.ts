@@ -3,10 +3,10 @@
  * connection fails.
  *
  * ```text
- *   stream ─▶ changes, whole revisions ─▶ buffer ─▶ next()
+ *   stream ─▶ changes ───────────────────▶ buffer ─▶ next()
  *     ▲                                    │
  *     └──── reopened after the last ───────┘
- *           revision in the buffer
+ *           change in the buffer
  * ```
  *
  * The buffer is bounded. When a slow program lets it fill up, the stream is closed, and reopened when
@@ -158,6 +158,8 @@ export class StoreWatch implements Watch {
   #bufferBytes = 0;
   /** The first revision to request from the next stream; 0 means only new changes. */
   #next: number;
+  /** How many changes of that revision have arrived: a large revision comes in parts. */
+  #arrived = 0;
   /** After the last consumed change. */
   #consumed: Position;
   /** How many changes of that revision an earlier watch has delivered. */
@@ -418,6 +420,7 @@ export class StoreWatch implements Watch {
       watchId: 1, // The only watch on its stream.
       ...isKey(target) ? { key: toBytes(target) } : { range: target },
       fromRevision: this.#next,
+      skipEvents: this.#arrived,
       withPrevious: this.#options.withPrevious === true,
       noPuts: this.#options.noPuts === true,
       noDeletes: this.#options.noDeletes === true,
@@ -449,7 +452,10 @@ export class StoreWatch implements Watch {
           this.#buffer.push(change);
           this.#bufferBytes += sizeOf(change);
         }
-        this.#next = Math.max(this.#next, response.throughRevision + 1);
+        if (response.throughRevision >= this.#next) {
+          this.#next = response.throughRevision + 1;
+          this.#arrived = 0;
+        } else this.#arrived += response.events.length;
         this.#wake();
         return this.#bufferBytes > BUFFER_BYTES_MAX ? "full" : null;
       case "cancelled":

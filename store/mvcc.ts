@@ -103,6 +103,10 @@ export interface HistoryOptions {
   readonly fromRevision: number;
   /** `nextPosition` of the previous page, which avoids a search; 0 if unknown. */
   readonly fromPosition: number;
+  /** Leave out this many matching changes of `fromRevision`. Default: 0. */
+  readonly skip?: number;
+  /** End the page before the changes of later revisions. Default: false. */
+  readonly isOneRevision?: boolean;
   readonly range: KeyRange;
   readonly withPrevious: boolean;
   readonly noPuts: boolean;
@@ -125,6 +129,8 @@ export interface HistoryPage {
   readonly nextPosition: number;
   /** The number of rows that were read, matching or not. */
   readonly rows: number;
+  /** What is left of `skip` for the next page. */
+  readonly skip: number;
 }
 
 export interface Change {
@@ -601,12 +607,14 @@ export class Mvcc {
     const atEnd = {
       throughRevision: this.#revision,
       nextPosition: this.#position + 1,
+      skip: 0,
     };
     if (fromRevision > this.#revision) return { events: [], rows: 0, ...atEnd };
     if (!this.hasChangesFrom(options.range, fromRevision)) {
       throw this.#compacted(fromRevision);
     }
     const events: WatchEvent[] = [];
+    let { skip = 0 } = options;
     let bytes = 0;
     let rows = 0;
     let rowsInRange = 0;
@@ -621,27 +629,33 @@ export class Mvcc {
       }
       if (
         events.length >= eventsMax || bytes >= bytesMax ||
-        rowsInRange >= rowsMax
+        rowsInRange >= rowsMax ||
+        options.isOneRevision && revision > fromRevision
       ) {
         if (!isNext && revision === fromRevision) {
           const nextPosition = row.position;
-          return { events, rows, throughRevision: revision - 1, nextPosition };
+          const throughRevision = revision - 1;
+          return { events, rows, throughRevision, nextPosition, skip };
         }
         return {
           events: events.slice(0, start.events),
           rows,
           throughRevision: revision - 1,
           nextPosition: start.position,
+          skip: 0,
         };
       }
       rows++;
       if (!isWithin(options.range, row.key)) continue;
       rowsInRange++;
       if (row.type === "put" ? options.noPuts : options.noDeletes) continue;
+      if (skip > 0 && revision === fromRevision) {
+        skip--;
+        continue;
+      }
       const event = this.#historyEvent(row, options.withPrevious);
       events.push(event);
-      bytes += entryBytes(event) +
-        (event.previous === null ? 0 : entryBytes(event.previous));
+      bytes += eventBytes(event);
     }
     return { events, rows, ...atEnd };
   }
@@ -788,6 +802,12 @@ export class Mvcc {
   assertInvariants(): void {
     this.#keys.assertInvariants();
   }
+}
+
+/** The size of a change for size limits, in bytes. */
+export function eventBytes(event: WatchEvent): number {
+  const { previous } = event;
+  return entryBytes(event) + (previous === null ? 0 : entryBytes(previous));
 }
 
 function toEntry(row: VersionRow): StoredEntry {

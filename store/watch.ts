@@ -17,17 +17,17 @@
  * ```
  *
  * Starting at its first revision, a watcher gets every matching change exactly once and in order,
- * and all changes of a revision together. If that becomes impossible, the watch is canceled with an
- * error. Nothing is buffered here: when a slow consumer has room again, it gets the changes that it
- * missed from history.
+ * and all changes of a revision together, unless they are too many for a page of history: then they
+ * come in parts. If that becomes impossible, the watch is canceled with an error. Nothing is buffered
+ * here: when a slow consumer has room again, it gets the changes that it missed from history.
  *
  * @module
  */
 import type { Budget } from "../base/budget.ts";
 import type { Caller } from "./caller.ts";
 import type { KeyRange } from "./command.ts";
+import { eventBytes } from "./mvcc.ts";
 import { RangeIndex } from "./range_index.ts";
-import { entryBytes } from "./result.ts";
 import type { DatabaseUsers } from "./users.ts";
 import { assert, DkvError } from "../base/errors.ts";
 import type {
@@ -44,6 +44,8 @@ export interface WatchOptions {
   readonly range: KeyRange;
   /** The first revision to deliver, which may be in the future; 0 for all changes from now on. */
   readonly fromRevision: number;
+  /** How many matching changes of a past `fromRevision` an earlier watch has delivered. Default: 0. */
+  readonly skip?: number;
   /** Set `previous` of the events. */
   readonly withPrevious: boolean;
   readonly noPuts: boolean;
@@ -55,6 +57,9 @@ export interface WatchOptions {
   /**
    * Accepts all matching changes up to and including `throughRevision` that have not been delivered
    * yet. Returns false if the consumer has no room; the same events are then delivered again later.
+   *
+   * Or accepts a part of the next revision: see {@linkcode isPart}. The last part has no changes of
+   * later revisions, and may be empty.
    */
   deliver(events: readonly WatchEvent[], throughRevision: number): boolean;
   /**
@@ -83,6 +88,8 @@ export interface Watch {
    * that reported progress can't get ahead of events.
    */
   readonly progress: () => number | null;
+  /** Call while refusing a part of a revision: the next delivery starts that revision over. */
+  readonly repeatRevision: () => void;
 }
 
 export interface WatchLimits {
@@ -114,8 +121,11 @@ export interface WatchStore {
  */
 const DELIVERIES_PER_ENTRY_MAX = 1_000_000;
 
-/** Beyond this, watchers get the previous entries of a log entry from history, in steps. */
-const PREVIOUS_BYTES_PER_ENTRY_MAX = 4 * 1024 * 1024;
+/**
+ * Beyond this, a watcher gets the changes of a log entry from history, in pages. By default, clients of gRPC
+ * accept messages of 4 MiB.
+ */
+const DELIVERY_BYTES_MAX = 3 * 1024 * 1024;
 
 /** A page of history has at most this many events, and reads at most this many rows. */
 const PAGE_EVENTS_MAX = 1000;
@@ -140,15 +150,17 @@ const REPORTS_PER_TICK_MAX = 500;
 interface Watcher {
   readonly options: WatchOptions;
   /**
-   * All changes before this revision have been delivered, and none since. For a live watcher,
+   * All changes before this revision have been delivered. For a live watcher,
    * changes up to the last published revision have been delivered as well.
    */
   nextRevision: number;
   /** The row at which the next page of a late watcher starts; 0 if unknown. */
   nextPosition: number;
   state: "live" | "late" | "ended";
-  /** The events of `nextRevision`, if a late watcher has read only a part of it. */
-  pending: WatchEvent[];
+  /** See {@linkcode HistoryOptions.skip}. */
+  skip: number;
+  /** True if a part of `nextRevision` has been delivered. */
+  isInRevision: boolean;
 }
 
 export class Watchers {
@@ -160,11 +172,6 @@ export class Watchers {
   readonly #live = new RangeIndex<Watcher>();
   /** In the order in which they get their next pages. */
   readonly #late = new Set<Watcher>();
-  /**
-   * The late watcher that has read a part of a revision. The others wait until it has the rest, so
-   * that only one large revision is in memory.
-   */
-  #reading: Watcher | null = null;
   #isClosed = false;
   /** How long this node has had no leader. */
   #leaderlessTicks = 0;
@@ -218,7 +225,8 @@ export class Watchers {
       nextRevision,
       nextPosition: 0,
       state: "ended",
-      pending: [],
+      skip: nextRevision <= this.#store.revision ? options.skip ?? 0 : 0,
+      isInRevision: false,
     };
     this.#budget.charge(weightOf(options));
     this.#place(watcher);
@@ -226,6 +234,7 @@ export class Watchers {
       fromRevision: nextRevision,
       stop: () => this.#remove(watcher),
       progress: () => watcher.state === "live" ? this.#published : null,
+      repeatRevision: () => watcher.nextPosition = 0,
     };
   }
 
@@ -259,15 +268,15 @@ export class Watchers {
   #publish(events: readonly WatchEvent[]): void {
     const through = this.#store.revision;
     const completed = new Map<WatchEvent, WatchEvent>();
-    let previousBytes = 0;
+    let completedBytes = 0;
     /** Null if that takes too long: a small entry can delete any amount of data. */
     const withPrevious = (some: readonly WatchEvent[]) => {
       for (const event of some) {
         if (completed.has(event)) continue;
-        if (previousBytes > PREVIOUS_BYTES_PER_ENTRY_MAX) return null;
-        const previous = this.#store.previousOf(event);
-        previousBytes += previous === null ? 0 : entryBytes(previous);
-        completed.set(event, { ...event, previous });
+        if (completedBytes > DELIVERY_BYTES_MAX) return null;
+        const whole = { ...event, previous: this.#store.previousOf(event) };
+        completedBytes += eventBytes(whole);
+        completed.set(event, whole);
       }
       return some.map((event) => completed.get(event)!);
     };
@@ -278,7 +287,9 @@ export class Watchers {
         if (matching.length === 0) continue;
         const { options } = watcher;
         const own = options.withPrevious ? withPrevious(matching) : matching;
-        if (own !== null && options.deliver(own, through)) continue;
+        if (own !== null && fits(own) && options.deliver(own, through)) {
+          continue;
+        }
         this.#makeLate(watcher, matching[0]!.modRevision);
       }
     }
@@ -322,11 +333,10 @@ export class Watchers {
   deliverHistory(): boolean {
     let pages = 0;
     let rows = 0;
-    const late = this.#reading === null ? this.#late : [this.#reading];
     // A watcher that stays late moves to the end of the set.
     let turns = this.#late.size;
-    let moved = this.#reading !== null;
-    for (const watcher of late) {
+    let moved = false;
+    for (const watcher of this.#late) {
       if (turns-- === 0) break;
       const { compactRevision } = this.#store;
       if (
@@ -335,10 +345,7 @@ export class Watchers {
         this.#cancelCompacted(watcher, compactRevision);
         continue;
       }
-      if (!watcher.options.hasRoom()) {
-        this.#forgetPart(watcher);
-        continue;
-      }
+      if (!watcher.options.hasRoom()) continue;
       if (pages === PAGES_PER_CALL_MAX || rows >= ROWS_PER_CALL_MAX) {
         return true;
       }
@@ -346,7 +353,6 @@ export class Watchers {
       const page = this.#deliverPage(watcher);
       rows += page.rows;
       if (page.isTaken) moved = true;
-      if (this.#reading !== null) return true;
     }
     return moved && this.#late.size > 0;
   }
@@ -361,36 +367,28 @@ export class Watchers {
       noDeletes: options.noDeletes,
       fromRevision: watcher.nextRevision,
       fromPosition: watcher.nextPosition,
+      skip: watcher.skip,
+      isOneRevision: watcher.isInRevision,
       eventsMax: PAGE_EVENTS_MAX,
       bytesMax: this.#limits.watchSliceBytes,
       rowsMax: PAGE_ROWS_MAX,
     });
-    const { throughRevision, nextPosition, rows } = page;
-    for (const event of page.events) watcher.pending.push(event);
-    if (throughRevision < watcher.nextRevision) {
-      this.#reading = watcher;
-      watcher.nextPosition = nextPosition;
-      return { isTaken: true, rows };
-    }
-    const events = watcher.pending;
-    watcher.pending = [];
+    const { events, throughRevision, rows } = page;
+    const endsParts = watcher.isInRevision &&
+      throughRevision >= watcher.nextRevision;
     this.#unplace(watcher);
-    const isTaken = events.length === 0 ||
+    const isTaken = events.length === 0 && !endsParts ||
       options.deliver(events, throughRevision);
     if (isTaken) {
+      watcher.isInRevision = watcher.isInRevision
+        ? !endsParts
+        : isPart(events, throughRevision);
       watcher.nextRevision = throughRevision + 1;
-      watcher.nextPosition = nextPosition;
+      watcher.nextPosition = page.nextPosition;
+      watcher.skip = page.skip;
     }
     if (watcher.state !== "ended") this.#place(watcher);
     return { isTaken, rows };
-  }
-
-  /** Drops the part of a revision that a late watcher has read, if any. It is read again later. */
-  #forgetPart(watcher: Watcher): void {
-    if (this.#reading !== watcher) return;
-    this.#reading = null;
-    watcher.pending = [];
-    watcher.nextPosition = 0;
   }
 
   /**
@@ -421,13 +419,14 @@ export class Watchers {
     );
     const all = this.#all();
     for (const watcher of all) {
+      // A late watcher keeps its position, which is the same on all replicas.
       if (watcher.state === "live") {
+        watcher.nextPosition = 0;
         watcher.nextRevision = Math.max(
           watcher.nextRevision,
           this.#published + 1,
         );
       }
-      watcher.nextPosition = 0;
       this.#unplace(watcher);
     }
     this.#store = store;
@@ -526,11 +525,24 @@ export class Watchers {
   }
 
   #unplace(watcher: Watcher): void {
-    this.#forgetPart(watcher);
     if (watcher.state === "late") this.#late.delete(watcher);
     if (watcher.state !== "live") return;
     this.#live.delete(watcher.options.range, watcher);
   }
+}
+
+/** True if a delivery has a part of a revision, and further parts follow. */
+export function isPart(
+  events: readonly WatchEvent[],
+  throughRevision: number,
+): boolean {
+  return (events.at(-1)?.modRevision ?? 0) > throughRevision;
+}
+
+function fits(events: readonly WatchEvent[]): boolean {
+  let bytes = 0;
+  for (const event of events) bytes += eventBytes(event);
+  return bytes <= DELIVERY_BYTES_MAX;
 }
 
 /** For an event in the watcher's range. */

@@ -18,19 +18,15 @@ import {
   LeaderRequired,
   limitInFlight,
   requiresLeader,
-  ResponseWriter,
   serve,
   type ServedService,
 } from "../server/handler.ts";
 import { DkvError, type ErrorCode, hasCode } from "../../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
-import {
-  EMPTY_WATCH_RESPONSE,
-  encodeEvents,
-  splitEvents,
-} from "./large_responses.ts";
+import { EMPTY_WATCH_RESPONSE } from "./large_responses.ts";
 import { toRange } from "./convert.ts";
+import { interrupted, type Receiver, WatchWriter } from "./watch_writer.ts";
 import type { WatchEvent } from "../../store.ts";
 import type { Watch, WatchOptions } from "../../store/watch.ts";
 
@@ -39,9 +35,7 @@ type WatchCall = DuplexStream<etcd.WatchRequest, etcd.WatchResponse>;
 type WatchId = etcd.WatchResponse["watchId"];
 
 /** A watch on the stream. */
-interface Entry {
-  watch: Watch;
-  readonly fragment: boolean;
+interface Entry extends Receiver {
   readonly progressNotify: boolean;
   /** As requested; 0 for changes from now on. */
   readonly fromRevision: number;
@@ -114,7 +108,7 @@ class EtcdWatchStream {
   readonly #call: WatchCall;
   readonly #context: EtcdContext;
   readonly #requiresLeader: boolean;
-  readonly #writer: ResponseWriter<etcd.WatchResponse>;
+  readonly #writer: WatchWriter;
   readonly #watches = new Map<WatchId, Entry>();
   /** Ids of watches that the node has ended. As in etcd, they stay in use until canceled. */
   readonly #ended = new Set<WatchId>();
@@ -135,22 +129,21 @@ class EtcdWatchStream {
     this.#caller = caller;
     this.#requiresLeader = requiresLeader(call);
     this.#context = context;
-    this.#writer = new ResponseWriter(
-      call,
-      () => context.service.resumeWatches(),
-      context.service.reads.resources.unsentBytes,
-    );
+    const fail = (error: Error) => this.fail(error);
+    this.#writer = new WatchWriter(call, { context, fail });
   }
 
   /** Resolves when the response has been sent. */
   async handle({ requestUnion: request }: etcd.WatchRequest): Promise<void> {
+    await new Promise<void>((resolve) => this.#writer.whenFree(resolve));
     if (this.#isStopped) return;
     if (request?.type === "createRequest") {
       await this.#create(request).catch((error) =>
         this.#refuse(cancelReasonOf(error))
       );
-    } else if (request?.type === "cancelRequest") this.#cancel(request.watchId);
-    else if (request?.type === "progressRequest") this.#requestProgress();
+    } else if (request?.type === "cancelRequest") {
+      this.#writer.whenFree(() => this.#cancel(request.watchId));
+    } else if (request?.type === "progressRequest") this.#requestProgress();
     // As in etcd, any other request is ignored.
   }
 
@@ -199,6 +192,7 @@ class EtcdWatchStream {
     // No event is delivered before this function returns, so the response below is sent first.
     const watch = this.#open(watchId, { request, range });
     this.#watches.set(watchId, {
+      watchId,
       watch,
       fragment,
       progressNotify,
@@ -259,7 +253,7 @@ class EtcdWatchStream {
       withPrevious: request.prevKv,
       noPuts: request.filters.includes("noput"),
       noDeletes: request.filters.includes("nodelete"),
-      hasRoom: () => this.#writer.hasRoom,
+      hasRoom: () => this.#writer.hasRoom(watchId),
       deliver: (events, through) => this.#deliver(watchId, { events, through }),
       progressed: (revision) => {
         // etcd sends no progress that a client didn't ask for, and programs may take it for a change.
@@ -282,6 +276,7 @@ class EtcdWatchStream {
     watchId: WatchId,
     { error, compactRevision }: { error: DkvError; compactRevision: number },
   ): void {
+    if (this.#writer.isSending(watchId)) return this.fail(interrupted());
     const response = { watchId, canceled: true };
     switch (error.code) {
       case "REVISION_COMPACTED":
@@ -324,22 +319,11 @@ class EtcdWatchStream {
     watchId: WatchId,
     { events, through }: { events: readonly WatchEvent[]; through: number },
   ): boolean {
-    if (!this.#writer.hasRoom) return false;
-    const entry = this.#watches.get(watchId);
-    if (entry !== undefined) {
-      entry.isQuiet = false;
-      entry.resumeRevision = events.at(-1)!.modRevision + 1;
-    }
-    const fragments = entry?.fragment
-      ? splitEvents(events, this.#context.config.settings.requestBytesMax)
-      : [events];
-    const header = this.#context.header(through);
-    for (const [at, some] of fragments.entries()) {
-      const fragment = at < fragments.length - 1;
-      this.#writer.write({
-        encoded: encodeEvents(some, { header, watchId, fragment }),
-      });
-    }
+    const entry = this.#watches.get(watchId)!;
+    if (!this.#writer.deliver(entry, { events, through })) return false;
+    entry.isQuiet = false;
+    const last = events.at(-1);
+    if (last !== undefined) entry.resumeRevision = last.modRevision + 1;
     return true;
   }
 

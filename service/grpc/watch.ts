@@ -16,7 +16,11 @@ import type {
   WatchRequest,
   WatchResponse,
 } from "../../proto/generated/kvstore.ts";
-import { checkRevision, checkTarget } from "../../store/operations/validate.ts";
+import {
+  checkCount,
+  checkRevision,
+  checkTarget,
+} from "../../store/operations/validate.ts";
 import { targetOf } from "../../store/range.ts";
 import { checkRange } from "./requests.ts";
 import { DkvError } from "../../base/errors.ts";
@@ -52,7 +56,7 @@ class WatchStream {
   readonly #call: Call;
   readonly #context: Context;
   readonly #writer: ResponseWriter<WatchResponse>;
-  readonly #watches = new Map<WatchId, Watch>();
+  readonly #watches = new Map<WatchId, Pick<Watch, "stop">>();
   readonly #caller: Caller;
   readonly #begin: () => () => void;
 
@@ -78,7 +82,7 @@ class WatchStream {
       return this.#sendCancelled(watchId, new DkvError("MALFORMED", text));
     }
     // Reserves the id, because the client may cancel the watch before it is open.
-    const opening = { fromRevision: 0, stop: () => {}, progress: () => null };
+    const opening = { stop: () => {} };
     this.#watches.set(watchId, opening);
     const isOpening = () => this.#watches.get(watchId) === opening;
     this.#open(request, isOpening).catch((error) => {
@@ -94,6 +98,7 @@ class WatchStream {
     const { watchId, fromRevision, withPrevious, noPuts, noDeletes } = request;
     checkTarget(request);
     checkRevision(fromRevision);
+    checkCount("number of events to skip", request.skipEvents);
     const range = checkRange(targetOf(request));
     const caller = this.#caller;
     const options = { caller, range, fromRevision, timeoutMs: null };
@@ -105,6 +110,7 @@ class WatchStream {
       caller,
       range,
       fromRevision,
+      skip: request.skipEvents,
       withPrevious,
       noPuts,
       noDeletes,

@@ -21,6 +21,8 @@ import type { Http2Stream } from "../../base/http2/stream.ts";
 export const CALL_BYTES = 2048;
 /** How long a request may be incomplete, in ticks of about a second. */
 export const REQUEST_TICKS_MAX = 60;
+/** The prefix of a message has 32 bits for its size. */
+export const GRPC_MESSAGE_BYTES_MAX = 2 ** 32 - 1;
 /** A stream of responses waits while this much of it is unsent. */
 export const QUEUED_BYTES_MAX = 256 * 1024;
 
@@ -107,6 +109,7 @@ export interface DuplexStream<Request = unknown, Response = unknown> {
   readonly writableNeedDrain: boolean;
   header(name: string): string | undefined;
   write(response: Response | EncodedResponse): boolean;
+  writeEncoded(data: Uint8Array): boolean;
   end(): void;
   pause(): void;
   resume(): void;

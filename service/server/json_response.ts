@@ -51,6 +51,8 @@ const HTTP_STATUS: Readonly<Record<number, number>> = {
 const STEP_BYTES = 32 * 1024;
 /** A unary response begins when it is complete or has this size. Until then, an error can replace it. */
 const BUFFERED_BYTES_MAX = 64 * 1024;
+/** A larger message of a stream is sent in several chunks: the events of one revision can have any size. */
+const CHUNK_BYTES_MAX = 8 * 1024 * 1024;
 /**
  * A smaller response, such as a response with a token, isn't compressed. Nor is a response that has
  * already begun.
@@ -151,9 +153,9 @@ export class JsonResponse {
     const { browser } = this.#options;
     if (browser) this.#printed.push(data);
     else this.#printJson(data);
-    const isDue = this.#isStream
-      ? browser
-      : lengthOf(this.#printed) > BUFFERED_BYTES_MAX;
+    const bytesMax = this.#isStream ? CHUNK_BYTES_MAX : BUFFERED_BYTES_MAX;
+    const isDue = this.#isStream && browser ||
+      lengthOf(this.#printed) > bytesMax;
     if (isDue) this.#flush();
   }
 

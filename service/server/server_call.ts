@@ -26,6 +26,7 @@ import { RequestDecompressor, RequestQueue } from "./request_input.ts";
 import {
   CALL_BYTES,
   type CallStream,
+  GRPC_MESSAGE_BYTES_MAX,
   InvalidRequest,
   QUEUED_BYTES_MAX,
   REQUEST_TICKS_MAX,
@@ -86,7 +87,6 @@ const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
 /** A unary request up to this size costs little more than its call, and never waits. */
 const SMALL_REQUEST_BYTES = 512;
 /** The prefix of a message has four bytes for its size. */
-const GRPC_MESSAGE_BYTES_MAX = 2 ** 32 - 1;
 const MESSAGE_CHARACTERS_MAX = 2048;
 const MS_PER_UNIT: Readonly<Record<string, number>> = {
   H: 3_600_000,

@@ -19,6 +19,25 @@ async function takeUntil(
 }
 
 clientSteps("watch", {
+  "a revision of 40 MB arrives completely, although the stream is reopened within it":
+    async (kv) => {
+      const keys = Array.from({ length: 400 }, (_, at) => `large/${1000 + at}`);
+      const value = new Uint8Array(100_000);
+      await Promise.all(keys.map((key) => kv.put(key, value)));
+      const watch = kv.watch({ prefix: "large/", withPrevious: true });
+      await watch.started();
+      await kv.delete({ prefix: "large/" });
+      await kv.put("large/end", "");
+      const seen = [];
+      for await (const { key, previous } of watch) {
+        if (key === "large/end") break;
+        // Slower than the node, so that the buffer fills up.
+        await kv.get("other");
+        seen.push([key, previous?.value.length]);
+      }
+      assertEquals(seen, keys.map((key) => [key, value.length]));
+    },
+
   "a watch that is consumed late delivers every change once": inEachKind(
     async (kv) => {
       const watch = kv.watch({ prefix: "w/", withPrevious: true });

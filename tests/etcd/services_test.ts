@@ -96,6 +96,38 @@ clusterSteps("etcd", { ...ONE_NODE, protos: ["etcd/election.proto"] }, {
     stream.cancel();
   },
 
+  "a large revision is one response without `fragment`, and nothing comes between fragments":
+    async ({ rpcs: [rpc] }) => {
+      const value = new Uint8Array(100_000);
+      for (let at = 0; at < 60; at++) {
+        await rpc.call("KV.Put", { key: bytes(`l${at}`), value });
+      }
+      const range = { key: bytes("l"), rangeEnd: bytes("m") };
+      const stream = rpc.duplex<Response>("Watch.Watch");
+      const fragments = [false, true, false, true];
+      for (const fragment of fragments) {
+        stream.send({ createRequest: { ...range, prevKv: true, fragment } });
+        await stream.expect();
+      }
+      await rpc.call("KV.DeleteRange", range);
+      await rpc.call("KV.Put", { key: bytes("l") });
+      const counts = fragments.map((): number[] => []);
+      while (counts.some(({ length }) => length < 2)) {
+        let response = await stream.expect();
+        const { watchId } = response;
+        let count = response.events.length;
+        while (response.fragment) {
+          response = await stream.expect();
+          assertEquals(response.watchId, watchId);
+          assert(fragments[Number(watchId)]);
+          count += response.events.length;
+        }
+        counts[Number(watchId)]!.push(count);
+      }
+      assertEquals(counts, fragments.map(() => [60, 1]));
+      stream.cancel();
+    },
+
   "unknown filters and comparisons are refused, and unknown requests of a watch are ignored":
     async ({ rpcs: [rpc] }) => {
       const stream = rpc.duplex<Response>("Watch.Watch");

@@ -611,6 +611,7 @@ export class WatchClient {
       caller: TRUSTED,
       range: this.#range,
       fromRevision: this.#check?.nextRevision ?? random.below(2),
+      skip: this.#check?.skip ?? 0,
       withPrevious: this.#withPrevious,
       noPuts: false,
       noDeletes: false,

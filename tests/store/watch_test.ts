@@ -5,7 +5,13 @@ import fc from "fast-check";
 import type { KeyRange, Request } from "../../store/command.ts";
 import { DkvError } from "../../base/errors.ts";
 import { EMPTY_STATE, Store, type WatchEvent } from "../../store.ts";
-import { type Watch, Watchers, type WatchOptions } from "../../store/watch.ts";
+import { eventBytes } from "../../store/mvcc.ts";
+import {
+  isPart,
+  type Watch,
+  Watchers,
+  type WatchOptions,
+} from "../../store/watch.ts";
 import { runs } from "./arbitrary.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { Model, type ModelEvent } from "./model.ts";
@@ -32,6 +38,7 @@ class Consumer {
   /** `throughRevision` of the last delivery. */
   through = 0;
   deliveries = 0;
+  deliveryBytesMax = 0;
   canceled: { code: string; compactRevision: number } | null = null;
 
   constructor(watchers: Watchers, options: Partial<WatchOptions> = {}) {
@@ -59,14 +66,24 @@ class Consumer {
     this.room -= events.length;
     this.deliveries++;
     const first = events[0]?.modRevision ?? Infinity;
+    this.deliveryBytesMax = Math.max(
+      this.deliveryBytesMax,
+      events.reduce((sum, event) => sum + eventBytes(event), 0),
+    );
+    const isInRevision = isPart(this.events, this.through);
+    assert(
+      !isInRevision && !isPart(events, through) ||
+        events.every(({ modRevision }) =>
+          modRevision === this.through + 1 ||
+          !isInRevision && modRevision === through + 1
+        ),
+      "a part has several revisions",
+    );
     assert(
       first > this.through,
       `revision ${first} after through ${this.through}`,
     );
-    assert(
-      (events.at(-1)?.modRevision ?? 0) <= through && through >= this.through,
-      `through ${through} after ${this.through}`,
-    );
+    assert(through >= this.through, `through ${through} after ${this.through}`);
     this.events.push(...events);
     this.through = through;
     return true;
@@ -186,7 +203,7 @@ Deno.test("watch: late watchers of a few keys don't read the changes of all othe
   assert(test.rows.rowsRead <= 200 * 30, `${test.rows.rowsRead} rows read`);
 });
 
-Deno.test("watch: a revision with many changes is read in parts and delivered at once", () => {
+Deno.test("watch: a revision with many changes is delivered in parts, and can be resumed in the middle", () => {
   const test = new TestStore();
   const keys = Array.from({ length: 30_000 }, (_, at) => `k${at + 10_000}`);
   // Not through the model, which would copy all keys for each change.
@@ -196,11 +213,14 @@ Deno.test("watch: a revision with many changes is read in parts and delivered at
   apply(keys.map((key) => put(key)));
   apply([delRange(ALL)]);
   const watch = { fromRevision: test.store.revision, withPrevious: true };
-  const consumers = [1, 2].map(() => new Consumer(test.watchers, watch));
+  const skips = [0, 12_345];
+  const consumers = skips.map((skip) =>
+    new Consumer(test.watchers, { ...watch, skip })
+  );
   let rowsMax = 0;
   for (
     let calls = 0;
-    consumers.some(({ deliveries }) => !deliveries);
+    consumers.some(({ through }) => through < watch.fromRevision);
     calls++
   ) {
     assert(calls < 1000, "late watchers never catch up");
@@ -209,12 +229,30 @@ Deno.test("watch: a revision with many changes is read in parts and delivered at
     rowsMax = Math.max(rowsMax, test.rows.rowsRead);
     // One that can't take the events for a while must not keep the other from getting them.
     if (calls === 1) consumers[0]!.room = 0;
-    if (consumers[1]!.deliveries > 0) consumers[0]!.room = Infinity;
+    if (consumers[1]!.watch.progress() !== null) consumers[0]!.room = Infinity;
   }
-  for (const { seen } of consumers) {
-    assertEquals(seen, keys.map((key) => `30001 delete ${key}`));
+  const all = keys.map((key) => `30001 delete ${key}`);
+  for (const [at, { seen }] of consumers.entries()) {
+    assertEquals(seen, all.slice(skips[at]));
   }
   assert(rowsMax <= 20_000, `${rowsMax} rows read in one call`);
+});
+
+Deno.test("watch: no delivery of a large revision exceeds the 4 MiB that clients of gRPC accept", () => {
+  const test = new TestStore();
+  const consumers = [false, true].map((withPrevious) =>
+    new Consumer(test.watchers, { withPrevious })
+  );
+  const value = new Uint8Array(1_000_000);
+  const puts = Array.from("abcdef", (key) => ({ ...put(key), value }));
+  for (const request of [transact(...puts), delRange(ALL)]) {
+    test.watchers.publish(applyEntry(test.store, [request]).events);
+    test.deliverAllHistory();
+  }
+  for (const { events, deliveryBytesMax } of consumers) {
+    assertEquals(events.length, 12);
+    assert(deliveryBytesMax < 4 << 20, `${deliveryBytesMax} bytes`);
+  }
 });
 
 Deno.test("watch: nothing is delivered after stop, even if it is called during a delivery", () => {

@@ -1,5 +1,5 @@
 /**
- * A watch delivers exactly the history of its range, in order and in whole revisions, however often
+ * A watch delivers exactly the history of its range, in order and in whole revisions or their parts, however often
  * it moves between nodes. It may end only because of a compaction or a missing leader.
  *
  * @module
@@ -7,6 +7,7 @@
 
 import type { KeyRange } from "../../../store/command.ts";
 import type { WatchEvent } from "../../../store.ts";
+import { isPart } from "../../../store/watch.ts";
 import type { Oracle } from "../oracle.ts";
 import { must } from "../violation.ts";
 import { isSameEntry, show } from "./states.ts";
@@ -18,6 +19,8 @@ export class WatchCheck {
   readonly #range: KeyRange;
   /** All events below this revision were delivered. */
   nextRevision: number;
+  /** How many events of that revision were delivered in parts. */
+  skip = 0;
   /** Position in the model's events; all earlier ones were delivered. */
   #position = 0;
 
@@ -35,7 +38,9 @@ export class WatchCheck {
    * Checks delivered events. Call it once the oracle contains everything the node has committed.
    */
   delivered(events: readonly WatchEvent[], throughRevision: number): void {
-    const expected = this.#take(throughRevision);
+    const expected = isPart(events, throughRevision)
+      ? this.#take(throughRevision + 1, events.length)
+      : this.#take(throughRevision);
     const isExpected = (event: WatchEvent, at: number) => {
       const { type, key, revision, entry, previous } = expected[at]!;
       return event.type === type && event.key === key &&
@@ -57,6 +62,8 @@ export class WatchCheck {
           `through ${throughRevision}, expected [${showEvents(expected)}]`;
       },
     );
+    if (throughRevision >= this.nextRevision) this.skip = 0;
+    if (isPart(events, throughRevision)) this.skip += events.length;
     this.nextRevision = Math.max(this.nextRevision, throughRevision + 1);
   }
 
@@ -70,6 +77,7 @@ export class WatchCheck {
         `${this.#name} needs ${this.nextRevision}, which the history still has (from ${compactRevision})`,
     );
     this.nextRevision = revision;
+    this.skip = 0;
   }
 
   /** Checks at the end of a run that nothing up to this revision is missing. */
@@ -84,13 +92,13 @@ export class WatchCheck {
     );
   }
 
-  #take(throughRevision: number) {
+  #take(throughRevision: number, countMax = Infinity) {
     const { events } = this.#oracle.model;
     const { start, end } = this.#range;
     const taken = [];
     for (; this.#position < events.length; this.#position++) {
       const event = events[this.#position]!;
-      if (event.revision > throughRevision) break;
+      if (event.revision > throughRevision || taken.length === countMax) break;
       if (event.revision < this.nextRevision) continue;
       if (event.key < start || end !== null && event.key >= end) continue;
       taken.push(event);

@@ -1,0 +1,169 @@
+/**
+ * Writes the responses of a stream of etcd's watches. A large revision arrives here in parts, and leaves at
+ * the pace of the client, so the node never holds all of it.
+ *
+ * ```text
+ *   with `fragment`   part, part, part ──▶ one response for each
+ *   without           part, part, part ──▶ size      again: part, part, part ──▶ one response, in pieces
+ * ```
+ *
+ * Without `fragment`, etcd guarantees that a response has whole revisions, and clients resume after the
+ * revision of their last event. Nothing may come between the pieces, nor between fragments: etcd's client
+ * for Go 3.5 drops a response of another watch there.
+ *
+ * @module
+ */
+
+import { lengthOf } from "../../base/bytes.ts";
+import { DkvError } from "../../base/errors.ts";
+import { prefixOf } from "../../base/http2/message_reader.ts";
+import type * as etcd from "../../proto/generated/etcd.ts";
+import type { WatchEvent } from "../../store.ts";
+import { isPart, type Watch } from "../../store/watch.ts";
+import { type DuplexStream, GRPC_MESSAGE_BYTES_MAX } from "../server/call.ts";
+import { ResponseWriter } from "../server/handler.ts";
+import type { EtcdContext } from "./handler.ts";
+import {
+  EMPTY_WATCH_RESPONSE,
+  encodeEvents,
+  splitEvents,
+} from "./large_responses.ts";
+
+/** A watch on the stream. */
+export interface Receiver {
+  readonly watchId: etcd.WatchResponse["watchId"];
+  readonly watch: Watch;
+  readonly fragment: boolean;
+  /** Of a large revision without `fragment`: the encoded size of the events that are not sent yet. */
+  large?: { bytes: number; isMeasured: boolean } | undefined;
+}
+
+export class WatchWriter {
+  readonly #call: DuplexStream<unknown, etcd.WatchResponse>;
+  readonly #context: EtcdContext;
+  readonly #writer: ResponseWriter<etcd.WatchResponse>;
+  /** Ends the stream with an error. */
+  readonly #fail: (error: Error) => void;
+  /** The watch whose revision is partly sent. */
+  #sending: Receiver | null = null;
+  /** What waits for the end of that revision. */
+  readonly #held: (() => void)[] = [];
+
+  constructor(
+    call: DuplexStream<unknown, etcd.WatchResponse>,
+    { context, fail }: { context: EtcdContext; fail: (error: Error) => void },
+  ) {
+    this.#call = call;
+    this.#context = context;
+    this.#fail = fail;
+    this.#writer = new ResponseWriter(
+      call,
+      () => context.service.resumeWatches(),
+      context.service.reads.resources.unsentBytes,
+    );
+  }
+
+  hasRoom(watchId: Receiver["watchId"]): boolean {
+    const isFree = this.#sending === null || this.isSending(watchId);
+    return isFree && this.#writer.hasRoom;
+  }
+
+  /** True if the stream can't go on without the rest of a revision of this watch. */
+  isSending(watchId: Receiver["watchId"]): boolean {
+    return this.#sending?.watchId === watchId;
+  }
+
+  /** Calls `run` once no revision is partly sent. */
+  whenFree(run: () => void): void {
+    if (this.#sending === null) run();
+    else this.#held.push(run);
+  }
+
+  /** Sends a response without events. */
+  write(response: etcd.WatchResponse): void {
+    this.whenFree(() => this.#writer.write(response));
+  }
+
+  /** See `WatchOptions.deliver`. */
+  deliver(
+    to: Receiver,
+    { events, through }: { events: readonly WatchEvent[]; through: number },
+  ): boolean {
+    const { watchId } = to;
+    if (!this.hasRoom(watchId)) return false;
+    const hasMore = isPart(events, through);
+    const header = this.#context.header(hasMore ? through + 1 : through);
+    if (!to.fragment && (hasMore || to.large !== undefined)) {
+      return this.#deliverPiece(to, { events, header, hasMore });
+    }
+    const fragments = to.fragment
+      ? splitEvents(events, this.#context.config.settings.requestBytesMax)
+      : [events];
+    for (const [at, some] of fragments.entries()) {
+      const fragment = hasMore || at < fragments.length - 1;
+      this.#writer.write({
+        encoded: encodeEvents(some, { header, watchId, fragment }),
+      });
+    }
+    this.#setSending(hasMore ? to : null);
+    return true;
+  }
+
+  /** A message of gRPC begins with its size. So the parts are first only measured, and then read again. */
+  #deliverPiece(
+    to: Receiver,
+    { events, header, hasMore }: {
+      events: readonly WatchEvent[];
+      header: etcd.ResponseHeader;
+      hasMore: boolean;
+    },
+  ): boolean {
+    const large = to.large ??= { bytes: 0, isMeasured: false };
+    const pieces = encodeEvents(events, EMPTY_WATCH_RESPONSE);
+    if (!large.isMeasured) {
+      large.bytes += lengthOf(pieces);
+      if (hasMore) return true;
+      large.isMeasured = true;
+      to.watch.repeatRevision();
+      this.#context.service.resumeWatches();
+      return false;
+    }
+    const head = this.#sending === null
+      ? encodeEvents([], { header, watchId: to.watchId, fragment: false })
+      : null;
+    const messageBytes = lengthOf(head ?? []) + large.bytes;
+    large.bytes -= lengthOf(pieces);
+    // A compaction in between takes the previous entries away.
+    const hasChanged = large.bytes < 0 || !hasMore && large.bytes > 0;
+    if (hasChanged || messageBytes > GRPC_MESSAGE_BYTES_MAX) {
+      this.#fail(hasChanged ? interrupted() : tooLarge(messageBytes));
+      return false;
+    }
+    const start = head === null ? [] : [prefixOf(messageBytes), ...head];
+    for (const piece of [...start, ...pieces]) this.#call.writeEncoded(piece);
+    if (!hasMore) to.large = undefined;
+    this.#setSending(hasMore ? to : null);
+    return true;
+  }
+
+  #setSending(receiver: Receiver | null): void {
+    if (this.#sending === receiver) return;
+    this.#sending = receiver;
+    if (receiver !== null) return;
+    for (const run of this.#held.splice(0)) run();
+    this.#context.service.resumeWatches();
+  }
+}
+
+/** After this error, clients resume their watches on a new stream. */
+export function interrupted(): DkvError {
+  const text = "The node could not send the rest of a large revision";
+  return new DkvError("UNREACHABLE", text);
+}
+
+function tooLarge(bytes: number): DkvError {
+  return new DkvError(
+    "REQUEST_TOO_LARGE",
+    `The events of a revision have ${bytes} bytes, but gRPC allows ${GRPC_MESSAGE_BYTES_MAX}. Watch with fragment`,
+  );
+}
