@@ -3341,6 +3341,7 @@ function readWatchRequest_create(reader: pb.Reader) {
   let $withPrevious: CreateWatch["withPrevious"] = false;
   let $noPuts: CreateWatch["noPuts"] = false;
   let $noDeletes: CreateWatch["noDeletes"] = false;
+  let $skipEvents: CreateWatch["skipEvents"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3375,10 +3376,14 @@ function readWatchRequest_create(reader: pb.Reader) {
         $noDeletes = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        $skipEvents = reader.int64("skipEvents");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { type: "create" as const, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes };
+  return { type: "create" as const, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents };
 }
 
 function readWatchRequest_cancel(reader: pb.Reader) {
@@ -3408,6 +3413,8 @@ export interface CreateWatch {
   readonly noPuts: boolean;
   /** Don't deliver deletes. */
   readonly noDeletes: boolean;
+  /** To resume within a revision: how many events of `from_revision` have arrived already. */
+  readonly skipEvents: number;
 }
 
 export function readCreateWatch(reader: pb.Reader): CreateWatch {
@@ -3418,6 +3425,7 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
   let $withPrevious: CreateWatch["withPrevious"] = false;
   let $noPuts: CreateWatch["noPuts"] = false;
   let $noDeletes: CreateWatch["noDeletes"] = false;
+  let $skipEvents: CreateWatch["skipEvents"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3452,10 +3460,14 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
         $noDeletes = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 64: {
+        $skipEvents = reader.int64("skipEvents");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes };
+  return { watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents };
 }
 
 export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void {
@@ -3481,6 +3493,9 @@ export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void 
   }
   if (message.noDeletes !== false) {
     writer.boolean(7, message.noDeletes);
+  }
+  if (message.skipEvents !== 0) {
+    writer.int64(8, message.skipEvents);
   }
 }
 
@@ -3753,7 +3768,7 @@ export function writeWatchCreated(writer: pb.Writer, message: WatchCreated): voi
   }
 }
 
-/** Changes in order, each delivered once. All changes of a revision are in the same message. */
+/** Changes in order, each delivered once. All changes of a revision are in the same message, unless they are too many. They then come in parts: `through_revision` is below their revision, but for the last part, which may be empty. */
 export interface WatchEvents {
   readonly events: readonly (Event)[];
   /** All changes up to this revision have been delivered. */
