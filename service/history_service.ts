@@ -85,7 +85,7 @@ function* locateSteps(
     ? "it has no times before dkv upgrade finalize"
     : timeMs < oldestMs
     ? `it begins at ${new Date(oldestMs).toJSON()}`
-    : "it has a gap there, such as that of a restore";
+    : "it has a gap there, such as the gap of a restore";
   throw new DkvError(
     "REVISION_COMPACTED",
     `The history of ${database} doesn't have ${time}: ${reason}`,

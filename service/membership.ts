@@ -180,7 +180,7 @@ export class Membership {
     }
     if (this.#options.mayReach(address)) return;
     refuse(
-      `This node has no permission to connect to ${address}. Choose an address like those of the other ` +
+      `This node has no permission to connect to ${address}. Choose an address like the addresses of the other ` +
         "nodes, with the same port. Or add it to allowedPeers and restart the nodes, one after the other",
     );
   }

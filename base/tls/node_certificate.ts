@@ -212,7 +212,7 @@ function problemOf(
     const advice = issuer === "CN=etcd-ca"
       ? ". Create one from kubeadm's CA with: dkv certs init --kubeadm /etc/kubernetes/pki"
       : "";
-    return `it is not that of a node: it has no URI dkv:node:${nodeId}${advice}`;
+    return `it is not a node's certificate: it has no URI dkv:node:${nodeId}${advice}`;
   }
   if (owner !== nodeId) return `it belongs to ${owner}, and this is ${nodeId}`;
   if (Date.parse(validTo) < Date.now()) {

@@ -58,8 +58,8 @@ export class PeerCredentials {
       if (actual !== null && (nodeId === null || actual === nodeId)) return;
       return new Error(
         actual === null
-          ? "its certificate is not that of a node"
-          : `its certificate is that of ${actual}, not of ${nodeId}`,
+          ? "its certificate is not a node's certificate"
+          : `its certificate belongs to ${actual}, not to ${nodeId}`,
       );
     };
     return { ...this.#certificate.files, checkServerIdentity };

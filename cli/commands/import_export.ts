@@ -267,7 +267,7 @@ async function continueAfter(
   const obstacle = obstacles.find((one) => one !== null);
   if (obstacle === undefined) return;
   note(
-    `dkv: ${obstacle}, so its revisions don't continue after those of the export: tokens of locks can recur`,
+    `dkv: ${obstacle}, so its revisions don't continue after the export's revisions: tokens of locks can recur`,
   );
 }
 

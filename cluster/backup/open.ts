@@ -97,7 +97,7 @@ export async function backupOf(
     const isOther = (only ?? DEFAULT) !== DEFAULT;
     if (!hasCode(error, "BACKUP_INCOMPLETE") || !isOther || !chain) throw error;
     warnings.push(
-      `Settings and users are those of ${formatTime(chain.throughMs)}`,
+      `Settings and users are as of ${formatTime(chain.throughMs)}`,
     );
     return { chain, stop: chain.end };
   });

@@ -131,7 +131,7 @@ export function refusalError(code: RefusalCode): DkvError {
     case "diskFull":
       return new DkvError(
         "DISK_FULL",
-        "The disk of the leader or those of most nodes are nearly full. Nothing was changed. Deletes " +
+        "The leader's disk or the disks of most nodes are nearly full. Nothing was changed. Deletes " +
           "are still accepted, other writes once there is free space",
       );
     case "overloaded":

@@ -280,12 +280,12 @@ const TLS_REASONS: readonly (readonly [error: RegExp, reason: string])[] = [
   ],
   [
     /self-signed certificate/,
-    "its certificate is from another CA than that of this node",
+    "its certificate is from another CA than this node's certificate",
   ],
   // Deno reports this also if the CA is another one with the same name.
   [
     /unable to verify the first certificate/,
-    "its certificate has expired, or is from another CA than that of this node",
+    "its certificate has expired, or is from another CA than this node's certificate",
   ],
 ];
 

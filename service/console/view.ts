@@ -130,7 +130,7 @@ export function failure(error: Error): VNode {
     isForbidden && ["history", "live"].includes(currentPlace().page) &&
       p(
         null,
-        "Choose another database or a longer prefix. The page Keys shows those that you may read.",
+        "Choose another database or a longer prefix. The page Keys shows the keys that you may read.",
       ),
     !isForbidden && button({ onClick: reload }, "Try again"),
   );

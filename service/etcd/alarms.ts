@@ -31,7 +31,7 @@ export function alarmsOf(context: EtcdContext): Alarm[] {
   const cause = disk.writeRefusal() ?? quotaProblem(context);
   if (cause !== null) add({ memberID, alarm: "nospace", cause });
   if (service.isDiverged) {
-    const cause = `the data of ${nodeId} differs from that of the other nodes`;
+    const cause = `the data of ${nodeId} differs from the other nodes' data`;
     add({ memberID, alarm: "corrupt", cause });
   }
   for (const name of admin.alarms()) {

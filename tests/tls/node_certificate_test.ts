@@ -89,7 +89,7 @@ needs(
         "node.key: it has a password",
       ],
       [[ca, neighbor.certificate, neighbor.key], "it belongs to node2"],
-      [[ca, admin.certificate, admin.key], "it is not that of a node"],
+      [[ca, admin.certificate, admin.key], "it is not a node's certificate"],
       [[ca, expired.certificate, expired.key], "dkv certs renew"],
     ];
     for (const [files, expected] of cases) {
