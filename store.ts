@@ -26,6 +26,9 @@ import {
 } from "./store/mvcc.ts";
 import { commandOf } from "./store/operations/table.ts";
 import type { StoreLimits, StoreParts } from "./store/parts.ts";
+import type { QueueSource } from "./store/queue_reads.ts";
+import type { Unplanned } from "./store/queue_schedules.ts";
+import { Queues } from "./store/queues.ts";
 import {
   isWithin,
   type Key,
@@ -148,9 +151,11 @@ export class Store {
       catalogue: new Catalogue(rows, { limits, digest, state }),
       mvcc: new Mvcc(rows, { state, loader }),
     };
+    const keys = new Keys(parts, this);
     this.#parts = {
       ...parts,
-      keys: new Keys(parts, this),
+      keys,
+      queues: new Queues({ mvcc: parts.mvcc, keys }),
       restore: new Restore(parts, state.restore),
       clusterId: state.clusterId,
     };
@@ -314,6 +319,8 @@ export class Store {
         result: this.#applyCommand(command, at),
       });
     }
+    this.#parts.queues.followExpiries();
+    this.#parts.queues.listeners.handOut(this);
     this.#parts.sessions.flush();
     this.#appliedIndex = index;
     this.#appliedTerm = term;
@@ -345,6 +352,7 @@ export class Store {
 
   #expireKeys(countMax: number): void {
     if (!this.isRestoring) this.#parts.keys.expire(countMax);
+    this.#parts.queues.followExpiries();
   }
 
   /** Applies a command. A retry with a write id returns the result of the first attempt. */
@@ -430,9 +438,10 @@ export class Store {
     return this.#mvcc.list(range, options);
   }
 
-  /** For a `RangeReader`, `store/browse.ts` and `store/history.ts`. */
+  /** For a `RangeReader`, `store/browse.ts`, `store/history.ts` and `store/queue_reads.ts`. */
   get ranges():
     & RangeSource
+    & QueueSource
     & Pick<
       Mvcc,
       "find" | "revisionAt" | "changedKeys" | "lastChange" | "visitLeased"
@@ -480,6 +489,13 @@ export class Store {
   leaseRows(): Iterable<LeaseRow> {
     return [this.#leases.rows(), this.#renewals.rows()].values()
       .flatMap((rows) => rows);
+  }
+
+  /** The first schedules whose next occurrence the leader must compute. */
+  unplannedSchedules(limit: number): Unplanned[] {
+    return this.isRestoring
+      ? []
+      : this.#parts.queues.schedules.unplanned(limit);
   }
 
   /** The Unix time at which the next key expires; Infinity if none does. */

@@ -35,6 +35,7 @@ const SERVER_PACKAGES: readonly string[] = [
   "@grpc/reflection",
   "@peculiar/x509",
   "bcryptjs",
+  "croner",
   "ipaddr.js",
   "preact",
   "protobufjs",

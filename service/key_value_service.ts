@@ -80,6 +80,7 @@ import type {
   LeaseInfo,
   ListOptions as StoreListOptions,
   ListPage,
+  Store,
 } from "../store.ts";
 import type { Watch, WatchOptions } from "../store/watch.ts";
 import { changesCluster } from "../store/restore.ts";
@@ -230,6 +231,11 @@ export class KeyValueService {
     return this.#group.store.revision;
   }
 
+  /** The state that this node has applied. Check the permission right before each read. */
+  get store(): Store {
+    return this.#group.store;
+  }
+
   /** See {@linkcode Group.wallMs}. */
   get wallMs(): number {
     return this.#group.wallMs;
@@ -374,6 +380,7 @@ export class KeyValueService {
         const text = `Deno KV can't use the sharded database ${this.database}`;
         throw new DkvError("DATABASE_INVALID", text);
       }
+      if (access.type === "useQueue") checkShardOf(access.queue, shard);
       if (access.type !== "store") return null;
       checkShardOf(access.key, shard);
       if (access.from !== undefined) checkShardOf(access.from, shard);

@@ -9,22 +9,21 @@
 import { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
 import { counted } from "../base/text.ts";
-import { queueFolderOf } from "../proto/formats/queue_format.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../proto/generated/kvstore.ts";
 import {
   type Access,
   accessesOf,
   type Footprint,
+  needsRoom,
   someOf,
-  type StoreAccess,
 } from "../store/footprint.ts";
 import type { Store } from "../store.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
-/** Only listeners empty a queue that has filled the quota, and they write each message once more. */
-const LISTENER_FACTOR = 3;
+/** Its record and its state. */
+const KEYS_PER_MESSAGE = 2;
 
 const ALARM =
   "An administrator has raised the alarm NOSPACE. End it with: etcdctl alarm disarm";
@@ -94,10 +93,8 @@ export class QuotaCheck {
     if (accesses.some(isExempt)) return null;
     this.#takeToken();
     if (!accesses.some(needsRoom)) return null;
-    const entries = accesses.filter((one) => one.type === "store");
-    const factor = isListenerWrite(accesses) ? LISTENER_FACTOR : 1;
-    const newKeys = keys && this.#checkKeys(entries, factor * keys);
-    const newBytes = bytes && this.#checkBytes(entries, factor * bytes);
+    const newKeys = keys && this.#checkKeys(accesses, keys);
+    const newBytes = bytes && this.#checkBytes(accesses, bytes);
     this.#pendingKeys += newKeys;
     this.#pendingBytes += newBytes;
     return () => {
@@ -138,10 +135,13 @@ export class QuotaCheck {
   }
 
   /** Returns the number of new keys. A value that moves to another key adds none. */
-  #checkKeys(entries: readonly StoreAccess[], limit: number): number {
+  #checkKeys(accesses: readonly Access[], limit: number): number {
     const store = this.#options.store();
-    const added = new Set(
-      entries.filter(({ key, from }) =>
+    const messages = accesses.filter((one) =>
+      one.type === "useQueue" && needsRoom(one)
+    );
+    const added = KEYS_PER_MESSAGE * messages.length + new Set(
+      accesses.filter((one) => one.type === "store").filter(({ key, from }) =>
         (from ?? key) === key && !store.has(key)
       ).map(({ key }) => key),
     ).size;
@@ -153,7 +153,7 @@ export class QuotaCheck {
   }
 
   /** Returns the size of the entries. */
-  #checkBytes(entries: readonly StoreAccess[], limit: number): number {
+  #checkBytes(accesses: readonly Access[], limit: number): number {
     const nowMs = this.#nowMs();
     if (nowMs - this.#measuredMs >= MEASURE_MS) {
       this.#bytes = this.#options.bytes();
@@ -161,7 +161,10 @@ export class QuotaCheck {
     }
     const store = this.#options.store();
     let added = 0;
-    for (const { key, valueBytes, from } of entries) {
+    for (const access of accesses) {
+      if (access.type === "useQueue") added += access.addedBytes;
+      if (access.type !== "store") continue;
+      const { key, valueBytes, from } = access;
       const kept = from === undefined ? null : store.get(from, 0);
       added += key.length + valueBytes + (kept?.value.length ?? 0);
     }
@@ -185,27 +188,4 @@ export class QuotaCheck {
 /** An administrator must be able to raise the quota, and a client to keep its locks. */
 function isExempt({ type }: Access): boolean {
   return type === "administer" || type === "renewLease";
-}
-
-function needsRoom({ type }: Access): boolean {
-  return type === "store" || type === "grantLease";
-}
-
-/** True for the writes of a queue's listener: its lease, its key, and moves of messages. */
-function isListenerWrite(accesses: readonly Access[]): boolean {
-  const [first] = accesses;
-  if (first?.type === "grantLease") return true;
-  if (first?.type === "store") {
-    const isAlone = accesses.every((one) => one === first || !needsRoom(one));
-    return isAlone && queueFolderOf(first.key) === "listeners";
-  }
-  const writes = accesses.filter((one) =>
-    one.type === "store" || one.type === "delete"
-  );
-  return writes.length % 2 === 0 &&
-    writes.every((one, at) =>
-      at % 2 === 0
-        ? one.type === "delete" && queueFolderOf(one.range.start) !== undefined
-        : one.type === "store" && queueFolderOf(one.key) !== undefined
-    );
 }

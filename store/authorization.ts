@@ -20,6 +20,7 @@ import {
   type StoreAccess,
 } from "./footprint.ts";
 import { covers, type Grant } from "./grant.ts";
+import { rangeWith } from "./queue_keys.ts";
 import { type Key, rangeOf } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 
@@ -83,6 +84,8 @@ function refusalOfAccess(access: Access, rules: Rules): ErrorResult | null {
       return grant.refusal("read", access.selection.range);
     case "useDenoKv":
       return refusalOfDenoKv(access.database, grant);
+    case "useQueue":
+      return grant.refusal("write", rangeWith(access.queue));
     case "grantLease":
       return refusalOfLeases(rules);
     case "renewLease":

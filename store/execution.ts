@@ -25,6 +25,7 @@ import {
 } from "./footprint.ts";
 import type { Keys, KeyWrite } from "./keys.ts";
 import type { Mvcc } from "./mvcc.ts";
+import type { Queues } from "./queues.ts";
 import {
   isOneKey,
   isWithin,
@@ -42,6 +43,7 @@ import {
   ENTRY_OVERHEAD_BYTES,
   type ErrorResult,
   errorResult,
+  type OperationResult,
   sumBytes,
 } from "./result.ts";
 
@@ -77,6 +79,7 @@ const selectNothing = () => NOTHING;
 export class Execution {
   readonly mvcc: Mvcc;
   readonly keys: Keys;
+  readonly queues: Queues;
   readonly limits: ExecutionLimits;
   /** The revision of the changes. */
   readonly revision: number;
@@ -88,13 +91,15 @@ export class Execution {
     readonly deletes: { range: KeyRange; count: number }[];
   } | null = null;
   #bytesLeft: number;
+  #queueChanges: (() => void)[] | undefined;
 
   constructor(
-    store: { mvcc: Mvcc; keys: Keys; limits: ExecutionLimits },
+    store: { mvcc: Mvcc; keys: Keys; queues: Queues; limits: ExecutionLimits },
     deferReads: boolean,
   ) {
     this.mvcc = store.mvcc;
     this.keys = store.keys;
+    this.queues = store.queues;
     this.limits = store.limits;
     this.revision = store.mvcc.revision + 1;
     this.#deferReads = deferReads;
@@ -182,6 +187,28 @@ export class Execution {
     const selection = scanOf(range);
     this.#selections.push(selection);
     return () => this.#read(selection);
+  }
+
+  /**
+   * Announces a change of queues. It can change a key that the transaction has changed before, which takes a
+   * further revision. So it waits for {@linkcode Execution.finishQueues}, and only then fills in `result`.
+   */
+  changeQueues<Result extends OperationResult>(
+    result: Result,
+    change: (queues: Queues) => object,
+  ): () => Result {
+    (this.#queueChanges ??= []).push(() =>
+      Object.assign(result, change(this.queues))
+    );
+    return () => result;
+  }
+
+  /** Call after all other changes. False if the transaction has no operations of queues. */
+  finishQueues(): boolean {
+    if (this.#queueChanges === undefined) return false;
+    this.queues.writer.begin(this.revision);
+    for (const change of this.#queueChanges) change();
+    return true;
   }
 
   /** Counts bytes of the result that an operation has computed. They can be many more than the command has. */

@@ -42,6 +42,13 @@ export type Access =
   }
   /** Read and write any entries of a Deno KV database. */
   | { readonly type: "useDenoKv"; readonly database: string }
+  | {
+    /** Change a queue, which takes the permission to write all keys that begin with it. */
+    readonly type: "useQueue";
+    readonly queue: Key;
+    /** The size of a message that it adds; 0 if it adds none. */
+    readonly addedBytes: number;
+  }
   | { readonly type: "grantLease" }
   | { readonly type: "renewLease"; readonly lease: bigint }
   | {
@@ -171,9 +178,15 @@ export function growsStore(footprint: Footprint): boolean {
   return someOf(
     footprint,
     (access) =>
-      access.type === "store" || access.type === "grantLease" ||
+      needsRoom(access) ||
       access.type === "administer" && access.grows === true,
   );
+}
+
+/** True if an access adds data, which a quota limits. */
+export function needsRoom(access: Access): boolean {
+  return access.type === "store" || access.type === "grantLease" ||
+    access.type === "useQueue" && access.addedBytes > 0;
 }
 
 // ------------------------------------------------------------------ duplicate keys

@@ -6,6 +6,7 @@
  */
 
 import { NO_BYTES } from "../base/protobuf.ts";
+import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
 import {
   isDeadline,
   isLease,
@@ -40,6 +41,8 @@ export interface EntryClocks {
 export class Keys {
   /** The changes made by the log entry that is being applied. The store replaces the list for each entry. */
   events: WatchEvent[] = [];
+  /** The keys of bookkeeping that have expired or lost their lease, until `Queues` has followed them. */
+  readonly endedBookkeeping: KeyRecord[] = [];
   readonly #mvcc: Mvcc;
   readonly #leases: Leases;
   readonly #renewals: Renewals;
@@ -55,6 +58,11 @@ export class Keys {
     this.#renewals = parts.renewals;
     this.#digest = parts.digest;
     this.#clocks = clocks;
+  }
+
+  /** See {@linkcode EntryClocks.wallTimeMs}. */
+  get wallTimeMs(): number {
+    return this.#clocks.wallTimeMs;
   }
 
   /** The error if {@linkcode Keys.put} must not be called with this write, otherwise null. */
@@ -99,12 +107,17 @@ export class Keys {
   delete(range: KeyRange, revision: number): number {
     let deleted = 0;
     this.#mvcc.visit(range, (record) => {
-      this.#detach(record);
-      this.#deleteDetached(record, revision);
+      this.deleteRecord(record, revision);
       deleted++;
       return true;
     });
     return deleted;
+  }
+
+  /** Deletes a key that exists, without a search. */
+  deleteRecord(record: KeyRecord, revision: number): void {
+    this.#detach(record);
+    this.#deleteDetached(record, revision);
   }
 
   /** Deletes a lease and, in one revision, its keys. Returns the number of keys. */
@@ -112,7 +125,9 @@ export class Keys {
     const keys = this.#leases.end(lease);
     const revision = this.#mvcc.revision + 1;
     for (const key of keys) {
-      this.#deleteDetached(this.#mvcc.record(key)!, revision);
+      const record = this.#mvcc.record(key)!;
+      this.#deleteDetached(record, revision);
+      if (isBookkeeping(key)) this.endedBookkeeping.push(record);
     }
     return keys.length;
   }
@@ -124,8 +139,8 @@ export class Keys {
     for (let count = 0; count < countMax; count++) {
       if (mvcc.deadlines.firstDeadlineMs > this.#clocks.wallTimeMs) return;
       const record = mvcc.nextToExpire;
-      this.#detach(record);
-      this.#deleteDetached(record, revision);
+      this.deleteRecord(record, revision);
+      if (isBookkeeping(record.key)) this.endedBookkeeping.push(record);
     }
   }
 

@@ -10,6 +10,7 @@ import type { ExecutionLimits } from "./execution.ts";
 import type { Keys } from "./keys.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc } from "./mvcc.ts";
+import type { Queues } from "./queues.ts";
 import type { Restore } from "./restore.ts";
 import type { SessionLimits, Sessions } from "./sessions.ts";
 import type { UserLimits, Users } from "./users.ts";
@@ -27,6 +28,7 @@ export interface StoreParts {
   /** Changes keys. */
   readonly keys: Keys;
   readonly leases: Leases;
+  readonly queues: Queues;
   readonly sessions: Sessions;
   readonly users: Users;
   readonly catalogue: Catalogue;

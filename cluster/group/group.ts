@@ -32,6 +32,7 @@ import { DEFAULT } from "../../store/catalogue.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
+import { nextOccurrence } from "../../base/cron.ts";
 import { assert, DkvError, unreachable } from "../../base/errors.ts";
 import {
   Batches,
@@ -89,6 +90,8 @@ import { Watchers } from "../../store/watch.ts";
 const RETRY_TICKS = 8;
 /** How often old log entries and old versions are dropped. */
 const HOUSEKEEPING_TICKS = 10;
+/** An occurrence in a time zone takes up to a millisecond to compute. */
+const PLANS_PER_TICK_MAX = 20;
 /**
  * The most syncs, and the most messages, that may wait for a stalled disk. Beyond it, the group drops
  * the oldest message.
@@ -1115,10 +1118,26 @@ export class Group {
     }
     if (this.#isTimeEntryDue) this.#proposeBatch([]);
     if (this.hasExpired()) this.#proposeExpiry();
+    this.#planSchedules();
     const written = Math.max(this.#writtenVersion, this.#store.clusterVersion);
     if (written < this.clusterVersion && this.#proposals.queued === 0) {
       this.#proposeBatch([]);
     }
+  }
+
+  /** Proposes the next occurrences of cron expressions. Proposing an occurrence again has no effect. */
+  #planSchedules(): void {
+    const occurrences = this.#store.unplannedSchedules(PLANS_PER_TICK_MAX)
+      .map((one) => {
+        try {
+          return { ...one, atMs: nextOccurrence(one, one.afterMs) ?? 0 };
+        } catch (error) {
+          this.#out.log("warn", "a schedule has ended", { reason: `${error}` });
+          return { ...one, atMs: 0 };
+        }
+      });
+    if (occurrences.length === 0) return;
+    this.#proposeOwn({ type: "planSchedules", occurrences });
   }
 
   /** Proposes a command of this node itself. A failure is only logged. */

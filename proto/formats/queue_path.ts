@@ -23,6 +23,12 @@ export function denoKvQueuePath(database: string): string {
   return `denokv/${database}/${DENO_KV_QUEUES}${queuePath(DENO_KV_QUEUE)}`;
 }
 
+/** Reverses {@linkcode denoKvQueuePath}; null for any other queue. */
+export function denoKvDatabaseOf(path: string): string | null {
+  const [, database = ""] = path.split("/", 2);
+  return path === denoKvQueuePath(database) ? database : null;
+}
+
 /** Splits the path of a queue; null if it is none. */
 export function queuePartsOf(
   path: string,

@@ -2042,7 +2042,7 @@ export function writeFailure(writer: pb.Writer, message: Failure): void {
   }
 }
 
-/** Changes one message, or up to 256 of the dead messages. Other messages than the action names stay as they are. */
+/** Changes one message, or up to 256. Other messages than the action names stay as they are. */
 export interface ChangeMessagesRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue?: string | undefined;
@@ -2050,7 +2050,7 @@ export interface ChangeMessagesRequest {
   readonly action?: ChangeMessagesRequestAction | undefined;
   /** The id of the message; empty with `all_through_revision`. */
   readonly id?: string | undefined;
-  /** Drop or retry the messages that were dead at this revision. Repeat the request until its count is 0. */
+  /** Cancel the messages that existed at this revision, or drop or retry the messages that were dead then. Repeat the request until its count is 0. */
   readonly allThroughRevision?: number | undefined;
 }
 

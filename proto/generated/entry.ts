@@ -81,7 +81,7 @@ export interface Command {
   /** The result only says where to read its entries. So they can have any size, and only the client's node reads them. Not for commands with a write id, whose results are stored. */
   readonly deferReads?: boolean | undefined;
   /** The change to make. store/operations/ has a module for each. */
-  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions;
+  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules;
 }
 
 export function readCommand(reader: pb.Reader): Command {
@@ -195,7 +195,25 @@ export function readCommand(reader: pb.Reader): Command {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 16, 17, 20, 21, 22]);
+      case 242: {
+        const outer = reader.enter();
+        $request = readCommand_listen(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 250: {
+        const outer = reader.enter();
+        $request = readCommand_pauseListener(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 258: {
+        const outer = reader.enter();
+        $request = readCommand_planSchedules(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 16, 17, 20, 21, 22, 30, 31, 32]);
     }
   }
   $caller ??= reader.absent(readCaller);
@@ -299,6 +317,24 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
     case "endSessions": {
       const opened = writer.open(22);
       writeEndSessions(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "listen": {
+      const opened = writer.open(30);
+      writeListen(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "pauseListener": {
+      const opened = writer.open(31, message.request.queue.length + 2);
+      writePauseListener(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "planSchedules": {
+      const opened = writer.open(32);
+      writePlanSchedules(writer, message.request);
       writer.close(opened);
       break;
     }
@@ -551,6 +587,7 @@ function readCommand_atomicWrite(reader: pb.Reader) {
   let $database: AtomicWrite["database"] = "";
   const $checks: AtomicWrite["checks"][number][] = [];
   const $mutations: AtomicWrite["mutations"][number][] = [];
+  let $enqueues: NonNullable<AtomicWrite["enqueues"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -571,10 +608,17 @@ function readCommand_atomicWrite(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 3, 4]);
+      case 82: {
+        const outer = reader.enter();
+        reader.countElement($enqueues ??= []);
+        $enqueues.push(imported.readEnqueueRequest(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 3, 4, 10]);
     }
   }
-  return { type: "atomicWrite" as const, database: $database, checks: $checks, mutations: $mutations };
+  return { type: "atomicWrite" as const, database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
 }
 
 function readCommand_changeUsers(reader: pb.Reader) {
@@ -607,6 +651,74 @@ function readCommand_endSessions(reader: pb.Reader) {
     }
   }
   return { type: "endSessions" as const, clients: $clients };
+}
+
+function readCommand_listen(reader: pb.Reader) {
+  let $request: Listen["request"] | null = null;
+  let $stream: Listen["stream"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $request = imported.readListenRequest(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $stream = reader.int64("stream");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $request ??= reader.absent(imported.readListenRequest);
+  return { type: "listen" as const, request: $request, stream: $stream };
+}
+
+function readCommand_pauseListener(reader: pb.Reader) {
+  let $queue: PauseListener["queue"] = "";
+  let $lease: PauseListener["lease"] = 0n;
+  let $stream: PauseListener["stream"] = 0;
+  let $sentThrough: PauseListener["sentThrough"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 17: {
+        $lease = reader.sfixed64();
+        break;
+      }
+      case 24: {
+        $stream = reader.int64("stream");
+        break;
+      }
+      case 32: {
+        $sentThrough = reader.int64("sentThrough");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type: "pauseListener" as const, queue: $queue, lease: $lease, stream: $stream, sentThrough: $sentThrough };
+}
+
+function readCommand_planSchedules(reader: pb.Reader) {
+  const $occurrences: PlanSchedules["occurrences"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($occurrences);
+        $occurrences.push(readPlannedOccurrence(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "planSchedules" as const, occurrences: $occurrences };
 }
 
 /** Who sent a request. */
@@ -858,12 +970,15 @@ export interface AtomicWrite {
   readonly checks: readonly (imported.AtomicCheck)[];
   /** Made in this order. Each mutation sees the changes of earlier ones. */
   readonly mutations: readonly (Mutation)[];
+  /** Messages for the queue of the database. */
+  readonly enqueues?: readonly (imported.EnqueueRequest)[] | undefined;
 }
 
 export function readAtomicWrite(reader: pb.Reader): AtomicWrite {
   let $database: AtomicWrite["database"] = "";
   const $checks: AtomicWrite["checks"][number][] = [];
   const $mutations: AtomicWrite["mutations"][number][] = [];
+  let $enqueues: NonNullable<AtomicWrite["enqueues"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -884,10 +999,17 @@ export function readAtomicWrite(reader: pb.Reader): AtomicWrite {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 3, 4]);
+      case 82: {
+        const outer = reader.enter();
+        reader.countElement($enqueues ??= []);
+        $enqueues.push(imported.readEnqueueRequest(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 3, 4, 10]);
     }
   }
-  return { database: $database, checks: $checks, mutations: $mutations };
+  return { database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
 }
 
 export function writeAtomicWrite(writer: pb.Writer, message: AtomicWrite): void {
@@ -903,6 +1025,13 @@ export function writeAtomicWrite(writer: pb.Writer, message: AtomicWrite): void 
     const opened = writer.open(4);
     writeMutation(writer, one);
     writer.close(opened);
+  }
+  if (message.enqueues !== undefined) {
+    for (const one of message.enqueues) {
+      const opened = writer.open(10, one.queue.length + 2 + one.value.length + 2);
+      imported.writeEnqueueRequest(writer, one);
+      writer.close(opened);
+    }
   }
 }
 
@@ -2811,6 +2940,428 @@ export function readEndSessions(reader: pb.Reader): EndSessions {
 export function writeEndSessions(writer: pb.Writer, message: EndSessions): void {
   for (const one of message.clients) {
     writer.latin1(1, one);
+  }
+}
+
+/** Adds a listener to a queue, or gives it another stream. */
+export interface Listen {
+  /** As the client has sent it. */
+  readonly request: imported.ListenRequest;
+  /** Random, and new for each stream. */
+  readonly stream: number;
+}
+
+export function readListen(reader: pb.Reader): Listen {
+  let $request: Listen["request"] | null = null;
+  let $stream: Listen["stream"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $request = imported.readListenRequest(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $stream = reader.int64("stream");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $request ??= reader.absent(imported.readListenRequest);
+  return { request: $request, stream: $stream };
+}
+
+export function writeListen(writer: pb.Writer, message: Listen): void {
+  if (message.request !== null) {
+    const opened = writer.open(1, message.request.queue.length + 2);
+    imported.writeListenRequest(writer, message.request);
+    writer.close(opened);
+  }
+  if (message.stream !== 0) {
+    writer.int64(2, message.stream);
+  }
+}
+
+/** Reports that the stream of a listener has closed. */
+export interface PauseListener {
+  /** As in ListenRequest. */
+  readonly queue: string;
+  /** As in ListenRequest. */
+  readonly lease: bigint;
+  /** As in Listen. */
+  readonly stream: number;
+  /** The stream has sent no message that was handed out after this revision. */
+  readonly sentThrough: number;
+}
+
+export function readPauseListener(reader: pb.Reader): PauseListener {
+  let $queue: PauseListener["queue"] = "";
+  let $lease: PauseListener["lease"] = 0n;
+  let $stream: PauseListener["stream"] = 0;
+  let $sentThrough: PauseListener["sentThrough"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 17: {
+        $lease = reader.sfixed64();
+        break;
+      }
+      case 24: {
+        $stream = reader.int64("stream");
+        break;
+      }
+      case 32: {
+        $sentThrough = reader.int64("sentThrough");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { queue: $queue, lease: $lease, stream: $stream, sentThrough: $sentThrough };
+}
+
+export function writePauseListener(writer: pb.Writer, message: PauseListener): void {
+  if (message.queue !== "") {
+    writer.latin1(1, message.queue);
+  }
+  if (message.lease !== 0n) {
+    writer.sfixed64(2, message.lease);
+  }
+  if (message.stream !== 0) {
+    writer.int64(3, message.stream);
+  }
+  if (message.sentThrough !== 0) {
+    writer.int64(4, message.sentThrough);
+  }
+}
+
+/** Gives the timers of schedules their deadlines. */
+export interface PlanSchedules {
+  /** One for each timer. */
+  readonly occurrences: readonly (PlannedOccurrence)[];
+}
+
+export function readPlanSchedules(reader: pb.Reader): PlanSchedules {
+  const $occurrences: PlanSchedules["occurrences"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($occurrences);
+        $occurrences.push(readPlannedOccurrence(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { occurrences: $occurrences };
+}
+
+export function writePlanSchedules(writer: pb.Writer, message: PlanSchedules): void {
+  for (const one of message.occurrences) {
+    const opened = writer.open(1, one.timer.length + 2);
+    writePlannedOccurrence(writer, one);
+    writer.close(opened);
+  }
+}
+
+/** The next occurrence of a cron expression. */
+export interface PlannedOccurrence {
+  /** The key of the timer. */
+  readonly timer: string;
+  /** The revision since which the timer waits for this deadline. */
+  readonly revision: number;
+  /** Unix time; 0 for never. */
+  readonly atMs: number;
+}
+
+export function readPlannedOccurrence(reader: pb.Reader): PlannedOccurrence {
+  let $timer: PlannedOccurrence["timer"] = "";
+  let $revision: PlannedOccurrence["revision"] = 0;
+  let $atMs: PlannedOccurrence["atMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $timer = reader.latin1();
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 24: {
+        $atMs = reader.int64("atMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { timer: $timer, revision: $revision, atMs: $atMs };
+}
+
+export function writePlannedOccurrence(writer: pb.Writer, message: PlannedOccurrence): void {
+  if (message.timer !== "") {
+    writer.latin1(1, message.timer);
+  }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.atMs !== 0) {
+    writer.int64(3, message.atMs);
+  }
+}
+
+/** A message of a queue, as the value of a key (store/queue_keys.ts). Backups contain this message and the next two, so their fields must stay. Fields without more words are as in EnqueueRequest and QueueMessage. */
+export interface StoredMessage {
+  /** Only in the first record of a message. */
+  readonly value: Uint8Array;
+  /** Higher comes first. */
+  readonly priority: number;
+  /** In UTF-8. */
+  readonly orderKey: string;
+  /** Absent for the default. */
+  readonly backoff: imported.Backoff | null;
+  /** 0 for an id that the store has chosen. */
+  readonly keepIdMs: number;
+  /** Keys of Deno KV. */
+  readonly keysIfUndelivered: readonly (string)[];
+  /** Unix time. */
+  readonly enqueuedAtMs: number;
+  /** Unix time. */
+  readonly dueAtMs: number;
+  /** Sorts the messages with one order key. */
+  readonly sequence: string;
+  /** The part of its state's key before the id. A running message has the place that it had when it was ready. */
+  readonly place: string;
+  /** The deliveries that have ended. */
+  readonly attempts: number;
+  /** The deliveries that have failed. */
+  readonly failures: number;
+  /** The deliveries whose listener was lost while it held no other message. */
+  readonly crashes: number;
+  /** Why the last delivery failed. */
+  readonly errors: readonly (imported.Failure)[];
+}
+
+export function readStoredMessage(reader: pb.Reader): StoredMessage {
+  let $value: StoredMessage["value"] = pb.NO_BYTES;
+  let $priority: StoredMessage["priority"] = 0;
+  let $orderKey: StoredMessage["orderKey"] = "";
+  let $backoff: StoredMessage["backoff"] | null = null;
+  let $keepIdMs: StoredMessage["keepIdMs"] = 0;
+  const $keysIfUndelivered: StoredMessage["keysIfUndelivered"][number][] = [];
+  let $enqueuedAtMs: StoredMessage["enqueuedAtMs"] = 0;
+  let $dueAtMs: StoredMessage["dueAtMs"] = 0;
+  let $sequence: StoredMessage["sequence"] = "";
+  let $place: StoredMessage["place"] = "";
+  let $attempts: StoredMessage["attempts"] = 0;
+  let $failures: StoredMessage["failures"] = 0;
+  let $crashes: StoredMessage["crashes"] = 0;
+  const $errors: StoredMessage["errors"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $value = reader.bytes();
+        break;
+      }
+      case 16: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 26: {
+        $orderKey = reader.latin1();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $backoff = imported.readBackoff(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 40: {
+        $keepIdMs = reader.int64("keepIdMs");
+        break;
+      }
+      case 50: {
+        reader.countElement($keysIfUndelivered);
+        $keysIfUndelivered.push(reader.latin1());
+        break;
+      }
+      case 56: {
+        $enqueuedAtMs = reader.int64("enqueuedAtMs");
+        break;
+      }
+      case 64: {
+        $dueAtMs = reader.int64("dueAtMs");
+        break;
+      }
+      case 74: {
+        $sequence = reader.latin1();
+        break;
+      }
+      case 82: {
+        $place = reader.latin1();
+        break;
+      }
+      case 88: {
+        $attempts = reader.int64("attempts");
+        break;
+      }
+      case 96: {
+        $failures = reader.int64("failures");
+        break;
+      }
+      case 104: {
+        $crashes = reader.int64("crashes");
+        break;
+      }
+      case 114: {
+        const outer = reader.enter();
+        reader.countElement($errors);
+        $errors.push(imported.readFailure(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
+    }
+  }
+  return { value: $value, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, sequence: $sequence, place: $place, attempts: $attempts, failures: $failures, crashes: $crashes, errors: $errors };
+}
+
+export function writeStoredMessage(writer: pb.Writer, message: StoredMessage): void {
+  if (message.value.length !== 0) {
+    writer.bytes(1, message.value);
+  }
+  if (message.priority !== 0) {
+    writer.int64(2, message.priority);
+  }
+  if (message.orderKey !== "") {
+    writer.latin1(3, message.orderKey);
+  }
+  if (message.backoff !== null) {
+    const opened = writer.open(4);
+    imported.writeBackoff(writer, message.backoff);
+    writer.close(opened);
+  }
+  if (message.keepIdMs !== 0) {
+    writer.int64(5, message.keepIdMs);
+  }
+  for (const one of message.keysIfUndelivered) {
+    writer.latin1(6, one);
+  }
+  if (message.enqueuedAtMs !== 0) {
+    writer.int64(7, message.enqueuedAtMs);
+  }
+  if (message.dueAtMs !== 0) {
+    writer.int64(8, message.dueAtMs);
+  }
+  if (message.sequence !== "") {
+    writer.latin1(9, message.sequence);
+  }
+  if (message.place !== "") {
+    writer.latin1(10, message.place);
+  }
+  if (message.attempts !== 0) {
+    writer.int64(11, message.attempts);
+  }
+  if (message.failures !== 0) {
+    writer.int64(12, message.failures);
+  }
+  if (message.crashes !== 0) {
+    writer.int64(13, message.crashes);
+  }
+  for (const one of message.errors) {
+    const opened = writer.open(14);
+    imported.writeFailure(writer, one);
+    writer.close(opened);
+  }
+}
+
+/** A listener of a queue, as the value of a key. */
+export interface StoredListener {
+  /** 0 while it gets no more messages. */
+  readonly concurrency: number;
+  /** As in ListenRequest. */
+  readonly holder: string;
+  /** As in Listen. */
+  readonly stream: number;
+}
+
+export function readStoredListener(reader: pb.Reader): StoredListener {
+  let $concurrency: StoredListener["concurrency"] = 0;
+  let $holder: StoredListener["holder"] = "";
+  let $stream: StoredListener["stream"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $concurrency = reader.int64("concurrency");
+        break;
+      }
+      case 18: {
+        $holder = reader.string();
+        break;
+      }
+      case 24: {
+        $stream = reader.int64("stream");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { concurrency: $concurrency, holder: $holder, stream: $stream };
+}
+
+export function writeStoredListener(writer: pb.Writer, message: StoredListener): void {
+  if (message.concurrency !== 0) {
+    writer.int64(1, message.concurrency);
+  }
+  if (message.holder !== "") {
+    writer.string(2, message.holder);
+  }
+  if (message.stream !== 0) {
+    writer.int64(3, message.stream);
+  }
+}
+
+/** The progress of a schedule, as the value of a key. Times are Unix times. */
+export interface ScheduleTimer {
+  /** The next occurrence is the first one after this time. */
+  readonly afterMs: number;
+  /** The last occurrence that was enqueued; 0 if none was. */
+  readonly lastMs: number;
+}
+
+export function readScheduleTimer(reader: pb.Reader): ScheduleTimer {
+  let $afterMs: ScheduleTimer["afterMs"] = 0;
+  let $lastMs: ScheduleTimer["lastMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $afterMs = reader.int64("afterMs");
+        break;
+      }
+      case 16: {
+        $lastMs = reader.int64("lastMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { afterMs: $afterMs, lastMs: $lastMs };
+}
+
+export function writeScheduleTimer(writer: pb.Writer, message: ScheduleTimer): void {
+  if (message.afterMs !== 0) {
+    writer.int64(1, message.afterMs);
+  }
+  if (message.lastMs !== 0) {
+    writer.int64(2, message.lastMs);
   }
 }
 

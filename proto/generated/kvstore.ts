@@ -6008,7 +6008,7 @@ export function writeFailure(writer: pb.Writer, message: Failure): void {
   }
 }
 
-/** Changes one message, or up to 256 of the dead messages. Other messages than the action names stay as they are. */
+/** Changes one message, or up to 256. Other messages than the action names stay as they are. */
 export interface ChangeMessagesRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string;
@@ -6016,7 +6016,7 @@ export interface ChangeMessagesRequest {
   readonly action: ChangeMessagesRequestAction;
   /** The id of the message; empty with `all_through_revision`. */
   readonly id: string;
-  /** Drop or retry the messages that were dead at this revision. Repeat the request until its count is 0. */
+  /** Cancel the messages that existed at this revision, or drop or retry the messages that were dead then. Repeat the request until its count is 0. */
   readonly allThroughRevision: number;
 }
 
@@ -6251,7 +6251,7 @@ export interface ListenRequest {
   readonly queue: string;
   /** Identifies the listener in its queue. When the lease ends, the stream fails with LEASE_NOT_FOUND. The messages of the listener then run one at a time, and a message that was alone in 10 such losses is dead. 0 writes nothing and takes no messages: after its first response, the stream ends as soon as a message is ready. */
   readonly lease: bigint;
-  /** Create the lease with this TTL, unless it exists; 0 if it must exist. */
+  /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
   readonly ttlMs: number;
   /** How many messages the listener holds at most, from 1 to 10,000. */
   readonly concurrency: number;

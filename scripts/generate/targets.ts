@@ -123,7 +123,8 @@ export const TARGETS: readonly Target[] = [
       ["bytes", /\.(?!(value|operand|data|min|max)$)/, "latin1"],
     ],
     required:
-      /^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access)$/,
+      /^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access|Listen\.request)$/,
+    optional: /\.enqueues$/,
   },
   PEER,
   {

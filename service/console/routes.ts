@@ -56,6 +56,7 @@ const METHODS: Readonly<Record<string, readonly string[]>> = {
     "Transact",
     "ListLocks",
   ],
+  Queues: ["ListQueues", "GetQueue", "ListMessages", "GetMessage"],
   History: ["Locate", "LastChange", "Versions", "Diff", "Revert"],
   Cluster: [
     "Status",

@@ -105,7 +105,7 @@ export function checkWriteId(writeId: WriteId, session: string): WriteId {
 
 /** The log has deadlines in place of TTLs, which count from the Unix time `nowMs`. */
 export function toAtomicWrite(
-  { database, checks, mutations }: api.AtomicWriteRequest,
+  { database, checks, mutations, enqueues }: api.AtomicWriteRequest,
   nowMs: number,
 ): AtomicWriteRequest {
   return {
@@ -113,6 +113,7 @@ export function toAtomicWrite(
     database,
     checks,
     mutations: mutations.map((one) => toMutation(one, nowMs)),
+    enqueues,
   };
 }
 

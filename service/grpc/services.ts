@@ -32,10 +32,12 @@ import {
   DATABASES_METHODS,
   HISTORY_METHODS,
   KEY_VALUE_METHODS,
+  QUEUES_METHODS,
   USERS_METHODS,
 } from "../../proto/generated/kvstore.ts";
 
 import { BROWSING, HISTORY } from "./inspection.ts";
+import { QUEUES } from "./queues.ts";
 import { USERS } from "./users.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
@@ -122,6 +124,7 @@ export class GrpcServices {
         ...keyValueHandlers(context),
         ...serve(KEY_VALUE_METHODS, context, BROWSING),
       },
+      Queues: serve(QUEUES_METHODS, context, QUEUES),
       History: serve(HISTORY_METHODS, context, HISTORY),
       Cluster: {
         ...serve(CLUSTER_METHODS, whole, CLUSTER),

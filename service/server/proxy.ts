@@ -41,7 +41,7 @@ import type { HttpRequest, HttpResponse } from "./http_routes.ts";
  * the address of the client limits its attempts.
  */
 const PATH_REGEXP =
-  /^\/(kvstore\.v1\.(KeyValue|History|Databases)|etcdserverpb\.(KV|Watch|Lease|Auth)|v3(lock|election)pb\.\w+)\/(?!Authenticate$)/;
+  /^\/(kvstore\.v1\.(KeyValue|Queues|History|Databases)|etcdserverpb\.(KV|Watch|Lease|Auth)|v3(lock|election)pb\.\w+)\/(?!Authenticate$)/;
 /** Methods about the node itself. */
 const NODE_PATH_REGEXP = /^\/kvstore\.v1\.Cluster\/(Status|Activity)$/;
 

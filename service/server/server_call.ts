@@ -80,7 +80,7 @@ export const RESPONSE_HEADERS: HeaderList = {
   constant: [":status", "200", "content-type", "application/grpc"],
 };
 /** Methods with one request whose responses never end. */
-const ENDLESS_REGEXP = /\/(Watch|Observe)$/;
+const ENDLESS_REGEXP = /\/(Watch|Observe|Listen)$/;
 const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
 /** Above this, flow control stops a client whose requests arrive faster than the node handles them. */
 const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;

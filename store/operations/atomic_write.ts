@@ -27,11 +27,13 @@ import {
 import { DkvError } from "../../base/errors.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import type { AtomicWrite, Mutation } from "../../proto/generated/entry.ts";
+import type { EnqueueRequest } from "../../proto/generated/kvstore.ts";
 import type { Access } from "../footprint.ts";
 import type { StoreParts } from "../parts.ts";
 import { type Key, rangeOf } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
+import { ENQUEUE } from "./queue.ts";
 import { checkCount, checkKey, printable } from "./validate.ts";
 
 /** The state of a key of Deno KV during the write. */
@@ -53,7 +55,8 @@ const NEW_SUFFIX = "\xff".repeat(22);
 export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
   result: "atomicWrite",
 
-  check({ database, checks, mutations }) {
+  check({ database, checks, mutations, enqueues = [] }, limits) {
+    for (const one of enqueues) ENQUEUE.check(one, limits);
     const refuse = (text: string) => new DkvError("MALFORMED", text);
     if (!/^[^/]{1,255}$/.test(database)) {
       throw refuse(
@@ -78,15 +81,16 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
     }
   },
 
-  footprint: ({ database, mutations }) => ({
+  footprint: ({ database, mutations, enqueues = [] }) => ({
     type: "all",
     parts: [
       { type: "useDenoKv", database },
       ...mutations.map((one) => accessOf(one, database)),
+      ...enqueues.map(ENQUEUE.footprint),
     ],
   }),
 
-  apply({ database, checks, mutations }, { store }) {
+  apply({ database, checks, mutations, enqueues = [] }, { store }) {
     const overlay = new Overlay(database, store);
     const failedChecks = checks.flatMap(({ key, versionstamp }, at) =>
       overlay.slot(key).versionstamp === versionstamp ? [] : [at]
@@ -96,7 +100,7 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
         const error = overlay.mutate(mutation);
         if (error !== null) return error;
       }
-      overlay.commit();
+      overlay.commit(enqueues);
     }
     return { type: "atomicWrite", revision: store.mvcc.revision, failedChecks };
   },
@@ -191,8 +195,8 @@ class Overlay {
   }
 
   /** Makes the changes in the store. A write that changes no entry gets its own revision, too. */
-  commit(): void {
-    const { keys, mvcc } = this.#store;
+  commit(enqueues: readonly EnqueueRequest[]): void {
+    const { keys, mvcc, queues } = this.#store;
     const revision = this.#revision;
     for (const [name, { current, expireAtMs, isChanged }] of this.#slots) {
       if (!isChanged) continue;
@@ -204,6 +208,9 @@ class Overlay {
           revision,
         );}
     }
+    // Enqueues only create keys, so they stay in this revision.
+    queues.writer.begin(revision);
+    for (const one of enqueues) queues.messages.enqueue(one);
     if (mvcc.revision === revision) return;
     const key = commitKey(this.#database);
     keys.put({ key, value: NO_BYTES, lease: 0n }, revision);

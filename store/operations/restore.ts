@@ -17,5 +17,10 @@ export const RESTORE: CommandDefinition<Restore, "done"> = {
     grows: step.type !== "cancel",
   }),
 
-  apply: ({ step }, { store, at }) => store.restore.apply(step, at.timeMs),
+  apply({ step }, { store: { restore, queues }, at }) {
+    const wasLoading = restore.isLoading;
+    const result = restore.apply(step, at.timeMs);
+    if (wasLoading && !restore.isLoading) queues.restored();
+    return result;
+  },
 };

@@ -28,37 +28,30 @@ import { KEEP_ALIVE } from "./keep_alive.ts";
 import { LIST } from "./list.ts";
 import { MODIFY } from "./modify.ts";
 import { PUT } from "./put.ts";
+import * as queue from "./queue.ts";
 import { RANGE } from "./range.ts";
 import { RENAME } from "./rename.ts";
 import { RESTORE } from "./restore.ts";
 import { REVOKE } from "./revoke.ts";
-import { defineTransact } from "./transact.ts";
+import { atRevision, defineTransact } from "./transact.ts";
 import { printable } from "./validate.ts";
-
-const UNFINISHED: OperationDefinition<Operation> = {
-  check() {
-    throw new DkvError("MALFORMED", "Queue operations are not served yet");
-  },
-  footprint: () => ({ type: "look" }),
-  apply: () => ({ type: "error", code: "MALFORMED", message: "Not served" }),
-};
 
 /** What a transaction can do. */
 const OPERATIONS: {
   readonly [One in Operation as One["type"]]: OperationDefinition<One>;
 } = {
+  changeMessages: queue.CHANGE_MESSAGES,
   delete: DELETE,
-  changeMessages: UNFINISHED,
-  enqueue: UNFINISHED,
-  finish: UNFINISHED,
-  schedule: UNFINISHED,
-  stopListening: UNFINISHED,
+  enqueue: queue.ENQUEUE,
+  finish: queue.FINISH,
   get: GET,
   list: LIST,
   modify: MODIFY,
   put: PUT,
   range: RANGE,
   rename: RENAME,
+  schedule: queue.SCHEDULE,
+  stopListening: queue.STOP_LISTENING,
   transact: defineTransact(operationOf),
 };
 
@@ -73,6 +66,9 @@ const COMMANDS = {
   grant: GRANT,
   identify: IDENTIFY,
   keepAlive: KEEP_ALIVE,
+  listen: queue.LISTEN,
+  pauseListener: queue.PAUSE_LISTENER,
+  planSchedules: queue.PLAN_SCHEDULES,
   put: asCommand("put"),
   restore: RESTORE,
   revoke: REVOKE,
@@ -142,7 +138,12 @@ function asCommand<Type extends Operation["type"] & Result["type"]>(
         (type === "transact" ? execution.checkTransaction(footprint) : null) ??
           definition.apply(request, execution);
       if (typeof change !== "function") return change;
-      return execution.checkSelections() ?? change() as Result;
+      const error = execution.checkSelections();
+      if (error !== null) return error;
+      const result = change();
+      if (!execution.finishQueues()) return result as Result;
+      const revision = Math.min(execution.revision, store.mvcc.revision);
+      return atRevision(result, revision) as Result;
     },
   };
 }

@@ -86,7 +86,7 @@ export function defineTransact(
  * Gives a result the revision of its transaction, which a later operation may have begun. As in etcd, a
  * range keeps the revision that it has read.
  */
-function atRevision(
+export function atRevision(
   result: OperationResult,
   revision: number,
 ): OperationResult {

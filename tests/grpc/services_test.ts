@@ -17,6 +17,7 @@ import { eventually } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { assertRefused, refused, type Rpc } from "../harness/rpc.ts";
 import { clusterSteps, type Steps } from "../harness/steps.ts";
+import { QUEUES } from "./queue_steps.ts";
 
 interface Header {
   readonly revision: string;
@@ -679,5 +680,6 @@ clusterSteps("grpc/services: every method works on every node", {
   ...WATCHES,
   ...PIPELINES,
   ...LEASES,
+  ...QUEUES,
   ...CLUSTER,
 });

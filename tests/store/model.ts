@@ -27,7 +27,6 @@ import {
   leaseOfDeadline,
 } from "../../proto/formats/deadline.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { unreachable } from "../../base/errors.ts";
 import { isWithin, targetOf } from "../../store/range.ts";
 import type { ListOptions, OperationResult, Result } from "../../store.ts";
 import { modelAtomicWrite } from "./denokv_model.ts";
@@ -220,7 +219,7 @@ export class Model {
         return { type: "done" };
       }
       default:
-        return unreachable(request);
+        throw new Error(`queue_model_test.ts covers ${request.type}`);
     }
   }
 

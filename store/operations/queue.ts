@@ -1,0 +1,283 @@
+/**
+ * The operations and commands of queues: their checks and footprints. `store/queues.ts` makes their changes,
+ * after all other changes of a transaction, and in the order of the operations.
+ *
+ * @module
+ */
+
+import { nextOccurrence } from "../../base/cron.ts";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
+import {
+  denoKvDatabaseOf,
+  queuePartsOf,
+} from "../../proto/formats/queue_path.ts";
+import type * as entry from "../../proto/generated/entry.ts";
+import type * as api from "../../proto/generated/kvstore.ts";
+import { all, type Footprint } from "../footprint.ts";
+import { PRIORITY_MAX, rangeWith } from "../queue_keys.ts";
+import type { Key } from "../range.ts";
+import { errorResult } from "../result.ts";
+import type { CommandDefinition, OperationDefinition } from "./definition.ts";
+import { GRANT } from "./grant.ts";
+import { checkLease, checkRevision, printable } from "./validate.ts";
+
+const QUEUE_BYTES_MAX = 4096;
+const NAME_BYTES_MAX = 255;
+/** Leaves room for the time in the id of an occurrence. */
+const SCHEDULE_NAME_BYTES_MAX = 200;
+const VALUE_BYTES_MAX = MIB;
+/** What a message writes to all its `keys_if_undelivered`. */
+const UNDELIVERED_BYTES_MAX = 8 * MIB;
+const RETRIES_MAX = 100;
+const ERRORS_MAX = 16;
+const ERROR_CHARACTERS_MAX = 32 * 1024;
+const CONCURRENCY_MAX = 10_000;
+const EVERY_MS_MIN = 100;
+const DURATION_MS_MAX = LIMITS.leaseTtlMsMax;
+/** The keys and the record of a message, besides its queue and its value. */
+const MESSAGE_OVERHEAD_BYTES = 200;
+
+/** @throws {DkvError} MALFORMED */
+export function checkQueue(queue: Key): void {
+  checkBetween("length of a queue's name and prefix", queue.length, {
+    max: QUEUE_BYTES_MAX,
+  });
+  // In the keys of the store, these two bytes end the queue.
+  if (queuePartsOf(queue) !== null && !queue.includes("/\0")) return;
+  throw malformed(
+    `A queue must end in queue:NAME/ and have no zero byte after a slash, unlike ${
+      printable(queue)
+    }`,
+  );
+}
+
+function checkBetween(
+  what: string,
+  value: number,
+  { min = 0, max }: { min?: number; max: number },
+): void {
+  if (value >= min && value <= max) return;
+  throw malformed(`The ${what} must be ${min} to ${max}, not ${value}`);
+}
+
+function malformed(text: string): DkvError {
+  return new DkvError("MALFORMED", text);
+}
+
+/** Changes of a queue that add no message need no room, so listeners can empty a queue on a full disk. */
+function use(queue: Key, addedBytes = 0): Footprint {
+  return { type: "useQueue", queue, addedBytes };
+}
+
+/** What it takes to read the messages of a queue. */
+export function readQueue(queue: Key): Footprint {
+  return { type: "read", range: rangeWith(queue) };
+}
+
+export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
+  check(request) {
+    const { queue, value, id, orderKey, keysIfUndelivered: keys } = request;
+    const { delayMs, keepIdMs = 0, priority, backoff } = request;
+    checkQueue(queue);
+    if (value.length > VALUE_BYTES_MAX) {
+      const text =
+        `The message is too large: ${value.length} bytes, at most ${VALUE_BYTES_MAX}`;
+      throw new DkvError("VALUE_TOO_LARGE", text);
+    }
+    const [name, duration] = [{ max: NAME_BYTES_MAX }, {
+      max: DURATION_MS_MAX,
+    }];
+    checkBetween("bytes of an id", id.length, name);
+    checkBetween("bytes of an order key", orderKey.length, name);
+    checkBetween("delay in ms", delayMs, duration);
+    checkBetween("time to keep an id in ms", keepIdMs, duration);
+    checkBetween("priority", priority, {
+      min: -PRIORITY_MAX,
+      max: PRIORITY_MAX,
+    });
+    const { pausesMs = [] } = backoff ?? {};
+    checkBetween("number of retries", pausesMs.length, { max: RETRIES_MAX });
+    for (const ms of pausesMs) checkBetween("backoff in ms", ms, duration);
+    if (keys.length === 0) return;
+    if (denoKvDatabaseOf(queue) === null || keys.includes("")) {
+      throw malformed(
+        "keys_if_undelivered must be keys of Deno KV, in its queue",
+      );
+    }
+    checkBetween(
+      "bytes written to keys_if_undelivered",
+      keys.length * (value.length + MESSAGE_OVERHEAD_BYTES),
+      { max: UNDELIVERED_BYTES_MAX },
+    );
+  },
+
+  footprint({ queue, value, keysIfUndelivered: keys }) {
+    const bytes = 2 * queue.length + value.length + MESSAGE_OVERHEAD_BYTES;
+    if (keys.length === 0) return use(queue, bytes);
+    return all(
+      use(queue, keys.reduce((sum, key) => sum + key.length, bytes)),
+      { type: "useDenoKv", database: denoKvDatabaseOf(queue) ?? "" },
+    );
+  },
+
+  apply: (request, execution) =>
+    execution.changeQueues(
+      { type: "enqueue", id: "", isNew: false },
+      ({ messages }) => messages.enqueue(request),
+    ),
+};
+
+export const FINISH: OperationDefinition<api.FinishRequest> = {
+  check({ queue, errors }) {
+    checkQueue(queue);
+    checkBetween("number of errors", errors.length, { max: ERRORS_MAX });
+    const characters = errors.flatMap((
+      one,
+    ) => [one.name, one.message, one.stack])
+      .reduce((sum, text) => sum + text.length, 0);
+    checkBetween("characters of errors", characters, {
+      max: ERROR_CHARACTERS_MAX,
+    });
+  },
+
+  footprint: ({ queue }) => use(queue),
+
+  apply(request, execution) {
+    if (execution.queues.listeners.held(request) === undefined) {
+      const text = `The listener doesn't hold the message ${
+        printable(request.id)
+      } any more, so nothing was changed`;
+      return errorResult("MESSAGE_NOT_HELD", text);
+    }
+    return execution.changeQueues(
+      { type: "finish", count: 0 },
+      ({ listeners }) => ({ count: Number(listeners.finish(request)) }),
+    );
+  },
+};
+
+export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
+  check({ queue, id, allThroughRevision }) {
+    checkQueue(queue);
+    checkRevision(allThroughRevision);
+    if ((id === "") === (allThroughRevision > 0)) return;
+    throw malformed("Expected either an id or all_through_revision");
+  },
+
+  footprint: ({ queue }) => use(queue),
+
+  apply: (request, execution) =>
+    execution.changeQueues(
+      { type: "changeMessages", count: 0 },
+      ({ messages }) => ({ count: messages.change(request) }),
+    ),
+};
+
+export const STOP_LISTENING: OperationDefinition<api.StopListeningRequest> = {
+  check: ({ queue }) => checkQueue(queue),
+  footprint: ({ queue }) => use(queue),
+
+  apply: (request, execution) =>
+    execution.changeQueues(
+      { type: "stopListening", count: 0 },
+      ({ listeners }) => ({ count: listeners.stop(request) }),
+    ),
+};
+
+export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
+  check(request, limits) {
+    const { message, name, everyMs, cron, timeZone } = request;
+    ENQUEUE.check(message, limits);
+    checkBetween("bytes of a schedule's name", name.length, {
+      min: 1,
+      max: SCHEDULE_NAME_BYTES_MAX,
+    });
+    if (message.id !== "" || message.delayMs !== 0) {
+      throw malformed("The message of a schedule must have no id and no delay");
+    }
+    if (cron === "" ? timeZone !== "" : everyMs !== 0) {
+      throw malformed(
+        "A schedule has either an interval, or a cron expression and perhaps a time zone",
+      );
+    }
+    if (everyMs !== 0) {
+      const bounds = { min: EVERY_MS_MIN, max: DURATION_MS_MAX };
+      checkBetween("interval in ms", everyMs, bounds);
+    }
+    if (cron === "") return;
+    const characters = cron.length + timeZone.length;
+    checkBetween("length of a cron expression", characters, { max: 1000 });
+    if (nextOccurrence(request, 0) !== null) return;
+    throw malformed(`The cron expression ${JSON.stringify(cron)} never occurs`);
+  },
+
+  footprint: ({ message, everyMs, cron }) =>
+    everyMs === 0 && cron === ""
+      ? use(message.queue)
+      : ENQUEUE.footprint(message),
+
+  apply: (request, execution) =>
+    execution.changeQueues(
+      { type: "schedule", count: 0 },
+      ({ schedules }) => ({ count: Number(schedules.declare(request)) }),
+    ),
+};
+
+export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
+  result: "done",
+
+  check({ request }, limits) {
+    const { queue, lease, ttlMs, concurrency, holder } = request;
+    checkQueue(queue);
+    checkLease(lease);
+    if (ttlMs !== 0) GRANT.check(request, limits);
+    checkBetween("concurrency", concurrency, { min: 1, max: CONCURRENCY_MAX });
+    checkBetween("length of a holder", holder.length, { max: NAME_BYTES_MAX });
+  },
+
+  // Unlike `grantLease`, `renewLease` needs no room.
+  footprint: ({ request: { queue, lease } }) =>
+    all(use(queue), readQueue(queue), { type: "renewLease", lease }),
+
+  apply(command, context) {
+    const { leases, queues } = context.store;
+    const { lease, ttlMs } = command.request;
+    const isNew = ttlMs !== 0 && leases.get(lease) === undefined;
+    const renewed = isNew
+      ? GRANT.apply({ lease, ttlMs }, context)
+      : leases.keepAlive(lease, context.at.timeMs);
+    if (renewed.type === "error") return renewed;
+    queues.writer.begin();
+    queues.listeners.listen(command);
+    return { type: "done" };
+  },
+};
+
+/** Only nodes send it. */
+export const PAUSE_LISTENER: CommandDefinition<entry.PauseListener, "done"> = {
+  result: "done",
+  check: ({ queue }) => checkQueue(queue),
+  footprint: () => ({ type: "administer", action: "send pauseListener" }),
+
+  apply(command, { store: { queues, restore } }) {
+    queues.writer.begin();
+    if (!restore.isLoading) queues.listeners.pause(command);
+    return { type: "done" };
+  },
+};
+
+/** Only leaders send it. */
+export const PLAN_SCHEDULES: CommandDefinition<entry.PlanSchedules, "done"> = {
+  result: "done",
+  check() {},
+  footprint: () => ({ type: "administer", action: "send planSchedules" }),
+
+  apply({ occurrences }, { store: { queues, restore } }) {
+    queues.writer.begin();
+    for (const one of restore.isLoading ? [] : occurrences) {
+      queues.schedules.plan(one);
+    }
+    return { type: "done" };
+  },
+};

@@ -1,0 +1,158 @@
+/**
+ * Recurring messages. The deadline of a schedule's timer is its next occurrence. When the timer expires, the
+ * store enqueues that occurrence, and sets the timer to the first occurrence after the present. So any number
+ * of missed occurrences becomes one message.
+ *
+ * Replicas may have different data of time zones. So the timer of a cron expression is unplanned at first:
+ * it has no deadline until the leader has computed one, and proposed it with `planSchedules`.
+ *
+ * @module
+ */
+
+import type { CronTiming } from "../base/cron.ts";
+import { encode } from "../base/protobuf.ts";
+import { leaseOfDeadline } from "../proto/formats/deadline.ts";
+import {
+  type PlannedOccurrence,
+  readScheduleTimer,
+  type ScheduleTimer,
+  writeScheduleTimer,
+} from "../proto/generated/entry.ts";
+import {
+  readScheduleRequest,
+  type ScheduleRequest,
+  writeScheduleRequest,
+} from "../proto/generated/kvstore.ts";
+import type { Mvcc } from "./mvcc.ts";
+import {
+  baseOf,
+  baseOfKey,
+  firstKeys,
+  KIND,
+  NO_QUEUE,
+  queueOf,
+  type QueueWriter,
+  rangeWith,
+} from "./queue_keys.ts";
+import { type Messages, readMessage } from "./queue_messages.ts";
+import { compareBytes, type Key } from "./range.ts";
+import { decodeRow } from "./records.ts";
+
+/** A timer that waits for the leader. */
+export interface Unplanned extends CronTiming {
+  readonly timer: Key;
+  readonly revision: number;
+  readonly afterMs: number;
+}
+
+/** Null if the schedule doesn't exist. */
+export function readSchedule(
+  mvcc: Pick<Mvcc, "get">,
+  base: Key,
+  name: string,
+): ScheduleRequest | null {
+  const entry = mvcc.get(base + KIND.schedule + name, 0);
+  return entry && decodeRow(readScheduleRequest, entry.value);
+}
+
+export class Schedules {
+  readonly #writer: QueueWriter;
+  readonly #messages: Messages;
+
+  constructor(writer: QueueWriter, messages: Messages) {
+    this.#writer = writer;
+    this.#messages = messages;
+  }
+
+  /** Declares or removes a schedule. False if that changes nothing. */
+  declare(request: ScheduleRequest): boolean {
+    const writer = this.#writer;
+    const { name, everyMs, cron, timeZone } = request;
+    const base = baseOf(request.message.queue);
+    const [key, timer] = [
+      base + KIND.schedule + name,
+      base + KIND.timer + name,
+    ];
+    if (everyMs === 0 && cron === "") {
+      writer.delete(timer);
+      writer.delete(NO_QUEUE + timer);
+      return writer.delete(key);
+    }
+    const value = encode(writeScheduleRequest, request);
+    const stored = writer.mvcc.get(key, 0)?.value;
+    if (stored && compareBytes(stored, value) === 0) return false;
+    const old = stored && decodeRow(readScheduleRequest, stored);
+    writer.put(key, value);
+    const isSameTiming = old?.everyMs === everyMs && old.cron === cron &&
+      old.timeZone === timeZone;
+    if (isSameTiming) return true;
+    const { lastMs } = this.#readTimer(timer) ?? { lastMs: 0 };
+    this.#wind(timer, { everyMs, lastMs });
+    return true;
+  }
+
+  /** Call when a timer has expired: with its row, and its deadline. */
+  occur(timer: Key, expired: { position: number; atMs: number }): void {
+    const { mvcc } = this.#writer;
+    const base = baseOfKey(timer);
+    const name = timer.slice(base.length + 1);
+    const { message, everyMs, pileUp } = readSchedule(mvcc, base, name)!;
+    const { value } = mvcc.read(expired.position);
+    let { lastMs } = decodeRow(readScheduleTimer, value);
+    const last = readMessage(mvcc, base, `${name}@${lastMs}`);
+    const isWaiting = last?.attempts === 0 &&
+      mvcc.find(base + last.place + last.id) !== undefined;
+    if (pileUp || !isWaiting) {
+      lastMs = expired.atMs;
+      // A restore may have given the queue another prefix.
+      const [queue, id] = [queueOf(base), `${name}@${lastMs}`];
+      this.#messages.enqueue({ ...message, queue, id, keepIdMs: 0 });
+    }
+    this.#wind(timer, { everyMs, lastMs });
+  }
+
+  /** Sets a timer to the first occurrence after the present. If the clock has gone back, none is repeated. */
+  #wind(
+    timer: Key,
+    { everyMs, lastMs }: { everyMs: number; lastMs: number },
+  ): void {
+    const writer = this.#writer;
+    const afterMs = Math.max(writer.nowMs, lastMs);
+    const value = encode(writeScheduleTimer, { afterMs, lastMs });
+    if (everyMs === 0) {
+      writer.put(timer, value);
+      return writer.put(NO_QUEUE + timer);
+    }
+    const nextMs = afterMs - afterMs % everyMs + everyMs;
+    writer.put(timer, value, leaseOfDeadline(nextMs));
+    writer.delete(NO_QUEUE + timer);
+  }
+
+  #readTimer(timer: Key): ScheduleTimer | null {
+    const entry = this.#writer.mvcc.get(timer, 0);
+    return entry && decodeRow(readScheduleTimer, entry.value);
+  }
+
+  /** The first timers that wait for the leader. */
+  unplanned(limit: number): Unplanned[] {
+    const { mvcc } = this.#writer;
+    return firstKeys(mvcc, rangeWith(NO_QUEUE), limit).map((marker) => {
+      const timer = marker.key.slice(NO_QUEUE.length);
+      const base = baseOfKey(timer);
+      const { cron = "", timeZone = "" } =
+        readSchedule(mvcc, base, timer.slice(base.length + 1)) ?? {};
+      const { afterMs = 0 } = this.#readTimer(timer) ?? {};
+      return { timer, revision: marker.revision, cron, timeZone, afterMs };
+    });
+  }
+
+  /** Gives a timer its deadline, unless it has been planned or set again since the leader saw it. */
+  plan({ timer, revision, atMs }: PlannedOccurrence): void {
+    const writer = this.#writer;
+    if (writer.mvcc.find(NO_QUEUE + timer)?.revision !== revision) return;
+    writer.delete(NO_QUEUE + timer);
+    const entry = writer.mvcc.get(timer, 0);
+    if (entry === null || atMs === 0) return;
+    writer.put(timer, entry.value, leaseOfDeadline(atMs));
+  }
+}
