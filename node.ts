@@ -121,6 +121,8 @@ export class Node {
   readonly #startedMs = performance.now();
   readonly #ended = Promise.withResolvers<unknown>();
   #identity: Identity;
+  /** Every call needs it, and it never changes once it is known. */
+  #clusterId = "";
   /** Null while the data directory is empty. */
   #host: NodeHost<Peers> | null = null;
   /** Null until the node takes part in the cluster. */
@@ -177,6 +179,8 @@ export class Node {
       readable: directory,
       tls: this.#certificate,
       proxyTo: (call) => this.#proxyTo(call),
+      clusterId: () =>
+        this.#clusterId ||= this.#host?.group.store.state.clusterId ?? "",
       onTick: () => this.#sampleActivity(),
       isConnected: (nodeId) => this.#host?.peers.connected(nodeId) ?? false,
       isCutOff: () => this.#host?.health.isCutOff ?? false,

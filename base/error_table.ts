@@ -272,7 +272,13 @@ export const ERROR_TABLE = {
   IDENTITY_MISMATCH: {
     grpc: 9,
     http: 409,
-    means: "a data directory or a peer belongs to another node or cluster",
+    means:
+      "a data directory or a peer belongs to another node or cluster, or a restore has replaced a client's cluster",
+  },
+  WRONG_CLUSTER: {
+    grpc: 9,
+    http: 421,
+    means: "the node is in another cluster than the client",
   },
   MEMBERSHIP_REFUSED: {
     grpc: 9,

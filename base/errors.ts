@@ -87,6 +87,7 @@ export type ErrorCode =
   | "QUOTA_EXCEEDED"
   | "CONFIG_INVALID"
   | "IDENTITY_MISMATCH"
+  | "WRONG_CLUSTER"
   | "MEMBERSHIP_REFUSED"
   | "DATA_CORRUPT"
   | "DISK_FAILED"
@@ -168,7 +169,9 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
     "delete keys, send fewer requests, or raise the limit that the message names; for a quota: dkv database quota",
   CONFIG_INVALID: "correct the field that the message names",
   IDENTITY_MISMATCH:
-    "use the data directory of this node, or a new one if that was lost; keep this directory",
+    "use the data directory of this node, or a new one if that was lost; keep this directory. A client must connect again",
+  WRONG_CLUSTER:
+    "check the addresses with dkv status, which names each cluster",
   MEMBERSHIP_REFUSED:
     "wait for the previous change to finish, or do what the message says",
   BACKUP_INVALID: "use another backup",

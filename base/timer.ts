@@ -33,6 +33,7 @@ export async function withTimeout<T>(
   const timer = after(timeoutMs, () => end.reject(late()));
   const abort = () => end.reject(signal?.reason);
   signal?.addEventListener("abort", abort);
+  if (signal?.aborted) abort();
   try {
     return await Promise.race([promise, end.promise]);
   } finally {

@@ -8,7 +8,8 @@ import { format as formatBytes } from "@std/fmt/bytes";
 import { DkvError } from "../base/errors.ts";
 import { parentDirectory } from "../base/files.ts";
 import { counted, formatCount } from "../base/text.ts";
-import type { ClientCall } from "../client/channel.ts";
+import { after } from "../base/timer.ts";
+import { type ClientCall, noResponse } from "../client/channel.ts";
 import type { Client } from "../client/client.ts";
 import { type Endpoint, isTransient } from "../client/endpoints.ts";
 import { Archive } from "../cluster/backup/archive.ts";
@@ -104,7 +105,7 @@ export async function followCluster(
   { directory, retainMs }: { directory: string; retainMs: number },
 ): Promise<void> {
   using stop = new StopSignals();
-  await using client = await connect(cli, { stop });
+  await using client = await connect(cli, { stop, lazy: true });
   await follow(directory, {
     retainMs,
     fetch: (request, signal) => fetchBackup(client, { request, signal }),
@@ -175,16 +176,16 @@ export async function* fetchBackup(
   // A full backup spares the leader. Incremental backups stay with one node, which keeps rows for them.
   const spread = request.cursors.size === 0;
   const responses = await client.retry(
-    (endpoint) => startCall(endpoint, { request, signal }),
-    { signal, spread },
+    (endpoint, limits) => startCall(endpoint, { request, ...limits }),
+    { signal, spread, firstAttemptMs: Infinity },
   );
   for await (const response of responses) yield decodeBackupResponse(response);
 }
 
-/** Resolves with the first response. The node then sends only as fast as the stream is read. */
+/** Resolves with the first response, within the timeout. The node then sends only as fast as the stream is read. */
 function startCall(
   endpoint: Endpoint,
-  { request, signal }: Fetch,
+  { request, signal, timeoutMs = Infinity }: Fetch & { timeoutMs?: number },
 ): Promise<ReadableStream<Uint8Array>> {
   const started = Promise.withResolvers<ReadableStream<Uint8Array>>();
   let call: ClientCall;
@@ -212,7 +213,8 @@ function startCall(
     pull: () => call.resume(),
     cancel: () => call.cancel(),
   }, { highWaterMark: QUEUED_RESPONSES });
-  return started.promise;
+  const timer = after(timeoutMs, () => call.fail(noResponse(endpoint.address)));
+  return started.promise.finally(() => clearTimeout(timer));
 }
 
 /** The path itself, or for `-` the path of a temporary copy of standard input. */

@@ -66,7 +66,7 @@ export async function provideCertificate(
   { id, hosts }: { id: string; hosts: readonly string[] },
 ): Promise<string | null> {
   const { tls } = await identityOf(cli);
-  if (typeof tls !== "object") return null;
+  if (typeof tls !== "function") return null;
   const own = parseFlags(IDENTITY_FLAGS, cli.given).certs;
   const path = own === undefined
     ? DEFAULT_CERTIFICATES
@@ -74,7 +74,7 @@ export async function provideCertificate(
 
   if (
     !existsSync(`${path}/${CA_KEY}`) ||
-    readIfExists(`${path}/${CA}/ca.crt`)?.text !== tls.ca
+    readIfExists(`${path}/${CA}/ca.crt`)?.text !== tls().ca
   ) {
     return `It needs a certificate from your CA. If dkv has created the CA, run there: dkv certs node ${id} --hosts ${hosts}`;
   }

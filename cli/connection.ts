@@ -11,7 +11,12 @@ import type { Client, NodeStatus } from "../client/client.ts";
 import { STALLED } from "../proto/formats/cluster_summary.ts";
 import { parseFlags } from "./arguments.ts";
 import { defined, duration, text } from "./flags.ts";
-import { IDENTITY_FLAGS, identityOf, targetOf } from "./identity.ts";
+import {
+  chosenClusters,
+  IDENTITY_FLAGS,
+  identityOf,
+  targetOf,
+} from "./identity.ts";
 import { typed } from "./installation.ts";
 import { type Invocation, JSON_FLAGS } from "./invocation.ts";
 import { note, readVariable, type StopSignals } from "./terminal.ts";
@@ -46,6 +51,7 @@ export interface Connecting {
   readonly stop?: StopSignals;
   /** The name of a shard, in place of the database. */
   readonly shard?: string;
+  readonly lazy?: boolean;
 }
 
 /** Connects to the cluster that the flags and the environment name. */
@@ -62,9 +68,11 @@ export async function connect(
     database: shard ?? databaseOf(cli),
     timeoutMs: parseFlags(CLIENT_FLAGS, cli.given).timeout ?? timeoutMs,
     signal: stop?.abortSignal,
+    lazy: options.lazy,
   });
   try {
     const client = await library.connect(endpoints, settings);
+    chosenClusters.set(cli, client.clusterId);
     if (timeoutMs !== undefined) explainWait(client);
     return client;
   } catch (error) {

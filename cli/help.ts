@@ -31,6 +31,7 @@ Environment variables:
   DKV_ENDPOINTS  nodes to connect to; default: 127.0.0.1, ports 50051 to 50053
   DKV_DATABASE   database to use; default: default
   DKV_USER, DKV_PASSWORD      user to log in as
+  DKV_CLUSTER_ID the id of the only cluster to use
   DKV_CA, DKV_CERT, DKV_KEY   files for encrypted connections
   NO_COLOR       turns colors off
 

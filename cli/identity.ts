@@ -14,7 +14,7 @@ import {
   privateKeyIn,
   readIfExists,
 } from "../base/tls/certificate_files.ts";
-import type { ConnectOptions, TlsOptions } from "../client/client.ts";
+import type { TlsOptions } from "../client/client.ts";
 import {
   type ConnectTarget,
   defaultEndpoints,
@@ -63,18 +63,29 @@ export function targetOf(cli: Invocation): ConnectTarget {
   );
 }
 
+/** A command may connect several times, but stays with the cluster of its first connection. */
+export const chosenClusters = new WeakMap<Invocation, string>();
+
 /** Options take precedence over a URL, and a URL over DKV_CA, DKV_CERT, DKV_KEY, DKV_USER and DKV_PASSWORD. */
 export async function identityOf(
   cli: Invocation,
-): Promise<Pick<ConnectOptions, "tls" | "user" | "password">> {
+): Promise<Omit<ConnectTarget, "addresses" | "database">> {
   const url = targetOf(cli);
   const flags = parseFlags(IDENTITY_FLAGS, cli.given);
   const user = flags.user ?? url.user ?? readVariable("DKV_USER");
   const folder = flags.certs;
-  const tls = folder === undefined && typeof url.tls === "object"
-    ? url.tls
-    : tlsOptions(folder) ?? url.tls ?? null;
+  const first = folder === undefined && typeof url.tls === "function"
+    ? null
+    : tlsOptions(folder);
+  // Each connection reads the files again, so that a command outlives renewed certificates and a new CA.
+  const tls = first ? () => tlsOptions(folder) ?? first : url.tls ?? null;
+  const clusterId = url.clusterId ?? readVariable("DKV_CLUSTER_ID") ??
+    chosenClusters.get(cli);
+  if (clusterId && !/^[\da-f]{32}$/.test(clusterId)) {
+    throw new UsageError("The id of a cluster has 32 hexadecimal digits");
+  }
   return {
+    ...(clusterId && { clusterId }),
     ...(tls !== null && { tls }),
     ...(user !== undefined && {
       user,

@@ -5,14 +5,10 @@
  */
 
 import { DkvError, type ErrorCode } from "../base/errors.ts";
-import type {
-  Client,
-  ConnectOptions,
-  DatabaseList,
-  NodeStatus,
-} from "../client/client.ts";
+import type { Client, DatabaseList, NodeStatus } from "../client/client.ts";
 import {
   hasReason,
+  inOneCluster,
   isLimited,
   membersOf,
   type Row,
@@ -20,7 +16,7 @@ import {
   UNREACHABLE,
 } from "../proto/formats/cluster_summary.ts";
 import { acceptsConnections, ConnectError } from "./connection.ts";
-import { identityOf, targetOf } from "./identity.ts";
+import { chosenClusters, identityOf, targetOf } from "./identity.ts";
 import type { Invocation } from "./invocation.ts";
 import { oneLine } from "./terminal.ts";
 
@@ -105,6 +101,7 @@ export class Monitor implements AsyncDisposable {
   readonly #cli: Invocation;
   /** Connected to all addresses; null until a node has been reached. */
   #client: Client | null = null;
+  #clusterId: string | undefined;
 
   constructor(cli: Invocation, timeoutMs: number = STATUS_TIMEOUT_MS) {
     this.#cli = cli;
@@ -113,13 +110,15 @@ export class Monitor implements AsyncDisposable {
   }
 
   async poll(): Promise<Row[]> {
-    const rows = await this.#statuses(this.#addresses);
+    const given = await this.#statuses(this.#addresses);
+    const rows = inOneCluster(given, this.#clusterId);
     const discovered = this.#discover(rows);
     if (discovered.length === 0) return rows;
     this.#addresses.push(...discovered);
     // The client takes its addresses when it connects.
     await this[Symbol.asyncDispose]();
-    return [...rows, ...await this.#statuses(discovered)];
+    const all = [...given, ...await this.#statuses(discovered)];
+    return inOneCluster(all, this.#clusterId);
   }
 
   /** The databases; null if `default` is the only database, or has no leader. */
@@ -141,6 +140,9 @@ export class Monitor implements AsyncDisposable {
     // Outside of `try`: if it fails, the nodes have nothing to do with it.
     const identity = this.#client === null ? await identityOf(this.#cli) : {};
     const options = { ...identity, timeoutMs };
+    this.#clusterId ??= identity.clusterId;
+    const rowsOf = (client: Client) =>
+      Promise.all(addresses.map((one) => rowOf(one, client.status(one))));
     try {
       this.#client ??= await connect(this.#addresses, options);
     } catch (error) {
@@ -148,16 +150,12 @@ export class Monitor implements AsyncDisposable {
         throw error;
       }
       // The error has the reason of only one node.
-      return await Promise.all(
-        addresses.map((one) => rowWithoutLogin(one, options)),
-      );
+      await using lazy = await connect(addresses, { ...options, lazy: true });
+      return await rowsOf(lazy);
     }
     const client = this.#client;
-    return await Promise.all(
-      addresses.map((address) =>
-        rowOf(address, client.status(address, { timeoutMs }))
-      ),
-    );
+    chosenClusters.set(this.#cli, this.#clusterId ??= client.clusterId);
+    return await rowsOf(client);
   }
 
   /** Finds members that haven't been polled yet. Compares ids, because a node may have two addresses. */
@@ -177,19 +175,6 @@ const REFUSALS: readonly ErrorCode[] = [
   "AUTH_TOKEN_INVALID",
   "PERMISSION_DENIED",
 ];
-
-async function rowWithoutLogin(
-  address: string,
-  { tls, timeoutMs }: ConnectOptions & { timeoutMs: number },
-): Promise<Row> {
-  const { Connections } = await import("../client/connections.ts");
-  const { Endpoint } = await import("../client/endpoints.ts");
-  const connections = new Connections([address], {
-    tls: typeof tls === "object" ? tls : null,
-  });
-  const status = new Endpoint(connections.all[0]!).status({ timeoutMs });
-  return await rowOf(address, status).finally(() => connections.close());
-}
 
 /** The row of a node, with or without its status. A node that waits for other nodes gives the reason. */
 async function rowOf(

@@ -77,8 +77,12 @@ const KINDS = {
   lease: ["a bigint", (value) => typeof value === "bigint"],
   signal: ["an AbortSignal", (value) => value instanceof AbortSignal],
   tls: [
-    "true, false or an object",
-    (value) => typeof value === "boolean" || isObject(value),
+    "true, false, an object or a function",
+    (value) => /boolean|function/.test(typeof value) || isObject(value),
+  ],
+  clusterId: [
+    "32 hexadecimal digits",
+    (value) => typeof value === "string" && /^[\da-f]{32}$/.test(value),
   ],
   array: ["an array", Array.isArray],
   object: ["an object", isObject],

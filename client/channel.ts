@@ -30,7 +30,6 @@ import {
   CLUSTER_STATUS,
   USERS_LOG_IN,
 } from "../proto/generated/kvstore_client.ts";
-import type { TlsOptions } from "./connect_target.ts";
 import { errorOf } from "./messages.ts";
 
 const KIB = 1024;
@@ -82,8 +81,10 @@ export interface CallLimits {
 
 /** What all connections of a client have in common. */
 export interface Connecting {
-  /** Null for connections without TLS. */
-  readonly tls: TlsOptions | null;
+  /** Null for connections without TLS. Returns the options of `node:tls` for a new connection. */
+  readonly tls: (() => Record<string, string>) | null;
+  /** Its id is sent with every call, unless it is empty. */
+  readonly cluster?: { readonly id: string };
   /** Sent with every call; empty before the login, and without one. */
   token: string;
   /** True before the login, and after it has ended. */
@@ -108,19 +109,6 @@ export class ServerLimits {
       this.callBytesMax = KIB * KIB;
     }
   }
-}
-
-/** Deno's `node:tls` takes certificates only as text. */
-function withText(tls: TlsOptions): Record<string, string> {
-  const decoder = new TextDecoder();
-  return Object.fromEntries(
-    Object.entries(tls).filter(([, pem]) => pem !== undefined).map((
-      [name, pem],
-    ) => [
-      name,
-      typeof pem === "string" ? pem : decoder.decode(pem),
-    ]),
-  );
 }
 
 function isTooLarge(headers: Headers): boolean {
@@ -178,7 +166,7 @@ export class Channel {
     const socket = tls === null ? connect(target) : connectTls({
       ...target,
       ...name,
-      ...withText(tls),
+      ...tls(),
       ALPNProtocols: ["h2"],
     });
     this.#socket = socket;
@@ -246,12 +234,14 @@ export class Channel {
       (method === CLUSTER_STATUS || method === USERS_LOG_IN);
     const token = isLogin ? "" : this.#connecting.token;
     const scheme = this.#connecting.tls ? "https" : "http";
+    const clusterId = this.#connecting.cluster?.id;
     http2.sendHeaders(stream, {
       constant: [
         ...[":method", "POST", ":scheme", scheme],
         ...[":path", method.path, ":authority", this.address],
         ...["content-type", "application/grpc", "te", "trailers"],
         ...token === "" ? [] : ["token", token],
+        ...clusterId ? ["dkv-cluster", clusterId] : [],
       ],
       variable: [
         ...ms <= TIMEOUT_MS_MAX ? ["grpc-timeout", `${ms}m`] : [],

@@ -37,13 +37,19 @@ import {
 import {
   CONNECT_OPTIONS,
   type ConnectOptions,
+  type ConnectTarget,
   defaultTarget,
   parseTarget,
   TLS_OPTIONS,
 } from "./connect_target.ts";
 import { Connections } from "./connections.ts";
 import { Databases } from "./databases.ts";
-import { type Endpoint, Endpoints, type RetryOptions } from "./endpoints.ts";
+import {
+  type Attempt,
+  type Endpoint,
+  Endpoints,
+  type RetryOptions,
+} from "./endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
 import { Requests } from "./requests.ts";
 
@@ -148,8 +154,8 @@ const COMPACT_OPTIONS = {
  * `dkvs://ann:secret@node1:50051,node2:50051/shop?ca=ca.crt`. `dkv://` connects without TLS.
  *
  * Without addresses, it uses the environment variables of the command line, as far as the program may
- * read them: `DKV_ENDPOINTS`, `DKV_USER`, `DKV_PASSWORD`, `DKV_DATABASE`, and the paths in `DKV_CA`,
- * `DKV_CERT` and `DKV_KEY`. The default addresses are 127.0.0.1, ports 50051 to 50053. Options take
+ * read them: `DKV_ENDPOINTS`, `DKV_USER`, `DKV_PASSWORD`, `DKV_DATABASE`, `DKV_CLUSTER_ID`, and the paths in
+ * `DKV_CA`, `DKV_CERT` and `DKV_KEY`. The default addresses are 127.0.0.1, ports 50051 to 50053. Options take
  * precedence over the URL and the variables.
  *
  * ```ts
@@ -162,17 +168,47 @@ const COMPACT_OPTIONS = {
  * @param endpoints Addresses as `host:port`, in an array or separated by commas; or a URL.
  * @returns a client, which `await using` or `close` closes.
  * @throws {DkvError} CONFIG_INVALID if an address is invalid, or if the program has no permission to
- * connect; UNREACHABLE if no node responds within `timeoutMs`; DATABASE_NOT_FOUND; AUTH_FAILED.
+ * connect; UNREACHABLE if no node responds within `timeoutMs`; NO_LEADER if too few respond to choose
+ * a cluster; WRONG_CLUSTER; DATABASE_NOT_FOUND; AUTH_FAILED. With `lazy`, only invalid arguments throw.
  */
 export async function connect(
   endpoints?: string | readonly string[],
   options: ConnectOptions = {},
 ): Promise<Client> {
   checkOptions(options, CONNECT_OPTIONS);
-  const target = endpoints === undefined
-    ? defaultTarget()
-    : parseTarget(endpoints);
-  const { timeoutMs, signal, database = target.database } = options;
+  const all = endpointsOf(
+    endpoints === undefined ? defaultTarget() : parseTarget(endpoints),
+    options,
+  );
+  const { signal, lazy } = options;
+  try {
+    signal?.throwIfAborted();
+    // An attempt that does nothing succeeds as soon as a node responds.
+    if (!lazy) await all.retry(() => Promise.resolve(), { signal });
+  } catch (error) {
+    all.close();
+    all.connections.close();
+    if (!(error instanceof DkvError) || signal?.aborted) throw error;
+    // For the adapters that got this promise: see `adapters/adapter_keys.ts`. They share one client.
+    let next: Promise<Client> | null = null;
+    const value = () =>
+      next ??= connect(endpoints, options).catch((error) => {
+        next = null;
+        throw error;
+      });
+    throw Object.defineProperty(error, "connectAgain", { value });
+  }
+  all.isUnsharded = all.shards === 0;
+  return Client.over(all);
+}
+
+/** Opens no connection yet. */
+function endpointsOf(
+  target: ConnectTarget,
+  options: ConnectOptions,
+): Endpoints {
+  const { timeoutMs, shards = 0, database = target.database } = options;
+  const { clusterId = target.clusterId } = options;
   const { tls = target.tls, user = target.user } = options;
   const { password = user === target.user ? target.password : undefined } =
     options;
@@ -183,22 +219,27 @@ export async function connect(
   if ((user === undefined) !== (password === undefined)) {
     throw new TypeError("user and password must be passed together");
   }
-  if (typeof tls === "object") checkOptions(tls, TLS_OPTIONS);
+  if (shards > 0 && !(options.lazy && database)) {
+    throw new TypeError("shards needs lazy and a database");
+  }
+  checkOptions({ clusterId }, CONNECT_OPTIONS);
+  if (tls && tls !== true) {
+    const given = typeof tls === "function" ? tls() : tls;
+    checkOptions(given, TLS_OPTIONS);
+    if (!given.cert !== !given.key) {
+      throw new TypeError("cert and key must be passed together");
+    }
+  }
   const connections = new Connections(target.addresses, {
     tls: tls === true ? {} : tls || null,
     login: user === undefined ? null : { user, password: password ?? "" },
     timeoutMs,
+    clusterId,
   });
   const all = new Endpoints(connections, database);
-  try {
-    // An attempt that does nothing succeeds as soon as a node responds.
-    await all.retry(() => Promise.resolve(), { signal });
-  } catch (error) {
-    all.close();
-    connections.close();
-    throw error;
-  }
-  return Client.over(all);
+  all.shards = shards;
+  all.shardedDatabase = database ?? "";
+  return all;
 }
 
 /**
@@ -225,6 +266,11 @@ export class Client extends Keyspace implements AsyncDisposable {
   /** The addresses that were passed to {@linkcode connect}. */
   get endpoints(): readonly string[] {
     return this.#endpoints.all.map(({ address }) => address);
+  }
+
+  /** The id of the only cluster that this client uses. With `lazy`, it is empty until a call has connected. */
+  get clusterId(): string {
+    return this.#endpoints.connections.cluster.id;
   }
 
   /** The databases of the cluster, to create, list, limit and delete them. */
@@ -261,7 +307,7 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   /**
    * Returns the status of a node: its role, revision, size and members. `address` is one of
-   * `endpoints`. Default: the node that this client sends its writes to.
+   * `endpoints`. Its node may be in another cluster. Default: the node that this client sends its writes to.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -283,8 +329,10 @@ export class Client extends Keyspace implements AsyncDisposable {
     const { timeoutMs = this.#endpoints.connections.timeoutMs, signal } =
       options;
     if (address === undefined) {
+      const { cluster } = this.#endpoints.connections;
       return await this.#endpoints.retry(
-        (endpoint, attempt) => endpoint.status(attempt),
+        (endpoint, attempt) =>
+          cluster.admit(endpoint.address, endpoint.status(attempt)),
         options,
       );
     }
@@ -348,7 +396,7 @@ export class Client extends Keyspace implements AsyncDisposable {
    * @internal
    */
   retry<Result>(
-    attempt: (endpoint: Endpoint) => Promise<Result>,
+    attempt: (endpoint: Endpoint, limits: Attempt) => Promise<Result>,
     options: RetryOptions,
   ): Promise<Result> {
     return this.#endpoints.retry(attempt, options);

@@ -4,7 +4,7 @@
  *
  * ```text
  *   dkvs://ann:secret@node1:50051,node2:50051/shop?ca=certs/ca.crt
- *   └TLS┘  └─ login ─┘ └────── addresses ─────┘ └database┘ └ files: ca, cert, key
+ *   └TLS┘  └─ login ─┘ └────── addresses ─────┘ └database┘ └ files: ca, cert, key; and clusterId
  * ```
  *
  * @module
@@ -24,14 +24,23 @@ import {
 export interface ConnectOptions extends CallOptions {
   /** Timeout in milliseconds for connecting, and by default for every operation. Default: 5000. */
   readonly timeoutMs?: number;
-  /** Encrypt the connections. `true` is enough if the runtime trusts the certificates of the nodes. */
-  readonly tls?: boolean | TlsOptions;
+  /**
+   * Encrypt the connections. `true` is enough if the runtime trusts the certificates of the nodes. A
+   * function is called for each new connection, so it can return renewed certificates.
+   */
+  readonly tls?: boolean | TlsOptions | (() => TlsOptions);
   /** The user to log in as. */
   readonly user?: string;
   /** The password of the user. */
   readonly password?: string;
   /** The database to use. {@linkcode Databases.create} creates one. Default: `default`. */
   readonly database?: string;
+  /** The id of the only cluster to use. Default: the cluster at a majority of the addresses. */
+  readonly clusterId?: string;
+  /** Resolve at once, even if the cluster is down. Each call then waits for it until its own timeout. */
+  readonly lazy?: boolean;
+  /** With `lazy` and a sharded `database`: its number of shards, for which the client can't ask. */
+  readonly shards?: number;
 }
 
 /** With which certificates to connect. */
@@ -56,6 +65,9 @@ export const CONNECT_OPTIONS = {
   user: "text",
   password: "text",
   database: "text",
+  clusterId: "clusterId",
+  lazy: "boolean",
+  shards: "count",
 } as const satisfies OptionKinds<ConnectOptions>;
 
 /** @internal */
@@ -68,7 +80,9 @@ export const TLS_OPTIONS = {
 
 /** Addresses, and the options that came with them. */
 export interface ConnectTarget
-  extends Pick<ConnectOptions, "tls" | "user" | "password" | "database"> {
+  extends Pick<ConnectOptions, "user" | "password" | "database" | "clusterId"> {
+  /** The function reads files. */
+  readonly tls?: true | (() => TlsOptions);
   readonly addresses: readonly string[];
 }
 
@@ -91,7 +105,9 @@ export function parseTarget(
   const parts = endpoints.trim().match(URL_REGEXP)?.groups;
   if (parts === undefined) throw invalidUrl();
   const { user, password, hosts = "", database, query } = parts;
-  const paths = Object.fromEntries(new URLSearchParams(query));
+  const { clusterId, ...paths } = Object.fromEntries(
+    new URLSearchParams(query),
+  );
   const isKnown = (name: string) => TLS_FILES.some((one) => one === name);
   if (!Object.keys(paths).every(isKnown)) throw invalidUrl();
   const tls = tlsOf(paths) ?? (parts["tls"] === "s" || undefined);
@@ -102,6 +118,7 @@ export function parseTarget(
       ...user && { user: decodeURIComponent(user) },
       ...password !== undefined && { password: decodeURIComponent(password) },
       ...database && { database: decodeURIComponent(database) },
+      ...clusterId !== undefined && { clusterId },
     };
   } catch {
     throw invalidUrl();
@@ -123,7 +140,8 @@ export function defaultTarget(): ConnectTarget {
   const user = target.user ?? variable("DKV_USER");
   const password = user && variable("DKV_PASSWORD");
   const database = variable("DKV_DATABASE");
-  const tls = typeof target.tls === "object" ? target.tls : tlsOf({
+  const clusterId = variable("DKV_CLUSTER_ID");
+  const tls = typeof target.tls === "function" ? target.tls : tlsOf({
     ca: variable("DKV_CA"),
     cert: variable("DKV_CERT"),
     key: variable("DKV_KEY"),
@@ -132,6 +150,7 @@ export function defaultTarget(): ConnectTarget {
     ...user && { user },
     ...password && { password },
     ...database && { database },
+    ...clusterId && { clusterId },
     ...target,
     ...tls && { tls },
   };
@@ -147,10 +166,16 @@ function variable(name: string): string | undefined {
   return isReadable && process.env[name] || undefined;
 }
 
-/** Reads the files; null if there are no paths. */
-function tlsOf(
-  paths: Readonly<Record<string, string | undefined>>,
-): TlsOptions | null {
+type Paths = Readonly<Record<string, string | undefined>>;
+
+/** Returns a function that reads the files; null if there are no paths. */
+function tlsOf(paths: Paths): (() => TlsOptions) | null {
+  if (!Object.values(paths).some(Boolean)) return null;
+  readTls(paths); // Reports a missing file at once.
+  return () => readTls(paths);
+}
+
+function readTls(paths: Paths): TlsOptions {
   const files = TLS_FILES.flatMap((name) => {
     const path = paths[name];
     try {
@@ -162,14 +187,14 @@ function tlsOf(
       throw new DkvError("CONFIG_INVALID", text);
     }
   });
-  return files.length === 0 ? null : Object.fromEntries(files);
+  return Object.fromEntries(files);
 }
 
 function invalidUrl(): DkvError {
   return new DkvError(
     "CONFIG_INVALID",
     "Expected a URL such as dkvs://USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE?ca=FILE, " +
-      "or with dkv:// and without TLS. It has no other scheme or parameter but cert and key, " +
+      "or with dkv:// and without TLS. It has no other scheme or parameter but cert, key and clusterId, " +
       "and takes the ports for gRPC, not those for HTTP. Write % as %25",
   );
 }

@@ -8,8 +8,10 @@
 import { DkvError, hasCode } from "../base/errors.ts";
 import { Buffer } from "node:buffer";
 import { setImmediate } from "node:timers";
+import { createSecureContext } from "node:tls";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { Channel, type Connecting, ServerLimits } from "./channel.ts";
+import { ClusterChoice } from "./cluster_choice.ts";
 import type { TlsOptions } from "./connect_target.ts";
 
 /** A login that is more recent is not repeated. */
@@ -19,7 +21,8 @@ const TIMEOUT_MS = 5000;
 /** How a client identifies itself to the nodes, and the nodes to the client. */
 interface Identity {
   /** Null for connections without TLS. */
-  readonly tls?: TlsOptions | null;
+  readonly tls?: TlsOptions | (() => TlsOptions) | null;
+  readonly clusterId?: string | undefined;
   readonly login?: api.LogInRequest | null;
   /** For setting up a connection, and for each call without a timeout of its own. Default: 5000. */
   readonly timeoutMs?: number | undefined;
@@ -88,6 +91,7 @@ export class NodeConnection {
 
 export class Connections {
   readonly all: readonly NodeConnection[];
+  readonly cluster: ClusterChoice;
   /** For each call without a timeout of its own. */
   readonly timeoutMs: number;
   /** The size of the operations that wait in all pipelines of the client. */
@@ -109,11 +113,14 @@ export class Connections {
 
   constructor(
     addresses: readonly string[],
-    { tls = null, login = null, timeoutMs = TIMEOUT_MS }: Identity = {},
+    { tls = null, login = null, timeoutMs = TIMEOUT_MS, clusterId }: Identity =
+      {},
   ) {
     this.timeoutMs = timeoutMs;
+    this.cluster = new ClusterChoice(addresses, clusterId);
     this.#connecting = {
-      tls,
+      tls: tls && latestOf(typeof tls === "function" ? tls : () => tls),
+      cluster: this.cluster,
       token: "",
       mustLogIn: login !== null,
       setupMsMax: timeoutMs,
@@ -201,6 +208,36 @@ export class Connections {
   close(): void {
     for (const connection of this.all) connection.close();
   }
+}
+
+/** Keeps the previous certificates while the new ones are unusable, as they are while files are being copied. */
+function latestOf(read: () => TlsOptions): () => Record<string, string> {
+  const checked = () => {
+    const options = withText(read());
+    createSecureContext(options); // Node throws if the key doesn't match.
+    return options;
+  };
+  let latest = checked();
+  return () => {
+    try {
+      return latest = checked();
+    } catch {
+      return latest;
+    }
+  };
+}
+
+/** Deno's `node:tls` takes certificates only as text. */
+function withText(tls: TlsOptions): Record<string, string> {
+  const decoder = new TextDecoder();
+  return Object.fromEntries(
+    Object.entries(tls).filter(([, pem]) => pem !== undefined).map((
+      [name, pem],
+    ) => [
+      name,
+      typeof pem === "string" ? pem : decoder.decode(pem),
+    ]),
+  );
 }
 
 /** The error of every operation of a closed client. */

@@ -156,7 +156,9 @@ export class Endpoint {
       },
       onEnd(error) {
         if (error === null && response !== null) return resolve(response);
-        const isAvoided = error !== null && shouldAvoidNode(error);
+        // The next connection may have a renewed certificate.
+        const isAvoided = error !== null &&
+          (shouldAvoidNode(error) || error.code === "AUTH_REQUIRED");
         if (isAvoided && !limits.signal?.aborted) call.channel.retire();
         reject(error ?? cannotReach(address, "the response is empty"));
       },
@@ -204,6 +206,8 @@ export class Endpoints {
   readonly connections: Connections;
   /** The name of the database if it is sharded, which may be the user's own database. */
   shardedDatabase = "";
+  /** True once a client relies on a database without shards. */
+  isUnsharded = false;
 
   constructor(connections: Connections, database = "") {
     this.connections = connections;
@@ -379,6 +383,9 @@ export class Endpoints {
         this.#current = found;
         return found;
       }
+      // Only after several rounds: a load balancer may also have nodes of the client's cluster.
+      const isLast = backoffMs === BACKOFF_MS_MAX;
+      if (isLast && this.connections.cluster.isOutnumbered) throw this.reason;
       await delay(backoffMs * (0.5 + Math.random()), signal);
       backoffMs = Math.min(2 * backoffMs, BACKOFF_MS_MAX);
     }
@@ -412,6 +419,7 @@ export class Endpoints {
    * @throws {DkvError} CONFIG_INVALID if the program has no permission to connect to one of the nodes,
    * because it would fail later, when it needs that node; or if no node responds, and one of the
    * addresses is a port for HTTP. DATABASE_NOT_FOUND or DATABASE_INVALID if no node has the database.
+   * IDENTITY_MISMATCH if a restored cluster has replaced the client's cluster.
    */
   #probe(): Promise<Endpoint | null> {
     const { promise, resolve, reject } = Promise.withResolvers<
@@ -455,7 +463,7 @@ export class Endpoints {
         if (error.code === "CONFIG_INVALID") {
           if (error.cause === undefined) final = error; // A node's message.
           else reject(this.#forbidden(error));
-        } else if (!error.code.startsWith("DATABASE_")) {
+        } else if (!/^DATABASE_|^IDENTITY_/.test(error.code)) {
           endpoint.connection.reset();
         } else final = error;
         if (error.code !== "UNREACHABLE") response = error;
@@ -485,7 +493,13 @@ export class Endpoints {
 
   /** Queries the status of a node and updates its endpoint. */
   async #query(endpoint: Endpoint): Promise<NodeStatus> {
-    const status = await endpoint.probe();
+    const { cluster } = this.connections;
+    const status = await cluster.admit(endpoint.address, endpoint.probe());
+    if (status.shards > 0 && this.isUnsharded) {
+      const text =
+        `Database ${status.database} has shards: pass shards: ${status.shards}, or connect again without lazy`;
+      throw new DkvError("DATABASE_INVALID", text);
+    }
     endpoint.nodeId = status.nodeId;
     endpoint.proxies = status.proxies;
     if (status.shards > 0) {
@@ -548,6 +562,7 @@ const NODE_FAILURES: readonly ErrorCode[] = [
   "UNREACHABLE",
   "OUTCOME_UNKNOWN",
   "AUTH_TOKEN_INVALID",
+  "WRONG_CLUSTER",
 ];
 
 /** True if the next requests should go to another node. */
@@ -568,5 +583,6 @@ export function delay(
     };
     const timer = setTimeout(done, ms);
     signal?.addEventListener("abort", done);
+    if (signal?.aborted) done();
   });
 }

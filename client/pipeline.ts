@@ -606,10 +606,12 @@ export class Pipeline {
     // A proxy has cut off the only message, so no node has decoded it, and a retry would end the same way.
     const isRejected = error.code === "REQUEST_TOO_LARGE" &&
       stream.call.sentMessages === 1;
+    // A node of another cluster refuses the stream before it reads a message.
+    const isUnread = isRejected || error.code === "WRONG_CLUSTER";
     const again: PendingOperation[] = [];
     for (const pending of lost) {
       this.#landed(pending);
-      if (pending.sequence > 0 && !isRejected) this.#mayApplyLater(pending);
+      if (pending.sequence > 0 && !isUnread) this.#mayApplyLater(pending);
       if (pending.settled) continue;
       pending.error = error;
       if (isRejected) this.#fail(pending, error);

@@ -15,8 +15,12 @@ import { membersOf, placeOf } from "../replicate/members.ts";
 export function statusOf(host: NodeHost, { cluster, nodes }: Config) {
   const { group, group: { core: { leader } }, redundancy } = host;
   const { isReady, reason } = host.health.readiness;
+  const { clusterId, restore } = group.store.state;
   return {
     cluster,
+    clusterId,
+    memberCount: membersOf(group.core.configuration).length,
+    restoredRevision: restore?.id ? restore.revision : 0,
     role: roleOf(group),
     leader: leader === null ? "" : nodeOfMember(leader),
     ...replicaStatus(group),

@@ -60,6 +60,23 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. Renew it with: dkv certs renew"
 
+      # Any node may send a backup, and a restarted node has forgotten it.
+      - alert: DkvBackupOld
+        expr: min by (job) (min_over_time(dkv_backup_age_seconds[25h])) > 3600
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has had no backup for more than a day"
+
+      - alert: DkvBackupStopped
+        expr: >
+          min by (job) (dkv_backup_age_seconds{kind="follow"}) > 60
+          and min by (job) (min_over_time(dkv_backup_age_seconds{kind="follow"}[25h])) <= 3600
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "dkv backup --follow no longer saves all changes of {{ $labels.job }}. Its log says why"
+
       - alert: DkvMemberBehind
         expr: dkv_member_lag_entries > 1000
         for: 10m

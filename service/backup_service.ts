@@ -25,6 +25,7 @@ import { type BackupRequest, cursorOf } from "../cluster/backup/request.ts";
 import { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
+import type { MetricsText } from "../base/metrics.ts";
 import { RELEASE } from "../base/version.ts";
 import type { Group } from "../cluster/group/group.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
@@ -59,7 +60,10 @@ export interface BackupCall extends CallOptions {
   readonly hasDigest?: boolean;
 }
 
-type Job = BackupRequest & BackupCall;
+interface Job extends BackupRequest, BackupCall {
+  /** Set when an incremental backup has left a group to the next one. */
+  hasGap?: boolean;
+}
 
 export class BackupService {
   readonly #options: BackupServiceOptions;
@@ -67,8 +71,22 @@ export class BackupService {
   /** The user of each connection's last entry in the audit log. */
   readonly #audited = new WeakMap<object, string>();
 
+  /** When this node last sent a complete backup of each kind, by `performance.now()`. */
+  readonly #sentMs = { full: -Infinity, follow: -Infinity };
+
   constructor(options: BackupServiceOptions) {
     this.#options = options;
+  }
+
+  writeMetrics(text: MetricsText): void {
+    text.gauge("dkv_backup_age_seconds", {
+      help:
+        "The time since this node sent a complete backup; +Inf if it hasn't since its start.",
+      samples: Object.entries(this.#sentMs).map(([kind, sentMs]) => ({
+        labels: { kind },
+        value: Math.floor((performance.now() - sentMs) / 1000),
+      })),
+    });
   }
 
   /**
@@ -130,6 +148,8 @@ export class BackupService {
       round: job.round,
       hasDigest: job.hasDigest ?? false,
     }, this.#sections(job));
+    if (job.hasGap) return;
+    this.#sentMs[isIncremental ? "follow" : "full"] = performance.now();
   }
 
   async *#sections(job: Job): AsyncGenerator<Frame> {
@@ -178,6 +198,7 @@ export class BackupService {
       }
       const reason = reasons.join("; ");
       if (job.cursors.size > 0) {
+        job.hasGap = true;
         return yield describe("missing", { ...name, isDeleted: false, reason });
       }
       deadlineMs ??= performance.now() + GROUP_WAIT_MS;

@@ -36,6 +36,8 @@ const EXPECTED = {
   "a lost database": ["DkvDatabaseNoMajority"],
   "different data": ["DkvDataDiffers"],
   "an old certificate": ["DkvCertificateExpires"],
+  "an old backup": ["DkvBackupOld"],
+  "a stopped follower": ["DkvBackupStopped"],
   "no majority": ["DkvNoMajority", "DkvRequestsFail", "DkvWritesFail"],
   "a slow disk": ["DkvDiskSlow", "DkvRequestsSlow"],
   "too little CPU time": ["DkvOverloaded"],
@@ -248,6 +250,22 @@ programTest(
     }
   },
 );
+
+programTest(["promtool"], "alerts: fire if backups stop", async () => {
+  for (
+    const [kind, ageSeconds, fired] of [
+      ["follow", 1, []],
+      ["follow", 600, EXPECTED["a stopped follower"]],
+      ["full", 600, []],
+      ["full", 2 * 24 * 3600, EXPECTED["an old backup"]],
+    ] as const
+  ) {
+    const series = `dkv_backup_age_seconds{job="dkv",kind="${kind}"}`;
+    const scraped = new Map([[series, ageSeconds]]);
+    const alerts = await firing(RULES, { before: scraped, after: scraped });
+    assertEquals(alerts, [...fired]);
+  }
+});
 
 programTest(
   ["promtool"],

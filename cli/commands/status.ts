@@ -212,9 +212,12 @@ export function statusTable(rows: readonly Row[]): string[] {
   });
   const majority = majorityText(rows);
   const upgrade = upgradeOf(rows);
+  const ownId = rows.some((row) => row.isForeign) &&
+    statuses.find((one) => one.clusterId)?.clusterId;
   return [
     ...summaryLine(rows),
     ...table(HEADINGS, cells, paint),
+    ...ownId ? [red(`The other nodes are in cluster ${ownId}`)] : [],
     ...statuses.filter(({ diskWarning }) => diskWarning).map((one) =>
       yellow(`${one.nodeId}: ${one.diskWarning}`)
     ),

@@ -8,7 +8,7 @@ import type { Keyspace } from "../client.ts";
 
 /** Where an adapter keeps its data. */
 export interface AdapterOptions {
-  /** A client, or the promise that `connect` returns. The adapter never closes it. */
+  /** A client, which the adapter never closes, or the promise of `connect`. If that rejects, calls connect again. */
   readonly client: Keyspace | Promise<Keyspace>;
   /**
    * Precedes all keys of the adapter, which may delete any key that has it. In a sharded database, a prefix
@@ -21,7 +21,7 @@ export interface AdapterOptions {
 export function keysOf(
   client: AdapterOptions["client"],
   prefix: string,
-): Promise<Keyspace> {
+): () => Promise<Keyspace> {
   if (typeof client !== "object" || client === null) {
     throw new TypeError(
       "The adapter needs the result of connect() as its client, or storeClient",
@@ -30,18 +30,34 @@ export function keysOf(
   if (typeof prefix !== "string" || prefix === "") {
     throw new TypeError("prefix must be a string that isn't empty");
   }
-  const keys = Promise.resolve(client).then((one) => one.prefix(prefix));
-  // Each call of the adapter reports a failed connection.
-  keys.catch(() => {});
-  return keys;
+  let connectAgain: (() => Promise<Keyspace>) | undefined;
+  const open = () => {
+    const opened = Promise.resolve(connectAgain?.() ?? client).then((one) =>
+      one.prefix(prefix)
+    );
+    // The calls that are waiting report the error. An error of `connect` can repeat its call.
+    opened.catch((error) => {
+      connectAgain ??= error?.connectAgain;
+      keys = null;
+    });
+    return opened;
+  };
+  let keys: Promise<Keyspace> | null = open();
+  return () => keys ??= open();
 }
 
 /** @throws {TypeError} for an unknown option, such as one that only the adapter for Redis has. */
 export function checkNames(options: object, ...more: string[]): void {
-  const names = ["client", "prefix", ...more];
+  const names = ["prefix", ...more];
   const unknown = Object.keys(options).find((one) => !names.includes(one));
   if (unknown === undefined) return;
   throw new TypeError(`Unknown option ${unknown}. Known: ${names.join(", ")}`);
+}
+
+/** @throws {TypeError} unless the option is absent, or a number from 0 on. */
+export function checkDuration(name: string, value: unknown = 0): void {
+  if (typeof value === "number" && value >= 0) return;
+  throw new TypeError(`${name} must be a number from 0 on, not ${value}`);
 }
 
 /** Stores a value for `ttlMs`, or without one forever. A time that is over deletes the key. */

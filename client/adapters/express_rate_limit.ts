@@ -22,12 +22,12 @@ export class DkvRateLimitStore {
   readonly prefix: string;
   /** All programs share the counts. */
   readonly localKeys = false;
-  readonly #keys: Promise<Keyspace>;
+  readonly #keys: () => Promise<Keyspace>;
   #windowMs = 60_000;
 
   /** @throws {TypeError} without a client, or for an empty prefix or an unknown option. */
   constructor(options: AdapterOptions) {
-    checkNames(options);
+    checkNames(options, "client");
     const { client, prefix = "rl:" } = options;
     this.prefix = prefix;
     this.#keys = keysOf(client, prefix);
@@ -40,19 +40,19 @@ export class DkvRateLimitStore {
 
   /** Undefined if the visitor has no hits. */
   async get(key: string): Promise<RateLimitInfo | undefined> {
-    const hits = await readHits(await this.#keys, key);
+    const hits = await readHits(await this.#keys(), key);
     return hits === null ? undefined : this.#infoOf(hits);
   }
 
   /** Counts a hit. The first one begins a window. */
   async increment(key: string): Promise<RateLimitInfo> {
     const hit = { key, by: 1, windowMs: this.#windowMs };
-    return this.#infoOf(await addHits(await this.#keys, hit));
+    return this.#infoOf(await addHits(await this.#keys(), hit));
   }
 
   /** Takes a hit back, unless its window has ended. */
   async decrement(key: string): Promise<void> {
-    await (await this.#keys).atomic()
+    await (await this.#keys()).atomic()
       .guard({ key, value: "0", relation: "notEqual" })
       .increment(key, { by: -1 })
       .commit();
@@ -60,12 +60,12 @@ export class DkvRateLimitStore {
 
   /** Forgets the hits of a visitor. */
   async resetKey(key: string): Promise<void> {
-    await (await this.#keys).delete(key);
+    await (await this.#keys()).delete(key);
   }
 
   /** Forgets the hits of all visitors. */
   async resetAll(): Promise<void> {
-    await (await this.#keys).delete({ prefix: "" });
+    await (await this.#keys()).delete({ prefix: "" });
   }
 
   #infoOf({ count, endMs }: Hits): RateLimitInfo {

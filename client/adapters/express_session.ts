@@ -10,6 +10,7 @@ import { type SessionData, Store } from "express-session";
 import type { Keyspace } from "../client.ts";
 import {
   type AdapterOptions,
+  checkDuration,
   checkNames,
   keysOf,
   putFor,
@@ -28,14 +29,15 @@ const TTL_MS = 24 * 3600 * 1000;
 
 /** Keeps each session as JSON, until its cookie expires. */
 export class DkvSessionStore extends Store {
-  readonly #keys: Promise<Keyspace>;
+  readonly #keys: () => Promise<Keyspace>;
   readonly #ttlMs: number;
 
   /** @throws {TypeError} without a client, or for an empty prefix or an unknown option. */
   constructor(options: SessionStoreOptions) {
     super();
-    checkNames(options, "ttlMs");
+    checkNames(options, "client", "ttlMs");
     const { client, prefix = "sess:", ttlMs = TTL_MS } = options;
+    checkDuration("ttlMs", ttlMs);
     this.#keys = keysOf(client, prefix);
     this.#ttlMs = ttlMs;
   }
@@ -115,7 +117,7 @@ export class DkvSessionStore extends Store {
     callback: Callback<Result> | undefined,
     action: (keys: Keyspace) => Promise<Result>,
   ): Promise<Result | void> {
-    const result = this.#keys.then(action);
+    const result = this.#keys().then(action);
     if (callback === undefined) return result;
     return result.then((value) => callback(null, value), callback);
   }

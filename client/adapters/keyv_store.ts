@@ -13,7 +13,7 @@ import { type AdapterOptions, checkNames, keysOf } from "./adapter_keys.ts";
 export class KeyvStore extends EventEmitter {
   /** Keyv sets it. `clear` and `iterator` see only the keys of this namespace. */
   namespace?: string | undefined;
-  readonly #keys: Promise<Keyspace>;
+  readonly #keys: () => Promise<Keyspace>;
 
   /**
    * The default prefix is `keyv:`.
@@ -22,7 +22,7 @@ export class KeyvStore extends EventEmitter {
    */
   constructor(options: AdapterOptions) {
     super();
-    checkNames(options);
+    checkNames(options, "client");
     const { client, prefix = "keyv:" } = options;
     this.#keys = keysOf(client, prefix);
   }
@@ -67,6 +67,6 @@ export class KeyvStore extends EventEmitter {
   /** The keys of the namespace. Its encoding has no `:`, so that `a` doesn't include `a:b`. */
   protected async keys(): Promise<Keyspace> {
     const prefix = `${encodeURIComponent(this.namespace ?? "")}:`;
-    return (await this.#keys).prefix(prefix);
+    return (await this.#keys()).prefix(prefix);
   }
 }

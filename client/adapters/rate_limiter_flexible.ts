@@ -10,7 +10,12 @@ import type { RateLimiterStoreAbstract } from "rate-limiter-flexible";
 import StoreAbstract from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
 import Result from "rate-limiter-flexible/lib/RateLimiterRes.js";
 import type { Keyspace } from "../client.ts";
-import { type AdapterOptions, keysOf, putFor } from "./adapter_keys.ts";
+import {
+  type AdapterOptions,
+  checkNames,
+  keysOf,
+  putFor,
+} from "./adapter_keys.ts";
 import { addHits, type Hits, readHits } from "./window_counter.ts";
 
 const Base: typeof RateLimiterStoreAbstract = StoreAbstract;
@@ -19,18 +24,25 @@ const Base: typeof RateLimiterStoreAbstract = StoreAbstract;
 export type RateLimiterDkvOptions =
   & Omit<
     ConstructorParameters<typeof RateLimiterStoreAbstract>[0],
-    "storeClient"
+    "storeClient" | "storeType" | "dbName" | "tableName" | "tableCreated"
   >
   & Pick<AdapterOptions, "prefix">
   & { readonly storeClient: AdapterOptions["client"] };
 
+/** The library's options that apply to every store. */
+const OPTIONS = (
+  "storeClient keyPrefix points duration execEvenly execEvenlyMinDelayMs blockDuration blockOnConsumed " +
+  "inMemoryBlockOnConsumed inMemoryBlockDuration insuranceLimiter"
+).split(" ");
+
 /** Counts the points of each key. The library calls the methods that begin with `_`. */
 export class RateLimiterDkv extends Base {
-  readonly #keys: Promise<Keyspace>;
+  readonly #keys: () => Promise<Keyspace>;
 
-  /** @throws {TypeError} without a client, or for an empty prefix. */
+  /** @throws {TypeError} without a client, or for an empty prefix or an unknown option. */
   constructor(options: RateLimiterDkvOptions) {
     super(options);
+    checkNames(options, ...OPTIONS);
     this.#keys = keysOf(options.storeClient, options.prefix ?? "rlf:");
   }
 
@@ -38,7 +50,7 @@ export class RateLimiterDkv extends Base {
   async _upsert(
     ...[key, points, windowMs, isOverwrite]: [string, number, number, boolean]
   ): Promise<Hits> {
-    const keys = await this.#keys;
+    const keys = await this.#keys();
     if (!isOverwrite) return await addHits(keys, { key, by: points, windowMs });
     const ttlMs = windowMs > 0 ? windowMs : undefined;
     await putFor(keys, { key, value: String(points), ttlMs });
@@ -47,12 +59,12 @@ export class RateLimiterDkv extends Base {
 
   /** @internal */
   async _get(key: string): Promise<Hits | null> {
-    return await readHits(await this.#keys, key);
+    return await readHits(await this.#keys(), key);
   }
 
   /** @internal */
   async _delete(key: string): Promise<boolean> {
-    return (await (await this.#keys).delete(key)).deleted > 0;
+    return (await (await this.#keys()).delete(key)).deleted > 0;
   }
 
   /** @internal */

@@ -9,6 +9,7 @@ import process from "node:process";
 import type { Keyspace, Watch } from "../client.ts";
 import {
   type AdapterOptions,
+  checkDuration,
   checkNames,
   keysOf,
   putFor,
@@ -45,7 +46,8 @@ export interface Driver {
 
 /** @throws {TypeError} without a client, or for an empty prefix or an unknown option. */
 export function dkvDriver(options: DriverOptions): Driver {
-  checkNames(options, "ttl");
+  checkNames(options, "client", "ttl");
+  checkDuration("ttl", options.ttl);
   const keys = keysOf(options.client, options.prefix ?? "unstorage:");
   const watches = new Set<Watch>();
   const unwatch = async (watch: Watch) => {
@@ -55,24 +57,24 @@ export function dkvDriver(options: DriverOptions): Driver {
   return {
     name: "dkv",
     flags: { ttl: true },
-    hasItem: async (key) => await (await keys).get(key) !== null,
-    getItem: async (key) => (await (await keys).get(key))?.text() ?? null,
+    hasItem: async (key) => await (await keys()).get(key) !== null,
+    getItem: async (key) => (await (await keys()).get(key))?.text() ?? null,
     async setItem(key, value, { ttl = options.ttl } = {}) {
       const ttlMs = ttl ? ttl * 1000 : undefined;
-      await putFor(await keys, { key, value, ttlMs });
+      await putFor(await keys(), { key, value, ttlMs });
     },
-    removeItem: async (key) => void await (await keys).delete(key),
+    removeItem: async (key) => void await (await keys()).delete(key),
     async getMeta(key) {
-      const ttlMs = await (await keys).ttl(key);
+      const ttlMs = await (await keys()).ttl(key);
       if (ttlMs === null) return null;
       return ttlMs === Infinity ? {} : { ttl: ttlMs / 1000 };
     },
-    getKeys: async (base = "") => await keysBelow(await keys, base),
-    clear: async (prefix = "") => void await (await keys).delete({ prefix }),
+    getKeys: async (base = "") => await keysBelow(await keys(), base),
+    clear: async (prefix = "") => void await (await keys()).delete({ prefix }),
     async watch(callback) {
-      const watch = (await keys).watch();
+      const watch = (await keys()).watch();
+      watches.add(watch); // So that `dispose` also ends the wait for the cluster.
       await watch.started();
-      watches.add(watch);
       follow(watch, callback).catch((error) => {
         if (error?.code === "CANCELLED") return; // The client is closed.
         process.emitWarning(`A watch of unstorage has ended: ${error}`);

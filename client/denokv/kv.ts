@@ -82,7 +82,7 @@ const CLOSE_GRACE_MS = 100;
  * Opens a Deno KV database. It takes what `connect` takes: addresses or a URL, or neither.
  *
  * @throws {DkvError} the errors of `connect`; DATABASE_INVALID if the database has shards.
- * @throws {TypeError} on Bun without a `serializer`.
+ * @throws {TypeError} on Bun without a `serializer`; for `lazy` without a `name`; for `shards`.
  */
 export async function openKv(
   endpoints?: string | readonly string[],
@@ -100,9 +100,17 @@ export async function openKv(
     concurrency = CONCURRENCY,
     ...others
   } = options;
+  if (others.shards || others.lazy && name === undefined) {
+    throw new TypeError(
+      "openKv takes no shards, and with lazy it needs a name",
+    );
+  }
   const client = await connect(endpoints, others);
   try {
-    const { database, shards } = await client.status();
+    const { signal } = others;
+    const { database = "", shards = 0 } = others.lazy
+      ? {}
+      : await client.status(undefined, { ...signal && { signal } });
     if (shards > 0) {
       throw new DkvError(
         "DATABASE_INVALID",

@@ -40,7 +40,7 @@ export interface FollowOptions {
  * Creates the directory or resumes it, and returns after the signal. It outlasts outages of the cluster.
  *
  * @throws {DkvError} CONFIG_INVALID if another process writes to the directory; BACKUP_INVALID if it is
- * damaged; IDENTITY_MISMATCH if it belongs to another cluster; any error of the first base
+ * damaged; IDENTITY_MISMATCH if it belongs to another cluster; a lasting error of the first base
  */
 export async function follow(
   directory: string,
@@ -61,11 +61,24 @@ export async function follow(
   if (!files.some(({ kind }) => kind === "base")) {
     const number = (files.at(-1)?.number ?? 0) + 1;
     const path = archivePath(directory, { number, kind: "base" });
-    await saveBackup(options.fetch(FULL_BACKUP, options.signal), { path });
+    await saveFirstBase(path, options);
     options.log(`saved the base ${path}`);
   }
   await using follower = new Follower(await Archive.read(directory), options);
   await follower.run();
+}
+
+async function saveFirstBase(path: string, options: FollowOptions) {
+  const { fetch, signal, isTransient, log } = options;
+  for (let isFirst = true;; isFirst = false) {
+    try {
+      return await saveBackup(fetch(FULL_BACKUP, signal), { path });
+    } catch (error) {
+      if (!(error instanceof DkvError && isTransient(error))) throw error;
+      if (isFirst) log(`waiting for the cluster: ${error.message}`);
+    }
+    await delay(PAUSE_MS.min);
+  }
 }
 
 class Follower implements AsyncDisposable {

@@ -18,6 +18,21 @@ export interface Row {
   readonly cause?: string;
   /** True if the unreachable node's port accepts connections: its process exists, but doesn't run. */
   readonly isStalled?: boolean;
+  /** True if the node is in another cluster, which `error` names. */
+  readonly isForeign?: boolean;
+}
+
+/** Drops the status of the nodes in other clusters than `clusterId`. Default: the cluster with most rows. */
+export function inOneCluster(rows: readonly Row[], clusterId?: string): Row[] {
+  const ids = rows.flatMap(({ status }) => status?.clusterId || []);
+  const count = (id: string) => ids.filter((one) => one === id).length;
+  clusterId ||= ids.toSorted((a, b) => count(b) - count(a))[0];
+  return rows.map((row) => {
+    const id = row.status?.clusterId;
+    if (!id || id === clusterId) return row;
+    const error = `in another cluster, ${id}`;
+    return { address: row.address, error, isForeign: true };
+  });
 }
 
 export const UNREACHABLE = "unreachable";
@@ -157,7 +172,9 @@ function conditionOf(
   if (!isRunning && row !== undefined && hasReason(row)) {
     return {
       ...condition,
-      problem: "waiting, as explained below",
+      problem: row.isForeign
+        ? "in another cluster"
+        : "waiting, as explained below",
       reason: row.error!,
     };
   }

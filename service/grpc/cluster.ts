@@ -60,8 +60,12 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
     }
     // `notReady` and `warning` need no login, because `/readyz` shows them to everyone.
     const { role, leader, notReady, warning, shards, proxies, database } = all;
+    const { clusterId, memberCount, restoredRevision } = all;
     return {
       ...EMPTY_STATUS,
+      clusterId,
+      memberCount,
+      restoredRevision,
       role,
       leader,
       notReady,

@@ -109,6 +109,7 @@ export class GrpcServices {
 
   writeMetrics(text: MetricsText): void {
     this.#context.operations.write(text);
+    this.#context.backups.writeMetrics(text);
   }
 
   /** Sets the status that the health service reports to load balancers. */

@@ -95,6 +95,9 @@ export const REQUIRE_LEADER_HEADER = "hasleader";
 /** The metadata with the name of the database; without it, a call is for `default`. */
 export const DATABASE_HEADER = "dkv-database";
 
+/** The metadata with the id of the client's cluster; without it, any cluster serves a call. */
+export const CLUSTER_HEADER = "dkv-cluster";
+
 /** The metadata with the id of the node whose `Status` or `Activity` is wanted. A browser reaches only one node. */
 export const NODE_HEADER = "dkv-node";
 

@@ -13,6 +13,7 @@ import type { Buffer } from "node:buffer";
 import { unescape } from "node:querystring";
 import { Budget } from "../../base/budget.ts";
 import {
+  CLUSTER_HEADER,
   DATABASE_HEADER,
   NODE_HEADER,
   REQUIRE_LEADER_HEADER,
@@ -475,6 +476,7 @@ function grpcHeadersOf(
     ["content-type", "application/grpc"],
     ["grpc-timeout", info.timeout],
     [DATABASE_HEADER, info.database],
+    [CLUSTER_HEADER, headerOf(info.headers ?? [], CLUSTER_HEADER)],
     [TOKEN_HEADER, target.renewToken?.() ?? token],
     [
       REQUIRE_LEADER_HEADER,

@@ -47,6 +47,8 @@ export interface GrpcServerOptions {
   readonly isConnected?: (nodeId: string) => boolean;
   /** True while this node can't reach a majority. It then asks its clients to reconnect. */
   readonly isCutOff?: () => boolean;
+  /** Default: empty, as for a node that hasn't learned the id of its cluster. */
+  readonly clusterId?: () => string;
   /** Called about once per second. */
   readonly onTick?: () => void;
   /** The service for other nodes. Its methods are served even if there are too many connections. */
@@ -268,6 +270,7 @@ export class GrpcServer {
     const connection = new ServerConnection(socket, {
       ...offer,
       proxy: (info) => this.proxy.route(this.#withDatabase(info)),
+      clusterId: this.#options.clusterId ?? (() => ""),
       resources: this.resources,
       clock: this.#clock,
       behind: this.#behind,

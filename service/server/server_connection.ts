@@ -47,6 +47,7 @@ import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
 import { NOBODY, type Subject } from "../../base/tls/subject.ts";
 import {
   type CallStream,
+  CLUSTER_HEADER,
   DATABASE_HEADER,
   ENDED_CALL,
   type StreamOwner,
@@ -62,6 +63,8 @@ export interface ServerConnectionOptions {
   readonly routes: HttpRoutes;
   /** Returns the call to make instead of `info`; usually `info` itself. */
   readonly proxy: (info: CallInfo) => CallInfo;
+  /** Empty until the node has learned the id of its cluster. */
+  readonly clusterId: () => string;
   readonly resources: NodeResources;
   readonly clock: BatchClock;
   /** The unauthenticated connections with unread responses, in the order in which they fell behind. */
@@ -107,6 +110,9 @@ const LOGIN_PATHS: readonly string[] = [
   "/etcdserverpb.Auth/Authenticate",
   "/kvstore.v1.Users/LogIn",
 ];
+
+/** Tells the clients of other clusters which cluster this is. Their token and database mean nothing here. */
+const STATUS_PATH = "/kvstore.v1.Cluster/Status";
 
 /** Like streams, these calls wait for other clients, for any time. */
 const WAITING_PATHS: readonly string[] = [
@@ -665,17 +671,22 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#isUnauthenticated &&= !hasPriority(path);
     const method = methods.get(path);
     if (method !== undefined) {
+      const own = this.#options.clusterId();
+      const wanted = headerOf(headers, CLUSTER_HEADER) ?? own;
+      if (wanted !== own && path !== STATUS_PATH) return clusterRefusal(own);
+      const isForeign = wanted !== own && own !== "";
+      const hasToken = !isForeign && !LOGIN_PATHS.includes(path);
       return {
         method,
         headers,
         encoding: headerOf(headers, "grpc-encoding"),
         timeout: headerOf(headers, "grpc-timeout"),
         credentials: {
-          token: LOGIN_PATHS.includes(path) ? undefined : tokenOf(headers),
+          token: hasToken ? tokenOf(headers) : undefined,
           ...this.#subject,
           ...this.#subject.nodeId !== null && { user: proxiedUser(headers) },
         },
-        database: headerOf(headers, DATABASE_HEADER),
+        database: isForeign ? undefined : headerOf(headers, DATABASE_HEADER),
         bytes: headers.reduce((sum, text) => sum + text.length, 0),
       };
     }
@@ -887,6 +898,12 @@ function refusal(status: number, message: string, code = ""): HeaderList {
   const variable = ["grpc-status", String(status), "grpc-message", text];
   if (code !== "") variable.push("dkv-code", code);
   return { ...RESPONSE_HEADERS, variable };
+}
+
+function clusterRefusal(own: string): HeaderList {
+  return own === ""
+    ? refusal(14, "The node doesn't know its cluster yet", "NO_LEADER")
+    : refusal(9, `The node is in another cluster, ${own}`, "WRONG_CLUSTER");
 }
 
 /** The user for whom another node makes a call. */

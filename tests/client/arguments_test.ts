@@ -196,6 +196,7 @@ Deno.test("arguments: every method is tested", () => {
   // `request`, `retry` and `atomicWrite` are internal.
   assertEquals(missing, [
     "endpoints",
+    "clusterId",
     "databases",
     "request",
     "retry",

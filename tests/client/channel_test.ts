@@ -278,11 +278,12 @@ test("a server that stops responding is noticed", async () => {
 });
 
 test("after an aborted call, the client stays with its node", async () => {
-  const leaderField = [4 << 3 | 2, 1, "a".charCodeAt(0)];
+  // The fields 4, `leader`, and 50, `cluster_id`, with one letter each.
+  const status = [0x22, 1, 0x61, 0x92, 0x03, 1, 0x61];
   await using server = await FakeServer.start({
     respond(stream, connection) {
       if (!connection.paths.at(-1)?.endsWith("/Status")) return;
-      succeed(stream, connection, [0, 0, 0, 0, 3, ...leaderField]);
+      succeed(stream, connection, [0, 0, 0, 0, status.length, ...status]);
     },
   });
   const connections = new Connections([server.endpoint.address]);

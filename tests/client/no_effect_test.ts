@@ -76,7 +76,7 @@ async function errorOf(run: Case[0], responses: Response[]): Promise<DkvError> {
         error: { code: REFUSAL },
       }));
       const next = call.getPath().endsWith("/Status")
-        ? { role: "leader", leader: "x" }
+        ? { role: "leader", leader: "x", clusterId: "c" }
         : responses.shift() ?? (results && { results });
       if (typeof next !== "object") {
         call.emit("error", next ? { code: next } : { code: 7, metadata });

@@ -34,6 +34,8 @@ interface Message {
 /** Returns the results to respond with; null for no response. */
 type Behavior = (message: Message) => object[] | null;
 
+const CLUSTER = { leader: "x", clusterId: "c", memberCount: 3 };
+
 const done = ({ operations }: Message) =>
   operations.map(({ id }) => ({ id, put: { revision: 1, version: 1 } }));
 const failing = (code: string) => ({ operations }: Message) =>
@@ -67,7 +69,7 @@ class FakeNode implements Disposable {
       const { header } = node;
       if (call.getPath().endsWith("/Status")) {
         if (node.holdStatus) node.isQueried = true;
-        else call.write({ header, role, leader: "x" }, () => call.end());
+        else call.write({ header, role, ...CLUSTER }, () => call.end());
         return;
       }
       node.#call = call;

@@ -110,7 +110,7 @@ clientSteps("watch", {
     await cluster.stop("node1");
     Deno.removeSync(cluster.dataDir("node1"), { recursive: true });
     await cluster.restart("node1");
-    await rejectsWith("REVISION_COMPACTED", watch.next());
+    await rejectsWith("WRONG_CLUSTER", watch.next());
   },
 });
 

@@ -96,6 +96,7 @@ class FakeClient extends EventEmitter {
         proxy: (info) => info,
         methods: new Map([[ECHO, METHOD], [WATCH, IDLE_STREAM]]),
         noGrpc: null,
+        clusterId: () => "",
         routes: new HttpRoutes({
           routes: [
             ({ path }) => ({

@@ -1,0 +1,72 @@
+/** Programs that start before the cluster, or outlive its certificates. */
+
+import { assertEquals, assertRejects } from "@std/assert";
+import { KeyvDkv } from "../../client/adapters/keyv5.ts";
+import { type Client, connect } from "../../client/client.ts";
+import { openKv } from "../../client/denokv/kv.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import { runHere } from "../harness/dkv.ts";
+import { create, rejectsWith } from "./helpers.ts";
+
+const timeoutMs = 20_000;
+
+clusterTest(
+  "outage: lazy clients and adapters start before the cluster",
+  ONE_NODE,
+  async (cluster) => {
+    const { addresses } = cluster;
+    await (await create(cluster, "events", { shards: 2 })).close();
+    await cluster.stop("node1");
+    const lazy = { lazy: true, timeoutMs };
+    const events = { ...lazy, database: "events" };
+    await using kv = await connect(addresses, lazy);
+    await using sharded = await connect(addresses, { ...events, shards: 2 });
+    await using unaware = await connect(addresses, events);
+    await using deno = await openKv(addresses, { ...lazy, name: "default" });
+    await rejectsWith("UNREACHABLE", kv.put("a", "0", { timeoutMs: 50 }));
+    const signal = AbortSignal.timeout(1);
+    await assertRejects(() => kv.count({ signal }), DOMException);
+    const client = connect(addresses, {
+      ...events,
+      lazy: false,
+      timeoutMs: 300,
+    });
+    const cache = new KeyvDkv({ client });
+    const error = await rejectsWith("UNREACHABLE", client);
+    await rejectsWith("UNREACHABLE", cache.get("a"));
+
+    const writes = [
+      kv.put("a", "1"),
+      sharded.put("a", "1"),
+      deno.set(["a"], 1),
+    ];
+    await cluster.restart("node1");
+    await Promise.all(writes);
+    await rejectsWith("DATABASE_INVALID", unaware.put("a", "2"));
+    await eventually("the adapter works", () => cache.set("a", "1"));
+    await using _adapters: Client = await Reflect.get(error, "connectAgain")();
+    assertEquals(await sharded.count(), 2);
+  },
+);
+
+clusterTest(
+  "outage: a client with the paths of its certificates outlives the CA",
+  { ...ONE_NODE, secure: true },
+  async (cluster) => {
+    const admin = cluster.path("data/certs/admin");
+    const files =
+      `ca=${admin}/ca.crt&cert=${admin}/client.crt&key=${admin}/client.key`;
+    await using kv = await connect(`dkvs://${cluster.addresses}?${files}`, {
+      timeoutMs,
+    });
+    await kv.put("a", "1");
+    await cluster.stop("node1");
+    for (const step of [["renew", "--ca"], ["renew"], ["drop-old-ca"]]) {
+      const folder = ["--certs", cluster.path("data/certs")];
+      const { code, err } = await runHere(["certs", ...step, ...folder]);
+      assertEquals(code, 0, err);
+    }
+    await cluster.restart("node1");
+    assertEquals((await kv.get("a"))?.text(), "1");
+  },
+);
