@@ -41,6 +41,8 @@ export function runMutants(
       ? survived(`it doesn't apply to ${file}`)
       : isSearch
       ? search()
+      : mutant.test !== undefined
+      ? runTest(mutant.test)
       : simulate(mutant, seeds);
     Deno.writeTextFileSync(path, source);
     if (isCaught) caught++;
@@ -75,6 +77,17 @@ function simulate(
       text: `seed ${seed}, attempt ${Number(seed) - first + 1}: ${rule}`,
     }
     : survived(`seed ${seed} also fails without the mutant: ${rule}`);
+}
+
+function runTest(file: string) {
+  const args = ["test", "-q", "--no-check", "--fail-fast", "-P=test", file];
+  const passesIn = (cwd: string) =>
+    new Deno.Command("deno", { args, cwd }).outputSync().success;
+  if (passesIn(COPY)) return survived(`${file} passes`);
+  if (!passed.has(file) && passesIn(".")) passed.add(file);
+  return passed.has(file)
+    ? { isCaught: true, text: `${file} fails` }
+    : survived(`${file} also fails without the mutant`);
 }
 
 function search() {

@@ -5,7 +5,7 @@ import { KeyvDkv } from "../../client/adapters/keyv5.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
-import { runHere } from "../harness/dkv.ts";
+import { endpoints, OutputReader, runHere, start } from "../harness/dkv.ts";
 import { create, rejectsWith } from "./helpers.ts";
 
 const timeoutMs = 20_000;
@@ -50,7 +50,7 @@ clusterTest(
 );
 
 clusterTest(
-  "outage: a client with the paths of its certificates outlives the CA",
+  "outage: a client and dkv backup --follow outlive the CA",
   { ...ONE_NODE, secure: true },
   async (cluster) => {
     const admin = cluster.path("data/certs/admin");
@@ -61,6 +61,20 @@ clusterTest(
     });
     await kv.put("a", "1");
     await cluster.stop("node1");
+    await using follower = start(
+      [
+        "backup",
+        cluster.path("archive"),
+        "--follow",
+        "--timeout",
+        "2s",
+        "--certs",
+        admin,
+      ],
+      { env: endpoints(cluster) },
+    );
+    const log = new OutputReader(follower.stderr);
+    await log.until(/waiting for the cluster/);
     for (const step of [["renew", "--ca"], ["renew"], ["drop-old-ca"]]) {
       const folder = ["--certs", cluster.path("data/certs")];
       const { code, err } = await runHere(["certs", ...step, ...folder]);
@@ -68,5 +82,6 @@ clusterTest(
     }
     await cluster.restart("node1");
     assertEquals((await kv.get("a"))?.text(), "1");
+    await log.until(/following/);
   },
 );

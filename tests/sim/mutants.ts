@@ -17,9 +17,27 @@ export interface Mutant {
   readonly options?: string;
   /** The first seed to try: one whose plan suits it. Only the time depends on it. Default: 1. */
   readonly seed?: number;
+  /** For code that the simulator doesn't run, such as the client library: the test file that detects it. */
+  readonly test?: string;
 }
 
 export const MUTANTS: readonly Mutant[] = [
+  {
+    name: "first-cluster-chosen",
+    test: "tests/client/cluster_choice_test.ts",
+    what: "a client takes the cluster of the first node that responds",
+    file: "client/cluster_choice.ts",
+    find: "2 * this.#count(clusterId) > this.#addresses.length",
+    replace: "true",
+  },
+  {
+    name: "other-cluster-served",
+    test: "tests/client/cluster_choice_test.ts",
+    what: "a node serves the clients of another cluster",
+    file: "service/server/server_connection.ts",
+    find: "if (wanted !== own && path !== STATUS_PATH)",
+    replace: "if (false)",
+  },
   {
     name: "vote-before-disk",
     what: "a vote is sent before it is durable",
