@@ -7989,6 +7989,12 @@ export interface StatusResponse {
   readonly clusterVersion: number;
   /** The newest cluster version that the node supports. */
   readonly clusterVersionMax: number;
+  /** The random id of the cluster, for the metadata `dkv-cluster`. Empty until the node has learned it. */
+  readonly clusterId: string;
+  /** The number of members. Unlike `members`, it needs no login. */
+  readonly memberCount: number;
+  /** The revision from which `default` has continued after a restore, or 0. A later restore has a higher one. */
+  readonly restoredRevision: number;
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -8021,6 +8027,9 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $diskWarning: StatusResponse["diskWarning"] = "";
   let $clusterVersion: StatusResponse["clusterVersion"] = 0;
   let $clusterVersionMax: StatusResponse["clusterVersionMax"] = 0;
+  let $clusterId: StatusResponse["clusterId"] = "";
+  let $memberCount: StatusResponse["memberCount"] = 0;
+  let $restoredRevision: StatusResponse["restoredRevision"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8144,10 +8153,22 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $database = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 24, 25]);
+      case 402: {
+        $clusterId = reader.string();
+        break;
+      }
+      case 408: {
+        $memberCount = reader.int64("memberCount");
+        break;
+      }
+      case 416: {
+        $restoredRevision = reader.revision("restoredRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 24, 25, 50, 51, 52]);
     }
   }
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -8241,6 +8262,15 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   }
   if (message.clusterVersionMax !== 0) {
     writer.int64(41, message.clusterVersionMax);
+  }
+  if (message.clusterId !== "") {
+    writer.string(50, message.clusterId);
+  }
+  if (message.memberCount !== 0) {
+    writer.int64(51, message.memberCount);
+  }
+  if (message.restoredRevision !== 0) {
+    writer.int64(52, message.restoredRevision);
   }
 }
 
