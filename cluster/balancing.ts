@@ -239,7 +239,7 @@ export class Balancing {
   }
 
   #groupAt(placement: GroupPlacement): BalancerGroup {
-    const { id, database, replicas, former, incoming } = placement;
+    const { id, database, replicas, former, incoming, vacated } = placement;
     const { catalogue } = this.#options.main.store;
     const report = this.#reports.get(id);
     const isCurrent = report !== undefined &&
@@ -256,6 +256,7 @@ export class Balancing {
       hosts,
       voters: voters.map(({ host }) => host),
       hasFormer: former.length > 0,
+      vacated,
       replicasWanted: catalogue.database(database)!.replicas,
       leader: isCurrent ? report.host : null,
       leaderLoad: (writes * WRITE_COST.leaderUs + reads * READ_US) / 1e6,

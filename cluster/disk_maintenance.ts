@@ -20,6 +20,8 @@ import type { Replicas } from "./replicas.ts";
 const RELEASE_TICKS = 100;
 /** How often an idle node checks its free space, and a full one tries to make some. */
 const SPACE_RETRY_TICKS = 10;
+/** A disk that fills up makes space again and again by dropping the log, each time for some seconds. */
+const FILLING_TICKS = 600;
 /** Room for the writes in flight. A full disk needs twice as much, so that it does not flap. */
 const SPARE_BYTES_MIN = 4 * 1024 * 1024;
 
@@ -36,6 +38,8 @@ export class DiskMaintenance {
   readonly #scheduled = new WeakSet<HostedReplica>();
   #ticks = 0;
   #isFull = false;
+  /** When the disk last became full. */
+  #filledTick = -Infinity;
 
   constructor(replicas: Replicas, options: DiskMaintenanceOptions) {
     this.#replicas = replicas;
@@ -47,6 +51,11 @@ export class DiskMaintenance {
     return this.#isFull
       ? `no space left on the disk of ${this.#options.directory}`
       : null;
+  }
+
+  /** True if the disk has lately become full, so that it may soon be full again. */
+  get isFilling(): boolean {
+    return this.#ticks - this.#filledTick < FILLING_TICKS;
   }
 
   /** Call on every tick. */
@@ -121,6 +130,7 @@ export class DiskMaintenance {
     if (isFull === this.#isFull) return;
     this.#isFull = isFull;
     if (isFull) {
+      this.#filledTick = this.#ticks;
       logger.warn("the disk is full: refusing writes until it has space");
     } else logger.info("the disk has space again: accepting writes");
   }

@@ -69,6 +69,8 @@ export class NodeHealth {
   /** See {@linkcode NodeCondition}. Both visit all groups, so they aren't computed for each request. */
   #awaited: string | null = "default";
   #warning = "";
+  /** True if a restore was unfinished at the last successful read. */
+  #wasRestoring = false;
   /** The last time at which no write was waiting, or a write was committed. */
   #progressMs: number;
   #commit = 0;
@@ -95,6 +97,8 @@ export class NodeHealth {
     const isLearner = learners.includes(member);
     const others = voters.filter((id) => id !== member).map(nodeOfMember);
     const unreachable = others.filter((nodeId) => !peers.isResponsive(nodeId));
+    // A lagging follower may not know that a restore has finished, so it waits for a read to confirm it.
+    const isRestoring = core.role === "leader" || this.#wasRestoring;
     return readinessOf({
       obstacle: this.obstacle,
       isStopping: this.#isStopping,
@@ -102,9 +106,8 @@ export class NodeHealth {
       isMember: isLearner || voters.includes(member),
       awaitsVote: !this.#isComplete && this.#awaitsVote,
       awaited: this.#awaited,
-      // Only the leader reports a restore, because a lagging follower may not know that it has finished.
-      warning: this.#warning ||
-        (core.role === "leader" ? restoreWarning(store.restoring) : ""),
+      warning: [this.#warning, isRestoring && restoreWarning(store.restoring)]
+        .filter(Boolean).join("; "),
       isDiverged: group.stateCheck.isDiverged,
       hasLeader: core.leader !== null,
       voters: voters.length,
@@ -170,8 +173,9 @@ export class NodeHealth {
 
   /** Call after a linearizable read: an older catalogue may lack groups. */
   #checkReplicas(): void {
-    const { redundancy, replicas } = this.#options;
+    const { group, redundancy, replicas } = this.#options;
     this.#warning = this.#findWarning();
+    this.#wasRestoring = group.store.restoring.length > 0;
     if (this.#isComplete) return;
     const opening = [...replicas.unavailable].filter(([, { state }]) =>
       state !== "damaged"

@@ -424,7 +424,9 @@ export class NodeHost<N extends Network = Network> {
         wallMsOf: (member) => this.#clocks.wallMsOf(member),
         clusterVersion: () => this.version.current,
         writeRefusal: () => this.writeRefusal,
-        isUnfit: () => this.slowDisk.isSlow || this.#isStopping,
+        isUnfit: () =>
+          this.slowDisk.isSlow || this.#maintenance.isFilling ||
+          this.#isStopping,
         refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
         usersChanged: () => this.replicas.checkPermissions(this.users),
       },

@@ -41,7 +41,7 @@ export interface PeerAddressesOptions {
   /** The data directory, for messages. */
   readonly directory: string;
   readonly known: Pick<KnownMembers, "refusalOf" | "remember">;
-  readonly group: Pick<Group, "configuration" | "join"> & {
+  readonly group: Pick<Group, "configuration" | "isFilled" | "join"> & {
     readonly core: Pick<Group["core"], "role" | "leader" | "configuration">;
     readonly store: {
       readonly state: { readonly clusterId: string };
@@ -214,16 +214,17 @@ export class PeerAddresses {
   }
 
   /**
-   * True if the cluster may have added the node while this node was down. By now, the node may even be
+   * True if the cluster may have added the node without this node knowing. By now, the node may even be
    * the leader, and the only one that can send this node the current configuration.
    */
   #mayBeMember({ clusterId }: Hello): boolean {
     const { group, identity } = this.#options;
+    // A node that is still joining doesn't know the nodes that join with it.
+    if (isRejoined(identity.memberId) && !group.isFilled) return true;
     // With a leader, this node knows the current members.
     if (group.core.leader !== null) return false;
     // The handshake has compared the cluster ids, if both nodes have one.
-    const hasClusterId = group.store.state.clusterId !== "";
-    return clusterId !== "" && (hasClusterId || isRejoined(identity.memberId));
+    return clusterId !== "" && group.store.state.clusterId !== "";
   }
 
   /**

@@ -399,7 +399,16 @@ export class Catalogue implements CatalogueReader {
       );
     }
     const incoming = added[0]?.id ?? "";
-    this.#putGroup({ ...group, replicas, former, incoming, epoch });
+    const { vacated: earlier, ...kept } = group;
+    const vacated = added.length > 0 ? undefined : dropped[0]?.host ?? earlier;
+    this.#putGroup({
+      ...kept,
+      ...vacated && { vacated },
+      replicas,
+      former,
+      incoming,
+      epoch,
+    });
     return this.#changed();
   }
 

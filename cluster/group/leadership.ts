@@ -1,8 +1,8 @@
 /**
  * Decides when a leader hands its group to another replica.
  *
- * A replica is _unfit_ to lead if its disk is full or slow, or if its data is wrong. Followers say so
- * in their responses to heartbeats. An unfit leader steps down in favor of a fit follower, and a leader
+ * A replica is _unfit_ to lead if its disk is full, filling up or slow, or if its data is wrong. Followers
+ * say so in their responses to heartbeats. An unfit leader steps down in favor of a fit follower, and a leader
  * hands over to the replica that the balancer prefers only if that replica is fit.
  *
  * @module

@@ -401,7 +401,7 @@ function needOf(
       replicas.every((node) => node.host !== host)
     );
     // Replicas of nodes that have a new disk or were removed come first: the others may have no node to go to.
-    const first = lost.find((host) => cluster.successorOf(host)) ??
+    const first = lost.find((host) => cluster.storingNodeOf(host)) ??
       lost.find((host) => cluster.isRemoved(host));
     return need("lost", first ?? lost[0]!);
   }
@@ -464,6 +464,9 @@ function chooseTarget(
     !taken.includes(nodeId) && host !== from
   );
   const best = bestNode(free, { others, cost, conflictsMax });
-  // A draining node keeps the replicas that no other node can take, even if it has lost its disk.
-  return from === null ? best : best ?? cluster.successorOf(from) ?? null;
+  // A draining node keeps the replicas that no other node can take, even if it has lost its disk or a file.
+  const keeper = from ?? group.vacated;
+  if (best !== null || keeper === undefined) return best;
+  const node = cluster.storingNodeOf(keeper);
+  return node === undefined || replicas.includes(node) ? null : node;
 }

@@ -41,6 +41,8 @@ export interface BalancerGroup {
   readonly voters: readonly HostId[];
   /** True while the catalogue lists former replicas, which the group's leader may not have removed yet. */
   readonly hasFormer: boolean;
+  /** The host that has lost its replica without a replacement, as after damage. */
+  readonly vacated?: HostId | undefined;
   /** How many replicas the group should have: 3 or 5. */
   readonly replicasWanted: number;
   /** The leader's host, or null while there is none. */
@@ -151,11 +153,11 @@ export class PlannedCluster {
     return planned;
   }
 
-  /** Returns the same node with a new data directory, if it can store replicas, even while it is draining. */
-  successorOf(host: HostId): PlannedNode | undefined {
+  /** Returns a host's node, with any data directory, if it can store replicas, even while it is draining. */
+  storingNodeOf(host: HostId): PlannedNode | undefined {
     const nodeId = nodeOfMember(host);
     return this.nodes.values().find((node) =>
-      node.nodeId === nodeId && node.host !== host && node.canStore
+      node.nodeId === nodeId && node.canStore
     );
   }
 

@@ -16,7 +16,7 @@ import { writeRestoreStep } from "../../proto/generated/entry.ts";
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { TOKEN } from "../denokv/process.ts";
 import { Wire } from "../denokv/wire.ts";
-import { clusterTest, TestCluster } from "../harness/cluster.ts";
+import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
 import { endpoints, run, runOn } from "../harness/dkv.ts";
 import { createKinds, KINDS } from "../harness/kinds.ts";
 import { Proxy } from "../harness/proxy.ts";
@@ -137,6 +137,10 @@ async function assertHidden(cluster: TestCluster): Promise<void> {
       });
       assertMatch(await response.text(), /being restored/);
     }
+    await eventually(
+      `${id} reports the restore`,
+      async () => /dkv restore/.test((await cluster.status(id)).warning),
+    );
     const wire = await Wire.open(cluster.httpUrl(id), TOKEN);
     assertEquals((await wire.call("snapshot_read", READ)).status, 503);
     assertEquals((await wire.call("atomic_write", WRITE)).status, 503);

@@ -50,6 +50,7 @@ class Fixture {
       configuration: THREE,
     },
     configuration: THREE,
+    isFilled: false,
     store: {
       state: { clusterId: "c" },
       catalogue: { isDraining: (nodeId: string) => this.draining.has(nodeId) },
@@ -57,7 +58,7 @@ class Fixture {
     join: (request: JoinRequest) => void this.joining.push(request),
   };
 
-  constructor(inForce: Configuration = THREE) {
+  constructor(inForce: Configuration = THREE, memberId = "node1") {
     this.change(inForce);
     const log = (text: string) => void this.logged.push(text);
     const empty = newIdentity(
@@ -66,7 +67,7 @@ class Fixture {
     );
     this.addresses = new PeerAddresses({
       config: CONFIG,
-      identity: { ...empty, memberId: "node1" },
+      identity: { ...empty, memberId },
       directory: "data/node1",
       known: { refusalOf: () => null, remember: () => {} },
       isConnected: () => false,
@@ -216,6 +217,14 @@ Deno.test("peer addresses: without a leader, an unknown member of the cluster ma
   assert(addresses.mayJoin(hello("node4")));
   assert(!addresses.mayJoin(hello("node4", { memberId: "node4" })));
   assert(!addresses.mayJoin(hello("node4", { clusterId: "" })));
+});
+
+Deno.test("peer addresses: a node that is still joining accepts a node that joins with it", () => {
+  const { addresses, group } = new Fixture(THREE, "node1/7f3a");
+  const joining = hello("node4", { clusterId: "" });
+  assert(addresses.mayJoin(joining));
+  group.isFilled = true;
+  assert(!addresses.mayJoin(joining));
 });
 
 Deno.test("peer addresses: an unknown node keeps the address in its hello while it is connected", () => {

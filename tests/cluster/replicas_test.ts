@@ -35,7 +35,10 @@ function quietCluster(nodes: number): Cluster {
   });
 }
 
-function creation(name: string, hosts: string[]): CatalogueChange {
+function creation(
+  name: string,
+  hosts: string[],
+): CatalogueChange & { type: "createDatabase" } {
   const layout = {
     isSharded: false,
     replicas: hosts.length,
@@ -116,6 +119,44 @@ Deno.test("replicas: a group that has lost two files recovers once either is res
   a.directory.files.set("g1", file);
   a.start();
   until(() => c.host!.redundancy.failuresTolerated === 1);
+});
+
+Deno.test("replicas: a draining node gets a damaged replica back, but no replica that it never had", () => {
+  const { cluster, group, a, b, c, run, until, takeFile, placement } =
+    clusterOf(3);
+  cluster.operator.change({
+    type: "drainNode",
+    node: c.name,
+    isDraining: true,
+  });
+  cluster.operator.change({
+    ...creation("later", [a.name, b.name]),
+    replicas: 3,
+  });
+  run(3000);
+  const { member } = group.on(c);
+  takeFile(c);
+  group.damaged.add(member);
+  c.start();
+  until(() => placement().replicas.every(({ id }) => id !== member));
+  until(() => c.host!.replicas.votesIn("g1"));
+  assertEquals(cluster.catalogue!.group("g2")!.replicas.length, 2);
+});
+
+Deno.test("replicas: the leaders stay while all disks are full by turns", () => {
+  const { machines, a, run } = clusterOf(3);
+  const fillByTurns = () => {
+    for (const machine of machines) {
+      machine.space = "full";
+      run(1000);
+      machine.space = "enough";
+    }
+  };
+  const terms = () => a.host!.replicas.all.map(({ group }) => group.core.term);
+  fillByTurns();
+  const before = terms();
+  for (let round = 0; round < 4; round++) fillByTurns();
+  assertEquals(terms(), before);
 });
 
 Deno.test("replicas: a new disk gets its replica although another lost one has no node to go to", () => {

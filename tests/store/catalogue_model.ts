@@ -18,6 +18,8 @@ interface ModelGroup {
   readonly former: ReadonlyMap<string, string>;
   /** The host that a move has added. */
   readonly target?: string | undefined;
+  /** The host of the last replica that was dropped, unless one was added since. */
+  readonly vacated?: string | undefined;
   readonly epoch: number;
 }
 
@@ -98,6 +100,7 @@ export class CatalogueModel {
         former: pairs(group.former),
         incoming: group.wanted.get(group.target ?? "") ?? "",
         epoch: group.epoch,
+        ...group.vacated && { vacated: group.vacated },
       })),
       alarms: [...this.#alarms].sort(),
       drainingNodes: [...this.#draining].sort(),
@@ -239,6 +242,7 @@ export class CatalogueModel {
       wanted,
       former: kept,
       target,
+      vacated: target ? undefined : lost[0] ?? group.vacated,
       epoch,
     });
     return null;
