@@ -4156,6 +4156,8 @@ export interface GroupPlacement {
   readonly epoch: number;
   /** The id of the replica that may not vote yet; empty if all replicas vote. */
   readonly incoming: string;
+  /** The host that last lost its replica without a replacement, until the group gets a new replica. */
+  readonly vacated?: string | undefined;
 }
 
 export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
@@ -4165,6 +4167,7 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
   const $former: GroupPlacement["former"][number][] = [];
   let $epoch: GroupPlacement["epoch"] = 0;
   let $incoming: GroupPlacement["incoming"] = "";
+  let $vacated: GroupPlacement["vacated"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4200,10 +4203,14 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
         $incoming = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 58: {
+        $vacated = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  return { database: $database, founders: $founders, replicas: $replicas, former: $former, epoch: $epoch, incoming: $incoming };
+  return { database: $database, founders: $founders, replicas: $replicas, former: $former, epoch: $epoch, incoming: $incoming, vacated: $vacated };
 }
 
 export function writeGroupPlacement(writer: pb.Writer, message: GroupPlacement): void {
@@ -4230,6 +4237,9 @@ export function writeGroupPlacement(writer: pb.Writer, message: GroupPlacement):
   }
   if (message.incoming !== "") {
     writer.string(6, message.incoming);
+  }
+  if (message.vacated !== undefined) {
+    writer.string(7, message.vacated);
   }
 }
 
