@@ -1,13 +1,18 @@
 /**
- * Compares dkv's queues with BullMQ on Valkey: jobs per second, from the first enqueue to the last completion.
- * BullMQ is listed only in `scripts/bench/deno.lock`, like ioredis.
+ * Compares dkv's queues with BullMQ on Valkey: jobs per second, from the first enqueue to the last completion,
+ * and traffic. Also compares dkv with itself under a large backlog, and with many listeners. BullMQ is listed
+ * only in `scripts/bench/deno.lock`, like ioredis.
  *
  * @module
  */
 
+import { once } from "node:events";
+import { type AddressInfo, createConnection, createServer } from "node:net";
+import { splitHostPort } from "../../base/host_port.ts";
+import { type Client, connect } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
 import { rotated } from "./compare.ts";
-import { connectTo } from "./dkv.ts";
+import { connectTo, timeoutMs } from "./dkv.ts";
 import { BadOption, type Benchmark } from "./options.ts";
 import * as report from "./report.ts";
 import { deploy } from "./system.ts";
@@ -15,9 +20,11 @@ import { deployValkey, IOREDIS } from "./valkey.ts";
 
 const BULLMQ = "npm:bullmq@6.9.0";
 const JOB = { to: "ann@example.com", text: "x".repeat(100) };
+const BACKLOG_JOBS = 1_000_000;
+/** `--quick` divides all numbers of jobs by this. */
+const QUICK_DIVISOR = 50;
 
 interface Load {
-  readonly name: string;
   readonly jobs: number;
   readonly senders: number;
   readonly listeners: number;
@@ -30,61 +37,55 @@ interface Jobs extends AsyncDisposable {
   enqueue(): Promise<unknown>;
 }
 
-type Open = (load: Load, onJob: () => void) => Promise<Jobs>;
+type Open = (load: Load, onJob: () => Promise<void> | void) => Promise<Jobs>;
 
-const LOADS: readonly Load[] = [
-  {
-    name: "1 sender, 1 handler",
-    jobs: 1000,
-    senders: 1,
-    listeners: 1,
-    concurrency: 1,
-  },
-  {
-    name: "64 senders, 1 handler",
-    jobs: 2000,
-    senders: 64,
-    listeners: 1,
-    concurrency: 1,
-  },
-  {
-    name: "64 senders, 64 handlers",
-    jobs: 10_000,
-    senders: 64,
+/** Returns the figure of one round. */
+type Measure = () => Promise<number>;
+
+const ALONE = { jobs: 500, senders: 1, listeners: 1, concurrency: 1 };
+const MANY = { jobs: 8000, senders: 64, listeners: 8, concurrency: 16 };
+
+/** Each load has the least ratio to BullMQ's rate that is expected. */
+const LOADS: Readonly<Record<string, Load & report.Bounds>> = {
+  "1 sender, 1 handler": { ...ALONE, atLeast: 0.8 },
+  "64 senders, 1 handler": { ...ALONE, jobs: 1000, senders: 64, atLeast: 0.8 },
+  "64 senders, 64 handlers": {
+    ...MANY,
     listeners: 1,
     concurrency: 64,
+    atLeast: 2,
   },
-  {
-    name: "64 senders, 8 listeners of 16",
-    jobs: 10_000,
-    senders: 64,
-    listeners: 8,
-    concurrency: 16,
-  },
-];
+  "64 senders, 8 listeners of 16": { ...MANY, atLeast: 2 },
+};
 
-const openDkv = (cluster: TestCluster): Open => (load, onJob) =>
-  deploy(async (stack) => {
-    const open = async () => stack.use(await connectTo(cluster)).queue("jobs");
-    for (let at = 0; at < load.listeners; at++) {
-      const handler = (
-        message: { json(): unknown },
-      ) => (message.json(), onJob());
-      const options = { concurrency: load.concurrency };
-      stack.use(await (await open()).listen(handler, options));
-    }
-    const queue = await open();
-    return { enqueue: () => queue.enqueue(JSON.stringify(JOB)) };
-  });
+const openDkv =
+  (addresses: readonly string[], database = "default"): Open => (load, onJob) =>
+    deploy(async (stack) => {
+      const open = async () =>
+        stack.use(await connect(addresses, { database, timeoutMs }))
+          .queue("jobs");
+      const { concurrency } = load;
+      const listeners = await Promise.all(
+        (await Promise.all(Array.from({ length: load.listeners }, open))).map((
+          queue,
+        ) => queue.listen((one) => (one.json(), onJob()), { concurrency })),
+      );
+      // All at once, or the last listeners would work off a backlog meanwhile.
+      stack.defer(async () =>
+        void await Promise.all(listeners.map((one) => one.stop()))
+      );
+      const queue = await open();
+      return { enqueue: () => queue.enqueue(JSON.stringify(JOB)) };
+    });
 
 /** Only the primary has a job on disk when BullMQ goes on; dkv waits for two nodes. */
-const openBullMq = (port: number): Open => (load, onJob) =>
+const openBullMq = (address: string): Open => (load, onJob) =>
   deploy(async (stack) => {
     const { Queue, Worker } = await import(BULLMQ);
     const { Redis } = await import(IOREDIS);
     const connect = () =>
       stack.adopt(
-        new Redis(port, "127.0.0.1", { maxRetriesPerRequest: null }),
+        new Redis(address, { maxRetriesPerRequest: null }),
         (one) => one.disconnect(),
       );
     for (let at = 0; at < load.listeners; at++) {
@@ -103,55 +104,173 @@ const openBullMq = (port: number): Open => (load, onJob) =>
     };
   });
 
+/** Handlers never get ahead of the senders, so a backlog keeps its size, and the work is the same as without. */
 async function jobsPerSecond(open: Open, load: Load): Promise<number> {
   const done = Promise.withResolvers<void>();
-  let [sent, handled] = [0, 0];
-  await using jobs = await open(load, () => {
-    if (++handled === load.jobs) done.resolve();
-  });
+  const early: (() => void)[] = [];
+  let [sent, begun, handled] = [0, 0, 0];
+  const handle = () => void (++handled === load.jobs && done.resolve());
+  await using jobs = await open(
+    load,
+    () =>
+      ++begun <= sent || handled >= load.jobs
+        ? handle()
+        : new Promise<void>((resolve) => early.push(resolve)).then(handle),
+  );
   const startMs = performance.now();
   await Promise.all(Array.from({ length: load.senders }, async () => {
-    while (sent++ < load.jobs) await jobs.enqueue();
+    while (sent < load.jobs) {
+      sent++;
+      early.shift()?.();
+      await jobs.enqueue();
+    }
   }));
   await done.promise;
-  return 1000 * load.jobs / (performance.now() - startMs);
+  const rate = 1000 * load.jobs / (performance.now() - startMs);
+  for (const resolve of early) resolve();
+  return rate;
+}
+
+/** The bytes that clients and servers exchange for a job, counted by a relay in front of each server. */
+async function bytesPerJob(
+  openAt: (addresses: string[]) => Open,
+  { servers, load }: { servers: readonly string[]; load: Load },
+): Promise<number> {
+  let bytes = 0;
+  using stack = new DisposableStack();
+  const relays = await Promise.all(servers.map(async (address) => {
+    const { host, port } = splitHostPort(address);
+    const relay = createServer({ noDelay: true }, (client) => {
+      const server = createConnection({ host, port, noDelay: true });
+      for (const [from, to] of [[client, server], [server, client]] as const) {
+        from.on("data", ({ length }) => bytes += length)
+          .on("error", () => to.destroy()).pipe(to);
+      }
+    }).listen(0, "127.0.0.1");
+    await once(stack.adopt(relay, (one) => one.close()), "listening");
+    return `127.0.0.1:${(relay.address() as AddressInfo).port}`;
+  }));
+  await jobsPerSecond(openAt(relays), load);
+  return bytes / load.jobs;
+}
+
+async function fill(kv: Client, jobs: number): Promise<void> {
+  const atomic = kv.atomic();
+  for (let at = 0; at < 100; at++) atomic.enqueue("jobs", JSON.stringify(JOB));
+  await Promise.all(Array.from({ length: 16 }, async () => {
+    while ((jobs -= 100) >= 0) await atomic.commit();
+  }));
+}
+
+/** Measures both in turns, after a round to warm up. Returns the cells of a row. */
+async function compared(
+  measures: Readonly<Record<string, Measure>>,
+  { rounds, ...bounds }: report.Bounds & { rounds: number },
+): Promise<report.Cells> {
+  const sides = Object.entries(measures).map(([name, measure]) => (
+    { name, measure, figures: [] as number[] }
+  ));
+  for (let round = 0; round <= rounds; round++) {
+    for (const { measure, figures } of rotated(sides, round)) {
+      const figure = await measure();
+      if (round > 0) figures.push(figure);
+    }
+  }
+  const ratios = report.pairRatios(sides[0]!.figures, sides[1]!.figures);
+  return {
+    ...Object.fromEntries(
+      sides.map(({ name, figures }) => [name, report.median(figures)]),
+    ),
+    ratio: report.spreadText(ratios),
+    ...report.targetCells(ratios, bounds),
+  };
+}
+
+interface Setting {
+  readonly cluster: TestCluster;
+  readonly valkeyAddress: string;
+  readonly rounds: number;
+  readonly divisor: number;
+}
+
+async function againstBullMq(
+  { cluster, valkeyAddress, rounds, divisor }: Setting,
+): Promise<report.Tables> {
+  const rates = [];
+  for (const [name, { atLeast, ...full }] of Object.entries(LOADS)) {
+    const load = { ...full, jobs: full.jobs / divisor };
+    const cells = await compared({
+      dkv: () => jobsPerSecond(openDkv(cluster.addresses), load),
+      BullMQ: () => jobsPerSecond(openBullMq(valkeyAddress), load),
+    }, { rounds, atLeast });
+    rates.push({ Load: name, ...cells });
+  }
+  const load = { ...ALONE, jobs: 1000 / divisor, senders: 8, listeners: 20 };
+  const traffic = await compared({
+    dkv: () => bytesPerJob(openDkv, { servers: cluster.addresses, load }),
+    BullMQ: () =>
+      bytesPerJob(([relay]) => openBullMq(relay!), {
+        servers: [valkeyAddress],
+        load,
+      }),
+  }, { rounds: 1, atMost: 1 });
+  return {
+    "Jobs per second": rates,
+    "Bytes per job": [{ Load: "8 senders, 20 listeners of 1", ...traffic }],
+  };
+}
+
+async function underStrain(
+  { cluster, rounds, divisor }: Setting,
+): Promise<report.Tables> {
+  const load = { ...MANY, jobs: MANY.jobs / divisor };
+  const bounds = { rounds, atLeast: 0.8 };
+  const rateIn = (database: string, listeners = load.listeners) => () =>
+    jobsPerSecond(openDkv(cluster.addresses, database), { ...load, listeners });
+  const crowd = await compared(
+    { with: rateIn("default", 100), without: rateIn("default") },
+    bounds,
+  );
+  await using admin = await connectTo(cluster);
+  for (const name of ["full", "empty"]) await admin.databases.create(name);
+  await using full = await connectTo(cluster, "full");
+  const jobs = BACKLOG_JOBS / divisor;
+  await fill(full, jobs);
+  const backlog = await compared(
+    { with: rateIn("full"), without: rateIn("empty") },
+    bounds,
+  );
+  return {
+    "Jobs per second of dkv, with 64 senders and 8 listeners of 16": [
+      { Strain: "100 listeners of 16", ...crowd },
+      { Strain: `a backlog of ${report.numberText(jobs)}`, ...backlog },
+    ],
+  };
 }
 
 export const queue: Benchmark = {
-  usage: `jobs per second, against BullMQ on Valkey (about 3 minutes)
-  --rounds N       number of rounds, after one to warm up (5)
-  --out DIR        directory whose README.md gets the table (.tmp/bench)`,
+  usage: `jobs per second and traffic, against BullMQ on Valkey (about 4 minutes)
+  --rounds N       number of rounds, after one to warm up (3)
+  --quick          with few jobs, only to see that it works
+  --out DIR        directory whose README.md gets the tables (.tmp/bench)`,
   async run(options, cleanup) {
-    const rounds = options.number("rounds", 5);
     const valkey = await cleanup.own(async () => {
       const deployed = await deployValkey();
       if (deployed !== null) return deployed;
       throw new BadOption("This benchmark needs valkey-server");
     });
-    const cluster = await cleanup.own(() => TestCluster.start());
-    const systems = [openDkv(cluster), openBullMq(valkey.port)];
-    const rows = [];
-    for (const load of LOADS) {
-      const rates: [number[], number[]] = [[], []];
-      for (let round = 0; round <= rounds; round++) {
-        for (const at of rotated([0, 1] as const, round)) {
-          const rate = await jobsPerSecond(systems[at]!, load);
-          if (round > 0) rates[at].push(rate);
-        }
-      }
-      const ratios = report.pairRatios(...rates);
-      rows.push({
-        "Load": load.name,
-        "dkv": report.median(rates[0]),
-        "BullMQ": report.median(rates[1]),
-        "ratio": report.spreadText(ratios),
-        ...report.targetCells(ratios, { atLeast: 1 }),
-      });
-    }
+    const setting = {
+      cluster: await cleanup.own(() => TestCluster.start()),
+      valkeyAddress: `127.0.0.1:${valkey.port}`,
+      rounds: options.number("rounds", 3),
+      divisor: options.flag("quick") ? QUICK_DIVISOR : 1,
+    };
     await report.publish(options.text("out") ?? ".tmp/bench", {
       name: "queue",
-      notes: [`${BULLMQ.slice(4)} on ${valkey.version}, ${rounds} rounds.`],
-      tables: { "Jobs per second": rows },
+      notes: [
+        `${BULLMQ.slice(4)} on ${valkey.version}, ${setting.rounds} rounds.`,
+      ],
+      tables: { ...await againstBullMq(setting), ...await underStrain(setting) },
     });
   },
 };

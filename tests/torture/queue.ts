@@ -1,6 +1,6 @@
 /**
  * `deno task torture queue`: sends messages through listeners in processes of their own, and kills leaders
- * and listeners. Fails if a message is lost, or repeated although its listener lived and kept its lease.
+ * and listeners. Fails unless the transaction of each message is applied exactly once, in the order of its key.
  *
  *     deno task torture queue --messages 100000 --listeners 8 --kills 20
  *
@@ -9,20 +9,19 @@
 
 import { assertEquals } from "@std/assert";
 import { Subprocess } from "../../cli/launch/launcher.ts";
-import { connect } from "../../client/client.ts";
+import { type Client, connect } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { ROOT } from "../harness/needs.ts";
 import { optionsOf } from "../harness/options.ts";
 
 const SENDERS = 64;
+const KEYS = 500;
+/** This many messages in a row have the same key, so that they would overtake each other if they could. */
+const RUN_MESSAGES = 4;
 const TIMEOUT_MS = 120_000;
 
-/** The listeners, and what they have reported. */
+/** The processes that run `queue_worker.ts`. */
 class Listeners implements AsyncDisposable {
-  /** By message: the leases that got it, as `pid/number`, by their attempt. */
-  readonly deliveries = new Map<string, [attempt: number, lease: string][]>();
-  /** Killed processes, and lost leases. */
-  readonly lost = new Set<string>();
   readonly #endpoints: string;
   readonly #running: Subprocess[] = [];
 
@@ -33,40 +32,42 @@ class Listeners implements AsyncDisposable {
   start(): void {
     const args = ["run", "-q", "--allow-net=127.0.0.1"];
     args.push("tests/torture/queue_worker.ts", this.#endpoints);
-    const process = new Subprocess("deno", { args, cwd: ROOT });
-    process.follow((line) => {
-      if (line === null) return;
-      const [number, message = "", attempt] = line.split(" ");
-      const lease = `${process.pid}/${number}`;
-      if (message === "lost") this.lost.add(lease);
-      else {
-        this.deliveries.getOrInsert(message, []).push([Number(attempt), lease]);
-      }
-    });
-    this.#running.push(process);
+    this.#running.push(new Subprocess("deno", { args, cwd: ROOT }));
   }
 
   async replaceOldest(): Promise<void> {
     const process = this.#running.shift()!;
     assertEquals(process.exit, null, process.output);
-    this.lost.add(`${process.pid}`);
     await process[Symbol.asyncDispose]();
     this.start();
-  }
-
-  /** The messages that were delivered again although the previous listener had not lost them. */
-  unexplained(): string[] {
-    return [...this.deliveries].filter(([, all]) =>
-      all.sort(([a], [b]) => a - b).slice(0, -1).some(([attempt, lease], at) =>
-        attempt === all[at + 1]![0] ||
-        !this.lost.has(lease) && !this.lost.has(lease.split("/")[0]!)
-      )
-    ).map(([message, all]) => `${message}: ${all.join(" ")}`);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const one of this.#running) await one[Symbol.asyncDispose]();
   }
+}
+
+function keyOf(message: number): string {
+  return `${Math.floor(message / RUN_MESSAGES) % KEYS}`;
+}
+
+async function counter(kv: Client, key: string): Promise<number> {
+  return Number((await kv.get(key))?.text() ?? 0);
+}
+
+/** Enqueues the messages from `start` to before `end`. Each key has one sender, which keeps its order. */
+async function send(
+  kv: Client,
+  { start, end }: { start: number; end: number },
+): Promise<void> {
+  const queue = kv.queue("jobs");
+  await Promise.all(Array.from({ length: SENDERS }, async (_, sender) => {
+    for (let message = start; message < end; message++) {
+      const key = keyOf(message);
+      if (Number(key) % SENDERS !== sender) continue;
+      await queue.enqueue(`${message}`, { key });
+    }
+  }));
 }
 
 /** Returns a line with the figures. Each of the `kills` hits a listener, and every other one the leader, too. */
@@ -75,19 +76,19 @@ export async function tortureQueue(
   size: { messages: number; listeners: number; kills: number },
 ): Promise<string> {
   await using kv = await connect(cluster.addresses, { timeoutMs: TIMEOUT_MS });
-  const queue = kv.queue("jobs");
   await using listeners = new Listeners(cluster.addresses.join());
   for (let at = 0; at < size.listeners; at++) listeners.start();
-  const { deliveries } = listeners;
   const startMs = performance.now();
-  let next = 0;
+  const sentAfter = (round: number) =>
+    Math.ceil(size.messages * round / size.kills);
   for (let round = 1; round <= size.kills; round++) {
-    const [start, end] = [next, Math.ceil(size.messages * round / size.kills)];
-    const sent = Promise.all(Array.from({ length: SENDERS }, async () => {
-      while (next < end) await queue.enqueue(`${next++}`);
-    }));
-    const isHalfway = () => deliveries.size >= (start + end) / 2;
-    await eventually("deliveries", isHalfway, TIMEOUT_MS);
+    const [start, end] = [sentAfter(round - 1), sentAfter(round)];
+    const sent = send(kv, { start, end });
+    await eventually(
+      "a third of the round is handled",
+      async () => await counter(kv, "handled") >= start + (end - start) / 3,
+      TIMEOUT_MS,
+    );
     await listeners.replaceOldest();
     if (round % 2 === 1) {
       const leader = await cluster.leader();
@@ -97,20 +98,20 @@ export async function tortureQueue(
     }
     await sent;
   }
-  await eventually(
-    "an empty queue without leases",
-    async () => await kv.count({ prefix: "queue:jobs/" }) === 0,
-    TIMEOUT_MS,
-  );
-  await eventually("all messages", () => deliveries.size >= size.messages);
-  assertEquals(deliveries.size, size.messages);
-  assertEquals(listeners.unexplained(), []);
-  const repeated = [...deliveries.values()].filter(({ length }) => length > 1);
+  await eventually("an empty queue", async () => {
+    const { ready, delayed, running } = await kv.queue("jobs").status();
+    return ready + delayed + running === 0;
+  }, TIMEOUT_MS);
+  assertEquals(await counter(kv, "handled"), size.messages);
+  const expected = Map.groupBy(Array(size.messages).keys(), keyOf);
+  for (const [key, messages] of expected) {
+    const order = (await kv.get(`order/${key}`))?.text();
+    assertEquals(order, `${messages.join(" ")} `, `The order of key ${key}`);
+  }
   const seconds = ((performance.now() - startMs) / 1000).toFixed(0);
-  return `${size.messages} messages in ${seconds} s, none lost; ${repeated.length} repeated, ` +
-    `after ${size.kills} kills of listeners and ${
-      listeners.lost.size - size.kills
-    } lost leases`;
+  const repeated = await counter(kv, "repeated");
+  return `${size.messages} messages in ${seconds} s, each committed once and in the order of its key; ` +
+    `${repeated} were delivered again, after ${size.kills} kills of listeners`;
 }
 
 if (import.meta.main) {

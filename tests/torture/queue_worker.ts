@@ -1,5 +1,6 @@
 /**
- * A listener of `queue.ts`. Prints `LEASE MESSAGE ATTEMPT` for each delivery, and `LEASE lost`.
+ * A listener of `queue.ts`. Each message is a number. Its handler counts it, and appends it to the list of
+ * its key, in the commit that completes the message.
  *
  * @module
  */
@@ -8,16 +9,11 @@ import { setTimeout as delay } from "node:timers/promises";
 import { connect } from "../../client/client.ts";
 
 const kv = await connect(Deno.args[0], { timeoutMs: 60_000 });
-/** The messages of one lease share a signal. */
-const leases = new Map<AbortSignal, number>();
 
-await kv.queue("jobs").listen(async (message, { signal }) => {
-  if (!leases.has(signal)) {
-    const lease = leases.size;
-    leases.set(signal, lease);
-    if (signal.aborted) console.log(`${lease} lost`);
-    signal.addEventListener("abort", () => console.log(`${lease} lost`));
-  }
-  console.log(`${leases.get(signal)} ${message.text()} ${message.attempt}`);
-  await delay(Number(message.text()) % 10 + 1);
+await kv.queue("jobs").listen(async (message, { atomic }) => {
+  await delay(Number(message.text()) % 10);
+  await atomic().increment("handled")
+    .increment("repeated", { by: message.attempt > 1 ? 1 : 0 })
+    .append(`order/${message.key}`, `${message.text()} `)
+    .commit();
 }, { concurrency: 32, leaseTtlMs: 3000, onError: () => {} });
