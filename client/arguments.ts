@@ -40,6 +40,10 @@ const KINDS = {
     (value) => typeof value === "string" || value instanceof Uint8Array,
   ],
   text: ["text", (value) => typeof value === "string"],
+  name: [
+    "text that isn't empty",
+    (value) => typeof value === "string" && value !== "",
+  ],
   boolean: ["true or false", (value) => typeof value === "boolean"],
   number: [
     "a number",
@@ -91,6 +95,7 @@ const KINDS = {
   access: oneOf("read", "write", "readWrite"),
   relation: oneOf("equal", "notEqual", "less", "greater"),
   function: oneOf("add", "min", "max", "append", "keep", "set"),
+  state: oneOf("ready", "blocked", "delayed", "running", "dead"),
   encoding: oneOf("decimal", "uint64le"),
 } as const satisfies Readonly<Record<string, KindCheck>>;
 
@@ -120,7 +125,7 @@ export function checkArgument(
 }
 
 /** @throws {TypeError} if a key or value is neither text nor a `Uint8Array`. */
-export function checkBytes(name: string, value: unknown): void {
+export function checkBytes(name: string, value: unknown): asserts value is string | Uint8Array {
   // Every put and get comes here.
   if (typeof value === "string" || value instanceof Uint8Array) return;
   checkArgument(name, { kind: "bytes", value });

@@ -78,13 +78,14 @@ export type {
 export type { Holding, WaitOptions } from "./recipes/candidate.ts";
 export type { Lock, LockOptions } from "./recipes/lock.ts";
 export type { SchemaResult, StandardSchema } from "./recipes/json_schema.ts";
-export type { Queue, QueueStatus } from "./recipes/queue.ts";
+export type { MessageChoice, Queue, QueueStatus, Schedule, ScheduleOptions } from "./recipes/queue.ts";
 export type {
   ListenOptions,
+  MessageContext,
   MessageHandler,
   QueueListener,
 } from "./recipes/queue_listener.ts";
-export type { MessageOptions, QueueMessage } from "./recipes/queue_message.ts";
+export type { MessageOptions, MessageState, QueueMessage, QueueTarget } from "./recipes/queue_message.ts";
 export {
   DkvError,
   type ErrorCode,
@@ -114,6 +115,7 @@ export type {
   DeleteOperation,
   DeleteOptions,
   DeleteResult,
+  EnqueueOperation,
   Expected,
   GetOperation,
   GetOptions,

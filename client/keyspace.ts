@@ -6,7 +6,8 @@
  */
 
 import { afterChange } from "../base/outcome.ts";
-import { queuePrefix, QUEUES } from "../proto/formats/queue_format.ts";
+import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import { queuePartsOf, queuePrefix } from "../proto/formats/queue_format.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -20,9 +21,7 @@ import {
   isKey,
   json,
   type Key,
-  keyAfter,
   type Keys,
-  prefixEnd,
   TARGET,
   type Target,
   type Value,
@@ -81,7 +80,7 @@ import {
 import { Queue } from "./recipes/queue.ts";
 import { checkQueueName } from "./recipes/queue_message.ts";
 import type { BatchOperation, Requests } from "./requests.ts";
-import type { Entry } from "./result.ts";
+import { type Entry, textOf } from "./result.ts";
 import { type Watch, WATCH_OPTIONS, type WatchOptions } from "./watch.ts";
 
 /**
@@ -689,8 +688,9 @@ export class Keyspace {
   // ---------------------------------------------------------------- queues
 
   /**
-   * Returns the {@linkcode Queue} with this name, which has no `/`. It needn't be created. Its keys start
-   * with `queue:NAME/`, so that prefix decides about permissions.
+   * Returns the {@linkcode Queue} with this name, which has no `/`. It needn't be created. It has the
+   * permissions of the keys that start with `queue:NAME/`. With a schema, as for {@linkcode Client.json},
+   * its values are JSON, which is checked when it is enqueued and when it is delivered.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -699,17 +699,18 @@ export class Keyspace {
    * await kv.queue("reminders").enqueue("ann", { delayMs: 60_000 });
    * ```
    */
-  queue(name: string): Queue {
+  queue<Input = Value, Output = Uint8Array>(
+    name: string,
+    schema?: StandardSchema<Input, Output>,
+  ): Queue<Input, Output> {
     checkQueueName(name);
-    return this.#queue(name);
-  }
-
-  #queue(name: string): Queue {
-    return new Queue(name, this.prefix(queuePrefix(name)));
+    checkSchema(schema);
+    const path = this.fullKey(queuePrefix(name));
+    return new Queue(this.#requests, { name, path, schema });
   }
 
   /**
-   * Iterates over the queues that have messages or busy listeners, sorted by their keys.
+   * Iterates over the queues that are in use, also below longer prefixes, sorted by their `path`.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -718,22 +719,21 @@ export class Keyspace {
    * for await (const queue of kv.queues()) console.log(queue.name, await queue.status());
    * ```
    *
-   * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys that start with `queue:`.
+   * @throws {DkvError} PERMISSION_DENIED if the user may read no queue with the prefix of this client.
    */
   async *queues(
     options: CallOptions = {},
   ): AsyncGenerator<Queue, void, undefined> {
     checkOptions(options, CALL_OPTIONS);
-    const keys = this.prefix(QUEUES);
-    for (let start: Key = "";;) {
-      const first: PageOptions = { range: { start }, limit: 1, keysOnly: true };
-      const { entries: [entry] } = await keys.page({ ...first, ...options });
-      if (entry === undefined) return;
-      const end = entry.keyBytes.indexOf("/".charCodeAt(0));
-      start = end < 0
-        ? keyAfter(entry.keyBytes)
-        : prefixEnd(entry.keyBytes.subarray(0, end + 1));
-      if (end > 0) yield this.#queue(entry.key.split("/")[0]!);
+    const requests = this.#requests;
+    for (const path of await requests.queuePaths(options)) {
+      const parts = queuePartsOf(toLatin1(requests.prefix.strip(path)));
+      if (parts === null) continue;
+      const name = new TextDecoder().decode(fromLatin1(parts.name));
+      yield new Queue(requests.within(fromLatin1(parts.prefix)), {
+        name,
+        path: textOf(path) ?? path,
+      });
     }
   }
 

@@ -231,11 +231,16 @@ export class Leases {
   async open(options: LeaseOptions): Promise<Lease> {
     const sentMs = performance.now();
     const { lease: id, ttlMs } = await this.grant(options);
+    return this.renewing({ id, ttlMs, sentMs });
+  }
+
+  /** Keeps renewing a lease that was granted or renewed by a call at `sentMs`. */
+  renewing(granted: { id: bigint; ttlMs: number; sentMs: number }): Lease {
     const lease = new Lease({
       keepAlive: (lease, options) => this.keepAlive(lease, options),
       revoke: (lease, options) => this.revoke(lease, options),
       ended: () => this.#open.delete(lease),
-    }, { id, ttlMs, sentMs });
+    }, granted);
     this.#open.add(lease);
     return lease;
   }
@@ -308,8 +313,12 @@ export class Leases {
   }
 }
 
-/** A random positive id. */
-function randomLeaseId(): bigint {
+/**
+ * A random positive id.
+ *
+ * @internal
+ */
+export function randomLeaseId(): bigint {
   const [bits = 0n] = crypto.getRandomValues(new BigUint64Array(1));
   return (bits >> 1n) | 1n;
 }

@@ -25,6 +25,11 @@ export function toInteger(value: number): number {
   return Math.trunc(Math.min(Math.max(-max, value), max)) || 0;
 }
 
+/** Like {@linkcode toInteger}, for a field of 32 bits. */
+export function toInt32(value: number): number {
+  return Math.min(Math.max(-(2 ** 31), toInteger(value)), 2 ** 31 - 1);
+}
+
 /** Rounds up, so that no key expires early. The node refuses 0: it must not mean "never". */
 export function toTtlMs(ttlMs: number | undefined): number | undefined {
   return ttlMs === undefined ? undefined : toInteger(Math.ceil(ttlMs));

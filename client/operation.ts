@@ -32,9 +32,10 @@ import { toTtlMs } from "./messages.ts";
 import type { Prefix } from "./prefix.ts";
 import {
   checkQueueName,
+  enqueueRequest,
   MESSAGE_OPTIONS,
   type MessageOptions,
-  newMessage,
+  type QueueTarget,
 } from "./recipes/queue_message.ts";
 import type { Entry } from "./result.ts";
 
@@ -218,6 +219,16 @@ export type ModifyOperation =
     }
   );
 
+/** Adds a message to a queue, as {@linkcode Atomic.enqueue} does. */
+export interface EnqueueOperation extends MessageOptions {
+  /** The kind of operation. */
+  readonly type: "enqueue";
+  /** The queue, or its name. */
+  readonly queue: string | Pick<QueueTarget<never>, "path">;
+  /** What the queue stores. No schema checks it. */
+  readonly value: Value;
+}
+
 /** One operation of a transaction. */
 export type Operation =
   | PutOperation
@@ -225,6 +236,7 @@ export type Operation =
   | DeleteOperation
   | ListOperation
   | ModifyOperation
+  | EnqueueOperation
   /** Moves a value to another key, as `Client.rename` does. */
   | { readonly type: "rename"; readonly from: Key; readonly to: Key };
 
@@ -266,6 +278,8 @@ export type OperationResult =
     readonly more: boolean;
   }
   | { readonly type: "modify" } & ModifyResult
+  /** `isNew` is false if the chosen id was in use, so that nothing was added. */
+  | { readonly type: "enqueue"; readonly id: string; readonly isNew: boolean }
   | { readonly type: "rename" } & Omit<PutResult, "previous">;
 
 // ------------------------------------------------------------------ definitions
@@ -273,7 +287,7 @@ export type OperationResult =
 /** The members of `Operation` in `proto/kvstore.proto`. */
 type OperationType = api.Operation["type"];
 
-/** The client doesn't offer the operations that exist for etcd's API. */
+/** Programs don't get the operations that exist for etcd's API, or that only the methods of queues use. */
 type OfferedType = Operation["type"];
 
 /** The member of a union with this `type`. */
@@ -441,6 +455,23 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
     }),
     targets: ({ from, to }) => [from, to],
     result: ({ revision, version }) => ({ revision, version }),
+  },
+
+  enqueue: {
+    fields: { queue: "any", value: "bytes", ...MESSAGE_OPTIONS },
+    check({ queue, value }) {
+      if (typeof queue === "object") checkBytes("queue.path", queue?.path);
+      else checkQueueName(queue);
+      checkBytes("value", value);
+    },
+    writes: true,
+    request({ queue, ...message }, prefix) {
+      const isName = typeof queue === "string";
+      const path = isName ? prefix.add(queuePrefix(queue)) : queue.path;
+      return { type: "enqueue", ...enqueueRequest(path, message) };
+    },
+    targets: ({ queue }) => [queue],
+    result: ({ id, isNew }) => ({ id, isNew }),
   },
 };
 
@@ -679,8 +710,8 @@ type Transact<Options> = (
 export class Atomic<CommitOptions> {
   readonly #transact: Transact<CommitOptions>;
   readonly #compares: Compare[] = [];
-  /** A message gets a new id with each commit. */
-  readonly #then: (Operation | (() => Operation))[] = [];
+  /** A promise stands for a message whose schema is asynchronous. */
+  readonly #then: (Operation | Promise<Operation>)[] = [];
 
   /**
    * Use `Client.atomic`.
@@ -757,17 +788,26 @@ export class Atomic<CommitOptions> {
   }
 
   /**
-   * Adds a message to the queue with this name, like `Queue.enqueue`. In a sharded database, the queue
-   * needs the shard key of the other keys: use a client for their prefix.
+   * Adds a message to a queue, or to the queue with this name, like `Queue.enqueue`. In a sharded database,
+   * the queue needs the shard key of the other keys: use a client for their prefix.
+   *
+   * @throws {DkvError} VALUE_INVALID if the value doesn't match the schema; from `commit` if that is asynchronous.
    */
-  enqueue(queue: string, value: Value, options: MessageOptions = {}): this {
-    checkQueueName(queue);
-    checkBytes("value", value);
+  enqueue<Input = Value>(
+    queue: string | QueueTarget<Input>,
+    value: NoInfer<Input>,
+    options: MessageOptions = {},
+  ): this {
     checkOptions(options, MESSAGE_OPTIONS);
-    this.#then.push(() => {
-      const { key, value: bytes } = newMessage({ ...options, value });
-      return { type: "put", key: queuePrefix(queue) + key, value: bytes };
-    });
+    const operation = (value: unknown): Operation => {
+      checkBytes("value", value);
+      return { type: "enqueue", queue, value, ...options };
+    };
+    const stored = typeof queue === "object" ? queue.encode(value) : value;
+    if (!(stored instanceof Promise)) return this.add(operation(stored));
+    const checked = stored.then(operation);
+    checked.catch(() => {}); // `commit` throws the error.
+    this.#then.push(checked);
     return this;
   }
 
@@ -787,9 +827,10 @@ export class Atomic<CommitOptions> {
    * changes; CROSS_SHARD if the keys have different shard keys; and the errors of each change.
    */
   async commit(options?: CommitOptions): Promise<AtomicResult> {
-    const then = this.#then.map((one) =>
-      typeof one === "function" ? one() : one
-    );
+    const then: Operation[] = [];
+    for (const one of this.#then) {
+      then.push(one instanceof Promise ? await one : one);
+    }
     const transaction = { compares: this.#compares, then };
     const { succeeded, revision, results } = await this.#transact(
       transaction,

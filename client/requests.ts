@@ -5,6 +5,7 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
 import { assert, hasCode } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
@@ -15,6 +16,7 @@ import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   KEY_VALUE_COUNT,
   KEY_VALUE_LOCK,
+  QUEUES_LIST_QUEUES,
 } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Endpoints } from "./endpoints.ts";
@@ -159,12 +161,7 @@ export class Requests {
     { timeoutMs, signal }: CallOptions,
   ): Promise<TransactResult> {
     const request = transactRequest(transaction, this.prefix);
-    const targets: FullTarget[] = request.compares.map(({ key }) => key);
-    let write = false;
-    for (const one of [...request.then, ...request.else]) {
-      targets.push(...definitionOf(one).targets(one));
-      write ||= definitionOf(one).writes;
-    }
+    const { targets, write } = footprintOf(request);
     if (this.#isSharded) checkShardKeys(targets);
     return this.#storeWith(targets[0] ?? NO_BYTES)!.pipeline.submit(request, {
       write,
@@ -173,6 +170,55 @@ export class Requests {
       timeoutMs,
       signal,
     });
+  }
+
+  /**
+   * Changes a queue, together with a transaction of the program if there is one. Unlike an enqueue, the
+   * completion of a message keeps no order with the other calls on its queue.
+   */
+  changeQueue(
+    queue: Key,
+    { change, transaction = {}, timeoutMs, signal }: CallOptions & {
+      change: api.Operation;
+      transaction?: Transaction;
+    },
+  ): Promise<TransactResult & { count: number }> {
+    const request = transactRequest(transaction, this.prefix);
+    const { targets } = footprintOf(request);
+    if (this.#isSharded) checkShardKeys([queue, ...targets]);
+    if (change.type !== "finish") targets.push(queue);
+    const then = [change, ...request.then];
+    return this.storeOf(queue).pipeline.submit({ ...request, then }, {
+      write: true,
+      targets,
+      convert: ({ results: [first, ...results], ...response }) => ({
+        ...transactResult({ ...response, results }, this.prefix),
+        count: first && "count" in first ? first.count : 0,
+      }),
+      timeoutMs,
+      signal,
+    });
+  }
+
+  /** The paths of the queues that have the prefix of this client, sorted. */
+  async queuePaths(options: CallOptions): Promise<Uint8Array[]> {
+    const range = this.prefix.range({ prefix: "" });
+    const paths: Uint8Array[] = [];
+    await Promise.all(this.#storesWith(range).map(async ({ endpoints }) => {
+      let start = NO_BYTES;
+      do {
+        const request = { prefix: range.start, start };
+        const page = await endpoints.call(QUEUES_LIST_QUEUES, request, options);
+        for (const { queue } of page.queues) paths.push(queue);
+        start = page.next;
+      } while (start.length > 0);
+    }));
+    return paths.sort(Buffer.compare);
+  }
+
+  /** The store of a key that has the prefix of this client already. */
+  storeOf(key: Key): Store {
+    return this.#storeWith(key)!;
   }
 
   /** Runs an atomic write of Deno KV. Its keys are without the prefix of their database. */
@@ -186,7 +232,7 @@ export class Requests {
       write: true,
       targets: [...write.checks, ...write.mutations].map(({ key }) =>
         prefix.key(key)
-      ),
+      ).concat(write.enqueues?.[0]?.queue ?? []),
       convert: (response) => response,
       timeoutMs,
       signal,
@@ -290,6 +336,19 @@ export class Requests {
       `Each shard has its own revisions, so revision ${revision} needs a key, or a prefix such as ann/`,
     );
   }
+}
+
+/** The keys and ranges of a transaction, and whether it may change any. */
+function footprintOf(
+  request: api.TransactRequest,
+): { targets: FullTarget[]; write: boolean } {
+  const targets: FullTarget[] = request.compares.map(({ key }) => key);
+  let write = false;
+  for (const one of [...request.then, ...request.else]) {
+    targets.push(...definitionOf(one).targets(one));
+    write ||= definitionOf(one).writes;
+  }
+  return { targets, write };
 }
 
 /**

@@ -1,28 +1,30 @@
 /**
- * Named queues, with delivery at least once. `proto/formats/queue_format.ts` shows their keys, and
- * `queue_listener.ts` delivers the messages.
+ * Named queues. The store decides about their messages (the service `Queues` in `proto/kvstore.proto`), and
+ * `queue_listener.ts` runs the handlers.
  *
  * @module
  */
 
-import { OutcomeUnknownError } from "../../base/errors.ts";
-import { allWrites } from "../../base/outcome.ts";
+import { assert, OutcomeUnknownError } from "../../base/errors.ts";
+import type { ClientMethod } from "../../base/protobuf.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
-  dueMsOf,
-  idOf,
-  QUEUE_STATES,
-  revivedMessage,
-  waitingKey,
-} from "../../proto/formats/queue_format.ts";
+  QUEUES_GET_MESSAGE,
+  QUEUES_GET_QUEUE,
+  QUEUES_LIST_MESSAGES,
+} from "../../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
   checkArgument,
   checkBytes,
   checkOptions,
+  type OptionKinds,
 } from "../arguments.ts";
-import type { QueueStore } from "./store.ts";
-import type { Value } from "../keys.ts";
+import { json, type Key, type Value } from "../keys.ts";
+import { Atomic } from "../operation.ts";
+import type { Requests } from "../requests.ts";
+import { parseJson, type StandardSchema } from "./json_schema.ts";
 import {
   LISTEN_OPTIONS,
   type ListenOptions,
@@ -30,29 +32,57 @@ import {
   QueueListener,
 } from "./queue_listener.ts";
 import {
+  enqueueRequest,
   MESSAGE_OPTIONS,
   type MessageOptions,
-  newMessage,
+  type MessageState,
   QueueMessage,
+  type QueueTarget,
 } from "./queue_message.ts";
-import type { Entry } from "../result.ts";
 
-/** How many messages a queue has in each state. The numbers are read one by one, not at one moment. */
-export interface QueueStatus {
-  /** Messages that wait for a listener. */
-  readonly ready: number;
-  /** Messages that wait for the end of their delay, or for a retry. */
-  readonly delayed: number;
-  /** Messages that a handler has. */
-  readonly running: number;
-  /** Messages that have failed too often. */
-  readonly dead: number;
-  /** For how many milliseconds the oldest message that is due has waited for a listener; 0 if none is due. */
+/** How many messages a queue has in each state, at one moment. */
+export interface QueueStatus extends Readonly<Record<MessageState, number>> {
+  /** For how many milliseconds the oldest ready message has waited for a listener; 0 if none is ready. */
   readonly ageMs: number;
 }
 
-/** Dead letters that are retried at a time. */
-const RETRIES_IN_FLIGHT = 64;
+/** When a message recurs. It needs either `everyMs` or `cron`. */
+export interface ScheduleOptions
+  extends Pick<MessageOptions, "priority" | "key" | "backoffMs"> {
+  /** At the multiples of this many milliseconds in Unix time; at least 100. */
+  readonly everyMs?: number;
+  /** A cron expression of five fields, or of six with seconds first. Sunday is 0 or 7. */
+  readonly cron?: string;
+  /** The zone of `cron`, such as `Europe/Berlin`. Default: UTC. */
+  readonly timeZone?: string;
+  /** Also enqueue an occurrence while the previous one still waits for its first delivery. Default: skip it. */
+  readonly pileUp?: boolean;
+}
+
+/** A schedule of a queue. The options that it doesn't have are 0 or empty. */
+export interface Schedule
+  extends Required<Pick<ScheduleOptions, "everyMs" | "cron" | "timeZone">> {
+  /** The name that was passed to {@linkcode Queue.schedule}. */
+  readonly name: string;
+  /** Its next occurrence, as Unix time in milliseconds; 0 if it has none. */
+  readonly nextAtMs: number;
+}
+
+/** The id of one message, or all messages that a method can change. */
+export type MessageChoice = string | { readonly all: true };
+
+const SCHEDULE_OPTIONS = {
+  ...CALL_OPTIONS,
+  priority: "integer",
+  key: "name",
+  backoffMs: "durations",
+  everyMs: "count",
+  cron: "name",
+  timeZone: "name",
+  pileUp: "boolean",
+} as const satisfies OptionKinds<ScheduleOptions & CallOptions>;
+
+const ENQUEUE_OPTIONS = { ...MESSAGE_OPTIONS, ...CALL_OPTIONS } as const;
 
 /**
  * A queue of messages, which any number of programs add to and listen to. `Client.queue` returns one.
@@ -71,158 +101,248 @@ const RETRIES_IN_FLIGHT = 64;
  * ```
  *
  * Each message is delivered at least once, and to one handler at a time. It is delivered again if the
- * handler throws, or if its program crashes or is cut off. Older messages come first, but listeners
- * run concurrently and may reorder them. In a sharded database, a queue is in one shard.
+ * handler throws, or if its program crashes or is cut off. In a sharded database, a queue is in one shard.
+ * Every method throws PERMISSION_DENIED unless the user may use the keys that begin with its `path`.
  */
-export class Queue {
+export class Queue<Input = Value, Output = Uint8Array>
+  implements QueueTarget<Input> {
   /** The name that was passed to `Client.queue`. */
   readonly name: string;
-  readonly #keys: QueueStore;
+  /** See {@linkcode QueueTarget.path}. */
+  readonly path: Key;
+  readonly #requests: Requests;
+  readonly #schema: StandardSchema<Input, Output> | undefined;
 
   /**
-   * Use `Client.queue`. `keys` are the keys with the prefix of the queue.
+   * Use `Client.queue`. The transactions of handlers have the prefix of `requests`.
    *
    * @internal
    */
-  constructor(name: string, keys: QueueStore) {
+  constructor(
+    requests: Requests,
+    { name, path, schema }: Pick<Queue, "name" | "path"> & {
+      schema?: StandardSchema<Input, Output> | undefined;
+    },
+  ) {
     this.name = name;
-    this.#keys = keys;
+    this.path = path;
+    this.#requests = requests;
+    this.#schema = schema;
+  }
+
+  /** See {@linkcode QueueTarget.encode}. With a schema, the queue stores JSON. */
+  encode(value: Input): Value | Promise<Value> {
+    if (this.#schema === undefined) {
+      checkBytes("value", value);
+      return value;
+    }
+    const text = json(value);
+    const checked = this.#parse({ text: () => text }, this.#schema);
+    return checked instanceof Promise ? checked.then(() => text) : text;
   }
 
   /**
    * Adds a message of at most 1 MiB, and returns its id once a majority of the nodes has it on disk.
-   * {@linkcode Atomic.enqueue} does this together with other writes.
+   * {@linkcode Atomic.enqueue} does this together with other writes, and its result tells whether a chosen
+   * id was new. The enqueues of a client take effect in the order of their calls.
    *
    * @throws {OutcomeUnknownError} if the message may or may not have been added.
-   * @throws {DkvError} VALUE_TOO_LARGE, QUOTA_EXCEEDED
+   * @throws {DkvError} VALUE_TOO_LARGE, QUOTA_EXCEEDED; VALUE_INVALID if it doesn't match the schema.
    */
   async enqueue(
-    value: Value,
+    value: Input,
     options: MessageOptions & CallOptions = {},
   ): Promise<string> {
-    checkBytes("value", value);
-    checkOptions(options, { ...MESSAGE_OPTIONS, ...CALL_OPTIONS });
-    const { delayMs: _, backoffMs: __, ...call } = options;
-    const message = newMessage({ ...options, value });
-    await this.#keys.put(message.key, message.value, call);
-    return message.id;
+    checkOptions(options, ENQUEUE_OPTIONS);
+    const { timeoutMs: _, signal: __, ...message } = options;
+    const { results: [result] } = await new Atomic((transaction) =>
+      this.#requests.transact(transaction, options)
+    ).enqueue(this, value, message).commit();
+    assert(result?.type === "enqueue", "The result of an enqueue is missing");
+    return result.id;
   }
 
   /**
    * Calls `handler` for messages until the listener is stopped, or the client closed. A message is
-   * deleted when its handler returns, however long that takes. Resolves when the listener has started.
+   * completed when its handler returns, however long that takes. A message that doesn't match the schema
+   * fails without a call. Resolves when the listener has started.
    *
-   * @throws {DkvError} PERMISSION_DENIED unless the user may read the keys of the queue;
-   * DEADLINE_EXCEEDED if the cluster doesn't respond within `leaseTtlMs`.
+   * @throws {DkvError} DEADLINE_EXCEEDED if the cluster doesn't respond within `leaseTtlMs`.
    */
   async listen(
-    handler: MessageHandler,
+    handler: MessageHandler<Output>,
     options: ListenOptions = {},
   ): Promise<QueueListener> {
     checkArgument("handler", { kind: "callback", value: handler });
     checkOptions(options, LISTEN_OPTIONS);
-    return await QueueListener.start(this.#keys, { ...options, handler });
+    const schema = this.#schema;
+    return await QueueListener.start(this.#requests, {
+      ...options,
+      queue: this.path,
+      handler: async (message, context) => {
+        // Without a schema, `Output` has its default.
+        const data = schema
+          ? await this.#parse(message, schema)
+          : message.value as Output;
+        await handler(Object.assign(message, { data }), context);
+      },
+    });
   }
 
   /**
-   * Counts the messages.
+   * Enqueues `value` again and again, also while no program runs. `name` identifies the schedule in its
+   * queue: declaring it again changes nothing, and declaring it with other options replaces it.
    *
-   * @throws {DkvError} PERMISSION_DENIED
+   * @throws {DkvError} MALFORMED for an invalid expression, zone or interval; and like `enqueue`.
    */
-  async status(options: CallOptions = {}): Promise<QueueStatus> {
+  async schedule(
+    name: string,
+    value: Input,
+    options: ScheduleOptions & CallOptions,
+  ): Promise<void> {
+    checkOptions(options, SCHEDULE_OPTIONS);
+    if ((options.everyMs === undefined) === (options.cron === undefined)) {
+      throw new TypeError("A schedule needs one of everyMs and cron");
+    }
+    await this.#schedule(name, { ...options, value: await this.encode(value) });
+  }
+
+  /** Removes a schedule, but not the messages that it has enqueued. Returns whether it existed. */
+  async unschedule(name: string, options: CallOptions = {}): Promise<boolean> {
     checkOptions(options, CALL_OPTIONS);
-    const { results } = await this.#keys.transact({
-      then: ["ready/", "delayed/"].map((prefix) => (
-        { type: "list", prefix, limit: 1, keysOnly: true }
-      )),
-    }, options);
-    const oldestMs = results.flatMap((one) =>
-      "entries" in one ? one.entries : []
-    )
-      .map(({ key }) => dueMsOf(key));
-    const [ready = 0, delayed = 0, running = 0, dead = 0] = await Promise.all(
-      QUEUE_STATES.map((state) =>
-        this.#keys.count({ prefix: `${state}/`, ...options })
-      ),
-    );
-    const ageMs = Math.max(0, Date.now() - Math.min(...oldestMs));
-    return { ready, delayed, running, dead, ageMs };
+    return await this.#schedule(name, { ...options, value: "" }) > 0;
+  }
+
+  /** Returns the first 1000 schedules, sorted by name. */
+  async schedules(options: CallOptions = {}): Promise<readonly Schedule[]> {
+    return (await this.#describe(options)).schedules;
+  }
+
+  /** Counts the messages. */
+  async status(options: CallOptions = {}): Promise<QueueStatus> {
+    const { queue: _, ...status } = (await this.#describe(options)).status;
+    return status;
+  }
+
+  /** Returns the message with this id; null if it is completed, or never existed. */
+  async get(
+    id: string,
+    options: CallOptions = {},
+  ): Promise<QueueMessage | null> {
+    checkArgument("id", { kind: "name", value: id });
+    const request = { queue: this.path, id };
+    const { message } = await this.#read(QUEUES_GET_MESSAGE, request, options);
+    return message && new QueueMessage(message);
   }
 
   /**
-   * Iterates over the messages that have failed too often, the oldest first. They stay until you retry
-   * or drop them.
-   *
-   * @throws {DkvError} PERMISSION_DENIED
+   * Iterates over the messages in a state; ready and delayed ones come in the order of their delivery. It
+   * reads one page at a time, so it can miss or repeat a message that changes its state meanwhile.
    */
-  async *deadLetters(
+  async *messages(
+    state: MessageState,
     options: CallOptions = {},
   ): AsyncGenerator<QueueMessage, void, undefined> {
-    checkOptions(options, CALL_OPTIONS);
-    for await (
-      const entry of this.#keys.list({ prefix: "dead/", ...options })
-    ) {
-      yield new QueueMessage(entry);
-    }
+    checkArgument("state", { kind: "state", value: state });
+    let start: Key = "";
+    do {
+      const request = { queue: this.path, state, start, limit: 0 };
+      const page: api.ListMessagesResponse = await this.#read(
+        QUEUES_LIST_MESSAGES,
+        request,
+        options,
+      );
+      for (const message of page.messages) yield new QueueMessage(message);
+      start = page.next;
+    } while (start.length > 0);
+  }
+
+  /** Iterates over the messages that have failed too often. They stay until you retry or drop them. */
+  deadLetters(
+    options: CallOptions = {},
+  ): AsyncGenerator<QueueMessage, void, undefined> {
+    return this.messages("dead", options);
+  }
+
+  /** Removes messages that are ready, blocked or delayed. Returns their number, and throws like `retry`. */
+  cancel(which: MessageChoice, options: CallOptions = {}): Promise<number> {
+    return this.#change("cancel", which, options);
+  }
+
+  /** Removes dead letters. Returns their number, and throws like `retry`. */
+  drop(which: MessageChoice, options: CallOptions = {}): Promise<number> {
+    return this.#change("drop", which, options);
   }
 
   /**
-   * Makes one dead letter ready again, with all its retries, or all of them with `{ all: true }`. Returns
-   * their number. Each one is a write of its own.
+   * Enqueues dead letters again, with all their retries. Returns their number. `{ all: true }` takes
+   * several writes, and leaves out the messages that fail after it has begun.
    *
-   * @throws {OutcomeUnknownError} if it fails after some have been moved, or may have been.
+   * @throws {OutcomeUnknownError} if it fails after some messages have been changed, or may have been.
    */
-  async retry(
-    which: string | { readonly all: true },
-    options: CallOptions = {},
+  retry(which: MessageChoice, options: CallOptions = {}): Promise<number> {
+    return this.#change("retry", which, options);
+  }
+
+  async #change(
+    action: api.ChangeMessagesRequestAction,
+    which: MessageChoice,
+    options: CallOptions,
   ): Promise<number> {
     checkOptions(options, CALL_OPTIONS);
-    const letters = this.#keys.list({ range: rangeOf(which), ...options });
-    const batch: Entry[] = [];
-    let count = 0;
-    const flush = async () => {
-      const moves = batch.splice(0).map((one) => this.#revive(one, options));
-      count += (await allWrites(moves)).filter(Boolean).length;
-    };
-    try {
-      for await (const entry of letters) {
-        if (batch.push(entry) === RETRIES_IN_FLIGHT) await flush();
-      }
-      await flush();
-      return count;
-    } catch (error) {
-      if (count === 0) throw error;
-      throw new OutcomeUnknownError(error, `At least ${count} were moved`);
+    const id = typeof which === "string" ? which : "";
+    // A missing id must not select all messages.
+    if (id === "" && Object(which).all !== true) {
+      throw new TypeError("Expected the id of a message, or { all: true }");
+    }
+    const allThroughRevision = id === ""
+      ? (await this.#describe(options)).header?.revision ?? 0
+      : 0;
+    const queue = this.path;
+    const request = { queue, action, id, allThroughRevision };
+    const change = { type: "changeMessages", ...request } as const;
+    for (let total = 0;;) {
+      const { count } = await this.#requests
+        .changeQueue(queue, { ...options, change }).catch((error) => {
+          if (total === 0) throw error;
+          throw new OutcomeUnknownError(error, `At least ${total} were changed`);
+        });
+      total += count;
+      if (count === 0 || id !== "") return total;
     }
   }
 
-  /**
-   * Deletes one dead letter, or all of them with `{ all: true }`. Returns their number.
-   *
-   * @throws {OutcomeUnknownError} if they may or may not have been deleted.
-   */
-  async drop(
-    which: string | { readonly all: true },
-    options: CallOptions = {},
+  async #schedule(
+    name: string,
+    options: ScheduleOptions & CallOptions & { value: Value },
   ): Promise<number> {
-    return (await this.#keys.delete({ range: rangeOf(which) }, options))
-      .deleted;
+    checkArgument("name", { kind: "name", value: name });
+    const { everyMs = 0, cron = "", timeZone = "", pileUp = false } = options;
+    const message = enqueueRequest(this.path, options);
+    const request = { message, name, everyMs, cron, timeZone, pileUp };
+    const change = { type: "schedule", ...request } as const;
+    return (await this.#requests.changeQueue(this.path, { ...options, change }))
+      .count;
   }
 
-  async #revive(entry: Entry, options: CallOptions): Promise<boolean> {
-    const { ok } = await this.#keys.atomic().check(entry.key, entry)
-      .delete(entry.key)
-      .put(waitingKey(idOf(entry.key), null), revivedMessage(entry.value))
-      .commit(options);
-    return ok;
+  #describe(options: CallOptions): Promise<api.GetQueueResponse> {
+    return this.#read(QUEUES_GET_QUEUE, { queue: this.path }, options);
   }
-}
 
-/** The keys of some dead letters. A missing id must not select all of them. */
-function rangeOf(which: string | { readonly all: true }) {
-  if (typeof which === "string") {
-    return { start: `dead/${which}`, end: `dead/${which}\0` };
+  #read<Request, Response>(
+    method: ClientMethod<Request, Response>,
+    request: NoInfer<Request>,
+    options: CallOptions,
+  ): Promise<Response> {
+    checkOptions(options, CALL_OPTIONS);
+    const { endpoints } = this.#requests.storeOf(this.path);
+    return endpoints.call(method, request, options);
   }
-  if (which?.all === true) return { start: "dead/", end: "dead0" };
-  throw new TypeError("Expected the id of a message, or { all: true }");
+
+  #parse(
+    message: Pick<QueueMessage, "text">,
+    schema: StandardSchema<Input, Output>,
+  ): Output | Promise<Output> {
+    return parseJson({ key: this.name, text: () => message.text() }, schema);
+  }
 }

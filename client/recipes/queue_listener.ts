@@ -1,12 +1,9 @@
 /**
- * Delivers the messages of a queue to a handler. `queue_claims.ts` has the transactions; this module
- * decides when to make them, and for which messages.
+ * Runs a handler for the messages that the store hands to a listener: see the service `Queues` in
+ * `proto/kvstore.proto`.
  *
- * All listeners read the oldest messages. So that they don't all claim the same ones, each prefers the
- * messages whose id matches its rank among the listeners. It takes other messages only if it has none, and if
- * they have waited. The rank is only a preference: the claim decides.
- *
- * Watches wake a listener. It has a lease only while the queue is busy, so an idle queue writes nothing.
+ * A listener holds messages by a lease. It gives the lease up while no messages come, and waits without one,
+ * so that an idle queue writes nothing.
  *
  * @module
  */
@@ -14,36 +11,45 @@
 import process from "node:process";
 import { inspect } from "node:util";
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { dueMsOf } from "../../proto/formats/queue_format.ts";
-import { after } from "../../base/timer.ts";
-import { checkOptions, type OptionKinds } from "../arguments.ts";
-import { delay } from "../endpoints.ts";
-import type { QueueStore } from "./store.ts";
-import {
-  type Claim,
-  Claims,
-  LEFT,
-  LISTENERS,
-  type QueueKeys,
-  recover,
-  RUNNING,
-} from "./queue_claims.ts";
-import { QueueMessage } from "./queue_message.ts";
-import type { Change, Entry } from "../result.ts";
-import type { Watch } from "../watch.ts";
+import { encode } from "../../base/protobuf.ts";
+import { after, TIMER_MS_MAX, withTimeout } from "../../base/timer.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import { QUEUES_LISTEN } from "../../proto/generated/kvstore_client.ts";
+import { CALL_OPTIONS, type CallOptions, checkOptions, type OptionKinds } from "../arguments.ts";
+import { cannotReach, noResponse } from "../channel.ts";
+import { type Attempt, delay, type Endpoint } from "../endpoints.ts";
+import { holderName } from "../holder.ts";
+import type { Key } from "../keys.ts";
+import { type Lease, randomLeaseId } from "../lease.ts";
+import { responseReader, toInt32 } from "../messages.ts";
+import { Atomic } from "../operation.ts";
+import type { Requests } from "../requests.ts";
+import { failuresOf, QueueMessage } from "./queue_message.ts";
+
+/** The second argument of a handler. */
+export interface MessageContext {
+  /** Aborted when the listener has lost the message, which another handler then gets. */
+  readonly signal: AbortSignal;
+  /**
+   * Begins a transaction like `Client.atomic`, whose commit also completes the message. So its writes
+   * happen exactly once. If a check fails, the handler keeps the message, and can begin another
+   * transaction. The commit throws MESSAGE_NOT_HELD if the message is lost, or completed already.
+   */
+  readonly atomic: () => Atomic<CallOptions>;
+}
 
 /**
- * Handles one message. If it throws or rejects, the message is retried. `signal` is aborted when the
- * listener has lost the message, which another handler then gets.
+ * Handles one message. If it throws or rejects, the message is retried. `data` is what the schema of the
+ * queue makes of the value; without a schema, it is the bytes.
  */
-export type MessageHandler = (
-  message: QueueMessage,
-  context: { readonly signal: AbortSignal },
+export type MessageHandler<Data = Uint8Array> = (
+  message: QueueMessage & { readonly data: Data },
+  context: MessageContext,
 ) => unknown;
 
 /** Options of {@linkcode Queue.listen}. */
 export interface ListenOptions {
-  /** How many handlers of this listener run at the same time. Default: 1. */
+  /** How many handlers of this listener run at the same time. Default: 1; at most 10,000. */
   readonly concurrency?: number;
   /**
    * Milliseconds after which other listeners get the messages of this listener, if its program crashes, is cut
@@ -64,100 +70,102 @@ export const LISTEN_OPTIONS = {
   onError: "callback",
 } as const satisfies OptionKinds<ListenOptions>;
 
-type Options = ListenOptions & Pick<QueueKeys, "undelivered"> & {
-  readonly handler: MessageHandler;
+type Options = ListenOptions & {
+  /** The path of the queue. */
+  readonly queue: Key;
+  readonly handler: (message: QueueMessage, context: MessageContext) => unknown;
 };
 
-type Folder = "ready/" | "delayed/";
-
 const LEASE_TTL_MS = 10_000;
-const LEASE_TTL_MS_MIN = 1000;
-/** A listener gives up its lease after this time without messages. */
-const IDLE_MS = 1000;
-/** How long a message is left to the listener that prefers it. */
-const PREFERENCE_MS = 100;
-/** A transaction has at most 128 operations, and a claim takes two for each message. */
-const CLAIM_MESSAGES_MAX = 60;
-const CLAIM_BYTES_MAX = 256 * 1024;
-/** How many waiting messages a listener reads at a time. */
-const WINDOW_MESSAGES_MAX = 1000;
-const WINDOW_BYTES_MAX = 1024 * 1024;
-/** After this time, it reads again if there is something to read, even if it still has candidates. */
-const WINDOW_MS_MAX = 1000;
-/** A larger message from a watch isn't kept, so that the candidates take at most 4 MiB. */
-const OFFER_BYTES_MAX = 4096;
-const RECOVERY_PAUSE_MS = 1000;
-const PAUSE_MS_MIN = 100;
-const PAUSE_MS_MAX = 5000;
+/** After its timeout, `stop` waits this long for the cluster to take the messages back. */
+const STOP_GRACE_MS = 250;
+const PAUSE_MS = 1000;
+
+/** The time in which a listener has one lease. */
+class Shift {
+  readonly leaseId = randomLeaseId();
+  /** Null until the node has created the lease. */
+  lease: Lease | null = null;
+  /** Aborted when the listener takes no more messages by this lease. */
+  readonly closed = new AbortController();
+  /** Aborted when other listeners may get the messages. */
+  readonly lost = new AbortController();
+  /** The messages that have arrived and aren't finished, by {@linkcode deliveryOf}. */
+  readonly held = new Map<string, api.QueueMessage>();
+  /** The held messages that wait for a handler, because earlier handlers have outlived their messages. */
+  readonly waiting: api.QueueMessage[] = [];
+  /** False once a message arrives. The shift closes if this stays true for the TTL of the lease. */
+  isIdle = false;
+}
 
 /** Receives messages until it is stopped. {@linkcode Queue.listen} starts one. */
 export class QueueListener implements AsyncDisposable {
-  readonly #queue: QueueKeys;
-  readonly #options: Required<Omit<Options, "undelivered">>;
+  readonly #requests: Requests;
+  readonly #options: Required<Options>;
+  /** Null once the first stream is open. Until then, an error ends the listener. */
+  #starting: PromiseWithResolvers<void> | null = Promise.withResolvers();
   readonly #stopping = new AbortController();
-  #finished: Promise<void> = Promise.resolve();
-  #stopByMs = Infinity;
-  /** The last one takes new messages, unless it is uncertain. The others only finish theirs. */
-  #claims: Claims[] = [];
-  /** Resolves when the leases that were given up have ended. */
-  #closing: Promise<void> = Promise.resolve();
+  readonly #finished: Promise<void>;
+  #shift = new Shift();
+  /** The handlers that run, of all shifts. */
   #handlers = 0;
-  /** The owners of all listeners with a lease, and the owners whose messages must be taken back. */
-  readonly #owners = new Set<string>();
-  readonly #lostOwners = new Set<string>();
-  /** Messages to claim next. Others may have claimed them since they were read. */
-  #candidates: Entry[] = [];
-  /** Unix times from which ready and delayed messages are worth reading; Infinity if there are none. */
-  #readAtMs = { "ready/": 0, "delayed/": 0 };
-  /** When it has last read, and the revision of the newest ready message then. Null while it reads. */
-  #readMs = -Infinity;
-  #knownRevision: number | null = null;
-  #busyMs = -Infinity;
-  #recoverAtMs = 0;
-  /** The error that has ended a watch. */
-  #failure: { error: unknown } | null = null;
-  #hasNews = false;
+  /** True once the timeout of `stop` has passed. */
+  #isOverdue = false;
   #wake = () => {};
 
-  private constructor(keys: QueueStore, options: Options) {
-    const { concurrency = 1, leaseTtlMs = LEASE_TTL_MS, handler } = options;
-    const { onError = warn, undelivered } = options;
-    this.#queue = { keys, undelivered };
-    this.#options = { concurrency, leaseTtlMs, onError, handler };
+  private constructor(requests: Requests, options: Options) {
+    const { concurrency = 1, leaseTtlMs = LEASE_TTL_MS, onError = warn } =
+      options;
+    this.#requests = requests;
+    this.#options = { ...options, concurrency, leaseTtlMs, onError };
+    this.#finished = this.#run();
   }
 
   /**
-   * Use {@linkcode Queue.listen}. `keys` are the keys of the queue.
+   * Use {@linkcode Queue.listen}.
    *
    * @internal
    */
   static async start(
-    keys: QueueStore,
+    requests: Requests,
     options: Options,
   ): Promise<QueueListener> {
-    const listener = new QueueListener(keys, options);
-    const { leaseTtlMs } = listener.#options;
-    if (leaseTtlMs < LEASE_TTL_MS_MIN) {
-      const text =
-        `leaseTtlMs must be at least ${LEASE_TTL_MS_MIN}, not ${leaseTtlMs}`;
-      throw new DkvError("LEASE_INVALID", text);
-    }
-    listener.#finished = listener.#run(await listener.#watch());
+    const listener = new QueueListener(requests, options);
+    const timeoutMs = listener.#options.leaseTtlMs;
+    const text = `The listener did not start within ${timeoutMs} ms`;
+    await withTimeout(listener.#starting!.promise, {
+      timeoutMs,
+      signal: undefined,
+      late: () => new DkvError("DEADLINE_EXCEEDED", text),
+    }).catch((error) => {
+      void listener.stop();
+      throw error;
+    });
     return listener;
   }
 
   /**
    * Takes no more messages, and waits for the running handlers. After `timeoutMs`, it aborts their signals
-   * instead, and other listeners get their messages. By default, there is no timeout. A handler must
-   * not await it. Call it before you close the client, which doesn't wait for handlers.
+   * instead, and other listeners get their messages; it then returns within 250 ms, even without a cluster. By
+   * default, there is no timeout. A handler must not await it. Call it before you close the client, which
+   * doesn't wait for handlers.
    */
   async stop(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     checkOptions(options, { timeoutMs: "duration" });
     const { timeoutMs = Infinity } = options;
-    this.#stopByMs = Math.min(this.#stopByMs, performance.now() + timeoutMs);
     this.#stopping.abort();
-    this.#notify();
-    await this.#finished;
+    this.#shift.closed.abort();
+    this.#wake();
+    const late = Promise.withResolvers<void>();
+    const timers = [
+      after(timeoutMs, () => {
+        this.#isOverdue = true;
+        this.#lose(this.#shift, new Error("The listener was stopped"));
+      }),
+      after(timeoutMs + STOP_GRACE_MS, late.resolve),
+    ];
+    await Promise.race([this.#finished, late.promise]);
+    for (const timer of timers) clearTimeout(timer);
   }
 
   /** Calls {@linkcode QueueListener.stop}, for `await using`. */
@@ -165,326 +173,202 @@ export class QueueListener implements AsyncDisposable {
     await this.stop();
   }
 
-  async #run(watches: readonly Watch[]): Promise<void> {
+  async #run(): Promise<void> {
     const { signal } = this.#stopping;
-    let pauseMs = PAUSE_MS_MIN;
+    const { concurrency, leaseTtlMs } = this.#options;
+    while (!signal.aborted) {
+      const shift = this.#shift;
+      const idleTimer = setInterval(() => {
+        if (shift.isIdle && shift.held.size === 0) shift.closed.abort();
+        shift.isIdle = true;
+      }, Math.min(leaseTtlMs / 2, TIMER_MS_MAX));
+      await this.#listen(shift);
+      clearInterval(idleTimer);
+      await this.#leave(shift);
+      this.#shift = new Shift();
+      await this.#until(() => this.#handlers < concurrency || signal.aborted);
+      await this.#listen(null);
+    }
+    await this.#until(() => this.#handlers === 0 || this.#isOverdue);
+  }
+
+  /** Keeps a stream open until the shift is closed. Without a shift, it waits until a message is ready. */
+  async #listen(shift: Shift | null): Promise<void> {
+    const { signal } = shift?.closed ?? this.#stopping;
+    const { endpoints } = this.#requests.storeOf(this.#options.queue);
     while (!signal.aborted) {
       try {
-        if (this.#failure !== null) {
-          for (const watch of watches) void watch.return();
-          watches = await this.#watch();
-        }
-        await this.#sleep(await this.#step());
-        pauseMs = PAUSE_MS_MIN;
-      } catch (error) {
-        if (hasCode(error, "CANCELLED")) break; // The client is closed.
-        this.#report(error);
-        this.#forget();
-        await delay(pauseMs, signal);
-        pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX);
-      }
-    }
-    for (const watch of watches) void watch.return();
-    const leftMs = () => this.#stopByMs - performance.now();
-    while (this.#claims.some(({ open }) => open > 0) && leftMs() > 0) {
-      await this.#sleep(leftMs());
-    }
-    await Promise.all(this.#claims.splice(0).map((claims) => claims.close()));
-    await this.#closing;
-  }
-
-  // ---------------------------------------------------------------- watches
-
-  /** Opens the watches, then reads the current listeners and their claims. */
-  async #watch(): Promise<Watch[]> {
-    const { keys } = this.#queue;
-    const watches = [
-      keys.watch({
-        range: { start: "delayed/", end: "ready0" },
-        noDeletes: true,
-      }),
-      keys.watch({ prefix: LISTENERS }),
-    ];
-    try {
-      const options = { timeoutMs: this.#options.leaseTtlMs };
-      await Promise.all(watches.map((watch) => watch.started(options)));
-      await this.#readOwners();
-    } catch (error) {
-      for (const watch of watches) void watch.return();
-      throw error;
-    }
-    this.#failure = null;
-    this.#forget();
-    void this.#follow(watches[0]!, (change) => this.#onMessage(change));
-    void this.#follow(watches[1]!, (change) => this.#onListener(change));
-    return watches;
-  }
-
-  async #readOwners(): Promise<void> {
-    const { keys } = this.#queue;
-    this.#owners.clear();
-    for await (const entry of keys.list({ prefix: LISTENERS })) {
-      if (entry.text() !== LEFT) this.#owners.add(ownerOf(entry));
-    }
-    const others = new Set<string>();
-    for await (const entry of keys.list({ prefix: RUNNING, keysOnly: true })) {
-      if (!this.#owners.has(ownerOf(entry))) others.add(ownerOf(entry));
-    }
-    // One of them may have just started.
-    for (const owner of others) {
-      if (await keys.get(LISTENERS + owner) === null) {
-        this.#lostOwners.add(owner);
-      }
-    }
-  }
-
-  async #follow(watch: Watch, take: (change: Change) => void): Promise<void> {
-    try {
-      for await (const change of watch) take(change);
-    } catch (error) {
-      this.#failure = { error };
-      this.#notify();
-    }
-  }
-
-  #onMessage({ key, entry }: Change): void {
-    if (entry !== null && key.startsWith("ready/")) {
-      this.#busyMs = performance.now();
-      this.#offer(entry);
-    } else if (key.startsWith("delayed/")) {
-      this.#readFrom("delayed/", dueMsOf(key));
-    }
-  }
-
-  /** While no older messages are unread, a new one becomes a candidate without a read. */
-  #offer(entry: Entry): void {
-    const known = this.#knownRevision;
-    const hasRoom = this.#candidates.length < WINDOW_MESSAGES_MAX &&
-      entry.value.length <= OFFER_BYTES_MAX;
-    const hasLease = this.#claims.at(-1)?.isUncertain === false;
-    if (known === null || !hasLease || !hasRoom || this.#readInMs <= 0) {
-      this.#readFrom("ready/", 0);
-    } else if (entry.modRevision <= known) return;
-    else if (this.#preference()(entry)) {
-      this.#candidates.push(entry);
-      this.#notify();
-    } else this.#readFrom("ready/", Date.now() + PREFERENCE_MS);
-  }
-
-  #onListener(change: Change): void {
-    const owner = ownerOf(change);
-    if (change.type === "put") {
-      if (change.entry.text() === LEFT) this.#owners.delete(owner);
-      else this.#owners.add(owner);
-    } else if (this.#owners.delete(owner)) {
-      this.#lostOwners.add(owner);
-      const reason = new DkvError(
-        "LEASE_NOT_FOUND",
-        "The listener has lost its lease",
-      );
-      this.#claims.find((one) => one.owner === owner)?.lose(reason);
-      this.#notify();
-    }
-  }
-
-  #readFrom(prefix: Folder, timeMs: number): void {
-    if (timeMs >= this.#readAtMs[prefix]) return;
-    this.#readAtMs[prefix] = timeMs;
-    this.#notify();
-  }
-
-  get #readInMs(): number {
-    return Math.min(...Object.values(this.#readAtMs)) - Date.now();
-  }
-
-  /** Makes the next step read the waiting messages again. */
-  #forget(): void {
-    this.#candidates = [];
-    this.#readAtMs = { "ready/": 0, "delayed/": 0 };
-  }
-
-  // ---------------------------------------------------------------- claims
-
-  /** Recovers, reads or claims messages. Returns the milliseconds until the next step. */
-  async #step(): Promise<number> {
-    const idleInMs = Math.min(await this.#recover(), this.#closeUnused());
-    if (this.#handlers >= this.#options.concurrency) return idleInMs;
-    if (this.#readInMs <= 0) {
-      // With slow handlers, a retry that is due would otherwise wait for all candidates.
-      if (performance.now() - this.#readMs > WINDOW_MS_MAX) this.#forget();
-      if (this.#candidates.length === 0) await this.#read();
-    }
-    if (this.#candidates.length === 0) {
-      return Math.min(idleInMs, this.#readInMs);
-    }
-    const claims = await this.#currentClaims();
-    if (this.#stopping.signal.aborted) return 0;
-    const taken = await claims.take(this.#nextCandidates());
-    if (taken.length === 0) this.#forget();
-    for (const claim of taken) void this.#handle(claim, claims);
-    return 0;
-  }
-
-  /** Takes back the messages of lost listeners. Returns the milliseconds until it should try again. */
-  async #recover(): Promise<number> {
-    if (this.#lostOwners.size === 0) return Infinity;
-    if (this.#recoverAtMs > performance.now()) return PAUSE_MS_MIN;
-    for (const owner of this.#lostOwners) {
-      try {
-        await recover(this.#queue, owner);
-        this.#lostOwners.delete(owner);
-      } catch (error) {
-        if (hasCode(error, "CANCELLED")) throw error;
-        // Delivery goes on meanwhile, which may free the room that this needs.
-        this.#report(error);
-        this.#recoverAtMs = performance.now() + RECOVERY_PAUSE_MS;
-      }
-    }
-    return this.#lostOwners.size === 0 ? Infinity : PAUSE_MS_MIN;
-  }
-
-  /** Ends the leases that have no messages and get none. Returns the milliseconds until the next one may. */
-  #closeUnused(): number {
-    const idleInMs = this.#busyMs + IDLE_MS - performance.now();
-    this.#claims = this.#claims.filter((claims) => {
-      const isUsed = claims.open > 0 || !claims.isUncertain && idleInMs > 0;
-      if (!isUsed) {
-        this.#closing = Promise.all([this.#closing, claims.close()]).then(
-          () => {},
+        return await endpoints.retry(
+          (endpoint, attempt) => this.#stream(endpoint, { ...attempt, shift }),
+          { timeoutMs: Infinity, signal },
         );
+      } catch (error) {
+        if (signal.aborted) return;
+        this.#starting?.reject(error);
+        // CANCELLED means that the client is closed.
+        if (this.#starting || hasCode(error, "CANCELLED")) {
+          return this.#stopping.abort();
+        }
+        if (shift && hasCode(error, "LEASE_NOT_FOUND")) {
+          return this.#lose(shift, error);
+        }
+        this.#report(error);
+        await delay(PAUSE_MS, signal);
       }
-      return isUsed;
+    }
+  }
+
+  /** One call of `Listen`, which must open within `timeoutMs`. */
+  #stream(
+    endpoint: Endpoint,
+    { shift, signal, timeoutMs }: Attempt & { shift: Shift | null },
+  ): Promise<void> {
+    const { queue, concurrency, leaseTtlMs: ttlMs } = this.#options;
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    const sentMs = performance.now();
+    // The stream begins with these messages again, even if they are finished by the time they arrive.
+    const known = new Set(shift?.held.keys());
+    const call = endpoint.open(QUEUES_LISTEN, {
+      onMessage: (bytes) => {
+        clearTimeout(timer);
+        if (shift === null) return;
+        if (shift.lease === null) this.#begin(shift, sentMs);
+        const { messages } = QUEUES_LISTEN.readResponse(responseReader(bytes));
+        for (const message of messages) {
+          if (known.has(deliveryOf(message))) continue;
+          shift.held.set(deliveryOf(message), message);
+          shift.waiting.push(message);
+          shift.isIdle = false;
+        }
+        this.#dispatch();
+      },
+      onEnd: (error) => {
+        clearTimeout(timer);
+        if (error === null && shift === null) resolve();
+        else reject(error ?? cannotReach(endpoint.address, "the stream ended"));
+      },
+    }, { signal });
+    const timer = after(
+      Math.min(timeoutMs ?? ttlMs, ttlMs),
+      () => call.fail(noResponse(endpoint.address)),
+    );
+    call.send(encode(QUEUES_LISTEN.writeRequest, {
+      queue,
+      lease: shift?.leaseId ?? 0n,
+      ttlMs: shift?.lease === null ? ttlMs : 0,
+      concurrency: toInt32(concurrency),
+      holder: holderName(),
+    }));
+    call.end();
+    return promise;
+  }
+
+  /** Renews the lease that the node has created for a shift. */
+  #begin(shift: Shift, sentMs: number): void {
+    const { queue, leaseTtlMs: ttlMs } = this.#options;
+    const { leases } = this.#requests.storeOf(queue);
+    const { signal } = shift.lease = leases.renewing({
+      id: shift.leaseId,
+      ttlMs,
+      sentMs,
     });
-    return idleInMs > 0 ? idleInMs : Infinity;
+    signal.addEventListener("abort", () => this.#lose(shift, signal.reason));
+    this.#starting?.resolve();
+    this.#starting = null;
   }
 
-  async #currentClaims(): Promise<Claims> {
-    const last = this.#claims.at(-1);
-    if (last?.isUncertain === false) return last;
-    const claims = await Claims.open(this.#queue, this.#options.leaseTtlMs);
-    this.#busyMs = performance.now();
-    this.#claims.push(claims);
-    this.#owners.add(claims.owner);
-    return claims;
-  }
-
-  /** Reads the oldest messages that are due, and chooses the candidates among them. */
-  async #read(): Promise<void> {
-    this.#readMs = performance.now();
-    this.#knownRevision = null;
-    const [delayed, ready] = await Promise.all(
-      [this.#due("delayed/"), this.#due("ready/")],
-    );
-    const due = [...delayed.due, ...ready.due];
-    if (due.length > 0) this.#busyMs = performance.now();
-    // A listener also takes part if others were faster, so that it gets its share of the next messages.
-    if (performance.now() - this.#busyMs >= IDLE_MS) return;
-    await this.#currentClaims();
-    this.#knownRevision = Math.max(
-      0,
-      ...ready.due.map((one) => one.modRevision),
-    );
-    const isPreferred = this.#preference();
-    this.#candidates = due.filter(isPreferred);
-    const nowMs = Date.now();
-    let againMs = nowMs + PREFERENCE_MS;
-    if (this.#candidates.length === 0) {
-      const late = due.filter(({ key }) =>
-        dueMsOf(key) + PREFERENCE_MS <= nowMs
-      );
-      // From a random place, because other listeners may do the same.
-      const spare = Math.max(0, late.length - this.#options.concurrency);
-      const start = Math.round(Math.random() * spare);
-      this.#candidates = late.slice(start, start + this.#options.concurrency);
-      if (late.length > 0) againMs = 0;
-    }
-    for (const entry of due) {
-      if (!isPreferred(entry)) this.#readFrom(folderOf(entry), againMs);
-    }
-    if (this.#candidates.length === 0) return;
-    if (delayed.hasMore) this.#readFrom("delayed/", 0);
-    if (ready.hasMore) this.#readFrom("ready/", 0);
-  }
-
-  /** Whether a message is one that this listener prefers. */
-  #preference(): (message: Entry) => boolean {
-    const owners = [...this.#owners].sort();
-    const rank = owners.indexOf(this.#claims.at(-1)?.owner ?? "");
-    return ({ key }) =>
-      Number.parseInt(key.slice(-6), 16) % owners.length === rank;
-  }
-
-  async #due(prefix: Folder): Promise<{ due: Entry[]; hasMore: boolean }> {
-    if (this.#readAtMs[prefix] > Date.now()) return { due: [], hasMore: false };
-    this.#readAtMs[prefix] = Infinity;
-    const share = Math.max(2 * this.#options.concurrency, CLAIM_MESSAGES_MAX);
-    const limit = Math.min(
-      share * (this.#owners.size || 1),
-      WINDOW_MESSAGES_MAX,
-    );
-    const due: Entry[] = [];
-    let bytes = 0;
-    for await (const entry of this.#queue.keys.list({ prefix, limit })) {
-      if (prefix === "delayed/" && dueMsOf(entry.key) > Date.now()) {
-        this.#readFrom(prefix, dueMsOf(entry.key));
-        break;
-      }
-      bytes += entry.value.length;
-      if (due.push(entry) === limit || bytes >= WINDOW_BYTES_MAX) {
-        return { due, hasMore: true };
-      }
-    }
-    return { due, hasMore: false };
-  }
-
-  #nextCandidates(): Entry[] {
-    const free = this.#options.concurrency - this.#handlers;
-    let bytes = 0;
-    const end = this.#candidates.findIndex(({ value }, at) =>
-      at === Math.min(free, CLAIM_MESSAGES_MAX) ||
-      (bytes += value.length) > CLAIM_BYTES_MAX && at > 0
-    );
-    return this.#candidates.splice(0, end < 0 ? Infinity : end);
-  }
-
-  async #handle(claim: Claim, claims: Claims): Promise<void> {
-    const message = new QueueMessage(claim);
-    const { handler } = this.#options;
-    let failure: { error: unknown } | null = null;
-    this.#handlers++;
-    try {
-      await handler(message, { signal: claims.signal });
-    } catch (error) {
-      failure = { error };
-      this.#report(error, message);
-    }
-    this.#handlers--;
-    this.#busyMs = performance.now();
-    this.#notify();
-    await claims.finish(claim, failure).catch((error) => {
-      if (!hasCode(error, "CANCELLED")) this.#report(error, message);
-    });
-    if (claims.open === 0) this.#notify();
-  }
-
-  // ---------------------------------------------------------------- waiting
-
-  #notify(): void {
-    this.#hasNews = true;
+  #lose(shift: Shift, reason: unknown): void {
+    const isNews = !shift.lost.signal.aborted;
+    if (isNews && hasCode(reason, "LEASE_NOT_FOUND")) this.#report(reason);
+    shift.closed.abort();
+    shift.lost.abort(reason);
     this.#wake();
   }
 
-  /** Waits for this time, unless something has happened since the last call, or happens meanwhile. */
-  async #sleep(ms: number): Promise<void> {
-    if (ms > 0 && !this.#hasNews) {
-      const { promise, resolve } = Promise.withResolvers<void>();
-      this.#wake = resolve;
-      // The time of day may jump while the timer runs.
-      const timer = after(ms === Infinity ? ms : Math.min(ms, 60_000), resolve);
-      await promise;
-      clearTimeout(timer);
+  /** Waits for the handlers of a closed shift, and gives the other messages back. If that fails, the lease expires. */
+  async #leave(shift: Shift): Promise<void> {
+    const { held, lost } = shift;
+    const { queue } = this.#options;
+    for (const one of shift.waiting.splice(0)) held.delete(deliveryOf(one));
+    const stop = (leave: boolean) =>
+      this.#requests.changeQueue(queue, {
+        change: {
+          type: "stopListening",
+          queue,
+          lease: shift.leaseId,
+          started: Array.from(held.values(), ({ id }) => id),
+          leave,
+        },
+      });
+    if (held.size > 0) stop(false).catch(() => {});
+    await this.#until(() => held.size === 0 || lost.signal.aborted);
+    // Revoking the lease of a listener that hasn't left would count as a crash.
+    await stop(true).then(() => shift.lease?.revoke())
+      .catch((error) => shift.lease?.fail(error));
+  }
+
+  #dispatch(): void {
+    const shift = this.#shift;
+    while (this.#handlers < this.#options.concurrency) {
+      const next = shift.closed.signal.aborted ? null : shift.waiting.shift();
+      if (!next) return;
+      void this.#handle(next, shift);
     }
-    this.#hasNews = false;
+  }
+
+  async #handle(delivered: api.QueueMessage, shift: Shift): Promise<void> {
+    const { queue, handler } = this.#options;
+    const { signal } = shift.lost;
+    const { id, delivery } = delivered;
+    const lease = shift.leaseId;
+    const change = { type: "finish", queue, lease, id, delivery } as const;
+    let isFinished = false;
+    /** The commit that the handler has begun. The completion must not overtake it. */
+    let committing: Promise<unknown> | null = null;
+    const atomic = () =>
+      new Atomic<CallOptions>(async (transaction, options = {}) => {
+        checkOptions(options, CALL_OPTIONS);
+        const result = await (committing = this.#requests.changeQueue(queue, {
+          ...options,
+          change: { ...change, errors: [] },
+          transaction,
+        })).finally(() => committing = null);
+        isFinished ||= result.succeeded;
+        return result;
+      });
+    const message = new QueueMessage(delivered);
+    let errors: api.Failure[] = [];
+    this.#handlers++;
+    try {
+      await handler(message, { signal, atomic });
+      await committing;
+    } catch (error) {
+      errors = failuresOf(error);
+      this.#report(error, message);
+    }
+    this.#handlers--;
+    this.#dispatch();
+    // A handler may return because of its signal, without having done its work.
+    while (!isFinished && !signal.aborted) {
+      try {
+        await this.#requests.changeQueue(queue, {
+          change: { ...change, errors },
+        });
+        break;
+      } catch (error) {
+        if (hasCode(error, "MESSAGE_NOT_HELD")) break;
+        if (hasCode(error, "CANCELLED")) break;
+        this.#report(error, message);
+        await delay(PAUSE_MS, signal);
+      }
+    }
+    shift.held.delete(deliveryOf(delivered));
+    this.#wake();
+  }
+
+  /** Only `#run` waits, so one waker is enough. */
+  async #until(isDone: () => boolean): Promise<void> {
+    while (!isDone()) await new Promise<void>((wake) => this.#wake = wake);
   }
 
   #report(error: unknown, message?: QueueMessage): void {
@@ -494,13 +378,8 @@ export class QueueListener implements AsyncDisposable {
   }
 }
 
-function folderOf({ key }: Entry): Folder {
-  return key.startsWith("ready/") ? "ready/" : "delayed/";
-}
-
-/** The listener that a key in `listeners/` or `running/` names. */
-function ownerOf({ key }: { readonly key: string }): string {
-  return key.split("/")[1] ?? "";
+function deliveryOf({ delivery, id }: api.QueueMessage): string {
+  return `${delivery} ${id}`;
 }
 
 function warn(error: unknown, message?: QueueMessage): void {

@@ -4,66 +4,110 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
-import {
-  decodeMessage,
-  dueMsOf,
-  encodeMessage,
-  idOf,
-  type MessageHeader,
-  newMessageId,
-  waitingKey,
-} from "../../proto/formats/queue_format.ts";
+import { inspect } from "node:util";
+import type * as api from "../../proto/generated/kvstore_client.ts";
 import { checkArgument, type OptionKinds } from "../arguments.ts";
-import { toBytes, type Value } from "../keys.ts";
-import type { Entry } from "../result.ts";
+import type { Key, Value } from "../keys.ts";
+import { toInt32, toTtlMs } from "../messages.ts";
 
 /** When a message is delivered, and how often it is retried. */
 export interface MessageOptions {
-  /** Milliseconds before the first delivery, by the clocks of the programs. Default: 0. */
-  readonly delayMs?: number;
   /**
-   * The pause in milliseconds before each retry. A message whose handler throws once more becomes a dead
-   * letter. Default: 100, 1000, 5000, 30,000 and 60,000, as in Deno KV.
+   * At most 255 bytes. While the queue has a message with this id, and for `keepIdMs` after its completion,
+   * another enqueue with the id changes nothing. Default: the store chooses an id.
+   */
+  readonly id?: string;
+  /** Milliseconds for which `id` stays in use after the message is completed. Default: an hour. */
+  readonly keepIdMs?: number;
+  /** Milliseconds before the first delivery, by the cluster's clock. Default: 0. */
+  readonly delayMs?: number;
+  /** From -1,000,000 to 1,000,000. Among the messages that are due, the highest comes first. Default: 0. */
+  readonly priority?: number;
+  /**
+   * At most 255 bytes. Messages with the same key run one at a time, in the order of their enqueues,
+   * whatever their delays, priorities and retries. Default: none.
+   */
+  readonly key?: string;
+  /**
+   * The pause in milliseconds before each of up to 100 retries. A message whose handler throws once more
+   * becomes a dead letter. Default: 100, 1000, 5000, 30,000 and 60,000, as in Deno KV.
    */
   readonly backoffMs?: readonly number[];
 }
 
 /** @internal */
 export const MESSAGE_OPTIONS = {
+  id: "name",
+  keepIdMs: "duration",
   delayMs: "duration",
+  priority: "integer",
+  key: "name",
   backoffMs: "durations",
 } as const satisfies OptionKinds<MessageOptions>;
 
-/** Leaves room in a request for the keys and the header with which a listener moves the message. */
-const MESSAGE_BYTES_MAX = 1024 * 1024;
+/** What a transaction needs of a {@linkcode Queue}. */
+export interface QueueTarget<Input> {
+  /** The prefix of the queue's client, followed by `queue:NAME/`. It decides about permissions and the shard. */
+  readonly path: Key;
+  /** Checks a value, and returns what the queue stores for it; a promise only if the schema is asynchronous. */
+  encode(value: Input): Value | Promise<Value>;
+}
 
-/** A message that a handler gets, or a dead letter. */
+/**
+ * Where a message is. It waits for a listener (`ready`), for an earlier message with its key (`blocked`) or
+ * for its time (`delayed`); a listener has it (`running`); or it has failed too often (`dead`).
+ */
+export type MessageState = "ready" | "blocked" | "delayed" | "running" | "dead";
+
+/** With these limits, an error and its causes fit in a `FinishRequest`. */
+const FAILURES_MAX = 8;
+const CHARACTERS_MAX = { name: 90, message: 1000, stack: 3000 } as const;
+
+/** A message of a queue. */
 export class QueueMessage {
   /** The same in every delivery, so a handler can recognize a message that it has handled before. */
   readonly id: string;
   /** The value as bytes. */
   readonly value: Uint8Array;
-  /** The number of this delivery, from 1. Deliveries whose listener was lost count, too. */
+  /** Where the message was when it was read. */
+  readonly state: MessageState;
+  /** The number of this or the next delivery, from 1. Deliveries whose listener was lost count, too. */
   readonly attempt: number;
-  /** Unix time in milliseconds, by the clock of the sender. */
+  /** Unix time in milliseconds, by the cluster's clock. */
   readonly enqueuedAtMs: number;
-  /** Why the previous delivery failed; null if there was none. */
+  /** When it is or was due, as Unix time in milliseconds; for a dead letter, when it died. */
+  readonly dueAtMs: number;
+  /** See {@linkcode MessageOptions.priority}. */
+  readonly priority: number;
+  /** See {@linkcode MessageOptions.key}; null if it has none. */
+  readonly key: string | null;
+  /** The host and the process that run it; null in other states, and in the handler itself. */
+  readonly holder: string | null;
+  /** Why the previous delivery failed, with the name, stack and causes of the error; null if none has. */
+  readonly error: Error | null;
+  /** The name and the text of `error`. */
   readonly lastError: string | null;
 
-  /**
-   * The key of the entry is without the prefix of its queue.
-   *
-   * @internal
-   */
-  constructor(entry: Pick<Entry, "key" | "value">) {
-    const { header, value } = decodeMessage(entry.value);
-    const { failures = 0, interruptions = 0, error = null } = header;
-    this.id = idOf(entry.key);
-    this.value = value;
-    this.attempt = 1 + failures + interruptions;
-    this.enqueuedAtMs = dueMsOf(this.id);
-    this.lastError = error;
+  /** @internal */
+  constructor(message: api.QueueMessage) {
+    this.id = message.id;
+    this.value = message.value;
+    this.state = message.state;
+    this.attempt = message.attempt;
+    this.enqueuedAtMs = message.enqueuedAtMs;
+    this.dueAtMs = message.dueAtMs;
+    this.priority = message.priority;
+    this.key = message.orderKey || null;
+    this.holder = message.holder || null;
+    this.error = message.errors.reduceRight<Error | null>(
+      (cause, { name, message, stack }) =>
+        Object.assign(new Error(message, cause ? { cause } : {}), {
+          name,
+          stack,
+        }),
+      null,
+    );
+    this.lastError = this.error && String(this.error);
   }
 
   /** Decodes the value as UTF-8. */
@@ -82,7 +126,7 @@ export class QueueMessage {
 }
 
 /**
- * @throws {TypeError} if the name can't be part of a queue's keys.
+ * @throws {TypeError} if the name can't be part of a queue's path.
  * @internal
  */
 export function checkQueueName(name: string): void {
@@ -95,32 +139,49 @@ export function checkQueueName(name: string): void {
   );
 }
 
+/** @internal */
+export function enqueueRequest(
+  queue: Key,
+  message: MessageOptions & { readonly value: Value },
+): api.EnqueueRequest {
+  const pausesMs = message.backoffMs?.map((ms) => toTtlMs(ms)!);
+  return {
+    queue,
+    value: message.value,
+    id: message.id ?? "",
+    keepIdMs: toTtlMs(message.keepIdMs),
+    delayMs: toTtlMs(message.delayMs) ?? 0,
+    priority: toInt32(message.priority ?? 0),
+    orderKey: message.key ?? "",
+    backoff: pausesMs ? { pausesMs } : null,
+    keysIfUndelivered: [],
+  };
+}
+
 /**
- * The key and the value that add a message to a queue. The key is without the prefix of the queue.
+ * What a handler has thrown, which can be anything, followed by its causes.
  *
- * @throws {DkvError} VALUE_TOO_LARGE
  * @internal
  */
-export function newMessage(
-  message: MessageOptions & Pick<MessageHeader, "keysIfUndelivered"> & {
-    value: Value;
-  },
-): { id: string; key: string; value: Uint8Array } {
-  const { delayMs = 0, backoffMs, keysIfUndelivered } = message;
-  const header = {
-    ...backoffMs && { backoffMs },
-    ...keysIfUndelivered?.length && { keysIfUndelivered },
-  };
-  const bytes = toBytes(message.value);
-  const value = encodeMessage({ header, value: bytes });
-  if (value.length > MESSAGE_BYTES_MAX + 1024) {
-    throw new DkvError(
-      "VALUE_TOO_LARGE",
-      `The message is too large: ${value.length} bytes with its options, at most ${MESSAGE_BYTES_MAX}`,
-    );
+export function failuresOf(thrown: unknown, left = FAILURES_MAX): api.Failure[] {
+  try {
+    const {
+      name = "",
+      message = typeof thrown === "string" ? thrown : inspect(thrown),
+      stack = "",
+      cause,
+    }: Partial<Error> = Object(thrown);
+    const text = `${message}`.slice(0, CHARACTERS_MAX.message);
+    const failure = {
+      name: `${name}`.slice(0, CHARACTERS_MAX.name),
+      message: text,
+      // A stack begins with the message, which must leave room for the frames.
+      stack: `${stack}`.replace(message, () => text)
+        .slice(0, CHARACTERS_MAX.stack),
+    };
+    const isLast = cause === undefined || cause === thrown || left === 1;
+    return [failure, ...isLast ? [] : failuresOf(cause, left - 1)];
+  } catch {
+    return [{ name: "", message: "An object without text", stack: "" }];
   }
-  const nowMs = Date.now();
-  const id = newMessageId(nowMs);
-  const key = waitingKey(id, delayMs > 0 ? nowMs + delayMs : null);
-  return { id, key, value };
 }

@@ -1,18 +1,15 @@
 /**
- * The methods of `Keyspace` that locks, elections and queues are built on. `Keyspace` imports these recipes,
+ * The methods of `Keyspace` that locks and elections are built on. `Keyspace` imports these recipes,
  * so they don't import `Keyspace`.
  *
  * @module
  */
 
 import type { CallOptions } from "../arguments.ts";
-import type { Key, Keys, Target, Value } from "../keys.ts";
+import type { Key, Target } from "../keys.ts";
 import type { Lease, LeaseOptions } from "../lease.ts";
-import type { CountOptions, ListOptions, Page, PageOptions } from "../list.ts";
+import type { ListOptions } from "../list.ts";
 import type {
-  Atomic,
-  DeleteResult,
-  PutOptions,
   Transaction,
   TransactResult,
 } from "../operation.ts";
@@ -30,13 +27,4 @@ export interface CandidateStore {
   ): Promise<TransactResult>;
   watch(options: Target & WatchOptions): Watch;
   lease(options: LeaseOptions): Promise<Lease>;
-}
-
-/** For queues of messages. */
-export interface QueueStore extends CandidateStore {
-  put(key: Key, value: Value, options?: PutOptions): Promise<unknown>;
-  delete(target: Key | Keys, options?: CallOptions): Promise<DeleteResult>;
-  atomic(): Atomic<CallOptions>;
-  page(options: PageOptions): Promise<Page>;
-  count(options: CountOptions): Promise<number>;
 }
