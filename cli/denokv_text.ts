@@ -39,6 +39,11 @@ function valueText(stored: DenoKvValue): string {
   const { encoding, data } = stored;
   if (encoding === "bytes") return inspect(Uint8Array.from(data));
   if (encoding === "u64") return `KvU64 ${toDenoKvNumber(stored)?.value}n`;
+  return v8Text(data);
+}
+
+/** Formats a value in V8's format on one line. */
+export function v8Text(data: Uint8Array): string {
   try {
     return inspect(deserialize(Buffer.from(data)));
   } catch {

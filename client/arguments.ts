@@ -125,7 +125,10 @@ export function checkArgument(
 }
 
 /** @throws {TypeError} if a key or value is neither text nor a `Uint8Array`. */
-export function checkBytes(name: string, value: unknown): asserts value is string | Uint8Array {
+export function checkBytes(
+  name: string,
+  value: unknown,
+): asserts value is string | Uint8Array {
   // Every put and get comes here.
   if (typeof value === "string" || value instanceof Uint8Array) return;
   checkArgument(name, { kind: "bytes", value });

@@ -78,14 +78,25 @@ export type {
 export type { Holding, WaitOptions } from "./recipes/candidate.ts";
 export type { Lock, LockOptions } from "./recipes/lock.ts";
 export type { SchemaResult, StandardSchema } from "./recipes/json_schema.ts";
-export type { MessageChoice, Queue, QueueStatus, Schedule, ScheduleOptions } from "./recipes/queue.ts";
+export type {
+  MessageChoice,
+  Queue,
+  QueueStatus,
+  Schedule,
+  ScheduleOptions,
+} from "./recipes/queue.ts";
 export type {
   ListenOptions,
   MessageContext,
   MessageHandler,
   QueueListener,
 } from "./recipes/queue_listener.ts";
-export type { MessageOptions, MessageState, QueueMessage, QueueTarget } from "./recipes/queue_message.ts";
+export type {
+  MessageOptions,
+  MessageState,
+  QueueMessage,
+  QueueTarget,
+} from "./recipes/queue_message.ts";
 export {
   DkvError,
   type ErrorCode,

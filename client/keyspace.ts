@@ -7,7 +7,7 @@
 
 import { afterChange } from "../base/outcome.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
-import { queuePartsOf, queuePrefix } from "../proto/formats/queue_format.ts";
+import { queuePartsOf, queuePath } from "../proto/formats/queue_path.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -705,7 +705,7 @@ export class Keyspace {
   ): Queue<Input, Output> {
     checkQueueName(name);
     checkSchema(schema);
-    const path = this.fullKey(queuePrefix(name));
+    const path = this.fullKey(queuePath(name));
     return new Queue(this.#requests, { name, path, schema });
   }
 

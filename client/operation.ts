@@ -6,7 +6,7 @@
  */
 
 import { NO_BYTES } from "../base/protobuf.ts";
-import { queuePrefix } from "../proto/formats/queue_format.ts";
+import { queuePath } from "../proto/formats/queue_path.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
@@ -467,7 +467,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
     writes: true,
     request({ queue, ...message }, prefix) {
       const isName = typeof queue === "string";
-      const path = isName ? prefix.add(queuePrefix(queue)) : queue.path;
+      const path = isName ? prefix.add(queuePath(queue)) : queue.path;
       return { type: "enqueue", ...enqueueRequest(path, message) };
     },
     targets: ({ queue }) => [queue],

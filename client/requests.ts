@@ -15,6 +15,8 @@ import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   KEY_VALUE_COUNT,
+import {
+  KEY_VALUE_COUNT,
   KEY_VALUE_LOCK,
   QUEUES_LIST_QUEUES,
 } from "../proto/generated/kvstore_client.ts";
@@ -204,15 +206,21 @@ export class Requests {
   async queuePaths(options: CallOptions): Promise<Uint8Array[]> {
     const range = this.prefix.range({ prefix: "" });
     const paths: Uint8Array[] = [];
-    await Promise.all(this.#storesWith(range).map(async ({ endpoints }) => {
-      let start = NO_BYTES;
-      do {
-        const request = { prefix: range.start, start };
-        const page = await endpoints.call(QUEUES_LIST_QUEUES, request, options);
-        for (const { queue } of page.queues) paths.push(queue);
-        start = page.next;
-      } while (start.length > 0);
-    }));
+    await Promise.all(
+      this.#storesWith(range).map(async ({ endpoints }) => {
+        let start = NO_BYTES;
+        do {
+          const request = { prefix: range.start, start };
+          const page = await endpoints.call(
+            QUEUES_LIST_QUEUES,
+            request,
+            options,
+          );
+          for (const { queue } of page.queues) paths.push(queue);
+          start = page.next;
+        } while (start.length > 0);
+      }),
+    );
     return paths.sort(Buffer.compare);
   }
 

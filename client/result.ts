@@ -127,8 +127,12 @@ export class Entry {
   }
 }
 
-/** Decodes UTF-8; null if the bytes are invalid. */
-function textOf(bytes: Uint8Array): string | null {
+/**
+ * Decodes UTF-8; null if the bytes are invalid.
+ *
+ * @internal
+ */
+export function textOf(bytes: Uint8Array): string | null {
   try {
     return strictDecoder.decode(bytes);
   } catch {

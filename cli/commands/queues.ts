@@ -1,130 +1,226 @@
 /**
- * The command `queue`: shows queues and their dead letters, and retries or drops dead letters.
+ * The command `queue`: shows queues and their messages, and adds, cancels, retries or drops messages.
  *
  * @module
  */
 
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import {
   counted,
   formatDuration,
   printable,
   shortened,
 } from "../../base/text.ts";
-import type { Client, Keyspace, Queue } from "../../client/client.ts";
+import type { Client, Queue, QueueMessage } from "../../client/client.ts";
+import { toBytes } from "../../client/keys.ts";
 import { bytesField } from "../../client/result.ts";
 import {
   DENO_KV_QUEUE,
-  denoKvQueuesPrefix,
-} from "../../proto/formats/queue_format.ts";
+  DENO_KV_QUEUES,
+  MESSAGE_STATES,
+  shownQueue,
+} from "../../proto/formats/queue_path.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
+import { v8Text } from "../denokv_text.ts";
 import { notFound, UsageError } from "../exit.ts";
-import { text, toggle } from "../flags.ts";
-import type { Invocation } from "../invocation.ts";
+import { invalid, number, text, toggle, valued } from "../flags.ts";
+import type { Actions, Invocation } from "../invocation.ts";
 import { oneLine, table } from "../terminal.ts";
 
 /** How much of a value or an error a line shows. */
 const SHOWN_CHARACTERS = 60;
 
+const FLAGS = {
+  state: valued("STATE", MESSAGE_STATES.join(", "), (text, name) => {
+    const state = MESSAGE_STATES.find((one) => one === text);
+    if (state !== undefined) return state;
+    throw invalid(name, `one of ${MESSAGE_STATES.join(", ")}`, text);
+  }),
+  limit: number("list at most N messages of each state", { min: 1 }),
+  all: toggle("all messages that the action can change"),
+  prefix: text("P", "the queues of a client for the prefix P"),
+  ...DATABASE_FLAGS,
+};
+
+type Cli = Invocation<typeof FLAGS>;
+type Action = (cli: Cli, queue: Queue, word: string) => Promise<number | void>;
+
+/** `all` is true with `--all`, which replaces the id. */
+function actionsOf(all: boolean): Actions<Action> {
+  const names = all ? ["NAME"] : ["NAME", "ID (or --all)"];
+  return {
+    show: [["NAME", "ID"], show],
+    add: [["NAME", "VALUE"], async (cli, queue, value) => {
+      const id = await queue.enqueue(value);
+      await cli.print({ id }, id);
+    }],
+    cancel: [names, change("cancel", "cancelled")],
+    retry: [names, change("retry", "ready again")],
+    drop: [names, change("drop", "dropped")],
+    schedules: [["NAME"], listSchedules],
+    unschedule: [["NAME", "SCHEDULE"], async (cli, queue, name) => {
+      if (!await queue.unschedule(name)) return notFound(`No schedule ${name}`);
+      await cli.print({ name }, `Removed the schedule ${name}`);
+    }],
+  };
+}
+
 /** The command `queue`. */
 export const queue = command({
-  usage: ["list [NAME]", "retry NAME ID | --all", "drop NAME ID | --all"],
-  about: "show queues; retry or drop dead letters",
+  usage: [
+    "list [NAME]",
+    "show NAME ID",
+    "add NAME VALUE",
+    "cancel|retry|drop NAME ID | --all",
+    "schedules NAME",
+    "unschedule NAME SCHEDULE",
+  ],
+  about: "show queues; cancel, retry or drop messages",
   details: [
-    "list prints how many messages each queue has, and how long the oldest one has waited. With NAME, it prints the dead letters of that queue: the messages that have failed too often, each with its id and its last error.",
-    "retry makes dead letters ready again, and drop deletes them. The queue of Deno KV is called denokv. The exit code is 1 if there is nothing to show or change.",
+    "list prints how many messages each queue has, and how long the oldest one has waited. With NAME, it prints the messages of that queue, the dead ones first: each with its id, its state, its holder, time or last error, and the beginning of its value. show prints all of one message.",
+    "cancel removes waiting messages. retry makes dead letters ready again, and drop deletes them. The queue of Deno KV is called denokv. The exit code is 1 if there is nothing to show or change.",
   ],
   examples: [
-    "dkv put queue:mail/dead/1 hello",
-    "dkv queue list mail",
-    "dkv queue retry mail --all",
+    "dkv queue add mail hello",
     "dkv queue list",
+    "dkv queue list mail --state ready --limit 10",
+    "dkv queue cancel mail --all",
   ],
-  actions: ["list", "retry", "drop"],
-  flags: {
-    all: toggle("all dead letters of the queue"),
-    prefix: text("P", "the queues of a client for the prefix P"),
-    ...DATABASE_FLAGS,
-  },
+  actions: ["list", ...Object.keys(actionsOf(false))],
+  flags: FLAGS,
   async run(cli) {
-    const [action = "list", name, id, ...rest] = cli.positionals;
-    if (action !== "list" && action !== "retry" && action !== "drop") {
-      throw new UsageError(`queue takes list, retry or drop, not ${action}`);
+    const [verb = "list", name, word = ""] = cli.positionals;
+    const { prefix, all } = cli.flags;
+    const action = verb === "list" ? listMessages : cli.action(actionsOf(all));
+    if (verb === "list" && (word !== "" || all)) {
+      throw new UsageError("queue list takes an optional NAME");
     }
-    const all = cli.flags.all;
-    const isValid = action === "list"
-      ? id === undefined && !all
-      : name !== undefined && all === (id === undefined) && rest.length === 0;
-    if (!isValid || name === "" || name?.includes("/")) {
-      const takes = action === "list"
-        ? "an optional NAME"
-        : "NAME, and an ID or --all";
-      throw new UsageError(`queue ${action} takes ${takes}`);
+    if (name === "" || name?.includes("/")) {
+      throw new UsageError("The NAME of a queue has no /. Use --prefix");
     }
     await using client = await connect(cli);
-    const places = await placesOf(client, cli.flags.prefix);
-    if (name === undefined) return await listQueues(cli, places);
-    const place = name === DENO_KV_QUEUE ? places.at(-1)! : places[0]!;
-    const chosen = place.queue(name);
-    if (action === "list") return await listDeadLetters(cli, chosen);
-    const count = await chosen[action](id ?? { all: true });
-    const letters = id ? `letter ${id}` : "letters";
-    if (count === 0) {
-      return notFound(`The queue ${name} has no dead ${letters}`);
-    }
-    const done = action === "retry" ? "ready again" : "dropped";
-    await cli.print({ count }, `${counted(count, "message")} ${done}`);
+    if (name === undefined) return await listQueues(cli, client);
+    return await action(cli, await queueOf(client, { name, prefix }), word);
   },
 });
 
-/** Where queues are: below `--prefix`, or at the top and in Deno KV. */
-async function placesOf(client: Client, prefix?: string): Promise<Keyspace[]> {
-  if (prefix !== undefined) return [client.prefix(prefix)];
-  const { database } = await client.status();
-  const denoKv = denoKvQueuesPrefix(database || "default");
-  return [client, client.prefix(Buffer.from(denoKv, "latin1"))];
+/** The prefix of a queue of Deno KV ends with a byte that nobody can type. */
+async function queueOf(
+  client: Client,
+  { name, prefix }: { name: string; prefix: string | undefined },
+): Promise<Queue> {
+  if (name !== DENO_KV_QUEUE || prefix?.startsWith("denokv/") === false) {
+    return (prefix ? client.prefix(prefix) : client).queue(name);
+  }
+  prefix ??= `denokv/${(await client.status()).database || "default"}/`;
+  return client.prefix(prefix).prefix(fromLatin1(DENO_KV_QUEUES)).queue(name);
 }
 
-async function listQueues(
-  cli: Invocation,
-  places: readonly Keyspace[],
-): Promise<number | void> {
+async function listQueues(cli: Cli, client: Client): Promise<number | void> {
+  const { prefix: start } = cli.flags;
   const rows: string[][] = [];
-  for (const place of places) {
-    for await (const one of place.queues()) {
-      const status = await one.status();
-      if (cli.isJson) await cli.print({ name: one.name, ...status }, "");
-      const { ready, delayed, running, dead, ageMs } = status;
-      const counts = [ready, delayed, running, dead].map(String);
-      const age = ageMs === 0 ? "-" : formatDuration(ageMs / 1000);
-      rows.push([shown(one.name), ...counts, age]);
-    }
+  for await (const one of (start ? client.prefix(start) : client).queues()) {
+    const prefix = fromLatin1(shownQueue(toLatin1(toBytes(one.path))).prefix);
+    const status = await one.status();
+    const json = { name: one.name, ...bytesField("prefix", prefix), ...status };
+    if (cli.isJson) await cli.print(json, "");
+    const { ageMs } = status;
+    rows.push([
+      one.name,
+      ...MESSAGE_STATES.map((state) => `${status[state]}`),
+      ageMs === 0 ? "-" : formatDuration(ageMs / 1000),
+      printable(prefix),
+    ]);
   }
-  if (rows.length === 0) return notFound("No queue has messages");
-  const states = ["READY", "DELAYED", "RUNNING", "DEAD"];
-  const lines = table(["NAME", ...states, "WAITING FOR"], rows);
+  if (rows.length === 0) return notFound("No queue is in use");
+  const states = MESSAGE_STATES.map((state) => state.toUpperCase());
+  const lines = table(["NAME", ...states, "WAITING FOR", "PREFIX"], rows);
   if (!cli.isJson) await cli.out.line(lines.join("\n"));
 }
 
-async function listDeadLetters(
-  cli: Invocation,
-  chosen: Queue,
-): Promise<number | void> {
-  let count = 0;
-  for await (const letter of chosen.deadLetters()) {
-    count++;
-    const { id, attempt, enqueuedAtMs, lastError, value } = letter;
-    const json = { id, attempts: attempt - 1, enqueuedAtMs, lastError };
-    const start = shortened(printable(value), SHOWN_CHARACTERS);
-    await cli.print(
-      { ...json, ...bytesField("value", value) },
-      `${id}\t${shown(lastError ?? "")}\t${start}`,
-    );
+async function listMessages(cli: Cli, queue: Queue): Promise<number | void> {
+  const { state: chosen, limit } = cli.flags;
+  const all = ["dead", "running", "ready", "blocked", "delayed"] as const;
+  let isEmpty = true;
+  for (const state of chosen ? [chosen] : all) {
+    let count = 0;
+    for await (const message of queue.messages(state)) {
+      isEmpty = false;
+      const { id, holder, dueAtMs, lastError } = message;
+      const isTimed = state === "delayed" || lastError === null;
+      const about = holder ?? (isTimed ? timeText(dueAtMs) : lastError);
+      const cells = [about, valueText(queue, message)]
+        .map((cell) => shortened(oneLine(cell), SHOWN_CHARACTERS));
+      await cli.print(jsonOf(message), [id, state, ...cells].join("\t"));
+      if (++count === limit) break;
+    }
   }
-  if (count > 0) return;
-  return notFound(`The queue ${chosen.name} has no dead letters`);
+  if (!isEmpty) return;
+  const messages = chosen ? `${chosen} messages` : "messages";
+  return notFound(`The queue ${queue.name} has no ${messages}`);
 }
 
-function shown(text: string): string {
-  return shortened(printable(Buffer.from(oneLine(text))), SHOWN_CHARACTERS);
+async function show(
+  cli: Cli,
+  queue: Queue,
+  id: string,
+): Promise<number | void> {
+  const message = await queue.get(id);
+  if (!message) return notFound(`The queue ${queue.name} has no message ${id}`);
+  const json = jsonOf(message);
+  const { state, attempts, priority, key, holder, errors } = json;
+  const facts = Object.entries({
+    ...{ id, state, attempts, priority, key, holder },
+    enqueued: timeText(message.enqueuedAtMs),
+    [state === "dead" ? "died" : "due"]: timeText(message.dueAtMs),
+    value: valueText(queue, message),
+  });
+  await cli.print(json, [
+    ...facts.filter(([, fact]) => fact !== null)
+      .map(([name, fact]) => `${name.padEnd(10)}${fact}`),
+    ...errors.map((one, at) => `${at === 0 ? "\n" : "Caused by: "}${one}`),
+  ]);
+}
+
+function change(verb: "cancel" | "retry" | "drop", done: string): Action {
+  return async (cli, queue, id) => {
+    const count = await queue[verb](id || { all: true });
+    if (count > 0) {
+      return await cli.print({ count }, `${counted(count, "message")} ${done}`);
+    }
+    const kind = verb === "cancel" ? "waiting message" : "dead letter";
+    const which = id ? `${kind} ${id}` : `${kind}s`;
+    return notFound(`The queue ${queue.name} has no ${which}`);
+  };
+}
+
+async function listSchedules(cli: Cli, queue: Queue): Promise<number | void> {
+  const schedules = await queue.schedules();
+  for (const one of schedules) {
+    const { name, everyMs, cron, timeZone, nextAtMs } = one;
+    const rule = cron ? `${cron} ${timeZone || "UTC"}` : `every ${everyMs} ms`;
+    const next = nextAtMs ? timeText(nextAtMs) : "never";
+    await cli.print(one, `${name}\t${rule}\tnext ${next}`);
+  }
+  if (schedules.length > 0) return;
+  return notFound(`The queue ${queue.name} has no schedules`);
+}
+
+/** `errors` has the stack of the last error, and of each of its causes. */
+function jsonOf({ value, error, attempt, ...fields }: QueueMessage) {
+  const errors: string[] = [];
+  for (let one: unknown = error; one instanceof Error; one = one.cause) {
+    errors.push(one.stack || String(one));
+  }
+  const attempts = fields.state === "running" ? attempt : attempt - 1;
+  return { ...fields, attempts, errors, ...bytesField("value", value) };
+}
+
+function valueText({ name }: Queue, { value }: QueueMessage): string {
+  return name === DENO_KV_QUEUE ? v8Text(value) : printable(value);
+}
+
+function timeText(timeMs: number): string {
+  return new Date(timeMs).toISOString();
 }

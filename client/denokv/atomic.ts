@@ -5,11 +5,9 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
 import { hasCode } from "../../base/errors.ts";
 import {
   KvU64,
-  queueKey,
   toKey,
   toValue,
   toWrittenKey,
@@ -28,7 +26,7 @@ import type {
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import { toInteger } from "../messages.ts";
-import { newMessage } from "../recipes/queue_message.ts";
+import { enqueueRequest } from "../recipes/queue_message.ts";
 
 /**
  * A placeholder for the last part of a key. The store replaces it with the versionstamp of the write.
@@ -50,6 +48,8 @@ const BACKOFF_MS_MAX = 3_600_000;
  */
 export interface AtomicTarget {
   readonly serializer: KvSerializer;
+  /** The path of the database's queue. */
+  readonly queue: Uint8Array;
   write(
     write: Omit<api.AtomicWriteRequest, "database">,
   ): Promise<api.AtomicWriteResponse>;
@@ -61,6 +61,7 @@ export class AtomicOperation {
   readonly #checks: AtomicCheck[] = [];
   /** As in Deno, values are serialized at once, and keys with each commit. */
   readonly #mutations: (() => api.AtomicMutation)[] = [];
+  readonly #enqueues: (() => api.EnqueueRequest)[] = [];
 
   /**
    * Use `Kv.atomic`.
@@ -167,23 +168,16 @@ export class AtomicOperation {
     checkDelay(delayMs);
     if (backoffSchedule !== undefined) checkBackoff(backoffSchedule);
     const serialized = this.#target.serializer.serialize(value);
-    this.#mutations.push(() => {
-      const message = newMessage({
+    this.#enqueues.push(() => ({
+      ...enqueueRequest(this.#target.queue, {
         value: serialized,
         delayMs,
         ...backoffSchedule && { backoffMs: backoffSchedule },
-        keysIfUndelivered: keysIfUndelivered.map((key) =>
-          Buffer.from(toKey(key)).toString("latin1")
-        ),
-      });
-      // The store adds the first byte again.
-      return {
-        kind: "set",
-        key: queueKey(message.key),
-        value: message.value.subarray(1),
-        encoding: "bytes",
-      };
-    });
+      }),
+      // The empty key can't be written.
+      keysIfUndelivered: keysIfUndelivered.map(toKey)
+        .filter(({ length }) => length > 0),
+    }));
     return this;
   }
 
@@ -201,10 +195,12 @@ export class AtomicOperation {
       { key: toWrittenKey(key), versionstamp: versionstampBytes(versionstamp) }
     ));
     const mutations = this.#mutations.map((make) => make());
+    const enqueues = this.#enqueues.map((make) => make());
     try {
       const { succeeded, revision } = await this.#target.write({
         checks,
         mutations,
+        enqueues,
       });
       return succeeded
         ? { ok: true, versionstamp: versionstampOf(revision) }

@@ -19,11 +19,6 @@ import {
   toDenoKvNumber,
   toVersionstamp,
 } from "../../proto/formats/denokv_value.ts";
-import {
-  DENO_KV_QUEUE,
-  DENO_KV_QUEUES,
-  queuePrefix,
-} from "../../proto/formats/queue_format.ts";
 import { deserializeWith, type KvSerializer } from "./serializer.ts";
 import type { KvEntry, KvKey } from "./types.ts";
 import type { Entry } from "../result.ts";
@@ -85,12 +80,6 @@ export function toWrittenKey(key: KvKey): Uint8Array {
   const bytes = toKey(key);
   if (bytes.length === 0) throw new TypeError("Key cannot be empty");
   return bytes;
-}
-
-/** A key of the queue, within the keys of the database. */
-export function queueKey(key: string): Uint8Array {
-  const prefix = DENO_KV_QUEUES + queuePrefix(DENO_KV_QUEUE);
-  return Buffer.from(prefix + key, "latin1");
 }
 
 function toKeyPart(part: unknown): KeyPart {

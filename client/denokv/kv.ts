@@ -14,23 +14,16 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
-import { DkvError, hasCode } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
+import { fromLatin1 } from "../../base/latin1.ts";
 import {
-  decodeMessage,
+  DENO_KV_QUEUE,
   DENO_KV_QUEUES,
-} from "../../proto/formats/queue_format.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
-import { type CallOptions, checkArgument, checkOptions } from "../arguments.ts";
+} from "../../proto/formats/queue_path.ts";
+import { checkArgument, checkOptions } from "../arguments.ts";
 import { type Client, connect } from "../client.ts";
 import { AtomicOperation, COMMIT_VERSIONSTAMP } from "./atomic.ts";
-import {
-  fromEntry,
-  queueKey,
-  toKey,
-  versionstampBytes,
-  versionstampOf,
-} from "./codec.ts";
+import { fromEntry, toKey } from "./codec.ts";
 import { KvListIterator } from "./list.ts";
 import {
   defaultSerializer,
@@ -49,8 +42,9 @@ import type {
 import { isTransient } from "../endpoints.ts";
 import type { Keyspace } from "../keyspace.ts";
 import { CONNECT_OPTIONS, type ConnectOptions } from "../connect_target.ts";
-import type { Claim } from "../recipes/queue_claims.ts";
-import { QueueListener } from "../recipes/queue_listener.ts";
+import { toBytes } from "../keys.ts";
+import type { Queue } from "../recipes/queue.ts";
+import type { QueueListener } from "../recipes/queue_listener.ts";
 import type { Watch } from "../watch.ts";
 
 export { KvU64 } from "./codec.ts";
@@ -65,7 +59,7 @@ export interface OpenKvOptions extends ConnectOptions {
   readonly serializer?: KvSerializer;
   /** The keys are stored under `denokv/NAME/`. Default: the name of the connection's database. */
   readonly name?: string;
-  /** How many handlers of each `listenQueue` run at the same time. Default: 1000. */
+  /** How many handlers of each `listenQueue` run at the same time. Default: 1000; at most 10,000. */
   readonly concurrency?: number;
 }
 
@@ -137,6 +131,7 @@ export class Kv implements Disposable, AsyncDisposable {
   readonly #client: Client;
   readonly #options: KvOptions;
   readonly #keys: Keyspace;
+  readonly #queue: Queue;
   readonly #listeners: Promise<QueueListener>[] = [];
   readonly #closing = Promise.withResolvers<void>();
   #closed: Promise<void> | null = null;
@@ -150,6 +145,9 @@ export class Kv implements Disposable, AsyncDisposable {
     this.#client = client;
     this.#options = options;
     this.#keys = client.prefix(`denokv/${options.name}/`);
+    this.#queue = this.#keys.prefix(fromLatin1(DENO_KV_QUEUES)).queue(
+      DENO_KV_QUEUE,
+    );
   }
 
   /** Reads a key. Value and versionstamp are null if it doesn't exist. */
@@ -245,46 +243,13 @@ export class Kv implements Disposable, AsyncDisposable {
     if (this.#closed !== null) throw new Error("Queue already closed");
     checkArgument("handler", { kind: "callback", value: handler });
     const { serializer, concurrency } = this.#options;
-    const started = QueueListener.start(this.#keys.prefix(queueKey("")), {
-      concurrency,
-      handler: ({ value }) => handler(deserializeWith(serializer, value) as T),
-      undelivered: (claim, options) => this.#undelivered(claim, options),
-    });
+    const started = this.#queue.listen(
+      ({ value }) => handler(deserializeWith(serializer, value) as T),
+      { concurrency },
+    );
     this.#listeners.push(started);
     await started;
     await this.#closing.promise;
-  }
-
-  /** Writes the value of a message to its `keysIfUndelivered`, and deletes it. */
-  async #undelivered(claim: Claim, options: CallOptions): Promise<boolean> {
-    const { header: { keysIfUndelivered = [] }, value } = decodeMessage(
-      claim.value,
-    );
-    const keys = keysIfUndelivered.filter((one) => one !== "");
-    if (keys.length === 0) return false;
-    const key = queueKey(claim.key);
-    try {
-      await this.#client.atomicWrite({
-        database: this.#options.name,
-        checks: [{
-          key,
-          versionstamp: versionstampBytes(versionstampOf(claim.modRevision)),
-        }],
-        mutations: [
-          { kind: "delete", key, value: NO_BYTES, encoding: "" },
-          ...keys.map((one) => ({
-            kind: "set",
-            key: Buffer.from(one, "latin1"),
-            value,
-            encoding: "v8",
-          })),
-        ],
-      }, options);
-      return true;
-    } catch (error) {
-      if (hasCode(error, "REQUEST_TOO_LARGE")) return false;
-      throw error;
-    }
   }
 
   /** Begins a write of several changes and messages, with checks. */
@@ -292,6 +257,7 @@ export class Kv implements Disposable, AsyncDisposable {
     const { name: database, serializer } = this.#options;
     return new AtomicOperation({
       serializer,
+      queue: toBytes(this.#queue.path),
       write: (
         write,
       ) => (this.#checkOpen(),

@@ -305,7 +305,10 @@ export class Queue<Input = Value, Output = Uint8Array>
       const { count } = await this.#requests
         .changeQueue(queue, { ...options, change }).catch((error) => {
           if (total === 0) throw error;
-          throw new OutcomeUnknownError(error, `At least ${total} were changed`);
+          throw new OutcomeUnknownError(
+            error,
+            `At least ${total} were changed`,
+          );
         });
       total += count;
       if (count === 0 || id !== "") return total;

@@ -15,7 +15,12 @@ import { encode } from "../../base/protobuf.ts";
 import { after, TIMER_MS_MAX, withTimeout } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_LISTEN } from "../../proto/generated/kvstore_client.ts";
-import { CALL_OPTIONS, type CallOptions, checkOptions, type OptionKinds } from "../arguments.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkOptions,
+  type OptionKinds,
+} from "../arguments.ts";
 import { cannotReach, noResponse } from "../channel.ts";
 import { type Attempt, delay, type Endpoint } from "../endpoints.ts";
 import { holderName } from "../holder.ts";
@@ -233,14 +238,18 @@ export class QueueListener implements AsyncDisposable {
         clearTimeout(timer);
         if (shift === null) return;
         if (shift.lease === null) this.#begin(shift, sentMs);
-        const { messages } = QUEUES_LISTEN.readResponse(responseReader(bytes));
-        for (const message of messages) {
-          if (known.has(deliveryOf(message))) continue;
-          shift.held.set(deliveryOf(message), message);
-          shift.waiting.push(message);
-          shift.isIdle = false;
+        try {
+          const { messages } = QUEUES_LISTEN.readResponse(
+            responseReader(bytes),
+          );
+          this.#take(
+            shift,
+            messages.filter((one) => !known.has(deliveryOf(one))),
+          );
+        } catch (error) {
+          if (!(error instanceof DkvError)) throw error;
+          call.fail(error);
         }
-        this.#dispatch();
       },
       onEnd: (error) => {
         clearTimeout(timer);
@@ -305,6 +314,15 @@ export class QueueListener implements AsyncDisposable {
     // Revoking the lease of a listener that hasn't left would count as a crash.
     await stop(true).then(() => shift.lease?.revoke())
       .catch((error) => shift.lease?.fail(error));
+  }
+
+  #take(shift: Shift, messages: readonly api.QueueMessage[]): void {
+    for (const message of messages) {
+      shift.held.set(deliveryOf(message), message);
+      shift.waiting.push(message);
+      shift.isIdle = false;
+    }
+    this.#dispatch();
   }
 
   #dispatch(): void {

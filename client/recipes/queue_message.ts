@@ -163,7 +163,10 @@ export function enqueueRequest(
  *
  * @internal
  */
-export function failuresOf(thrown: unknown, left = FAILURES_MAX): api.Failure[] {
+export function failuresOf(
+  thrown: unknown,
+  left = FAILURES_MAX,
+): api.Failure[] {
   try {
     const {
       name = "",

@@ -9,10 +9,7 @@ import type { CallOptions } from "../arguments.ts";
 import type { Key, Target } from "../keys.ts";
 import type { Lease, LeaseOptions } from "../lease.ts";
 import type { ListOptions } from "../list.ts";
-import type {
-  Transaction,
-  TransactResult,
-} from "../operation.ts";
+import type { Transaction, TransactResult } from "../operation.ts";
 import type { Entry } from "../result.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
 

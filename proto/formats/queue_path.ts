@@ -13,6 +13,15 @@ export const DENO_KV_QUEUE = "denokv";
  */
 export const DENO_KV_QUEUES = "\xff";
 
+/** Where a message can be, in the order in which tables show the counts. */
+export const MESSAGE_STATES = [
+  "ready",
+  "delayed",
+  "running",
+  "dead",
+  "blocked",
+] as const;
+
 /** The end of the path of the queue with this name. */
 export function queuePath(name: string): string {
   return `queue:${name}/`;
@@ -37,4 +46,11 @@ export function queuePartsOf(
   const name = path.slice(at + "queue:".length, -1);
   const isPath = at >= 0 && name !== "" && path.endsWith("/");
   return isPath ? { prefix: path.slice(0, at), name } : null;
+}
+
+/** The parts of a queue's path as people see and type them: without {@linkcode DENO_KV_QUEUES}. */
+export function shownQueue(path: string): { prefix: string; name: string } {
+  const { prefix = "", name = path } = queuePartsOf(path) ?? {};
+  const isDenoKv = name === DENO_KV_QUEUE && prefix.endsWith(DENO_KV_QUEUES);
+  return { prefix: isDenoKv ? prefix.slice(0, -1) : prefix, name };
 }

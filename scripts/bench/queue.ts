@@ -249,7 +249,8 @@ async function underStrain(
 }
 
 export const queue: Benchmark = {
-  usage: `jobs per second and traffic, against BullMQ on Valkey (about 4 minutes)
+  usage:
+    `jobs per second and traffic, against BullMQ on Valkey (about 4 minutes)
   --rounds N       number of rounds, after one to warm up (3)
   --quick          with few jobs, only to see that it works
   --out DIR        directory whose README.md gets the tables (.tmp/bench)`,
@@ -270,7 +271,10 @@ export const queue: Benchmark = {
       notes: [
         `${BULLMQ.slice(4)} on ${valkey.version}, ${setting.rounds} rounds.`,
       ],
-      tables: { ...await againstBullMq(setting), ...await underStrain(setting) },
+      tables: {
+        ...await againstBullMq(setting),
+        ...await underStrain(setting),
+      },
     });
   },
 };

@@ -24,7 +24,7 @@ import DENOKV_VALUE from "../../proto/formats/denokv_value.ts" with {
 };
 import ERRORS from "../../base/errors.ts" with { type: "text" };
 import LATIN1 from "../../base/latin1.ts" with { type: "text" };
-import QUEUE_FORMAT from "../../proto/formats/queue_format.ts" with {
+import QUEUE_PATH from "../../proto/formats/queue_path.ts" with {
   type: "text",
 };
 import SHARD_KEY from "../../proto/formats/shard_key.ts" with { type: "text" };
@@ -57,6 +57,7 @@ import KEYS from "./keys.ts" with { type: "text" };
 import LIVE from "./live.ts" with { type: "text" };
 import LOCATION from "./location.ts" with { type: "text" };
 import OVERVIEW from "./overview.ts" with { type: "text" };
+import QUEUES from "./queues.ts" with { type: "text" };
 import UNITS from "./units.ts" with { type: "text" };
 import V8_TEXT from "./v8_text.ts" with { type: "text" };
 import VALUE from "./value.ts" with { type: "text" };
@@ -69,7 +70,7 @@ const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/denokv_value.ts": DENOKV_VALUE,
   "base/errors.ts": ERRORS,
   "base/latin1.ts": LATIN1,
-  "proto/formats/queue_format.ts": QUEUE_FORMAT,
+  "proto/formats/queue_path.ts": QUEUE_PATH,
   "proto/formats/shard_key.ts": SHARD_KEY,
   "base/text.ts": TEXT,
   "proto/formats/cluster_summary.ts": CLUSTER_SUMMARY,
@@ -92,6 +93,7 @@ const MODULES: Readonly<Record<string, string>> = {
   "service/console/live.ts": LIVE,
   "service/console/location.ts": LOCATION,
   "service/console/overview.ts": OVERVIEW,
+  "service/console/queues.ts": QUEUES,
   "service/console/units.ts": UNITS,
   "service/console/v8_text.ts": V8_TEXT,
   "service/console/value.ts": VALUE,

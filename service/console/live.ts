@@ -6,50 +6,18 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
-import {
-  decodeMessage,
-  DENO_KV_QUEUE,
-  denoKvQueuesPrefix,
-  dueMsOf,
-  idOf,
-  QUEUE_STATES,
-  QUEUES,
-  revivedMessage,
-  waitingKey,
-} from "../../proto/formats/queue_format.ts";
-import { formatCount, shortened } from "../../base/text.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
 import {
-  type Entry,
   KEY_VALUE_METHODS,
   type MvccpbEvent,
   type Range,
   WATCH_METHODS,
 } from "../../proto/generated/console.ts";
-import { type Action, actionButton } from "./action.ts";
-import {
-  ApiError,
-  type Bytes,
-  callShards,
-  hasCode,
-  listEntries,
-  shardsOf,
-  stream,
-  writeIf,
-} from "./api.ts";
-import {
-  commandText,
-  databaseOption,
-  keyOf,
-  keyText,
-  lineOf,
-  preview,
-} from "./display.ts";
+import { ApiError, type Bytes, callShards, shardsOf, stream } from "./api.ts";
+import { keyOf, keyText, preview } from "./display.ts";
 import { timeText } from "./units.ts";
 import { href, hrefWith } from "./location.ts";
-import { v8Text } from "./v8_text.ts";
-import { browse } from "./keys.ts";
+import { Messages, Queues } from "./queues.ts";
 import {
   badge,
   card,
@@ -81,8 +49,6 @@ const BYTES_PER_SECOND_MAX = 64 * 1024;
 const CHANGE_BYTES = 200;
 const PAUSE_MS = 3000;
 const POLL = { everyMs: 3000 };
-const DEAD_LETTERS_MAX = 20;
-const QUEUES_MAX = 50;
 
 export function Live(props: PageProps): ComponentChildren {
   const { prefix = "", queue } = props.parameters;
@@ -102,7 +68,7 @@ export function Live(props: PageProps): ComponentChildren {
       h(Locks, { ...props, prefix }),
       h(Queues, { ...props, prefix }),
     ),
-    queue !== undefined && h(DeadLetters, { ...props, queue }),
+    queue !== undefined && h(Messages, { ...props, queue }),
     h(Changes, {
       ...props,
       prefix,
@@ -304,172 +270,4 @@ function Locks({ database, prefix }: Props): VNode {
       ];
     }),
   );
-}
-
-// ------------------------------------------------------------------ queues
-
-/** Splits the folder of a queue into the client's prefix and the name of the queue. */
-function partsOf(queue: Bytes): { prefix: Bytes; name: string } {
-  const at = queue.indexOf(
-    QUEUES,
-    queue.lastIndexOf("/", queue.length - 2) + 1,
-  );
-  return {
-    prefix: queue.slice(0, at),
-    name: lineOf(queue.slice(at + QUEUES.length, -1)),
-  };
-}
-
-function Queues(props: Props): VNode {
-  const { database, prefix } = props;
-  const loaded = useLoad(
-    async (signal) => {
-      const places = prefix === ""
-        ? ["", denoKvQueuesPrefix(database.name)]
-        : [prefix];
-      const pages = await Promise.all(places.map((place) =>
-        browse(props, {
-          prefix: place.includes(QUEUES)
-            ? place.replace(/\/$/, "")
-            : place + QUEUES,
-        }, signal)
-          // A role can allow a queue's keys without allowing this shorter prefix.
-          .catch((error) =>
-            hasCode(error, "PERMISSION_DENIED") && place.includes(QUEUES) &&
-              place.endsWith("/")
-              ? { nodes: [{ key: place, isFolder: true }] }
-              : Promise.reject(error)
-          )
-      ));
-      const folders = pages.flatMap(({ nodes }) => nodes).filter((
-        { key, isFolder },
-      ) => isFolder && /queue:[^/]+\/$/.test(key));
-      const queues = await Promise.all(
-        folders.slice(0, QUEUES_MAX).map(async ({ key }) => {
-          const { nodes } = await browse(props, { prefix: key }, signal);
-          return {
-            key,
-            counts: QUEUE_STATES.map((state) =>
-              nodes.find((one) => one.key === `${key}${state}/`)?.keys ?? 0
-            ),
-          };
-        }),
-      );
-      return { queues, more: folders.length > QUEUES_MAX };
-    },
-    [prefix],
-    POLL,
-  );
-  return card(
-    "Queues",
-    null,
-    when(loaded, ({ queues, more }) => {
-      const rows = queues.map((
-        { key, counts: [ready = 0, delayed = 0, running = 0, dead = 0] },
-      ) => [
-        code(null, partsOf(key).name),
-        ...[ready, delayed, running].map(formatCount),
-        dead === 0 ? "0" : a({
-          href: hrefWith({ queue: key }),
-          "aria-label": `${dead} dead letters`,
-        }, formatCount(dead)),
-      ]);
-      return [
-        gridOr("No queue has messages.", [
-          "Name",
-          "#Ready",
-          "#Delayed",
-          "#Running",
-          "#Dead",
-        ], rows),
-        more &&
-        note(
-          `These are the first ${QUEUES_MAX}. For others, enter a prefix such as queue:m.`,
-        ),
-      ];
-    }),
-  );
-}
-
-function DeadLetters({ database, queue }: PageProps & { queue: Bytes }): VNode {
-  const isDenoKv = partsOf(queue).name === DENO_KV_QUEUE;
-  const range = folderRange(`${queue}dead/`);
-  const [shard = ""] = shardsOf(database, range);
-  const request = { range, limit: DEAD_LETTERS_MAX };
-  const loaded = useLoad(
-    (signal) => listEntries(request, { database: shard, signal }),
-    [queue],
-  );
-  const tools = a({
-    class: "button quiet",
-    href: hrefWith({ queue: undefined }),
-  }, "Close");
-  return card(
-    `Oldest dead letters of ${partsOf(queue).name}`,
-    tools,
-    when(loaded, (entries) => {
-      const rows = entries.map((entry) => {
-        const { header, value } = decodeMessage(fromLatin1(entry.value));
-        return [
-          timeText(dueMsOf(entry.key)),
-          code(
-            { class: "preview" },
-            shortened(
-              isDenoKv && v8Text(value) || lineOf(toLatin1(value), 100),
-              100,
-            ),
-          ),
-          span({ class: "wraps" }, shortened(String(header.error ?? ""), 200)),
-          [
-            actionButton(
-              "Retry",
-              letterAction("retry", { entry, queue, shard }),
-            ),
-            actionButton("Drop", letterAction("drop", { entry, queue, shard })),
-          ],
-        ];
-      });
-      const headings = ["Sent", "Message", "Last error", "_Actions"];
-      return gridOr("This queue has no dead letters.", headings, rows);
-    }),
-  );
-}
-
-function letterAction(
-  verb: "retry" | "drop",
-  { entry: { key, value, modRevision }, queue, shard }: {
-    entry: Entry;
-    queue: Bytes;
-    shard: string;
-  },
-): Action {
-  const id = idOf(key.slice(queue.length));
-  const { prefix, name } = partsOf(queue);
-  const isRetry = verb === "retry";
-  return {
-    title: `${isRetry ? "Retry" : "Drop"} this message`,
-    verb: isRetry ? "Retry" : "Drop",
-    about: isRetry
-      ? `The message ${lineOf(id)} becomes ready again, with all its retries.`
-      : `This removes the message ${lineOf(id)} from the queue ${name}.`,
-    ...!isRetry && { isDestructive: true },
-    command: () =>
-      commandText(
-        ["queue", verb, name, lineOf(id)],
-        prefix !== "" && name !== DENO_KV_QUEUE && ["--prefix", lineOf(prefix)],
-        databaseOption(shard),
-      ),
-    async run() {
-      const put = {
-        type: "put",
-        key: queue + waitingKey(id, null),
-        value: toLatin1(revivedMessage(fromLatin1(value))),
-      } as const;
-      const then = [{ type: "delete", key } as const, ...isRetry ? [put] : []];
-      await writeIf({ key, modRevision }, then, {
-        database: shard,
-        refusal: "Somebody else has already retried or dropped this message.",
-      });
-    },
-  };
 }

@@ -1,0 +1,246 @@
+/**
+ * The queues on the Live page: their counts, the messages in one state, and one whole message.
+ *
+ * @module
+ */
+
+import { h, type VNode } from "preact";
+import { fromLatin1 } from "../../base/latin1.ts";
+import { formatCount, shortened } from "../../base/text.ts";
+import { folderRange } from "../../proto/formats/folder.ts";
+import {
+  DENO_KV_QUEUE,
+  MESSAGE_STATES,
+  shownQueue,
+} from "../../proto/formats/queue_path.ts";
+import {
+  type ChangeMessagesRequestAction as Verb,
+  KEY_VALUE_METHODS,
+  type QueueMessage,
+  QUEUES_METHODS,
+} from "../../proto/generated/console.ts";
+import { actionButton } from "./action.ts";
+import { type Bytes, call, callShards, shardsOf } from "./api.ts";
+import {
+  bytesOf,
+  commandText,
+  databaseOption,
+  lineOf,
+  withOptions,
+} from "./display.ts";
+import { hrefWith, type Parameters } from "./location.ts";
+import { timeText } from "./units.ts";
+import { v8Text } from "./v8_text.ts";
+import {
+  card,
+  empty,
+  gridOr,
+  note,
+  type PageProps,
+  tags,
+  useLoad,
+  when,
+} from "./view.ts";
+
+const { a, code, pre, span } = tags;
+
+const POLL = { everyMs: 3000 };
+const QUEUES_MAX = 50;
+const PAGE_MESSAGES = 20;
+const PREVIEW_CHARACTERS = 100;
+/** A value of Deno KV can be decoded only if it is whole, so a preview reads more than it shows. */
+const PREVIEW_BYTES = 4096;
+
+/** What can be done with the messages in each state. */
+const VERBS: Readonly<Record<QueueMessage["state"], readonly Verb[]>> = {
+  ready: ["cancel"],
+  blocked: ["cancel"],
+  delayed: ["cancel"],
+  running: [],
+  dead: ["retry", "drop"],
+};
+
+/** A queue, and its database or shard. */
+interface Place {
+  readonly queue: Bytes;
+  readonly database: string;
+}
+
+export function Queues({ database, prefix }: PageProps & { prefix: Bytes }) {
+  const shards = shardsOf(database, folderRange(prefix));
+  const loaded = useLoad(
+    (signal) =>
+      callShards(QUEUES_METHODS.ListQueues, { prefix }, { shards, signal }),
+    [prefix],
+    POLL,
+  );
+  const headings = MESSAGE_STATES.map((state) => `#${capitalized(state)}`);
+  return card(
+    "Queues",
+    null,
+    when(loaded, (pages) => {
+      const all = pages.flatMap(({ queues }) => queues);
+      const rows = all.slice(0, QUEUES_MAX).map(({ queue, ...counts }) => [
+        code(null, nameOf(queue)),
+        ...MESSAGE_STATES.map((state) =>
+          counts[state] === 0 ? "0" : a({
+            href: hrefWith({ queue, state, start: undefined, id: undefined }),
+            "aria-label": `${counts[state]} ${state} messages`,
+          }, formatCount(counts[state]))
+        ),
+      ]);
+      return [
+        gridOr("No queue is in use.", ["Name", ...headings], rows),
+        (all.length > QUEUES_MAX || pages.some(({ next }) => next !== "")) &&
+        note("This list is incomplete. Choose a prefix, such as queue:m."),
+      ];
+    }),
+  );
+}
+
+export function Messages(props: PageProps & { queue: Bytes }) {
+  const { queue, parameters: { state: given, start = "", id } } = props;
+  const state = MESSAGE_STATES.find((one) => one === given) ?? "dead";
+  const [database = ""] = shardsOf(props.database, folderRange(queue));
+  const place = { queue, database };
+  const page = { start, limit: PAGE_MESSAGES, valueBytesMax: PREVIEW_BYTES };
+  const loaded = useLoad(
+    (signal) =>
+      call(QUEUES_METHODS.ListMessages, { queue, state, ...page }, {
+        database,
+        signal,
+      }),
+    [queue, state, start],
+  );
+  const tools = [
+    VERBS[state].map((verb) => changeButton(verb, place)),
+    start !== "" && link("First page", { start: undefined }),
+    loaded.data?.next && link("Next page", { start: loaded.data.next }),
+    link("Close", { queue: undefined }),
+  ];
+  const rowOf = (message: QueueMessage) => [
+    a({ href: hrefWith({ id: bytesOf(message.id) }) }, code(null, message.id)),
+    timeText(message.dueAtMs),
+    code(
+      { class: "preview" },
+      shortened(valueText(queue, message), PREVIEW_CHARACTERS),
+    ),
+    span(
+      { class: "wraps" },
+      message.holder || shortened(message.errors[0]?.message ?? "", 200),
+    ),
+    VERBS[state].map((verb) => changeButton(verb, place, message.id)),
+  ];
+  const time = state === "dead" ? "Died" : "Due";
+  const about = state === "running" ? "Holder" : "Last error";
+  return [
+    card(
+      `${capitalized(state)} messages of ${nameOf(queue)}`,
+      tools,
+      when(loaded, ({ messages }) =>
+        gridOr(
+          "There are none.",
+          ["Id", time, "Message", about, "_Actions"],
+          messages.map(rowOf),
+        )),
+    ),
+    id &&
+    h(Message, { ...place, id: new TextDecoder().decode(fromLatin1(id)) }),
+  ];
+}
+
+function Message({ queue, database, id }: Place & { id: string }): VNode {
+  const loaded = useLoad(
+    (signal) =>
+      call(QUEUES_METHODS.GetMessage, { queue, id }, { database, signal }),
+    [queue, id],
+  );
+  const block = (text: string) => pre({ class: "value", tabIndex: 0 }, text);
+  return card(
+    `Message ${id}`,
+    link("Hide", { id: undefined }),
+    when(loaded, ({ message }) => {
+      if (message === null) return empty("This message is gone.");
+      const { state, attempt, priority, orderKey, holder, errors } = message;
+      const facts = [
+        `${capitalized(state)}${holder && ` on ${holder}`}`,
+        `enqueued at ${timeText(message.enqueuedAtMs)}`,
+        `deliveries: ${state === "running" ? attempt : attempt - 1}`,
+        `priority: ${priority}`,
+        `key: ${orderKey || "none"}`,
+      ];
+      const stacks = errors.map(({ stack, message }) => stack || message);
+      return [
+        note(facts.join("; ")),
+        block(valueText(queue, message)),
+        stacks.length > 0 && block(stacks.join("\nCaused by: ")),
+      ];
+    }),
+  );
+}
+
+/** Without an id, the button changes all messages that `verb` applies to. */
+function changeButton(verb: Verb, { queue, database }: Place, id = ""): VNode {
+  const { prefix, name } = shownQueue(queue);
+  const kind = verb === "cancel" ? "ready, blocked and delayed" : "dead";
+  const effect = verb === "retry" ? "enqueues again" : "removes";
+  const text = capitalized(verb) + (id ? "" : " all");
+  return actionButton(text, {
+    title: `${text} ${id ? "this message" : `${kind} messages`}`,
+    verb: capitalized(verb),
+    about: `This ${effect} ${
+      id ? `the message ${id}` : `all ${kind} messages`
+    }.`,
+    ...verb !== "retry" && { isDestructive: true },
+    command: () =>
+      commandText(
+        ["queue", verb],
+        withOptions([lineOf(name), ...id ? [id] : []], [
+          ...id ? [] : ["--all"],
+          ...prefix ? ["--prefix", lineOf(prefix)] : [],
+          ...databaseOption(database),
+        ]),
+      ),
+    async run(_, { signal }) {
+      const options = { database, signal };
+      const { header } = await call(
+        QUEUES_METHODS.GetQueue,
+        { queue },
+        options,
+      );
+      const which = id ? { id } : { allThroughRevision: header?.revision ?? 0 };
+      const then = [
+        { type: "changeMessages", queue, action: verb, ...which } as const,
+      ];
+      while (true) {
+        const request = { compares: [], then, else: [] };
+        const { results: [result] } = await call(
+          KEY_VALUE_METHODS.Transact,
+          request,
+          options,
+        );
+        const isChanged = result?.type === "changeMessages" && result.count > 0;
+        if (id && !isChanged) throw new Error("This message has moved on.");
+        if (id || !isChanged) return;
+      }
+    },
+  });
+}
+
+function link(text: string, parameters: Parameters): VNode {
+  return a({ class: "button quiet", href: hrefWith(parameters) }, text);
+}
+
+function nameOf(queue: Bytes): string {
+  const { prefix, name } = shownQueue(queue);
+  return lineOf(prefix ? `${name} in ${prefix}` : name);
+}
+
+function valueText(queue: Bytes, { value }: QueueMessage): string {
+  const isDenoKv = shownQueue(queue).name === DENO_KV_QUEUE;
+  return isDenoKv && v8Text(fromLatin1(value)) || lineOf(value);
+}
+
+function capitalized(word: string): string {
+  return word.charAt(0).toUpperCase() + word.slice(1);
+}
