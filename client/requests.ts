@@ -15,8 +15,6 @@ import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   KEY_VALUE_COUNT,
-import {
-  KEY_VALUE_COUNT,
   KEY_VALUE_LOCK,
   QUEUES_LIST_QUEUES,
 } from "../proto/generated/kvstore_client.ts";

@@ -1,6 +1,6 @@
 /**
  * Runs all examples of the client library one after the other on one cluster: the `ts` blocks of
- * README.md, of docs/guide.md and docs/errors.md, and of the docstrings of what `mod.ts` exports.
+ * README.md, of three pages in docs/, and of the docstrings of what `mod.ts` exports.
  *
  * A comment after `console.log(…);` is the expected output of that line. On the pages, an example
  * that doesn't connect continues the first one of its page.
@@ -20,6 +20,7 @@ import { outcomeOf } from "./harness/outcome.ts";
 const PAGES: readonly string[] = [
   "README.md",
   "docs/guide.md",
+  "docs/queues.md",
   "docs/errors.md",
 ];
 /** A lower bound, in case the search for examples breaks. */

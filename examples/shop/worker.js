@@ -4,11 +4,10 @@ import { connect } from "@dkv/client";
 
 const kv = await connect();
 
-await kv.queue("receipts").listen(async (message) => {
+await kv.queue("receipts").listen(async (message, { atomic }) => {
   const key = message.text();
   const { user, item } = (await kv.get(key)).json();
-  // After a crash, a job can be delivered again. Then its receipt may exist already.
-  if (await kv.putIfAbsent(`receipts/${key}`, `1 ${item} for ${user}`)) {
-    console.log(`Receipt for ${user}: 1 ${item}`);
-  }
+  // This commit also completes the job. So there is exactly one receipt, even after a crash.
+  await atomic().put(`receipts/${key}`, `1 ${item} for ${user}`).commit();
+  console.log(`Receipt for ${user}: 1 ${item}`);
 }, { concurrency: 8 });

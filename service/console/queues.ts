@@ -187,7 +187,8 @@ function changeButton(verb: Verb, { queue, database }: Place, id = ""): VNode {
   const text = capitalized(verb) + (id ? "" : " all");
   return actionButton(text, {
     title: `${text} ${id ? "this message" : `${kind} messages`}`,
-    verb: capitalized(verb),
+    // The dialog has a button "Cancel" already.
+    verb: verb === "cancel" ? "Remove" : capitalized(verb),
     about: `This ${effect} ${
       id ? `the message ${id}` : `all ${kind} messages`
     }.`,

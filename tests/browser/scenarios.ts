@@ -163,7 +163,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
   async "changes, locks and dead letters"({ kv, tab }) {
     await using _lock = await kv.lock("jobs/nightly");
     const mail = kv.queue("mail");
-    await mail.enqueue("hello", { backoffMs: [] });
+    await mail.enqueue("hello", { id: "greeting", backoffMs: [] });
     const listener = await mail.listen(
       () => Promise.reject(new Error("mailbox full")),
       { onError() {} },
@@ -178,8 +178,10 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await kv.put("news", "fresh");
     await tab.see("fresh");
     await tab.see("holds");
-    await tab.follow("1 dead letters");
+    await tab.follow("1 dead messages");
     await tab.see("mailbox full");
+    await tab.follow("greeting");
+    await tab.see("scenarios.ts");
     await tab.assertAccessible();
     assertMatch(
       await tab.act("Retry this message", "Retry"),
@@ -187,6 +189,15 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     );
     const { ready, dead } = await mail.status();
     assertEquals([ready, dead], [1, 0]);
+    for (let at = 1; at <= 20; at++) await mail.enqueue(`number ${at}`);
+    await tab.follow("21 ready messages");
+    await tab.follow("Next page");
+    await tab.see("number 20");
+    assertEquals(
+      await tab.act("Cancel all ready, blocked and delayed messages", "Remove"),
+      "dkv queue cancel mail --all --database default",
+    );
+    assertEquals((await mail.status()).ready, 0);
   },
 
   async "administer databases and users, and download a backup"(

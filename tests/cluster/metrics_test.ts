@@ -35,7 +35,7 @@ function readPage(): Promise<string> {
 
 /** The leader's page, after a request of each kind. */
 async function usedLeader(cluster: TestCluster): Promise<string> {
-  const { code } = await runOn(cluster, "put", "queue:a/ready/1", "1");
+  const { code } = await runOn(cluster, "queue", "add", "a", "1");
   assertEquals(code, 0);
   const leader = await cluster.leader();
   await cluster.call(leader, "KeyValue.Get", { key: [97] });
