@@ -140,16 +140,17 @@ export class Store {
     while (loader.step(rows));
     const leases = new Leases(rows, { index: loader.leases, digest, limits });
     const renewals = new Renewals(rows, { index: loader.renewals, digest });
+    const mvcc = new Mvcc(rows, { state, loader });
     const parts = {
       rows,
       limits,
       digest,
       leases,
       renewals,
-      sessions: new Sessions(rows, { limits, digest }),
+      sessions: new Sessions(rows, { limits, digest, mvcc }),
       users: new Users(rows, { limits, digest, state }),
       catalogue: new Catalogue(rows, { limits, digest, state }),
-      mvcc: new Mvcc(rows, { state, loader }),
+      mvcc,
     };
     const keys = new Keys(parts, this);
     this.#parts = {
@@ -261,6 +262,10 @@ export class Store {
 
   get users(): UserDirectory {
     return this.#parts.users;
+  }
+
+  get sessions(): Pick<Sessions, "isOver"> {
+    return this.#parts.sessions;
   }
 
   get catalogue(): CatalogueReader {

@@ -102,7 +102,8 @@ export const ERROR_TABLE = {
   SEQUENCE_STALE: {
     grpc: 9,
     http: 409,
-    means: "a write has a sequence number that its client has used before",
+    means:
+      "the sequence number of a write was used before, and its result is gone",
   },
   OUT_OF_ORDER: {
     grpc: 10,

@@ -187,9 +187,9 @@ async function connectGroup(
   return {
     async send(step) {
       const request = { step: encode(writeRestoreStep, step) };
-      // Steps are idempotent. But the last one may enable authentication, and then its retry is refused.
+      // Blocks are numbered, so they need no write id.
       await client.request(KEY_VALUE_METHODS.Restore, request, {
-        write: step.type === "commit" && name === DEFAULT,
+        write: step.type !== "load",
         firstAttemptMs: ATTEMPT_MS,
       });
     },

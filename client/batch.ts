@@ -5,7 +5,6 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { afterChange } from "../base/outcome.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
 import type { Key } from "./keys.ts";
 import type {
@@ -156,39 +155,10 @@ export function deleteMany(
       const type = "delete" as const;
       const then = keys.map((key) => ({ type, key, returnPrevious }));
       const { revision, results } = await requests.transact({ then }, call);
-      // After a retry, the store may have dropped the results. It still has the state before the delete.
-      if (results.length === 0) {
-        return await deletedAt(requests, { keys, revision, returnPrevious });
-      }
       const deletes = results.filter((one) => one.type === type);
       return { ...sumOf(deletes), revision };
     }),
   );
-}
-
-/** What a transaction has deleted, judged by the states before and at its revision. */
-async function deletedAt(
-  requests: Requests,
-  { keys, revision, returnPrevious }: {
-    keys: readonly Key[];
-    revision: number;
-    returnPrevious: boolean;
-  },
-): Promise<DeleteResult> {
-  const before = await afterChange(
-    Promise.all(
-      keys.map((key) =>
-        revision > 1 ? get(requests, key, { revision: revision - 1 }) : null
-      ),
-    ),
-    `The keys were deleted by revision ${revision}, but the result could not be read`,
-  );
-  const previous = before.filter((entry) => entry !== null);
-  return {
-    revision,
-    deleted: previous.length,
-    previous: returnPrevious ? previous : [],
-  };
 }
 
 /** Groups keys by their shard keys. It checks all keys first, so that none is used if one is wrong. */

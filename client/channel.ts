@@ -26,6 +26,7 @@ import type { Headers } from "../base/http2/hpack.ts";
 import { MessageReader, PREFIX_BYTES } from "../base/http2/message_reader.ts";
 import type { Http2Event, Http2Stream } from "../base/http2/stream.ts";
 import { Writer } from "../base/protobuf.ts";
+import { WRITE_ID_HEADER } from "../proto/formats/write_id.ts";
 import {
   CLUSTER_STATUS,
   USERS_LOG_IN,
@@ -73,10 +74,12 @@ export interface CallHandlers {
   onEnd(error: DkvError | null): void;
 }
 
-/** What ends a call early. */
+/** What ends a call early, and what keeps it from being applied again. */
 export interface CallLimits {
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal | undefined;
+  /** See `proto/formats/write_id.ts`. */
+  readonly writeId?: string;
 }
 
 /** What all connections of a client have in common. */
@@ -205,7 +208,7 @@ export class Channel {
   call(
     method: Method,
     handlers: CallHandlers,
-    { timeoutMs = Infinity, signal, database }: CallLimits & {
+    { timeoutMs = Infinity, signal, database, writeId }: CallLimits & {
       database: string;
     },
   ): ClientCall {
@@ -246,6 +249,7 @@ export class Channel {
       variable: [
         ...ms <= TIMEOUT_MS_MAX ? ["grpc-timeout", `${ms}m`] : [],
         ...database === "" ? [] : ["dkv-database", database],
+        ...writeId === undefined ? [] : [WRITE_ID_HEADER, writeId],
       ],
     });
     this.schedule();

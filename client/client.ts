@@ -314,7 +314,6 @@ export class Client extends Keyspace implements AsyncDisposable {
     await this.#endpoints.call(KEY_VALUE_COMPACT, request, {
       ...options,
       write: true,
-      alreadyDone: "REVISION_COMPACTED",
     });
   }
 
@@ -390,8 +389,8 @@ export class Client extends Keyspace implements AsyncDisposable {
   }
 
   /**
-   * Makes any other call, with retries. With `write`, an error says if the call may have had an
-   * effect.
+   * Makes any other call, with retries. With `write`, it is applied once, and an error says if it may
+   * have had an effect.
    *
    * @internal
    */

@@ -18,7 +18,7 @@ import {
   checkOptions,
   type OptionKinds,
 } from "./arguments.ts";
-import type { ErrorCode } from "../base/errors.ts";
+import { hasCode } from "../base/errors.ts";
 import { Endpoints } from "./endpoints.ts";
 import { toRange } from "./keys.ts";
 
@@ -238,15 +238,13 @@ export class Databases {
     await this.#endpoints.call(DATABASES_CHANGE_DATABASES, change, {
       ...options,
       write: true,
-      alreadyDone: ALREADY_DONE[change.type],
+    }).catch((error) => {
+      // For a write of keys, this error could mean that the database was deleted between two attempts.
+      const isFinal = hasCode(error?.cause, "DATABASE_NOT_FOUND");
+      throw isFinal && !options.signal?.aborted ? error.cause : error;
     });
   }
 }
-
-/** The error of a change that an earlier attempt has made. */
-const ALREADY_DONE: Partial<
-  Record<api.ChangeDatabasesRequest["type"], ErrorCode>
-> = { create: "DATABASE_EXISTS", delete: "DATABASE_NOT_FOUND" };
 
 function quotaOf(quota: Quota): api.Quota {
   checkOptions(quota, QUOTA_OPTIONS);

@@ -23,9 +23,10 @@ import {
   hasCode,
   OutcomeUnknownError,
 } from "../base/errors.ts";
-import { type ClientMethod, encode, NO_BYTES } from "../base/protobuf.ts";
+import { type ClientMethod, encode } from "../base/protobuf.ts";
 import { withTimeout } from "../base/timer.ts";
 import { type NodeStatus, nodeStatusOf } from "../proto/formats/node_status.ts";
+import { formatWriteId } from "../proto/formats/write_id.ts";
 import {
   CLUSTER_STATUS,
   USERS_LOG_IN,
@@ -44,6 +45,7 @@ import {
   type NodeConnection,
 } from "./connections.ts";
 import { responseReader } from "./messages.ts";
+import { isFinal, Session } from "./session.ts";
 
 /** Timeout of a status query, which includes connecting; doubled while a node doesn't respond in time. */
 const PROBE_MS = 1000;
@@ -73,12 +75,6 @@ export function callOf<Request, Response>(
   request: NoInfer<Request>,
 ): Call<Response> {
   return { method, request: encode(method.writeRequest, request) };
-}
-
-/** One attempt of {@linkcode Endpoints.retry}: its timeout, and the signal of the call. */
-export interface Attempt extends CallLimits {
-  /** True if an earlier attempt may have taken effect. */
-  readonly maybeApplied: boolean;
 }
 
 /** Options of {@linkcode Endpoints.retry}. */
@@ -204,6 +200,7 @@ export class Endpoints {
   /** The number of shards of the database, once a node was found; 0 if it isn't sharded. */
   shards = 0;
   readonly connections: Connections;
+  readonly session: Session = new Session();
   /** The name of the database if it is sharded, which may be the user's own database. */
   shardedDatabase = "";
   /** True once a client relies on a database without shards. */
@@ -279,7 +276,7 @@ export class Endpoints {
    * applied.
    */
   async retry<Result>(
-    attempt: (endpoint: Endpoint, options: Attempt) => Promise<Result>,
+    attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
     options: RetryOptions,
   ): Promise<Result> {
     const { signal, write = false, spread = false } = options;
@@ -298,11 +295,12 @@ export class Endpoints {
         const leftMs = Math.max(1, deadlineMs - performance.now());
         const timeoutMs = Math.min(firstAttemptMs * 2 ** tries, leftMs);
         try {
-          return await attempt(endpoint, { timeoutMs, signal, maybeApplied });
+          return await attempt(endpoint, { timeoutMs, signal });
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           if (error.code === "NO_LEADER") noLeader = error;
           maybeApplied ||= write && !hadNoEffect(error);
+          this.session.hasLostWrites ||= maybeApplied;
           signal?.throwIfAborted(); // The node isn't to blame.
           if (shouldAvoidNode(error)) this.avoid(endpoint, error);
           const pauseMs = PAUSE_MS * 2 ** Math.min(tries, 5) *
@@ -314,40 +312,38 @@ export class Endpoints {
       } catch (error) {
         const cause = hasCode(error, "UNREACHABLE") ? noLeader ?? error : error;
         const reason = signal?.aborted ? signal.reason : cause;
-        if (maybeApplied) throw new OutcomeUnknownError(reason);
+        const isKnown = !signal?.aborted && isFinal(cause);
+        if (maybeApplied && !isKnown) throw new OutcomeUnknownError(reason);
         throw signal?.aborted ? reason : withCaller(cause);
       }
     }
   }
 
   /**
-   * Makes a call that is safe to repeat, with retries. The client waits for a call with `write` before it
-   * closes. After the error `alreadyDone`, the response is empty.
+   * Makes a call, with retries. A call with `write` gets a write id, so that it is applied once, and the
+   * client waits for it before it closes. Any other call must be safe to repeat.
    */
   async call<Request, Response>(
     method: ClientMethod<Request, Response>,
     request: NoInfer<Request>,
-    options: RetryOptions & {
-      /** The error that the node returns if an earlier attempt succeeded, but its response was lost. */
-      readonly alreadyDone?: ErrorCode | undefined;
-    },
+    options: RetryOptions,
   ): Promise<Response> {
     const call = callOf(method, request);
-    const { write, alreadyDone } = options;
-    if (write) this.connections.beginWrite();
+    if (!options.write) {
+      return await this.retry((one, limits) => one.call(call, limits), options);
+    }
+    const { session, connections } = this;
+    const sequence = session.begin();
+    connections.beginWrite();
     try {
-      return await this.retry(async (endpoint, attempt) => {
-        try {
-          return await endpoint.call(call, attempt);
-        } catch (error) {
-          const isDone = attempt.maybeApplied && alreadyDone &&
-            hasCode(error, alreadyDone);
-          if (!isDone) throw error;
-          return method.readResponse(responseReader(NO_BYTES));
-        }
+      return await this.retry((endpoint, limits) => {
+        const { client, doneBelow } = session;
+        const writeId = formatWriteId({ client, sequence, doneBelow });
+        return endpoint.call(call, { ...limits, writeId });
       }, options);
     } finally {
-      if (write) this.connections.endWrite();
+      session.unsettled.delete(sequence);
+      connections.endWrite();
     }
   }
 

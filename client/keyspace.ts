@@ -5,7 +5,6 @@
  * @module
  */
 
-import { afterChange } from "../base/outcome.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { queuePartsOf, queuePath } from "../proto/formats/queue_path.ts";
 import {
@@ -158,10 +157,7 @@ export class Keyspace {
         returnPrevious,
       }],
     }, options);
-    const { version, previous } =
-      result?.type === "put" || result?.type === "modify"
-        ? result
-        : await this.#resultAt(key, revision);
+    const { version, previous } = result as PutResult;
     return { revision, version, previous };
   }
 
@@ -392,7 +388,7 @@ export class Keyspace {
     const { by = 1, ttlMs, ...call } = options;
     const increment = ttlMs === undefined ? { by } : { by, ttlMs };
     return toNumber(
-      await this.#modify(key, this.atomic().increment(key, increment), call),
+      await this.#modify(this.atomic().increment(key, increment), call),
     );
   }
 
@@ -417,7 +413,7 @@ export class Keyspace {
     options: CallOptions = {},
   ): Promise<bigint> {
     return toNumber(
-      await this.#modify(key, this.atomic().min(key, limit), options),
+      await this.#modify(this.atomic().min(key, limit), options),
     );
   }
 
@@ -442,7 +438,7 @@ export class Keyspace {
     options: CallOptions = {},
   ): Promise<bigint> {
     return toNumber(
-      await this.#modify(key, this.atomic().max(key, limit), options),
+      await this.#modify(this.atomic().max(key, limit), options),
     );
   }
 
@@ -466,7 +462,7 @@ export class Keyspace {
     value: Value,
     options: CallOptions = {},
   ): Promise<ModifyResult> {
-    return await this.#modify(key, this.atomic().append(key, value), options);
+    return await this.#modify(this.atomic().append(key, value), options);
   }
 
   /**
@@ -490,7 +486,6 @@ export class Keyspace {
     options: CallOptions = {},
   ): Promise<Omit<PutResult, "previous">> {
     const { results } = await this.atomic().rename(from, to).commit(options);
-    // The store keeps a result of this size, so a retry has it, too.
     const { revision, version } = results[0] as OperationResult & {
       type: "rename";
     };
@@ -900,27 +895,11 @@ export class Keyspace {
   }
 
   async #modify(
-    key: Key,
     atomic: Atomic<CallOptions>,
     options: CallOptions,
   ): Promise<ModifyResult> {
-    const { revision, results: [result] } = await atomic.commit(options);
-    if (result?.type === "modify") return result;
-    return await this.#resultAt(key, revision, options);
-  }
-
-  /** The store has forgotten the result of a write (see `TransactResult.results`), but not the value. */
-  async #resultAt(
-    key: Key,
-    revision: number,
-    options: CallOptions = {},
-  ): Promise<ModifyResult> {
-    const entry = await afterChange(
-      this.get(key, { ...options, revision }),
-      `The write was applied in revision ${revision}, but its result could not be read`,
-    );
-    const { version = 0, value = new Uint8Array(0) } = entry ?? {};
-    return { revision, version, value, previous: null };
+    const { results } = await atomic.commit(options);
+    return results[0] as ModifyResult;
   }
 }
 

@@ -253,22 +253,13 @@ export class Leases {
   async grant(
     options: GrantOptions,
   ): Promise<{ lease: bigint; ttlMs: number }> {
-    // The client chooses the id, so that a retry can recognize the lease that the first attempt
-    // created.
+    // Unlike the ids that the store chooses, a random id doesn't recur if the database is created again.
     const { ttlMs, lease: id = randomLeaseId() } = options;
     const request = { lease: id, ttlMs: toInteger(ttlMs) };
-    try {
-      await this.#endpoints.call(KEY_VALUE_GRANT, request, {
-        ...options,
-        write: true,
-        alreadyDone: "LEASE_EXISTS",
-      });
-    } catch (error) {
-      // The random id is taken by another client: try a new id.
-      const collided = hasCode(error, "LEASE_EXISTS");
-      if (!collided || options.lease !== undefined) throw error;
-      return await this.grant(options);
-    }
+    await this.#endpoints.call(KEY_VALUE_GRANT, request, {
+      ...options,
+      write: true,
+    });
     return { lease: id, ttlMs };
   }
 
@@ -276,7 +267,6 @@ export class Leases {
     await this.#endpoints.call(KEY_VALUE_REVOKE, { lease }, {
       ...options,
       write: true,
-      alreadyDone: "LEASE_NOT_FOUND",
     });
   }
 
@@ -289,10 +279,7 @@ export class Leases {
       const { ttlMs, error } = await endpoint.call(call, attempt);
       if (error !== null) throw errorOf(error);
       return { ttlMs };
-    }, { ...options, write: true }).catch((error) => {
-      // Once the lease has ended, it doesn't matter whether an earlier attempt renewed it.
-      throw hasCode(error?.cause, "LEASE_NOT_FOUND") ? error.cause : error;
-    });
+    }, { ...options, write: true });
   }
 
   async timeToLive(

@@ -582,12 +582,7 @@ export interface TransactResult {
   readonly revision: number;
   /** True if all comparisons held, so that `then` ran; false if `else` ran. */
   readonly succeeded: boolean;
-  /**
-   * The result of each operation that ran, in order.
-   *
-   * This can be empty even though operations ran: if the first response was lost and the client
-   * sent the transaction again, the store no longer has results larger than about 1 KiB.
-   */
+  /** The result of each operation that ran, in order. */
   readonly results: readonly OperationResult[];
 }
 

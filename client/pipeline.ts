@@ -16,8 +16,7 @@
  * An operation that must follow an earlier operation on its key (`call_order.ts`) is parked there, and the others
  * pass it.
  *
- * A write keeps its sequence number when it is sent again, so the store applies it once. If a
- * response is lost, the outcome of the write is unknown until a retry gets a response.
+ * If a response is lost, the outcome of a write is unknown until a retry gets a response (`session.ts`).
  *
  * When the client is closed, it ends its session in the store, but only if every write that it sent
  * got a response. A copy that is still on its way would otherwise be applied again.
@@ -25,12 +24,7 @@
  * @module
  */
 
-import {
-  assert,
-  DkvError,
-  type ErrorCode,
-  OutcomeUnknownError,
-} from "../base/errors.ts";
+import { assert, DkvError, OutcomeUnknownError } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
@@ -52,6 +46,7 @@ import {
   isTransient,
   shouldAvoidNode,
 } from "./endpoints.ts";
+import { isFinal, type Session } from "./session.ts";
 
 /** Operations in flight, on all streams together. A node allows twice as many on one stream. */
 const IN_FLIGHT_MAX = 2048;
@@ -100,21 +95,6 @@ const LAST_ATTEMPT_MS = 300;
 const SWEEP_MS = 25;
 const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 500;
-
-/**
- * If a node refuses an operation with these errors, the operation itself is at fault. An earlier attempt
- * was then refused as well, so it certainly had no effect. Limits don't belong here: they depend on the
- * settings and the version of a node.
- */
-const INVALID_CODES: readonly ErrorCode[] = [
-  "KEY_EMPTY",
-  "VALUE_INVALID",
-  "RANGE_INVERTED",
-  "REVISION_INVALID",
-  "LEASE_NOT_FOUND",
-  "LEASE_INVALID",
-  "DUPLICATE_KEY",
-];
 
 type Request = NonNullable<api.PipelineOperation["operation"]>;
 
@@ -221,8 +201,7 @@ export class Pipeline {
   readonly #endpoints: Endpoints;
   /** Shared with the pipelines of other shards. */
   readonly #all: Connections;
-  /** A random id; with the sequence number it identifies a write. */
-  readonly #client = crypto.getRandomValues(new Uint8Array(16));
+  readonly #session: Session;
   /** Operations to send, from index `#head` on. */
   #queue: PendingOperation[] = [];
   #head = 0;
@@ -241,13 +220,8 @@ export class Pipeline {
   #checkAtMs = Infinity;
   #inFlight = 0;
   #lastId = 0;
-  #lastSequence = 0;
-  /** Unsettled writes by sequence number. */
-  readonly #writes = new SlidingMap<PendingOperation>();
   #scheduled = false;
   #searching = false;
-  /** True if a write got no response: the store may still receive it. */
-  #hasLostWrites = false;
   /** Runs only while there are operations: a client has a pipeline for each shard. */
   #sweeper: ReturnType<typeof setInterval> | undefined;
   #closed = false;
@@ -255,6 +229,7 @@ export class Pipeline {
   constructor(endpoints: Endpoints) {
     this.#endpoints = endpoints;
     this.#all = endpoints.connections;
+    this.#session = endpoints.session;
   }
 
   /**
@@ -275,7 +250,7 @@ export class Pipeline {
       options.signal?.throwIfAborted();
       if (this.#all.waitingBytes > WAITING_BYTES_MAX) throw this.#overloaded();
       const id = this.#lastId + 1;
-      const sequence = options.write ? this.#lastSequence + 1 : 0;
+      const sequence = options.write ? this.#session.lastSequence + 1 : 0;
       const keys = namesOf(options.targets);
       const follows = options.write ? this.#order.lastWriteOn(keys) : null;
       const after = follows?.sequence ?? 0;
@@ -300,8 +275,7 @@ export class Pipeline {
       this.#order.add(pending);
       if (options.write) {
         this.#all.beginWrite();
-        this.#lastSequence = sequence;
-        this.#writes.set(sequence, pending);
+        this.#session.begin();
       }
       if (options.signal !== undefined) this.#listen(pending, options.signal);
       this.#sweeper ??= setInterval(() => this.#sweep(), SWEEP_MS);
@@ -326,16 +300,18 @@ export class Pipeline {
   }
 
   #endSession(): void {
-    const [stream] = this.#open.values();
-    const isSafe = this.#lastSequence > 0 && !this.#hasLostWrites &&
+    const { lastSequence, hasLostWrites } = this.#session;
+    const isSafe = lastSequence > 0 && !hasLostWrites &&
       [...this.#streams].every(({ inFlight }) =>
         inFlight.values().every(({ sequence }) => sequence === 0)
       );
     if (!isSafe) return;
+    const { current } = this.#endpoints;
+    const [stream = current && this.#streamTo(current)] = this.#open.values();
     // Sent at once, without waiting for a response: the process may be about to exit.
     stream?.call.send(
       encode(writePipelineRequest, {
-        client: this.#client,
+        client: this.#session.client,
         doneBelow: 0,
         operations: [],
         endsSession: true,
@@ -438,7 +414,8 @@ export class Pipeline {
         bytes > 0 && bytes + length > MESSAGE_BYTES ||
         count > 0 && this.#all.inFlightBytes > IN_FLIGHT_BYTES_MAX;
       // Such a write isn't parked either: once unparked, it would hold up the older writes that it waits for.
-      const isEarly = pending.sequence >= this.#doneBelow() + SEQUENCES_MAX;
+      const isEarly =
+        pending.sequence >= this.#session.doneBelow + SEQUENCES_MAX;
       if (isEarly && !pending.settled) break;
       const blocker = pending.settled ? null : blockerOf(pending);
       if (full && !pending.settled && blocker === null) break;
@@ -473,8 +450,8 @@ export class Pipeline {
     this.#inFlight += batch.length;
     stream.call.queue((writer) => {
       writePipelineRequest(writer, {
-        client: this.#client,
-        doneBelow: this.#doneBelow(),
+        client: this.#session.client,
+        doneBelow: this.#session.doneBelow,
         operations: [],
         endsSession: false,
       });
@@ -546,7 +523,8 @@ export class Pipeline {
     // A node that is cut off still answers serializable reads, so no error would end the stream.
     // While writes are in flight it stays open, so that later writes don't overtake them.
     if (
-      stream.call.isGoingAway && this.#writes.size === 0 && this.#isOpen(stream)
+      stream.call.isGoingAway && this.#session.unsettled.size === 0 &&
+      this.#isOpen(stream)
     ) this.#open.delete(stream.endpoint);
     if (!this.#isOpen(stream) && stream.inFlight.size === 0) {
       this.#drop(stream);
@@ -573,7 +551,7 @@ export class Pipeline {
     { pending, error }: { pending: PendingOperation; error: DkvError },
   ): void {
     if (shouldAvoidNode(error)) this.#retire(stream, error);
-    if (INVALID_CODES.includes(error.code)) pending.maybeApplied = false;
+    if (isFinal(error)) pending.maybeApplied = false;
     if (!isTransient(error)) return this.#fail(pending, error);
     pending.error = error;
     const pauseMs = Math.min(
@@ -623,7 +601,7 @@ export class Pipeline {
 
   #mayApplyLater(pending: PendingOperation): void {
     pending.maybeApplied = true;
-    this.#hasLostWrites = true;
+    this.#session.hasLostWrites = true;
   }
 
   #isOpen(stream: Stream): boolean {
@@ -664,7 +642,7 @@ export class Pipeline {
     this.#order.remove(pending);
     this.#unparkAt(pending);
     if (pending.sequence > 0) {
-      this.#writes.delete(pending.sequence);
+      this.#session.unsettled.delete(pending.sequence);
       this.#all.endWrite();
     }
     return pending;
@@ -677,11 +655,6 @@ export class Pipeline {
     this.#settle(pending).resolve(
       rejected(unknown ? new OutcomeUnknownError(error) : error),
     );
-  }
-
-  /** All writes with a lower sequence number are settled. */
-  #doneBelow(): number {
-    return this.#writes.first ?? this.#lastSequence + 1;
   }
 
   *#unsettled(): Generator<PendingOperation> {
@@ -727,6 +700,8 @@ export class Pipeline {
     if (now >= this.#checkAtMs) this.#checkDeadlines(now);
     // While a node is reachable, `#nextBatch` removes them.
     if (this.#endpoints.current === null) this.#dropSettled();
+    // The next write may have waited for an older write outside of the pipeline.
+    else if (this.#inFlight === 0 && this.#next !== undefined) this.#schedule();
     const due = this.#paused.filter(({ retryAtMs }) => retryAtMs <= now);
     if (due.length === 0) return;
     this.#paused = this.#paused.filter(({ retryAtMs }) => retryAtMs > now);

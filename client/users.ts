@@ -64,6 +64,8 @@ export interface Role {
   readonly permissions: readonly Permission[];
 }
 
+const TOKEN_SECRET_BYTES = 32;
+
 /** All users and roles. */
 export interface UserList {
   /** True if permissions are checked. */
@@ -136,6 +138,7 @@ export class Users {
       user,
       database,
       isReadOnly,
+      secret: crypto.getRandomValues(new Uint8Array(TOKEN_SECRET_BYTES)),
     });
     return token;
   }
@@ -243,8 +246,8 @@ export class Users {
     return await this.#client.request(USERS_CHANGE_USERS, change, {
       ...this.#options,
       write: true,
-      // A password may wait to be hashed, and a repeated change would fail.
-      firstAttemptMs: 15_000,
+      // A password may wait to be hashed, and each attempt would hash it again.
+      firstAttemptMs: "password" in change ? 15_000 : undefined,
     });
   }
 }

@@ -51,7 +51,9 @@ import { Authentication, type Credentials } from "./authentication.ts";
 import type { Group } from "../cluster/group/group.ts";
 import { expectResult, type Result } from "../store/result.ts";
 import type { UserDirectory } from "../store/users.ts";
+import { futureMembersOf } from "../replicate/members.ts";
 import {
+  type ChangeLimits,
   type MemberInfo,
   Membership,
   type MembershipOptions,
@@ -184,13 +186,16 @@ export class AdminService {
       this.#options.finalize?.();
       // Every entry now carries the version, so a command without an effect is enough.
       await afterChange(
-        this.#write({ type: "endSessions", clients: [] }, {
-          ...options,
-          caller: TRUSTED,
-        }),
+        this.#writeNothing(options),
         "This node has finalized the upgrade, but the others may not know it yet",
       );
     });
+  }
+
+  /** Writes a command without an effect. It gives the write id of the call its result. */
+  #writeNothing(options: CallOptions): Promise<void> {
+    const request = { type: "endSessions", clients: [] } as const;
+    return this.#write(request, { ...options, caller: TRUSTED });
   }
 
   /** Quotas don't apply: an administrator must be able to raise them. */
@@ -206,7 +211,7 @@ export class AdminService {
     this.#group.propose(request, {
       ...options,
       timeoutMs,
-      writeId: null,
+      writeId: options.writeId ?? null,
       settle,
     });
     const result = expectResult(await promise, "done");
@@ -228,7 +233,7 @@ export class AdminService {
       }
       const complete = await withSecrets(change, this.#passwords);
       await this.#write({ type: "changeUsers", change: complete }, {
-        caller: options.caller,
+        ...options,
         // Without a deadline, the wait for other passwords doesn't count.
         timeoutMs: options.timeoutMs && endMs - performance.now(),
       });
@@ -297,33 +302,57 @@ export class AdminService {
     return this.#membership.invitedAs(nodeId);
   }
 
-  /** Makes a change of `service/membership.ts` once this node has the current configuration. */
+  /**
+   * Makes a change of `service/membership.ts` once this node has the current configuration. That is no
+   * command, so a command after it completes the write. Until then, a retry continues the change;
+   * afterwards, a late attempt changes nothing.
+   */
   changeMember(
     nodeId: string,
     change: MemberChange,
     options: CallOptions,
   ): Promise<void> {
     const action = `${change.type} member ${printable(nodeId)}`;
+    const { writeId = null } = options;
+    const isOver = () =>
+      writeId !== null && this.#group.store.sessions.isOver(writeId);
     return this.#audit.run(action, options, async () => {
       await this.#admission.checkNow(CHANGE_MEMBERS, options);
       const timeoutMs = this.#admission.timeoutOf(options);
-      switch (change.type) {
-        case "add":
-          return this.#membership.add(nodeId, { ...change, timeoutMs });
-        case "move":
-          return this.#membership.move(nodeId, { ...change, timeoutMs });
-        case "promote":
-          return this.#membership.promote(nodeId, { timeoutMs });
-        case "remove":
-          return this.#remove(nodeId, { ...options, timeoutMs });
-      }
+      const step = writeId && { ...writeId, isStep: true };
+      const limits = { ...options, timeoutMs, isOver, writeId: step };
+      if (!isOver()) await this.#changeMember(nodeId, change, limits);
+      // A node that has removed itself can't write any more.
+      const { configuration, member } = this.#group;
+      if (!writeId || !futureMembersOf(configuration).includes(member)) return;
+      await afterChange(
+        this.#writeNothing(options),
+        "The members have changed",
+      );
     });
+  }
+
+  #changeMember(
+    nodeId: string,
+    change: MemberChange,
+    options: CallOptions & ChangeLimits,
+  ): Promise<void> {
+    switch (change.type) {
+      case "add":
+        return this.#membership.add(nodeId, { ...change, ...options });
+      case "move":
+        return this.#membership.move(nodeId, { ...change, ...options });
+      case "promote":
+        return this.#membership.promote(nodeId, options);
+      case "remove":
+        return this.#remove(nodeId, options);
+    }
   }
 
   /** Drains the node first. Otherwise, a node in the configuration file would join again. */
   async #remove(
     nodeId: string,
-    options: CallOptions & { timeoutMs: number },
+    options: CallOptions & ChangeLimits,
   ): Promise<void> {
     const isStarted = this.#membership.list()
       .some((member) => member.nodeId === nodeId && member.isStarted);

@@ -10,7 +10,7 @@ import {
   isRootCertificate,
   isUnverified,
 } from "../store/caller.ts";
-import type { Request } from "../store/command.ts";
+import type { Request, WriteId } from "../store/command.ts";
 import {
   accessesOf,
   type Footprint,
@@ -29,6 +29,8 @@ import type { CallLimits } from "../base/call.ts";
 export interface CallOptions extends CallLimits {
   /** Whose permissions count. */
   readonly caller: Caller;
+  /** Identifies a write, so that a retry is not applied again. */
+  readonly writeId?: WriteId | null;
 }
 
 export interface AdmissionOptions {

@@ -346,9 +346,13 @@ const NO_DIGEST = "\0".repeat(32);
 /** Creates the access token of a new user. */
 export function createAccessToken(
   name: string,
+  secret: string = randomBytes(SECRET_BYTES).toString("latin1"),
 ): { token: string; tokenDigest: string } {
-  const secret = randomBytes(SECRET_BYTES).toString("base64url");
-  const token = `${base64url(name)}.${secret}`;
+  if (secret.length !== SECRET_BYTES) {
+    const text = `The secret has ${secret.length} bytes, not ${SECRET_BYTES}`;
+    throw new DkvError("MALFORMED", text);
+  }
+  const token = `${base64url(name)}.${base64url(secret)}`;
   return { token, tokenDigest: digestOf(token).toString("latin1") };
 }
 

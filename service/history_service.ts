@@ -22,10 +22,11 @@ import type {
   VersionsResponse,
 } from "../proto/generated/kvstore.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
+import { afterChange } from "../base/outcome.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Group } from "../cluster/group/group.ts";
 import { checkRevision } from "../store/operations/validate.ts";
-import type { Compare, Operation } from "../store/command.ts";
+import type { Compare, KeyRange, Operation } from "../store/command.ts";
 import {
   diff,
   type Difference,
@@ -42,6 +43,7 @@ import { entryBytes } from "../store/result.ts";
 import type { CallOptions } from "./admission.ts";
 import type { KeyValueService } from "./key_value_service.ts";
 
+/** A revert needs fewer than the lowest `transactionOperationsMax`. */
 const PAGE_KEYS = 100;
 /** Finding the time of a version takes about a millisecond. */
 const VERSIONS_PER_STEP = 4;
@@ -164,9 +166,7 @@ export function differences(
 ): Promise<DiffPage> {
   checkRevision(query.fromRevision);
   checkRevision(query.toRevision);
-  const limit = countOnly
-    ? 0
-    : Math.min(PAGE_KEYS, service.settings.transactionOperationsMax);
+  const limit = countOnly ? 0 : PAGE_KEYS;
   const bytesOf = ({ differences }: DiffPage) =>
     differences.reduce((sum, one) => sum + differenceBytes(one), 0);
   return service.inspect(
@@ -187,6 +187,11 @@ export async function revert(
   query: RevertRequest,
   options: CallOptions,
 ): Promise<RevertResponse> {
+  if (options.writeId && query.toRevision === 0) {
+    const text =
+      "A revert with a write id needs to_revision: a retry must find the same keys";
+    throw new DkvError("MALFORMED", text);
+  }
   const page = await differences(
     service,
     { ...query, countOnly: false },
@@ -197,57 +202,65 @@ export async function revert(
       `Cannot go back from revision ${page.toRevision} to the later revision ${query.fromRevision}`;
     throw new DkvError("REVISION_INVALID", text);
   }
-  const wanted = page.differences.filter((one) =>
-    mayRevert(one, service.wallMs)
-  );
-  const skipped = page.differences.length - wanted.length;
-  const result = { reverted: 0, conflicts: 0, skipped, next: page.next };
-  // Each failed attempt leaves fewer keys for the next one.
-  const attempt = async (some: readonly Difference[]): Promise<void> => {
-    if (some.length === 0) return;
+  // Each half is a page of its own, so that a page is one write.
+  for (let { differences: some, next } = page;;) {
     try {
-      const { succeeded } = await service.write(
-        {
-          type: "transact",
-          compares: some.map(unchanged),
-          then: some.map(undo),
-          else: [],
-        },
-        { ...options, writeId: null },
-      );
-      if (succeeded) return void (result.reverted += some.length);
+      return { ...await undoAll(service, { ...query, some }, options), next };
     } catch (error) {
       if (!hasCode(error, "REQUEST_TOO_LARGE")) throw error;
-      if (some.length === 1) return void result.skipped++;
-      await attempt(some.slice(0, some.length >> 1));
-      return await attempt(some.slice(some.length >> 1));
+      if (some.length === 1) {
+        return { reverted: 0, conflicts: 0, skipped: 1, next };
+      }
+      next = some[some.length >> 1]!.key;
+      some = some.slice(0, some.length >> 1);
     }
-    const { left, conflicts } = await service.inspect(
-      { type: "read", range: query.range },
-      { ...options, bytesOf: () => 0 },
-      (group) => withoutChanged(group, some),
-    );
-    result.conflicts += conflicts;
-    await attempt(left);
-  };
-  await attempt(wanted);
-  return result;
+  }
 }
 
-/** Leaves out the keys that have changed since `to`. A key that equals `from` again doesn't count as a conflict. */
-function* withoutChanged(
+/** Each key has a transaction of its own inside one write, whose result a retry gets again. */
+async function undoAll(
+  service: KeyValueService,
+  { some, range }: { some: readonly Difference[]; range: KeyRange },
+  options: CallOptions,
+): Promise<Omit<RevertResponse, "next">> {
+  const wanted = some.filter((one) => mayRevert(one, service.wallMs));
+  const then = wanted.map((one): Operation => ({
+    type: "transact",
+    compares: [unchanged(one)],
+    then: [undo(one)],
+    else: [],
+  }));
+  const { results } = await service.write(
+    { type: "transact", compares: [], then, else: [] },
+    options,
+  );
+  const changed = wanted.filter((_, at) =>
+    results[at]?.type === "transact" && !results[at].succeeded
+  );
+  const conflicts = changed.length && await afterChange(
+    service.inspect(
+      { type: "read", range },
+      { ...options, bytesOf: () => 0 },
+      (group) => countConflicts(group, changed),
+    ),
+    "The keys were reverted, but the conflicts could not be counted",
+  );
+  const reverted = wanted.length - changed.length;
+  return { reverted, conflicts, skipped: some.length - wanted.length };
+}
+
+/** Of keys that have changed since `to`, a key that equals `from` again doesn't count as a conflict. */
+function* countConflicts(
   group: Group,
-  all: readonly Difference[],
-): Steps<{ left: Difference[]; conflicts: number }> {
-  const left: Difference[] = [];
+  changed: readonly Difference[],
+): Steps<number> {
   let conflicts = 0;
-  for (const one of all) {
+  for (const one of changed) {
     const now = group.store.get(one.key, 0);
-    if (now?.modRevision === one.to?.modRevision) left.push(one);
-    else if (!isSame(now, one.from)) conflicts++;
+    if (!isSame(now, one.from)) conflicts++;
     if (now !== null && entryBytes(now) > PAGE_BYTES / PAGE_KEYS) yield;
   }
-  return { left, conflicts };
+  return conflicts;
 }
 
 function unchanged({ key, to }: Difference): Compare {

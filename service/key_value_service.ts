@@ -30,7 +30,6 @@ import type {
   Request,
   StoredEntry,
   TransactRequest,
-  WriteId,
 } from "../store/command.ts";
 import {
   type Access,
@@ -113,8 +112,6 @@ export interface KeyValueServiceOptions
 }
 
 export interface WriteOptions extends CallOptions {
-  /** Identifies the write, so that a retry is not applied again. A write without an id is not retried. */
-  readonly writeId?: WriteId | null;
   /** For a transaction that only reads: read what this node has applied, which may be stale. */
   readonly serializable?: boolean;
   /** See `defer_reads` in `proto/entry.proto`. */

@@ -57,6 +57,13 @@ export interface MembershipOptions {
   readonly mayReach: (address: string) => boolean;
 }
 
+/** When a change is no longer proposed. */
+export interface ChangeLimits {
+  readonly timeoutMs: number;
+  /** True once another attempt of the same write has made the change. */
+  isOver(): boolean;
+}
+
 export class Membership {
   readonly #options: MembershipOptions;
   readonly #group: Group;
@@ -105,10 +112,9 @@ export class Membership {
    */
   add(
     nodeId: string,
-    { hold, address, timeoutMs }: {
+    { hold, address, ...limits }: ChangeLimits & {
       hold: boolean;
       address: string;
-      timeoutMs: number;
     },
   ): Promise<void> {
     this.#checkAddress(nodeId, address);
@@ -119,7 +125,7 @@ export class Membership {
       );
     }
     const member = invitedMember(nodeId);
-    return this.#change(timeoutMs, (configuration) => {
+    return this.#change(limits, (configuration) => {
       const isMember = membersOn(nodeId, configuration).length > 0 ||
         // The node may have joined under its own name since it was invited by address.
         configuration.places?.some(({ invitedAs }) => invitedAs === nodeId);
@@ -135,10 +141,10 @@ export class Membership {
   /** Sets the address of a node. Throws as {@linkcode add}. */
   move(
     nodeId: string,
-    { address, timeoutMs }: { address: string; timeoutMs: number },
+    { address, ...limits }: ChangeLimits & { address: string },
   ): Promise<void> {
     this.#checkAddress(nodeId, address);
-    return this.#change(timeoutMs, (configuration) => {
+    return this.#change(limits, (configuration) => {
       const members = membersOn(nodeId, configuration);
       if (members.length === 0) refuse(`${nodeId} is not a member`);
       const places = members
@@ -153,16 +159,16 @@ export class Membership {
   }
 
   /** Removes a node. Throws as {@linkcode add}. */
-  remove(nodeId: string, { timeoutMs }: { timeoutMs: number }): Promise<void> {
-    return this.#change(timeoutMs, (configuration) => {
+  remove(nodeId: string, limits: ChangeLimits): Promise<void> {
+    return this.#change(limits, (configuration) => {
       const remove = membersOn(nodeId, configuration);
       return remove.length === 0 ? null : { remove };
     });
   }
 
   /** Makes a learner a voter once it has caught up. Throws as {@linkcode add}. */
-  promote(nodeId: string, { timeoutMs }: { timeoutMs: number }): Promise<void> {
-    return this.#change(timeoutMs, (configuration) => {
+  promote(nodeId: string, limits: ChangeLimits): Promise<void> {
+    return this.#change(limits, (configuration) => {
       const promote = membersOn(nodeId, configuration)
         .filter((member) => configuration.learners.includes(member));
       return promote.length === 0 ? null : { promote };
@@ -190,7 +196,7 @@ export class Membership {
    * refuses the change for a reason that doesn't pass by itself.
    */
   async #change(
-    timeoutMs: number,
+    { timeoutMs, isOver }: ChangeLimits,
     plan: (configuration: Configuration) => ConfigurationChange | null,
   ): Promise<void> {
     const end = performance.now() + timeoutMs;
@@ -205,7 +211,7 @@ export class Membership {
     };
     for (let tick = 0; performance.now() < end; tick++) {
       const { configuration } = this.#group;
-      const change = plan(configuration);
+      const change = isOver() ? null : plan(configuration);
       if (change === null) return;
       if (tick % PROPOSE_TICKS === 0 && !isJoint(configuration)) {
         changeConfiguration(configuration, change); // Throws if the change is invalid.

@@ -99,10 +99,14 @@ function bytesOf(part: unknown): number {
   if (Array.isArray(part)) {
     return part.reduce((sum, one) => sum + bytesOf(one), 0);
   }
-  if ("modRevision" in part) return entryBytes(part as StoredEntry);
+  if (isEntry(part)) return entryBytes(part);
   return "type" in part
     ? OPERATION_OVERHEAD_BYTES + resultBytes(part as OperationResult)
     : 0;
+}
+
+function isEntry(part: object): part is StoredEntry {
+  return "modRevision" in part;
 }
 
 /** The size of entries for size limits, in bytes. */
@@ -118,31 +122,25 @@ export function entryBytes(entry: StoredEntry): number {
 /** For the numbers in an entry. */
 export const ENTRY_OVERHEAD_BYTES = 64;
 
-/** Removes the entries from a result: sessions store large results without them. */
-export function stripResult(result: Result): Result {
-  switch (result.type) {
-    case "put":
-      return { ...result, previous: null };
-    case "delete":
-      return { ...result, previous: [] };
-    case "transact":
-      return { ...result, results: [] };
-    default:
-      return result;
-  }
-}
-
 /**
  * Copies a result, so that its values are not views of a log entry or a row, which they would keep in
- * memory. The copy lacks the undefined properties that decoding adds, such as `header`.
+ * memory. The copy lacks the undefined properties that decoding adds, such as `header`. `convert`
+ * replaces each entry.
  */
-export function copyResult<Part>(part: Part): Part {
+export function copyResult<Part>(
+  part: Part,
+  convert: (entry: StoredEntry) => StoredEntry = (entry) => entry,
+): Part {
   if (typeof part !== "object" || part === null) return part;
   if (part instanceof Uint8Array) return new Uint8Array(part) as Part;
-  if (Array.isArray(part)) return part.map(copyResult) as Part;
+  if (Array.isArray(part)) {
+    return part.map((one) => copyResult(one, convert)) as Part;
+  }
+  const fields = isEntry(part) ? convert(part) as Part : part;
   const copy: Partial<Part> = {};
-  for (const name in part) {
-    if (part[name] !== undefined) copy[name] = copyResult(part[name]);
+  for (const name in fields) {
+    const one = fields[name];
+    if (one !== undefined) copy[name] = copyResult(one, convert);
   }
   return copy as Part;
 }

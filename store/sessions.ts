@@ -5,7 +5,7 @@
  *
  * Errors and writes that changed nothing are kept as well: the client may already have that result,
  * so a delayed copy of the write must not take effect later. Results with more than 1 KiB of
- * entries are kept without them: a retry gets the same revision and counts, but no entries.
+ * entries are kept without their values, which a retry reads from the history.
  *
  * A client that closes ends its session. Other sessions expire when the client hasn't written for
  * `sessionTtlMs` of log time. If there are too many, a new client replaces the one that has been
@@ -22,13 +22,9 @@ import {
 import type { WriteId } from "./command.ts";
 import { Digest } from "./digest.ts";
 import { isErrorCode } from "../base/errors.ts";
-import {
-  copyResult,
-  errorResult,
-  type Result,
-  resultBytes,
-  stripResult,
-} from "./result.ts";
+import type { Mvcc } from "./mvcc.ts";
+import { entryWith, type StoredEntry } from "./range.ts";
+import { copyResult, errorResult, type Result, resultBytes } from "./result.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
 import { encode, Reader } from "../base/protobuf.ts";
 
@@ -76,8 +72,14 @@ export interface LogPosition {
 
 /** The highest sequence number of a write. */
 export const SEQUENCE_MAX = 2 ** 52 - 1;
-/** Results with larger entries are kept without them. */
+/** Larger results are kept without the values of their entries. */
 const REMEMBERED_BYTES_MAX = 1024;
+/** The version of an entry that is kept without its value. No real entry has it. */
+const IN_HISTORY = 0;
+const RESULT_GONE = errorResult(
+  "SEQUENCE_STALE",
+  "The write was applied, but the store no longer has the entries of its result",
+);
 /** How many sessions can expire with one log entry. This bounds the time to apply it. */
 const EXPIRIES_PER_ENTRY_MAX = 100;
 
@@ -92,10 +94,13 @@ interface Session {
   readonly results: SlidingMap<Result>;
 }
 
+type History = Pick<Mvcc, "get" | "revision" | "compactRevision">;
+
 export class Sessions {
   readonly #rows: SessionRows;
   readonly #limits: SessionLimits;
   readonly #digest: Digest;
+  readonly #history: History;
   /** In the order of their last writes. */
   readonly #sessions = new Map<string, Session>();
   /** Sessions whose rows must be written. */
@@ -107,11 +112,12 @@ export class Sessions {
 
   constructor(
     rows: SessionRows,
-    options: { limits: SessionLimits; digest: Digest },
+    options: { limits: SessionLimits; digest: Digest; mvcc: History },
   ) {
     this.#rows = rows;
     this.#limits = options.limits;
     this.#digest = options.digest;
+    this.#history = options.mvcc;
     const sessions = rows.sessions().map(decodeSession);
     sessions.sort((a, b) =>
       a.active.index - b.active.index || a.active.offset - b.active.offset
@@ -125,6 +131,14 @@ export class Sessions {
 
   get size(): number {
     return this.#sessions.size;
+  }
+
+  /** True if a write has its result, or its client has given it up. */
+  isOver({ client, sequence }: WriteId): boolean {
+    const session = this.#sessions.get(client);
+    if (session === undefined) return false;
+    return sequence < session.doneBelow ||
+      session.results.get(sequence) !== undefined;
   }
 
   /** Returns null if a write must be applied, otherwise its earlier result or an error. */
@@ -144,7 +158,7 @@ export class Sessions {
       this.#touch(session, at);
       this.#dropConfirmed(session, doneBelow);
       const known = session.results.get(sequence);
-      if (known !== undefined) return known;
+      if (known !== undefined) return this.#withValues(known);
     }
     const floor = session?.doneBelow ?? doneBelow;
     if (sequence < floor) {
@@ -171,7 +185,8 @@ export class Sessions {
     }
     if (session !== undefined) {
       const { sessionResultsMax } = this.#limits;
-      if (session.results.size < sessionResultsMax) return null;
+      const hasRoom = session.results.size < sessionResultsMax;
+      if (hasRoom || sequence === floor) return null;
       return errorResult(
         "OVERLOADED",
         `Too many unconfirmed results of the client: at most ${sessionResultsMax}; ` +
@@ -207,6 +222,10 @@ export class Sessions {
   ): void {
     const { client, sequence, doneBelow } = writeId;
     const { result, at } = options;
+    // A node that has placed replicas on a former member places them again, under the same write id.
+    const isReplanned = result.type === "error" &&
+      result.code === "MEMBERSHIP_REFUSED";
+    if (writeId.isStep || isReplanned) return;
     let session = this.#sessions.get(client);
     if (session === undefined) {
       const clientHash = hashClient(client);
@@ -224,14 +243,37 @@ export class Sessions {
     }
     this.#digest.number(session.clientHash);
     this.#digest.number(sequence);
-    const bytes = resultBytes(result);
-    const kept = bytes > REMEMBERED_BYTES_MAX
-      ? stripResult(result)
-      : bytes > 0
-      ? copyResult(result)
-      : result;
+    const kept = this.#toKeep(result);
     session.results.set(sequence, kept);
     this.#bytes += memoryBytes(kept);
+  }
+
+  /** Large results leave half of the memory to small ones, so that they never slow other clients down. */
+  #toKeep(result: Result): Result {
+    const bytes = resultBytes(result);
+    if (bytes === 0) return result;
+    if (bytes <= REMEMBERED_BYTES_MAX) return copyResult(result);
+    const kept = copyResult(result, withoutValue);
+    const roomBytes = this.#limits.sessionBytesMax / 2 - this.#bytes;
+    const fits = resultBytes(kept) <= REMEMBERED_BYTES_MAX ||
+      memoryBytes(kept) <= roomBytes;
+    return fits ? kept : RESULT_GONE;
+  }
+
+  /** Completes a result of `#toKeep` from the history. */
+  #withValues(kept: Result): Result {
+    const history = this.#history;
+    let isComplete = true;
+    const result = copyResult(kept, (entry) => {
+      if (entry.version !== IN_HISTORY) return entry;
+      // A compaction keeps the versions that were current at its revision.
+      const at = Math.max(entry.modRevision, history.compactRevision);
+      const found = at > history.revision ? null : history.get(entry.key, at);
+      isComplete &&= found?.modRevision === entry.modRevision;
+      // The history doesn't have the renewals of deadlines.
+      return { ...found ?? entry, lease: entry.lease };
+    });
+    return isComplete ? result : RESULT_GONE;
   }
 
   /** Ends the session of a client that has received all its results and doesn't write again. */
@@ -292,6 +334,11 @@ export class Sessions {
     this.#digest.number(session.clientHash);
     this.#digest.number(doneBelow);
   }
+}
+
+function withoutValue(entry: StoredEntry): StoredEntry {
+  if (entry.value.length === 0) return entry;
+  return entryWith({ ...entry, version: IN_HISTORY });
 }
 
 function hashClient(client: string): number {

@@ -4,7 +4,6 @@
  * @module
  */
 
-import { afterChange } from "../../base/outcome.ts";
 import type { Entry, Keyspace } from "../client.ts";
 
 /** The hits of the current window. */
@@ -20,12 +19,9 @@ export async function addHits(
   { key, by, windowMs }: { key: string; by: number; windowMs: number },
 ): Promise<Hits> {
   const ttl = windowMs > 0 ? { ttlMs: Math.ceil(windowMs) } : {};
-  const { revision, results: [, read] } = await keys.atomic()
+  const { results: [, read] } = await keys.atomic()
     .increment(key, { by, ...ttl }).add({ type: "get", key }).commit();
-  // The store may have forgotten the results of a write that the client has sent twice.
-  const entry = read?.type === "get"
-    ? read.entry
-    : await afterChange(keys.get(key, { revision }), "The hit was counted");
+  const entry = read?.type === "get" ? read.entry : null;
   return entry === null ? { count: by, endMs: Date.now() } : hitsOf(entry);
 }
 

@@ -9,6 +9,10 @@ import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, encode, Reader } from "../../base/protobuf.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import {
+  formatWriteId,
+  WRITE_ID_HEADER,
+} from "../../proto/formats/write_id.ts";
+import {
   type Compare,
   type Database,
   type Entry,
@@ -59,6 +63,17 @@ export const session = {
 /** A flag and a length precede each message. */
 const PREFIX_BYTES = 5;
 const WRITE_REGEXP = /\/(Change\w+|Delete|Transact|Revert|TransferLeadership)$/;
+
+/** The console doesn't retry a write, but browsers and proxies do, when a connection breaks. */
+const writes = { client: crypto.getRandomValues(new Uint8Array(16)), last: 0 };
+/** A person never waits for more writes at once. */
+const PENDING_WRITES_MAX = 100;
+
+function nextWriteId(): string {
+  const sequence = ++writes.last;
+  const doneBelow = Math.max(0, sequence - PENDING_WRITES_MAX);
+  return formatWriteId({ client: writes.client, sequence, doneBelow });
+}
 
 /**
  * Calls a method with one response.
@@ -161,6 +176,7 @@ async function post(
       ...token && { token },
       ...database && { "dkv-database": database },
       ...nodeId && { "dkv-node": nodeId },
+      ...WRITE_REGEXP.test(path) && { [WRITE_ID_HEADER]: nextWriteId() },
     },
     signal: signal ?? null,
   });

@@ -39,6 +39,7 @@ import DENOKV_KEY_TEXT from "../../proto/formats/denokv_key_text.ts" with {
   type: "text",
 };
 import FOLDER from "../../proto/formats/folder.ts" with { type: "text" };
+import WRITE_ID from "../../proto/formats/write_id.ts" with { type: "text" };
 import BUFFER_POOL from "../../base/buffer_pool.ts" with { type: "text" };
 import PROTOBUF from "../../base/protobuf.ts" with { type: "text" };
 import MESSAGES from "../../proto/generated/console.ts" with { type: "text" };
@@ -73,6 +74,7 @@ const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/queue_path.ts": QUEUE_PATH,
   "proto/formats/shard_key.ts": SHARD_KEY,
   "base/text.ts": TEXT,
+  "proto/formats/write_id.ts": WRITE_ID,
   "proto/formats/cluster_summary.ts": CLUSTER_SUMMARY,
   "proto/formats/denokv_keys.ts": DENOKV_KEYS,
   "proto/formats/denokv_key_text.ts": DENOKV_KEY_TEXT,

@@ -164,7 +164,7 @@ function write<Some extends Request & { writeId?: WriteId | undefined }>(
 ) {
   const { writeId: sent } = request;
   const writeId = sent === undefined
-    ? null
+    ? options.writeId ?? null
     : checkWriteId(sent, sessionOf(sent.client, options.caller));
   const plain = checkRanges({ ...request, writeId: undefined });
   return service.write<Some>(plain, { ...options, writeId });

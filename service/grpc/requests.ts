@@ -10,6 +10,7 @@ import { createHmac } from "node:crypto";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
+import { parseWriteId, WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import type { Caller } from "../../store/caller.ts";
@@ -23,6 +24,7 @@ import { accessesOf, rangeOfAccess } from "../../store/footprint.ts";
 import { commandOf } from "../../store/operations/table.ts";
 import { printable } from "../../store/operations/validate.ts";
 import { SEQUENCE_MAX } from "../../store/sessions.ts";
+import type { ServerCall } from "../server/server_call.ts";
 
 // ------------------------------------------------------------------ ranges
 
@@ -99,6 +101,21 @@ export function checkWriteId(writeId: WriteId, session: string): WriteId {
     doneBelow,
     after: isEarlier ? after : undefined,
   };
+}
+
+/**
+ * The write id in the metadata of a call, for the log; null if there is none.
+ *
+ * @throws {DkvError} MALFORMED
+ */
+export function writeIdOf(
+  call: Pick<ServerCall, "header">,
+  caller: Caller,
+): WriteId | null {
+  const text = call.header(WRITE_ID_HEADER);
+  if (text === undefined) return null;
+  const writeId = parseWriteId(text);
+  return checkWriteId(writeId, sessionOf(writeId.client, caller));
 }
 
 // ------------------------------------------------------------------ Deno KV

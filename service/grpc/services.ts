@@ -38,6 +38,7 @@ import {
 
 import { BROWSING, HISTORY } from "./inspection.ts";
 import { QUEUES } from "./queues.ts";
+import { writeIdOf } from "./requests.ts";
 import { USERS } from "./users.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
@@ -58,6 +59,7 @@ export class GrpcServices {
       service,
       operations,
       inDatabase,
+      writeIdOf,
       header: (revision = service.revision) => ({
         revision,
         nodeId: options.nodeId,

@@ -111,7 +111,7 @@ function checkRootPassword(users: UserDirectory): void {
 }
 
 async function addTokenUser(
-  { user, database, isReadOnly }: api.ChangeUsersRequestAddTokenUser,
+  { user, database, isReadOnly, secret }: api.ChangeUsersRequestAddTokenUser,
   admin: AdminService,
   options: CallOptions,
 ) {
@@ -121,7 +121,9 @@ async function addTokenUser(
   admin.checkDenoKvDatabase(database);
   const isInCatalogue = database !== DEFAULT;
 
-  const { token, tokenDigest } = createAccessToken(user);
+  // With a random secret, a retry would return a token that the first attempt hasn't stored.
+  if (options.writeId) secret ??= "";
+  const { token, tokenDigest } = createAccessToken(user, secret);
   const access = { database, isReadOnly, isInCatalogue, tokenDigest };
   await admin.changeUsers({ type: "addTokenUser", user, access }, options);
   return { token };

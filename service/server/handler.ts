@@ -31,6 +31,7 @@ import type {
   ActivityResponse,
   Header,
   StatusResponse,
+  WriteId,
 } from "../../proto/generated/kvstore.ts";
 import { AssertionError, DkvError, hasCode } from "../../base/errors.ts";
 import type { CallOptions } from "../admission.ts";
@@ -79,6 +80,8 @@ export interface UnaryContext extends ApiOptions {
   readonly inDatabase: ((name: string) => UnaryContext) | null;
   /** True if the handlers run without a leader, even for a client that {@linkcode requiresLeader}. */
   readonly needsNoLeader?: boolean;
+  /** Reads the write id of a call. Absent if the API has no write ids. */
+  writeIdOf?(call: ServerCall, caller: Caller): WriteId | null;
   /** The header of a response, with the current revision. */
   header(revision?: number): object;
   /** Converts anything thrown to the status that the client gets. */
@@ -467,13 +470,11 @@ export function serveRenewals<Request, Response>(
 /** What the service needs to know about a call. */
 function optionsOf(
   call: ServerCall,
-  context: ApiOptions,
+  context: UnaryContext,
 ): HandlerOptions {
-  return {
-    timeoutMs: timeoutOf(call),
-    reader: call,
-    caller: callerOf(call, context),
-  };
+  const caller = callerOf(call, context);
+  const writeId = context.writeIdOf?.(call, caller) ?? null;
+  return { timeoutMs: timeoutOf(call), reader: call, caller, writeId };
 }
 
 /**

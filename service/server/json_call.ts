@@ -19,6 +19,7 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import { prefixOf } from "../../base/http2/message_reader.ts";
+import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import {
   type CallStream,
   DATABASE_HEADER,
@@ -55,6 +56,7 @@ export function callHeadersOf(
     "grpc-timeout": header("grpc-timeout"),
     [REQUIRE_LEADER_HEADER]: metadata(REQUIRE_LEADER_HEADER),
     [DATABASE_HEADER]: metadata(DATABASE_HEADER),
+    [WRITE_ID_HEADER]: metadata(WRITE_ID_HEADER),
     [NODE_HEADER]: metadata(NODE_HEADER),
     [TOKEN_HEADER]: metadata(TOKEN_HEADER) ??
       header("authorization")?.replace(/^Bearer /i, ""),

@@ -12,6 +12,7 @@ import * as grpc from "@grpc/grpc-js";
 import type { Buffer } from "node:buffer";
 import { unescape } from "node:querystring";
 import { Budget } from "../../base/budget.ts";
+import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import {
   CLUSTER_HEADER,
   DATABASE_HEADER,
@@ -482,6 +483,7 @@ function grpcHeadersOf(
       REQUIRE_LEADER_HEADER,
       headerOf(info.headers ?? [], REQUIRE_LEADER_HEADER),
     ],
+    [WRITE_ID_HEADER, headerOf(info.headers ?? [], WRITE_ID_HEADER)],
     // The other node trusts it, because it comes from a node.
     [PROXIED_USER, user && encodeURIComponent(user)],
   ]);

@@ -2,7 +2,6 @@
 
 import { assertEquals, assertRejects } from "@std/assert";
 import { KeyvDkv } from "../../client/adapters/keyv6.ts";
-import { addHits } from "../../client/adapters/window_counter.ts";
 import { DkvError } from "../../base/errors.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
@@ -16,16 +15,11 @@ type Case = [(kv: Client) => Promise<unknown>, ...Response[]];
 const UNAVAILABLE = 14;
 const RESOURCE_EXHAUSTED = 8;
 const REFUSAL = "PERMISSION_DENIED";
-/** What the retry of an applied transaction gets if the store hasn't kept its results. */
-const APPLIED = {
-  results: [{ id: 1, transact: { revision: 2, succeeded: true } }],
-};
+/** What the retry of an applied write gets if the store no longer has its result. */
+const GONE = { results: [{ id: 1, error: { code: "SEQUENCE_STALE" } }] };
 
 const CASES: Record<string, Case> = {
-  append: [(kv) => kv.append("a", "b"), APPLIED],
-  increment: [(kv) => kv.increment("a"), APPLIED],
-  min: [(kv) => kv.min("a", 1), APPLIED],
-  max: [(kv) => kv.max("a", 1), APPLIED],
+  append: [(kv) => kv.append("a", "b"), GONE],
   lock: [(kv) => kv.lock("a"), {}],
   tryLock: [(kv) => kv.tryLock("a"), {}],
   campaign: [(kv) => kv.election("a").campaign("b"), {}],
@@ -47,10 +41,6 @@ const CASES: Record<string, Case> = {
     (kv) => kv.put("a", "b"),
     UNAVAILABLE,
     { results: [{ id: 1, error: { code: "REQUEST_TOO_LARGE" } }] },
-  ],
-  "a hit of a rate limiter": [
-    (kv) => addHits(kv, { key: "a", by: 1, windowMs: 0 }),
-    APPLIED,
   ],
   "keyv's setMany": [
     (client) =>

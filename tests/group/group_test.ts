@@ -931,7 +931,10 @@ Deno.test("group: a refused membership change fails at once, with the reason", a
       nodes: [],
       mayReach: () => true,
     });
-    const promotion = membership.promote("n4", { timeoutMs: 60_000 });
+    const promotion = membership.promote("n4", {
+      timeoutMs: 60_000,
+      isOver: () => false,
+    });
     const refused = assertRejects(
       () => promotion,
       DkvError,

@@ -247,7 +247,7 @@ export class Client {
     };
     const append: ModifyOperation = {
       ...common,
-      // Change the keys over time: sessions store a whole result only if it is small.
+      // Change the keys over time: the model has no limit on the results of sessions.
       key: `w${Math.floor(this.#host.clock.nowMs / 1000)}`,
       function: "append",
       operand: bytesOf(`${this.name}.${this.#sequence + 1} `),

@@ -247,6 +247,14 @@ export const MUTANTS: readonly Mutant[] = [
       'if (result.type !== "error" && !("deleted" in result && result.deleted === 0)) this.#parts.sessions.remember(writeId, { result, at });',
   },
   {
+    name: "administration-repeated",
+    what: "a retried change of users is applied again",
+    file: "store.ts",
+    find: "if (earlier !== null) return earlier;",
+    replace:
+      'if (earlier !== null && (command.request.type !== "changeUsers" || earlier.type === "error")) return earlier;',
+  },
+  {
     name: "active-session-replaced",
     seed: 27,
     what: "a new client replaces the session of one that may still retry",

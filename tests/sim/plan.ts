@@ -239,14 +239,12 @@ function drawLoad(random: Random, { groups, kinds }: Outline) {
       sessionIdleMsMin: RETRIES_MS_MAX,
     },
   };
-  return {
-    client,
-    clients,
-    limits,
-    denoKvClients: random.pick([0, 0, 1, isLight ? 0 : 3]),
-    watches: isLight ? 1 : random.between(0, 4),
-    hasAdministrator: random.chance(300),
-  };
+  const denoKvClients = random.pick([0, 0, 1, isLight ? 0 : 3]);
+  const watches = isLight ? 1 : random.between(0, 4);
+  const hasAdministrator = random.chance(300);
+  // The administrator has a session, too.
+  if (hasAdministrator && limits.sessionsMax) limits.sessionsMax++;
+  return { client, clients, limits, denoKvClients, watches, hasAdministrator };
 }
 
 function drawIdle(random: Random): IdlePlan {

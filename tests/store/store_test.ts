@@ -496,22 +496,43 @@ Deno.test("store: a late copy of a write that changed nothing has no effect", ()
   }
 });
 
-Deno.test("store: a retry returns a large result without its entries", () => {
-  const test = new TestStore();
-  test.do(put("a", "x".repeat(2000)));
-  const request = delRange(ALL, true);
-  const first = test.do([write("c", 1), request]);
-  assert(
-    first.type === "delete" && first.previous.length === 1,
-    "the first result has the entry",
+Deno.test("store: a retry gets a large result from the history, or an error", () => {
+  const test = new TestStore({ responseBytesMax: 1_000_000 });
+  for (const key of ["a", "b"]) test.do(put(key, key.repeat(2000)));
+  const request = transact(
+    { ...put("a", "y".repeat(2000)), returnPrevious: true },
+    get("a"),
+    list({ keysOnly: true }),
+    delRange({ start: "b", end: null }, true),
   );
-  const again = test.do([write("c", 1), request]);
-  assertEquals(again, {
-    type: "delete",
-    revision: 2,
-    deleted: 1,
-    previous: [],
+  const first = test.do([write("c", 1), request]);
+  assertEquals(outcome(first), "ok");
+  assert(test.rows.sessions()[0]!.data.length < 1000, "no values are kept");
+  test.do(put("a", "later"));
+  test.do(compact(2));
+  assertEquals(test.do([write("c", 1), request]), first);
+  test.reload();
+  assertEquals(test.do([write("c", 1), request]), first);
+  test.do(compact(3));
+  assertEquals(test.try([write("c", 1), request]), "SEQUENCE_STALE");
+  assertEquals(test.store.revision, 4);
+});
+
+Deno.test("store: large results take at most half of the memory for results", () => {
+  const test = new TestStore({ sessionBytesMax: 10_000 });
+  const retried = ["c", "d"].map((client) => {
+    for (let at = 0; at < 30; at++) test.do(put(`${at}`));
+    test.do([write(client, 1), delRange(ALL, true)]);
+    return test.try([write(client, 1), delRange(ALL, true)]);
   });
+  assertEquals(retried, ["ok", "SEQUENCE_STALE"]);
+});
+
+Deno.test("store: the steps of a write are applied until it has a result", () => {
+  const test = new TestStore();
+  const step = { ...write("c", 1), isStep: true };
+  for (const id of [step, step, write("c", 1), step]) test.send(id);
+  assertEquals(test.store.revision, 3);
 });
 
 Deno.test("store: the number of unconfirmed results per client is limited", () => {
@@ -526,6 +547,8 @@ Deno.test("store: the number of unconfirmed results per client is limited", () =
   );
   assertEquals(test.send(write("c", 3, 2)), "ok");
   assertEquals(test.store.revision, 3);
+  for (const at of [5, 6]) test.send(write("c", at, 4));
+  assertEquals(test.send(write("c", 4, 4)), "ok", "the oldest write");
 });
 
 Deno.test("store: a remembered result doesn't keep a large buffer in memory", () => {

@@ -16,6 +16,7 @@ import { TestCluster } from "../harness/cluster.ts";
 import { tempDir } from "../harness/needs.ts";
 import type { Random } from "../sim/random.ts";
 import { SmallDisks } from "../harness/small_disks.ts";
+import { Administrator } from "./administrator.ts";
 import { Availability } from "./availability.ts";
 import { ClientProcesses } from "./client_processes.ts";
 import { checkRecords, type CheckResult } from "./checker.ts";
@@ -127,11 +128,17 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
     new Memory(() => cluster.running().map((id) => cluster.node(id).pid)),
   );
 
+  const administrator = await Administrator.start(
+    cluster.addresses,
+    (text) => checks.violate("changes of roles are applied once", text),
+  );
+  stack.use(administrator);
   const injecting = nemesis.run(options.deck, options.isSelected);
   await Promise.race([injecting, sleep(options.loadMs, options.signal)]);
   nemesis.end();
   await injecting;
   await checks.try("all nodes start again", () => nemesis.heal());
+  await administrator[Symbol.asyncDispose]();
   await checks.finish();
   const { highestMib } = memory;
   if ((highestMib ?? 0) > MEMORY_MIB_MAX) {

@@ -1,0 +1,35 @@
+/**
+ * The message `WriteId` as the metadata of a call: `CLIENT/SEQUENCE/DONE_BELOW`, such as `c0ffee/7/5`.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+
+export const WRITE_ID_HEADER = "dkv-write-id";
+
+interface WriteId<Client> {
+  readonly client: Client;
+  readonly sequence: number;
+  readonly doneBelow: number;
+}
+
+export function formatWriteId(id: WriteId<Uint8Array>): string {
+  const hex = Array.from(id.client, (one) => one.toString(16).padStart(2, "0"));
+  return `${hex.join("")}/${id.sequence}/${id.doneBelow}`;
+}
+
+/** Returns the client in Latin-1. @throws {DkvError} MALFORMED */
+export function parseWriteId(text: string): WriteId<string> {
+  const [, hex, sequence, doneBelow] =
+    /^((?:[\da-f]{2})+)\/(\d+)\/(\d+)$/.exec(text) ?? [];
+  if (hex === undefined) {
+    const expected = "CLIENT/SEQUENCE/DONE_BELOW, with the client in hex";
+    throw new DkvError("MALFORMED", `${WRITE_ID_HEADER} must be ${expected}`);
+  }
+  const client = hex.replace(
+    /../g,
+    (one) => String.fromCharCode(parseInt(one, 16)),
+  );
+  return { client, sequence: Number(sequence), doneBelow: Number(doneBelow) };
+}
