@@ -252,7 +252,7 @@ export const MUTANTS: readonly Mutant[] = [
     file: "store.ts",
     find: "if (earlier !== null) return earlier;",
     replace:
-      'if (earlier !== null && (command.request.type !== "changeUsers" || earlier.type === "error")) return earlier;',
+      'if (earlier !== null && command.request.type !== "changeUsers") return earlier;',
   },
   {
     name: "active-session-replaced",
