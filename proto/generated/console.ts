@@ -330,7 +330,7 @@ export function readHeader(reader: pb.Reader): Header {
   return { revision: $revision, nodeId: $nodeId, leader: $leader };
 }
 
-/** Identifies a write, so that retrying it is safe: the store applies each sequence number of a client once, and responds to retries with the first result. */
+/** Identifies a write, so that retrying it is safe: the store applies each sequence number of a client once, and responds to retries with the first result. Every unary call that changes something takes it in the metadata `dkv-write-id`, as CLIENT/SEQUENCE/DONE_BELOW with the client in hex. */
 export interface WriteId {
   /** Random, 1 to 32 bytes, and new for each process. */
   readonly client: string;
@@ -340,6 +340,8 @@ export interface WriteId {
   readonly doneBelow: number;
   /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, the write fails with OUT_OF_ORDER. */
   readonly after?: number | undefined;
+  /** Only nodes set it, for a step of a write with several commands. A step is applied only while the write has no result, and doesn't give it one. */
+  readonly isStep?: boolean | undefined;
 }
 
 export function writeWriteId(writer: pb.Writer, message: WriteId): void {
@@ -354,6 +356,9 @@ export function writeWriteId(writer: pb.Writer, message: WriteId): void {
   }
   if (message.after !== undefined) {
     writer.int64(4, message.after);
+  }
+  if (message.isStep !== undefined) {
+    writer.boolean(5, message.isStep);
   }
 }
 
@@ -1613,7 +1618,7 @@ export interface TransactResponse {
   readonly revision: number;
   /** True if all comparisons were true. */
   readonly succeeded: boolean;
-  /** One for each operation that ran, in order. Empty in the response to a retry if the results were too large to keep (more than about 1 KiB). */
+  /** One for each operation that ran, in order. */
   readonly results: readonly (OperationResult)[];
 }
 
@@ -2973,7 +2978,7 @@ export interface RevertRequest {
   readonly range?: Range | undefined;
   /** The state to go back to. */
   readonly fromRevision?: number | undefined;
-  /** The state of the preview; 0 for the current one. Keys that have changed since stay as they are. */
+  /** The state of the preview; 0 for the current one, but not with a write id. Keys that have changed since stay as they are. */
   readonly toRevision?: number | undefined;
 }
 
@@ -3728,6 +3733,8 @@ export interface ChangeUsersRequestAddTokenUser {
   readonly database: string;
   /** Refuse writes. */
   readonly isReadOnly: boolean;
+  /** 32 random bytes for the token, so that a retry returns the same token. Required with a write id; otherwise, the node chooses them by default. */
+  readonly secret?: string | undefined;
 }
 
 export function writeChangeUsersRequestAddTokenUser(writer: pb.Writer, message: ChangeUsersRequestAddTokenUser): void {
@@ -3739,6 +3746,9 @@ export function writeChangeUsersRequestAddTokenUser(writer: pb.Writer, message: 
   }
   if (message.isReadOnly !== false) {
     writer.boolean(3, message.isReadOnly);
+  }
+  if (message.secret !== undefined) {
+    writer.latin1(4, message.secret);
   }
 }
 

@@ -462,7 +462,7 @@ export function writeHeader(writer: pb.Writer, message: Header): void {
   }
 }
 
-/** Identifies a write, so that retrying it is safe: the store applies each sequence number of a client once, and responds to retries with the first result. */
+/** Identifies a write, so that retrying it is safe: the store applies each sequence number of a client once, and responds to retries with the first result. Every unary call that changes something takes it in the metadata `dkv-write-id`, as CLIENT/SEQUENCE/DONE_BELOW with the client in hex. */
 export interface WriteId {
   /** Random, 1 to 32 bytes, and new for each process. */
   readonly client: Uint8Array;
@@ -472,6 +472,8 @@ export interface WriteId {
   readonly doneBelow: number;
   /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, the write fails with OUT_OF_ORDER. */
   readonly after?: number | undefined;
+  /** Only nodes set it, for a step of a write with several commands. A step is applied only while the write has no result, and doesn't give it one. */
+  readonly isStep?: boolean | undefined;
 }
 
 export function readWriteId(reader: pb.Reader): WriteId {
@@ -479,6 +481,7 @@ export function readWriteId(reader: pb.Reader): WriteId {
   let $sequence: WriteId["sequence"] = 0;
   let $doneBelow: WriteId["doneBelow"] = 0;
   let $after: WriteId["after"];
+  let $isStep: WriteId["isStep"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -497,10 +500,14 @@ export function readWriteId(reader: pb.Reader): WriteId {
         $after = reader.int64("after");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isStep = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after };
+  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after, isStep: $isStep };
 }
 
 export function writeWriteId(writer: pb.Writer, message: WriteId): void {
@@ -515,6 +522,9 @@ export function writeWriteId(writer: pb.Writer, message: WriteId): void {
   }
   if (message.after !== undefined) {
     writer.int64(4, message.after);
+  }
+  if (message.isStep !== undefined) {
+    writer.boolean(5, message.isStep);
   }
 }
 
@@ -3234,7 +3244,7 @@ export interface TransactResponse {
   readonly revision: number;
   /** True if all comparisons were true. */
   readonly succeeded: boolean;
-  /** One for each operation that ran, in order. Empty in the response to a retry if the results were too large to keep (more than about 1 KiB). */
+  /** One for each operation that ran, in order. */
   readonly results: readonly (OperationResult)[];
 }
 
@@ -7614,7 +7624,7 @@ export interface RevertRequest {
   readonly range: Range | null;
   /** The state to go back to. */
   readonly fromRevision: number;
-  /** The state of the preview; 0 for the current one. Keys that have changed since stay as they are. */
+  /** The state of the preview; 0 for the current one, but not with a write id. Keys that have changed since stay as they are. */
   readonly toRevision: number;
 }
 
@@ -8935,6 +8945,7 @@ function readChangeUsersRequest_addTokenUser(reader: pb.Reader) {
   let $user: ChangeUsersRequestAddTokenUser["user"] = "";
   let $database: ChangeUsersRequestAddTokenUser["database"] = "";
   let $isReadOnly: ChangeUsersRequestAddTokenUser["isReadOnly"] = false;
+  let $secret: ChangeUsersRequestAddTokenUser["secret"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8949,10 +8960,14 @@ function readChangeUsersRequest_addTokenUser(reader: pb.Reader) {
         $isReadOnly = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 34: {
+        $secret = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "addTokenUser" as const, user: $user, database: $database, isReadOnly: $isReadOnly };
+  return { type: "addTokenUser" as const, user: $user, database: $database, isReadOnly: $isReadOnly, secret: $secret };
 }
 
 /** A user and its password. */
@@ -9009,12 +9024,15 @@ export interface ChangeUsersRequestAddTokenUser {
   readonly database: string;
   /** Refuse writes. */
   readonly isReadOnly: boolean;
+  /** 32 random bytes for the token, so that a retry returns the same token. Required with a write id; otherwise, the node chooses them by default. */
+  readonly secret?: Uint8Array | undefined;
 }
 
 export function readChangeUsersRequestAddTokenUser(reader: pb.Reader): ChangeUsersRequestAddTokenUser {
   let $user: ChangeUsersRequestAddTokenUser["user"] = "";
   let $database: ChangeUsersRequestAddTokenUser["database"] = "";
   let $isReadOnly: ChangeUsersRequestAddTokenUser["isReadOnly"] = false;
+  let $secret: ChangeUsersRequestAddTokenUser["secret"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9029,10 +9047,14 @@ export function readChangeUsersRequestAddTokenUser(reader: pb.Reader): ChangeUse
         $isReadOnly = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 34: {
+        $secret = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { user: $user, database: $database, isReadOnly: $isReadOnly };
+  return { user: $user, database: $database, isReadOnly: $isReadOnly, secret: $secret };
 }
 
 export function writeChangeUsersRequestAddTokenUser(writer: pb.Writer, message: ChangeUsersRequestAddTokenUser): void {
@@ -9044,6 +9066,9 @@ export function writeChangeUsersRequestAddTokenUser(writer: pb.Writer, message: 
   }
   if (message.isReadOnly !== false) {
     writer.boolean(3, message.isReadOnly);
+  }
+  if (message.secret !== undefined) {
+    writer.bytes(4, message.secret);
   }
 }
 
