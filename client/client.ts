@@ -43,13 +43,9 @@ import {
   TLS_OPTIONS,
 } from "./connect_target.ts";
 import { Connections } from "./connections.ts";
+import type { CallLimits } from "./channel.ts";
 import { Databases } from "./databases.ts";
-import {
-  type Attempt,
-  type Endpoint,
-  Endpoints,
-  type RetryOptions,
-} from "./endpoints.ts";
+import { type Endpoint, Endpoints, type RetryOptions } from "./endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
 import { Requests } from "./requests.ts";
 
@@ -408,7 +404,7 @@ export class Client extends Keyspace implements AsyncDisposable {
    * @internal
    */
   retry<Result>(
-    attempt: (endpoint: Endpoint, limits: Attempt) => Promise<Result>,
+    attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
     options: RetryOptions,
   ): Promise<Result> {
     return this.#endpoints.retry(attempt, options);

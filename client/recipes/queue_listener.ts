@@ -22,7 +22,8 @@ import {
   type OptionKinds,
 } from "../arguments.ts";
 import { cannotReach, noResponse } from "../channel.ts";
-import { type Attempt, delay, type Endpoint } from "../endpoints.ts";
+import type { CallLimits } from "../channel.ts";
+import { delay, type Endpoint } from "../endpoints.ts";
 import { holderName } from "../holder.ts";
 import type { Key } from "../keys.ts";
 import { type Lease, randomLeaseId } from "../lease.ts";
@@ -226,7 +227,7 @@ export class QueueListener implements AsyncDisposable {
   /** One call of `Listen`, which must open within `timeoutMs`. */
   #stream(
     endpoint: Endpoint,
-    { shift, signal, timeoutMs }: Attempt & { shift: Shift | null },
+    { shift, signal, timeoutMs }: CallLimits & { shift: Shift | null },
   ): Promise<void> {
     const { queue, concurrency, leaseTtlMs: ttlMs } = this.#options;
     const { promise, resolve, reject } = Promise.withResolvers<void>();
