@@ -21,7 +21,12 @@ import { allWrites } from "../base/outcome.ts";
 import type { Client, PutOperation } from "../client/client.ts";
 import { CommandError, UsageError } from "./exit.ts";
 import { openFile } from "./input.ts";
-import { type KeyValueRecord, parseRecord, readLines } from "./json_lines.ts";
+import {
+  ExportChecksum,
+  type KeyValueRecord,
+  parseRecord,
+  readLines,
+} from "./json_lines.ts";
 import { ProgressBar } from "./terminal.ts";
 
 /** Total size of the keys and values in one transaction; a larger record gets its own transaction. */
@@ -49,6 +54,7 @@ interface FileVersion {
 /** The file or stream to import, and the progress made. */
 export class Source {
   readonly #path: string;
+  readonly #isUnverified: boolean;
   /** Null for standard input. */
   readonly #file: FileVersion | null;
   /** The number of lines at the beginning that are not imported. */
@@ -66,7 +72,11 @@ export class Source {
   /** @throws {UsageError | CommandError} if the options don't fit the file. */
   constructor(
     path: string,
-    { isResumed, skipped }: { isResumed: boolean; skipped: number | undefined },
+    { isResumed, skipped, isUnverified }: {
+      isResumed: boolean;
+      skipped: number | undefined;
+      isUnverified: boolean;
+    },
   ) {
     if (skipped !== undefined && isResumed) {
       throw new UsageError("import takes --resume or --skip-lines, not both");
@@ -75,6 +85,7 @@ export class Source {
       throw new UsageError("import - takes --skip-lines N, not --resume");
     }
     this.#path = path;
+    this.#isUnverified = isUnverified;
     this.#file = path === "-" ? null : versionOf(path);
     this.#skipped = skipped ?? 0;
     if (!isResumed) return;
@@ -129,17 +140,24 @@ export class Source {
       ? Deno.stdin.readable
       : readPieces(this.#path, READ_BYTES);
     this.#readBytes = 0;
+    const checksum = this.#isUnverified ? null : new ExportChecksum();
+    let line = 0;
     try {
-      for await (const { first, lines, endBytes } of readLines(bytes)) {
-        for (let at = 0; at < lines.length && !signal.aborted; at++) {
-          const record = this.#parse(lines[at] ?? "", first + at);
+      for await (const { lines, endBytes } of readLines(bytes)) {
+        for (const text of lines) {
+          if (signal.aborted) return;
+          const record = atLine(++line, () => {
+            checksum?.add(text);
+            return line > this.#skipped ? this.#parse(text) : null;
+          });
           // `await` only when needed: for most records, `take` doesn't return a promise.
-          const taken = record && take(record, first + at);
+          const taken = record && take(record, line);
           if (taken) await taken;
         }
         this.#readBytes = endBytes;
         if (signal.aborted) return;
       }
+      atLine(line, () => checksum?.end());
     } catch (error) {
       if (!(error instanceof CommandError)) throw error;
       const where = this.#file === null ? "line " : `${this.#path}:`;
@@ -147,18 +165,12 @@ export class Source {
     }
   }
 
-  /** Null for a line that is skipped, is empty, or has the revision. */
-  #parse(text: string, line: number): KeyValueRecord | null {
-    if (line <= this.#skipped) return null;
-    try {
-      const record = parseRecord(text);
-      if (record === null || !("revision" in record)) return record;
-      this.revision = record.revision;
-      return null;
-    } catch (error) {
-      if (!(error instanceof CommandError)) throw error;
-      throw new CommandError(`${line}: ${error.message}`);
-    }
+  /** Null for a line that is empty, or has the revision. */
+  #parse(text: string): KeyValueRecord | null {
+    const record = parseRecord(text);
+    if (record === null || !("revision" in record)) return record;
+    this.revision = record.revision;
+    return null;
   }
 
   /** Records that all lines up to this line are imported, and saves the progress from time to time. */
@@ -203,6 +215,16 @@ export class Source {
     this.#savesProgress = false;
     // A short import doesn't save its progress.
     await Deno.remove(`${this.#path}.progress`).catch(() => {});
+  }
+}
+
+/** Adds the number of a line to its error. */
+function atLine<T>(line: number, run: () => T): T {
+  try {
+    return run();
+  } catch (error) {
+    if (!(error instanceof CommandError)) throw error;
+    throw new CommandError(`${line}: ${error.message}`);
   }
 }
 

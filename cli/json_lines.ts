@@ -2,10 +2,11 @@
  * Keys and values as JSON: the lines that `dkv export` writes and `dkv import` reads, and the
  * output of `--json`.
  *
- *     {"revision":1234}
+ *     {"revision":1234,"endsWithChecksum":true}
  *     {"key":"user/ann","value":"Ann"}
  *     {"key":"code","value":"42","expiresAt":"2026-12-25T10:15:00.000Z"}
  *     {"keyBase64":"/wA=","valueBase64":"AAEC"}
+ *     {"revision":1234,"crc32":2768625435}
  *
  * The first line of an export is a revision that the cluster had reached. Bytes that aren't UTF-8 are encoded
  * as base64, in a field with another name, so that an import restores exactly what was exported.
@@ -14,8 +15,9 @@
  */
 
 import { Buffer } from "node:buffer";
+import { crc32 } from "node:zlib";
 import { KIB, LIMITS } from "../base/limits.ts";
-import { decodeUtf8 } from "../base/text.ts";
+import { decodeUtf8, escaped } from "../base/text.ts";
 import type { Entry } from "../client/client.ts";
 import { bytesField } from "../client/result.ts";
 import { denoKvText } from "./denokv_text.ts";
@@ -24,6 +26,11 @@ import { CommandError } from "./exit.ts";
 /** The largest key and value with every byte escaped as `\u0000`, and room for other fields. */
 export const LINE_BYTES_MAX = 6 * LIMITS.commandBytesMax +
   64 * KIB;
+
+/** The first or the last line of an export. */
+const FRAME_REGEXP =
+  /^{"revision":\d+,("endsWithChecksum":true|"crc32":(\d+))}$/;
+const IF_EDITED = "If you have edited it, add --unverified";
 
 const encoder = new TextEncoder();
 
@@ -42,6 +49,41 @@ export interface Lines {
   readonly lines: readonly string[];
   /** Offset in the file, in bytes, after the last line. */
   readonly endBytes: number;
+}
+
+/** The CRC-32 of an export, from its first line to its last one. Other JSON lines have no checksum. */
+export class ExportChecksum {
+  /** Null outside of an export. */
+  #crc: number | null = null;
+
+  /** The first line of an export. */
+  static head(revision: number): string {
+    return JSON.stringify({ revision, endsWithChecksum: true });
+  }
+
+  /** The last line of an export, after all other lines have been added. */
+  tail(revision: number): string {
+    return JSON.stringify({ revision, crc32: this.#crc });
+  }
+
+  /** @throws {CommandError} if the line shows that the export has changed. The caller adds the line number. */
+  add(line: string): void {
+    line = line.trim();
+    const [, field, crc] = line.match(FRAME_REGEXP) ?? [];
+    if (field === undefined) {
+      if (this.#crc !== null && line !== "") this.#crc = crc32(line, this.#crc);
+    } else if (crc === undefined) {
+      this.end();
+      this.#crc = crc32(line);
+    } else if (Number(crc) === this.#crc) this.#crc = null;
+    else throw new CommandError(`the export fails its checksum. ${IF_EDITED}`);
+  }
+
+  /** @throws {CommandError} if an export lacks its last line */
+  end(): void {
+    if (this.#crc === null) return;
+    throw new CommandError(`the export is truncated. ${IF_EDITED}`);
+  }
 }
 
 /** The object that `--json` prints for an entry. */
@@ -76,7 +118,7 @@ export function formatRecord(
     ...bytesField("value", value),
     ...expiresAtMs !== undefined && { expiresAt: new Date(expiresAtMs) },
   };
-  return JSON.stringify(record);
+  return escaped(JSON.stringify(record));
 }
 
 /**

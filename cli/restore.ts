@@ -42,6 +42,7 @@ interface Selection {
   readonly as: string | undefined;
   readonly at: number | undefined;
   readonly "at-revision": number | undefined;
+  readonly unverified: boolean;
 }
 
 /** Restores, and prints a summary. */
@@ -54,9 +55,13 @@ export async function restore(
   using file = await seekable(cli.expect("FILE")[0]);
   using scratch = isSqlite(file.path) ? scratchDirectory({}) : null;
   checkSelection(selection, { isDenoKv: scratch !== null });
+  const { unverified: isUnverified } = selection;
   const whole = scratch === null
-    ? await openBackup(file.path, defined({ database, atMs, atRevision }))
-    : await openDenoKvFile(file.path, scratch.path);
+    ? await openBackup(
+      file.path,
+      defined({ database, atMs, atRevision, isUnverified }),
+    )
+    : await openDenoKvFile(file.path, { scratch: scratch.path, isUnverified });
   const backup = as === undefined
     ? whole
     : onlyDatabase(whole, { database: whole.databases[0]!, as });

@@ -32,6 +32,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "restores random moments and compares them with a model, despite kills: --moments 10 --steps 300 --seed N",
       "run tests/torture/recovery.ts",
     ],
+    files: [
+      "damages each kind of file that dkv reads, and compares the data: --files 1000 --seed N --only KIND,…",
+      "run tests/torture/files.ts",
+    ],
     move: [
       "moves a database while clients use it: --keys 1000000 --clients 64",
       "run tests/torture/move.ts",

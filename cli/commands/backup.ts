@@ -109,6 +109,7 @@ const restore = command({
     as: text("NAME", "restore the database under this name"),
     at: STATE_FLAGS.at,
     "at-revision": number("go back to revision N of the database"),
+    unverified: toggle("accept etcd's member/snap/db, which has no checksum"),
     cancel: toggle("discard the data of unfinished restores"),
     ...CLIENT_FLAGS,
   },

@@ -19,7 +19,11 @@ import { EXIT, exitCodeOf } from "../exit.ts";
 import { defined, number, text, toggle } from "../flags.ts";
 import { BatchWriter, Source } from "../importer.ts";
 import type { Invocation } from "../invocation.ts";
-import { formatRecord, type KeyValueRecord } from "../json_lines.ts";
+import {
+  ExportChecksum,
+  formatRecord,
+  type KeyValueRecord,
+} from "../json_lines.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
 import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
 
@@ -44,7 +48,7 @@ const exportRecords = command({
   usage: ["[PREFIX]", "--from KEY --to KEY"],
   about: "write keys and values as JSON lines",
   details: [
-    "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Keys with a TTL or a lease get expiresAt. Other databases, locks, elections, users and roles are not exported: see dkv backup. The first line is the revision of the cluster. With --file, the file appears only when the export is complete.",
+    "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Keys with a TTL or a lease get expiresAt. Other databases, locks, elections, users and roles are not exported: see dkv backup. The first line is the revision of the cluster, and the last line is a checksum. With --file, the file appears only when the export is complete.",
   ],
   permissions: ["write"],
   examples: [
@@ -82,14 +86,18 @@ const exportRecords = command({
     let records = 0;
     await writeTo(path, out, async (target) => {
       const listed = { ...keys, ...defined({ revision, serializable }) };
+      const checksum = new ExportChecksum();
+      const write = (line: string) => {
+        checksum.add(line);
+        return target.line(line);
+      };
       for await (const record of recordsOf(client, listed)) {
-        if (records === 0) {
-          await target.line(JSON.stringify({ revision: current }));
-        }
-        await target.line(formatRecord(record));
+        if (records === 0) await write(ExportChecksum.head(current));
+        await write(formatRecord(record));
         records++;
         progress.update(records, total === null ? null : records / total);
       }
+      if (records > 0) await write(checksum.tail(current));
     });
     note(summary("exported", { records, seconds: progress.end() }));
     if (isAll) await noteOtherDatabases(client);
@@ -190,7 +198,7 @@ const importRecords = command({
   about: "store keys and values from JSON lines",
   details: [
     "Import into a new cluster before anything else uses it: an empty cluster continues after the revisions of the exported one, so that fencing tokens of its locks don't recur.",
-    "The whole file is checked first: if a line is invalid, nothing is imported. --resume continues an interrupted import; its progress is in FILE.progress. Standard input, -, is imported as it arrives.",
+    "The whole file is checked first: if a line is invalid, or an export fails its checksum, nothing is imported. --resume continues an interrupted import; its progress is in FILE.progress. Standard input, -, is imported as it arrives.",
   ],
   permissions: ["write"],
   examples: [
@@ -200,12 +208,17 @@ const importRecords = command({
   flags: {
     resume: toggle("continue an interrupted import"),
     "skip-lines": number("skip the first N lines"),
+    unverified: toggle("accept an export that you have edited"),
     ...PATIENT_FLAGS,
   },
   async run(cli) {
     const [path] = cli.expect("FILE");
     const { resume: isResumed, "skip-lines": skipped } = cli.flags;
-    const source = new Source(path, { isResumed, skipped });
+    const source = new Source(path, {
+      isResumed,
+      skipped,
+      isUnverified: cli.flags.unverified,
+    });
     using stop = new StopSignals();
     let signals = 0;
     stop.onSignal((signal) => {

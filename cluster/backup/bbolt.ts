@@ -4,13 +4,13 @@
  *
  * ```text
  *   page     id u64, flags u16, count u16, overflow pages u32; then `count` elements of 16 bytes
- *   meta     magic u32, format u32, page size u32, flags u32, root page u64, …, transaction u64
+ *   meta     magic u32, format u32, page size u32, flags u32, root page u64, …, transaction u64, FNV-1a u64
  *   branch   offset u32, key size u32, child page u64
  *   leaf     flags u32, offset u32, key size u32, value size u32; the offset counts from the element
  *   bucket   a value in the root's tree: root page u64, sequence u64; with root 0, its only page follows
  * ```
  *
- * Data pages have no checksums, so the caller must verify the file.
+ * Data pages have no checksums. This finds damage to their structure, but not inside keys and values.
  *
  * @module
  */
@@ -30,8 +30,10 @@ const META = {
   pageBytes: 24,
   root: 32,
   transaction: 64,
+  checksum: 72,
   end: 80,
 } as const;
+const FNV = { offset: 0xcbf29ce484222325n, prime: 0x100000001b3n };
 const BRANCH = 1;
 const LEAF = 2;
 /** Each branch has at least two children, so no file is large enough for a deeper tree. */
@@ -52,7 +54,7 @@ export function isBolt(path: string): boolean {
 }
 
 /**
- * The entries of a top-level bucket in the order of their keys; none if the bucket doesn't exist.
+ * The entries of a top-level bucket in the order of their keys.
  *
  * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
  */
@@ -66,6 +68,18 @@ export function* readBucket(path: string, name: string): Generator<BoltEntry> {
       root === 0n ? value.subarray(UNIT_BYTES) : pages.read(root),
     );
   }
+  throw new DkvError(
+    "BACKUP_INVALID",
+    `${path} is damaged, or not from etcd: it has no bucket ${name}`,
+  );
+}
+
+function isIntactMeta(page: Buffer): boolean {
+  const checksum = page.subarray(META.magic, META.checksum).reduce(
+    (hash, byte) => BigInt.asUintN(64, (hash ^ BigInt(byte)) * FNV.prime),
+    FNV.offset,
+  );
+  return checksum === page.readBigUInt64LE(META.checksum);
 }
 
 /** The pages of a file, for one pass over a tree. */
@@ -98,6 +112,9 @@ class Pages {
   /** The root of the tree of buckets. Transactions alternate between the two meta pages. */
   root(): Buffer {
     const [even, odd] = [this.read(0n), this.read(1n)];
+    if (![even, odd].every(isIntactMeta)) {
+      this.#fail("a meta page fails its checksum");
+    }
     const isOddNewer = odd.readBigUInt64LE(META.transaction) >
       even.readBigUInt64LE(META.transaction);
     return this.read((isOddNewer ? odd : even).readBigUInt64LE(META.root));
@@ -125,17 +142,24 @@ class Pages {
       0,
       (1 + header.readUInt16LE(10)) * UNIT_BYTES,
     );
+    // bbolt writes the keys and values right after the elements, without gaps.
+    let start = end;
     for (let at = UNIT_BYTES; at < end; at += UNIT_BYTES) {
+      const field = flags === BRANCH ? at : at + 4;
+      if (at + page.readUInt32LE(field) !== start) {
+        this.#fail(
+          `the entries of page ${header.readBigUInt64LE()} don't adjoin`,
+        );
+      }
+      const key = this.slice(page, start, page.readUInt32LE(field + 4));
+      start += key.length;
       if (flags === BRANCH) {
         yield* this.entries(this.read(page.readBigUInt64LE(at + 8)), depth + 1);
         continue;
       }
-      const start = at + page.readUInt32LE(at + 4);
-      const key = this.slice(page, start, page.readUInt32LE(at + 8));
-      yield {
-        key,
-        value: this.slice(page, start + key.length, page.readUInt32LE(at + 12)),
-      };
+      const value = this.slice(page, start, page.readUInt32LE(at + 12));
+      start += value.length;
+      yield { key, value };
     }
   }
 

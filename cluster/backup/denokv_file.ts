@@ -1,6 +1,6 @@
 /**
- * Reads a local file of Deno KV as a backup of the database `default`. It copies bytes and never decodes a
- * value, and entries keep their versionstamps. Deno 2.9.3 has these tables:
+ * Reads a local file of Deno KV as a backup of the database `default`. Entries keep their bytes and their
+ * versionstamps. Deno 2.9.3 has these tables:
  *
  * ```text
  *   kv                     k, v, v_encoding, version, expiration_ms (-1 for never)
@@ -8,17 +8,23 @@
  *   data_version           the version of the last write
  * ```
  *
+ * The file has no checksums. An index repeats each key and expiry time, so damage to these is found, but a
+ * damaged value is found only if it can't be decoded any more.
+ *
  * @module
  */
 
 import { Buffer } from "node:buffer";
 import { statSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
+import { deserialize } from "node:v8";
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import { decodeKey, keyText } from "../../proto/formats/denokv_key.ts";
 import {
+  type DenoKvValue,
   encodeStoredValue,
   encodingOf,
+  toDenoKvNumber,
 } from "../../proto/formats/denokv_value.ts";
 import { toLatin1 } from "../../base/latin1.ts";
 import { DkvError } from "../../base/errors.ts";
@@ -33,10 +39,17 @@ import {
 import { DEFAULT } from "../../store/catalogue.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import { type Backup, type BackupVersion, importedDatabase } from "./backup.ts";
+import { checkSqliteFile, rowsOf } from "./sqlite_file.ts";
 
 const SQLITE_MAGIC = "SQLite format 3\0";
-/** In `migration_state`. */
-const SCHEMA_VERSION = 3;
+const MESSAGE_COLUMNS = "data, backoff_schedule, keys_if_undelivered";
+/** What versions 1 and 2 in `migration_state` lack for the next version, as far as dkv reads it. */
+const MIGRATIONS = [
+  `CREATE TABLE queue (ts, id, ${MESSAGE_COLUMNS}); CREATE TABLE queue_running AS SELECT * FROM queue`,
+  "ALTER TABLE kv ADD expiration_ms NOT NULL DEFAULT -1",
+];
+const SCHEMA_VERSION = MIGRATIONS.length + 1;
+const UNDECODABLE = "can't be decoded (--unverified accepts that)";
 /** Deno writes this before an object of its own, and then an object with its `type`. */
 const HOST_OBJECT = "\\\\\xff\xff\xff\xff\x0f";
 /** The bytes of a Blob were only in the memory of the process that stored it. */
@@ -69,11 +82,12 @@ export function isSqlite(path: string): boolean {
  * Copies the file and its write-ahead log to `scratch`, a directory, because SQLite changes files even to
  * read them. The warnings name the entries and messages that are left out.
  *
+ * @param options `isUnverified` accepts values that can't be decoded, and a log with a damaged end.
  * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
  */
 export async function openDenoKvFile(
   path: string,
-  scratch: string,
+  { scratch, isUnverified }: { scratch: string; isUnverified?: boolean },
 ): Promise<Backup> {
   const copy = `${scratch}/kv.db`;
   // The log is beside the file itself, not beside a link to it.
@@ -92,9 +106,12 @@ export async function openDenoKvFile(
   let keys = 0;
   let revision = 1;
   try {
-    revision = revisionOf(copy, path);
+    using db = new DatabaseSync(copy);
+    checkSqliteFile(db, { path: copy, checksLog: !isUnverified });
+    revision = migrate(db, path);
     const skip = (warning: string) => warnings.push(warning);
-    for (const _ of versionsOf(copy, { revision, wallTimeMs, skip })) keys++;
+    const first = { revision, wallTimeMs, skip, decodes: !isUnverified };
+    for (const _ of versionsOf(copy, first)) keys++;
   } catch (cause) {
     if (cause instanceof DkvError) throw cause;
     const text =
@@ -119,62 +136,74 @@ export async function openDenoKvFile(
   };
 }
 
-/** @throws {DkvError} FORMAT_UNSUPPORTED */
-function revisionOf(copy: string, path: string): number {
-  using db = new DatabaseSync(copy);
+/**
+ * Gives the copy the newest tables, and returns its revision.
+ *
+ * @throws {DkvError} FORMAT_UNSUPPORTED
+ */
+function migrate(db: DatabaseSync, path: string): number {
   const versionIn = (table: string) =>
     Number(db.prepare(`SELECT version FROM ${table}`).get()?.["version"]);
   const schema = versionIn("migration_state");
-  if (schema !== SCHEMA_VERSION) {
+  if (!(schema >= 1 && schema <= SCHEMA_VERSION)) {
     const text =
-      `${path} has version ${schema} of Deno KV's tables, not ${SCHEMA_VERSION}`;
+      `${path} has version ${schema} of Deno KV's tables, not 1 to ${SCHEMA_VERSION}`;
     throw new DkvError("FORMAT_UNSUPPORTED", text);
   }
+  for (const statements of MIGRATIONS.slice(schema - 1)) db.exec(statements);
   return Math.max(1, versionIn("data_version"));
 }
 
+function isDecodable(value: DenoKvValue): boolean {
+  if (value.encoding === "u64") return toDenoKvNumber(value) !== null;
+  try {
+    if (value.encoding === "v8") deserialize(value.data);
+    return true;
+  } catch {
+    // Only Deno KV itself can decode these.
+    return new RegExp(HOST_OBJECT).test(toLatin1(value.data));
+  }
+}
+
+/** @throws {Error} at an entry or a message that Deno KV can't have written */
 function* versionsOf(
   path: string,
-  { revision, wallTimeMs, skip }: {
+  { revision, wallTimeMs, skip, decodes = false }: {
     revision: number;
     wallTimeMs: number;
     skip(warning: string): void;
+    decodes?: boolean;
   },
 ): Generator<BackupVersion> {
   using db = new DatabaseSync(path);
-  const entries = db.prepare(
-    "SELECT * FROM kv WHERE expiration_ms < 0 OR expiration_ms > ? ORDER BY version",
-  );
-  for (
-    const row of entries.iterate(wallTimeMs) as Iterable<unknown> as Iterable<
-      EntryRow
-    >
-  ) {
+  const entries =
+    `SELECT * FROM kv WHERE expiration_ms < 0 OR expiration_ms > ${wallTimeMs} ORDER BY version`;
+  for (const row of rowsOf<EntryRow>(db, entries)) {
+    const name = () => `entry ${keyText(decodeKey(row.k) ?? [row.k])}`;
     const encoding = encodingOf(row.v_encoding);
-    if (encoding === null || encoding === "v8" && hasBlob(row.v)) {
-      const reason = encoding
-        ? "the file lacks the bytes of its Blob"
-        : `its encoding ${row.v_encoding} is unknown`;
-      skip(
-        `The entry ${
-          keyText(decodeKey(row.k) ?? [row.k])
-        } is left out: ${reason}`,
-      );
+    const isValid = encoding !== null && row.v instanceof Uint8Array &&
+      Number.isInteger(row.version) && row.version <= revision;
+    if (!isValid) throw new Error(`the ${name()} is invalid`);
+    const value = { encoding, data: row.v };
+    if (decodes && !(decodeKey(row.k) && isDecodable(value))) {
+      throw new Error(`the ${name()} ${UNDECODABLE}`);
+    }
+    if (encoding === "v8" && hasBlob(row.v)) {
+      skip(`The ${name()} is left out: the file lacks the bytes of its Blob`);
       continue;
     }
     yield putOf(toLatin1(row.k), {
-      value: encodeStoredValue({ encoding, data: row.v }),
+      value: encodeStoredValue(value),
       revision: Math.max(1, row.version),
       lease: row.expiration_ms < 0 ? 0n : leaseOfDeadline(row.expiration_ms),
     });
   }
-  const columns = "data, backoff_schedule, keys_if_undelivered";
-  const messages = db.prepare(
-    `SELECT ts AS dueMs, ${columns} FROM queue UNION ALL SELECT 0, ${columns} FROM queue_running ORDER BY 1`,
-  );
-  for (
-    const row of messages.iterate() as Iterable<unknown> as Iterable<MessageRow>
-  ) {
+  const messages =
+    `SELECT ts AS dueMs, ${MESSAGE_COLUMNS} FROM queue UNION ALL SELECT 0, ${MESSAGE_COLUMNS} FROM queue_running ORDER BY 1`;
+  for (const row of rowsOf<MessageRow>(db, messages)) {
+    if (decodes && !isDecodable({ encoding: "v8", data: row.data })) {
+      throw new Error(`a message ${UNDECODABLE}`);
+    }
     if (hasBlob(row.data)) {
       skip("A message is left out: the file lacks the bytes of its Blob");
       continue;

@@ -1,6 +1,7 @@
 /**
  * Reads a snapshot of etcd as a backup of the database `default`. `etcdctl snapshot save` writes a bbolt
- * file, followed by its SHA-256 digest. etcd 3.5.30 has these buckets:
+ * file, followed by its SHA-256 digest; `member/snap/db` in a data directory has no digest.
+ * etcd 3.5.30 has these buckets:
  *
  * ```text
  *   key                    revision u64, "_", index u64, and "t" for a delete ─▶ mvccpb.KeyValue
@@ -30,21 +31,31 @@ import {
   importedDatabase,
 } from "./backup.ts";
 import { readBucket } from "./bbolt.ts";
+import { invalidBackup, paddingBytes } from "./frame.ts";
 
 const DIGEST_BYTES = 32;
 const REVISION_BYTES = 17;
 /** In place of a hash. No password matches it. */
 const NO_MATCH = "!";
+const UNVERIFIED =
+  "The file has no checksum, so damage inside its keys and values can't be found. " +
+  "If its etcd was killed or still runs, the last writes are missing";
 
 /**
  * Verifies the digest and decodes every record once. Passwords keep their bcrypt hashes.
  *
+ * @param options `isUnverified` accepts a file that has no digest.
  * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED, REQUEST_TOO_LARGE
  */
-export async function openEtcdSnapshot(path: string): Promise<Backup> {
-  const digest = await verifiedDigest(path);
+export async function openEtcdSnapshot(
+  path: string,
+  { isUnverified = false } = {},
+): Promise<Backup> {
+  const { size, mtime } = await Deno.stat(path);
+  const isBare = isUnverified && paddingBytes(size) === 0;
+  const digest = isBare ? "unverified" : await verifiedDigest(path);
   // A snapshot records no time.
-  const wallTimeMs = (await Deno.stat(path)).mtime?.getTime() ?? Date.now();
+  const wallTimeMs = mtime?.getTime() ?? Date.now();
   const auth = settingsOf(path, "auth");
   const leases = new Set(leasesOf(path).map(({ lease }) => lease)).add(0n);
   const database = importedDatabase({
@@ -63,7 +74,7 @@ export async function openEtcdSnapshot(path: string): Promise<Backup> {
     isAuthEnabled: auth.get("authEnabled")?.[0] === 1,
     users: [...usersOf(path)],
     databases: [database],
-    warnings: [],
+    warnings: isBare ? [UNVERIFIED] : [],
   };
 }
 
@@ -82,7 +93,8 @@ async function verifiedDigest(path: string): Promise<string> {
   throw new DkvError(
     "BACKUP_INVALID",
     `${path} is a file of etcd, but doesn't end with its checksum. It is truncated, damaged, or ` +
-      'copied from a data directory: make a snapshot with "etcdctl snapshot save"',
+      'copied from a data directory: make a snapshot with "etcdctl snapshot save". ' +
+      "For member/snap/db of a stopped etcd, add --unverified",
   );
 }
 
@@ -90,13 +102,21 @@ async function verifiedDigest(path: string): Promise<string> {
 function survey(path: string): { revision: number; keys: number } {
   const meta = settingsOf(path, "meta");
   const compacted = numberOf(meta.get("finishedCompactRev"));
+  const scheduled = Math.max(
+    compacted,
+    numberOf(meta.get("scheduledCompactRev")),
+  );
   let revision = 1;
   let keys = 0;
   for (const one of versionsOf(path)) {
-    if (one.revision < revision) {
-      throw new DkvError(
-        "BACKUP_INVALID",
-        `${path} is damaged: revision ${one.revision} follows ${revision}`,
+    // Only compaction leaves gaps.
+    if (
+      one.revision < revision ||
+      one.revision > Math.max(revision, scheduled) + 1
+    ) {
+      throw invalidBackup(
+        path,
+        `is damaged: revision ${one.revision} follows ${revision}`,
       );
     }
     revision = one.revision;
@@ -116,23 +136,27 @@ function survey(path: string): { revision: number; keys: number } {
     else if (revision <= compacted || one.version === 1) keys++;
   }
   // Compaction may have removed the newest revision, if that was a delete.
-  revision = Math.max(
-    revision,
-    compacted,
-    numberOf(meta.get("scheduledCompactRev")),
-  );
-  return { revision, keys };
+  return { revision: Math.max(revision, scheduled), keys };
 }
 
 function* versionsOf(path: string): Generator<BackupVersion> {
   for (const { key, value } of readBucket(path, "key")) {
     // `etcdutl snapshot restore --bump-revision` writes a revision without a record, and compacts up to it.
     if (value.length === 0) continue;
-    yield {
-      revision: numberOf(key),
-      type: key.length > REVISION_BYTES ? "delete" : "put",
-      ...etcd.readKeyValue(readerOf(path, value)),
-    };
+    const revision = numberOf(key);
+    const type = key.length > REVISION_BYTES ? "delete" : "put";
+    const { modRevision, ...one } = etcd.readKeyValue(
+      readerOf(path, value).strict(),
+    );
+    const isValid = type === "delete" || modRevision === revision &&
+        [one.createRevision, one.version].every((n) => n >= 1 && n <= revision);
+    if (!isValid || one.key === "") {
+      throw invalidBackup(
+        path,
+        `is damaged: a record of revision ${revision} is invalid`,
+      );
+    }
+    yield { revision, type, ...one };
   }
 }
 
@@ -157,11 +181,13 @@ function* lastPerRevision(
 }
 
 function* leasesOf(path: string): Generator<BackupLease> {
-  for (const { value } of readBucket(path, "lease")) {
+  for (const { key, value } of readBucket(path, "lease")) {
     const { lease, ttlSeconds, remainingSeconds } = etcd.readLease(
-      readerOf(path, value),
+      readerOf(path, value).strict(),
     );
-
+    if (key.length !== 8 || key.readBigInt64BE() !== lease || ttlSeconds <= 0) {
+      throw invalidBackup(path, `is damaged: lease ${lease} is invalid`);
+    }
     const remainingMs = 1000 * (remainingSeconds || ttlSeconds);
     yield { lease, ttlMs: 1000 * ttlSeconds, remainingMs };
   }

@@ -40,6 +40,8 @@ export interface OpenOptions {
   readonly atRevision?: number | undefined;
   /** Leaves out the other databases. */
   readonly database?: string | undefined;
+  /** Accepts a file of etcd without a checksum. */
+  readonly isUnverified?: boolean;
 }
 
 /** The end of one group's replay. */
@@ -64,7 +66,7 @@ export async function openBackup(
   if (!isBolt(path)) return await backupOf(await Archive.read(path), options);
   const { atMs, atRevision, database = DEFAULT } = options;
   if ((atMs ?? atRevision) === undefined && database === DEFAULT) {
-    return await openEtcdSnapshot(path);
+    return await openEtcdSnapshot(path, options);
   }
   throw new DkvError(
     "BACKUP_INCOMPLETE",

@@ -172,12 +172,21 @@ export function pragmaOf(db: DatabaseSync, name: string): number {
   return Number(Object.values(db.prepare(`PRAGMA ${name}`).get() ?? {})[0]);
 }
 
-/** A statement that returns each row as an array, which takes a third less time than an object. */
+/** Reads every page. Returns the first fault in the structure, the order of rows or an index; null if there is none. */
+export function integrityProblem(db: DatabaseSync): string | null {
+  const report = db.prepare("PRAGMA integrity_check(1)").get()
+    ?.["integrity_check"];
+  return report === "ok" ? null : String(report).replaceAll("\n", " ");
+}
+
+/**
+ * A statement that returns each row as an array, which takes a third less time than an object. It has no
+ * `iterate`: in Deno 2.9.3 to 2.9.6, that method ends silently at an error of SQLite.
+ */
 export interface Query<Columns> {
   setReturnArrays(on: boolean): void;
   get(...values: (number | string)[]): Columns | undefined;
   all(...values: (number | string)[]): Columns[];
-  iterate(): Iterable<Columns>;
 }
 
 /** The result of a checkpoint. Both numbers of frames are -1 for a database in memory. */
@@ -266,9 +275,6 @@ function rowStatements({ write, rows }: {
     leasePage: rows<row.LeaseColumns>(
       "SELECT id, ttl_ms, deadline_ms, crc FROM lease WHERE id > ? ORDER BY id LIMIT ?",
     ),
-    leaseAll: rows<row.LeaseColumns>(
-      "SELECT id, ttl_ms, deadline_ms, crc FROM lease",
-    ),
     sessionPut: write("INSERT OR REPLACE INTO session VALUES (?, ?, ?)"),
     sessionRemove: write("DELETE FROM session WHERE client = ?"),
     sessionAll: rows<row.SessionColumns>(
@@ -294,6 +300,5 @@ function rowStatements({ write, rows }: {
     timelineLast: rows<row.TimelineColumns>(
       "SELECT * FROM timeline ORDER BY last_index DESC LIMIT 1",
     ),
-    timelineAll: rows<row.TimelineColumns>("SELECT * FROM timeline"),
   };
 }

@@ -24,7 +24,6 @@ import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import {
   type Boundary,
   type TimelineBlock,
-  timelineBlockOf,
   type TimelineHorizon,
   TimelineTable,
 } from "./timeline_table.ts";
@@ -56,6 +55,7 @@ import type { DiskReserve } from "./reserve.ts";
 import {
   fileFormatAt,
   imageOf,
+  integrityProblem,
   openDatabase,
   pragmaOf,
   prepareStatements,
@@ -88,6 +88,9 @@ export interface SqliteRowsOptions {
  */
 export type SavedName = typeof SAVED_NAMES[number];
 const SAVED_NAMES = ["hard", "store", "configuration", "start"] as const;
+
+/** How many leases {@linkcode verifyDatabase} reads at a time. */
+const VERIFIED_LEASES = 4096;
 
 /** An open SQLite file. */
 export class SqliteRows implements Rows {
@@ -572,23 +575,22 @@ export class SqliteRows implements Rows {
  * @throws {DkvError} DATA_CORRUPT, or an error of SQLite
  */
 export function verifyDatabase(db: DatabaseSync, path: string): void {
-  const report = db.prepare("PRAGMA quick_check(1)").get()?.["quick_check"];
-  if (report !== "ok") {
-    throw corruptError(path, String(report).replaceAll("\n", " "));
-  }
+  const problem = integrityProblem(db);
+  if (problem !== null) throw corruptError(path, problem);
   const sql = prepareStatements(db, new RedoLog());
-  const each = <Columns>(
-    all: Query<Columns>,
-    decode: (row: Columns, path: string) => unknown,
-  ) => {
-    for (const row of all.iterate()) decode(row, path);
-  };
   new VersionTable(sql, { path }).verify();
-  each(sql.leaseAll, leaseOf);
-  each(sql.sessionAll, sessionOf);
-  each(sql.userAll, userOf);
-  each(sql.catalogueAll, catalogueOf);
-  each(sql.timelineAll, timelineBlockOf);
+  for (const row of sql.sessionAll.all()) sessionOf(row, path);
+  for (const row of sql.userAll.all()) userOf(row, path);
+  for (const row of sql.catalogueAll.all()) catalogueOf(row, path);
+  // The other two tables may not fit into memory.
+  for (let after: string | undefined = ""; after !== undefined;) {
+    const page = sql.leasePage.all(after, VERIFIED_LEASES);
+    after = page.map((row) => leaseOf(row, path)).at(-1)?.lease.toString();
+  }
+  const timeline = new TimelineTable(sql, path);
+  for (let block = timeline.after(0); block !== null;) {
+    block = timeline.after(block.lastIndex);
+  }
 }
 
 /**

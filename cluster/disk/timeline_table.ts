@@ -186,7 +186,7 @@ export class TimelineTable {
 }
 
 /** @throws {DkvError} DATA_CORRUPT, naming `path` */
-export function timelineBlockOf(
+function timelineBlockOf(
   [crc, data, ...numbers]: TimelineColumns,
   path: string,
 ): TimelineBlock {

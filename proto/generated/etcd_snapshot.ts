@@ -12,6 +12,8 @@ export interface KeyValue {
   readonly key: string;
   /** The revision that created the key. */
   readonly createRevision: number;
+  /** The revision of this put; 0 for a delete. */
+  readonly modRevision: number;
   /** The number of puts since then. */
   readonly version: number;
   /** May be empty. */
@@ -23,6 +25,7 @@ export interface KeyValue {
 export function readKeyValue(reader: pb.Reader): KeyValue {
   let $key: KeyValue["key"] = "";
   let $createRevision: KeyValue["createRevision"] = 0;
+  let $modRevision: KeyValue["modRevision"] = 0;
   let $version: KeyValue["version"] = 0;
   let $value: KeyValue["value"] = pb.NO_BYTES;
   let $lease: KeyValue["lease"] = 0n;
@@ -34,6 +37,10 @@ export function readKeyValue(reader: pb.Reader): KeyValue {
       }
       case 16: {
         $createRevision = reader.int64("createRevision");
+        break;
+      }
+      case 24: {
+        $modRevision = reader.int64("modRevision");
         break;
       }
       case 32: {
@@ -48,10 +55,10 @@ export function readKeyValue(reader: pb.Reader): KeyValue {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 4, 5, 6]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { key: $key, createRevision: $createRevision, version: $version, value: $value, lease: $lease };
+  return { key: $key, createRevision: $createRevision, modRevision: $modRevision, version: $version, value: $value, lease: $lease };
 }
 
 export function writeKeyValue(writer: pb.Writer, message: KeyValue): void {
@@ -60,6 +67,9 @@ export function writeKeyValue(writer: pb.Writer, message: KeyValue): void {
   }
   if (message.createRevision !== 0) {
     writer.int64(2, message.createRevision);
+  }
+  if (message.modRevision !== 0) {
+    writer.int64(3, message.modRevision);
   }
   if (message.version !== 0) {
     writer.int64(4, message.version);

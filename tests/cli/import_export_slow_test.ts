@@ -62,18 +62,24 @@ async function roundTrip(dkv: CommandLine, cluster: TestCluster) {
   // The last of two lines for the same key wins.
   const wanted = lines.map((line) => line.replace('"text"', '"later"'));
   const [revision, ...records] = text.trim().split("\n");
-  assertEquals(revision, `{"revision":${before}}`);
-  assertEquals(records.sort(), wanted.sort());
+  assertEquals(JSON.parse(revision!).revision, before);
+  assertEquals(records.slice(0, -1).sort(), wanted.sort());
 
   await dkv.prints("del --from \u0001", /^5 keys deleted/);
+  const cut = fileOf(cluster, [revision!, ...records.slice(0, -2)]);
+  await dkv.exits(`import ${cut}`, 4, /:5: the export is truncated/);
+  const edited = fileOf(cluster, [text.replace("later", "other")]);
+  await dkv.exits(`import ${edited}`, 4, /:7: the export fails its checksum/);
+  await dkv.exits("list", 1, "");
+  await dkv.prints(`import ${edited} --unverified`);
   await dkv.prints(`import '${path}'`);
   const { header } = await cluster.status("node1");
   // So no fencing token from before recurs.
   assertGreater(header.revision, before + 1_000_000_000);
-  const current = `{"revision":${header.revision}}`;
-  assertEquals((await dkv.run("export")).out, text.replace(revision!, current));
-  const part = await dkv.run("export a");
-  assertEquals(part.out, `${current}\n{"key":"a","value":"later"}\n`);
+  const exported = async (line: string) =>
+    (await dkv.run(line)).out.trim().split("\n").slice(1, -1);
+  assertEquals(await exported("export"), records.slice(0, -1));
+  assertEquals(await exported("export a"), ['{"key":"a","value":"later"}']);
   await dkv.exits("export missing/", 1, /^0 records/);
   // The output of `list --json` can be imported as well.
   await dkv.with({ input: await dkv.prints("list --json") }).prints("import -");
@@ -104,7 +110,7 @@ async function sharded(dkv: CommandLine, cluster: TestCluster) {
   const input = `{"revision":5000000000}\n${lines[0]}\n`;
   await orders.with({ input }).prints("import -");
   for (const line of ["export", "export --serializable"]) {
-    assertMatch((await orders.run(line)).out, /^{"revision":6000000001}/);
+    assertMatch((await orders.run(line)).out, /^{"revision":6000000001,/);
   }
 
   const [{ lease }] = await events.json("lease grant 60s --prefix ann/");

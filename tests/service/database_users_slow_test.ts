@@ -261,6 +261,10 @@ clusterTest(
     const { code, err } = await runDkv(["import", "-"], { env, input });
     assertEquals([code, err.includes("can recur")], [0, true], err);
     const { out } = await runDkv(["export", "a"], { env });
-    assertEquals(out, input.replace("9", "2"));
+    const [head = "", record] = out.split("\n");
+    assertEquals([JSON.parse(head).revision, record], [
+      2,
+      input.split("\n")[1],
+    ]);
   },
 );

@@ -1,0 +1,39 @@
+/**
+ * `deno task torture files`: damages files of each kind that dkv reads, and prints what becomes of them. It
+ * fails if damage to a format with checksums goes unnoticed.
+ *
+ * @module
+ */
+
+import { parseArgs } from "@std/cli/parse-args";
+import { forTerminal, table } from "../../cli/terminal.ts";
+import { fuzzFiles, OUTCOMES } from "../backup/damage.ts";
+import { denoKvSamples, dkvSamples, etcdSamples } from "../backup/samples.ts";
+import { tempDir } from "../harness/needs.ts";
+import { missingProgram } from "../harness/programs.ts";
+
+const args = parseArgs(Deno.args, { string: ["files", "seed", "only"] });
+const seed = Number(args.seed ?? Date.now() % 2 ** 31);
+const count = Number(args.files ?? 1000);
+console.log(`seed ${seed}, ${count} damaged files of each kind`);
+
+await using dir = await tempDir();
+const withoutEtcd = missingProgram("etcd") ?? missingProgram("etcdctl");
+if (withoutEtcd !== null) console.log(`No files of etcd: ${withoutEtcd}`);
+const samples = [
+  ...await dkvSamples(dir.path),
+  ...await denoKvSamples(dir.path),
+  ...withoutEtcd === null ? await etcdSamples(dir.path) : [],
+];
+for (const sample of samples) {
+  if (args.only?.split(",").includes(sample.kind) === false) continue;
+  const counts = Object.entries(await fuzzFiles(sample, { seed, count }));
+  const rows = counts.map((
+    [damage, one],
+  ) => [damage, ...OUTCOMES.map((name) => `${one[name]}`)]);
+  console.log(
+    forTerminal(["", ...table([sample.kind, ...OUTCOMES], rows)].join("\n")),
+  );
+  const isUnnoticed = counts.some(([, { different }]) => different > 0);
+  if (isUnnoticed && sample.hasChecksums) Deno.exitCode = 1;
+}
