@@ -12,6 +12,7 @@ import type { Caller } from "./store/caller.ts";
 import { Catalogue, type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
 import type { Command, CommandBatch } from "./store/command.ts";
 import { Digest, RecentHashes } from "./store/digest.ts";
+import { stepBefore } from "./store/eras.ts";
 import type { Footprint } from "./store/footprint.ts";
 import { KeyLoader } from "./store/index/key_loader.ts";
 import { Keys } from "./store/keys.ts";
@@ -118,6 +119,8 @@ export class Store {
   #timeMs: number;
   #clusterVersion: number;
   #wallTimeMs: number;
+  #era: number;
+  #shiftMs: number;
   #hash: number;
   readonly #recentHashes: RecentHashes;
 
@@ -140,7 +143,7 @@ export class Store {
     while (loader.step(rows));
     const leases = new Leases(rows, { index: loader.leases, digest, limits });
     const renewals = new Renewals(rows, { index: loader.renewals, digest });
-    const mvcc = new Mvcc(rows, { state, loader });
+    const mvcc = new Mvcc(rows, { state, loader, renewals });
     const parts = {
       rows,
       limits,
@@ -172,6 +175,8 @@ export class Store {
     this.#timeMs = state.timeMs;
     this.#clusterVersion = state.clusterVersion;
     this.#wallTimeMs = state.wallTimeMs;
+    this.#era = state.era;
+    this.#shiftMs = state.shiftMs;
     this.#hash = state.hash;
     const { appliedIndex: index, hash } = state;
     this.#recentHashes = new RecentHashes({ index, hash });
@@ -195,6 +200,8 @@ export class Store {
       timeMs: this.#timeMs,
       clusterVersion: this.#clusterVersion,
       wallTimeMs: this.#wallTimeMs,
+      era: this.#era,
+      shiftMs: this.#shiftMs,
       hash: this.#hash,
       clusterId: this.#parts.clusterId,
       userRevision: users.revision,
@@ -334,13 +341,17 @@ export class Store {
     return { results, events };
   }
 
-  /**
-   * Follows the clocks and the cluster version of an entry. Only the wall-clock time can go back: otherwise,
-   * clocks that were once years ahead would stop it for years.
-   */
-  #advance({ timeMs, clusterVersion = 0, wallTimeMs = 0 }: CommandBatch): void {
-    if (timeMs > this.#timeMs) this.#timeMs = timeMs;
-    if (wallTimeMs > 0) this.#wallTimeMs = wallTimeMs;
+  /** Follows the clocks and the cluster version of an entry. */
+  #advance(batch: CommandBatch): void {
+    const { timeMs, clusterVersion = 0, wallTimeMs = 0 } = batch;
+    const elapsedMs = Math.max(0, timeMs - this.#timeMs);
+    this.#timeMs += elapsedMs;
+    if (wallTimeMs > 0) {
+      const stepMs = stepBefore(batch, { lastMs: this.#wallTimeMs, elapsedMs });
+      if (stepMs !== 0) this.#era++;
+      this.#shiftMs += stepMs;
+      this.#wallTimeMs = wallTimeMs;
+    }
     if (clusterVersion <= this.#clusterVersion) return;
     this.#clusterVersion = clusterVersion;
     this.#parts.digest.number(clusterVersion);
@@ -449,7 +460,12 @@ export class Store {
     & QueueSource
     & Pick<
       Mvcc,
-      "find" | "revisionAt" | "changedKeys" | "lastChange" | "visitLeased"
+      | "find"
+      | "lastDeadlineMs"
+      | "revisionAt"
+      | "changedKeys"
+      | "lastChange"
+      | "visitLeased"
     > {
     return this.#mvcc;
   }

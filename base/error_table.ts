@@ -56,6 +56,11 @@ export const ERROR_TABLE = {
     http: 400,
     means: "the store has not reached this revision yet",
   },
+  TIME_AMBIGUOUS: {
+    grpc: 9,
+    http: 409,
+    means: "the clocks have jumped, so a time may mean several revisions",
+  },
   REVISION_COMPACTED: {
     grpc: 11,
     http: 410,

@@ -95,3 +95,9 @@ export function formatDuration(seconds: number): string {
   const rest = `${hours > 0 ? pad(minutes) : minutes}:${pad(whole % 60)}`;
   return hours > 0 ? `${hours}:${rest}` : rest;
 }
+
+/** How a clock differs from another clock: `18000 s ahead`, `3 s behind`. */
+export function offsetText(aheadMs: number): string {
+  const seconds = Math.round(Math.abs(aheadMs) / 1000);
+  return `${seconds} s ${aheadMs > 0 ? "ahead" : "behind"}`;
+}

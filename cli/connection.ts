@@ -147,7 +147,7 @@ export async function acceptsConnections(address: string): Promise<boolean> {
   }
 }
 
-/** What to do if a node responds, but TLS fails, by the end of the client's error. */
+/** What to do if a node responds, but TLS fails, by a part of the client's error. */
 const TLS_ADVICE: readonly (readonly [problem: string, advice: string])[] = [
   ["connections: use TLS", "Pass the folder with your certificate as --certs"],
   [
@@ -155,13 +155,16 @@ const TLS_ADVICE: readonly (readonly [problem: string, advice: string])[] = [
     "Renew it with dkv certs renew, or pass the folder with your certificate as --certs",
   ],
   ["the node doesn't use TLS", "Restart it with its certificate"],
-  ["has expired", "Renew it with: dkv certs renew"],
+  [
+    "or a clock is wrong",
+    "Check the clocks, or renew it with: dkv certs renew",
+  ],
   ["for other addresses", "Replace it with: dkv certs node ID --hosts HOST,…"],
 ];
 
 /** Why TLS failed, and what to do; null if the client's error has another cause. */
 export function tlsProblemIn(cause: string): string | null {
-  const advice = TLS_ADVICE.find(([problem]) => cause.endsWith(problem))?.[1];
+  const advice = TLS_ADVICE.find(([problem]) => cause.includes(problem))?.[1];
   if (advice === undefined) return null;
   return `${cause.slice(cause.lastIndexOf(": the ") + 2)}. ${advice}`;
 }

@@ -81,7 +81,7 @@ export function duration(about: string) {
   return valued("TIME", about, parseDurationMs);
 }
 
-/** A time with its zone, or an age such as `10m`, in Unix milliseconds. */
+/** A time with its zone, or an age such as `10m`. See {@linkcode unixMsOf}. */
 export function moment(about: string) {
   return valued("TIME", about, parseMoment);
 }
@@ -128,13 +128,22 @@ export function parseDurationMs(text: string, name: string): number {
 const TIME_REGEXP =
   /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/;
 
+/**
+ * The Unix time of a {@linkcode moment}. An age is negative, and counts from `nowMs`, which must be the time
+ * of the cluster, because the clock of this machine may be wrong.
+ */
+export function unixMsOf(momentMs: number, nowMs: number): number {
+  // In the API, 0 means now.
+  return momentMs < 0 ? Math.max(1, nowMs + momentMs) : momentMs;
+}
+
 function parseMoment(text: string, name: string): number {
-  const timeMs = /^\d+(ms|[smhd])$/.test(text)
-    ? Date.now() - parseDurationMs(text, name)
-    : TIME_REGEXP.test(nonEmpty(text, name))
+  if (/^\d+(ms|[smhd])$/.test(text)) {
+    return -Math.max(1, parseDurationMs(text, name));
+  }
+  const timeMs = TIME_REGEXP.test(nonEmpty(text, name))
     ? Date.parse(text)
     : NaN;
-  // In the API, 0 means now.
   if (!Number.isNaN(timeMs)) return Math.max(1, timeMs);
   throw new UsageError(
     `${name} takes a time with its zone, such as 2026-12-25T10:15:00Z, or an age such as 10m, not ${text}`,

@@ -27,6 +27,7 @@ import {
   parseRecord,
   readLines,
 } from "./json_lines.ts";
+import type { NodeStatus } from "../proto/formats/node_status.ts";
 import { ProgressBar } from "./terminal.ts";
 
 /** Total size of the keys and values in one transaction; a larger record gets its own transaction. */
@@ -266,6 +267,8 @@ export class BatchWriter implements AsyncDisposable {
   readonly #client: Client;
   readonly #source: Source;
   readonly #isSharded: boolean;
+  /** The cluster's Unix time when the monotonic clock was 0. The clock of this machine may be wrong. */
+  readonly #originMs: number;
   /** In line order. */
   readonly #inFlight: Batch[] = [];
   /**
@@ -280,17 +283,18 @@ export class BatchWriter implements AsyncDisposable {
 
   constructor(
     client: Client,
-    { source, isSharded }: { source: Source; isSharded: boolean },
+    { source, status }: { source: Source; status: NodeStatus },
   ) {
     this.#client = client;
     this.#source = source;
-    this.#isSharded = isSharded;
+    this.#isSharded = status.shards > 0;
+    this.#originMs = status.timeMs - performance.now();
   }
 
   /** Adds a record unless it has expired. Returns a promise only if it has to wait for transactions in flight. */
   add(record: KeyValueRecord, line: number): Promise<void> | void {
     const { key, value, expiresAtMs = Infinity } = record;
-    const ttlMs = expiresAtMs - Date.now();
+    const ttlMs = Math.ceil(expiresAtMs - this.#originMs - performance.now());
     if (ttlMs <= 0) return;
     const expiry = ttlMs < Infinity && { ttlMs };
     const name = toLatin1(key);

@@ -27,7 +27,7 @@ import { ROOT_USER } from "../store/users.ts";
 import { scratchDirectory, seekable } from "./backup.ts";
 import { connect } from "./connection.ts";
 import { UsageError } from "./exit.ts";
-import { defined } from "./flags.ts";
+import { defined, unixMsOf } from "./flags.ts";
 import type { Invocation } from "./invocation.ts";
 import { note, ProgressBar } from "./terminal.ts";
 
@@ -41,6 +41,7 @@ interface Selection {
   readonly database: string | undefined;
   readonly as: string | undefined;
   readonly at: number | undefined;
+  readonly "as-stamped": boolean | undefined;
   readonly "at-revision": number | undefined;
   readonly unverified: boolean;
 }
@@ -50,18 +51,22 @@ export async function restore(
   cli: Invocation,
   selection: Selection,
 ): Promise<void> {
-  const { database, as = database, at: atMs, "at-revision": atRevision } =
-    selection;
+  const { database, as = database, at, "at-revision": atRevision } = selection;
   using file = await seekable(cli.expect("FILE")[0]);
   using scratch = isSqlite(file.path) ? scratchDirectory({}) : null;
   checkSelection(selection, { isDenoKv: scratch !== null });
-  const { unverified: isUnverified } = selection;
+  const atMs = at && unixMsOf(at, at < 0 ? await clusterMs(cli) : 0);
+  const { unverified: isUnverified, "as-stamped": isAsStamped } = selection;
   const whole = scratch === null
     ? await openBackup(
       file.path,
-      defined({ database, atMs, atRevision, isUnverified }),
+      defined({ database, atMs, atRevision, isAsStamped, isUnverified }),
     )
-    : await openDenoKvFile(file.path, { scratch: scratch.path, isUnverified });
+    : await openDenoKvFile(file.path, {
+      scratch: scratch.path,
+      isUnverified,
+      nowMs: await clusterMs(cli),
+    });
   const backup = as === undefined
     ? whole
     : onlyDatabase(whole, { database: whole.databases[0]!, as });
@@ -76,7 +81,7 @@ export async function restore(
     (sum, { keys }) => sum + keys,
     0,
   );
-  const revision = revisionAfter(backup, Date.now());
+  const revision = revisionAfter(backup, await clusterMs(cli));
   const bar = new ProgressBar("restoring");
   let versions: number | null = null;
   let isCommitting = false;
@@ -139,6 +144,12 @@ function checkSelection(
   if (atMs !== undefined && atRevision !== undefined) {
     throw new UsageError("--at and --at-revision exclude each other");
   }
+}
+
+/** The clock of this machine may be wrong. */
+async function clusterMs(cli: Invocation): Promise<number> {
+  await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
+  return (await client.status()).timeMs;
 }
 
 function hasRootPassword({ users }: Backup): boolean {

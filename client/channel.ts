@@ -52,9 +52,10 @@ const SETUP_TICKS_MAX = 60;
 
 /** The first byte of the response to a client without TLS. */
 const TLS_ALERT = 0x15;
-/** Deno reports the same error for both. */
+const OR_CLOCK = "or a clock is wrong";
+/** Deno reports the same error for all three. */
 const UNVERIFIED =
-  "the certificate of the node has expired, or is from an unknown authority";
+  `the certificate of the node has expired, or is from an unknown authority, ${OR_CLOCK}`;
 
 /** The header `grpc-timeout` has at most 8 digits. */
 const TIMEOUT_MS_MAX = 99_999_999;
@@ -529,7 +530,9 @@ const TLS_REASONS: Readonly<Record<string, string>> = {
   UNABLE_TO_GET_ISSUER_CERT: UNVERIFIED,
   UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNVERIFIED,
   UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNVERIFIED,
-  CERT_HAS_EXPIRED: "the certificate of the node has expired",
+  CERT_HAS_EXPIRED: `the certificate of the node has expired, ${OR_CLOCK}`,
+  CERT_NOT_YET_VALID:
+    `the certificate of the node is not valid yet, ${OR_CLOCK}`,
   ERR_TLS_CERT_ALTNAME_INVALID:
     "the certificate of the node is for other addresses",
 };

@@ -37,6 +37,8 @@ import { PeerAddresses } from "./peer_addresses.ts";
 import { PeerClocks } from "./peer_clocks.ts";
 import { removed } from "./start_decision.ts";
 import type { Redundancy } from "./placement/redundancy.ts";
+import { offsetText } from "../base/text.ts";
+import { CLOCK_ERROR_MS_MAX } from "../store/eras.ts";
 import { SlowDisk } from "./slow_disk.ts";
 import { Ticker } from "./ticker.ts";
 import type { BalancerOptions } from "./placement/balancer.ts";
@@ -84,6 +86,8 @@ export class NodeHost<N extends Network = Network> {
   readonly peers: N;
   readonly health: NodeHealth;
   readonly slowDisk: SlowDisk;
+  /** For `dkv status`; empty if the clock of this node agrees with the clocks of a majority. */
+  clockWarning = "";
   readonly indexMemory: IndexMemory;
   readonly version: ClusterVersion;
   /** The users, for all databases except `default`. */
@@ -398,9 +402,25 @@ export class NodeHost<N extends Network = Network> {
     this.#options.metrics.tick(this.group.core);
     if (this.#isStopping) this.#resign();
     this.slowDisk.tick();
+    this.#checkClock();
     this.health.tick();
     if (!this.users.tick()) this.replicas.checkPermissions(this.users);
     this.#endIfRemoved();
+  }
+
+  /** One wrong clock does no harm, so only a warning makes an operator correct it before a second one fails. */
+  #checkClock(): void {
+    const { wallMs } = this.group;
+    const aheadMs = this.#environment.clock.wallMs() - wallMs;
+    const warning = Math.abs(aheadMs) <= CLOCK_ERROR_MS_MAX
+      ? ""
+      : `its clock is ${offsetText(aheadMs)}, compared with the majority`;
+    const { logger } = this.#options;
+    if (warning && !this.clockWarning) {
+      logger.warn(`check this node: ${warning}`);
+    }
+    if (!warning && this.clockWarning) logger.info("the clock is right again");
+    this.clockWarning = warning;
   }
 
   // ---------------------------------------------------------------- group and peers
@@ -422,6 +442,7 @@ export class NodeHost<N extends Network = Network> {
         }),
         sinceTickMs: () => this.#ticker.sinceTickMs,
         wallMsOf: (member) => this.#clocks.wallMsOf(member),
+        clusterConfiguration: () => this.group.core.configuration,
         clusterVersion: () => this.version.current,
         writeRefusal: () => this.writeRefusal,
         isUnfit: () =>

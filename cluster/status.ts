@@ -34,6 +34,8 @@ export function statusOf(host: NodeHost, { cluster, nodes }: Config) {
     notReady: isReady ? "" : reason,
     warning: isReady ? reason : "",
     isReplicated: redundancy.isReplicated,
+    clockWarning: host.clockWarning,
+    timeMs: group.wallMs,
     diskWarning: host.slowDisk.warning,
     weakestShard: redundancy.weakest?.name ?? "",
     spareReplicas: redundancy.weakest?.spareReplicas ?? 0,

@@ -138,6 +138,13 @@ groups:
         annotations:
           summary: "The keys on {{ $labels.instance }} take over 80% of their memory: at 100%, it refuses puts"
 
+      - alert: DkvClockWrong
+        expr: abs(dkv_clock_offset_seconds) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by {{ $value }} s: a second wrong clock can expire keys early"
+
       - alert: DkvDiskSlow
         expr: >
           rate(etcd_disk_wal_fsync_duration_seconds_sum{job=~".*dkv.*"}[5m])

@@ -24,9 +24,11 @@ import type {
 import { DkvError, hasCode } from "../base/errors.ts";
 import { afterChange } from "../base/outcome.ts";
 import type { Steps } from "../base/scheduler.ts";
+import { findMoment } from "../cluster/disk/moment.ts";
 import type { Group } from "../cluster/group/group.ts";
 import { checkRevision } from "../store/operations/validate.ts";
 import type { Compare, KeyRange, Operation } from "../store/command.ts";
+import { steadyMs } from "../store/eras.ts";
 import {
   diff,
   type Difference,
@@ -51,7 +53,8 @@ const VERSIONS_PER_STEP = 4;
 /**
  * `timeMs` 0 means now.
  *
- * @throws {DkvError} REVISION_COMPACTED if the history doesn't reach back that far
+ * @throws {DkvError} REVISION_COMPACTED if the history doesn't reach back that far; REVISION_FUTURE;
+ * TIME_AMBIGUOUS
  */
 export function locate(
   service: KeyValueService,
@@ -65,24 +68,42 @@ export function locate(
   );
 }
 
-// deno-lint-ignore require-yield -- two binary searches fit one step
 function* locateSteps(
   group: Group,
   { timeMs, database }: { timeMs: number; database: string },
 ): Steps<LocateResponse> {
-  const { store, wallMs: nowMs } = group;
-  const { after: first } = group.timeline(({ revision, wallTimeMs }) =>
-    revision >= store.compactRevision && wallTimeMs > 0
-  );
-  const oldestMs = first?.wallTimeMs ?? store.wallTimeMs;
-  const isNow = timeMs === 0 || oldestMs > 0 && timeMs >= store.wallTimeMs;
-  if (isNow) return { revision: store.revision, oldestMs, nowMs };
-  const { before, after } = group.timeline((one) => one.wallTimeMs > timeMs);
-  const isKnown = before !== null && oldestMs > 0 && timeMs >= oldestMs &&
-    (after?.appliedIndex === before.appliedIndex + 1 ||
-      after?.revision === before.revision);
+  const { store: { state }, wallMs: nowMs, logTimeMs } = group;
+  const first =
+    group.timeline(({ revision, wallTimeMs }) =>
+      revision >= state.compactRevision && wallTimeMs > 0
+    ).after ?? state;
+  const oldestMs = first.wallTimeMs && steadyMs(first) + state.shiftMs;
+  if (timeMs === 0) return { revision: state.revision, oldestMs, nowMs };
+  const wallTimeMs = Math.max(nowMs, state.wallTimeMs);
+  const now = { ...state, wallTimeMs, timeMs: logTimeMs };
+  const search = findMoment(timeMs, { name: database, first, now });
+  let step = search.next();
+  while (!step.done) {
+    const isReached = step.value;
+    step = search.next(
+      isReached(state)
+        ? group.timeline(isReached)
+        : { before: state, after: null },
+    );
+    yield;
+  }
+  const { before, after } = step.value;
+  const isKnown = before !== null && oldestMs > 0 &&
+    (after === null || after.appliedIndex === before.appliedIndex + 1 ||
+      after.revision === before.revision);
   if (isKnown) return { revision: before.revision, oldestMs, nowMs };
   const time = new Date(timeMs).toJSON() ?? `the time ${timeMs}`;
+  if (timeMs > nowMs) {
+    const text = `${time} is in the future: the clocks of the nodes show ${
+      new Date(nowMs).toJSON()
+    }`;
+    throw new DkvError("REVISION_FUTURE", text);
+  }
   const reason = oldestMs === 0
     ? "it has no times before dkv upgrade finalize"
     : timeMs < oldestMs

@@ -15,9 +15,12 @@ import {
   type Access,
   accessesOf,
   type Footprint,
+  largestSum,
   needsRoom,
   someOf,
+  type StoreAccess,
 } from "../store/footprint.ts";
+import { isOneKey } from "../store/range.ts";
 import type { Store } from "../store.ts";
 
 /** How often the size on disk is measured at most. */
@@ -93,7 +96,7 @@ export class QuotaCheck {
     if (accesses.some(isExempt)) return null;
     this.#takeToken();
     if (!accesses.some(needsRoom)) return null;
-    const newKeys = keys && this.#checkKeys(accesses, keys);
+    const newKeys = keys && this.#checkKeys(footprint, keys);
     const newBytes = bytes && this.#checkBytes(accesses, bytes);
     this.#pendingKeys += newKeys;
     this.#pendingBytes += newBytes;
@@ -135,18 +138,31 @@ export class QuotaCheck {
   }
 
   /** Returns the number of new keys. A value that moves to another key adds none. */
-  #checkKeys(accesses: readonly Access[], limit: number): number {
+  #checkKeys(footprint: Footprint, limit: number): number {
     const store = this.#options.store();
+    const accesses = accessesOf(footprint);
     const messages = accesses.filter((one) =>
       one.type === "useQueue" && needsRoom(one)
     );
-    const added = KEYS_PER_MESSAGE * messages.length + new Set(
-      accesses.filter((one) => one.type === "store").filter(({ key, from }) =>
-        (from ?? key) === key && !store.has(key)
-      ).map(({ key }) => key),
-    ).size;
+    const entries = accesses.filter((one) => one.type === "store");
+    const isNew = ({ key, from }: StoreAccess) =>
+      (from ?? key) === key && !store.has(key);
+    const messageKeys = KEYS_PER_MESSAGE * messages.length;
+    const added = messageKeys +
+      new Set(entries.filter(isNew).map(({ key }) => key)).size;
     const keys = store.metrics.keys + this.#pendingKeys;
     if (added === 0 || keys + added <= limit) return added;
+    // Deletes make room for the puts of their branch. Each key counts once, and only if it stays deleted.
+    const seen = new Set(entries.flatMap(({ key, from }) => [key, from]));
+    const growth = largestSum(footprint, (one) => {
+      if (one.type === "store") return Number(isNew(one));
+      if (one.type !== "delete" || !isOneKey(one.range)) return 0;
+      const { start } = one.range;
+      if (seen.has(start) || !store.has(start)) return 0;
+      seen.add(start);
+      return -1;
+    });
+    if (keys + messageKeys + growth <= limit) return added;
     throw this.#exceeded(
       `no room for ${counted(added, "more key")}, at most ${limit}`,
     );

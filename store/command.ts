@@ -39,7 +39,10 @@ export type TransactRequest = Extract<Operation, { type: "transact" }>;
 export type AtomicWriteRequest = Extract<Request, { type: "atomicWrite" }>;
 
 /** The fields that a leader adds to its entries. */
-export type BatchStamp = Pick<CommandBatch, "clusterVersion" | "wallTimeMs">;
+export type BatchStamp = Pick<
+  CommandBatch,
+  "clusterVersion" | "wallTimeMs" | "clockStepMs"
+>;
 
 /** The tag and the length of a command in a batch, at most. */
 const FIELD_BYTES = 5;
@@ -95,7 +98,7 @@ export function checkCommand(
 export function encodeCommandBatch(
   timeMs: number,
   commands: readonly Uint8Array[],
-  { clusterVersion = 0, wallTimeMs = 0 }: BatchStamp = {},
+  { clusterVersion = 0, wallTimeMs = 0, clockStepMs = 0 }: BatchStamp = {},
 ): Uint8Array {
   assert(timeMs >= 0, () => `Log time is negative: ${timeMs}`);
   writer.reset(
@@ -105,6 +108,7 @@ export function encodeCommandBatch(
   for (const command of commands) writer.bytes(2, command);
   writer.nonzero(3, clusterVersion);
   writer.nonzero(4, wallTimeMs);
+  writer.nonzero(5, clockStepMs);
   return writer.finish();
 }
 

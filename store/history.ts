@@ -4,7 +4,12 @@
  * @module
  */
 
-import { deadlineOf, isLease } from "../proto/formats/deadline.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  isLease,
+  leaseOfDeadline,
+} from "../proto/formats/deadline.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Store } from "../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
@@ -138,7 +143,10 @@ export function* diff(store: () => Store, query: DiffQuery): Steps<DiffPage> {
           const isFull = differences.length === query.limit ||
             differences.length > 0 && pageBytes > PAGE_BYTES;
           if (isFull) return page(key);
-          differences.push(one);
+          differences.push({
+            ...one,
+            from: withLastDeadline(store(), one.from),
+          });
         }
         counts[!one.from ? "created" : one.to ? "changed" : "deleted"]++;
       }
@@ -151,6 +159,15 @@ export function* diff(store: () => Store, query: DiffQuery): Steps<DiffPage> {
     if (rest !== null) yield;
   }
   return page("");
+}
+
+function withLastDeadline(
+  store: Store,
+  entry: StoredEntry | null,
+): StoredEntry | null {
+  if (entry === null || !isDeadline(entry.lease)) return entry;
+  const deadlineMs = store.ranges.lastDeadlineMs(entry);
+  return { ...entry, lease: leaseOfDeadline(deadlineMs) };
 }
 
 export function differenceBytes({ from, to }: Difference): number {

@@ -151,11 +151,9 @@ export class Keys {
       : leaseOfDeadline(this.#clocks.wallTimeMs + ttlMs);
   }
 
-  /** Separates the newest version of a key from its lease or its renewal. */
-  #detach(record: KeyRecord): void {
-    const { key, lease } = record;
+  /** Separates the newest version of a key from its lease. */
+  #detach({ key, lease }: KeyRecord): void {
     if (isLease(lease)) this.#leases.detach(key, lease);
-    else if (lease !== 0n) this.#renewals.end(record);
   }
 
   #deleteDetached(record: KeyRecord, revision: number): void {

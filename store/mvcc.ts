@@ -7,7 +7,7 @@
  */
 import { assert, DkvError } from "../base/errors.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
-import { isDeadline } from "../proto/formats/deadline.ts";
+import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import type { DeadlineHeap } from "./index/deadline_heap.ts";
 import type { Key, KeyRange, StoredEntry } from "./command.ts";
 import { KeyIndex, type KeyRecord } from "./index/key_index.ts";
@@ -19,6 +19,7 @@ import {
   isOneKey,
   isWithin,
   keyAfter,
+  rangeOf,
   type ReadPoint,
 } from "./range.ts";
 import {
@@ -27,6 +28,7 @@ import {
   spanOf,
   summarize,
 } from "./removed_deletes.ts";
+import type { Renewals } from "./renewals.ts";
 import { entryBytes } from "./result.ts";
 import type {
   StoreState,
@@ -45,6 +47,8 @@ const DROPS_PER_ROW = 8;
 const DROPPED_BYTES = 8;
 /** A range with more recently changed keys counts as changed before the compaction, too. */
 const QUIET_KEYS_SEARCHED_MAX = 10_000;
+/** How many later versions are searched for a renewal of an old version's deadline. */
+const HEIRS_MAX = 16;
 
 /**
  * A change of a key, with the entry after it. For a delete only `key` and `modRevision` are set.
@@ -150,6 +154,7 @@ export interface Change {
 
 export class Mvcc {
   readonly #rows: VersionRows;
+  readonly #renewals: Renewals;
   #keys: KeyIndex;
   #revision: number;
   #position: number;
@@ -167,9 +172,11 @@ export class Mvcc {
   constructor(rows: VersionRows, options: {
     state: StoreState;
     loader: KeyLoader;
+    renewals: Renewals;
   }) {
     const { state, loader } = options;
     this.#rows = rows;
+    this.#renewals = options.renewals;
     this.#revision = state.revision;
     this.#position = state.position;
     this.#compactRevision = state.compactRevision;
@@ -249,6 +256,33 @@ export class Mvcc {
     return newest?.position === position
       ? { ...entry, lease: newest.lease }
       : entry;
+  }
+
+  /**
+   * The Unix time until which an entry with a TTL would have lived, had it stayed. That includes its
+   * renewals, and the renewals of later versions that took over its deadline, as a rename does.
+   */
+  lastDeadlineMs({ key, modRevision }: StoredEntry): number {
+    const position = this.#keys.positionAt(
+      this.#keys.get(key)!.id,
+      modRevision,
+    );
+    let [row] = this.#rows.scanVersions(position, 1);
+    let lastMs = 0;
+    for (let heirs = 0; row !== undefined && heirs <= HEIRS_MAX; heirs++) {
+      const ownMs = this.#renewals.deadlineMsOf(row.position) ??
+        deadlineOf(row.lease);
+      lastMs = Math.max(lastMs, ownMs);
+      const after = { revision: row.revision + 1, position: 0, count: 1 };
+      const [next] = this.#keys.positionsFrom(rangeOf(row.key), after);
+      const [own, other] = next ? this.#rows.scanVersions(next, 2) : [];
+      // A rename writes the new key right after the delete.
+      row = own?.type === "delete" && other?.revision === own.revision
+        ? other
+        : own;
+      if (deadlineOf(row?.lease ?? 0n) !== ownMs) break;
+    }
+    return lastMs;
   }
 
   /** The keys with a TTL. */
@@ -773,6 +807,7 @@ export class Mvcc {
     const dropped = this.#dropped;
     const positions = dropped.first(rowsMax);
     const count = this.#rows.removeVersions(positions);
+    for (const one of positions.slice(0, count)) this.#renewals.remove(one);
     dropped.removeFirst(count);
     this.#physicalPosition = dropped.size === 0 ? 0 : positions[count - 1]! + 1;
     return dropped.size > 0 || target < wanted;

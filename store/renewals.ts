@@ -1,8 +1,8 @@
 /**
  * Renewals of TTLs. A version of a key has the deadline with which it was written (`proto/formats/deadline.ts`).
  * A renewal writes no version, so that it neither stores the value again nor fails the checks of other
- * clients. Instead, it writes a small row to the table of leases, which lasts as long as the version is
- * the newest one.
+ * clients. Instead, it writes a small row to the table of leases, which lasts as long as the row of the
+ * version, so that a revert knows the deadline.
  *
  * @module
  */
@@ -50,8 +50,13 @@ export class Renewals {
     this.#digest.number(deadlineMs);
   }
 
-  /** Call before a key with a deadline gets its next version. */
-  end({ position }: KeyRecord): void {
+  /** The last deadline of the version at a position; undefined if it wasn't renewed. */
+  deadlineMsOf(position: number): number | undefined {
+    return this.#index.get(position);
+  }
+
+  /** Call when the row of a version is removed. */
+  remove(position: number): void {
     if (this.#index.delete(position)) {
       this.#rows.removeLease(renewalId(position));
     }

@@ -7,6 +7,7 @@
 import type { CatalogueRows, CatalogueState } from "./catalogue.ts";
 import type { Key } from "./command.ts";
 import type { KeyView } from "./index/key_arena.ts";
+import type { TimeOfDay } from "./eras.ts";
 import type { LeaseRows } from "./leases.ts";
 import type { DeletedSpan } from "./removed_deletes.ts";
 import type { SessionRows } from "./sessions.ts";
@@ -72,7 +73,7 @@ export interface Rows
 }
 
 /** State of the store that is committed together with the rows. */
-export interface StoreState extends UserState, CatalogueState {
+export interface StoreState extends TimeOfDay, UserState, CatalogueState {
   readonly appliedIndex: number;
   readonly appliedTerm: number;
   /** The revision of the last change. As in etcd, 1 in an empty store. */
@@ -99,8 +100,6 @@ export interface StoreState extends UserState, CatalogueState {
   readonly timeMs: number;
   /** The highest cluster version in the applied entries; see `base/version.ts`. */
   readonly clusterVersion: number;
-  /** The wall-clock time of the last entry that has one, as Unix time in milliseconds. */
-  readonly wallTimeMs: number;
   /** The digest of all changes. Equal on all replicas with the same `appliedIndex`. */
   readonly hash: number;
   /** Empty until the `identify` command of a new cluster is applied. */
@@ -138,6 +137,8 @@ export const EMPTY_STATE: StoreState = {
   timeMs: 0,
   clusterVersion: 0,
   wallTimeMs: 0,
+  era: 0,
+  shiftMs: 0,
   hash: 0,
   clusterId: "",
   userRevision: 1,

@@ -38,6 +38,7 @@ const EXPECTED = {
   "an old certificate": ["DkvCertificateExpires"],
   "an old backup": ["DkvBackupOld"],
   "a stopped follower": ["DkvBackupStopped"],
+  "a wrong clock": ["DkvClockWrong"],
   "no majority": ["DkvNoMajority", "DkvRequestsFail", "DkvWritesFail"],
   "a slow disk": ["DkvDiskSlow", "DkvRequestsSlow"],
   "too little CPU time": ["DkvOverloaded"],
@@ -265,6 +266,17 @@ programTest(["promtool"], "alerts: fire if backups stop", async () => {
     const alerts = await firing(RULES, { before: scraped, after: scraped });
     assertEquals(alerts, [...fired]);
   }
+});
+
+programTest(["promtool"], "alerts: fire if a clock is wrong", async () => {
+  const scraped = new Map([[
+    `dkv_clock_offset_seconds{job="dkv",instance="a"}`,
+    -18_000,
+  ]]);
+  assertFired(
+    await firing(RULES, { before: scraped, after: scraped }),
+    "a wrong clock",
+  );
 });
 
 programTest(

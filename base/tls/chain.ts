@@ -44,7 +44,13 @@ export function chainOf(cert: PemFile, ca: PemFile): Chain {
   if (invalid !== undefined) {
     const { subject, validFrom, validTo } = invalid;
     const period = `from ${validFrom} to ${validTo}`;
-    throw unusable(cert, `${nameOf(subject)} is valid only ${period}`);
+    const clock = `the clock of this machine shows ${
+      new Date(Date.now()).toUTCString()
+    }`;
+    throw unusable(
+      cert,
+      `${nameOf(subject)} is valid only ${period}, and ${clock}`,
+    );
   }
   // The others may be cross-signed CAs, for clients that trust another root.
   const intermediates = [...path.slice(1), ...others]

@@ -110,7 +110,7 @@ export class NodeCertificate {
     const days = Math.floor(this.remainingSeconds / DAY_SECONDS);
     if (days >= WARNING_DAYS) return "";
     const when = days < 0
-      ? "has expired"
+      ? "has expired, or its clock is wrong"
       : days === 0
       ? "expires within a day"
       : `expires in ${counted(days, "day")}`;
@@ -216,7 +216,7 @@ function problemOf(
   }
   if (owner !== nodeId) return `it belongs to ${owner}, and this is ${nodeId}`;
   if (Date.parse(validTo) < Date.now()) {
-    return `it expired on ${validTo}. ${RENEW}`;
+    return `it expired on ${validTo}, or the clock is wrong. ${RENEW}`;
   }
   if (allowsUsage(raw, "serverAuth") && allowsUsage(raw, "clientAuth")) {
     return null;

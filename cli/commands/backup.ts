@@ -108,6 +108,9 @@ const restore = command({
     database: text("NAME", "restore only this database"),
     as: text("NAME", "restore the database under this name"),
     at: STATE_FLAGS.at,
+    "as-stamped": toggle(
+      "with --at: trust the clocks of that time, despite a later jump",
+    ),
     "at-revision": number("go back to revision N of the database"),
     unverified: toggle("accept etcd's member/snap/db, which has no checksum"),
     cancel: toggle("discard the data of unfinished restores"),

@@ -9,6 +9,7 @@ import { counted, printable, shortened } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
 import { keyAfter, type Target, toBytes, toRange } from "../../client/keys.ts";
 import { bytesField, Entry } from "../../client/result.ts";
+import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import {
   type Difference,
@@ -22,7 +23,7 @@ import { command, type Commands } from "../command.ts";
 import { connect, DATABASE_FLAGS, mapShards } from "../connection.ts";
 import { denoKvText } from "../denokv_text.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
-import { defined, moment, number, toggle } from "../flags.ts";
+import { defined, moment, number, toggle, unixMsOf } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
 import {
@@ -182,10 +183,15 @@ async function forEachPage(
     throw new UsageError(`${cli.name} takes --at TIME, --revision N or --last`);
   }
   const { start, end } = rangeOf(target);
-  const revisionsOf = async (shard: Client) => ({
-    fromRevision: revision ?? await locate(shard, atMs!),
-    toRevision: await locate(shard, untilMs),
-  });
+  // Ages count from the same moment in all shards.
+  let now: Promise<NodeStatus> | undefined;
+  const revisionsOf = async (shard: Client) => {
+    const { timeMs } = await (now ??= shard.status());
+    return {
+      fromRevision: revision ?? await locate(shard, unixMsOf(atMs!, timeMs)),
+      toRevision: await locate(shard, unixMsOf(untilMs, timeMs)),
+    };
+  };
   const run = async (shard: Client) => {
     const revisions = await revisionsOf(shard);
     let next = start;
@@ -278,7 +284,12 @@ export async function stateOf(
   { flags: { at, revision, serializable } }: Invocation<typeof STATE_FLAGS>,
   client: Client,
 ) {
-  if (at !== undefined) revision = await locate(client, at);
+  if (at !== undefined) {
+    revision = await locate(
+      client,
+      unixMsOf(at, (await client.status()).timeMs),
+    );
+  }
   return defined({ revision, serializable });
 }
 

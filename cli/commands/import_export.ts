@@ -232,12 +232,13 @@ const importRecords = command({
         timeoutMs: TIMEOUT_MS,
         stop,
       });
-      const { shards, database, cluster } = await client.status();
+      const status = await client.status();
+      const { database, cluster } = status;
       const name = database || "default";
       source.setTarget(`database ${name} of cluster ${cluster}`);
       await using writer = new BatchWriter(client, {
         source,
-        isSharded: shards > 0,
+        status,
       });
       const progress = new ProgressBar("importing");
       await source.each(stop.abortSignal, async (record, line) => {

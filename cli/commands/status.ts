@@ -218,8 +218,10 @@ export function statusTable(rows: readonly Row[]): string[] {
     ...summaryLine(rows),
     ...table(HEADINGS, cells, paint),
     ...ownId ? [red(`The other nodes are in cluster ${ownId}`)] : [],
-    ...statuses.filter(({ diskWarning }) => diskWarning).map((one) =>
-      yellow(`${one.nodeId}: ${one.diskWarning}`)
+    ...statuses.flatMap(({ nodeId, diskWarning, clockWarning }) =>
+      [diskWarning, clockWarning].filter(Boolean).map((text) =>
+        yellow(`${nodeId}: ${text}`)
+      )
     ),
     ...majority === null ? [] : [majority],
     ...upgrade.isPending ? [yellow(upgrade.summary)] : [],

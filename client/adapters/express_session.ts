@@ -59,9 +59,13 @@ export class DkvSessionStore extends Store {
     session: SessionData,
     callback?: Callback<void>,
   ): Promise<void> {
-    return this.#run(callback, (keys) => {
+    return this.#run(callback, async (keys) => {
       const value = JSON.stringify(session);
-      return putFor(keys, { key: id, value, ttlMs: this.#ttlOf(session) });
+      const ttlMs = this.#ttlOf(session);
+      // The cookie may have its expiry time from another machine's clock, so the key's TTL decides.
+      const isInDoubt = ttlMs <= 0 && (session.cookie.originalMaxAge ?? 0) > 0;
+      if (!isInDoubt) return await putFor(keys, { key: id, value, ttlMs });
+      await keys.put(id, value, { keepTtl: true, ttlMs: 1 });
     });
   }
 

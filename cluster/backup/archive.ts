@@ -126,7 +126,8 @@ export class Archive {
     const unreachable = new Set(missing.map(({ group }) => group));
     for (const [group, head] of this.heads) {
       if (unreachable.has(group)) continue;
-      head.confirmedMs = Math.max(head.confirmedMs, header.wallTimeMs);
+      // Not the maximum, which would keep the time of clocks that have been corrected.
+      head.confirmedMs = header.wallTimeMs;
     }
   }
 
@@ -155,12 +156,11 @@ function append(sections: ArchivedSection[], next: ArchivedSection): void {
   const last = sections.at(-1);
   const continues = last?.path === next.path && last.sinceIndex !== null &&
     next.sinceIndex === last.end.appliedIndex &&
-    next.beganMs - last.beganMs < MERGED_MS;
+    Math.abs(next.beganMs - last.beganMs) < MERGED_MS;
   if (!continues) return void sections.push(next);
   for (const type of ["timeline", "versions"] as const) {
     (last.extents[type] ??= []).push(...next.extents[type] ?? []);
   }
-  const { end, keys } = next;
-  const confirmedMs = Math.max(last.confirmedMs, next.confirmedMs);
+  const { end, keys, confirmedMs } = next;
   sections[sections.length - 1] = { ...last, end, keys, confirmedMs };
 }

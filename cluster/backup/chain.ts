@@ -7,6 +7,7 @@
 
 import { isLease } from "../../proto/formats/deadline.ts";
 import { Reader } from "../../base/protobuf.ts";
+import { findMoment, type Period } from "../disk/moment.ts";
 import {
   decodeEvents,
   ORIGIN,
@@ -14,6 +15,7 @@ import {
   type SettingRow,
   type TimelineEvent,
 } from "../disk/timeline_block.ts";
+import type { Boundary } from "../disk/timeline_table.ts";
 import { Block, packedBlocks } from "../disk/version_block.ts";
 import type { LeaseRow } from "../../store/leases.ts";
 import type { VersionRow } from "../../store/rows.ts";
@@ -36,6 +38,43 @@ export function chainsOf(sections: readonly ArchivedSection[]): Chain[] {
     .sort((a, b) => a.start.appliedIndex - b.start.appliedIndex);
 }
 
+/**
+ * The last entry of a group at a Unix time; null if no chain has the time.
+ *
+ * @throws {DkvError} TIME_AMBIGUOUS
+ */
+export async function stopAtTime(
+  chains: readonly Chain[],
+  { atMs, ...period }: { atMs: number } & Pick<Period, "name" | "isAsStamped">,
+): Promise<{ chain: Chain; stop: Stop } | null> {
+  const last = chains.at(-1);
+  if (last === undefined) return null;
+  const { end, throughMs: wallTimeMs } = last;
+  // The follower has seen the group run until then.
+  const timeMs = end.timeMs + wallTimeMs - end.wallTimeMs;
+  const now = { ...end, wallTimeMs, timeMs };
+  const search = findMoment(atMs, { ...period, first: chains[0]!.start, now });
+  let step = search.next();
+  while (!step.done) {
+    const isReached = step.value;
+    const at = chains.findLastIndex(({ start }) => !isReached(start));
+    const { before = null, after } = await chains[at]?.search(isReached) ?? {};
+    step = search.next({
+      before,
+      after: after ?? chains[at + 1]?.start ?? null,
+    });
+  }
+  const { before: stop } = step.value;
+  if (stop === null) return null;
+  const chain = chains.findLast(({ start }) =>
+    start.appliedIndex <= stop.appliedIndex
+  )!;
+  const isEarly = stop.wallTimeMs === 0 && atMs < chain.fromMs;
+  const isLate = stop.appliedIndex === chain.end.appliedIndex &&
+    atMs > chain.throughMs;
+  return isEarly || isLate ? null : { chain, stop };
+}
+
 export class Chain {
   readonly start: Point;
   /** The chain has the state at every Unix time from `fromMs` to `throughMs`. */
@@ -56,6 +95,9 @@ export class Chain {
         if ((section.sinceIndex ?? Infinity) > appliedIndex) continue;
         this.#sections.push(section);
       }
+      // Earlier sections may have the times of other clocks.
+      if (section.end.appliedIndex > appliedIndex) throughMs = 0;
+      if (section.end.appliedIndex < appliedIndex) continue;
       throughMs = Math.max(throughMs, section.confirmedMs);
     }
     this.throughMs = Math.max(throughMs, this.end.wallTimeMs);
@@ -65,23 +107,18 @@ export class Chain {
     return this.#sections.at(-1)!.end;
   }
 
-  /**
-   * The last entry that the leader stamped at or before a time. A wrong clock must spoil only its own
-   * period, so the search goes backwards, and skips the sections that are known to begin later.
-   */
-  async stopAtTime(wallTimeMs: number): Promise<Stop> {
-    const isEarly = (point: Point) => point.wallTimeMs <= wallTimeMs;
-    const sections = this.#sections.filter((_, at, all) =>
-      at === 0 || all[at - 1]!.confirmedMs <= wallTimeMs
-    );
-    const at = sections.findLastIndex(({ end }) => isEarly(end));
-    let stop = sections[at]?.end ?? this.start;
-    for await (const point of pointsOf(sections.slice(at + 1))) {
-      if (point.appliedIndex > stop.appliedIndex && isEarly(point)) {
-        stop = point;
-      }
+  /** Like `TimelineTable.search`. The condition must not hold for the start. */
+  async search(isReached: (point: Point) => boolean): Promise<Boundary> {
+    const at = this.#sections.findIndex(({ end }) => isReached(end));
+    if (at < 0) return { before: this.end, after: null };
+    const section = this.#sections[at]!;
+    let before = this.#sections[at - 1]?.end ?? this.start;
+    for await (const point of pointsOf([section])) {
+      if (point.appliedIndex <= before.appliedIndex) continue;
+      if (isReached(point)) return { before, after: point };
+      before = point;
     }
-    return stop;
+    return { before, after: section.end };
   }
 
   /** The moment in which the group reached a revision. */

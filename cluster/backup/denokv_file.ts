@@ -87,7 +87,11 @@ export function isSqlite(path: string): boolean {
  */
 export async function openDenoKvFile(
   path: string,
-  { scratch, isUnverified }: { scratch: string; isUnverified?: boolean },
+  { scratch, isUnverified, nowMs: wallTimeMs = Date.now() }: {
+    scratch: string;
+    isUnverified?: boolean;
+    nowMs?: number;
+  },
 ): Promise<Backup> {
   const copy = `${scratch}/kv.db`;
   // The log is beside the file itself, not beside a link to it.
@@ -101,7 +105,6 @@ export async function openDenoKvFile(
       (await Deno.open(real + suffix)).readable,
     );
   }
-  const wallTimeMs = Date.now();
   const warnings: string[] = [];
   let keys = 0;
   let revision = 1;

@@ -94,7 +94,12 @@ class Follower implements AsyncDisposable {
   #file: Deno.FsFile;
   #number: number;
   #bytes: number;
+  /** By the monotonic clock. */
   #nextBaseMs: number;
+  /** The Unix time of the last round by the clocks of the cluster. */
+  #clusterMs = 0;
+  /** The Unix time at which the monotonic clock was 0, at the latest. Known after the first round. */
+  #originMs: number | undefined;
   #base: Promise<void> = Promise.resolve();
   #status = "";
 
@@ -113,7 +118,8 @@ class Follower implements AsyncDisposable {
     this.#file = this.#openChanges();
     this.#file.truncateSync(this.#bytes);
     const base = files.findLast(({ kind }) => kind === "base")!;
-    this.#nextBaseMs = completedMs(base.path) + this.#baseIntervalMs;
+    const ageMs = Math.max(0, Date.now() - completedMs(base.path));
+    this.#nextBaseMs = performance.now() - ageMs + this.#baseIntervalMs;
   }
 
   async run(): Promise<void> {
@@ -121,7 +127,7 @@ class Follower implements AsyncDisposable {
     while (!signal.aborted) {
       const startMs = performance.now();
       if (await this.#appendRound()) {
-        if (Date.now() >= this.#nextBaseMs) this.#beginBase();
+        if (performance.now() >= this.#nextBaseMs) this.#beginBase();
         this.#prune();
       }
       const tookMs = performance.now() - startMs;
@@ -160,7 +166,8 @@ class Follower implements AsyncDisposable {
     return names === "";
   }
 
-  #advance({ bytes, sections, missing }: Saved): void {
+  #advance({ header, bytes, sections, missing }: Saved): void {
+    this.#clusterMs = header.wallTimeMs;
     this.#round++;
     this.#bytes += bytes;
     for (const { group, name, sinceIndex, end } of sections) {
@@ -199,18 +206,25 @@ class Follower implements AsyncDisposable {
     const path = archivePath(this.#directory, { number, kind: "base" });
     const { signal } = this.#disposed;
     this.#base = saveBackup(fetch(this.#request, signal), { path }).then(() => {
+      markCompleted(path, this.#clusterMs);
       log(`saved the base ${path}`);
-      this.#nextBaseMs = Date.now() + this.#baseIntervalMs;
+      this.#nextBaseMs = performance.now() + this.#baseIntervalMs;
     }, ({ message }: Error) => {
       if (!signal.aborted) log(`could not save a new base: ${message}`);
       const retryMs = Math.min(BASE_RETRY_MS, this.#baseIntervalMs);
-      this.#nextBaseMs = Date.now() + retryMs;
+      this.#nextBaseMs = performance.now() + retryMs;
     });
   }
 
-  /** Deletes the files before the newest base that is older than the retention period. */
+  /**
+   * Deletes the files before the newest base that is older than the retention period. This machine, the
+   * cluster and the monotonic clock must all say so, because any of the first two may jump ahead.
+   */
   #prune(): void {
-    const horizonMs = Date.now() - this.#options.retainMs;
+    const clocks = [Date.now(), this.#clusterMs];
+    this.#originMs ??= Math.max(...clocks) - performance.now();
+    const nowMs = Math.min(...clocks, this.#originMs + performance.now());
+    const horizonMs = nowMs - this.#options.retainMs;
     const files = archiveFiles(this.#directory);
     const first = files.findLastIndex(({ kind, path }) =>
       kind === "base" && completedMs(path) <= horizonMs
@@ -246,6 +260,12 @@ class Follower implements AsyncDisposable {
 
 function openForAppend(path: string): Deno.FsFile {
   return Deno.openSync(path, { create: true, append: true, mode: FILE_MODE });
+}
+
+/** A base must not seem old because the clock of this machine was behind when it wrote the base. */
+function markCompleted(basePath: string, clusterMs: number): void {
+  const time = new Date(Math.max(completedMs(basePath), clusterMs));
+  Deno.utimeSync(basePath, time, time);
 }
 
 /** Copying a directory can only make its bases seem newer, which keeps them longer. */

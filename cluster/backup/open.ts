@@ -24,7 +24,7 @@ import {
 } from "./backup.ts";
 import { isBolt } from "./bbolt.ts";
 import { openEtcdSnapshot } from "./etcd_snapshot.ts";
-import { type Chain, chainsOf, type Stop } from "./chain.ts";
+import { type Chain, chainsOf, type Stop, stopAtTime } from "./chain.ts";
 import {
   formatTime,
   type GroupName,
@@ -36,6 +36,8 @@ import {
 export interface OpenOptions {
   /** Unix time. Each group ends with the last entry that its leader stamped at or before it. */
   readonly atMs?: number | undefined;
+  /** Takes `atMs` as the clocks showed it, even if they have jumped since. */
+  readonly isAsStamped?: boolean | undefined;
   /** A revision of `database`, or of `default`. The other groups end at the time of that revision. */
   readonly atRevision?: number | undefined;
   /** Leaves out the other databases. */
@@ -56,7 +58,7 @@ const MAIN: GroupName = { group: DEFAULT, name: DEFAULT };
  * Verifies all checksums, and returns the contents.
  *
  * @throws {DkvError} BACKUP_INVALID if it is damaged or truncated; FORMAT_UNSUPPORTED if it is too new;
- * BACKUP_INCOMPLETE if it lacks the time or revision; DATABASE_NOT_FOUND; DATABASE_INVALID for a revision
+ * BACKUP_INCOMPLETE if it lacks the time or revision; TIME_AMBIGUOUS; DATABASE_NOT_FOUND; DATABASE_INVALID for a revision
  * of a sharded database
  */
 export async function openBackup(
@@ -86,10 +88,12 @@ export async function backupOf(
     ? null
     : await findRevision(archive, { name: only ?? DEFAULT, atRevision });
   const atMs = exact?.atMs ?? options.atMs;
+  // The time of a revision is a stamp of the clocks that all groups had then.
+  const isAsStamped = exact !== null || options.isAsStamped;
   const targetOf = async (name: GroupName) =>
     name.group === exact?.group
       ? exact
-      : await findTime(archive, { ...name, atMs });
+      : await findTime(archive, { ...name, atMs, isAsStamped });
   const warnings = [...archive.warnings];
   const main = await targetOf(MAIN).catch((error) => {
     // A gap in `default` must not prevent the restore of another database.
@@ -186,12 +190,14 @@ function periodsNamed(archive: Archive, name: string | undefined): string[] {
 
 async function findTime(
   archive: Archive,
-  { group, name, atMs }: GroupName & { atMs: number | undefined },
+  { group, name, atMs, isAsStamped }: GroupName & OpenOptions,
 ): Promise<Target> {
-  const chain = chainsOf(archive.sections.get(group) ?? []).findLast((one) =>
-    atMs === undefined || one.fromMs <= atMs && atMs <= one.throughMs
-  );
-  if (chain) return { chain, stop: await chain.stopAtTime(atMs ?? Infinity) };
+  const chains = chainsOf(archive.sections.get(group) ?? []);
+  const chain = chains.at(-1);
+  const target = atMs === undefined
+    ? chain && { chain, stop: chain.end }
+    : await stopAtTime(chains, { atMs, name, isAsStamped });
+  if (target) return target;
   const periods = describePeriods(archive, group);
   throw new DkvError(
     "BACKUP_INCOMPLETE",

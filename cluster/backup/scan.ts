@@ -7,6 +7,7 @@
 import { createHash, type Hash } from "node:crypto";
 import { toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
+import { ORIGIN } from "../disk/timeline_block.ts";
 import { packedBlocks } from "../disk/version_block.ts";
 import {
   type Descriptions,
@@ -81,7 +82,10 @@ export async function scanNext(
     if (type === "missing") found.missing.push(parse(body, reader));
     else if (type === "warning") found.warnings.push(parse(body, reader));
     else if (type === "section") {
-      open = { ...parse<Section>(body, reader), path, extents: {} };
+      const section = parse<Section>(body, reader);
+      // Backups of 0.2.0 have no eras.
+      const end = { ...ORIGIN, ...section.end };
+      open = { ...section, end, path, extents: {} };
     } else if (open === null || type === "header") {
       throw reader.damaged(`the frame at byte ${offset} is out of order`);
     } else if (type === "sectionEnd") {

@@ -125,8 +125,17 @@ function begin(
   sinceIndex: number | null,
 ): Frame {
   rows.endBlocks();
-  const { appliedIndex, position, revision, timeMs, wallTimeMs } = store.state;
-  const end = { appliedIndex, position, revision, timeMs, wallTimeMs };
+  const { appliedIndex, position, revision, timeMs, wallTimeMs, era, shiftMs } =
+    store.state;
+  const end = {
+    appliedIndex,
+    position,
+    revision,
+    timeMs,
+    wallTimeMs,
+    era,
+    shiftMs,
+  };
   const { keys } = store.metrics;
   return describe("section", { group, name, sinceIndex, end, keys });
 }

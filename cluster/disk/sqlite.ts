@@ -27,6 +27,7 @@ import {
   type TimelineHorizon,
   TimelineTable,
 } from "./timeline_table.ts";
+import { isLease } from "../../proto/formats/deadline.ts";
 import type { Point } from "./timeline_block.ts";
 import {
   type BlockPage,
@@ -188,7 +189,8 @@ export class SqliteRows implements Rows {
 
   removeLease(lease: bigint): void {
     this.#write(() => this.#sql.leaseRemove.run(lease.toString()));
-    this.#timeline.add({ type: "removeLease", lease });
+    // A renewal is removed with compacted rows, which is no effect of an entry.
+    if (isLease(lease)) this.#timeline.add({ type: "removeLease", lease });
   }
 
   leases(after: bigint | null, limit: number): LeaseRow[] {

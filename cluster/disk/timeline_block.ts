@@ -14,6 +14,7 @@
 
 import { type Reader, Writer } from "../../base/protobuf.ts";
 import type { CatalogueRow } from "../../store/catalogue.ts";
+import type { TimeOfDay } from "../../store/eras.ts";
 import type { LeaseRow } from "../../store/leases.ts";
 import type { StoreState } from "../../store/rows.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
@@ -28,7 +29,7 @@ const POINT_FIELDS = [
 ] as const;
 
 /** The counters and clocks of a group after a log entry. */
-export type Point = Pick<StoreState, typeof POINT_FIELDS[number]>;
+export type Point = Pick<StoreState, typeof POINT_FIELDS[number]> & TimeOfDay;
 
 /** The point before the first entry. */
 export const ORIGIN: Point = {
@@ -37,6 +38,8 @@ export const ORIGIN: Point = {
   revision: 1,
   timeMs: 0,
   wallTimeMs: 0,
+  era: 0,
+  shiftMs: 0,
 };
 
 export type SettingRow = UserRow | CatalogueRow;
@@ -58,6 +61,8 @@ const TYPES = [
   "putRow",
   "removeRow",
   "auth",
+  // Precedes an entry whose era differs from the era of the previous entry of the block.
+  "era",
 ] as const;
 /** The order identifies the fields. `Writer` needs a number for all but integers. */
 const FIELD = 1;
@@ -68,6 +73,11 @@ export function encodeEvents(events: readonly TimelineEvent[]): Uint8Array {
   writer.reset();
   let previous = ORIGIN;
   for (const event of events) {
+    if (event.type === "entry" && event.point.era !== previous.era) {
+      writer.packedInt64(TYPES.indexOf("era"));
+      writer.packedInt64(event.point.era);
+      writer.packedInt64(event.point.shiftMs);
+    }
     writer.packedInt64(TYPES.indexOf(event.type));
     switch (event.type) {
       case "entry":
@@ -108,6 +118,10 @@ export function* decodeEvents(reader: Reader): Generator<TimelineEvent> {
       case "entry":
         for (const name of POINT_FIELDS) point[name] += reader.int64();
         yield { type, point: { ...point } };
+        break;
+      case "era":
+        point.era = reader.int64();
+        point.shiftMs = reader.int64();
         break;
       case "putLease": {
         const lease = tagged().sfixed64();

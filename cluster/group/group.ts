@@ -28,6 +28,7 @@ import {
   type KeyRange,
   type Request,
 } from "../../store/command.ts";
+import { offsetText } from "../../base/text.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
@@ -83,7 +84,11 @@ import type { Result } from "../../store/result.ts";
 import { StateCheck } from "./state_check.ts";
 import { Leadership } from "./leadership.ts";
 import { KEY_EXPIRIES_PER_ENTRY_MAX, Store } from "../../store.ts";
-import { majorityWallMs } from "./wall_clock.ts";
+import {
+  type LeaderClocks,
+  majorityWallMs,
+  stepBetween,
+} from "./wall_clock.ts";
 import { Watchers } from "../../store/watch.ts";
 
 /** Read rounds and forwarded proposals are sent again after this many ticks without a response. */
@@ -92,6 +97,8 @@ const RETRY_TICKS = 8;
 const HOUSEKEEPING_TICKS = 10;
 /** An occurrence in a time zone takes up to a millisecond to compute. */
 const PLANS_PER_TICK_MAX = 20;
+/** After its start, a replica of a small group waits this long for the clocks of the cluster. */
+const CLOCK_WAIT_TICKS = 60;
 /**
  * The most syncs, and the most messages, that may wait for a stalled disk. Beyond it, the group drops
  * the oldest message.
@@ -129,6 +136,8 @@ export class Group {
   readonly #core: Replica;
   readonly #proposals: Proposals;
   readonly #reads: PendingReads;
+  /** The last reading as the leader. The log has all steps of the clocks before it. */
+  #clocks: LeaderClocks | null = null;
   readonly #now = () => this.#out.now?.() ?? { nowMs: 0, diskMs: 0 };
   readonly #writeTimer = new RequestTimer(this.#now);
   readonly #readTimer = new RequestTimer(this.#now);
@@ -278,14 +287,18 @@ export class Group {
 
   /** The Unix time by the clocks of a majority. Null if it is unknown; 0 if the group has no time of day. */
   #majorityWallMs(): number | null {
-    const { wallMsOf } = this.#out;
+    const { wallMsOf, clusterConfiguration } = this.#out;
     if (wallMsOf === undefined) return 0;
     const { wallTimeMs, timeMs } = this.#store;
-    return majorityWallMs(this.#core.configuration, {
-      own: this.member,
-      wallMsOf,
-      reachedMs: wallTimeMs + this.#clock.timeMs - timeMs,
-    });
+    const reachedMs = wallTimeMs + this.#clock.timeMs - timeMs;
+    const readings = { own: this.member, wallMsOf, reachedMs };
+    const { configuration } = this.#core;
+    // Fewer than three replicas can't outvote a wrong clock, so they ask the cluster if they reach it.
+    if (configuration.voters.length < 3 && clusterConfiguration) {
+      const wallMs = majorityWallMs(clusterConfiguration(), readings);
+      if (wallMs !== null || this.#ticks < CLOCK_WAIT_TICKS) return wallMs;
+    }
+    return majorityWallMs(configuration, readings);
   }
 
   /**
@@ -878,13 +891,38 @@ export class Group {
   ): boolean {
     const timeMs = this.#clock.nextEntryMs;
     const { clusterVersion } = this;
-    const stamp = { clusterVersion, wallTimeMs };
+    const clocks = wallTimeMs === 0 ? null : this.#clocksAt(wallTimeMs);
+    const clockStepMs = clocks ? stepBetween(this.#clocks, clocks) : 0;
+    const stamp = { clusterVersion, wallTimeMs, clockStepMs };
     const data = encodeCommandBatch(timeMs, commands, stamp);
     const effects = this.#step({ type: "propose", data });
     if (effects.some(({ type }) => type === "refused")) return false;
     this.#clock.wrote(timeMs);
     this.#writtenVersion = clusterVersion;
+    this.#clocks = clocks ?? this.#clocks;
+    if (clockStepMs !== 0 && this.id === DEFAULT) {
+      const text = `the clocks have jumped, and are ${
+        offsetText(clockStepMs)
+      } now`;
+      this.#out.log("warn", text);
+    }
     return true;
+  }
+
+  #clocksAt(wallMs: number): LeaderClocks {
+    const { term } = this.#core;
+    const logMs = this.#clock.nextEntryMs;
+    return { term, wallMs, logMs, nowMs: this.#now().nowMs };
+  }
+
+  /** True if the clocks have jumped. That needs an entry at once, which says when the new era began. */
+  #hasClockStep(): boolean {
+    const wallMs = this.#majorityWallMs();
+    if (!wallMs) return false;
+    const clocks = this.#clocksAt(wallMs);
+    if (stepBetween(this.#clocks, clocks) !== 0) return true;
+    this.#clocks = clocks;
+    return false;
   }
 
   /** Accepts forwarded proposals if this replica leads in the term that the sender named. */
@@ -1054,6 +1092,7 @@ export class Group {
     }
     this.#removeRows();
     this.#disk.commitSoon();
+    if (isLeader && this.#hasClockStep()) this.quiescence.disturb();
     if (isLeader) this.#compactHistory();
   }
 
@@ -1116,7 +1155,7 @@ export class Group {
       const change = { type: "enableAuth", secret, addRoot: true } as const;
       if (secret !== "") this.#proposeOwn({ type: "changeUsers", change });
     }
-    if (this.#isTimeEntryDue) this.#proposeBatch([]);
+    if (this.#isTimeEntryDue || this.#hasClockStep()) this.#proposeBatch([]);
     if (this.hasExpired()) this.#proposeExpiry();
     this.#planSchedules();
     const written = Math.max(this.#writtenVersion, this.#store.clusterVersion);

@@ -13,6 +13,7 @@ import type { Moment, RequestTimes } from "./request_timer.ts";
 import type { ChangeRefusal } from "./join.ts";
 import type { Input, ReplicaOptions } from "../../replicate/effect.ts";
 import type {
+  Configuration,
   MemberId,
   Message,
   SnapshotMeta,
@@ -35,6 +36,8 @@ export interface GroupOutputs {
   sinceTickMs?(): number;
   /** See `ClockReadings` in `wall_clock.ts`. Absent in tests without a clock. */
   wallMsOf?(member: MemberId): number | null;
+  /** The members of `default`. Absent in tests with one group. */
+  clusterConfiguration?(): Configuration;
   /** Absent in tests without a clock. */
   now?(): Moment;
   /** Called with the times of some requests, among them the slowest. */

@@ -13,12 +13,7 @@
 
 import { committedIndex, hasQuorum } from "../../replicate/members.ts";
 import type { Configuration, MemberId } from "../../replicate/message.ts";
-
-/**
- * Readings of other clocks arrive late. So within this distance of them, this node's own clock is more
- * exact.
- */
-const OWN_CLOCK_ERROR_MS_MAX = 2000;
+import { CLOCK_ERROR_MS_MAX } from "../../store/eras.ts";
 
 export interface ClockReadings {
   readonly own: MemberId;
@@ -42,5 +37,29 @@ export function majorityWallMs(
     (id) => wallMsOf(id) ?? reachedMs,
   );
   const ownMs = wallMsOf(own) ?? wallMs;
-  return Math.abs(ownMs - wallMs) <= OWN_CLOCK_ERROR_MS_MAX ? ownMs : wallMs;
+  // Readings of other clocks arrive late, so this node's own clock is more exact if it agrees with them.
+  return Math.abs(ownMs - wallMs) <= CLOCK_ERROR_MS_MAX ? ownMs : wallMs;
+}
+
+/** The clocks of a leader at one moment, in milliseconds. */
+export interface LeaderClocks {
+  readonly term: number;
+  readonly wallMs: number;
+  /** Log time, which misses the time in which the process stalls. */
+  readonly logMs: number;
+  /** The monotonic clock of the node. */
+  readonly nowMs: number;
+}
+
+/** How far the time of day has jumped between two moments; 0 if it hasn't, or if another leader may have seen it. */
+export function stepBetween(
+  last: LeaderClocks | null,
+  next: LeaderClocks,
+): number {
+  if (last?.term !== next.term) return 0;
+  const passedMs = next.wallMs - last.wallMs;
+  const forwardMs = Math.round(passedMs - (next.nowMs - last.nowMs));
+  if (forwardMs > CLOCK_ERROR_MS_MAX) return forwardMs;
+  const backMs = next.logMs - last.logMs - passedMs;
+  return backMs > CLOCK_ERROR_MS_MAX ? -backMs : 0;
 }

@@ -285,7 +285,7 @@ const TLS_REASONS: readonly (readonly [error: RegExp, reason: string])[] = [
   // Deno reports this also if the CA is another one with the same name.
   [
     /unable to verify the first certificate/,
-    "its certificate has expired, or is from another CA than this node's certificate",
+    "its certificate has expired, or is from another CA than this node's certificate, or a clock is wrong",
   ],
 ];
 

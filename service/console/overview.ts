@@ -200,8 +200,10 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
       "Otherwise start them. If their disks are lost, see docs/operations.md.";
   const notes = [
     down.length > 0 && advice,
-    ...statuses.flatMap(({ nodeId, diskWarning, certificateWarning }) =>
-      [diskWarning, certificateWarning].map((text) =>
+    ...statuses.flatMap((
+      { nodeId, diskWarning, clockWarning, certificateWarning },
+    ) =>
+      [diskWarning, clockWarning, certificateWarning].map((text) =>
         text && `${nodeId}: ${text}`
       )
     ),

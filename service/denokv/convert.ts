@@ -8,6 +8,7 @@
 import type { CallHandle } from "../../base/call.ts";
 import type { DenoKvLimits } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { offsetText } from "../../base/text.ts";
 import {
   entryKey,
   entryPrefixLength,
@@ -32,6 +33,8 @@ import { requestReader } from "../server/call.ts";
 
 const VERSIONSTAMP_BYTES = 10;
 const U64_BYTES = 8;
+/** No delay or retry makes a write arrive this long after its expiry time. */
+const EXPIRED_MS_MAX = 5 * 60_000;
 /** A range that ends after the longest key has a bound that is one byte longer. */
 const BOUND_BYTES_MAX = LIMITS.denoKvKeyBytesMax + 1;
 
@@ -104,7 +107,7 @@ export function toWatchedKeys(
 /** @throws {RequestError | DkvError} if the body isn't a valid `AtomicWrite`. */
 export function toAtomicWrite(
   body: Uint8Array,
-  { database, limits }: Scope,
+  { database, limits, nowMs }: Scope & { nowMs: number },
 ): AtomicWriteRequest {
   const { checks, mutations, enqueues } = kv.readAtomicWrite(
     requestReader(body, "Request"),
@@ -125,7 +128,15 @@ export function toAtomicWrite(
   }
   for (const mutation of mutations) {
     checkKey(mutation);
-    const { key, value, sumMin, sumMax } = mutation;
+    const { key, value, sumMin, sumMax, expireAtMs } = mutation;
+    // The client has added the TTL to its own clock. Such a write would only delete the key.
+    if (expireAtMs > 0 && expireAtMs < nowMs - EXPIRED_MS_MAX) {
+      refuse(
+        `The clock of the client is wrong: its expiry time is ${
+          offsetText(expireAtMs - nowMs)
+        }`,
+      );
+    }
     bytes += key.length + (value?.data.length ?? 0) + sumMin.length +
       sumMax.length;
   }

@@ -66,6 +66,7 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
       clusterId,
       memberCount,
       restoredRevision,
+      timeMs: all.timeMs,
       role,
       leader,
       notReady,

@@ -921,8 +921,11 @@ function subjectOfPeer(socket: Socket, tls: NodeCertificate | null): Subject {
   const certificate = socket.getPeerCertificate();
   if (socket.authorized) return tls.ownerOf(certificate);
   if (certificate?.subject === undefined) return NOBODY;
-  // The error of `node:tls` is the same for both.
-  const isExpired = Date.parse(certificate.valid_to) < Date.now();
-  const problem = isExpired ? "has expired" : "is from an unknown authority";
+  // The error of `node:tls` is the same for all three.
+  const problem = Date.parse(certificate.valid_to) < Date.now()
+    ? "has expired, or a clock is wrong"
+    : Date.parse(certificate.valid_from) > Date.now()
+    ? "is not valid yet, or a clock is wrong"
+    : "is from an unknown authority";
   return { ...NOBODY, problem };
 }

@@ -35,6 +35,8 @@ Deno.test("status: lag is counted from the highest index", () => {
     weakestShard: "",
     isReplicated: false,
     diskWarning: "",
+    clockWarning: "",
+    timeMs: 0,
     clusterVersion: 2,
     clusterVersionMax: 2,
     spareReplicas: 0,
@@ -87,9 +89,9 @@ Deno.test("status: without a cluster, the message says how to start one", () => 
   assertEquals(
     noResponseText(
       ["db:1", "db:2"],
-      "Cannot reach any of db:1, db:2: Cannot reach db:2: the certificate of the node has expired, or is from an unknown authority",
+      "Cannot reach any of db:1, db:2: Cannot reach db:2: the certificate of the node has expired, or is from an unknown authority, or a clock is wrong",
     ),
-    "Cannot connect to db:1, db:2: the certificate of the node has expired, or is from an unknown authority. Renew it with dkv certs renew, or pass the folder with your certificate as --certs",
+    "Cannot connect to db:1, db:2: the certificate of the node has expired, or is from an unknown authority, or a clock is wrong. Renew it with dkv certs renew, or pass the folder with your certificate as --certs",
   );
   assertEquals(
     noResponseText(["db:1"], "Cannot reach db:1: the node doesn't use TLS"),

@@ -300,8 +300,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 3,
     what: "keys expire by the leader's clock, even if it is wrong",
     file: "cluster/group/wall_clock.ts",
-    find: "<= OWN_CLOCK_ERROR_MS_MAX ?",
-    replace: "<= OWN_CLOCK_ERROR_MS_MAX * 1e6 ?",
+    find: "<= CLOCK_ERROR_MS_MAX ?",
+    replace: "<= CLOCK_ERROR_MS_MAX * 1e6 ?",
   },
   {
     name: "unchecked-frames",

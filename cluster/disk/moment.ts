@@ -1,0 +1,114 @@
+/**
+ * Finds the log entry that was current at a time. Every `--at` ends here, in a running group or in a backup.
+ *
+ * Each step of the clocks begins a new era (`store/eras.ts`), and nobody knows in which era the clocks were
+ * right. A time is certain if only clocks that agree with the current clocks have shown it. Otherwise, it
+ * is read by the clocks of each era, and all must arrive at the same revision.
+ *
+ * ```text
+ *   stamps   10:00  10:01 │ 15:02  15:03 │ 10:04  10:05  now
+ *   shift    0            │ 5 h          │ 0
+ *   --at     certain      │ refused      │ certain
+ * ```
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { offsetText } from "../../base/text.ts";
+import { CLOCK_ERROR_MS_MAX, steadyMs } from "../../store/eras.ts";
+import type { Point } from "./timeline_block.ts";
+import type { Boundary } from "./timeline_table.ts";
+
+/** The number of revisions that an error names. */
+const CANDIDATES_MAX = 8;
+
+/** Yields conditions, and gets the boundary at which each condition becomes true. */
+export type Search<Result> = Generator<
+  (point: Point) => boolean,
+  Result,
+  Boundary
+>;
+
+export interface Period {
+  /** The database or shard, for errors. */
+  readonly name: string;
+  readonly first: Point;
+  /** The last entry, but with the clocks at the end of the period. */
+  readonly now: Point;
+  /** Takes the time as the clocks showed it, even if they were set afterwards. */
+  readonly isAsStamped?: boolean | undefined;
+}
+
+/** A time by the clocks of one era. */
+interface Reading extends Boundary {
+  /** How far these clocks were ahead of the current clocks. */
+  readonly aheadMs: number;
+  /** Undefined if the time is outside of the period. */
+  readonly revision: number | undefined;
+  /** True if the time is within the era itself. */
+  readonly isShown: boolean;
+  /** The time between the two entries without a leader, who would have noticed a step forward. */
+  readonly unobservedMs: number;
+}
+
+/**
+ * The entries before and after a Unix time. The caller checks that the period has the time.
+ *
+ * @throws {DkvError} TIME_AMBIGUOUS, naming the revisions that the time may mean
+ */
+export function* findMoment(timeMs: number, period: Period): Search<Boundary> {
+  const readings: Reading[] = [];
+  for (let clocks: Point | null = period.first; clocks !== null;) {
+    readings.push(yield* read(timeMs, { clocks, period }));
+    const { era }: Point = clocks;
+    if (era === period.now.era) break;
+    ({ after: clocks } = yield (point) => point.era > era);
+  }
+  const shown = readings.filter((one) => one.isShown && !mayHide(one, one));
+  const isCertain = (one: Reading) =>
+    period.isAsStamped || Math.abs(one.aheadMs) <= CLOCK_ERROR_MS_MAX &&
+      !readings.some((other) => mayHide(one, other));
+  const heard = shown.length > 0 && shown.every(isCertain) ? shown : readings;
+  const last = heard.at(-1)!;
+  if (heard.every(({ revision }) => revision === last.revision)) return last;
+  const candidates = new Map(heard.map((one) => [one.revision, textOf(one)]));
+  const time = new Date(timeMs).toJSON();
+  throw new DkvError(
+    "TIME_AMBIGUOUS",
+    `The clocks of the nodes have jumped, so in ${period.name}, ${time} may be ` +
+      [...candidates.values()].slice(-CANDIDATES_MAX).join(", or "),
+  );
+}
+
+function* read(
+  timeMs: number,
+  { clocks, period: { first, now } }: { clocks: Point; period: Period },
+): Search<Reading> {
+  const wantedMs = timeMs - clocks.shiftMs;
+  const { before, after } = yield (point) => steadyMs(point) > wantedMs;
+  const isInside = before !== null && wantedMs >= steadyMs(first) &&
+    wantedMs <= steadyMs(now) + CLOCK_ERROR_MS_MAX;
+  const [from, to] = [before ?? first, after ?? now];
+  return {
+    before: isInside ? before : null,
+    after,
+    aheadMs: clocks.shiftMs - now.shiftMs,
+    revision: isInside ? before.revision : undefined,
+    isShown: isInside && before.era === clocks.era,
+    unobservedMs: steadyMs(to) - steadyMs(from) - (to.timeMs - from.timeMs),
+  };
+}
+
+/** True if the outage around a reading may really be a step forward, by as much as other clocks were ahead. */
+function mayHide({ unobservedMs }: Reading, { aheadMs }: Reading): boolean {
+  return aheadMs > CLOCK_ERROR_MS_MAX &&
+    unobservedMs >= aheadMs - CLOCK_ERROR_MS_MAX;
+}
+
+function textOf({ revision, aheadMs }: Reading): string {
+  const what = revision ? `revision ${revision}` : "outside of the history";
+  return Math.abs(aheadMs) <= CLOCK_ERROR_MS_MAX
+    ? `${what} by the current clocks`
+    : `${what} by the clocks that were ${offsetText(aheadMs)}`;
+}
