@@ -68,7 +68,8 @@ export function locate(
   );
 }
 
-function* locateSteps(
+/** The work of {@linkcode locate}. */
+export function* locateSteps(
   group: Group,
   { timeMs, database }: { timeMs: number; database: string },
 ): Steps<LocateResponse> {
@@ -104,9 +105,7 @@ function* locateSteps(
     }`;
     throw new DkvError("REVISION_FUTURE", text);
   }
-  const reason = oldestMs === 0
-    ? "it has no times before dkv upgrade finalize"
-    : timeMs < oldestMs
+  const reason = timeMs < oldestMs
     ? `it begins at ${new Date(oldestMs).toJSON()}`
     : "it has a gap there, such as the gap of a restore";
   throw new DkvError(

@@ -108,7 +108,7 @@ export function encodeCommandBatch(
   for (const command of commands) writer.bytes(2, command);
   writer.nonzero(3, clusterVersion);
   writer.nonzero(4, wallTimeMs);
-  writer.nonzero(5, clockStepMs);
+  if (clockStepMs !== 0) writer.int64(5, clockStepMs);
   return writer.finish();
 }
 

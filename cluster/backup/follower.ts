@@ -61,7 +61,8 @@ export async function follow(
   if (!files.some(({ kind }) => kind === "base")) {
     const number = (files.at(-1)?.number ?? 0) + 1;
     const path = archivePath(directory, { number, kind: "base" });
-    await saveFirstBase(path, options);
+    const { header } = await saveFirstBase(path, options);
+    markCompleted(path, header.wallTimeMs);
     options.log(`saved the base ${path}`);
   }
   await using follower = new Follower(await Archive.read(directory), options);

@@ -61,7 +61,7 @@ export function* findMoment(timeMs: number, period: Period): Search<Boundary> {
   const readings: Reading[] = [];
   for (let clocks: Point | null = period.first; clocks !== null;) {
     readings.push(yield* read(timeMs, { clocks, period }));
-    const { era }: Point = clocks;
+    const era: number = clocks.era;
     if (era === period.now.era) break;
     ({ after: clocks } = yield (point) => point.era > era);
   }

@@ -3,13 +3,18 @@
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
-import { Archive, archivePath } from "../../cluster/backup/archive.ts";
+import {
+  Archive,
+  archiveFiles,
+  archivePath,
+} from "../../cluster/backup/archive.ts";
 import {
   encodeBackup,
   FORMAT,
   type Frame,
   type Header,
 } from "../../cluster/backup/frame.ts";
+import { follow } from "../../cluster/backup/follower.ts";
 import { FrameReader } from "../../cluster/backup/frame_reader.ts";
 import { openBackup } from "../../cluster/backup/open.ts";
 import { scan } from "../../cluster/backup/scan.ts";
@@ -41,10 +46,11 @@ class Replica implements Disposable {
 
   apply(
     requests: readonly Request[],
-    { hasTimeline = true, skewMs = 0 } = {},
+    { hasTimeline = true, skewMs = 0, clockStepMs = 0, entryMs = ENTRY_MS } =
+      {},
   ): void {
     const index = this.store.appliedIndex + 1;
-    const timeMs = index * ENTRY_MS;
+    const timeMs = index * entryMs;
     const commands = requests.map((request, id) => ({
       origin: 1,
       id,
@@ -53,7 +59,13 @@ class Replica implements Disposable {
       request,
     }));
     const wallTimeMs = timeMs + skewMs;
-    const batch = { timeMs, wallTimeMs, clusterVersion: 2, commands };
+    const batch = {
+      timeMs,
+      wallTimeMs,
+      clockStepMs,
+      clusterVersion: 2,
+      commands,
+    };
     this.store.apply({ index, term: 1, batch });
     if (hasTimeline) this.rows.endEntry(this.store.state);
   }
@@ -184,6 +196,112 @@ directoryTest(
     assertEquals(await savedKeys(directory, { atMs: 3 * ENTRY_MS }), {
       default: expected,
     });
+  },
+);
+
+const HOUR_MS = 3_600_000;
+const MINUTE_MS = 60_000;
+
+/**
+ * Entry N creates revision N + 1 in minute N. `hours` says how wrong the clocks are at each entry, and `found`
+ * which revision the middle of each minute leads to; 0 for a refusal. The leader misses the steps at `restarts`.
+ */
+const JUMPS = [
+  { hours: [0, 0, 5, 5, 0, 0], restarts: [], found: [2, 3, 0, 0, 6] },
+  { hours: [0, 0, -5, -5, 0, 0], restarts: [], found: [2, 3, 0, 0, 6] },
+  { hours: [0, 0, 5, 5], restarts: [], found: [0, 0, 0] },
+  { hours: [0, 0, -5, -5], restarts: [], found: [0, 0, 0] },
+  { hours: [-5, -5, 0, 0], restarts: [], found: [0, 0, 4] },
+  { hours: [0, 0, 5, 5, 0, 0], restarts: [2], found: [0, 0, 0, 0, 6] },
+  { hours: [0, 0, -5, -5, 0, 0], restarts: [2, 4], found: [0, 0, 0, 0, 6] },
+];
+
+directoryTest(
+  "backup/open: after jumps of the clocks, a time is found exactly, or refused with candidates",
+  async (parent) => {
+    for (const [number, { hours, restarts, found }] of JUMPS.entries()) {
+      const path = `${parent}/${number}`;
+      Deno.mkdirSync(path);
+      using replica = new Replica();
+      const originMs = 24 * HOUR_MS;
+      for (const [round, hour] of hours.entries()) {
+        const since = replica.store.state;
+        const isSeen = !restarts.some((one) => one === round);
+        replica.apply([put("a")], {
+          entryMs: MINUTE_MS,
+          skewMs: originMs + hour * HOUR_MS,
+          clockStepMs: isSeen
+            ? (hour - (hours[round - 1] ?? hour)) * HOUR_MS
+            : 0,
+        });
+        const isIncremental = round > 0;
+        const header = {
+          round,
+          isIncremental,
+          wallTimeMs: replica.store.wallTimeMs,
+        };
+        const frames = isIncremental
+          ? incrementalSection(replica, since)
+          : fullSection(replica);
+        append(
+          path,
+          isIncremental ? "changes" : "base",
+          await encoded(frames, header),
+        );
+      }
+      const revisionAt = async (minute: number, isAsStamped = false) => {
+        const atMs = originMs + minute * MINUTE_MS;
+        return (await openBackup(path, { atMs, isAsStamped })).databases[0]!
+          .groups[0]!.revision;
+      };
+      for (const [at, revision] of found.entries()) {
+        const find = () => revisionAt(at + 1.5);
+        if (revision > 0) {
+          assertEquals(await find(), revision, `${hours} at ${at}`);
+        } else {await assertRejects(
+            find,
+            DkvError,
+            "may be",
+            `${hours} at ${at}`,
+          );}
+      }
+      await assertRejects(() => revisionAt(hours.length + 1), DkvError);
+      assertEquals(await revisionAt(1.5 + 60 * hours[0]!, true), 2);
+    }
+  },
+);
+
+directoryTest(
+  "backup/follower: deletes nothing when its clock and the clocks of the cluster jump ahead",
+  async (directory) => {
+    using replica = new Replica();
+    for (const number of [1, 2]) {
+      const path = archivePath(directory, { number, kind: "base" });
+      Deno.writeFileSync(path, joinBytes(await encoded(fullSection(replica))));
+    }
+    const stop = new AbortController();
+    const { now } = Date;
+    try {
+      await follow(directory, {
+        retainMs: HOUR_MS,
+        signal: stop.signal,
+        isTransient: () => false,
+        log() {},
+        async *fetch({ round }) {
+          if (round === 2) Date.now = () => now() + 5 * HOUR_MS;
+          if (round === 3) stop.abort();
+          yield* await encoded([], {
+            round,
+            isIncremental: true,
+            wallTimeMs: Date.now(),
+          });
+        },
+      });
+    } finally {
+      Date.now = now;
+    }
+    const bases = archiveFiles(directory).filter(({ kind }) => kind === "base");
+    assertEquals(bases.map(({ number }) => number), [1, 2]);
   },
 );
 

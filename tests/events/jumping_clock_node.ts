@@ -1,5 +1,5 @@
 /**
- * Runs `dkv` with a wall clock that SIGUSR2 advances by the lifetime of a token.
+ * Runs `dkv` with a wall clock that SIGUSR2 advances by the lifetime of a token, and SIGWINCH sets back as far.
  *
  * @module
  */
@@ -7,10 +7,14 @@
 import { LIMITS } from "../../base/limits.ts";
 import { main } from "../../cli/main.ts";
 
-Deno.addSignalListener("SIGUSR2", () => {
-  const { now } = Date;
-  Date.now = () => now() + LIMITS.tokenMs;
-  console.log("the clock has jumped");
-});
+const { now } = Date;
+let jumps = 0;
+Date.now = () => now() + jumps * LIMITS.tokenMs;
+for (const [signal, step] of [["SIGUSR2", 1], ["SIGWINCH", -1]] as const) {
+  Deno.addSignalListener(signal, () => {
+    jumps += step;
+    console.log("the clock has jumped");
+  });
+}
 
 Deno.exit(await main(Deno.args));

@@ -19,6 +19,7 @@ import { untilCandidates } from "../client/helpers.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
+import { ROOT } from "../harness/needs.ts";
 
 type State = ReadonlyMap<string, string>;
 type WireEntry = { key: Uint8Array; value: Uint8Array } | null;
@@ -259,6 +260,89 @@ clusterTest(
       (await kv.get("later"))?.text(),
       (await kv.get("session"))?.lease,
     ], ["newer", lease]);
+  },
+);
+
+clusterTest(
+  "history: a revert respects renewals, and jumps of the clock give no wrong past",
+  { nodes: 1, program: `${ROOT}tests/events/jumping_clock_node.ts` },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const hourMs = 3_600_000;
+    const brief = { ttlMs: 1000 };
+    await Promise.all([
+      ...["deleted", "renamed", "overwritten"].map((key) =>
+        kv.put(key, "old", brief)
+      ),
+      kv.expire("deleted", hourMs),
+      kv.put("ended", "old", brief),
+      kv.rename("renamed", "new name"),
+      kv.expire("new name", hourMs),
+      kv.put("overwritten", "new", { keepTtl: true }),
+      kv.expire("overwritten", hourMs),
+    ]);
+    await eventually("the first TTLs end", async () => !await kv.get("ended"));
+    const { revision: beforeRename } =
+      (await kv.request(HISTORY_METHODS.Versions, {
+        key: bytes("renamed"),
+        revision: 0,
+      })).versions[0]!;
+    await kv.delete("deleted");
+    await cluster.stop("node1");
+    await cluster.restart("node1");
+    await kv.request(HISTORY_METHODS.Revert, {
+      range: { start: NONE, end: NONE },
+      fromRevision: beforeRename - 1,
+      toRevision: 0,
+    }, { write: true });
+    assertEquals(
+      [...await stateOf(kv)],
+      ["deleted", "overwritten", "renamed"].map((key) => [key, "old"]),
+    );
+
+    /** Writes, and returns the revision and a true time at which it is current. */
+    const write = async () => {
+      const { revision } = await kv.put("config", "");
+      const timeMs = Date.now();
+      await eventually("a later millisecond", () => Date.now() > timeMs);
+      return { revision, timeMs };
+    };
+    const locate = async ({ timeMs }: { timeMs: number }) =>
+      (await kv.request(HISTORY_METHODS.Locate, { timeMs })).revision;
+    const jump = async (signal: Deno.Signal) => {
+      const offsetMs = async () => (await kv.status()).timeMs - Date.now();
+      const oldMs = await offsetMs();
+      cluster.node("node1").kill(signal);
+      await eventually(
+        "the jump",
+        async () => Math.abs(await offsetMs() - oldMs) > 60_000,
+      );
+    };
+    const before = await write();
+    await write();
+    for (
+      const [away, back] of [["SIGUSR2", "SIGWINCH"], [
+        "SIGWINCH",
+        "SIGUSR2",
+      ]] as const
+    ) {
+      await jump(away);
+      const during = await write();
+      await write();
+      const error = await assertRejects(
+        () => locate(during),
+        DkvError,
+        "revision",
+      );
+      assertEquals(error.code, "TIME_AMBIGUOUS");
+      await jump(back);
+      const after = await write();
+      await write();
+      assertEquals([await locate(before), await locate(after)], [
+        before.revision,
+        after.revision,
+      ]);
+    }
   },
 );
 

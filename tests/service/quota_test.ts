@@ -6,6 +6,7 @@ import type { Request } from "../../store/command.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
 import { commandOf } from "../../store/operations/table.ts";
 import { put } from "../harness/put_entry.ts";
+import { del, transact } from "../store/requests.ts";
 
 const PUT = put("new");
 const DELETE: Request = {
@@ -157,5 +158,21 @@ Deno.test("quota: a full Deno KV database can delete entries, and let them expir
   assertEquals(
     write({ type: "set", key: "a", value, expireAtMs: 0 }),
     "QUOTA_EXCEEDED",
+  );
+});
+
+Deno.test("quota: a delete makes room for one put of its own branch", () => {
+  const fixture = new Fixture();
+  fixture.limit({ keys: 1 });
+  fixture.keys = 1;
+  const old = del("old");
+  assertEquals(
+    [
+      transact(PUT, old),
+      transact(PUT, del("missing")),
+      transact(PUT, put("other"), old, old),
+      { ...transact(PUT), else: [old] },
+    ].map((request) => fixture.write(request)),
+    ["ok", "QUOTA_EXCEEDED", "QUOTA_EXCEEDED", "QUOTA_EXCEEDED"],
   );
 });

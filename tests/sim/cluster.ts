@@ -61,6 +61,8 @@ export class Cluster {
   /** The newest one of any node; null until there is a database. */
   catalogue: CatalogueReader | null = null;
   isHealed = false;
+  /** How far the time of day of all machines is ahead. */
+  wallErrorMs = 0;
   /** The machines that stay down after healing. */
   dead: readonly Machine[] = [];
   readonly #random: Random;
@@ -202,6 +204,7 @@ export class Cluster {
   #heal(): void {
     this.note("phase", "heal", "");
     this.isHealed = true;
+    this.wallErrorMs = 0;
     this.network.heal();
     const count = this.#random.between(0, (this.plan.nodes - 1) >> 1);
     const dead = this.#random.sample(this.machines, count);
@@ -255,8 +258,9 @@ export class Cluster {
     });
     must(!problem, "the cluster converges", () => `${problem}`);
     const groups = this.liveGroups;
-    for (const { members, states } of groups) {
+    for (const { members, states, moments } of groups) {
       for (const replica of members) states.compareContents(replica);
+      if (this.plan.setsAllClocks) moments.check(members[0]!.group!);
     }
     // Watches reconnect only from time to time. Events of leases that expire meanwhile may still be
     // missing, so only wait for these revisions.

@@ -83,6 +83,10 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
     );
   },
   clockJump({ cluster, machine, process, random }) {
+    if (cluster.plan.setsAllClocks) {
+      const errorMs = random.pick([-1, 1]) * random.between(600_000, 7_200_000);
+      return cluster.wallErrorMs = cluster.wallErrorMs === 0 ? errorMs : 0;
+    }
     // Only one machine has the wrong time of day.
     if (machine === cluster.machines[0]) {
       machine.wallErrorMs = random.between(0, 7_200_000) - 3_600_000;

@@ -23,6 +23,7 @@ import { Durability } from "./checks/durability.ts";
 import { Elections } from "./checks/elections.ts";
 import { LeaseTimes } from "./checks/leases.ts";
 import { Logs } from "./checks/logs.ts";
+import { Moments } from "./checks/moments.ts";
 import { States } from "./checks/states.ts";
 import { Client, WatchClient } from "./clients.ts";
 import type { Clock } from "./clock.ts";
@@ -59,6 +60,7 @@ export class SimGroup {
   readonly elections = new Elections(this.oracle);
   readonly leaseTimes: LeaseTimes;
   readonly states = new States(this.oracle);
+  readonly moments: Moments = new Moments(this);
   readonly #logs = new Logs(this.oracle);
   readonly #durability = new Durability(this.oracle);
   /** Members that have sent messages, and so perhaps votes. */
@@ -84,7 +86,9 @@ export class SimGroup {
     this.oracle.onExpiry = (expiry) => this.leaseTimes.expired(expiry);
     this.oracle.onWallTime = (wallMs) => {
       this.#wasAlone ||= this.configuration.voters.length === 1;
-      if (!this.#wasAlone) this.leaseTimes.stamped(wallMs);
+      if (!this.#wasAlone && !plan.setsAllClocks) {
+        this.leaseTimes.stamped(wallMs);
+      }
     };
     const names = (prefix: string, length: number) =>
       Array.from({ length }, (_, i) => `${prefix}${i + 1}`);
@@ -214,8 +218,10 @@ export class SimGroup {
       () => `${member} of ${this.id} runs with a small, damaged file`,
     );
     if (!disk.file && machine.backup) machine.backup.isOutdated = true;
-    disk.onAppend = (entry, before) =>
+    disk.onAppend = (entry, before) => {
+      this.moments.appended(entry);
       this.#logs.appended(replica, entry, before);
+    };
     this.#durability.watch(replica);
   }
 

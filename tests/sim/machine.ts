@@ -161,7 +161,8 @@ export class Process implements Clock {
   /** The machines disagree by up to a few hundred milliseconds, unless a fault has set the clock of one. */
   wallMs(): number {
     const skewMs = Math.floor(1000 * (this.#rate - 1));
-    return trueWallMs(this.#cluster.clock) + skewMs + this.machine.wallErrorMs;
+    const errorMs = this.#cluster.wallErrorMs + this.machine.wallErrorMs;
+    return trueWallMs(this.#cluster.clock) + skewMs + errorMs;
   }
 
   after(delayMs: number, callback: () => void): Cancel {

@@ -304,6 +304,15 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "<= CLOCK_ERROR_MS_MAX * 1e6 ?",
   },
   {
+    name: "clock-steps-ignored",
+    options: "--only clockJump",
+    seed: 2,
+    what: "a time is searched among the stamps of clocks that have jumped",
+    file: "store.ts",
+    find: "this.#shiftMs += stepMs;",
+    replace: "",
+  },
+  {
     name: "unchecked-frames",
     options: "--groups 1 --only damage",
     seed: 45,

@@ -123,6 +123,8 @@ export interface Plan {
   readonly limits: Limits;
   /** The speed of each machine's clock; 1000 is exact. */
   readonly clockRates: readonly number[];
+  /** True if `clockJump` sets the time of day of all machines, instead of the clocks of one machine. */
+  readonly setsAllClocks: boolean;
   readonly network: NetworkPlan;
   /** Like the next two, for each group. */
   readonly clients: number;
@@ -203,6 +205,7 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
       { length: nodes },
       () => 1000 + random.between(-skew, skew),
     ),
+    setsAllClocks: faults.has("clockJump") && seed % 2 === 0,
     network: { ...drawNetwork(random), ...changes.isQuiet && quiet },
     clients: changes.clients ?? load.clients,
     watches: changes.watches ?? load.watches,

@@ -59,6 +59,7 @@ export const FAULTS = {
     "client refused",
     "hostile clients",
   ],
+  clock: ["clock ahead", "clock behind"],
   database: ["drain", "transfer database", "new database"],
   data: ["full disk", "damage", "wipe", "wipe majority", "lose new node"],
 } as const;
@@ -73,6 +74,8 @@ const OVERLAPS: Record<FaultGroup, FaultGroup[]> = {
   client: ["process", "network", "data"],
   database: ["process", "network", "client"],
   data: ["client"],
+  // A signal would end a process that is starting.
+  clock: ["network", "client"],
 };
 
 export interface NemesisOptions {
@@ -235,6 +238,8 @@ export class Nemesis {
     "client responses lost": this.#disturbClient,
     "client refused": this.#disturbClient,
     "hostile clients": this.#attack,
+    "clock ahead": this.#setClock,
+    "clock behind": this.#setClock,
     "drain": this.#drain,
     "transfer database": this.#transferDatabase,
     "new database": this.#createAnother,
@@ -271,6 +276,22 @@ export class Nemesis {
       for (const id of victims) cluster.freeze(id);
       await this.#sleep(pauseMs);
       for (const id of victims) cluster.thaw(id);
+    });
+  }
+
+  /** The signals are explained in `tests/events/jumping_clock_node.ts`. */
+  async #setClock(kind: FaultKind): Promise<void> {
+    const { cluster, onFault, random } = this.#options;
+    const id = random.pick([await this.#leader(), random.pick(cluster.ids)]);
+    const signals = ["SIGUSR2", "SIGWINCH"] as const;
+    onFault(kind, id);
+    await this.#affecting([id], async () => {
+      for (
+        const signal of kind === "clock ahead" ? signals : signals.toReversed()
+      ) {
+        cluster.node(id).kill(signal);
+        await this.#sleep(random.pick([500, 1500, 4000]));
+      }
     });
   }
 

@@ -167,6 +167,7 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
   const starting = TestCluster.start({
     nodes,
     proxied: true,
+    program: `${ROOT}tests/events/jumping_clock_node.ts`,
     spares: NEW_NODES_MAX,
     settings,
     ...disks && { dataDir: (id) => disks.dataDir(id) },
