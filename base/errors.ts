@@ -110,6 +110,7 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
   RANGE_INVERTED: "swap the bounds, or leave out `end`",
   REVISION_INVALID: "pass a revision that the store returned",
   REVISION_FUTURE: "pass a revision that this cluster returned",
+  TIME_AMBIGUOUS: "pass one of the revisions that the message names",
   REVISION_COMPACTED:
     "open a new watch without `from`, then read all keys again",
   LEASE_NOT_FOUND: "stop the work that depends on it, then create a new lease",
