@@ -24,7 +24,7 @@ import type {
 import { DkvError, hasCode } from "../base/errors.ts";
 import { afterChange } from "../base/outcome.ts";
 import type { Steps } from "../base/scheduler.ts";
-import { findMoment } from "../cluster/disk/moment.ts";
+import { findMoment } from "../cluster/backup/moment.ts";
 import type { Group } from "../cluster/group/group.ts";
 import { checkRevision } from "../store/operations/validate.ts";
 import type { Compare, KeyRange, Operation } from "../store/command.ts";

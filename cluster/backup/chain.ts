@@ -7,7 +7,7 @@
 
 import { isLease } from "../../proto/formats/deadline.ts";
 import { Reader } from "../../base/protobuf.ts";
-import { findMoment, type Period } from "../disk/moment.ts";
+import { findMoment, type Period } from "./moment.ts";
 import {
   decodeEvents,
   ORIGIN,

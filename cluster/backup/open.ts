@@ -87,9 +87,7 @@ export async function backupOf(
   const exact = atRevision === undefined
     ? null
     : await findRevision(archive, { name: only ?? DEFAULT, atRevision });
-  const atMs = exact?.atMs ?? options.atMs;
-  // The time of a revision is a stamp of the clocks that all groups had then.
-  const isAsStamped = exact !== null || options.isAsStamped;
+  const { atMs, isAsStamped } = exact ?? options;
   const targetOf = async (name: GroupName) =>
     name.group === exact?.group
       ? exact
@@ -213,7 +211,7 @@ async function findTime(
 async function findRevision(
   archive: Archive,
   { name, atRevision }: { name: string; atRevision: number },
-): Promise<Target & { group: string; atMs: number }> {
+): Promise<Target & { group: string; atMs: number; isAsStamped: true }> {
   const named = (wanted: string) =>
     [...archive.sections.values()].filter(([first]) => first?.name === wanted);
   const chains = named(name).flatMap(chainsOf);
@@ -246,7 +244,8 @@ async function findRevision(
   const { group, beganMs } = chain.sectionOf(stop);
   // The revision of a base can be much older than the bases of the other groups.
   const atMs = Math.max(stop.wallTimeMs, stop === chain.start ? beganMs : 0);
-  return { chain, stop, group, atMs };
+  // The other groups had the same clocks then, right or wrong.
+  return { chain, stop, group, atMs, isAsStamped: true };
 }
 
 function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {

@@ -17,8 +17,8 @@
 import { DkvError } from "../../base/errors.ts";
 import { offsetText } from "../../base/text.ts";
 import { CLOCK_ERROR_MS_MAX, steadyMs } from "../../store/eras.ts";
-import type { Point } from "./timeline_block.ts";
-import type { Boundary } from "./timeline_table.ts";
+import type { Point } from "../disk/timeline_block.ts";
+import type { Boundary } from "../disk/timeline_table.ts";
 
 /** The number of revisions that an error names. */
 const CANDIDATES_MAX = 8;
