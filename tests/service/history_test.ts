@@ -335,6 +335,11 @@ clusterTest(
         "revision",
       );
       assertEquals(error.code, "TIME_AMBIGUOUS");
+      // An age counts from the time of the cluster, from which the clock of the command differs.
+      assertEquals(
+        (await runOn(cluster, "get", "deleted", "--at", "1ms")).out,
+        "old",
+      );
       await jump(back);
       const after = await write();
       await write();
