@@ -17,6 +17,8 @@ export interface CommandBatch {
   readonly clusterVersion?: number | undefined;
   /** The leader's clock as Unix time in milliseconds. Keys with a TTL expire by it. */
   readonly wallTimeMs?: number | undefined;
+  /** How far the clocks have jumped since the previous entry, if the leader has seen it. Negative for back. */
+  readonly clockStepMs?: number | undefined;
 }
 
 export function readCommandBatch(reader: pb.Reader): CommandBatch {
@@ -24,6 +26,7 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
   const $commands: CommandBatch["commands"][number][] = [];
   let $clusterVersion: CommandBatch["clusterVersion"];
   let $wallTimeMs: CommandBatch["wallTimeMs"];
+  let $clockStepMs: CommandBatch["clockStepMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -45,10 +48,14 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
         $wallTimeMs = reader.int64("wallTimeMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $clockStepMs = reader.int64("clockStepMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { timeMs: $timeMs, commands: $commands, clusterVersion: $clusterVersion, wallTimeMs: $wallTimeMs };
+  return { timeMs: $timeMs, commands: $commands, clusterVersion: $clusterVersion, wallTimeMs: $wallTimeMs, clockStepMs: $clockStepMs };
 }
 
 export function writeCommandBatch(writer: pb.Writer, message: CommandBatch): void {
@@ -65,6 +72,9 @@ export function writeCommandBatch(writer: pb.Writer, message: CommandBatch): voi
   }
   if (message.wallTimeMs !== undefined) {
     writer.int64(4, message.wallTimeMs);
+  }
+  if (message.clockStepMs !== undefined) {
+    writer.int64(5, message.clockStepMs);
   }
 }
 
