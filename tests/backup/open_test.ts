@@ -213,7 +213,7 @@ const JUMPS = [
   { hours: [0, 0, -5, -5], restarts: [], found: [0, 0, 0] },
   { hours: [-5, -5, 0, 0], restarts: [], found: [0, 0, 4] },
   { hours: [0, 0, 5, 5, 0, 0], restarts: [2], found: [0, 3, 0, 0, 6] },
-  { hours: [0, 0, -5, -5, 0, 0], restarts: [2, 4], found: [0, 0, 0, 0, 6] },
+  { hours: [0, 0, -5, -5, 0, 0], restarts: [2, 4], found: [0, 0, 0, 5, 6] },
 ];
 
 directoryTest(
