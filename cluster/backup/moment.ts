@@ -65,10 +65,14 @@ export function* findMoment(timeMs: number, period: Period): Search<Boundary> {
     if (era === period.now.era) break;
     ({ after: clocks } = yield (point) => point.era > era);
   }
-  const shown = readings.filter((one) => one.isShown && !mayHide(one, one));
+  const isDoubted = (one: Reading) =>
+    readings.some((other) => mayHide(one, other));
+  const shown = readings.filter((one) =>
+    one.isShown && !(period.isAsStamped ? isDoubted(one) : mayHide(one, one))
+  );
   const isCertain = (one: Reading) =>
-    period.isAsStamped || Math.abs(one.aheadMs) <= CLOCK_ERROR_MS_MAX &&
-      !readings.some((other) => mayHide(one, other));
+    period.isAsStamped ||
+    Math.abs(one.aheadMs) <= CLOCK_ERROR_MS_MAX && !isDoubted(one);
   const heard = shown.length > 0 && shown.every(isCertain) ? shown : readings;
   const last = heard.at(-1)!;
   if (heard.every(({ revision }) => revision === last.revision)) return last;

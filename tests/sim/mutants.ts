@@ -306,7 +306,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "clock-steps-ignored",
     options: "--only clockJump",
-    seed: 2,
+    seed: 6,
     what: "a time is searched among the stamps of clocks that have jumped",
     file: "store.ts",
     find: "this.#shiftMs += stepMs;",
