@@ -236,7 +236,7 @@ export const QUEUES_METHODS: {
   GetMessage: QUEUES_GET_MESSAGE,
 };
 
-/** Returns the revision that was current at a time. Fails with REVISION_COMPACTED if it is unknown. */
+/** Returns the revision that was current at a time. Fails with REVISION_COMPACTED or REVISION_FUTURE if the history doesn't have the time, and with TIME_AMBIGUOUS if a jump of the clocks leaves several revisions. */
 export const HISTORY_LOCATE: pb.ClientMethod<LocateRequest, LocateResponse, "unary"> = {
   path: "/kvstore.v1.History/Locate",
   kind: "unary",
@@ -8002,6 +8002,10 @@ export interface StatusResponse {
   readonly memberCount: number;
   /** The revision from which `default` has continued after a restore, or 0. A later restore has a higher one. */
   readonly restoredRevision: number;
+  /** Says that the node's clock differs from the clocks of a majority. Usually empty. */
+  readonly clockWarning: string;
+  /** The Unix time in milliseconds by the clocks of a majority. */
+  readonly timeMs: number;
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -8037,6 +8041,8 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $clusterId: StatusResponse["clusterId"] = "";
   let $memberCount: StatusResponse["memberCount"] = 0;
   let $restoredRevision: StatusResponse["restoredRevision"] = 0;
+  let $clockWarning: StatusResponse["clockWarning"] = "";
+  let $timeMs: StatusResponse["timeMs"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8152,6 +8158,14 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $diskWarning = reader.string();
         break;
       }
+      case 506: {
+        $clockWarning = reader.string();
+        break;
+      }
+      case 512: {
+        $timeMs = reader.int64("timeMs");
+        break;
+      }
       case 192: {
         $proxies = reader.bool();
         break;
@@ -8172,11 +8186,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $restoredRevision = reader.int64("restoredRevision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 24, 25, 50, 51, 52]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 63, 64, 24, 25, 50, 51, 52]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, clockWarning: $clockWarning, timeMs: $timeMs };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -8279,6 +8293,12 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   }
   if (message.restoredRevision !== 0) {
     writer.int64(52, message.restoredRevision);
+  }
+  if (message.clockWarning !== "") {
+    writer.string(63, message.clockWarning);
+  }
+  if (message.timeMs !== 0) {
+    writer.int64(64, message.timeMs);
   }
 }
 

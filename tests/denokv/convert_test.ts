@@ -19,6 +19,9 @@ function setUntil(expireAtMs: number) {
   const write = { checks: [], mutations: [mutation], enqueues: [] };
   const limits = {
     checksMax: 1,
+    rangesMax: 1,
+    entriesMax: 1,
+    watchedKeysMax: 1,
     mutationsMax: 1,
     payloadBytesMax: 99,
     valueBytesMax: 99,
