@@ -679,9 +679,18 @@ export interface AtomicResult {
   readonly results: TransactResult["results"];
 }
 
+/**
+ * `checked` resolves when the asynchronous schemas have accepted the messages of the transaction.
+ *
+ * @internal
+ */
+export type CheckedTransaction = Transaction & {
+  readonly checked?: Promise<unknown> | undefined;
+};
+
 /** @internal */
 type Transact<Options> = (
-  transaction: Transaction,
+  transaction: CheckedTransaction,
   options?: Options,
 ) => Promise<TransactResult>;
 
@@ -705,8 +714,8 @@ type Transact<Options> = (
 export class Atomic<CommitOptions> {
   readonly #transact: Transact<CommitOptions>;
   readonly #compares: Compare[] = [];
-  /** A promise stands for a message whose schema is asynchronous. */
-  readonly #then: (Operation | Promise<Operation>)[] = [];
+  readonly #then: Operation[] = [];
+  #checked: Promise<unknown> | undefined;
 
   /**
    * Use `Client.atomic`.
@@ -794,16 +803,15 @@ export class Atomic<CommitOptions> {
     options: MessageOptions = {},
   ): this {
     checkOptions(options, MESSAGE_OPTIONS);
-    const operation = (value: unknown): Operation => {
-      checkBytes("value", value);
-      return { type: "enqueue", queue, value, ...options };
-    };
-    const stored = typeof queue === "object" ? queue.encode(value) : value;
-    if (!(stored instanceof Promise)) return this.add(operation(stored));
-    const checked = stored.then(operation);
-    checked.catch(() => {}); // `commit` throws the error.
-    this.#then.push(checked);
-    return this;
+    const { stored, checked } = typeof queue === "object"
+      ? queue.encode(value)
+      : { stored: value, checked: undefined };
+    checkBytes("value", stored);
+    if (checked !== undefined) {
+      this.#checked = Promise.all([this.#checked, checked]);
+      this.#checked.catch(() => {}); // `commit` throws the error.
+    }
+    return this.add({ type: "enqueue", queue, value: stored, ...options });
   }
 
   /** Adds any other operation, for example a `get`, whose result `commit` returns. */
@@ -822,11 +830,11 @@ export class Atomic<CommitOptions> {
    * changes; CROSS_SHARD if the keys have different shard keys; and the errors of each change.
    */
   async commit(options?: CommitOptions): Promise<AtomicResult> {
-    const then: Operation[] = [];
-    for (const one of this.#then) {
-      then.push(one instanceof Promise ? await one : one);
-    }
-    const transaction = { compares: this.#compares, then };
+    const transaction = {
+      compares: this.#compares,
+      then: this.#then,
+      checked: this.#checked,
+    };
     const { succeeded, revision, results } = await this.#transact(
       transaction,
       options,

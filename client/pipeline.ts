@@ -115,6 +115,8 @@ export interface SubmitOptions<Response, Result> {
   /** Undefined for the timeout of the client. */
   readonly timeoutMs: number | undefined;
   readonly signal: AbortSignal | undefined;
+  /** The operation takes its place in the order at once, but is sent only if this resolves. */
+  readonly checked?: Promise<unknown> | undefined;
 }
 
 type PendingFields = Pick<
@@ -153,6 +155,8 @@ class PendingOperation {
   /** The operations that wait for this operation. */
   parked: PendingOperation[] | null = null;
   isInFlight = false;
+  /** True until `SubmitOptions.checked` resolves. Meanwhile, the operation is parked at itself. */
+  isUnchecked = false;
   readonly timeoutMs: number;
   readonly convert: SubmitOptions<unknown, unknown>["convert"];
   readonly resolve: (result: unknown) => void;
@@ -278,6 +282,7 @@ export class Pipeline {
         this.#session.begin();
       }
       if (options.signal !== undefined) this.#listen(pending, options.signal);
+      if (options.checked !== undefined) this.#hold(pending, options.checked);
       this.#sweeper ??= setInterval(() => this.#sweep(), SWEEP_MS);
       this.#queue.push(pending);
       this.#all.waitingBytes += sizeOf(pending);
@@ -417,7 +422,11 @@ export class Pipeline {
       const isEarly =
         pending.sequence >= this.#session.doneBelow + SEQUENCES_MAX;
       if (isEarly && !pending.settled) break;
-      const blocker = pending.settled ? null : blockerOf(pending);
+      const blocker = pending.settled
+        ? null
+        : pending.isUnchecked
+        ? pending
+        : blockerOf(pending);
       if (full && !pending.settled && blocker === null) break;
       if (this.#unparked.pop() === undefined) this.#head++;
       if (blocker !== null) {
@@ -679,6 +688,14 @@ export class Pipeline {
     pending.unlisten = () => signal.removeEventListener("abort", abort);
   }
 
+  #hold(pending: PendingOperation, checked: Promise<unknown>): void {
+    pending.isUnchecked = true;
+    checked.then(() => {
+      pending.isUnchecked = false;
+      this.#unparkAt(pending);
+    }, (error) => pending.settled || this.#settle(pending).reject(error));
+  }
+
   #overloaded(): DkvError {
     return new DkvError(
       "OVERLOADED",
@@ -691,7 +708,7 @@ export class Pipeline {
   /** Fails operations that time out, and resends operations whose pause is over. */
   #sweep(): void {
     const waiting = this.#queue.length + this.#paused.length +
-      this.#unparked.length;
+      this.#unparked.length + this.#parked.size;
     if (this.#inFlight + waiting === 0) {
       clearInterval(this.#sweeper);
       this.#sweeper = undefined;

@@ -29,12 +29,12 @@ import {
   type ListOptions,
 } from "./list.ts";
 import {
+  type CheckedTransaction,
   definitionOf,
   type DeleteResult,
   type GetOptions,
   type Operation,
   type ResultOf,
-  type Transaction,
   transactRequest,
   type TransactResult,
   transactResult,
@@ -157,7 +157,7 @@ export class Requests {
 
   /** @throws {DkvError} CROSS_SHARD, also for the guard of a lock in another shard. */
   transact(
-    transaction: Transaction,
+    transaction: CheckedTransaction,
     { timeoutMs, signal }: CallOptions,
   ): Promise<TransactResult> {
     const request = transactRequest(transaction, this.prefix);
@@ -166,6 +166,7 @@ export class Requests {
     return this.#storeWith(targets[0] ?? NO_BYTES)!.pipeline.submit(request, {
       write,
       targets,
+      checked: transaction.checked,
       convert: (response) => transactResult(response, this.prefix),
       timeoutMs,
       signal,
@@ -180,7 +181,7 @@ export class Requests {
     queue: Key,
     { change, transaction = {}, timeoutMs, signal }: CallOptions & {
       change: api.Operation;
-      transaction?: Transaction;
+      transaction?: CheckedTransaction;
     },
   ): Promise<TransactResult & { count: number }> {
     const request = transactRequest(transaction, this.prefix);
@@ -191,6 +192,7 @@ export class Requests {
     return this.storeOf(queue).pipeline.submit({ ...request, then }, {
       write: true,
       targets,
+      checked: transaction.checked,
       convert: ({ results: [first, ...results], ...response }) => ({
         ...transactResult({ ...response, results }, this.prefix),
         count: first && "count" in first ? first.count : 0,

@@ -131,14 +131,17 @@ export class Queue<Input = Value, Output = Uint8Array>
   }
 
   /** See {@linkcode QueueTarget.encode}. With a schema, the queue stores JSON. */
-  encode(value: Input): Value | Promise<Value> {
+  encode(value: Input): { stored: Value; checked?: Promise<unknown> } {
     if (this.#schema === undefined) {
       checkBytes("value", value);
-      return value;
+      return { stored: value };
     }
-    const text = json(value);
-    const checked = this.#parse({ text: () => text }, this.#schema);
-    return checked instanceof Promise ? checked.then(() => text) : text;
+    const stored = json(value);
+    const checked = parseJson(
+      { key: this.name, text: () => stored },
+      this.#schema,
+    );
+    return checked instanceof Promise ? { stored, checked } : { stored };
   }
 
   /**
@@ -182,7 +185,10 @@ export class Queue<Input = Value, Output = Uint8Array>
       handler: async (message, context) => {
         // Without a schema, `Output` has its default.
         const data = schema
-          ? await this.#parse(message, schema)
+          ? await parseJson(
+            { key: this.name, text: () => message.text() },
+            schema,
+          )
           : message.value as Output;
         await handler(Object.assign(message, { data }), context);
       },
@@ -204,7 +210,9 @@ export class Queue<Input = Value, Output = Uint8Array>
     if ((options.everyMs === undefined) === (options.cron === undefined)) {
       throw new TypeError("A schedule needs one of everyMs and cron");
     }
-    await this.#schedule(name, { ...options, value: await this.encode(value) });
+    const { stored, checked } = this.encode(value);
+    if (checked !== undefined) await checked;
+    await this.#schedule(name, { ...options, value: stored });
   }
 
   /** Removes a schedule, but not the messages that it has enqueued. Returns whether it existed. */
@@ -340,12 +348,5 @@ export class Queue<Input = Value, Output = Uint8Array>
     checkOptions(options, CALL_OPTIONS);
     const { endpoints } = this.#requests.storeOf(this.path);
     return endpoints.call(method, request, options);
-  }
-
-  #parse(
-    message: Pick<QueueMessage, "text">,
-    schema: StandardSchema<Input, Output>,
-  ): Output | Promise<Output> {
-    return parseJson({ key: this.name, text: () => message.text() }, schema);
   }
 }

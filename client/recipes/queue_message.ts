@@ -49,8 +49,8 @@ export const MESSAGE_OPTIONS = {
 export interface QueueTarget<Input> {
   /** The prefix of the queue's client, followed by `queue:NAME/`. It decides about permissions and the shard. */
   readonly path: Key;
-  /** Checks a value, and returns what the queue stores for it; a promise only if the schema is asynchronous. */
-  encode(value: Input): Value | Promise<Value>;
+  /** Checks a value, and returns what the queue stores for it. An asynchronous schema answers by `checked`. */
+  encode(value: Input): { stored: Value; checked?: Promise<unknown> };
 }
 
 /**

@@ -146,15 +146,19 @@ clientSteps("queue", {
     async (kv) => {
       const slow = Promise.withResolvers<boolean>();
       const schema = z.object({ n: z.number().default(7) })
-        .refine(async ({ n }) => n !== 1 || await slow.promise);
+        .refine(async ({ n }) => n === 1 ? await slow.promise : n !== 3);
       const queue = kv.queue("typed", schema);
       await rejectsWith("VALUE_INVALID", queue.enqueue({ n: "" } as never));
       await kv.queue("typed").enqueue("[]", { backoffMs: [] });
       const sent = [queue.enqueue({ n: 1 }), queue.enqueue({ n: 2 })];
-      await kv.get("anything");
+      const stuck = z.unknown().refine(() => new Promise(() => {}));
+      const late = kv.queue("other", stuck).enqueue(0, { timeoutMs: 50 });
+      await rejectsWith("DEADLINE_EXCEEDED", late);
       slow.resolve(true);
       await Promise.all(sent);
+      const refused = rejectsWith("VALUE_INVALID", queue.enqueue({ n: 3 }));
       await kv.atomic().enqueue(queue, {}).commit();
+      await refused;
       const seen: number[] = [];
       await using _ = await queue.listen(
         ({ data }) => seen.push(data.n),
