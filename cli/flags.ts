@@ -10,6 +10,7 @@ import { UsageError } from "./exit.ts";
 export interface Flag<Value = unknown> {
   /** Stands for the value in help texts, such as `TIME`. Undefined if the flag takes no value. */
   readonly placeholder?: string;
+  /** If it begins with actions of the command, as in `create, quota: …`, other actions refuse the flag. */
   readonly about: string;
   /**
    * @param texts One for each time that the flag was given.

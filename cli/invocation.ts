@@ -90,6 +90,12 @@ export class Invocation<F extends Flags = Record<never, never>>
     );
   }
 
+  /** @throws {UsageError} if one of these flags is given, because it would be ignored. */
+  refuse(flags: readonly string[], reason: string): void {
+    const given = flags.find((name) => this.given.has(name));
+    if (given !== undefined) throw new UsageError(`--${given} ${reason}`);
+  }
+
   /** The given flags as arguments for another process. */
   flagWords(except: readonly string[] = []): string[] {
     return [...this.given].filter(([name]) => !except.includes(name))

@@ -72,6 +72,12 @@ function withoutTaskDashes(args: readonly string[]): readonly string[] {
 
 async function run(command: Command, cli: Invocation): Promise<number> {
   if (command.usage === undefined) cli.expect();
+  for (const [name, { about }] of Object.entries(command.flags)) {
+    const actions = about.split(": ")[0]!.split(", ");
+    if (!command.actions?.includes(actions[0]!)) continue;
+    if (actions.includes(cli.positionals[0] ?? "")) continue;
+    cli.refuse([name], `requires ${actions.join(" or ")}`);
+  }
   // Before the action imports packages: Deno's own message about a failed download gives no advice.
   if (isLauncher(cli.name) && mayRunDeno()) await fetchPackages();
   try {

@@ -175,6 +175,15 @@ export function checkPresent(
   return count;
 }
 
+/** For a method that makes several calls: returns the options of the next call, with the time that is left. */
+export function sharingTimeout<Options extends CallOptions>(
+  options: Options,
+): () => Options {
+  if (options.timeoutMs === undefined) return () => options;
+  const endMs = performance.now() + options.timeoutMs;
+  return () => ({ ...options, timeoutMs: endMs - performance.now() });
+}
+
 export const CALL_OPTIONS = {
   timeoutMs: "number",
   signal: "signal",

@@ -5,7 +5,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { type CallOptions, checkBytes } from "./arguments.ts";
+import { type CallOptions, checkBytes, sharingTimeout } from "./arguments.ts";
 import type { Key } from "./keys.ts";
 import type {
   DeleteOptions,
@@ -108,12 +108,14 @@ export async function getMany(
     throw new DkvError("CROSS_SHARD", text);
   }
   const entries = new Map<Key, Entry | null>();
+  const left = sharingTimeout(options);
   await Promise.all(groups.map(async (group) => {
     const isFixed = options.serializable || options.revision ||
       group.length === 1;
-    const read = isFixed
-      ? options
-      : { ...options, revision: await revisionFor(requests, group, options) };
+    const at = isFixed
+      ? {}
+      : { revision: await revisionFor(requests, group, options) };
+    const read = { ...left(), ...at };
     await Promise.all(
       group.map(async (key) =>
         entries.set(key, await get(requests, key, read))

@@ -17,6 +17,7 @@ import {
   checkArgument,
   checkOptions,
   type OptionKinds,
+  sharingTimeout,
 } from "./arguments.ts";
 import { hasCode } from "../base/errors.ts";
 import { Endpoints } from "./endpoints.ts";
@@ -158,6 +159,7 @@ export class Databases {
     checkOptions(options, CREATE_OPTIONS);
     checkArgument("name", { kind: "text", value: name });
     const { shards = 0, replicas = 0, quota = {}, ...call } = options;
+    const left = sharingTimeout(call);
     await this.#change({
       type: "create",
       name,
@@ -169,7 +171,7 @@ export class Databases {
       ? [name]
       : Array.from({ length: shards }, (_, shard) => `${name}#${shard}`);
     await afterChange(
-      Promise.all(parts.map((part) => this.#awaitLeader(part, call))),
+      Promise.all(parts.map((part) => this.#awaitLeader(part, left()))),
       `Database ${name} was created, but does not serve requests yet`,
     );
   }

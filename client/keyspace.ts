@@ -5,6 +5,7 @@
  * @module
  */
 
+import { DkvError } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { queuePartsOf, queuePath } from "../proto/formats/queue_path.ts";
 import {
@@ -965,7 +966,8 @@ export class JsonView<Input, Output = Input> {
    * Replaces a value by what `change` makes of it, and returns the new value. If another program changes the
    * key in between, it calls `change` again. The key keeps its TTL.
    *
-   * @throws {DkvError} VALUE_INVALID, like `get` and `put`.
+   * @throws {DkvError} VALUE_INVALID, like `get` and `put`; DEADLINE_EXCEEDED if the key keeps changing for
+   * the `timeoutMs` of this call.
    * @throws {OutcomeUnknownError} if the value may or may not have been changed.
    */
   async update(
@@ -975,6 +977,7 @@ export class JsonView<Input, Output = Input> {
   ): Promise<Output> {
     checkArgument("change", { kind: "callback", value: change });
     checkOptions(options, CALL_OPTIONS);
+    const endMs = performance.now() + (options.timeoutMs ?? Infinity);
     while (true) {
       const entry = await this.keys.get(key, options);
       const text = json(
@@ -985,6 +988,9 @@ export class JsonView<Input, Output = Input> {
       if (entry === null) atomic.put(key, text);
       else atomic.add({ type: "modify", function: "set", key, operand: text });
       if ((await atomic.commit(options)).ok) return value;
+      if (performance.now() < endMs) continue;
+      const reason = `${key} kept changing for ${options.timeoutMs} ms`;
+      throw new DkvError("DEADLINE_EXCEEDED", reason);
     }
   }
 

@@ -18,7 +18,7 @@ import {
   KEY_VALUE_LOCK,
   QUEUES_LIST_QUEUES,
 } from "../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "./arguments.ts";
+import { type CallOptions, sharingTimeout } from "./arguments.ts";
 import type { Endpoints } from "./endpoints.ts";
 import { type FullTarget, type Key, keyAfter, toBytes } from "./keys.ts";
 import type { Leases, LeaseStatus } from "./lease.ts";
@@ -299,6 +299,7 @@ export class Requests {
 
   async ttl(key: Key, options: CallOptions): Promise<number | null> {
     const range = { start: key, end: keyAfter(toBytes(key)) };
+    const left = sharingTimeout(options);
     // The comparison orders this read with the other calls on the key.
     const { results: [result] } = await this.transact({
       compares: [{ key, version: 0, relation: "greater" }],
@@ -311,7 +312,7 @@ export class Requests {
     try {
       // The cluster's clock decides, not the clock of this program.
       const { leases } = this.#storeWith(this.prefix.key(key))!;
-      return (await leases.timeToLive(lease, options)).remainingMs;
+      return (await leases.timeToLive(lease, left())).remainingMs;
     } catch (error) {
       if (hasCode(error, "LEASE_NOT_FOUND")) return 0;
       throw error;

@@ -15,6 +15,7 @@ import type { Invocation } from "../invocation.ts";
 import { STATE_FLAGS } from "../selection.ts";
 
 const RETAIN_MS = 24 * 3_600_000;
+const CONNECTION = ["endpoints", "user", "certs", "timeout"];
 
 const backup = command({
   usage: ["FILE", "-", "--verify FILE", "FILE --data DIR…", "DIR --follow"],
@@ -44,8 +45,9 @@ const backup = command({
     if (modes.length > 1) {
       throw new UsageError(`--${modes.join(" and --")} exclude each other`);
     }
-    if (cli.given.has("retain") && !follow) {
-      throw new UsageError("--retain needs --follow");
+    if (!follow) cli.refuse(["retain"], "needs --follow");
+    if (verify || data.length > 0) {
+      cli.refuse(CONNECTION, `has no effect with --${modes}`);
     }
     const actions = await import("../backup.ts");
     if (verify) return await actions.verify(cli, cli.expect("FILE")[0]);
@@ -118,8 +120,10 @@ const restore = command({
   },
   async run(cli) {
     const actions = await import("../restore.ts");
-    if (cli.flags.cancel) return await actions.cancel(cli);
-    await actions.restore(cli, cli.flags);
+    if (!cli.flags.cancel) return await actions.restore(cli, cli.flags);
+    const selection = ["database", "as", "at", "at-revision"];
+    cli.refuse(selection, "has no effect: --cancel discards all restores");
+    await actions.cancel(cli);
   },
 });
 

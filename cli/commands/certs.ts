@@ -22,7 +22,7 @@ const FLAGS = {
   kubeadm: text("DIR", "init: use etcd's CA and clients in kubeadm's folder"),
   hosts: text(
     "HOST,…",
-    "names and IP addresses at which clients reach the node",
+    "node: names and IP addresses at which clients reach it",
   ),
   ca: toggle("renew: create a new certificate authority"),
   ...JSON_FLAGS,

@@ -31,12 +31,12 @@ const FLAGS = {
     "create: number of nodes with a copy of the data; default 3",
     { min: 1, max: 99 },
   ),
-  "max-bytes": number("limit for the size on disk; 0 for none"),
-  "max-keys": number("limit for the number of keys; 0 for none"),
+  "max-bytes": number("create, quota: limit for the size; 0 for none"),
+  "max-keys": number("create, quota: limit for the keys; 0 for none"),
   "max-requests": number(
-    "limit for the requests per second to a node; 0 for none",
+    "create, quota: limit per second and node; 0 for none",
   ),
-  yes: toggle("delete: really delete all keys"),
+  yes: toggle("del: really delete all keys"),
   ...CLIENT_FLAGS,
   timeout: timeoutFlag(TIMEOUT_MS),
 };

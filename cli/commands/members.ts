@@ -34,7 +34,7 @@ const TIMEOUT_MS = 15_000;
 
 const FLAGS = {
   undo: toggle("drain: let the node have data again"),
-  wait: duration("how long to wait for nodes and data; default: forever"),
+  wait: duration("drain, remove, replace: how long to wait; default: forever"),
   ...CLIENT_FLAGS,
   timeout: timeoutFlag(TIMEOUT_MS),
 };
@@ -90,9 +90,6 @@ async function actionOf(
   const [action = "list", ...words] = cli.positionals;
   const [id = "", second = ""] = words;
   const address = words.length > 1 ? words.at(-1)! : null;
-  if (cli.flags.undo && action !== "drain") {
-    throw new UsageError("--undo requires drain");
-  }
   if (address !== null && ["add", "replace"].includes(action)) {
     const { addressProblem } = await import("../../base/address.ts");
     const problem = addressProblem(address);

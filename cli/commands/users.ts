@@ -35,6 +35,9 @@ async function changeOrList<F extends Flags>(
   const [word = "list", name = "", second = ""] = cli.positionals;
   const isList = word === "list" && cli.positionals.length <= 1;
   const action = isList ? null : cli.action(actions);
+  if (word !== "grant" && word !== "revoke") {
+    cli.refuse(["key", ...Object.keys(KEYS_FLAGS)], "requires grant or revoke");
+  }
   const { Users } = await import("../../client/users.ts");
   await using client = await connect(cli);
   const users = new Users(client);
@@ -48,7 +51,7 @@ async function changeOrList<F extends Flags>(
 const ROLE_FLAGS = {
   key: text("KEY", "a single key"),
   ...KEYS_FLAGS,
-  database: text("NAME", "the database with the keys; default: default"),
+  database: text("NAME", "grant, revoke: the database with the keys"),
   ...CLIENT_FLAGS,
 };
 
@@ -139,17 +142,17 @@ function rangeText({ start, end }: Permission): string {
 // ------------------------------------------------------------------ users
 
 const USER_FLAGS = {
-  role: text("ROLE", "role to grant to the new user"),
-  "no-password": toggle("the user has only a certificate"),
+  role: text("ROLE", "add: role to grant to the new user"),
+  "no-password": toggle("add: the user has only a certificate"),
   database: text(
     "NAME",
-    "for programs that don't choose one, such as those for etcd",
+    "add: for programs that don't choose one, such as those for etcd",
   ),
   "deno-kv": text(
     "DATABASE",
-    "add a user who can only use this Deno KV database; prints its token",
+    "add: the user can only use this Deno KV database; prints its token",
   ),
-  "read-only": toggle("with --deno-kv: refuse writes"),
+  "read-only": toggle("add: with --deno-kv, refuse writes"),
   ...CLIENT_FLAGS,
 };
 

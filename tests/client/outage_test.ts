@@ -46,6 +46,10 @@ clusterTest(
     await eventually("the adapter works", () => cache.set("a", "1"));
     await using _adapters: Client = await Reflect.get(error, "connectAgain")();
     assertEquals(await sharded.count(), 2);
+
+    const disturb = async () => (await kv.put("json/a", "0"), 1);
+    const update = kv.json("json/").update("a", disturb, { timeoutMs: 1000 });
+    await rejectsWith("DEADLINE_EXCEEDED", update);
   },
 );
 
