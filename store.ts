@@ -530,6 +530,11 @@ export class Store {
     return this.#mvcc.deadlines.due(wallMs, countMax).length;
   }
 
+  /** Like {@linkcode countExpired}, but returns the keys. */
+  expiredKeys(wallMs: number, countMax: number): Key[] {
+    return this.#mvcc.keysDue(wallMs, countMax);
+  }
+
   /**
    * True if one of these keys has expired at a Unix time, and isn't deleted yet. For ranges, it is also true
    * if too many other keys have.

@@ -33,6 +33,8 @@ export const LIMITS = {
   comparedValuesMax: 200_000,
   /** Entries that a transaction or delete of dkv's own API returns. `List` has no limit. */
   responseBytesMax: 8 * MIB,
+  /** Expired keys that a serializable count, browse or range of etcd skips while no leader deletes them. */
+  expiredKeysSkippedMax: 20_000,
   /** The id that a client sends so that its retried writes are recognized. */
   clientIdBytesMax: 32,
   /** The TTL of a lease. A shorter one could expire during an election. */

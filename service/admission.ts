@@ -189,7 +189,9 @@ export class Admission {
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     const done = (error: unknown) => error === null ? resolve() : reject(error);
     group.read((error) => {
-      if (error !== null || !group.hasExpired(keys)) return done(error);
+      if (error !== null) return done(error);
+      const hasExpired = group.hasExpired(keys) || group.hasExpiredLease(keys);
+      if (!hasExpired) return done(null);
       try {
         group.deleteExpired(done, timeoutMs);
       } catch (error) {
@@ -210,9 +212,7 @@ export class Admission {
     if (this.refusalOf(access, options.caller) === null) {
       const isEmpty = options.serializable && !this.#group.isFilled;
       if (isEmpty && usesData(access)) return this.#filled(options);
-      return options.serializable
-        ? this.#tryDeleteExpired(options, keysOf(access))
-        : this.ready(options, keysOf(access));
+      return this.ready(options, keysOf(access));
     }
     const isUnauthenticated =
       this.refusalOfUnauthenticated(options.caller) !== null;
@@ -224,18 +224,6 @@ export class Admission {
       await this.#options.users?.ready(this.timeoutOf(options));
       await this.ready({ ...options, serializable: false });
     });
-  }
-
-  /** A serializable read must work without a majority, so it waits only briefly for expired keys to go. */
-  #tryDeleteExpired(
-    options: CallLimits,
-    keys: readonly (Key | KeyRange)[] | undefined,
-  ): Promise<void> | void {
-    const group = this.#group;
-    if (group.core.leader === null || !group.hasExpired(keys)) return;
-    const timeoutMs = Math.min(this.timeoutOf(options) / 2, CATCH_UP_MS);
-    return new Promise((resolve) => group.deleteExpired(resolve, timeoutMs))
-      .then(() => {}, () => {});
   }
 
   /** Even a serializable read waits for a new replica, which would report that the database is empty. */

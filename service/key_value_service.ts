@@ -20,7 +20,11 @@ import {
   readOf,
   type ReadPoint,
 } from "../store/range.ts";
-import { RangeReader } from "../store/range_read.ts";
+import {
+  type ExpiredKeys,
+  RangeReader,
+  withoutExpired,
+} from "../store/range_read.ts";
 import { query } from "../store/query.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type {
@@ -33,6 +37,7 @@ import type {
 } from "../store/command.ts";
 import {
   type Access,
+  all,
   findIn,
   type Footprint,
   largestSum,
@@ -404,6 +409,7 @@ export class KeyValueService {
           store: () => group.store,
           responseBytesMax,
           deferReads,
+          expired: this.expiredKeys({ serializable })?.keys,
         }),
     );
   }
@@ -414,14 +420,15 @@ export class KeyValueService {
     options: ResponseOptions<ResultOf<"transact" | "delete">>,
   ): Promise<Encoded> {
     const unpin = this.#pin();
-    let result;
+    let result, ranges;
     try {
       result = await this.write(request, { ...options, deferReads: true });
+      const serializable = options.serializable && onlyReads(request);
+      ranges = this.#newReader(this.expiredKeys({ serializable }));
     } catch (error) {
       unpin();
       throw error;
     }
-    const ranges = this.#newReader();
     const steps = options.layout(result, ranges);
     if (!hasDeferred(result)) {
       unpin();
@@ -514,6 +521,22 @@ export class KeyValueService {
       this.#group.hasExpired([key]);
   }
 
+  /**
+   * Like `#isHidden`, for a read that visits its keys twice, and so needs a fixed set. Null if it is empty.
+   *
+   * @throws {DkvError} NO_LEADER if there are too many
+   */
+  expiredKeys({ serializable }: { serializable: boolean }): ExpiredKeys | null {
+    if (!serializable || !this.#group.hasExpired()) return null;
+    const { store, wallMs } = this.#group;
+    const max = LIMITS.expiredKeysSkippedMax;
+    const keys = new Set(store.expiredKeys(wallMs, max + 1));
+    if (keys.size <= max) return { revision: store.revision, keys };
+    const text =
+      `More than ${max} expired keys wait for a leader to delete them`;
+    throw new DkvError("NO_LEADER", text);
+  }
+
   #listNow(
     range: KeyRange,
     options: StoreListOptions & { caller: Caller },
@@ -536,16 +559,17 @@ export class KeyValueService {
     operations.forEach(checkRangeOperation);
     const { reader, timeoutMs, caller } = options;
     const [first] = operations;
-    await this.admission.readyFor(
-      first ? { type: "read", range: first.range } : { type: "look" },
-      options,
+    const access = all(
+      { type: "look" },
+      ...operations.map(({ range }): Access => ({ type: "read", range })),
     );
-    for (const { range } of operations) {
-      this.admission.check({ type: "read", range }, caller);
-    }
+    await this.admission.readyFor(access, options);
+    this.admission.check(access, caller);
     if (caller.type !== "trusted") this.quota.checkRead();
     const at = this.#group.store.ranges.pointOf(first?.revision ?? 0);
-    const ranges = this.#newReader();
+    const ranges = this.#newReader(
+      first?.revision ? null : this.expiredKeys(options),
+    );
     const isSmall = operations.every(({ range, limit }) =>
       limit === 1 || isOneKey(range)
     );
@@ -599,12 +623,12 @@ export class KeyValueService {
     return rowRemoval.pin(store.compactRevision, logTimeMs);
   }
 
-  #newReader(): RangeReader {
+  #newReader(expired: ExpiredKeys | null): RangeReader {
     return new RangeReader(() => {
       const { isClosed, divergence, store } = this.#group;
       if (divergence !== null) throw divergence;
       if (isClosed) this.admission.check({ type: "look" }, TRUSTED);
-      return store.ranges;
+      return withoutExpired(store.ranges, expired);
     });
   }
 

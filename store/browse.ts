@@ -77,7 +77,7 @@ export function rangeBelow(prefix: Key): KeyRange {
 
 /** `store` returns the current one: a snapshot may replace it between two steps. */
 export function* browse(
-  store: () => Store,
+  store: () => { readonly ranges: RangeSource },
   { prefix, start, search }: TreeQuery,
 ): Steps<TreePage> {
   const { start: first, end } = rangeBelow(prefix);

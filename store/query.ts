@@ -14,7 +14,12 @@ import { responseTooLarge, type Selected } from "./execution.ts";
 import { type Scan, scanOf, type Selection } from "./footprint.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { operationOf } from "./operations/table.ts";
-import { rangeAfter, type RangeOperation, type StoredEntry } from "./range.ts";
+import {
+  type Key,
+  rangeAfter,
+  type RangeOperation,
+  type StoredEntry,
+} from "./range.ts";
 import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
 import { type ResultOf, sumBytes } from "./result.ts";
 
@@ -28,6 +33,8 @@ export interface QueryOptions {
   readonly responseBytesMax: number;
   /** See `defer_reads` in `proto/entry.proto`. It applies only to range operations here. */
   readonly deferReads?: boolean;
+  /** Comparisons take these keys for deleted. */
+  readonly expired?: ReadonlySet<Key> | undefined;
 }
 
 /** @throws {DkvError} REQUEST_TOO_LARGE, and the errors of `Store.get` */
@@ -71,7 +78,11 @@ export class Query {
       });
     const keysOnly = compare.value === undefined;
     const scan = { ...scanOf(comparedRange(compare)), keysOnly };
-    yield* this.#scan(scan, (page) => page.every(holds));
+    const isExpired = ({ key }: StoredEntry) => this.#options.expired?.has(key);
+    yield* this.#scan(
+      scan,
+      (page) => page.every((one) => isExpired(one) || holds(one)),
+    );
     return isTrue;
   }
 

@@ -100,7 +100,7 @@ export class KvListIterator<T> implements AsyncIterableIterator<KvEntry<T>> {
       batchSize = Math.min(options.limit ?? BATCH_ENTRIES, BATCH_ENTRIES_MAX),
     } = options;
     const bounds = boundsOf(selector);
-    if (typeof cursor === "string") continueAt(bounds, { cursor, reverse });
+    if (cursor) continueAt(bounds, { cursor, reverse });
     while (Buffer.compare(bounds.start, bounds.end) < 0) {
       const range = { start: bounds.start, end: bounds.end };
       let isEmpty = true;

@@ -9,6 +9,7 @@ import { Buffer } from "node:buffer";
 import process from "node:process";
 import { types } from "node:util";
 import * as v8 from "node:v8";
+import { Deserializer, hostObjectOf, withHostTags } from "./host_objects.ts";
 
 /** Converts values to the wire format of V8's `ValueSerializer` and back. */
 export interface KvSerializer {
@@ -22,6 +23,9 @@ const VERSION_TAG = 0xff;
 /** Deno KV writes version 16, which Node 20 to 26 refuse. It differs from 15 only for buffers from 4 GiB. */
 const DENO_VERSION = 16;
 const PORTABLE_VERSION = 15;
+const HEADER_BYTES = 2;
+/** `{}`, as it follows the header. */
+const EMPTY_OBJECT = Buffer.from("o{\0");
 
 /** @throws {TypeError} on Bun, whose `node:v8` has a format of its own. */
 export function defaultSerializer(): KvSerializer {
@@ -33,16 +37,13 @@ export function defaultSerializer(): KvSerializer {
   }
   const misplacesCause = writesCauseFirst();
   return {
-    serialize(value) {
-      if (misplacesCause) refuseCauses(value);
-      const bytes = serialize(value);
-      // A pool is never smaller.
-      return bytes.length < Buffer.poolSize
-        ? bytes
-        : serialize(withoutPools(bytes));
+    serialize: (value) =>
+      withHostTags(serialize(storable(value, { misplacesCause }))),
+    deserialize(bytes) {
+      const deserializer = new Deserializer(bytes);
+      deserializer.readHeader();
+      return deserializer.readValue();
     },
-    // Unlike the plain `Deserializer`, it also reads the host objects that `@deno/kv` stores.
-    deserialize: (bytes) => v8.deserialize(bytes),
   };
 }
 
@@ -63,7 +64,7 @@ export function deserializeWith(
 }
 
 /** Not `v8.serialize`, which writes typed arrays as host objects of Node. Deno KV can't read host objects. */
-function serialize(value: unknown): Uint8Array {
+function serialize(value: unknown): Buffer {
   const serializer = new v8.Serializer();
   serializer.writeHeader();
   try {
@@ -74,36 +75,78 @@ function serialize(value: unknown): Uint8Array {
   return serializer.releaseBuffer();
 }
 
-/**
- * V8 stores a view with its whole buffer. A small `Buffer` shares that with others, whose data must not
- * end up in the store. So this returns a copy of the value in which such views have buffers of their own.
- */
-function withoutPools(serialized: Uint8Array): unknown {
-  const root = [v8.deserialize(serialized)];
-  const copies = new Map<unknown, Uint8Array>();
-  const own = (one: unknown) => {
-    const isPooled = types.isUint8Array(one) &&
-      one.length < Buffer.poolSize / 2 &&
-      one.buffer.byteLength >= Buffer.poolSize;
-    if (isPooled && !copies.has(one)) copies.set(one, new Uint8Array(one));
-    return copies.get(one) ?? one;
-  };
-  for (const object of objectsIn(root)) {
-    if (types.isMap(object)) {
-      const entries = [...object as Map<unknown, unknown>];
-      object.clear();
-      for (const [key, one] of entries) object.set(own(key), own(one));
-    } else if (types.isSet(object)) {
-      const members = [...object];
-      object.clear();
-      for (const one of members) object.add(own(one));
-    } else {
-      for (const name of fieldsOf(object)) {
-        Reflect.set(object, name, own(Reflect.get(object, name)));
+/** Copies a value, and replaces the parts that V8 alone wouldn't store as Deno KV does. */
+function storable(
+  root: unknown,
+  { misplacesCause }: { misplacesCause: boolean },
+): unknown {
+  const copies = new Map<object, unknown>();
+  const copyOf = (value: unknown): unknown => {
+    if (typeof value !== "object" || value === null) return value;
+    if (copies.has(value)) return copies.get(value);
+    const copy = shellOf(value, { misplacesCause });
+    copies.set(value, copy ?? replacementOf(value));
+    if (types.isMap(value) && copy instanceof Map) {
+      value.forEach((one, key) => copy.set(copyOf(key), copyOf(one)));
+    } else if (types.isSet(value) && copy instanceof Set) {
+      value.forEach((one) => copy.add(copyOf(one)));
+    } else if (copy !== null) {
+      for (
+        const name of copy instanceof Error ? ["cause"] : Object.keys(value)
+      ) {
+        Reflect.set(copy, name, copyOf(Reflect.get(value, name)));
       }
     }
+    return copies.get(value);
+  };
+  return copyOf(root);
+}
+
+/** A copy without the values that it contains; null for an object that contains none. */
+function shellOf(
+  value: object,
+  { misplacesCause }: { misplacesCause: boolean },
+): object | null {
+  if (types.isProxy(value)) return null;
+  if (types.isMap(value)) return new Map();
+  if (types.isSet(value)) return new Set();
+  if (Array.isArray(value)) return Array.prototype.concat(value);
+  if (kindOf(value) === "Object") return Object.create(null);
+  if (!types.isNativeError(value) || !Object.hasOwn(value, "cause")) {
+    return null;
   }
-  return root[0];
+  if (misplacesCause) {
+    throw new TypeError(
+      `Node ${process.versions.node} stores an Error with a cause so that Deno and newer versions of ` +
+        "Node can't read it. Remove the cause, or use a newer version",
+    );
+  }
+  const { name, message, stack } = value;
+  return Object.assign(new Error(message, { cause: null }), { name, stack });
+}
+
+/** @throws {TypeError} for an object such as a `Blob` or a `URL`, which would be read as `{}`. */
+function replacementOf(value: object): object {
+  if (ArrayBuffer.isView(value)) {
+    // V8 stores a view with its whole buffer. A small `Buffer` shares that with others, whose data must
+    // not end up in the store.
+    const isPooled = types.isUint8Array(value) &&
+      value.length < Buffer.poolSize / 2 &&
+      value.buffer.byteLength >= Buffer.poolSize;
+    return isPooled ? new Uint8Array(value) : value;
+  }
+  const host = hostObjectOf(value);
+  if (host !== null) return host;
+  if (!EMPTY_OBJECT.equals(serialize(value).subarray(HEADER_BYTES))) {
+    return value;
+  }
+  throw new TypeError(
+    `${kindOf(value)} objects can't be stored: nothing of them would be kept`,
+  );
+}
+
+function kindOf(value: object): string {
+  return Object.prototype.toString.call(value).slice("[object ".length, -1);
 }
 
 /** The V8 of Node 20 writes the cause of an error before its stack, and newer ones refuse that. */
@@ -113,36 +156,4 @@ function writesCauseFirst(): boolean {
   });
   const text = Buffer.from(serialize(error)).toString("latin1");
   return text.indexOf("CAUSE") < text.indexOf("STACK");
-}
-
-function refuseCauses(value: unknown): void {
-  for (const object of objectsIn([value])) {
-    if (!types.isNativeError(object) || !Object.hasOwn(object, "cause")) {
-      continue;
-    }
-    throw new TypeError(
-      `Node ${process.versions.node} stores an Error with a cause so that Deno and newer versions of ` +
-        "Node can't read it. Remove the cause, or use a newer version",
-    );
-  }
-}
-
-/** An object and all that it refers to, each once, without binary data. */
-function objectsIn(root: object): Set<object> {
-  const objects = new Set([root]);
-  for (const object of objects) {
-    const parts = types.isMap(object) || types.isSet(object)
-      ? [...object.keys(), ...object.values()]
-      : fieldsOf(object).map((name) => Reflect.get(object, name));
-    for (const part of parts) {
-      const isObject = typeof part === "object" && part !== null;
-      if (isObject && !ArrayBuffer.isView(part)) objects.add(part);
-    }
-  }
-  return objects;
-}
-
-function fieldsOf(object: object): string[] {
-  const names = Object.keys(object);
-  return Object.hasOwn(object, "cause") ? [...names, "cause"] : names;
 }

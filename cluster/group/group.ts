@@ -318,6 +318,18 @@ export class Group {
       (keys === undefined || store.hasExpired(keys, wallMs));
   }
 
+  /** Like {@linkcode hasExpired}, for leases. A range may have keys of any lease. */
+  hasExpiredLease(keys?: readonly (Key | KeyRange)[]): boolean {
+    const store = this.#store;
+    const deadlineMs = store.nextLeaseDeadlineMs;
+    if (deadlineMs === null) return false;
+    const timeMs = this.#clock.nextEntryMs;
+    const isOver = (key: Key | KeyRange) =>
+      typeof key !== "string" ||
+      store.leaseInfo(store.leaseOfKey(key) ?? 0n, timeMs)?.remainingMs === 0;
+    return deadlineMs <= timeMs && (keys?.some(isOver) ?? true);
+  }
+
   /** The number of ticks since the start, including the ticks that wait for the next cycle. */
   get ticks(): number {
     return this.#givenTicks;

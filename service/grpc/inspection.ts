@@ -8,6 +8,7 @@
 import * as history from "../history_service.ts";
 import { browse, findLocks, rangeBelow } from "../../store/browse.ts";
 import { mayRevert } from "../../store/history.ts";
+import { withoutExpired } from "../../store/range_read.ts";
 import type {
   HISTORY_METHODS,
   KEY_VALUE_METHODS,
@@ -24,7 +25,11 @@ export const BROWSING: HandlersOf<
     service.inspect(
       { type: "read", range: rangeBelow(query.prefix) },
       { ...options, serializable, bytesOf: () => 0 },
-      (group) => browse(() => group.store, query),
+      (group) => {
+        const expired = service.expiredKeys({ serializable });
+        const ranges = () => withoutExpired(group.store.ranges, expired);
+        return browse(() => ({ ranges: ranges() }), query);
+      },
     ),
 
   ListLocks: ({ prefix }, { service }, options) =>

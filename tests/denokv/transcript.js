@@ -65,7 +65,7 @@ async function list(selector, options) {
   for await (const one of iterator) entries.push(entry(one));
   print(
     `${show(selector)} ${
-      show({ ...options, cursor: options?.cursor !== undefined })
+      show({ ...options, cursor: Boolean(options?.cursor) })
     }: ${entries.join(" | ")}`,
   );
   return entries.length > 0 ? iterator.cursor : "";
@@ -146,7 +146,8 @@ for (let page = 0; page < 4; page++) {
   cursor = await list({ prefix: ["k"] }, { limit: 6, cursor });
   if (cursor === "") break;
 }
-cursor = undefined;
+// An empty cursor is no cursor, also from the end.
+cursor = isBuiltin || isOurs ? "" : undefined;
 for (let page = 0; page < 3; page++) {
   cursor = await list({ prefix: ["k"] }, { limit: 8, reverse: true, cursor });
   if (cursor === "") break;

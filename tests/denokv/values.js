@@ -36,11 +36,18 @@ await kv.set([name, "buffer"], {
   b: isBuiltin ? Uint8Array.of(104, 105) : Buffer.from("hi"),
 });
 
+const exception = new DOMException("late", "TimeoutError");
+await kv.set([name, "exception"], [exception, cycle, exception, cycle]);
+
 const writers = new Set();
 for await (const { key: [writer, at], value } of kv.list({ prefix: [] })) {
   writers.add(writer);
   if (at === "error") assert.equal(`${value}`, "RangeError: text");
-  else if (at === "buffer") {
+  else if (at === "exception") {
+    assert.ok(value[0] instanceof DOMException);
+    assert.equal(`${value[2]}`, "TimeoutError: late");
+    assert.equal(value[1], value[3]);
+  } else if (at === "buffer") {
     assert.deepEqual(new Uint8Array(value.b.buffer), Uint8Array.of(104, 105));
   } else assert.deepEqual(value, VALUES[at], `${writer} ${at}`);
 }

@@ -56,8 +56,9 @@ export function servicesOf(
 export function singleGroup(
   wake: () => void = () => {},
   budgets?: GroupBudgets,
+  wallMsOf?: () => number,
 ): Group {
-  const group = newReplica(["n1"], { wake, budgets });
+  const group = newReplica(["n1"], { wake, budgets, wallMsOf });
   for (let at = 0; group.core.role !== "leader"; at++) {
     assert(at < 100, "it is not elected");
     group.tick();
@@ -69,8 +70,9 @@ export function singleGroup(
 /** Creates the empty replica n1 of a group with these voters. Its messages get lost. */
 export function newReplica(
   voters: string[],
-  { wake = () => {}, budgets }: {
+  { wake = () => {}, budgets, wallMsOf }: {
     wake?: () => void;
+    wallMsOf?: (() => number) | undefined;
     budgets?: GroupBudgets | undefined;
   } = {},
 ): Group {
@@ -91,6 +93,7 @@ export function newReplica(
     outputs: {
       send: () => {},
       wake,
+      ...wallMsOf && { wallMsOf },
       sendSnapshot: () => {},
       installSnapshot: () => new KeyLoader(),
       refused: () => {},
@@ -105,15 +108,20 @@ export function newReplica(
 export function startSingle(
   options: Partial<AdminServiceOptions> = {},
   budgets = new GroupBudgets(new GroupBudgets()),
+  wallMsOf?: () => number,
 ) {
   let isScheduled = false;
-  const group = singleGroup(() => {
-    if (isScheduled) return;
-    isScheduled = true;
-    queueMicrotask(() => {
-      isScheduled = false;
-      group.runCycle();
-    });
-  }, budgets);
+  const group = singleGroup(
+    () => {
+      if (isScheduled) return;
+      isScheduled = true;
+      queueMicrotask(() => {
+        isScheduled = false;
+        group.runCycle();
+      });
+    },
+    budgets,
+    wallMsOf,
+  );
   return servicesOf(group, options);
 }

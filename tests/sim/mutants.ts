@@ -248,6 +248,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "administration-repeated",
+    seed: 2,
     what: "a retried change of users is applied again",
     file: "store.ts",
     find: "if (earlier !== null) return earlier;",

@@ -44,6 +44,8 @@ export interface Expected {
   readonly compactRevision: number;
   readonly timeMs: number;
   readonly sessions: number;
+  /** Whether the role of the guest has its permission. */
+  readonly isPermitted: boolean;
 }
 
 /** A lease that expired. Revoked leases are not included. */
@@ -57,7 +59,13 @@ export class Oracle {
   readonly model = new Model();
   /** The expected state at each index; position 0 is the empty state. */
   readonly expected: Expected[] = [
-    { revision: 1, compactRevision: 0, timeMs: 0, sessions: 0 },
+    {
+      revision: 1,
+      compactRevision: 0,
+      timeMs: 0,
+      sessions: 0,
+      isPermitted: false,
+    },
   ];
   readonly committed: Entry[] = [];
   /** The longest-idle one first. */
@@ -112,7 +120,14 @@ export class Oracle {
     }
     const { revision, compactRevision, timeMs } = model;
     const sessions = this.#sessions.size;
-    this.expected.push({ revision, compactRevision, timeMs, sessions });
+    const { isPermitted } = model.permissions;
+    this.expected.push({
+      revision,
+      compactRevision,
+      timeMs,
+      sessions,
+      isPermitted,
+    });
   }
 
   #apply(command: Command, index: Index): Applied {

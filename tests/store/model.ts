@@ -77,7 +77,7 @@ export class Model {
   compactRevision = 0;
   timeMs = 0;
   wallTimeMs = 0;
-  readonly #permissions = new PermissionModel();
+  readonly permissions = new PermissionModel();
 
   readonly catalogue: CatalogueModel;
 
@@ -134,7 +134,7 @@ export class Model {
     const hasKeys = (lease: bigint) =>
       [...this.now.values()].some((entry) => entry.lease === lease);
     try {
-      const refusal = this.#permissions.refusalOf(request, { caller, hasKeys });
+      const refusal = this.permissions.refusalOf(request, { caller, hasKeys });
       if (refusal !== null) fail(refusal);
       return this.#apply(request);
     } catch (error) {
@@ -213,7 +213,7 @@ export class Model {
       case "changeUsers": // Only some changes: `tests/etcd` compares the others with a real etcd.
       case "changeCatalogue": {
         const code = request.type === "changeUsers"
-          ? this.#permissions.change(request.change)
+          ? this.permissions.change(request.change)
           : this.catalogue.apply(request.change);
         if (code !== null) fail(code);
         return { type: "done" };

@@ -51,7 +51,8 @@ export function permit(isAllowed: boolean): UserChange {
 
 export class PermissionModel {
   #isEnabled = false;
-  #isPermitted = false;
+  /** Whether the guest may access all keys. */
+  isPermitted = false;
   /** How often {@linkcode WEB} was added. Only the first one has its credential. */
   #webs = 0;
   #hasWeb = false;
@@ -81,11 +82,11 @@ export class PermissionModel {
         this.#isEnabled = true;
         return null;
       case "grantPermission":
-        this.#isPermitted = true;
+        this.isPermitted = true;
         return null;
       case "revokePermission": {
-        const wasPermitted = this.#isPermitted;
-        this.#isPermitted = false;
+        const wasPermitted = this.isPermitted;
+        this.isPermitted = false;
         return wasPermitted ? null : "PERMISSION_NOT_GRANTED";
       }
       default:
@@ -117,11 +118,11 @@ export class PermissionModel {
       case "keepAlive":
         return false;
       case "revoke":
-        return !this.#isPermitted && hasKeys(request.lease);
+        return !this.isPermitted && hasKeys(request.lease);
       case "compact":
         return true;
       default:
-        return !this.#isPermitted;
+        return !this.isPermitted;
     }
   }
 }

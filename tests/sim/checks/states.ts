@@ -62,7 +62,7 @@ export class States {
   }
 
   /** Compares revision, compaction, time and hash with the expected ones at the same index. */
-  compare(replica: SimReplica, { state, metrics }: Store): void {
+  compare(replica: SimReplica, { state, metrics, users }: Store): void {
     const index = state.appliedIndex;
     const expected = this.#oracle.expected[index];
     must(
@@ -81,6 +81,11 @@ export class States {
         `${replica.member} at index ${index} is at revision ${state.revision}, compacted to ` +
         `${state.compactRevision}, time ${state.timeMs}, with ${metrics.sessions} sessions; ` +
         `expected ${JSON.stringify(expected)}`,
+    );
+    must(
+      Boolean(users.permissionsOf("r")?.length) === expected.isPermitted,
+      "permissions match the model",
+      () => `${replica.member} at index ${index}: ${JSON.stringify(expected)}`,
     );
     const known = this.#hashes.get(index);
     if (this.differs(replica.member)) {

@@ -1,0 +1,75 @@
+/**
+ * The objects that V8 leaves to its host: a `DOMException`, and a secret `CryptoKey`. Deno 2.9.3 stores
+ * V8's tag for host objects, the number 2^32 - 1, and then a plain object with a `type`.
+ *
+ * @module
+ */
+
+import { Buffer } from "node:buffer";
+import { createSecretKey, KeyObject, randomUUID } from "node:crypto";
+import { types } from "node:util";
+import { DefaultDeserializer } from "node:v8";
+
+const DENO_HOST_OBJECT = 2 ** 32 - 1;
+const HOST_TAG = "\\\xff\xff\xff\xff\x0f";
+/** `node:v8` can't write that tag. So a wrapper with these two fields takes its place at first. */
+const [BEGIN, END] = [randomUUID(), randomUUID()];
+/** The bytes of the wrapper before and after the plain object. `$` is the length of a UUID. */
+const [WRAPPER_HEAD, WRAPPER_TAIL] = [`o"$${BEGIN}`, `"$${END}0{\x02`];
+
+/** What to serialize in place of a host object; null for other objects. Call {@linkcode withHostTags} then. */
+export function hostObjectOf(value: object): object | null {
+  const wrap = (fields: object) => ({ [BEGIN]: fields, [END]: null });
+  if (value instanceof DOMException) {
+    const { message, name, stack } = value;
+    return wrap({ type: "DOMException", message, name, stack });
+  }
+  if (!types.isCryptoKey(value) || value.type !== "secret") return null;
+  const { type: keyType, extractable, usages, algorithm } = value;
+  const data = new Uint8Array(KeyObject.from(value).export());
+  const fields = { keyType, extractable, usages, algorithm };
+  return wrap({
+    type: "CryptoKey",
+    ...fields,
+    keyData: { type: keyType, data },
+  });
+}
+
+export function withHostTags(bytes: Buffer): Uint8Array {
+  if (!bytes.includes(BEGIN)) return bytes;
+  const text = bytes.toString("latin1").replaceAll(WRAPPER_HEAD, HOST_TAG);
+  return Buffer.from(text.replaceAll(WRAPPER_TAIL, ""), "latin1");
+}
+
+/** Node documents this method for subclasses, but its types lack it. */
+type Extensible = new (
+  bytes: Uint8Array,
+) => DefaultDeserializer & { _readHostObject(): unknown };
+
+/** Reads the host objects of Deno, and the host objects of Node, as which `@deno/kv` stores typed arrays. */
+export class Deserializer extends (DefaultDeserializer as Extensible) {
+  /** The first number of a host object of Node, which the base class reads again. */
+  #unread: number[] = [];
+
+  override readUint32(): number {
+    return this.#unread.pop() ?? super.readUint32();
+  }
+
+  override _readHostObject(): unknown {
+    const kind = this.readUint32();
+    if (kind !== DENO_HOST_OBJECT) {
+      this.#unread.push(kind);
+      return super._readHostObject();
+    }
+    const { type, message, name, stack, ...key } = this.readValue();
+    if (type === "DOMException") {
+      const error = new DOMException(message, name);
+      return Object.defineProperty(error, "stack", { value: stack });
+    }
+    if (type !== "CryptoKey" || key.keyType !== "secret") {
+      throw new TypeError(`Only Deno KV itself can read this ${type}`);
+    }
+    return createSecretKey(key.keyData.data)
+      .toCryptoKey(key.algorithm, key.extractable, key.usages);
+  }
+}

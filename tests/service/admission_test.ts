@@ -1,0 +1,109 @@
+/** Reads of keys that have expired and aren't deleted yet, on a single replica with a manual clock. */
+
+import { assertEquals } from "@std/assert";
+import { BROWSING } from "../../service/grpc/inspection.ts";
+import type { KeyValueService } from "../../service/key_value_service.ts";
+import { TRUSTED } from "../../store/caller.ts";
+import { rangeOf, readOf } from "../../store/range.ts";
+import { ALL, grant, put, transact } from "../store/requests.ts";
+import { startSingle } from "./single.ts";
+
+const CALL = { caller: TRUSTED, timeoutMs: null, revision: 0 };
+
+/** A replica whose key `a/code` has just expired. No tick has deleted it. */
+async function startExpired() {
+  let wallMs = 1_000_000;
+  const { service, group } = startSingle({}, undefined, () => wallMs);
+  await service.write(put("a/user"), CALL);
+  const code = { ...put("a/code"), ttlMs: 50 };
+  const { revision } = await service.write(code, CALL);
+  wallMs += 50;
+  return { service, group, revision };
+}
+
+type Read = (
+  service: KeyValueService,
+  serializable: boolean,
+) => Promise<number>;
+
+/** Each returns how many keys it sees. */
+const READS: Record<string, Read> = {
+  count: (service, serializable) =>
+    service.count(ALL, { ...CALL, serializable }),
+
+  async list(service, serializable) {
+    const options = { range: ALL, limit: 0, keysOnly: false, reverse: false };
+    const pages = service.list({ ...CALL, ...options, serializable });
+    return (await Array.fromAsync(pages)).flatMap((one) => one.entries).length;
+  },
+
+  async "several ranges"(service, serializable) {
+    const reads = ["a/user", "a/code"].map((key) => readOf(rangeOf(key)));
+    let count = 0;
+    await service.read(reads, {
+      ...CALL,
+      serializable,
+      // deno-lint-ignore require-yield
+      *layout(at, ranges) {
+        for (const operation of reads) {
+          count += [...ranges.pages({ operation, at })].flat().length;
+        }
+        return [];
+      },
+    });
+    return count;
+  },
+
+  async "a transaction of etcd"(service, serializable) {
+    const compare = { key: "a/code", relation: "equal", version: 0 } as const;
+    const request = { ...transact(readOf(ALL)), compares: [compare] };
+    let count = 0;
+    await service.execute(request, {
+      ...CALL,
+      serializable,
+      *layout(result, ranges) {
+        const [read] = result.type === "transact" ? result.results : [];
+        if (read?.deferred) ({ count } = yield* ranges.select(read.deferred));
+        return [];
+      },
+    });
+    return count;
+  },
+
+  async browse(service, serializable) {
+    const request = { prefix: "", start: "", search: "", serializable };
+    const page = await Reflect.apply(BROWSING.Browse, null, [
+      request,
+      { service },
+      CALL,
+    ]);
+    return page.nodes[0].keys;
+  },
+};
+
+for (const [name, read] of Object.entries(READS)) {
+  Deno.test(`admission: ${name} doesn't see an expired key`, async () => {
+    const { service, group, revision } = await startExpired();
+    assertEquals(await read(service, true), 1);
+    assertEquals(group.store.revision, revision, "it needs no leader");
+    assertEquals(await read(service, false), 1);
+  });
+}
+
+Deno.test("admission: a past revision keeps a key that has expired since", async () => {
+  const { service, revision } = await startExpired();
+  const options = { ...CALL, revision, serializable: true };
+  assertEquals(await service.count(ALL, options), 2);
+});
+
+Deno.test("admission: a read doesn't see the keys of a lease that is over", async () => {
+  const { service, group } = startSingle();
+  const { tickMs } = service.settings;
+  await service.write(grant(1n, 20 * tickMs), CALL);
+  await service.write(put("held", "v", 1n), CALL);
+  const options = { ...CALL, serializable: false };
+  assertEquals((await service.get("held", options))?.key, "held");
+  // The read is confirmed in the cycle in which the leader only proposes the expiry.
+  for (let tick = 0; tick < 20; tick++) group.tick();
+  assertEquals(await service.get("held", options), null);
+});
