@@ -363,6 +363,7 @@ export class Store {
       const next = this.#leases.next;
       if (next === undefined || next.deadlineMs > this.#timeMs) return;
       this.#parts.keys.endLease(next.lease);
+      this.#parts.queues.followExpiries();
     }
   }
 

@@ -13,7 +13,6 @@
  * @module
  */
 
-import { queueFolderOf } from "../proto/formats/queue_format.ts";
 import { pathOf } from "../proto/formats/bookkeeping.ts";
 import {
   isLockKey,
@@ -159,7 +158,7 @@ export function* findLocks(
   const steps = ranges.visitLeased((key, lease) => {
     if (isFull() || !isWithin(range, pathOf(key))) return;
     const candidate = parseCandidateKey(key, lease);
-    if (candidate === null || queueFolderOf(key) !== undefined) return;
+    if (candidate === null) return;
     const { name, holder } = candidate;
     // Locks of the two APIs don't exclude each other, even if they have the same name.
     const id = isLockKey(key) ? lockPrefix(name) : name;

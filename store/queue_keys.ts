@@ -49,6 +49,8 @@ export const KIND = {
   timer: "t",
 } as const;
 
+const QUEUE_KEYS = bookkeepingKey("queue", "");
+export const QUEUE_BYTES_MAX = 4096;
 export const PRIORITY_MAX = 1_000_000;
 const DIGITS = { rank: 5, time: 9, revision: 11, count: 5, lease: 13 } as const;
 export const SEQUENCE_DIGITS: number = DIGITS.revision + DIGITS.count;
@@ -62,6 +64,10 @@ function digits(number: number | bigint, width: number): string {
 /** What all keys of a queue begin with. */
 export function baseOf(queue: Key): Key {
   return bookkeepingKey("queue", `${queue}\0`);
+}
+
+export function isQueueKey(key: Key): boolean {
+  return key.startsWith(QUEUE_KEYS);
 }
 
 /** The base of the queue that has this key. */

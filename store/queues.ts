@@ -5,16 +5,19 @@
  * @module
  */
 
-import { bookkeepingKey } from "../proto/formats/bookkeeping.ts";
 import { deadlineOf } from "../proto/formats/deadline.ts";
 import type { Keys } from "./keys.ts";
 import type { Mvcc } from "./mvcc.ts";
-import { baseOfKey, basesIn, KIND, QueueWriter } from "./queue_keys.ts";
+import {
+  baseOfKey,
+  basesIn,
+  isQueueKey,
+  KIND,
+  QueueWriter,
+} from "./queue_keys.ts";
 import { Listeners } from "./queue_listeners.ts";
 import { Messages } from "./queue_messages.ts";
 import { Schedules } from "./queue_schedules.ts";
-
-const QUEUE_KEYS = bookkeepingKey("queue", "");
 
 export class Queues {
   readonly writer: QueueWriter;
@@ -40,7 +43,7 @@ export class Queues {
     if (ended.length === 0) return;
     this.writer.begin();
     for (const { key, position, lease } of ended.splice(0)) {
-      if (!key.startsWith(QUEUE_KEYS)) continue;
+      if (!isQueueKey(key)) continue;
       const base = baseOfKey(key);
       const kind = key[base.length];
       if (kind === KIND.delayed) this.messages.becomeDue(base, key);

@@ -18,6 +18,7 @@ import {
 import type { Boundary } from "../disk/timeline_table.ts";
 import { Block, packedBlocks } from "../disk/version_block.ts";
 import type { LeaseRow } from "../../store/leases.ts";
+import { isQueueKey } from "../../store/queue_keys.ts";
 import type { VersionRow } from "../../store/rows.ts";
 import type { ArchivedSection } from "./archive.ts";
 import { FrameReader } from "./frame_reader.ts";
@@ -141,6 +142,7 @@ export class Chain {
 
   async *versions(stop: Stop): AsyncGenerator<VersionRow[]> {
     let last = 0;
+    let isOver = false;
     for await (const body of bodies(this.#through(stop), "versions")) {
       const page: VersionRow[] = [];
       for (const columns of packedBlocks(body)) {
@@ -148,7 +150,9 @@ export class Chain {
           // Sections overlap where blocks do, and where a base was written meanwhile.
           if (row.position <= last || row.position > stop.position) continue;
           last = row.position;
-          if (row.revision <= stop.revision) page.push(row);
+          // The changes of queues that follow a revision in its entry may complete it.
+          isOver ||= row.revision > stop.revision && !isQueueKey(row.key);
+          if (!isOver) page.push(row);
         }
       }
       if (page.length > 0) yield page;

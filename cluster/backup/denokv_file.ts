@@ -28,17 +28,11 @@ import {
 } from "../../proto/formats/denokv_value.ts";
 import { toLatin1 } from "../../base/latin1.ts";
 import { DkvError } from "../../base/errors.ts";
-import {
-  DENO_KV_QUEUE,
-  DENO_KV_QUEUES,
-  encodeMessage,
-  newMessageId,
-  queuePrefix,
-  waitingKey,
-} from "../../proto/formats/queue_format.ts";
+import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import { type Backup, type BackupVersion, importedDatabase } from "./backup.ts";
+import { versionsOfMessage } from "./foreign_messages.ts";
 import { checkSqliteFile, rowsOf } from "./sqlite_file.ts";
 
 const SQLITE_MAGIC = "SQLite format 3\0";
@@ -201,6 +195,7 @@ function* versionsOf(
       lease: row.expiration_ms < 0 ? 0n : leaseOfDeadline(row.expiration_ms),
     });
   }
+  let count = 0;
   const messages =
     `SELECT ts AS dueMs, ${MESSAGE_COLUMNS} FROM queue UNION ALL SELECT 0, ${MESSAGE_COLUMNS} FROM queue_running ORDER BY 1`;
   for (const row of rowsOf<MessageRow>(db, messages)) {
@@ -213,19 +208,16 @@ function* versionsOf(
     }
     const keys: number[][] = JSON.parse(row.keys_if_undelivered) ?? [];
     const backoffMs: number[] = JSON.parse(row.backoff_schedule) ?? [];
-    const header = {
+    yield* versionsOfMessage({
+      queue: denoKvQueuePath(DEFAULT),
+      id: `${wallTimeMs}-${String(count++).padStart(10, "0")}`,
+      value: row.data,
+      state: row.dueMs > wallTimeMs ? "delayed" : "ready",
+      enqueuedAtMs: wallTimeMs,
+      dueAtMs: row.dueMs || wallTimeMs,
       backoffMs,
       keysIfUndelivered: keys.map((key) => toLatin1(Uint8Array.from(key))),
-    };
-    const key = waitingKey(
-      newMessageId(wallTimeMs),
-      row.dueMs > wallTimeMs ? row.dueMs : null,
-    );
-    yield putOf(DENO_KV_QUEUES + queuePrefix(DENO_KV_QUEUE) + key, {
-      value: encodeMessage({ header, value: row.data }),
-      revision,
-      lease: 0n,
-    });
+    }, revision);
   }
 }
 

@@ -23,6 +23,7 @@ import {
   DEFAULT_DATABASE,
 } from "./backup.ts";
 import { isBolt } from "./bbolt.ts";
+import { withConvertedMessages } from "./foreign_messages.ts";
 import { openEtcdSnapshot } from "./etcd_snapshot.ts";
 import { type Chain, chainsOf, type Stop, stopAtTime } from "./chain.ts";
 import {
@@ -121,7 +122,9 @@ export async function backupOf(
       if (atMs === undefined && throughMs < header.wallTimeMs) {
         warnings.push(`${name.name} ends early, at ${formatTime(throughMs)}`);
       }
-      groups.push(groupOf(archive, target));
+      const group = groupOf(archive, target);
+      const isOld = header.release.startsWith("0.2.");
+      groups.push(isOld ? withConvertedMessages(group) : group);
     }
     databases.push({ ...database, groups });
   }

@@ -9,6 +9,7 @@ import { DkvError, hasCode } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
 import { randomHex } from "../../base/random.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
+import { pathOf } from "../../proto/formats/bookkeeping.ts";
 import { swapDatabases } from "../../proto/formats/denokv_keys.ts";
 import { decodeRow } from "../../store/records.ts";
 import { encodeVersions } from "../../store/restore_block.ts";
@@ -101,7 +102,7 @@ export function onlyDatabase(
   return { ...backup, databases, users, isAuthEnabled: false };
 }
 
-/** The keys of Deno KV contain the name of their database. */
+/** The keys and the queue of Deno KV contain the name of their database. */
 function withSwappedKeys(
   group: BackupGroup,
   names: readonly [string, string],
@@ -111,10 +112,11 @@ function withSwappedKeys(
     leases: () => group.leases(),
     async *versions() {
       for await (const page of group.versions()) {
-        yield page.map((one) => ({
-          ...one,
-          key: swapDatabases(one.key, names),
-        }));
+        yield page.map((one) => {
+          const path = pathOf(one.key);
+          const head = one.key.slice(0, one.key.length - path.length);
+          return { ...one, key: head + swapDatabases(path, names) };
+        });
       }
     },
   };

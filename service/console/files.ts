@@ -22,6 +22,9 @@ import DENOKV_KEY from "../../proto/formats/denokv_key.ts" with {
 import DENOKV_VALUE from "../../proto/formats/denokv_value.ts" with {
   type: "text",
 };
+import BOOKKEEPING from "../../proto/formats/bookkeeping.ts" with {
+  type: "text",
+};
 import ERRORS from "../../base/errors.ts" with { type: "text" };
 import LATIN1 from "../../base/latin1.ts" with { type: "text" };
 import QUEUE_PATH from "../../proto/formats/queue_path.ts" with {
@@ -69,6 +72,7 @@ const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/deadline.ts": DEADLINE,
   "proto/formats/denokv_key.ts": DENOKV_KEY,
   "proto/formats/denokv_value.ts": DENOKV_VALUE,
+  "proto/formats/bookkeeping.ts": BOOKKEEPING,
   "base/errors.ts": ERRORS,
   "base/latin1.ts": LATIN1,
   "proto/formats/queue_path.ts": QUEUE_PATH,

@@ -8,6 +8,7 @@
 
 import { randomInt } from "node:crypto";
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import type { WatchEvent } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
@@ -59,6 +60,12 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
             queues.push(reads.queueStatus(store.ranges, base, wallMs));
           }
           yield;
+        }
+        // An empty list would claim that there are no queues.
+        if (queues.length === 0 && request.start === "") {
+          const { prefix } = request;
+          const all = queuePartsOf(prefix) ? prefix : `${prefix}queue:`;
+          service.admission.check(readQueue(all), options.caller);
         }
         return { queues, next: "" };
       },

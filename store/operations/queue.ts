@@ -15,14 +15,13 @@ import {
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { all, type Footprint } from "../footprint.ts";
-import { PRIORITY_MAX, rangeWith } from "../queue_keys.ts";
+import { PRIORITY_MAX, QUEUE_BYTES_MAX, rangeWith } from "../queue_keys.ts";
 import type { Key } from "../range.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
 import { GRANT } from "./grant.ts";
 import { checkLease, checkRevision, printable } from "./validate.ts";
 
-const QUEUE_BYTES_MAX = 4096;
 const NAME_BYTES_MAX = 255;
 /** Leaves room for the time in the id of an occurrence. */
 const SCHEDULE_NAME_BYTES_MAX = 200;

@@ -44,6 +44,7 @@ const FOR_USERS: readonly string[] = [
 ];
 
 const KEY = bytes("k");
+const QUEUE = bytes("queue:q/");
 const RANGE = { range: { start: KEY, end: bytes("l") } };
 const GET = { id: 1, get: { key: KEY } };
 /** Requests that are valid. Others are empty. */
@@ -62,6 +63,10 @@ const REQUESTS: Readonly<Record<string, object>> = {
   "kvstore.v1.KeyValue.TimeToLive": { lease: 1 },
   "kvstore.v1.KeyValue.Lock": { name: KEY, lease: 1 },
   "kvstore.v1.KeyValue.Compact": { revision: 2 },
+  "kvstore.v1.Queues.Listen": { queue: QUEUE, lease: 1, concurrency: 1 },
+  "kvstore.v1.Queues.GetQueue": { queue: QUEUE },
+  "kvstore.v1.Queues.ListMessages": { queue: QUEUE },
+  "kvstore.v1.Queues.GetMessage": { queue: QUEUE },
   "kvstore.v1.Cluster.ChangeMembers": { nodeId: "n", add: "127.0.0.1:1" },
   "kvstore.v1.Users.ChangeUsers": { addRole: "r" },
   "kvstore.v1.Databases.ChangeDatabases": { create: { name: "d" } },
