@@ -81,7 +81,7 @@ export const KEY_VALUE_METHODS: {
   ListLocks: KEY_VALUE_LIST_LOCKS,
 };
 
-/** Returns one page of the queues below a prefix that the user may read. */
+/** Returns one page of the queues below a prefix that the user may read. If there are none, the user must be allowed to read the keys that begin with the prefix and "queue:". */
 export const QUEUES_LIST_QUEUES: pb.ClientMethod<ListQueuesRequest, ListQueuesResponse, "unary"> = {
   path: "/kvstore.v1.Queues/ListQueues",
   kind: "unary",

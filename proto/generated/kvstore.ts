@@ -189,7 +189,7 @@ export const QUEUES_LISTEN: pb.ServerMethod<ListenRequest, ListenResponse, "stre
   writeResponse: writeListenResponse,
 };
 
-/** Returns one page of the queues below a prefix that the user may read. */
+/** Returns one page of the queues below a prefix that the user may read. If there are none, the user must be allowed to read the keys that begin with the prefix and "queue:". */
 export const QUEUES_LIST_QUEUES: pb.ServerMethod<ListQueuesRequest, ListQueuesResponse, "unary"> = {
   path: "/kvstore.v1.Queues/ListQueues",
   kind: "unary",

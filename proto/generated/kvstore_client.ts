@@ -189,7 +189,7 @@ export const QUEUES_LISTEN: pb.ClientMethod<ListenRequest, ListenResponse, "stre
   readResponse: readListenResponse,
 };
 
-/** Returns one page of the queues below a prefix that the user may read. */
+/** Returns one page of the queues below a prefix that the user may read. If there are none, the user must be allowed to read the keys that begin with the prefix and "queue:". */
 export const QUEUES_LIST_QUEUES: pb.ClientMethod<ListQueuesRequest, ListQueuesResponse, "unary"> = {
   path: "/kvstore.v1.Queues/ListQueues",
   kind: "unary",
