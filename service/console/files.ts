@@ -22,7 +22,7 @@ import DENOKV_KEY from "../../proto/formats/denokv_key.ts" with {
 import DENOKV_VALUE from "../../proto/formats/denokv_value.ts" with {
   type: "text",
 };
-import BOOKKEEPING from "../../proto/formats/bookkeeping.ts" with {
+import KEY_SPACES from "../../proto/formats/bookkeeping.ts" with {
   type: "text",
 };
 import ERRORS from "../../base/errors.ts" with { type: "text" };
@@ -72,7 +72,7 @@ const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/deadline.ts": DEADLINE,
   "proto/formats/denokv_key.ts": DENOKV_KEY,
   "proto/formats/denokv_value.ts": DENOKV_VALUE,
-  "proto/formats/bookkeeping.ts": BOOKKEEPING,
+  "proto/formats/bookkeeping.ts": KEY_SPACES,
   "base/errors.ts": ERRORS,
   "base/latin1.ts": LATIN1,
   "proto/formats/queue_path.ts": QUEUE_PATH,

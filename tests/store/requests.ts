@@ -4,6 +4,7 @@
  * @module
  */
 
+import type { EnqueueRequest } from "../../proto/generated/kvstore.ts";
 import type { Applied, Result, Store } from "../../store.ts";
 import { ANONYMOUS, type Caller } from "../../store/caller.ts";
 import type {
@@ -83,6 +84,24 @@ export function atomic(
 
 export function transact(...then: Operation[]): TransactRequest {
   return { type: "transact", compares: [], then, else: [] };
+}
+
+export function enqueue(
+  queue: string,
+  options: Partial<EnqueueRequest> = {},
+): Operation & { type: "enqueue" } {
+  return {
+    type: "enqueue",
+    queue,
+    value: bytes(""),
+    id: "",
+    delayMs: 0,
+    priority: 0,
+    orderKey: "",
+    backoff: null,
+    keysIfUndelivered: [],
+    ...options,
+  };
 }
 
 export function grant(lease: bigint, ttlMs: number): Request {
