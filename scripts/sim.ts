@@ -38,6 +38,7 @@ const USAGE = `deno task sim             simulates clusters with faults
   --no-noise              no lost, duplicated or reordered messages
   --groups N              the number of Raft groups, including default
   --clients N             the number of clients of each group
+  --queues                the clients use a queue, and nothing else
   --watches N             the number of watches of each group
   --safety-ms N           the length of the phase with faults
   --no-shorten            don't look for a shorter run that fails
@@ -66,7 +67,7 @@ deno task sim fuzz        sends random bytes to the HTTP/2 implementation
 const args: { _: unknown[]; [option: string]: unknown } = parseArgs(
   Deno.args.filter((arg) => arg !== "--"),
   {
-    boolean: ["explore", "help", "no-noise", "no-shorten"],
+    boolean: ["explore", "help", "no-noise", "no-shorten", "queues"],
   },
 );
 const [command = "seeds", ...names] = args._.map(String);
@@ -106,6 +107,7 @@ function simulate(): void {
     only: list("only", FAULTS),
     without: list("without", FAULTS),
     isQuiet: Boolean(args["no-noise"]),
+    hasQueues: args["queues"] ? true : undefined,
     groups: integer("groups"),
     clients: integer("clients"),
     watches: integer("watches"),

@@ -6159,7 +6159,7 @@ export interface ScheduleRequest {
   readonly everyMs: number;
   /** Five fields, or six with seconds first; Sunday is 0 or 7. */
   readonly cron: string;
-  /** For `cron`: a name such as Europe/Berlin; empty for UTC. A time that the clocks skip occurs as much later as they jump; a time that they repeat occurs once. */
+  /** For `cron`: a name such as Europe/Berlin; empty for UTC. As in Vixie cron, a fixed time that the clocks skip occurs right after their jump, and a fixed time that they repeat occurs once. */
   readonly timeZone: string;
   /** Also enqueue an occurrence while the previous one still waits for its first delivery. Default: skip it. */
   readonly pileUp: boolean;

@@ -33,6 +33,8 @@ import { anyWrite, COUNT_KEY, countUp } from "./denokv_writes.ts";
 import { Random } from "./random.ts";
 import type { SimReplica } from "./replica.ts";
 import { must } from "./violation.ts";
+import type { Store } from "../../store.ts";
+import { QueueWorker } from "../store/queue_worker.ts";
 import { CURRENT } from "../store/requests.ts";
 
 /** The behavior of the clients. */
@@ -88,6 +90,7 @@ export class Client {
   readonly #usesDenoKv: boolean;
   readonly #caller: Caller;
   #counts = 0;
+  readonly #worker: QueueWorker | null;
 
   /** A client whose name starts with `d` sends only the atomic writes and reads of Deno KV. */
   constructor(name: string, host: SimGroup) {
@@ -100,6 +103,9 @@ export class Client {
     this.#caller = !isUser ? TRUSTED : this.#usesDenoKv ? WEB : GUEST;
     this.#plan = plan.client;
     this.#random = new Random(plan.seed, `${host.id} ${name}`);
+    this.#worker = plan.hasQueues
+      ? new QueueWorker(this.#random, Number(name.slice(1)))
+      : null;
     this.#host = host;
     this.#replica = this.#random.pick(host.replicas);
   }
@@ -152,6 +158,9 @@ export class Client {
     const random = this.#random;
     const { renewals } = this.#plan;
     if (renewals > 0 && random.chance(renewals)) this.#renew();
+    if (this.#worker) {
+      return this.#write(this.#worker.next(this.#readableStore));
+    }
     const key = `k${random.below(this.#plan.keys)}.${
       // Change the keys over time: checking linearizability is fast only with few operations per
       // key.
@@ -194,6 +203,12 @@ export class Client {
       default:
         return random.chance(150) ? this.#compact() : this.#count();
     }
+  }
+
+  /** Reading a damaged file would throw here, where no node can handle it. */
+  get #readableStore(): Store | undefined {
+    const { group, member } = this.#replica;
+    return this.#host.isIntact(member) ? group?.store : undefined;
   }
 
   #put(key: string, lease = 0n): PutOperation {

@@ -55,14 +55,14 @@ export class SimGroup {
   /** Members whose files were damaged. */
   readonly damaged = new Set<MemberId>();
   isDeleted = false;
-  readonly oracle = new Oracle();
-  readonly history = new History(this.oracle);
-  readonly elections = new Elections(this.oracle);
+  readonly oracle: Oracle;
+  readonly history: History;
+  readonly elections: Elections;
   readonly leaseTimes: LeaseTimes;
-  readonly states = new States(this.oracle);
+  readonly states: States;
   readonly moments: Moments = new Moments(this);
-  readonly #logs = new Logs(this.oracle);
-  readonly #durability = new Durability(this.oracle);
+  readonly #logs: Logs;
+  readonly #durability: Durability;
   /** Members that have sent messages, and so perhaps votes. */
   readonly #active = new Set<MemberId>();
   #parts = 0;
@@ -74,6 +74,12 @@ export class SimGroup {
     cluster: Cluster,
   ) {
     const { plan, config: { settings: { tickMs } } } = cluster;
+    const oracle = this.oracle = new Oracle(plan);
+    this.history = new History(oracle);
+    this.elections = new Elections(oracle);
+    this.states = new States(oracle);
+    this.#logs = new Logs(oracle);
+    this.#durability = new Durability(oracle);
     this.id = id;
     this.cluster = cluster;
     this.clock = cluster.clock;

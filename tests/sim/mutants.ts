@@ -536,4 +536,21 @@ export const MUTANTS: readonly Mutant[] = [
     find: 'isNew ? "new" : "damaged"',
     replace: '"new"',
   },
+  {
+    name: "finish-without-delivery",
+    options: "--groups 1 --queues",
+    what: "an earlier delivery of a message can complete a later one",
+    file: "store/queue_listeners.ts",
+    find: "record?.revision === delivery ? record : undefined",
+    replace: "delivery ? record : undefined",
+  },
+  {
+    name: "suspect-forgotten",
+    options: "--groups 1 --queues --only crash",
+    what:
+      "after a restart, a replica gives more messages to the listener of a suspect",
+    file: "store/queue_listeners.ts",
+    find: "const hasSuspect = held.length === 1 &&",
+    replace: "const hasSuspect = this.#cache.has(base) && held.length === 1 &&",
+  },
 ];

@@ -15,9 +15,12 @@ import { assert } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { futureMembersOf } from "../../replicate/members.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
+import { toAppliedEntry } from "../../cluster/disk/applied_entry.ts";
+import type { AppliedResult } from "../../store.ts";
 import type { Result } from "../../store/result.ts";
 import { Model } from "../store/model.ts";
-import { must } from "./violation.ts";
+import { QueueModel } from "../store/queue_model.ts";
+import { must, Violation } from "./violation.ts";
 
 /** The expected state of a client's session. */
 interface Session {
@@ -46,6 +49,8 @@ export interface Expected {
   readonly sessions: number;
   /** Whether the role of the guest has its permission. */
   readonly isPermitted: boolean;
+  /** Only in a run with queues. */
+  readonly hash?: number | undefined;
 }
 
 /** A lease that expired. Revoked leases are not included. */
@@ -77,6 +82,13 @@ export class Oracle {
   onApplied: (applied: Applied) => void = () => {};
   onWallTime: (wallTimeMs: number) => void = () => {};
   onExpiry: (expiry: Expiry) => void = () => {};
+
+  /** In a run with queues, it replaces `model`, which knows no queues. */
+  readonly queues: QueueModel | null;
+
+  constructor({ hasQueues = false }: { hasQueues?: boolean } = {}) {
+    this.queues = hasQueues ? new QueueModel() : null;
+  }
 
   /** The last committed index. */
   get index(): Index {
@@ -113,12 +125,14 @@ export class Oracle {
       this.onWallTime(batch.wallTimeMs);
     }
     if (batch?.commands.length === 0) model.expireKeys();
-    for (const command of batch?.commands ?? []) {
+    const results = this.#applyToQueues(entry);
+    for (const [at, command] of batch?.commands.entries() ?? []) {
       model.expireKeys();
-      const applied = this.#apply(command, entry.index);
+      const applied = this.#apply(command, entry.index, results[at]?.result);
       this.onApplied(applied);
     }
-    const { revision, compactRevision, timeMs } = model;
+    const state = this.queues?.store.state;
+    const { revision, compactRevision, timeMs } = state ?? model;
     const sessions = this.#sessions.size;
     const { isPermitted } = model.permissions;
     this.expected.push({
@@ -127,10 +141,20 @@ export class Oracle {
       timeMs,
       sessions,
       isPermitted,
+      hash: state?.hash,
     });
   }
 
-  #apply(command: Command, index: Index): Applied {
+  #applyToQueues(entry: Entry): readonly AppliedResult[] {
+    try {
+      return this.queues?.apply(toAppliedEntry(entry)).results ?? [];
+    } catch (error) {
+      const text = `at index ${entry.index}: ${(error as Error).message}`;
+      throw new Violation("queues follow their model", text);
+    }
+  }
+
+  #apply(command: Command, index: Index, ofQueues?: Result): Applied {
     const { writeId, request } = command;
     const name = `${command.origin} ${command.id}`;
     const earlier = this.#commands.get(name);
@@ -152,14 +176,16 @@ export class Oracle {
     }
     const { model } = this;
     const before = model.revision;
-    const result = model.apply(request, command.caller) as Result;
+    const result = ofQueues ?? model.apply(request, command.caller) as Result;
     if (request.type === "endSessions") {
       for (const client of request.clients) this.#sessions.delete(client);
     }
     const isWrite = request.type === "put" || request.type === "delete" ||
       request.type === "transact" || request.type === "atomicWrite";
     const isRevision = model.revision !== before;
-    const isChange = isWrite ? isRevision : result.type !== "error";
+    const isChange = isWrite && !ofQueues
+      ? isRevision
+      : result.type !== "error";
     const applied = { index, command, result, isChange, isRevision };
     if (writeId !== null) this.#remember(writeId, applied);
     return applied;

@@ -133,6 +133,8 @@ export interface Plan {
   readonly watches: number;
   /** True if the permissions of some clients keep changing. */
   readonly hasAdministrator: boolean;
+  /** True if the clients use a queue, and nothing else. */
+  readonly hasQueues: boolean;
   readonly client: ClientPlan;
   readonly idle: IdlePlan | null;
   /** The mean time between two faults of a kind. Absent kinds don't occur. */
@@ -148,6 +150,8 @@ export interface PlanChanges {
   readonly clients?: number | undefined;
   readonly watches?: number | undefined;
   readonly safetyMs?: number | undefined;
+  /** Default: for one seed in 16, unless `groups` is set. */
+  readonly hasQueues?: boolean | undefined;
   /** No lost, duplicated or reordered messages. */
   readonly isQuiet?: boolean;
 }
@@ -177,6 +181,8 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   for (const fault of changes.without ?? []) faults.delete(fault);
   const skew = random.pick([0, 0, 50]);
   const quiet = { losses: 0, duplicates: 0, isReordering: false };
+  const { hasQueues = seed % 16 === 0 && changes.groups === undefined } =
+    changes;
   const load = drawLoad(random, { groups, kinds });
   return {
     ...load,
@@ -211,6 +217,8 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
     watches: changes.watches ?? load.watches,
     idle,
     faults,
+    hasQueues,
+    ...hasQueues && { denoKvClients: 0, watches: 0, hasAdministrator: false },
   };
 }
 

@@ -32,7 +32,10 @@ export function runSeed(seed: number, changes: PlanChanges = {}): Outcome {
     error = thrown as Error;
   }
   for (const { process } of cluster.machines) process?.files?.crash(); // Frees SQLite's memory.
-  for (const { elections, history } of cluster.groups.values()) {
+  for (const { elections, history, oracle } of cluster.groups.values()) {
+    for (const [what, count] of oracle.queues?.counts ?? []) {
+      cluster.count(`messages ${what}`, count);
+    }
     cluster.count("groups");
     cluster.count("leaders", elections.count);
     for (const [outcome, count] of Object.entries(history.counts)) {
@@ -75,10 +78,11 @@ export function commandFor(
   seed: number,
   changes: PlanChanges = {},
 ): string {
-  const { isQuiet, safetyMs, ...others } = changes;
+  const { isQuiet, hasQueues, safetyMs, ...others } = changes;
   const options = Object.entries({ seed, ...others, "safety-ms": safetyMs })
     .flatMap(([name, value]) =>
       value === undefined ? [] : `--${name} ${value}`
     );
+  if (hasQueues) options.push("--queues");
   return `deno task sim ${options.join(" ")}${isQuiet ? " --no-noise" : ""}`;
 }

@@ -52,6 +52,13 @@ for (const [groups, only] of MIXES) {
   });
 }
 
+Deno.test("sim: queues with crashes, partitions and wrong clocks", () => {
+  const only = ["crash", "partition", "transfer", "clockJump"] as const;
+  const changes = { ...SHORT, clients: 3, groups: 1, hasQueues: true, only };
+  assert(mustPass(2, changes).has("messages completed"));
+  mustPass(SEED, changes);
+});
+
 Deno.test("sim: another seed, which finds new bugs over time", () => {
   mustPass(SEED, { ...SHORT, groups: 1 + SEED % 3 });
 });

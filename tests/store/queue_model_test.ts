@@ -244,7 +244,7 @@ Deno.test("queues: each occurrence is enqueued once, and missed ones become one"
   }
 });
 
-Deno.test("queues: a time that daylight saving time skips or repeats occurs once", () => {
+Deno.test("queues: daylight saving time neither skips nor repeats a daily occurrence, and keeps hourly ones", () => {
   const around = (cron: string, day: string, hours: number) => {
     const fromMs = Date.parse(`${day}T00:00Z`) - 2 * HOUR_MS;
     const timesMs = Array.from(
@@ -255,28 +255,15 @@ Deno.test("queues: a time that daylight saving time skips or repeats occurs once
       .map((ms) => new Date(ms).toISOString().slice(8, 16));
   };
   assertEquals(around("30 2 * * *", "2027-03-28", 30), [
-    "28T01:30",
+    "28T01:00",
     "29T00:30",
   ]);
   assertEquals(around("30 2 * * *", "2027-10-31", 30), [
     "31T00:30",
     "01T01:30",
   ]);
-  console.log(
-    around("*/30 * * * *", "2027-10-31", 6),
-    around("*/30 * * * *", "2027-03-28", 6),
+  assertEquals(
+    around("15 * * * *", "2027-10-31", 4),
+    ["30T22:15", "30T23:15", "31T00:15", "31T01:15"],
   );
-  for (const t of ["00:20", "00:40", "01:10", "01:40"]) {
-    console.log(
-      t,
-      ["30 2 * * *", "*/15 * * * *"].map((cron) =>
-        new Date(
-          nextOccurrence(
-            { cron, timeZone: "Europe/Berlin" },
-            Date.parse(`2027-10-31T${t}Z`),
-          )!,
-        )
-      ),
-    );
-  }
 });

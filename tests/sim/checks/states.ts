@@ -87,6 +87,10 @@ export class States {
       "permissions match the model",
       () => `${replica.member} at index ${index}: ${JSON.stringify(expected)}`,
     );
+    const { hash } = expected;
+    if (hash !== undefined) {
+      this.#hashes.set(index, { hash, member: "the model" });
+    }
     const known = this.#hashes.get(index);
     if (this.differs(replica.member)) {
       this.#diverged.set(replica.member, known?.hash !== state.hash);
@@ -110,6 +114,8 @@ export class States {
   compareContents(replica: SimReplica): void {
     const { store } = replica.group!;
     store.assertInvariants();
+    // The hash covers the keys of queues.
+    if (this.#oracle.queues !== null) return;
     const entries = listAll(store, {
       range: { start: "", end: null },
       revision: 0,
