@@ -122,9 +122,7 @@ export async function backupOf(
       if (atMs === undefined && throughMs < header.wallTimeMs) {
         warnings.push(`${name.name} ends early, at ${formatTime(throughMs)}`);
       }
-      const group = groupOf(archive, target);
-      const isOld = header.release.startsWith("0.2.");
-      groups.push(isOld ? withConvertedMessages(group) : group);
+      groups.push(groupOf(archive, target));
     }
     databases.push({ ...database, groups });
   }
@@ -253,7 +251,7 @@ async function findRevision(
 
 function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
   const { group: id, keys, beganMs } = chain.sectionOf(stop);
-  return {
+  const group: BackupGroup = {
     id,
     keys,
     revision: stop.revision,
@@ -272,6 +270,8 @@ function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
       }
     },
   };
+  const isOld = archive.header?.release.startsWith("0.2.");
+  return isOld ? withConvertedMessages(group) : group;
 }
 
 /** The versions of a replay, each with its last deadline. A restore gives them new positions. */

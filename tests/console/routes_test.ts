@@ -28,6 +28,7 @@ const PATHS = [
 
 const METHODS: ClientMethod<never, unknown>[] = [
   api.KEY_VALUE_METHODS,
+  api.QUEUES_METHODS,
   api.HISTORY_METHODS,
   api.CLUSTER_METHODS,
   api.USERS_METHODS,
@@ -45,6 +46,7 @@ const TYPES: Record<string, string> = {
 /** Enough fields to make each request valid. */
 const REQUEST = {
   key: "a",
+  queue: "queue:a/",
   nodeId: "node1",
   remove: true,
   value: "default",

@@ -539,6 +539,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "finish-without-delivery",
     options: "--groups 1 --queues",
+    seed: 15,
     what: "an earlier delivery of a message can complete a later one",
     file: "store/queue_listeners.ts",
     find: "record?.revision === delivery ? record : undefined",
@@ -547,6 +548,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "suspect-forgotten",
     options: "--groups 1 --queues --only crash",
+    seed: 5,
     what:
       "after a restart, a replica gives more messages to the listener of a suspect",
     file: "store/queue_listeners.ts",
