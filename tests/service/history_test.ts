@@ -294,7 +294,7 @@ clusterTest(
       range: { start: NONE, end: NONE },
       fromRevision: beforeRename - 1,
       toRevision: 0,
-    }, { write: true });
+    });
     assertEquals(
       [...await stateOf(kv)],
       ["deleted", "overwritten", "renamed"].map((key) => [key, "old"]),
