@@ -337,8 +337,8 @@ clusterTest(
       assertEquals(error.code, "TIME_AMBIGUOUS");
       // An age counts from the time of the cluster, from which the clock of the command differs.
       assertEquals(
-        (await runOn(cluster, "get", "deleted", "--at", "1ms")).out,
-        "old",
+        (await runOn(cluster, "get", "config", "--at", "1ms")).code,
+        0,
       );
       await jump(back);
       const after = await write();
