@@ -631,8 +631,13 @@ export class Mvcc {
       through: this.#compactRevision,
       keysMax: QUIET_KEYS_SEARCHED_MAX,
     });
-    return revision === fromRevision && rest === null &&
-      !mayHaveDelete(this.#removedDeletes, { range, fromRevision });
+    if (revision > fromRevision || rest !== null) return false;
+    // A key that still had its old version at the compaction wasn't deleted, whatever its neighbors were.
+    const only = isOneKey(range) ? this.#keys.get(range.start) : undefined;
+    if (only && this.#keys.positionAt(only.id, this.#compactRevision) > 0) {
+      return true;
+    }
+    return !mayHaveDelete(this.#removedDeletes, { range, fromRevision });
   }
 
   /** Reads changes from the history, for watchers that are behind. */

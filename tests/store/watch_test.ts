@@ -383,6 +383,7 @@ Deno.test("watch: a watch starts before an automatic compaction if it misses no 
   const test = new TestStore();
   const long = "x".repeat(200);
   const churn = Array.from({ length: 3000 }, (_, at) => `busy/${at * 7919}`);
+  test.apply(put("busy/555x"));
   test.apply(put("quiet/a"), put("gone"), put("quiet/b"), del("quiet/b"));
   const { revision: fromRevision } = test.store;
   const outcomeOf = (range: KeyRange, first = fromRevision + 1) => {
@@ -409,6 +410,7 @@ Deno.test("watch: a watch starts before an automatic compaction if it misses no 
       test.watchers.replaceStore(test.store);
     }
     assertEquals(outcomeOf(quiet), deleted);
+    assertEquals(outcomeOf(rangeOf("busy/555x")), "");
     assertEquals(outcomeOf(rangeOf("first")), `${fromRevision + 1} put first`);
     assertEquals(outcomeOf(quiet, fromRevision - 1), "REVISION_COMPACTED");
     const outcomes = new Set(lost.map((range) => outcomeOf(range)));
