@@ -7,6 +7,7 @@
 
 import { ReadQueue } from "./service/read_queue.ts";
 import { NodeResources } from "./base/resources.ts";
+import { memoryLimitOf } from "./base/memory.ts";
 import { SYSTEM_CLOCK } from "./base/clock.ts";
 import { Scheduler } from "./base/scheduler.ts";
 import {
@@ -174,7 +175,10 @@ export class Node {
     });
     this.#known = new KnownMembers(directory);
     this.#server = new GrpcServer({
-      resources: new NodeResources(this.#scheduler),
+      resources: new NodeResources(
+        this.#scheduler,
+        memoryLimitOf(config.settings),
+      ),
       priority: PEER_SERVICE,
       readable: directory,
       tls: this.#certificate,
@@ -448,6 +452,7 @@ export class Node {
       scheduler: this.#scheduler,
       logger,
       times: this.#metrics.diskTimes,
+      memoryBytesMax: memoryLimitOf(config.settings),
     });
     return new NodeHost({
       config,
@@ -515,7 +520,7 @@ export class Node {
         database,
         users: group.id === DEFAULT ? null : host.users,
         bytes: () => storage.rows.usedBytes,
-        indexRefusal: () => host.indexMemory.refusal,
+        memoryRefusal: () => host.memory.refusal,
         isDiskExhausted: () => storage.exhausted,
         reads,
       });
@@ -578,7 +583,7 @@ export class Node {
         sizeOf: (group) =>
           host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
         defragment: () => host.defragment(),
-        writeRefusal: () => host.writeRefusal ?? host.indexMemory.refusal,
+        writeRefusal: () => host.writeRefusal ?? host.memory.refusal,
       },
       proxy,
     });

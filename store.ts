@@ -450,6 +450,11 @@ export class Store {
     return (this.#mvcc.record(key)?.version ?? 0) > 0;
   }
 
+  /** The size of a key's current value; 0 if the key doesn't exist. Doesn't read the disk. */
+  valueBytesOf(key: Key): number {
+    return this.#mvcc.valueBytesOf(key);
+  }
+
   /** Reads one page of a range. Throws like {@linkcode Store.get}. */
   list(range: KeyRange, options: ListOptions): ListPage {
     return this.#mvcc.list(range, options);

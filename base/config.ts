@@ -22,6 +22,7 @@ import { checkedString, checkJson, integer, show } from "./json_schema.ts";
 import { KIB, LIMITS, MIB, NAME_REGEXP } from "./limits.ts";
 import { counted } from "./text.ts";
 
+const TIB = MIB * MIB;
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
 const DAY_MS = 24 * HOUR_MS;
@@ -52,6 +53,8 @@ export interface Settings {
   readonly catchUpEntries: number;
   /** The memory for the keys and their history on a node. Above it, the node refuses writes that add to them. */
   readonly indexBytesMax: number;
+  /** The memory of a node, if its container has no lower limit. Its budgets and its heap follow it. */
+  readonly memoryBytesMax: number;
 }
 
 /** The default and the bounds of every setting. All are integers. */
@@ -81,7 +84,8 @@ export const SETTINGS: {
   historyRevisionsMax: { default: 1_000_000, min: 100, max: 1_000_000_000 },
   watchProgressMs: { default: 10 * MINUTE_MS, min: 100, max: DAY_MS },
   catchUpEntries: { default: 5000, min: 10, max: 1_000_000 },
-  indexBytesMax: { default: 2048 * MIB, min: MIB, max: 1024 * 1024 * MIB },
+  indexBytesMax: { default: 2048 * MIB, min: MIB, max: TIB },
+  memoryBytesMax: { default: TIB, min: 256 * MIB, max: TIB },
 };
 
 /** A node in the configuration file. Its `address` is the advertised one, which others connect to. */

@@ -1,6 +1,7 @@
 /**
  * The limits of everything that clients or peers could make grow without bound. They are the same
- * in every cluster; `config.ts` has the settings that a cluster can choose. The tables of
+ * in every cluster, but a node with little memory takes a share of some (`resources.ts`).
+ * `config.ts` has the settings that a cluster can choose. The tables of
  * `docs/limits.md` are generated from this file, with its comments.
  *
  * @module
@@ -31,6 +32,8 @@ export const LIMITS = {
   comparedKeysMax: 20_000_000,
   /** Keys whose values such a transaction compares. The values are read from disk. */
   comparedValuesMax: 200_000,
+  /** The size of the values that such a transaction compares. */
+  comparedValueBytesMax: 512 * MIB,
   /** Entries that a transaction or delete of dkv's own API returns. `List` has no limit. */
   responseBytesMax: 8 * MIB,
   /** Expired keys that a serializable count, browse or range of etcd skips while no leader deletes them. */

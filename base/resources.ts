@@ -8,10 +8,13 @@ import { TokenBucket } from "./token_bucket.ts";
 import { SYSTEM_CLOCK } from "./clock.ts";
 import { Scheduler } from "./scheduler.ts";
 import { Budget } from "./budget.ts";
-import { LIMITS } from "./limits.ts";
+import { LIMITS, MIB } from "./limits.ts";
 
 /** The part of the unsent bytes that large responses may take. */
 const STREAMED_PART = 3 / 4;
+/** A node with less memory gets a share of the budgets in `LIMITS`. The least share fits the largest request. */
+const FULL_MEMORY_BYTES = 1024 * MIB;
+const SHARE_MIN = 1 / 4;
 
 /** One connection's share of the node's budgets with the same names. */
 export interface OutputBudgets {
@@ -31,36 +34,53 @@ export interface OutputBudgets {
 export class NodeResources {
   readonly scheduler: Scheduler;
   /** The requests of open calls. */
-  readonly requestBytes = new Budget(LIMITS.requestBytesMax);
+  readonly requestBytes: Budget;
   /** Watches and the like, which would otherwise leave no room for requests. */
-  readonly longLivedCalls = new Budget(LIMITS.longLivedCallsMax);
+  readonly longLivedCalls: Budget;
   /** The announced sizes of the large requests that clients may send now. */
-  readonly uploadBytes = new Budget(LIMITS.uploadBytesMax);
+  readonly uploadBytes: Budget;
   /** Responses that clients have not read yet, and results that wait for them. */
-  readonly unsentBytes = new Budget(LIMITS.unsentBytesMax);
+  readonly unsentBytes: Budget;
   /** The same bytes with a lower limit, so that reads of ranges leave room for reads of one key. */
-  readonly unsentRangeBytes = this.unsentBytes.child(LIMITS.unsentBytesMax / 2);
+  readonly unsentRangeBytes: Budget;
   /**
    * The same bytes with the lowest limit. Large responses pause first, so that small reads never wait
    * for them.
    */
-  readonly streamedBytes = this.unsentRangeBytes.child(
-    STREAMED_PART * this.unsentRangeBytes.limit,
-  );
+  readonly streamedBytes: Budget;
   /** Large responses being sent. Each holds its position in the range, and up to a page of entries. */
   readonly largeResponses = new Budget(LIMITS.largeResponsesMax);
   /** One read at a time may sort many keys, or collect its result in memory over many steps. */
   readonly collectingReads = new Budget(1);
   /** The order of the keys in sorted responses that clients have not read yet. */
-  readonly sortedKeyBytes = new Budget(LIMITS.unsentBytesMax / 2);
+  readonly sortedKeyBytes: Budget;
   /** Unread responses to unauthenticated clients. Users never wait for these. */
   readonly unauthenticatedBytes = new Budget(
     LIMITS.unauthenticatedUnsentBytesMax,
   );
   /** Compressed requests, after decompression. */
   readonly inflatedBytes: TokenBucket;
+  readonly #share: number;
 
-  constructor(scheduler = new Scheduler(SYSTEM_CLOCK)) {
+  constructor(
+    scheduler = new Scheduler(SYSTEM_CLOCK),
+    memoryBytesMax = Infinity,
+  ) {
+    const share = Math.max(
+      SHARE_MIN,
+      Math.min(1, memoryBytesMax / FULL_MEMORY_BYTES),
+    );
+    const budget = (limit: number) => new Budget(Math.floor(share * limit));
+    this.#share = share;
+    this.requestBytes = budget(LIMITS.requestBytesMax);
+    this.longLivedCalls = budget(LIMITS.longLivedCallsMax);
+    this.uploadBytes = budget(LIMITS.uploadBytesMax);
+    this.unsentBytes = budget(LIMITS.unsentBytesMax);
+    this.unsentRangeBytes = this.unsentBytes.child(this.unsentBytes.limit / 2);
+    this.streamedBytes = this.unsentRangeBytes.child(
+      STREAMED_PART * this.unsentRangeBytes.limit,
+    );
+    this.sortedKeyBytes = budget(LIMITS.unsentBytesMax / 2);
     this.scheduler = scheduler;
     this.inflatedBytes = new TokenBucket(scheduler.clock, {
       perSecond: LIMITS.inflatedBytesPerSecond,
@@ -68,7 +88,9 @@ export class NodeResources {
   }
 
   /** The budgets for a new connection. */
-  newOutput(bytesMax: number = LIMITS.connectionUnsentBytesMax): OutputBudgets {
+  newOutput(
+    bytesMax: number = this.#share * LIMITS.connectionUnsentBytesMax,
+  ): OutputBudgets {
     const unsentBytes = this.streamedBytes.child(bytesMax);
     const streamedBytes = unsentBytes.child(STREAMED_PART * bytesMax);
     const largeResponses = this.largeResponses.child(

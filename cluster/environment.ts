@@ -6,7 +6,9 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import { getHeapStatistics } from "node:v8";
+import { getHeapStatistics, setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
+import type { ProcessMemory } from "./node_memory.ts";
 import { Budget } from "../base/budget.ts";
 import type { Clock } from "../base/clock.ts";
 import { hasCode } from "../base/errors.ts";
@@ -67,8 +69,8 @@ export interface Environment<N extends Network = Network> {
   readonly clock: Clock;
   readonly scheduler: Scheduler;
   readonly files: ReplicaFiles;
-  /** The process ends when its heap reaches this size. Default: no limit. */
-  readonly heapBytesMax?: number;
+  /** Default: no limits. */
+  readonly memory?: ProcessMemory;
   /** Twice as many hexadecimal digits as `bytes`. */
   randomHex(bytes: number): string;
   /** Whether the process is permitted to connect to an address. */
@@ -88,7 +90,10 @@ export interface Environment<N extends Network = Network> {
  */
 export function processEnvironment(
   directory: string,
-  options: DataDirectoryOptions & { readonly scheduler: Scheduler },
+  options: DataDirectoryOptions & {
+    readonly scheduler: Scheduler;
+    readonly memoryBytesMax?: number;
+  },
 ): Environment<Peers> {
   const { scheduler } = options;
   const files = new DataDirectory(directory, options);
@@ -98,7 +103,7 @@ export function processEnvironment(
     clock: scheduler.clock,
     scheduler,
     files,
-    heapBytesMax: getHeapStatistics().heap_size_limit,
+    memory: processMemory(options.memoryBytesMax),
     randomHex,
     mayReach,
     connect: (options) => peers = new Peers(options),
@@ -114,6 +119,20 @@ export function processEnvironment(
         slots,
         logger,
       }),
+  };
+}
+
+function processMemory(bytesMax = Infinity): ProcessMemory {
+  let collect: (() => void) | undefined;
+  return {
+    bytesMax,
+    heapBytesMax: getHeapStatistics().heap_size_limit,
+    usage: () => Deno.memoryUsage(),
+    collectGarbage() {
+      // Of V8's flags for the heap, a running process can only change this flag, for new contexts.
+      if (collect === undefined) setFlagsFromString("--expose-gc");
+      (collect ??= runInNewContext("gc") as () => void)();
+    },
   };
 }
 

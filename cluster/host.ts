@@ -46,7 +46,7 @@ import { DEFAULT } from "../store/catalogue.ts";
 import { DiskMaintenance } from "./disk_maintenance.ts";
 import type { Environment, Network } from "./environment.ts";
 import type { HostedReplica, ReplicaContext } from "./hosted_replica.ts";
-import { IndexMemory } from "./index_memory.ts";
+import { NodeMemory } from "./node_memory.ts";
 import { changeCatalogue } from "./moves.ts";
 import { Replicas } from "./replicas.ts";
 import { ReadyCycles } from "./ready_cycles.ts";
@@ -88,7 +88,7 @@ export class NodeHost<N extends Network = Network> {
   readonly slowDisk: SlowDisk;
   /** For `dkv status`; empty if the clock of this node agrees with the clocks of a majority. */
   clockWarning = "";
-  readonly indexMemory: IndexMemory;
+  readonly memory: NodeMemory;
   readonly version: ClusterVersion;
   /** The users, for all databases except `default`. */
   readonly users: KnownUsers;
@@ -162,9 +162,9 @@ export class NodeHost<N extends Network = Network> {
     this.peers = this.#makePeers(nodeOf(config, identity.nodeId));
     const { sync: syncs } = options.metrics.diskTimes;
     this.slowDisk = new SlowDisk({ ...options, ...config, syncs });
-    this.indexMemory = new IndexMemory({
-      bytesMax: config.settings.indexBytesMax,
-      heapBytesMax: environment.heapBytesMax ?? Infinity,
+    this.memory = new NodeMemory({
+      settings: config.settings,
+      process: environment.memory,
       logger,
     });
     this.health = this.#makeHealth();
@@ -390,9 +390,10 @@ export class NodeHost<N extends Network = Network> {
     this.replicas.tick();
     if (this.#isHalted) return;
     this.#balancing.tick();
+    this.memory.tick();
     if (this.group.ticks % CHECK_TICKS === 0) {
       this.#addresses.joinConnected(this.peers);
-      this.indexMemory.measure(this.replicas.all);
+      this.memory.measure(this.replicas.all);
       this.health.obstacle = this.#options.problem();
     }
     if (this.group.ticks % SAVE_TICKS === 0 && this.writeRefusal === null) {

@@ -322,7 +322,7 @@ function writeContents(text: MetricsText, { store }: Group): void {
 
 function writeStore(
   text: MetricsText,
-  { group, indexMemory }: NodeHost,
+  { group, memory }: NodeHost,
 ): void {
   const { store, watchers } = group;
   const { sessions } = store.metrics;
@@ -330,12 +330,12 @@ function writeStore(
     [
       "dkv_index_bytes",
       "Memory for the keys of all databases and their history.",
-      indexMemory.bytes,
+      memory.indexBytes,
     ],
     [
       "dkv_index_limit_bytes",
       "At this size, the node refuses writes.",
-      indexMemory.bytesMax,
+      memory.indexBytesMax,
     ],
     ["dkv_sessions", "Clients whose writes are recognized.", sessions],
     ["dkv_watchers", "Watches on this node.", watchers.size],

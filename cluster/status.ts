@@ -30,7 +30,7 @@ export function statusOf(host: NodeHost, { cluster, nodes }: Config) {
     clusterVersion: group.clusterVersion,
     clusterVersionMax: CLUSTER_VERSION_MAX,
     members: memberStatus(group, nodes, (id) => host.peers.connected(id)),
-    writeRefusal: host.writeRefusal ?? host.indexMemory.refusal ?? "",
+    writeRefusal: host.writeRefusal ?? host.memory.refusal ?? "",
     notReady: isReady ? "" : reason,
     warning: isReady ? reason : "",
     isReplicated: redundancy.isReplicated,

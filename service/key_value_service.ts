@@ -105,7 +105,7 @@ interface Shard {
 export interface KeyValueServiceOptions
   extends
     Omit<AdmissionOptions, "requestTimeoutMs">,
-    Pick<QuotaCheckOptions, "indexRefusal"> {
+    Pick<QuotaCheckOptions, "memoryRefusal"> {
   readonly settings: Settings;
   /** The size of the data on disk. */
   readonly bytes: () => number;
@@ -340,7 +340,10 @@ export class KeyValueService {
     if (this.#shard !== null) this.#checkShard(footprint, this.#shard);
     const request = this.admission.withPermissions(checked, caller);
     const releaseQuota = this.quota.checkWrite(footprint);
-    const bytes = deferReads ? 0 : reservedBytes(footprint);
+    const bytes = deferReads ? 0 : Math.min(
+      largestSum(footprint, this.#reservedBytes),
+      LIMITS.responseBytesMax,
+    );
     if (releaseQuota === null && bytes === 0) {
       return this.#group.propose(request, waiter);
     }
@@ -370,6 +373,21 @@ export class KeyValueService {
     if (waiting === null) propose();
     else waiting.then(propose, settle);
   }
+
+  /** The memory for the entries that a write returns, and for the values that it copies. */
+  readonly #reservedBytes = (access: Access): number => {
+    const { store } = this.#group;
+    if (access.type === "store" && access.from !== undefined) {
+      const isAppend = access.from === access.key;
+      return store.valueBytesOf(access.from) + (isAppend ? KEY_BYTES : 0);
+    }
+    if (access.type !== "return") return 0;
+    const { range, keysOnly } = access.selection;
+    const knownBytes = !keysOnly && isOneKey(range)
+      ? store.valueBytesOf(range.start)
+      : 0;
+    return Math.max(knownBytes, returnedBytes(access));
+  };
 
   /**
    * A key in the wrong shard would be listed, but could be neither read nor deleted.
@@ -434,7 +452,10 @@ export class KeyValueService {
       unpin();
       return allPieces(allSteps(steps));
     }
-    const bytes = reservedBytes(commandOf(request).footprint(request));
+    const bytes = largestSum(
+      commandOf(request).footprint(request),
+      returnedBytes,
+    );
     const response = this.reads.respond(steps, {
       ...options,
       kind: bytes > KEY_BYTES ? "range" : "key",
@@ -872,16 +893,8 @@ function failAfterWrite(cause: unknown): never {
   throw new DkvError("OUTCOME_UNKNOWN", text, { cause });
 }
 
-/** Reserved for the entry of one key. Most are smaller. */
+/** Reserved for the entry of one key, which the writes in flight may enlarge. Most are smaller. */
 const KEY_BYTES = 64 * 1024;
-
-/** The memory for the entries that a write returns. */
-function reservedBytes(footprint: Footprint): number {
-  return Math.min(
-    largestSum(footprint, returnedBytes),
-    LIMITS.responseBytesMax,
-  );
-}
 
 function returnedBytes(access: Access): number {
   if (access.type !== "return") return 0;

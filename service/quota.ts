@@ -34,11 +34,11 @@ const ALARM =
 export interface QuotaCheckOptions {
   readonly database: string;
   readonly catalogue: () => CatalogueReader;
-  readonly store: () => Pick<Store, "has" | "get" | "metrics">;
+  readonly store: () => Pick<Store, "has" | "valueBytesOf" | "metrics">;
   /** The size of the data on disk. */
   readonly bytes: () => number;
   /** Why the node has no memory for more keys or versions; null if it has. */
-  readonly indexRefusal?: () => string | null;
+  readonly memoryRefusal?: () => string | null;
   /** Default: the real time. */
   readonly nowMs?: () => number;
 }
@@ -86,7 +86,7 @@ export class QuotaCheck {
    */
   checkWrite(footprint: Footprint): (() => void) | null {
     this.#update();
-    const refusal = this.#hasAlarm ? ALARM : this.#options.indexRefusal?.();
+    const refusal = this.#hasAlarm ? ALARM : this.#options.memoryRefusal?.();
     if (refusal && someOf(footprint, needsRoom)) {
       throw new DkvError("QUOTA_EXCEEDED", refusal);
     }
@@ -181,8 +181,8 @@ export class QuotaCheck {
       if (access.type === "useQueue") added += access.addedBytes;
       if (access.type !== "store") continue;
       const { key, valueBytes, from } = access;
-      const kept = from === undefined ? null : store.get(from, 0);
-      added += key.length + valueBytes + (kept?.value.length ?? 0);
+      const kept = from === undefined ? 0 : store.valueBytesOf(from);
+      added += key.length + valueBytes + kept;
     }
     const bytes = this.#bytes + this.#pendingBytes;
     if (bytes + added < limit) return added;

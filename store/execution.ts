@@ -29,6 +29,7 @@ import type { Queues } from "./queues.ts";
 import {
   isOneKey,
   isWithin,
+  type Key,
   type KeyRange,
   needsAll,
   needsValues,
@@ -55,6 +56,7 @@ export interface ExecutionLimits {
   /** Keys and values in the ranges that one transaction compares. */
   readonly comparedKeysMax: number;
   readonly comparedValuesMax: number;
+  readonly comparedValueBytesMax: number;
 }
 
 /** The entries of a {@linkcode Selection}. */
@@ -130,7 +132,25 @@ export class Execution {
         `The transaction compares ${count} ${what}, at most ${max}`,
       );
     return refusal(values, "values", this.limits.comparedValuesMax) ??
-      refusal(keys, "keys", this.limits.comparedKeysMax);
+      refusal(keys, "keys", this.limits.comparedKeysMax) ??
+      refusal(
+        this.#comparedBytes(footprint),
+        "bytes",
+        this.limits.comparedValueBytesMax,
+      );
+  }
+
+  #comparedBytes(footprint: Footprint): number {
+    let bytes = 0;
+    const add = (
+      { key }: { key: Key },
+    ) => (bytes += this.mvcc.valueBytesOf(key), true);
+    for (const access of accessesOf(footprint)) {
+      if (access.type !== "compare" || access.value === undefined) continue;
+      if (isOneKey(access.range)) add({ key: access.range.start });
+      else this.mvcc.visit(access.range, add);
+    }
+    return bytes;
   }
 
   /** Announces a write. Returns the error if {@linkcode Keys.put} must not be called with it, otherwise null. */

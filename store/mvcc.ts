@@ -245,6 +245,12 @@ export class Mvcc {
     return record?.version === 0 ? undefined : record;
   }
 
+  /** The size of a key's current value; 0 if the key doesn't exist. */
+  valueBytesOf(key: Key): number {
+    const record = this.find(key);
+    return record === undefined ? 0 : this.#keys.meta(record.id).valueBytes;
+  }
+
   /** Reads the entry of a row, which must be a put. */
   read(position: number): StoredEntry {
     const row = this.#rows.readVersion(position);

@@ -156,6 +156,7 @@ const LIMITS_HANDED_ON: readonly string[] = [
   "sessionIdleMsMin",
   "comparedKeysMax",
   "comparedValuesMax",
+  "comparedValueBytesMax",
   "usersMax",
   "userNameBytesMax",
   "userBytesMax",

@@ -70,6 +70,8 @@ async function runInProcess(
   { id, config, dataDir, certificates }: NodeSpec,
   { flags }: Invocation<typeof FLAGS>,
 ): Promise<number> {
+  const { memoryLimitOf } = await import("../../base/memory.ts");
+  memoryLimitOf(config.settings);
   Deno.permissions.revokeSync({ name: "run" });
   // Created before the node starts: a signal may arrive as soon as the node listens.
   using stop = new StopSignals();

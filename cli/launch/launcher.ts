@@ -18,6 +18,8 @@ import {
   type CertificatePaths,
   rootNamesPath,
 } from "../../base/tls/certificate_files.ts";
+import { MIB } from "../../base/limits.ts";
+import { memoryLimitOf } from "../../base/memory.ts";
 import { variableOf } from "../flags.ts";
 import {
   certificatesBeside,
@@ -137,11 +139,20 @@ export function nodeArgs(spec: NodeSpec): string[] {
     "--no-prompt",
     ...flags,
     "--cached-only",
-    `--v8-flags=${NODE_V8_FLAGS}`,
+    `--v8-flags=${NODE_V8_FLAGS}${heapFlag(spec.config)}`,
     ...nodeFlags(spec),
     spec.program ?? main,
     ...command,
   ];
+}
+
+/** V8 lets the heap grow to this size, whatever the limit of the container. */
+const DEFAULT_HEAP_MIB = 4096;
+
+/** Makes V8 collect garbage sooner as the heap nears the node's memory. */
+function heapFlag({ settings }: Config): string {
+  const mib = Math.floor(memoryLimitOf(settings) / MIB);
+  return mib < DEFAULT_HEAP_MIB ? `,--max-old-space-size=${mib}` : "";
 }
 
 /** How a process ended. */

@@ -280,7 +280,9 @@ export class GrpcServer {
       tls: this.#tls,
       notReady: () => this.#notReady,
       isStarting: () => this.#isStarting,
-      onOverload: () => connectionToClose(this.#connections)?.destroy(),
+      onOverload: () =>
+        connectionToClose(this.#connections, this.resources.requestBytes.limit)
+          ?.destroy(),
       scheduleFlush: () => {
         this.#unsent.push(connection);
         this.#flush ??= setImmediate(() => this.#flushAll());
@@ -346,12 +348,15 @@ export class GrpcServer {
  */
 export function connectionToClose<
   T extends Pick<ServerConnection, "requestBytes" | "isUnauthenticated">,
->(connections: ReadonlySet<T>): T | undefined {
+>(
+  connections: ReadonlySet<T>,
+  bytesMax: number = LIMITS.requestBytesMax,
+): T | undefined {
   let unauthenticatedBytes = 0;
   for (const one of connections) {
     if (one.isUnauthenticated) unauthenticatedBytes += one.requestBytes;
   }
-  const sparesOthers = unauthenticatedBytes > LIMITS.requestBytesMax / 4;
+  const sparesOthers = unauthenticatedBytes > bytesMax / 4;
   let largest: T | undefined;
   for (const one of connections) {
     if (sparesOthers && !one.isUnauthenticated) continue;

@@ -215,7 +215,9 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#requestBytes = resources.requestBytes.child(
       LIMITS.connectionRequestBytesMax,
     );
-    this.#slots = resources.longLivedCalls.child(LIMITS.longLivedCallsMax / 4);
+    this.#slots = resources.longLivedCalls.child(
+      resources.longLivedCalls.limit / 4,
+    );
     this.output = resources.newOutput();
     this.#uploads = new Uploads(
       resources.uploadBytes.child(LIMITS.connectionUploadBytesMax),

@@ -362,3 +362,34 @@ Deno.test("service: a replica that never got the data refuses serializable reads
   }
   await Promise.all(refused);
 });
+
+Deno.test("service: appends to a large value wait for memory, although their requests are small", async () => {
+  const { service, group } = startSingle();
+  const valueBytes = 1_000_000;
+  await put(service, "a", valueBytes);
+  const append = {
+    type: "modify",
+    key: "a",
+    function: "append",
+    encoding: "decimal",
+    operand: Uint8Array.of(1),
+    returnPrevious: false,
+  } as const;
+  const writes = Array.from(
+    { length: 70 },
+    () =>
+      service.write({
+        type: "transact",
+        compares: [],
+        then: [append],
+        else: [],
+      }, WRITE),
+  );
+  const { proposals } = group.pending;
+  assert(
+    proposals * valueBytes < LIMITS.unsentBytesMax,
+    `${proposals} at once`,
+  );
+  await Promise.all(writes);
+  assertEquals(group.store.valueBytesOf("a"), valueBytes + writes.length);
+});

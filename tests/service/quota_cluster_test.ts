@@ -55,3 +55,30 @@ clusterTest(
     await Promise.all(Array.from({ length: 50 }, () => main.get("c")));
   },
 );
+
+clusterTest(
+  "quota: a few large values count for the node's size, and free the quota when their history ends",
+  { ...ONE_NODE, settings: { historyMs: 1000 } },
+  async (cluster) => {
+    await using main = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await main.databases.create("cache", { quota: { bytes: 3_000_000 } });
+    await using cache = await connect(cluster.addresses, {
+      database: "cache",
+      timeoutMs: 30_000,
+    });
+    // More keys that stay than rows to remove.
+    await Promise.all(
+      Array.from({ length: 100 }, (_, at) => cache.put(`small/${at}`, "")),
+    );
+    const { diskBytes } = await main.status();
+    const value = new Uint8Array(1_200_000);
+    for (const key of ["page/1", "page/2"]) await cache.put(key, value);
+    await rejectsWith("QUOTA_EXCEEDED", cache.put("page/3", value));
+    assertLess(
+      diskBytes + 2 * value.length - 100_000,
+      (await main.status()).diskBytes,
+    );
+    await cache.delete({ prefix: "page/" });
+    await eventually("the quota has room", () => cache.put("page/3", value));
+  },
+);

@@ -40,7 +40,7 @@ class Fixture {
     store: () => ({
       metrics: { keys: this.keys, sessions: 0, leases: 0 },
       has: (key) => key === "old",
-      get: () => null,
+      valueBytesOf: () => 0,
     }),
     bytes: () => {
       this.measured++;

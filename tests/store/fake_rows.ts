@@ -34,6 +34,7 @@ export const TEST_LIMITS: StoreLimits = {
   responseBytesMax: 8 << 20,
   comparedKeysMax: 1_000_000,
   comparedValuesMax: 10_000,
+  comparedValueBytesMax: 10_000_000,
   usersMax: 100,
   userNameBytesMax: 256,
   userBytesMax: 4096,

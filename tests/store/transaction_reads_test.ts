@@ -146,3 +146,26 @@ Deno.test("transaction reads: a query begins again if its revision is compacted"
   while (!step.done) step = steps.next();
   assertEquals(step.value.revision, store.revision);
 });
+
+Deno.test("transaction reads: the values that a write compares are limited in bytes", () => {
+  const { store } = emptyStore({ comparedValueBytesMax: 250 });
+  for (const key of "abc") applyOne(store, put(key, "x".repeat(100)));
+  const value = new Uint8Array(1);
+  const outcomes = [[{ end: "c" }], [{ end: "d" }], [{}, {}, {}]].map(
+    (ends) => {
+      const compares = ends.map((end): Compare => ({
+        key: "a",
+        ...end,
+        relation: "notEqual",
+        value,
+      }));
+      const result = applyOne(store, { ...transact(put("z")), compares });
+      return result.type === "error" ? result.code : result.type;
+    },
+  );
+  assertEquals(outcomes, [
+    "transact",
+    "REQUEST_TOO_LARGE",
+    "REQUEST_TOO_LARGE",
+  ]);
+});

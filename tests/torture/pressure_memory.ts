@@ -13,6 +13,7 @@ import { memoryOf } from "../harness/memory.ts";
 import { openSocket, RawClient } from "../harness/raw_http2.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { setTimeout as delay } from "node:timers/promises";
+import { connect } from "../../client/client.ts";
 import { closedLoop } from "../../cli/load.ts";
 import { WINDOW_BYTES_MAX } from "../../base/http2/frame.ts";
 
@@ -174,6 +175,20 @@ const LOADS: Readonly<
 
   connections: (target) => manyConnections(target),
 
+  async writers(target) {
+    const write = (count: number) =>
+      closedLoop(async (n) => {
+        await using kv = await connect(target.address, { timeoutMs: 30_000 });
+        await kv.put(`short/${n % 100}`, "x");
+      }, { inFlight: 32, count });
+    const medians = [];
+    for (let round = 0; round < 8; round++) {
+      medians.push((await sample(target, write(12_000))).median);
+    }
+    console.log(`MiB in each 12,000 connections: ${medians.join(", ")}`);
+    return [medians[3]!, medians[7]!];
+  },
+
   async tls() {
     await using cluster = await TestCluster.start({ secure: true });
     const id = cluster.ids[0]!;
@@ -187,6 +202,7 @@ const TITLES: Readonly<Record<string, string>> = {
   cancelled: "3,000 cancelled reads of 8 MiB",
   watch: "1 GB written with a stalled watch on an active connection",
   connections: "from the 10,000th to the 100,000th connection",
+  writers: "from the 48,000th to the 96,000th connection with one put",
   tls: "from the 10,000th to the 100,000th connection with TLS",
 };
 

@@ -1,0 +1,141 @@
+/**
+ * Keeps a node within its memory: the key indexes of all its replicas, and the whole process. Beyond either
+ * limit, the node refuses the writes of its clients that would add keys or versions. It still applies the
+ * log, so it never falls behind.
+ *
+ * @module
+ */
+
+import type { Settings } from "../base/config.ts";
+import { LIMITS, MIB } from "../base/limits.ts";
+import type { Logger } from "../base/log.ts";
+import type { Group } from "./group/group.ts";
+
+/** Long keys are in the heap, and may be nearly all of an index. */
+const HEAP_PART = 3 / 4;
+/** Above this share of the limit, compacted versions are removed sooner, so that they cause no refusals. */
+const TIGHT_PART = 3 / 4;
+const TIGHT_ROWS_PER_KEY = 1 / 8;
+/** About what a node without keys takes. */
+const RUNTIME_BYTES = 128 * MIB;
+/** Shares of the memory of the process. */
+const PROCESS_PARTS = {
+  /** For the indexes, of what the runtime leaves. The rest is for buffers, garbage, and tables while they grow. */
+  index: 1 / 4,
+  /** Above it, the node collects garbage itself: V8 sizes its heap by the machine, not by the container. */
+  collect: 3 / 4,
+  /** How much the heap may grow between two such collections. */
+  garbage: 1 / 16,
+  /** Above it, the node refuses writes, unless it uses less than `used`. */
+  refuse: 7 / 8,
+  /** If the heap and the caches take less, the C library keeps much freed memory, which writes can reuse. */
+  used: 1 / 3,
+} as const;
+/** A node that refuses writes collects garbage this often, even if its heap doesn't grow. */
+const RECOVERY_TICKS = 200;
+
+/** The memory of the process, in bytes. */
+export interface ProcessMemory {
+  /** The process is killed when it reaches this size. */
+  readonly bytesMax: number;
+  /** The process ends when its heap reaches this size. */
+  readonly heapBytesMax: number;
+  /** As `Deno.memoryUsage`. */
+  usage(): { rss: number; heapUsed: number; external: number };
+  collectGarbage(): void;
+}
+
+export interface NodeMemoryOptions {
+  readonly settings: Pick<Settings, "indexBytesMax">;
+  /** Default: no limits. */
+  readonly process?: ProcessMemory | undefined;
+  readonly logger: Logger;
+}
+
+export class NodeMemory {
+  readonly indexBytesMax: number;
+  /** The memory of all key indexes at the last measurement. */
+  indexBytes = 0;
+  /** Why the node refuses to add keys or versions; null if it has memory for them. */
+  refusal: string | null = null;
+  readonly #options: NodeMemoryOptions;
+  /** How to raise `indexBytesMax`. */
+  readonly #remedy: string;
+  /** The smallest heap, with its buffers, since this node's last collection, and the ticks since. */
+  #collected = { bytes: 0, ticks: 0 };
+
+  constructor(options: NodeMemoryOptions) {
+    const { heapBytesMax = Infinity, bytesMax = Infinity } = options.process ??
+      {};
+    const limits = [
+      [options.settings.indexBytesMax, "raise the setting indexBytesMax"],
+      [HEAP_PART * heapBytesMax, "raise the heap limit of V8"],
+      [
+        PROCESS_PARTS.index * (bytesMax - RUNTIME_BYTES),
+        "give the node more memory",
+      ],
+    ] as const;
+    const [bytes, remedy] = limits.reduce((a, b) => b[0] < a[0] ? b : a);
+    this.indexBytesMax = Math.floor(bytes);
+    this.#remedy = remedy;
+    this.#options = options;
+  }
+
+  /** Collects garbage if memory is short. Call in every tick: large values make garbage fast. */
+  tick(): void {
+    const { process } = this.#options;
+    if (process === undefined) return;
+    const { rss, heapUsed, external } = process.usage();
+    const collected = this.#collected;
+    collected.bytes = Math.min(collected.bytes, heapUsed + external);
+    if (rss < PROCESS_PARTS.collect * process.bytesMax) return;
+    const grownBytes = heapUsed + external - collected.bytes;
+    const isDue = grownBytes >= PROCESS_PARTS.garbage * process.bytesMax ||
+      ++collected.ticks >= RECOVERY_TICKS && this.refusal !== null;
+    if (!isDue) return;
+    process.collectGarbage();
+    this.#collected = { bytes: Infinity, ticks: 0 };
+  }
+
+  /** Call about twice a second. */
+  measure(replicas: readonly { readonly group: Group }[]): void {
+    const wasFull = this.refusal !== null;
+    this.indexBytes = 0;
+    for (const { group } of replicas) this.indexBytes += group.store.indexBytes;
+    const refusal = this.#indexRefusal ?? this.#processRefusal(replicas.length);
+    this.refusal = refusal;
+    const { logger } = this.#options;
+    if (refusal !== null && !wasFull) {
+      logger.warn("refusing writes", { reason: refusal });
+    } else if (refusal === null && wasFull) {
+      logger.info("the keys fit in memory again: accepting writes");
+    }
+    const isTight = this.indexBytes >= TIGHT_PART * this.indexBytesMax;
+    const rowsPerKey = refusal !== null ? 0 : isTight ? TIGHT_ROWS_PER_KEY : 1;
+    for (const { group } of replicas) {
+      group.rowRemoval.rowsPerKeyMin = rowsPerKey;
+    }
+  }
+
+  get #indexRefusal(): string | null {
+    if (this.indexBytes < this.indexBytesMax) return null;
+    return `The keys and their history take ${this.indexBytes} bytes of memory on this node, at most ` +
+      `${this.indexBytesMax}. Delete keys and compact the history, or ${this.#remedy}`;
+  }
+
+  /** Leases, sessions, watches and the caches of replicas take memory, too. */
+  #processRefusal(replicas: number): string | null {
+    const { process } = this.#options;
+    if (process === undefined) return null;
+    const { bytesMax } = process;
+    const { rss, heapUsed, external } = process.usage();
+    const usedBytes = Math.min(this.#collected.bytes, heapUsed + external) +
+      replicas * LIMITS.groupCacheBytes;
+    const refusedBytes = Math.floor(PROCESS_PARTS.refuse * bytesMax);
+    if (rss < refusedBytes || usedBytes < PROCESS_PARTS.used * bytesMax) {
+      return null;
+    }
+    return `The process takes ${rss} bytes of memory on this node, at most ${refusedBytes} of its ` +
+      `${bytesMax}. Delete keys, leases or databases, or give the node more memory`;
+  }
+}
