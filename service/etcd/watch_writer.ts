@@ -16,7 +16,6 @@
 
 import { lengthOf } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
-import { prefixOf } from "../../base/http2/message_reader.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
 import type { WatchEvent } from "../../store.ts";
 import { isPart, type Watch } from "../../store/watch.ts";
@@ -128,10 +127,11 @@ export class WatchWriter {
       this.#context.service.resumeWatches();
       return false;
     }
-    const head = this.#sending === null
+    const isFirst = this.#sending === null;
+    const head = isFirst
       ? encodeEvents([], { header, watchId: to.watchId, fragment: false })
-      : null;
-    const messageBytes = lengthOf(head ?? []) + large.bytes;
+      : [];
+    const messageBytes = lengthOf(head) + large.bytes;
     large.bytes -= lengthOf(pieces);
     // A compaction in between takes the previous entries away.
     const hasChanged = large.bytes < 0 || !hasMore && large.bytes > 0;
@@ -139,8 +139,8 @@ export class WatchWriter {
       this.#fail(hasChanged ? interrupted() : tooLarge(messageBytes));
       return false;
     }
-    const start = head === null ? [] : [prefixOf(messageBytes), ...head];
-    for (const piece of [...start, ...pieces]) this.#call.writeEncoded(piece);
+    if (isFirst) this.#call.beginMessage(messageBytes);
+    for (const piece of [...head, ...pieces]) this.#call.writeEncoded(piece);
     if (!hasMore) to.large = undefined;
     this.#setSending(hasMore ? to : null);
     return true;

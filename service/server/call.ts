@@ -112,6 +112,7 @@ export interface DuplexStream<Request = unknown, Response = unknown> {
   readonly writableNeedDrain: boolean;
   header(name: string): string | undefined;
   write(response: Response | EncodedResponse): boolean;
+  beginMessage(bytes: number): void;
   writeEncoded(data: Uint8Array): boolean;
   end(): void;
   pause(): void;

@@ -421,14 +421,13 @@ export class ServerCall extends EventEmitter implements StreamOwner {
         if (piece !== null) this.writeEncoded(piece);
         return piece !== null;
       };
-      send(prefixOf(message.bytes));
+      this.beginMessage(message.bytes);
       do {
         if (this.writableNeedDrain) {
           await new Promise<void>((resolve) => resume = resolve);
         }
         if (this.#isDone) return;
       } while (await message.next().then(send));
-      this.info.method.statistics.sent++;
       this.end();
     } catch (status) {
       this.#fail(status as Status);
@@ -509,6 +508,12 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     if (this.#isDone) return false;
     this.#send(this.info.method.definition.responseSerialize(message));
     return !this.writableNeedDrain;
+  }
+
+  /** Announces a message of this size, whose pieces follow with {@linkcode writeEncoded}. */
+  beginMessage(bytes: number): void {
+    this.writeEncoded(prefixOf(bytes));
+    this.info.method.statistics.sent++;
   }
 
   /** Like {@linkcode write}, for any part of encoded messages with their prefixes. */
