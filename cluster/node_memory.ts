@@ -16,8 +16,8 @@ const HEAP_PART = 3 / 4;
 /** Above this share of the limit, compacted versions are removed sooner, so that they cause no refusals. */
 const TIGHT_PART = 3 / 4;
 const TIGHT_ROWS_PER_KEY = 1 / 8;
-/** About what a node without keys takes. */
-const RUNTIME_BYTES = 128 * MIB;
+/** About what a busy node without keys takes. */
+const RUNTIME_BYTES = 192 * MIB;
 /** Shares of the memory of the process. */
 const PROCESS_PARTS = {
   /** For the indexes, of what the runtime leaves. The rest is for buffers, garbage, and tables while they grow. */

@@ -100,6 +100,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "few-revisions-stay",
+    seed: 3,
     what: "old history is only compacted if it has many revisions",
     file: "cluster/group/compaction.ts",
     find: "if (target <= done) return null;",
@@ -107,6 +108,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "few-rows-stay",
+    seed: 3,
     what: "compacted rows are only removed if there are many",
     file: "cluster/group/compaction.ts",
     find: "this.timeMs - this.#removedMs >= waitMs;",
