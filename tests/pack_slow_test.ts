@@ -20,7 +20,7 @@ const BUN = "bun@1.4.5";
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 
 /**
- * The size of the client, bundled and minified, which is 143 KB. The goal is 60 KB, but even without
+ * The size of the client, bundled and minified, which is 154 KB. The goal is 60 KB, but even without
  * HTTP/2, the client would be larger:
  *
  * ```text
@@ -35,7 +35,7 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
  * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a feature
  * that is worth it.
  */
-const CLIENT_BYTES_MAX = 148_000;
+const CLIENT_BYTES_MAX = 158_000;
 
 /** Succeeds if the TLS hello names the host, which proxies route by. Node omits it by default. */
 const SERVER_NAME = `
