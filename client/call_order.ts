@@ -7,9 +7,10 @@
  *         ◀── get k ◀─┘
  * ```
  *
- * A call waits for the result of the calls before it, with two exceptions. Reads don't wait for each other.
- * And a write is sent right behind the previous write, because the store can keep their order itself
- * (`after` in `proto/kvstore.proto`). So a thousand increments of one key take one round trip.
+ * The store keeps the order of calls with sequence numbers (`after` in `proto/kvstore.proto`), so such a call
+ * is sent right behind the previous call. Writes have numbers, and a read between two writes gets a number.
+ * Other reads cost no log entry: they wait for the write before them, and the next write waits for them.
+ * So any number of calls on one key take at most three round trips.
  *
  * @module
  */
@@ -18,7 +19,7 @@ import { type FullTarget, isKey } from "./keys.ts";
 
 /** What the order needs to know of a call. */
 export interface OrderedCall<Call> {
-  /** 0 for a read. */
+  /** 0 for a read outside of the log. */
   readonly sequence: number;
   /** The names of its keys. */
   readonly keys: readonly string[];
@@ -81,19 +82,26 @@ export class CallOrder<Call extends OrderedCall<Call>> {
     return last?.settled === false ? last : null;
   }
 
-  /** Adds a call whose `follows` is set, and sets its `earlier`. */
-  add(call: Call): void {
+  /** The reads of a key since its latest write. Some may be settled. */
+  readsOn(key: string): readonly Call[] | null {
+    return this.#find(key, hashOf(key))?.reads ?? null;
+  }
+
+  /** Adds a call whose `follows` is set, and sets its `earlier`. The store puts `chain` before it. */
+  add(call: Call, chain: ReadonlySet<Call> | null): void {
     for (const key of call.keys) {
       const hash = hashOf(key);
       const calls = this.#find(key, hash) ?? this.#insert(key, hash);
       const { lastWrite, reads } = calls;
       calls.unsettled++;
       if (lastWrite === call) continue; // A transaction names this key twice.
-      if (lastWrite !== null && lastWrite !== call.follows) {
-        (call.earlier ??= []).push(lastWrite);
-      }
+      const isChained = lastWrite === null || lastWrite === call.follows ||
+        chain?.has(lastWrite);
+      if (!isChained) (call.earlier ??= []).push(lastWrite);
       if (call.sequence > 0) {
-        reads?.forEach((read) => (call.earlier ??= []).push(read));
+        reads?.forEach((read) =>
+          chain?.has(read) || (call.earlier ??= []).push(read)
+        );
         calls.lastWrite = call;
         calls.reads = null;
       } else if (reads === null) calls.reads = [call];

@@ -141,6 +141,7 @@ export type {
   Transaction,
   TransactResult,
 } from "./operation.ts";
+export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";
 
 /** Options of {@linkcode Client.compact}. */

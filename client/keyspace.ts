@@ -5,7 +5,6 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { queuePartsOf, queuePath } from "../proto/formats/queue_path.ts";
 import {
@@ -81,7 +80,10 @@ import { Queue } from "./recipes/queue.ts";
 import { checkQueueName } from "./recipes/queue_message.ts";
 import type { BatchOperation, Requests } from "./requests.ts";
 import { type Entry, textOf } from "./result.ts";
+import { update, type Updater } from "./update.ts";
 import { type Watch, WATCH_OPTIONS, type WatchOptions } from "./watch.ts";
+
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /**
  * The operations on keys. A {@linkcode Client} has them for the whole store.
@@ -350,6 +352,32 @@ export class Keyspace {
     checkArgument("keys", { kind: "array", value: keys });
     checkOptions(options, GET_OPTIONS);
     return await getMany(this.#requests, keys, options);
+  }
+
+  /**
+   * Replaces a value by what `change` makes of it, and returns the new value. `change` gets null if the key
+   * doesn't exist. If another program changes the key in between, it is called again. The key keeps its TTL.
+   * Updates of one key that wait in this client run one after the other, and share one write.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.update("motto", (old) => new TextDecoder().decode(old ?? undefined).toUpperCase());
+   * ```
+   *
+   * @throws {DkvError} DEADLINE_EXCEEDED if the key keeps changing for the `timeoutMs` of this call.
+   * @throws {OutcomeUnknownError} if the value may or may not have been changed.
+   */
+  async update(
+    key: Key,
+    change: Updater,
+    options: CallOptions = {},
+  ): Promise<Uint8Array> {
+    checkBytes("key", key);
+    checkArgument("change", { kind: "callback", value: change });
+    checkOptions(options, CALL_OPTIONS);
+    return await update(this.#requests, key, { ...options, change });
   }
 
   /**
@@ -977,21 +1005,16 @@ export class JsonView<Input, Output = Input> {
   ): Promise<Output> {
     checkArgument("change", { kind: "callback", value: change });
     checkOptions(options, CALL_OPTIONS);
-    const endMs = performance.now() + (options.timeoutMs ?? Infinity);
-    while (true) {
-      const entry = await this.keys.get(key, options);
+    let value: Output;
+    await this.keys.update(key, async (stored) => {
+      const old = stored && { key, text: () => decoder.decode(stored) };
       const text = json(
-        await change(entry && await parseJson(entry, this.#schema)),
+        await change(old && await parseJson(old, this.#schema)),
       );
-      const value = await parseJson({ key, text: () => text }, this.#schema);
-      const atomic = this.keys.atomic().check(key, entry);
-      if (entry === null) atomic.put(key, text);
-      else atomic.add({ type: "modify", function: "set", key, operand: text });
-      if ((await atomic.commit(options)).ok) return value;
-      if (performance.now() < endMs) continue;
-      const reason = `${key} kept changing for ${options.timeoutMs} ms`;
-      throw new DkvError("DEADLINE_EXCEEDED", reason);
-    }
+      value = await parseJson({ key, text: () => text }, this.#schema);
+      return text;
+    }, options);
+    return value!;
   }
 
   /**

@@ -91,6 +91,8 @@ const GRACE_MS = 200;
 const MARGIN_MS = 100;
 /** With less time left, a retry would only make the outcome of a write unknown. */
 const LAST_ATTEMPT_MS = 300;
+/** A get shares the response of an earlier get only if that shortens its timeout by less than this. */
+const SHARING_MS = 50;
 /** Interval of the timer that checks all deadlines. */
 const SWEEP_MS = 25;
 const PAUSE_MS_MIN = 20;
@@ -144,10 +146,15 @@ class PendingOperation {
    * A `PipelineOperation` without its timeout. It is encoded when it is issued, so that the program can
    * reuse its buffers at once, and a retry sends the same bytes.
    */
-  readonly encoded: Uint8Array;
+  encoded: Uint8Array;
   readonly id: number;
-  /** 0 for a read. */
-  readonly sequence: number;
+  /** 0 for a read outside of the log. */
+  sequence: number;
+  readonly isWrite: boolean;
+  /** For a read that waits for a write: the last sequence number when it was issued. Otherwise 0. */
+  issuedAtSequence = 0;
+  /** For a get that waits for a write: resolve the later gets of its key that share its response. */
+  sharers: ((result: unknown) => void)[] | null = null;
   readonly keys: readonly string[];
   /** See `OrderedCall`. */
   follows: PendingOperation | null;
@@ -180,6 +187,7 @@ class PendingOperation {
     this.encoded = fields.encoded;
     this.id = fields.id;
     this.sequence = fields.sequence;
+    this.isWrite = fields.sequence > 0;
     this.keys = fields.keys;
     this.follows = fields.follows;
     this.timeoutMs = fields.timeoutMs;
@@ -254,9 +262,15 @@ export class Pipeline {
       options.signal?.throwIfAborted();
       if (this.#all.waitingBytes > WAITING_BYTES_MAX) throw this.#overloaded();
       const id = this.#lastId + 1;
-      const sequence = options.write ? this.#session.lastSequence + 1 : 0;
       const keys = namesOf(options.targets);
-      const follows = options.write ? this.#order.lastWriteOn(keys) : null;
+      const canShare = operation.type === "get" && keys === options.targets &&
+        keys.length > 0 && options.signal === undefined;
+      const shared = canShare ? this.#sharersOf(keys[0]!, options) : null;
+      if (shared !== null) return void shared.push(resolve);
+      const last = options.write ? this.#order.lastWriteOn(keys) : null;
+      const chain = last && this.#logReads(keys, last);
+      const follows = chain?.at(-1) ?? last;
+      const sequence = options.write ? this.#session.lastSequence + 1 : 0;
       const after = follows?.sequence ?? 0;
       const pending = new PendingOperation({
         encoded: encodeOperation({
@@ -276,10 +290,13 @@ export class Pipeline {
         reject,
       });
       this.#lastId = id;
-      this.#order.add(pending);
+      this.#order.add(pending, chain && new Set(chain));
       if (options.write) {
         this.#all.beginWrite();
         this.#session.begin();
+      } else if (pending.earlier !== null) {
+        pending.issuedAtSequence = this.#session.lastSequence;
+        if (canShare) pending.sharers = [];
       }
       if (options.signal !== undefined) this.#listen(pending, options.signal);
       if (options.checked !== undefined) this.#hold(pending, options.checked);
@@ -288,6 +305,62 @@ export class Pipeline {
       this.#all.waitingBytes += sizeOf(pending);
       this.#schedule();
     });
+  }
+
+  /** The `sharers` of an equal get that isn't sent yet, with no write of the key since. */
+  #sharersOf(
+    key: string,
+    options: SubmitOptions<unknown, unknown>,
+  ): PendingOperation["sharers"] {
+    const get = this.#order.readsOn(key)?.at(-1);
+    if (!get?.sharers || get.settled || get.attempts > 0) return null;
+    const { timeoutMs = this.#all.timeoutMs, convert } = options;
+    const isEqual = get.convert === convert && get.timeoutMs === timeoutMs &&
+      get.deadlineMs + SHARING_MS > performance.now() + timeoutMs;
+    return isEqual ? get.sharers : null;
+  }
+
+  /**
+   * Call before a write of `keys`. Gives the waiting reads of these keys sequence numbers, so that the store
+   * runs them between `last` and that write. Returns `last` and these reads, in order; null without reads.
+   */
+  #logReads(
+    keys: readonly string[],
+    last: PendingOperation,
+  ): PendingOperation[] | null {
+    let chain: PendingOperation[] | null = null;
+    for (const key of keys) {
+      for (const read of this.#order.readsOn(key) ?? []) {
+        if (!this.#canLog(read)) continue;
+        const follows = (chain ??= [last]).at(-1)!;
+        read.earlier?.forEach((one) => this.#unparkAt(one));
+        read.earlier = read.earlier?.filter((one) => one !== last) ?? null;
+        read.follows = follows;
+        read.sequence = this.#session.begin();
+        // Protobuf merges the fields of messages that follow each other.
+        const head = encodeOperation({
+          id: 0,
+          sequence: read.sequence,
+          timeoutMs: 0,
+          operation: null,
+          after: follows.sequence,
+        });
+        read.encoded = new Uint8Array([...head, ...read.encoded]);
+        this.#all.waitingBytes += head.length;
+        chain.push(read);
+      }
+    }
+    return chain;
+  }
+
+  /** An operation that is `SEQUENCES_MAX` ahead stops the queue, so no much older write may be behind it. */
+  #canLog(read: PendingOperation): boolean {
+    const { lastSequence, doneBelow } = this.#session;
+    const isWaiting = read.issuedAtSequence > 0 && read.sequence === 0 &&
+      read.attempts === 0 && !read.settled;
+    const isNew = read.deadlineMs === Infinity &&
+      lastSequence < read.issuedAtSequence + SEQUENCES_MAX / 2;
+    return isWaiting && (isNew || lastSequence + 1 < doneBelow + SEQUENCES_MAX);
   }
 
   close(): void {
@@ -552,6 +625,12 @@ export class Pipeline {
     if (error !== null) return this.#attemptFailed(stream, { pending, error });
     pending.follows = pending.earlier = null;
     this.#settle(pending).resolve(pending.convert(result));
+    if (result.type !== "get") return;
+    const { entry } = result;
+    pending.sharers?.forEach((resolve) => {
+      const copy = entry && { ...entry, value: new Uint8Array(entry.value) };
+      resolve(pending.convert({ ...result, entry: copy }));
+    });
   }
 
   /** Handles an error response: rejects the operation, or sends it again later. */
@@ -650,15 +729,20 @@ export class Pipeline {
     pending.unlisten?.();
     this.#order.remove(pending);
     this.#unparkAt(pending);
-    if (pending.sequence > 0) {
-      this.#session.unsettled.delete(pending.sequence);
-      this.#all.endWrite();
-    }
+    if (pending.sequence > 0) this.#session.unsettled.delete(pending.sequence);
+    if (pending.isWrite) this.#all.endWrite();
     return pending;
   }
 
   /** Rejects an operation: with OUTCOME_UNKNOWN if it is a write that may have taken effect. */
   #fail(pending: PendingOperation, error: DkvError): void {
+    if (!pending.isWrite && error.code === "OUTCOME_UNKNOWN") {
+      error = new DkvError(
+        "DEADLINE_EXCEEDED",
+        "The read got no result in time",
+      );
+    }
+    pending.sharers?.forEach((resolve) => resolve(rejected(error)));
     const unknown = mayTakeEffect(pending) &&
       !(error instanceof OutcomeUnknownError);
     this.#settle(pending).resolve(
@@ -773,7 +857,7 @@ export class Pipeline {
 
 /** True for a write that a node has received, or may have. */
 function mayTakeEffect(pending: PendingOperation): boolean {
-  return pending.sequence > 0 && (pending.maybeApplied || pending.isInFlight);
+  return pending.isWrite && (pending.maybeApplied || pending.isInFlight);
 }
 
 function encodeOperation(operation: api.PipelineOperation): Uint8Array {

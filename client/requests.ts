@@ -136,8 +136,8 @@ export class Requests {
     const targets = definition.targets(request);
     const options = {
       write: definition.writes,
-      // No other call can change what an earlier revision has.
-      targets: operation.revision ? [] : targets,
+      // No other call can change what an earlier revision has, and a serializable read may be stale anyway.
+      targets: operation.revision || operation.serializable ? [] : targets,
       convert: this.#convert,
       timeoutMs: operation.timeoutMs,
       signal: operation.signal,

@@ -309,7 +309,9 @@ export class KeyValueService {
   ): void {
     const footprint = checkRequest(request, this.settings);
     const settle = (outcome: Result | Error) => waiter.settle(outcome);
-    if (request.type === "transact" && onlyReads(request)) {
+    // Only the log keeps the order of a read between two writes of its client.
+    const isOrdered = waiter.writeId?.after !== undefined;
+    if (request.type === "transact" && !isOrdered && onlyReads(request)) {
       return void this.#query(request, { footprint, waiter }).then(
         settle,
         settle,

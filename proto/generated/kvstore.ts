@@ -3962,7 +3962,7 @@ export interface PipelineOperation {
   /** 0 for the default timeout of the cluster. */
   readonly timeoutMs: number;
   readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | null;
-  /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, this write fails with OUT_OF_ORDER. */
+  /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, this write fails with OUT_OF_ORDER. A read with `sequence` and `after` runs in the log like a write, so a later write can follow it in turn. */
   readonly after: number;
 }
 

@@ -104,7 +104,8 @@ interface PendingGet extends RunningOperation, GetRequest {
   readonly timeoutMs: number | null;
 }
 
-type WriteType = Exclude<RunningOperation["type"], "get">;
+/** A get is among the writes if it runs in the log. */
+type WriteType = RunningOperation["type"];
 
 /** There may be thousands of these, so each is a single object without a promise. */
 class PendingWrite implements RunningOperation, WriteWaiter {
@@ -247,10 +248,14 @@ class PipelineStream {
 
   /** Called once the outcome of a write is known. */
   settle(write: PendingWrite, outcome: Result | Error): void {
-    const result = expectResult(outcome, write.type);
+    const { id, type } = write;
+    const result = expectResult(outcome, type === "get" ? "transact" : type);
     if (result instanceof Error) return this.#fail(write, result);
-    const { id } = write;
     const bytes = OPERATION_OVERHEAD_BYTES + resultBytes(result);
+    if (type === "get" && result.type === "transact") {
+      const get = result.results.find((one) => one.type === type)!;
+      return this.#succeed(write, { id, result: get, bytes });
+    }
     const response = result.type === "atomicWrite"
       ? { ...result, succeeded: result.failedChecks.length === 0 }
       : result;
@@ -295,7 +300,7 @@ class PipelineStream {
     if (operation === null) {
       throw new DkvError("MALFORMED", `The operation ${id} is empty`);
     }
-    if (operation.type === "get") {
+    if (operation.type === "get" && received.after === 0) {
       const { type, key, revision, serializable } = operation;
       service.checkGet(key, revision);
       const timeoutMs = received.timeoutMs || null;
@@ -313,6 +318,8 @@ class PipelineStream {
     }
     const request: Request = operation.type === "atomicWrite"
       ? toAtomicWrite(operation, service.wallMs || Date.now())
+      : operation.type === "get"
+      ? { type: "transact", compares: [], then: [operation], else: [] }
       : checkRanges(operation);
     const { type } = operation;
     service.startWrite(

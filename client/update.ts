@@ -1,0 +1,165 @@
+/**
+ * Reads, changes and writes a value, and starts over if the key has changed meanwhile. The waiting updates of
+ * a key run one after the other and share one transaction, so they never conflict with each other.
+ *
+ * ```text
+ *   waiting ─▶ get ─▶ change, change … ─▶ check and write ─▶ all settled
+ *      ▲                                        │ conflict
+ *      └────────────────────────────────────────┘
+ * ```
+ *
+ * @module
+ */
+
+import { DkvError, OutcomeUnknownError } from "../base/errors.ts";
+import { toLatin1 } from "../base/latin1.ts";
+import { withTimeout } from "../base/timer.ts";
+import { type CallOptions, checkBytes } from "./arguments.ts";
+import { type Key, toBytes, type Value } from "./keys.ts";
+import type { Operation } from "./operation.ts";
+import type { Requests } from "./requests.ts";
+
+/** Computes the new value of a key from the current value, which is null if the key doesn't exist. */
+export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
+
+/** @internal */
+export interface Update {
+  readonly change: Updater;
+  readonly result: PromiseWithResolvers<Uint8Array>;
+  /** By `performance.now()`; undefined without a timeout of its own. */
+  readonly endMs: number | undefined;
+  state: "waiting" | "writing" | "over";
+}
+
+/** After this time, other updates stop waiting for a `change`: it may hang, or wait for one of them. */
+const PATIENCE_MS = 1000;
+/** A round takes no further `change` after this time: the longer it is, the more likely is a conflict. */
+const ROUND_MS = 50;
+
+/** @internal */
+export async function update(
+  requests: Requests,
+  key: Key,
+  { change, timeoutMs, signal }: CallOptions & { change: Updater },
+): Promise<Uint8Array> {
+  signal?.throwIfAborted();
+  const result = Promise.withResolvers<Uint8Array>();
+  const endMs = timeoutMs && performance.now() + timeoutMs;
+  const one: Update = { change, result, endMs, state: "waiting" };
+  enqueue(requests, key, [one]);
+  if (timeoutMs === undefined && !signal) return await result.promise;
+  const text =
+    `The key kept changing, or no node responded, for ${timeoutMs} ms`;
+  try {
+    return await withTimeout(result.promise, {
+      timeoutMs: timeoutMs ?? Infinity,
+      signal,
+      late: () => new DkvError("DEADLINE_EXCEEDED", text),
+    });
+  } catch (error) {
+    throw one.state === "writing" ? new OutcomeUnknownError(error) : error;
+  } finally {
+    one.state = "over";
+  }
+}
+
+/** Adds updates to the queue of their key, and serves the queue if it is new. */
+function enqueue(requests: Requests, key: Key, added: Update[]): void {
+  const fullKey = requests.prefix.key(key);
+  const { updates } = requests.storeOf(fullKey);
+  const name = toLatin1(toBytes(fullKey));
+  const waiting = updates.get(name);
+  if (waiting !== undefined) return added.forEach((one) => waiting.push(one));
+  updates.set(name, added);
+  const release = () => updates.get(name) === added && updates.delete(name);
+  const handOver = (others: Update[]) => {
+    release();
+    enqueue(requests, key, [...others, ...added.splice(0)]);
+  };
+  void (async () => {
+    let round: Update[] = [];
+    while (true) {
+      round = [...round, ...added.splice(0)]
+        .filter(({ state }) => state !== "over");
+      if (round.length === 0) return release();
+      try {
+        await attempt(requests, key, { round, handOver });
+      } catch (error) {
+        round.forEach((one) => settle(one, { error }));
+      }
+    }
+  })();
+}
+
+type Outcome = { value: Uint8Array } | { error: unknown };
+
+function settle(one: Update, outcome: Outcome): void {
+  one.state = "over";
+  if ("value" in outcome) one.result.resolve(outcome.value);
+  else one.result.reject(outcome.error);
+}
+
+/** Settles the updates of a round, unless there is a conflict. `handOver` takes the updates that a slow one holds up. */
+async function attempt(
+  requests: Requests,
+  key: Key,
+  { round, handOver }: { round: Update[]; handOver(others: Update[]): void },
+): Promise<void> {
+  const { entry } = await requests.run({
+    type: "get",
+    key,
+    ...limitsOf(round),
+  });
+  if (round.some(({ state }) => state === "over")) return;
+  let value = entry?.value ?? null;
+  const outcomes: Outcome[] = [];
+  let seen = -1;
+  const timer = setInterval(() => {
+    if (seen < outcomes.length) return seen = outcomes.length;
+    clearInterval(timer);
+    const [slow] = round.splice(seen, 1);
+    handOver(round.splice(0, Infinity, slow!));
+  }, PATIENCE_MS / 2);
+  const { length } = round;
+  const endMs = performance.now() + ROUND_MS;
+  for (const { change } of round) {
+    try {
+      const next = await change(value && new Uint8Array(value));
+      checkBytes("The result of change", next);
+      value = new Uint8Array(toBytes(next));
+      outcomes.push({ value });
+    } catch (error) {
+      outcomes.push({ error });
+    }
+    if (performance.now() > endMs) break;
+  }
+  clearInterval(timer);
+  // The value must not include the change of an update that was handed over, or has timed out.
+  const changed = round.slice(0, outcomes.length);
+  const isIntact = round.length === length &&
+    changed.every(({ state }) => state !== "over");
+  if (!isIntact) return;
+  // An error counts only if the value that caused it does, so errors wait for the write, too.
+  if (value !== null && value !== entry?.value) {
+    const write: Operation = entry === null
+      ? { type: "put", key, value }
+      : { type: "modify", function: "set", key, operand: value };
+    const compares = [{ key, modRevision: entry?.modRevision ?? 0 }];
+    for (const one of changed) one.state = "writing";
+    const succeeded = await requests
+      .transact({ compares, then: [write] }, limitsOf(changed))
+      .then(({ succeeded }) => succeeded, (error) => {
+        changed.forEach((one) => settle(one, { error }));
+      });
+    for (const one of changed) if (one.state !== "over") one.state = "waiting";
+    if (!succeeded) return;
+  }
+  changed.forEach((one, at) => settle(one, outcomes[at]!));
+}
+
+/** The timeout of a shared call: as long as the most patient update waits, or the default of the client. */
+function limitsOf(round: readonly Update[]): CallOptions {
+  const endMs = round.reduce((max, one) => Math.max(max, one.endMs ?? NaN), 0);
+  if (Number.isNaN(endMs)) return {};
+  return { timeoutMs: Math.max(1, endMs - performance.now()) };
+}

@@ -1,0 +1,75 @@
+/** Many calls of one client on one key, on one real node. */
+
+import { assertEquals, assertLess, assertRejects } from "@std/assert";
+import { type Client, connect } from "../../client/client.ts";
+import { clientSteps, rejectsWith } from "./helpers.ts";
+
+const times = <T>(length: number, make: (at: number) => T) =>
+  Array.from({ length }, (_, at) => make(at));
+const numberOf = (value: Uint8Array | null) =>
+  Number(new TextDecoder().decode(value ?? undefined));
+const plusOne = (value: Uint8Array | null) => `${numberOf(value) + 1}`;
+const indexOf = async (kv: Client) => (await kv.status()).commitIndex;
+
+clientSteps("hot key", {
+  async "reads between writes see the write before them, and share log entries"(
+    kv,
+  ) {
+    const before = await indexOf(kv);
+    // More than a session has room for.
+    const seen = await Promise.all(times(1500, (at) =>
+      Promise.all([
+        kv.put("k", `${at}`),
+        kv.get("k"),
+        kv.get("k"),
+        kv.transact({ compares: [{ key: "k", value: `${at}` }] }),
+      ])));
+    assertEquals(
+      seen.map(([, a, b, c]) => [a?.text(), b?.text(), c.succeeded]),
+      times(1500, (at) => [`${at}`, `${at}`, true]),
+    );
+    assertLess(await indexOf(kv) - before, 100);
+  },
+
+  async "a read behind a refused write sees neither it nor the next write"(kv) {
+    const [, , entry] = await Promise.all([
+      kv.put("k", "first"),
+      rejectsWith("VALUE_TOO_LARGE", kv.put("k", new Uint8Array(2e6))),
+      kv.get("k"),
+      kv.put("k", "last"),
+    ]);
+    assertEquals(entry?.text(), "first");
+  },
+
+  async "waiting updates share writes, and none is lost"(kv, cluster) {
+    await using other = await connect(cluster.addresses);
+    const values = await Promise.all(
+      times(200, (at) => (at % 2 ? kv : other).update("n", plusOne)),
+    );
+    assertEquals(
+      values.map(numberOf).sort((a, b) => a - b),
+      times(200, (at) => at + 1),
+    );
+    assertLess((await kv.get("n"))!.version, 20);
+  },
+
+  async "an update that throws, hangs or waits for another spares the others"(
+    kv,
+  ) {
+    await Promise.all([
+      kv.update("n", plusOne),
+      assertRejects(() => kv.update("n", () => JSON.parse("")), SyntaxError),
+      rejectsWith(
+        "DEADLINE_EXCEEDED",
+        kv.update("n", () => new Promise(() => {}), { timeoutMs: 100 }),
+      ),
+      kv.update("n", plusOne),
+    ]);
+    let inner: Promise<unknown>;
+    await kv.update("n", async (value) => {
+      await (inner ??= kv.update("n", plusOne));
+      return plusOne(value);
+    });
+    assertEquals((await kv.get("n"))?.text(), "4");
+  },
+});
