@@ -217,8 +217,8 @@ export const LIMITS = {
   commitReserveBytes: 32 * MIB,
   /** Disk space allocated on startup, so that a node can still write its journal when the disk is full. */
   journalReserveBytes: 24 * MIB,
-  /** Values that range reads have needed repeatedly, of all databases on a node. */
-  valueCacheBytes: 16 * MIB,
+  /** Values that reads have needed, of all databases on a node. */
+  valueCacheBytes: 24 * MIB,
   /** What SQLite caches of each shard or database besides `default`: a node can have hundreds. */
   groupCacheBytes: 2 * MIB,
   /**

@@ -426,7 +426,12 @@ export class Mvcc {
     const record = this.#keys.get(key);
     if (record === undefined) return null;
     const position = this.#keys.positionAt(record.id, at);
-    return position === 0 ? null : this.read(position);
+    if (position === 0) return null;
+    if (position !== record.position) return this.read(position);
+    // The index knows all but the value of the newest version.
+    const value = this.#rows.readValues([position])[0]!;
+    const { createRevision, revision: modRevision, version, lease } = record;
+    return { key, value, createRevision, modRevision, version, lease };
   }
 
   /** Counts the keys in a range at a revision, 0 for the current one. */

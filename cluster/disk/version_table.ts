@@ -133,11 +133,12 @@ export class VersionTable {
 
   /** The values at these positions. Throws like {@linkcode VersionTable.read}. */
   values(positions: readonly number[]): Uint8Array[] {
+    if (positions.length === 1) return [this.#value(positions[0]!)];
     const buffered = this.#buffer[0]?.position ?? Infinity;
     const values = new Array<Uint8Array>(positions.length);
     const missing: number[] = [];
     positions.forEach((position, at) => {
-      const value = this.#cached.get(position);
+      const value = this.#cache?.get(this.#cached, position);
       if (value === undefined) missing.push(at);
       else values[at] = value;
     });
@@ -152,12 +153,21 @@ export class VersionTable {
       }
       const block = position < buffered ? this.#blockOf(position) : null;
       const value = block?.value(position) ?? this.read(position).value;
-      this.#cache?.offer(this.#cached, { position, value });
+      this.#cache?.offer(this.#cached, position, value);
       values[at] = value;
     }
     // The last block may share its buffer with many others, and would keep them in memory.
     if (missing.length >= SCATTERED_BLOCKS.min) this.#block = null;
     return values;
+  }
+
+  /** The value of a single key enters the cache with its first read. */
+  #value(position: number): Uint8Array {
+    const cached = this.#cache?.get(this.#cached, position);
+    if (cached !== undefined) return cached;
+    const { value } = this.read(position);
+    this.#cache?.add(this.#cached, position, value);
+    return value;
   }
 
   /** Reads most of the blocks of ascending positions that are far apart, with one statement for many. */

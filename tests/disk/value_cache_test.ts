@@ -1,3 +1,4 @@
+import { Buffer } from "node:buffer";
 import { assert, assertEquals } from "@std/assert";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import {
@@ -13,7 +14,7 @@ Deno.test("value cache: takes repeated values, but none of a large scan", () => 
   const sizeAfterTwoReads = (count: number) => {
     const table: CachedValues = new Map();
     for (let at = 0; at < 2 * count; at++) {
-      cache.offer(table, { position: count + at % count, value });
+      cache.offer(table, count + at % count, value);
     }
     return table.size;
   };
@@ -27,10 +28,26 @@ Deno.test("value cache: all tables together stay within the limit", () => {
   let most = 0;
   for (let at = 2; at < 2000; at++) {
     const position = at >> 1;
-    cache.offer(tables[position % 8]!, { position, value });
+    cache.offer(tables[position % 8]!, position, value);
     most = Math.max(most, tables.reduce((sum, { size }) => sum + size, 0));
   }
   assert(most > 50 && most <= 100, `${most} values`);
+});
+
+Deno.test("value cache: values of all sizes stay intact, also after the cache has started over", () => {
+  const cache = new ValueCache(200_000);
+  const table: CachedValues = new Map();
+  const valueAt = (at: number) => new Uint8Array(at * 997 % 9000).fill(at);
+  const read = new Map<number, Uint8Array>();
+  for (let position = 0; position < 100; position++) {
+    cache.add(table, position, valueAt(position));
+    const cached = cache.get(table, position);
+    if (cached !== undefined) read.set(position, cached);
+  }
+  assert(read.size > 90 && table.size < 50);
+  for (const [position, cached] of read) {
+    assertEquals(Buffer.compare(cached, valueAt(position)), 0);
+  }
 });
 
 Deno.test("value cache: replicas and reused positions get their own values", () => {
