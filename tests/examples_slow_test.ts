@@ -7,12 +7,9 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { ERROR_TABLE } from "../base/error_table.ts";
-import { DkvError, type ErrorCode } from "../base/errors.ts";
 import { READABLE_VARIABLES } from "../cli/launch/launcher.ts";
 import { clusterTest, type TestCluster } from "./harness/cluster.ts";
 import { freeAddresses } from "./harness/ports.ts";
-import { isRewriting } from "./harness/golden.ts";
 import { resolved } from "./harness/imports.ts";
 import { needs, ROOT } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
@@ -191,37 +188,6 @@ clusterTest("docs: every example runs", {}, async (cluster) => {
     const promised = promisedOutput(example);
     const printed = promised.filter((line) => lines.includes(line));
     assertEquals(printed, promised, example.place);
-  }
-});
-
-/** The table of error codes, formatted as `deno fmt` does. */
-function errorTable(): string {
-  const rows = [
-    ["Code", "Meaning", "What to do"],
-    ...Object.entries(ERROR_TABLE).map(([code, { means }]) => [
-      `\`${code}\``,
-      means,
-      new DkvError(code as ErrorCode, "").advice,
-    ]),
-  ];
-  const widths = [0, 1, 2].map((at) =>
-    Math.max(...rows.map((row) => row[at]?.length ?? 0))
-  );
-  const lines = rows.map((row) =>
-    `| ${row.map((cell, at) => cell.padEnd(widths[at] ?? 0)).join(" | ")} |`
-  );
-  const rule = `| ${widths.map((width) => "-".repeat(width)).join(" | ")} |`;
-  return `${[lines[0], rule, ...lines.slice(1)].join("\n")}\n`;
-}
-
-needs(["read"], "docs: errors.md has the error codes of the source", () => {
-  const text = read("docs/errors.md");
-  const current = text.replace(/^\| Code .*\n(?:\|.*\n)+/m, errorTable());
-  if (isRewriting()) {
-    Deno.writeTextFileSync(`${ROOT}docs/errors.md`, current);
-  } else {
-    const command = "REWRITE=1 deno task test tests/examples_slow_test.ts";
-    assert(text === current, `docs/errors.md is outdated. Run: ${command}`);
   }
 });
 

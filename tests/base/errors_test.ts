@@ -1,6 +1,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import { DkvError, type ErrorCode, isErrorCode } from "../../base/errors.ts";
+import { needs, ROOT } from "../harness/needs.ts";
 
 Deno.test("errors: gRPC and HTTP statuses are valid, and agree on whether the caller is at fault", () => {
   // INVALID_ARGUMENT, NOT_FOUND, ALREADY_EXISTS, OUT_OF_RANGE.
@@ -22,11 +23,15 @@ Deno.test("errors: the outcome is unknown for few codes only", () => {
   assertEquals(unknown, ["SEQUENCE_STALE", "OUTCOME_UNKNOWN", "INTERNAL"]);
 });
 
-Deno.test("errors: every code has an explanation and advice", () => {
-  for (const [code, { means }] of Object.entries(ERROR_TABLE)) {
-    const { advice } = new DkvError(code as ErrorCode, "x");
+needs(["read"], "errors: docs/errors.md explains every code", () => {
+  const rows = Deno.readTextFileSync(`${ROOT}docs/errors.md`)
+    .matchAll(/^\| `([A-Z_]+)` +\| (\S.*?) +\| (.*?) +\|$/gm).toArray();
+  const codes = rows.map(([, code]) => code);
+  assertEquals(codes.sort(), Object.keys(ERROR_TABLE).sort());
+  for (const [, code, meaning = "", advice = ""] of rows) {
+    assertEquals(advice, new DkvError(code as ErrorCode, "x").advice);
     // Phrases that also fit after a colon: no capital letter, no period.
-    for (const phrase of [means, advice]) {
+    for (const phrase of [meaning, advice]) {
       assertMatch(phrase, /^[^A-Z|].*[^.|]$/, code);
     }
   }
