@@ -362,7 +362,7 @@ export class Store {
     for (let count = 0; count < LEASE_EXPIRIES_PER_ENTRY_MAX; count++) {
       const next = this.#leases.next;
       if (next === undefined || next.deadlineMs > this.#timeMs) return;
-      this.#parts.keys.endLease(next.lease);
+      this.#parts.keys.endLease(next.lease, { isExpired: true });
       this.#parts.queues.followExpiries();
     }
   }

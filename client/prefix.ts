@@ -79,9 +79,10 @@ export class Prefix {
     });
   }
 
-  change({ kind, entry, previous }: api.Event): Change {
+  change({ kind, entry, previous, isExpired = false }: api.Event): Change {
     return changeOf(this.entry(entry), {
       type: kind,
+      isExpired,
       previous: previous && this.entry(previous),
     });
   }

@@ -176,6 +176,8 @@ export type Change =
     readonly revision: number;
     /** With `withPrevious`: the old entry; null if there was none or its history was compacted. */
     readonly previous: Entry | null;
+    /** True for a delete because the TTL or the lease of the key ran out; false if a program deleted or revoked it. */
+    readonly isExpired: boolean;
     /** The change for `JSON.stringify` and `Response.json`, with a key as in `Entry.toJSON`. */
     toJSON(): Readonly<Record<string, unknown>>;
   }
@@ -194,7 +196,7 @@ export type Change =
     }
   );
 
-type ChangeFields = Pick<Change, "type" | "previous">;
+type ChangeFields = Pick<Change, "type" | "previous"> & { isExpired?: boolean };
 
 /** @internal */
 export function changeOf(entry: Entry, fields: ChangeFields): Change {
@@ -208,9 +210,14 @@ class KeyChange {
   readonly revision: number;
   readonly entry: Entry | null;
   readonly previous: Entry | null;
+  readonly isExpired: boolean;
 
   /** For a delete, `entry` has only the key and the revision. */
-  constructor(entry: Entry, { type, previous }: ChangeFields) {
+  constructor(
+    entry: Entry,
+    { type, previous, isExpired = false }: ChangeFields,
+  ) {
+    this.isExpired = isExpired;
     this.type = type;
     this.key = entry.key;
     this.keyBytes = entry.keyBytes;
@@ -222,7 +229,8 @@ class KeyChange {
   toJSON(): Readonly<Record<string, unknown>> {
     const { type, revision, entry, previous } = this;
     const key = bytesField("key", this.keyBytes);
-    return { type, ...key, revision, entry, previous };
+    const cause = this.isExpired && { isExpired: true };
+    return { type, ...key, revision, entry, previous, ...cause };
   }
 
   [INSPECT](_depth: number, options: object, inspect: Inspect): string {

@@ -150,6 +150,8 @@ export class ShardedWatch implements Watch {
   #ready: Part[] = [];
   #waiters: (() => void)[] = [];
   #ended: { error: unknown } | null = null;
+  /** While the program handles a change: who waits until it asks for the next change. */
+  #afterChange: (() => void)[] | null = null;
 
   /** `open` opens the watch of a shard, which passes each change to `take` when it returns it. */
   constructor(
@@ -176,12 +178,20 @@ export class ShardedWatch implements Watch {
     return 0;
   }
 
+  async synced(): Promise<void> {
+    await Promise.all(this.#parts.map(({ watch }) => watch.synced()));
+    // A shard is done as soon as the program gets its last entry.
+    await new Promise<void>((done) => this.#afterChange?.push(done) ?? done());
+  }
+
   async next(): Promise<IteratorResult<Change, undefined>> {
+    this.#endChange();
     while (true) {
       const part = this.#ready.shift();
       if (part?.next) {
         const change = part.next;
         part.next = null;
+        this.#afterChange ??= [];
         this.#pull(part);
         return { done: false, value: change };
       }
@@ -224,6 +234,12 @@ export class ShardedWatch implements Watch {
     this.#ended = { error };
     for (const { watch } of this.#parts) void watch.return();
     this.#wake();
+    this.#endChange();
+  }
+
+  #endChange(): void {
+    this.#afterChange?.forEach((done) => done());
+    this.#afterChange = null;
   }
 
   #wake(): void {

@@ -113,7 +113,8 @@ type End = "full" | "stopped" | DkvError;
  * The changes of the watched keys, for `for await`. `Client.watch` opens a watch. It ends when the
  * loop exits, when its signal is aborted, or at the end of the scope of `await using`.
  */
-export interface Watch extends AsyncIterableIterator<Change>, AsyncDisposable {
+export interface Watch<Item = Change>
+  extends AsyncIterableIterator<Item>, AsyncDisposable {
   /**
    * Where another watch continues if you pass this as `from`: after the last change that the program
    * has received. Valid as long as the cluster keeps the history, which is an hour by default.
@@ -125,10 +126,15 @@ export interface Watch extends AsyncIterableIterator<Change>, AsyncDisposable {
    * default there is no timeout. A timeout rejects with `DEADLINE_EXCEEDED` and doesn't end the watch.
    */
   started(options?: CallOptions): Promise<number>;
+  /**
+   * With `withCurrent`: waits until the loop over the watch has handled all current entries, also if there
+   * are none. So the loop must run meanwhile. Rejects if the watch ends first. Otherwise like `started`.
+   */
+  synced(): Promise<void>;
   /** Waits for the next change. `for await` calls it. */
-  next(): Promise<IteratorResult<Change, undefined>>;
+  next(): Promise<IteratorResult<Item, undefined>>;
   /** Ends the watch and discards changes that were not consumed. `for await` calls it. */
-  return(): Promise<IteratorResult<Change, undefined>>;
+  return(): Promise<IteratorResult<Item, undefined>>;
   /** Returns the watch itself, for `for await`. */
   [Symbol.asyncIterator](): this;
 }
@@ -151,6 +157,7 @@ export class StoreWatch implements Watch {
   readonly #options: StoreWatchOptions;
   readonly #onEnd: () => void;
   readonly #started = Promise.withResolvers<number>();
+  readonly #synced = Promise.withResolvers<void>();
   /** Changes that the program has not consumed yet. */
   #buffer: Change[] = [];
   /** The index of the first of them. In V8, `shift` copies a large array each time. */
@@ -204,6 +211,8 @@ export class StoreWatch implements Watch {
     this.#isInCurrent = Boolean(this.#next === 0 ? withCurrent : isInCurrent);
     if (this.#isInCurrent) this.#current = this.#readCurrent();
     this.#started.promise.catch(() => {}); // `started` is optional: no unhandled rejection.
+    this.#synced.promise.catch(() => {});
+    if (!this.#isInCurrent) this.#synced.resolve();
     const { signal } = options;
     if (signal?.aborted) this.end(signal.reason);
     else {
@@ -242,6 +251,10 @@ export class StoreWatch implements Watch {
       signal,
       late: () => new DkvError("DEADLINE_EXCEEDED", text),
     });
+  }
+
+  async synced(): Promise<void> {
+    await Promise.all([this.#started.promise, this.#synced.promise]);
   }
 
   async next(): Promise<IteratorResult<Change, undefined>> {
@@ -312,6 +325,7 @@ export class StoreWatch implements Watch {
     }
     this.#isInCurrent = false;
     this.#consumed.changes = 0;
+    this.#synced.resolve();
   }
 
   /** The next of the current entries as a change; null after the last entry. */
@@ -343,6 +357,7 @@ export class StoreWatch implements Watch {
     this.#ended = { error };
     this.#options.signal?.removeEventListener("abort", this.#onAbort);
     this.#started.reject(error ?? closedError());
+    this.#synced.reject(error ?? closedError());
     this.#interrupt();
     this.#drained?.();
     this.#wake();

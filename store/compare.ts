@@ -26,12 +26,11 @@ export interface Compared {
 export function checkCompare(compare: Compare): void {
   const { key, version, createRevision, modRevision, value, lease } = compare;
   checkKey(key);
-  if (
-    (version ?? createRevision ?? modRevision ?? value ?? lease) !== undefined
-  ) return;
+  const target = version ?? createRevision ?? modRevision ?? value ?? lease;
+  if ((target ?? compare.count) !== undefined) return;
   throw new DkvError(
     "MALFORMED",
-    "A comparison has no target: expected version, create_revision, mod_revision, value or lease",
+    "A comparison has no target: expected version, create_revision, mod_revision, value, lease or count",
   );
 }
 
@@ -46,6 +45,9 @@ export function compareAccess(compare: Compare): Access {
 
 /** Evaluates a comparison on the current state. */
 export function isTrue(compare: Compare, mvcc: Mvcc): boolean {
+  if (compare.count !== undefined) {
+    return isTrueOfCount(compare, mvcc.count(comparedRange(compare), 0));
+  }
   const holds = (record?: KeyRecord) =>
     isTrueFor(
       compare,
@@ -60,8 +62,16 @@ export function isTrue(compare: Compare, mvcc: Mvcc): boolean {
 /** Compares one key; `found` is undefined if the key does not exist. */
 export function isTrueFor(compare: Compare, found?: Compared): boolean {
   if (compare.value !== undefined && found === undefined) return false;
-  const order = orderOf(compare, found);
-  switch (compare.relation) {
+  return hasRelation(compare, orderOf(compare, found));
+}
+
+/** Evaluates a comparison with the target `count`, for a range with this many keys. */
+export function isTrueOfCount(compare: Compare, count: number): boolean {
+  return hasRelation(compare, count - compare.count!);
+}
+
+function hasRelation({ relation }: Compare, order: number): boolean {
+  switch (relation) {
     case "equal":
       return order === 0;
     case "notEqual":

@@ -117,16 +117,16 @@ export class Keys {
   /** Deletes a key that exists, without a search. */
   deleteRecord(record: KeyRecord, revision: number): void {
     this.#detach(record);
-    this.#deleteDetached(record, revision);
+    this.#deleteDetached(record, { revision, isExpired: false });
   }
 
   /** Deletes a lease and, in one revision, its keys. Returns the number of keys. */
-  endLease(lease: bigint): number {
+  endLease(lease: bigint, { isExpired = false } = {}): number {
     const keys = this.#leases.end(lease);
     const revision = this.#mvcc.revision + 1;
     for (const key of keys) {
       const record = this.#mvcc.record(key)!;
-      this.#deleteDetached(record, revision);
+      this.#deleteDetached(record, { revision, isExpired });
       if (isBookkeeping(key)) this.endedBookkeeping.push(record);
     }
     return keys.length;
@@ -139,7 +139,7 @@ export class Keys {
     for (let count = 0; count < countMax; count++) {
       if (mvcc.deadlines.firstDeadlineMs > this.#clocks.wallTimeMs) return;
       const record = mvcc.nextToExpire;
-      this.deleteRecord(record, revision);
+      this.#deleteDetached(record, { revision, isExpired: true });
       if (isBookkeeping(record.key)) this.endedBookkeeping.push(record);
     }
   }
@@ -156,7 +156,10 @@ export class Keys {
     if (isLease(lease)) this.#leases.detach(key, lease);
   }
 
-  #deleteDetached(record: KeyRecord, revision: number): void {
+  #deleteDetached(
+    record: KeyRecord,
+    { revision, isExpired }: { revision: number; isExpired: boolean },
+  ): void {
     this.#recordEvent(this.#mvcc.change({
       type: "delete",
       key: record.key,
@@ -164,6 +167,7 @@ export class Keys {
       value: NO_BYTES,
       lease: 0n,
       revision,
+      isExpired,
     }));
   }
 

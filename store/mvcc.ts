@@ -30,11 +30,12 @@ import {
 } from "./removed_deletes.ts";
 import type { Renewals } from "./renewals.ts";
 import { entryBytes } from "./result.ts";
-import type {
-  StoreState,
-  VersionMeta,
-  VersionRow,
-  VersionRows,
+import {
+  EXPIRED,
+  type StoreState,
+  type VersionMeta,
+  type VersionRow,
+  type VersionRows,
 } from "./rows.ts";
 
 /** How many rows of history to read at a time. Most pages are short. */
@@ -55,6 +56,8 @@ const HEIRS_MAX = 16;
  */
 export interface WatchEvent extends StoredEntry {
   readonly type: "put" | "delete";
+  /** Only in a delete because the TTL or the lease of the key ran out. */
+  readonly isExpired?: true;
   /** The row of the entry before the change; 0 if there was none or it has been compacted. */
   readonly previousPosition: number;
   /** The entry before the change, if requested. Null in the events that `Store.apply` returns. */
@@ -150,6 +153,8 @@ export interface Change {
   readonly lease: bigint;
   /** The current revision, to which the change is added, or the next one. */
   readonly revision: number;
+  /** See {@linkcode WatchEvent.isExpired}. */
+  readonly isExpired?: boolean;
 }
 
 export class Mvcc {
@@ -346,7 +351,7 @@ export class Mvcc {
       revision,
       key,
       type,
-      createRevision,
+      createRevision: change.isExpired ? EXPIRED : createRevision,
       version,
       lease,
       value,
@@ -355,7 +360,7 @@ export class Mvcc {
     this.#keys.append(row, record);
     this.#position = position;
     this.#revision = revision;
-    return {
+    const event = {
       type,
       key,
       value,
@@ -366,6 +371,7 @@ export class Mvcc {
       previousPosition,
       previous: null,
     };
+    return change.isExpired ? { ...event, isExpired: true } : event;
   }
 
   /** Forgets all versions, whose rows must have been removed, and continues from a higher revision. */
@@ -760,11 +766,11 @@ export class Mvcc {
       record === undefined || modRevision - 1 < this.#compactRevision
         ? 0
         : this.#keys.positionAt(record.id, modRevision - 1);
-    return {
+    const event = {
       type: row.type,
       key,
       value,
-      createRevision,
+      createRevision: put ? createRevision : 0,
       modRevision,
       version,
       lease,
@@ -773,6 +779,8 @@ export class Mvcc {
         ? this.read(previousPosition)
         : null,
     };
+    const isExpired = !put && createRevision === EXPIRED;
+    return isExpired ? { ...event, isExpired } : event;
   }
 
   /**

@@ -9,7 +9,7 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Compare } from "../proto/generated/kvstore.ts";
 import type { TransactRequest } from "./command.ts";
-import { comparedRange, isTrueFor } from "./compare.ts";
+import { comparedRange, isTrueFor, isTrueOfCount } from "./compare.ts";
 import { responseTooLarge, type Selected } from "./execution.ts";
 import { type Scan, scanOf, type Selection } from "./footprint.ts";
 import type { Mvcc } from "./mvcc.ts";
@@ -79,6 +79,14 @@ export class Query {
     const keysOnly = compare.value === undefined;
     const scan = { ...scanOf(comparedRange(compare)), keysOnly };
     const isExpired = ({ key }: StoredEntry) => this.#options.expired?.has(key);
+    if (compare.count !== undefined) {
+      let count = 0;
+      yield* this.#scan(scan, (page) => {
+        count += page.filter((one) => !isExpired(one)).length;
+        return true;
+      });
+      return isTrueOfCount(compare, count);
+    }
     yield* this.#scan(
       scan,
       (page) => page.every((one) => isExpired(one) || holds(one)),

@@ -13,9 +13,10 @@ import type { DeletedSpan } from "./removed_deletes.ts";
 import type { SessionRows } from "./sessions.ts";
 import type { UserRows, UserState } from "./users.ts";
 
-/**
- * A version of a key without its value. In a delete `createRevision`, `version` and `lease` are 0.
- */
+/** The `createRevision` of a delete because a TTL or a lease ran out. In other deletes, it is 0. */
+export const EXPIRED = 1;
+
+/** A version of a key without its value. In a delete, `version` and `lease` are 0. */
 export interface VersionMeta {
   /** The number of the row, from 1, in the order of the changes. */
   readonly position: number;

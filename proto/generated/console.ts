@@ -838,6 +838,8 @@ export interface Compare {
   readonly lease?: bigint | undefined;
   /** Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are none, the comparison is made with a key that doesn't exist. */
   readonly end?: string | undefined;
+  /** The number of keys. With a bound for `mod_revision`, it proves that a range is unchanged. */
+  readonly count?: number | undefined;
 }
 
 export function writeCompare(writer: pb.Writer, message: Compare): void {
@@ -864,6 +866,9 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
   }
   if (message.end !== undefined) {
     writer.latin1(8, message.end);
+  }
+  if (message.count !== undefined) {
+    writer.int64(9, message.count);
   }
 }
 

@@ -1373,6 +1373,8 @@ export interface Compare {
   readonly lease?: bigint | undefined;
   /** Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are none, the comparison is made with a key that doesn't exist. */
   readonly end?: string | null | undefined;
+  /** The number of keys. With a bound for `mod_revision`, it proves that a range is unchanged. */
+  readonly count?: number | undefined;
 }
 
 export function readCompare(reader: pb.Reader): Compare {
@@ -1384,6 +1386,7 @@ export function readCompare(reader: pb.Reader): Compare {
   let $value: Compare["value"];
   let $lease: Compare["lease"];
   let $end: Compare["end"];
+  let $count: Compare["count"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1400,6 +1403,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $modRevision = undefined;
         $value = undefined;
         $lease = undefined;
+        $count = undefined;
         break;
       }
       case 32: {
@@ -1408,6 +1412,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $modRevision = undefined;
         $value = undefined;
         $lease = undefined;
+        $count = undefined;
         break;
       }
       case 40: {
@@ -1416,6 +1421,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $createRevision = undefined;
         $value = undefined;
         $lease = undefined;
+        $count = undefined;
         break;
       }
       case 50: {
@@ -1424,6 +1430,7 @@ export function readCompare(reader: pb.Reader): Compare {
         $createRevision = undefined;
         $modRevision = undefined;
         $lease = undefined;
+        $count = undefined;
         break;
       }
       case 56: {
@@ -1432,16 +1439,26 @@ export function readCompare(reader: pb.Reader): Compare {
         $createRevision = undefined;
         $modRevision = undefined;
         $value = undefined;
+        $count = undefined;
+        break;
+      }
+      case 72: {
+        $count = reader.int64("count");
+        $version = undefined;
+        $createRevision = undefined;
+        $modRevision = undefined;
+        $value = undefined;
+        $lease = undefined;
         break;
       }
       case 66: {
         $end = reader.upperBound();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 8]);
     }
   }
-  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease, end: $end };
+  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease, end: $end, count: $count };
 }
 
 export function writeCompare(writer: pb.Writer, message: Compare): void {
@@ -1468,6 +1485,9 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
   }
   if (message.end !== undefined) {
     writer.upperBound(8, message.end);
+  }
+  if (message.count !== undefined) {
+    writer.int64(9, message.count);
   }
 }
 
@@ -3544,12 +3564,15 @@ export interface Event {
   readonly entry: Entry | null;
   /** The previous entry, if requested. Absent if the key is new or the entry was compacted. */
   readonly previous: Entry | null;
+  /** True for a delete because the TTL or the lease of the key ran out. */
+  readonly isExpired?: boolean | undefined;
 }
 
 export function readEvent(reader: pb.Reader): Event {
   let $kind: Event["kind"] = "put";
   let $entry: Event["entry"] | null = null;
   let $previous: Event["previous"] | null = null;
+  let $isExpired: Event["isExpired"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3568,10 +3591,14 @@ export function readEvent(reader: pb.Reader): Event {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $isExpired = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { kind: $kind, entry: $entry, previous: $previous };
+  return { kind: $kind, entry: $entry, previous: $previous, isExpired: $isExpired };
 }
 
 export function writeEvent(writer: pb.Writer, message: Event): void {
@@ -3587,6 +3614,9 @@ export function writeEvent(writer: pb.Writer, message: Event): void {
     const opened = writer.open(3, message.previous.key.length + 2 + message.previous.value.length + 2);
     writeEntry(writer, message.previous);
     writer.close(opened);
+  }
+  if (message.isExpired !== undefined) {
+    writer.boolean(4, message.isExpired);
   }
 }
 

@@ -160,6 +160,7 @@ class WatchStream {
         kind: entry.type,
         entry,
         previous: entry.previous,
+        isExpired: entry.isExpired,
       })),
       throughRevision: through,
     });

@@ -33,6 +33,7 @@ import { modelAtomicWrite } from "./denokv_model.ts";
 import { del } from "./requests.ts";
 
 export interface ModelEvent {
+  isExpired?: true;
   readonly type: "put" | "delete";
   readonly revision: number;
   readonly key: string;
@@ -109,7 +110,7 @@ export class Model {
     due.sort(([a, x], [b, y]) =>
       x.deadlineMs - y.deadlineMs || (a < b ? -1 : 1)
     );
-    for (const [lease] of due) this.#endLease(lease);
+    for (const [lease] of due) this.#expiring(() => this.#endLease(lease));
   }
 
   /** Call before each command, and for a batch without commands. */
@@ -123,7 +124,7 @@ export class Model {
     due.sort((a, b) =>
       Number(a.lease - b.lease) || written(a.key) - written(b.key)
     );
-    this.#deleteAll(due);
+    this.#expiring(() => this.#deleteAll(due));
   }
 
   /** Returns the expected result. Errors only have a code. */
@@ -401,6 +402,13 @@ export class Model {
     const bytes = bytesOf(results[operation.function], encoding);
     if (bytes === null) fail("VALUE_INVALID");
     return bytes;
+  }
+
+  /** Marks the deletes of `end` as expiries. */
+  #expiring(end: () => void): void {
+    const first = this.events.length;
+    end();
+    for (const event of this.events.slice(first)) event.isExpired = true;
   }
 
   #endLease(lease: bigint): number {

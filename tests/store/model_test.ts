@@ -509,7 +509,8 @@ function toWatchEvent(event: ModelEvent): unknown {
     version: 0,
     lease: 0n,
   };
-  return { type, ...entry ?? bare, previousPosition: 0, previous };
+  const cause = event.isExpired && { isExpired: true };
+  return { type, ...entry ?? bare, previousPosition: 0, previous, ...cause };
 }
 
 Deno.test("store: behaves like the model, also after reloads and removal of rows", () => {
