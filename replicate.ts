@@ -6,7 +6,8 @@
  * This module contains what all replicas do: terms, votes, roles and the follower's part. The
  * leader's part is in `replicate/leader.ts`. The algorithm is the one in the Raft paper and
  * Ongaro's thesis, with these refinements from etcd's raft: pre-vote, check-quorum, ignoring vote
- * requests while the leader is alive, and conflict hints in rejected appends.
+ * requests while the leader is alive, and conflict hints in rejected appends. A follower whose
+ * connection from the leader ends doesn't wait for the timeout.
  *
  * ```text
  *                timeout              majority            majority
@@ -65,6 +66,8 @@ type Received<T extends CoreMessage["type"]> = Extract<
   CoreMessage,
   { type: T }
 >;
+
+type Campaign = "preVote" | "election" | "transfer";
 
 /** Bytes of the log to read at a time while scanning it for configuration entries on startup. */
 const SCAN_BYTES_MAX = 1024 * 1024;
@@ -272,6 +275,8 @@ export class Replica {
         return this.#campaign("preVote");
       case "unreachable":
         return this.#leader?.unreachable(input.member);
+      case "disconnected":
+        return this.#disconnected(input.member);
       case "snapshotSent":
         return this.#leader?.snapshotSent(input.member, input);
       case "snapshotInstalled":
@@ -290,6 +295,14 @@ export class Replica {
     }
     if (this.#leader !== null) return this.#leader.tick();
     if (this.#election.tick()) this.#campaign("preVote");
+  }
+
+  /** Only the timing differs from a timeout: followers that still hear the leader ignore the pre-vote. */
+  #disconnected(member: MemberId): void {
+    if (this.#role !== "follower" || member !== this.#leaderId) return;
+    this.#becomeFollower(this.#term, null);
+    this.#campaign("preVote");
+    this.#election.isEarly = true;
   }
 
   #propose(data: Uint8Array): void {
@@ -512,6 +525,12 @@ export class Replica {
    */
   #onVote(message: Received<"vote">): void {
     const { from, preVote, lastIndex, lastTerm } = message;
+    if (preVote && this.#role === "preCandidate" && this.#election.isEarly) {
+      // All followers lose the connection at the same moment, and would split the votes. So only the
+      // best one goes on. It asks again, since the rival may have heard the leader until now.
+      if (this.#outranks(message)) return this.#requestVote(from, "preVote");
+      this.#becomeFollower(this.#term, null);
+    }
     const isFree = this.#vote === from ||
       (this.#vote === null && this.#leaderId === null) ||
       (preVote && message.term > this.#term);
@@ -523,6 +542,14 @@ export class Replica {
     }
     const body = { type: "voteReply", preVote, granted } as const;
     this.#sendWhenDurable(from, body, 0, granted ? message.term : this.#term);
+  }
+
+  /** True if this replica has a newer log than the candidate, or the same log and a lower id. */
+  #outranks({ from, lastIndex, lastTerm }: Received<"vote">): boolean {
+    const log = this.#log;
+    return lastIndex === log.lastIndex && lastTerm === log.lastTerm
+      ? this.#id < from
+      : !log.isUpToDate({ index: lastIndex, term: lastTerm });
   }
 
   #onVoteReply(message: Received<"voteReply">): void {
@@ -582,7 +609,7 @@ export class Replica {
    * Requests votes if this replica may lead. Unlike in etcd's raft, configuration entries don't
    * have to be applied first, because the last one in the log is in effect.
    */
-  #campaign(kind: "preVote" | "election" | "transfer"): void {
+  #campaign(kind: Campaign): void {
     if (this.#role === "leader" || this.#installing !== null) return;
     if (!this.#history.mayCampaign(this.#id)) {
       // Forget a silent leader anyway. Otherwise, this replica would keep refusing to vote for its
@@ -600,22 +627,23 @@ export class Replica {
       this.#changeRole("candidate", { term, leader: null });
       this.#vote = this.#id;
     }
-    const body = {
-      type: "vote",
-      preVote,
-      lastIndex: this.#log.lastIndex,
-      lastTerm: this.#log.lastTerm,
-      transfer: kind === "transfer",
-    } as const;
     for (const to of membersOf(this.configuration)) {
       if (to === this.#id || !isVoter(this.configuration, to)) continue;
-      // Don't send the request before this replica's vote and log are durable. Otherwise, it could
-      // vote for another candidate in the same term after a crash, or campaign with a shorter log.
-      this.#sendWhenDurable(to, body, this.#log.lastIndex, term);
+      this.#requestVote(to, kind);
     }
     // This replica's pre-vote counts immediately, since it needn't be durable. Its vote counts once
     // it is durable.
     if (preVote) this.#countVote(this.#id, true);
+  }
+
+  #requestVote(to: MemberId, kind: Campaign): void {
+    const { lastIndex, lastTerm } = this.#log;
+    const preVote = kind === "preVote", transfer = kind === "transfer";
+    const body = { preVote, lastIndex, lastTerm, transfer };
+    const term = this.#term + (preVote ? 1 : 0);
+    // Don't send the request before this replica's vote and log are durable. Otherwise, it could
+    // vote for another candidate in the same term after a crash, or campaign with a shorter log.
+    this.#sendWhenDurable(to, { type: "vote", ...body }, lastIndex, term);
   }
 
   #countVote(from: MemberId, granted: boolean): void {

@@ -520,9 +520,12 @@ export class NodeHost<N extends Network = Network> {
           }
         }
       },
-      onInboundClosed: (peer) => this.#addresses.disconnected(peer),
+      onInboundClosed: (peer) => {
+        this.#addresses.disconnected(peer);
+        for (const one of this.replicas.all) one.lost(peer, "disconnected");
+      },
       onUnreachable: (peer) => {
-        for (const hosted of this.replicas.all) hosted.unreachable(peer);
+        for (const one of this.replicas.all) one.lost(peer, "unreachable");
       },
       admit: (hello) => this.#addresses.admit(hello),
       snapshotSink: (group, meta) => {

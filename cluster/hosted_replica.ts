@@ -119,10 +119,10 @@ export class HostedReplica {
     this.snapshots = environment.snapshotsOf(this, options);
   }
 
-  /** Call when messages to a node may be lost. */
-  unreachable(nodeId: string): void {
+  /** Call when messages to a node may be lost, or its connection to this node has ended. */
+  lost(nodeId: string, how: "unreachable" | "disconnected"): void {
     for (const member of membersOf(this.group.core.configuration)) {
-      if (nodeOfMember(member) === nodeId) this.group.unreachable(member);
+      if (nodeOfMember(member) === nodeId) this.group[how](member);
     }
   }
 

@@ -130,6 +130,11 @@ export type Input =
   }
   | { readonly type: "applied"; readonly index: Index }
   | {
+    /** The connection from a member has ended. If it is the leader, the replica asks for pre-votes. */
+    readonly type: "disconnected";
+    readonly member: MemberId;
+  }
+  | {
     /**
      * The storage has dropped the entries up to and including `index`, which were applied and
      * durable.

@@ -9,6 +9,8 @@ import type { Configuration, MemberId } from "./message.ts";
 
 /** One replica's election timer and vote count. */
 export class Election {
+  /** True if the campaign began before the timeout, because the connection from the leader ended. */
+  isEarly = false;
   readonly #ticksMin: number;
   /** The votes of the current election or pre-election. */
   readonly #votes = new Map<MemberId, boolean>();
@@ -49,6 +51,7 @@ export class Election {
    */
   reset(): void {
     this.#votes.clear();
+    this.isEarly = false;
     this.#elapsedTicks = 0;
     this.#drawTimeout();
   }
@@ -71,6 +74,7 @@ export class Election {
   toJSON() {
     return {
       votes: [...this.#votes],
+      isEarly: this.isEarly,
       elapsedTicks: this.#elapsedTicks,
       timeoutTicks: this.#timeoutTicks,
       randomState: this.#randomState,

@@ -436,6 +436,12 @@ export class Group {
     this.#input({ type: "unreachable", member });
   }
 
+  /** Call when the connection from a member has ended, as it does when its process dies. */
+  disconnected(member: MemberId): void {
+    if (member !== this.#core.leader) return;
+    this.#input({ type: "disconnected", member });
+  }
+
   /**
    * The message to send with a snapshot that was requested in `term`. Null if this replica has lost
    * leadership or the term has changed while the snapshot was made.
@@ -1247,6 +1253,8 @@ export class Group {
     this.#logRetention.clear();
     this.#hasIdentified = this.#isHoldingWrites = false;
     this.#writtenVersion = 0;
+    // Followers repeat the writes that the last leader has lost once they see a commit of the new term.
+    if (role === "leader") this.#pacing.clientsWait();
     if (role === "leader") this.#out.log("info", "became leader", { term });
     else if (leader !== null) {
       this.#out.log("info", `follows ${leader}`, { term });

@@ -6,7 +6,7 @@
  *   leader      idle for a while, and all running followers have the whole log
  *               sleep ──▶ followers
  *   anyone      gets a request or a message: it is awake, and so are the others once it sends them one
- *   follower    loses the connection to the leader's node: it is awake, and soon campaigns
+ *   follower    loses the connection to the leader's node: it is awake, and campaigns
  *   leader      loses the connections to a majority: it is awake, and soon steps down
  * ```
  *

@@ -12,12 +12,13 @@ import { charts } from "./charts.ts";
 import { withCleanup } from "./cleanup.ts";
 import { compare, tls } from "./compare.ts";
 import { compaction } from "./compaction.ts";
+import { failover } from "./failover.ts";
 import { large } from "./large.ts";
 import { growth } from "./growth.ts";
 import { BadOption, Options } from "./options.ts";
 import { queue } from "./queue.ts";
 import { shards } from "./shards.ts";
-import { failover, stall } from "./stall.ts";
+import { stall } from "./stall.ts";
 import { thresholds } from "./thresholds.ts";
 
 const BENCHMARKS = new Map(

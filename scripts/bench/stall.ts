@@ -1,5 +1,5 @@
 /**
- * Measures how long small requests wait while a node does long work, or while the leader dies.
+ * Measures how long small requests wait while a node does long work.
  *
  * As a program, this module makes the large reads. They need a process of their own, because receiving
  * them would delay the small requests in the client.
@@ -56,26 +56,6 @@ export const stall: Benchmark = {
     const title =
       "Small puts and gets: median (minimum to maximum) of all rounds";
     report.printTables({ [title]: all.map((one) => cellsOf(one, all)) });
-  },
-};
-
-export const failover: Benchmark = {
-  usage: `how long puts wait when the leader is killed
-  --rounds N       number of rounds (3)`,
-  async run(options, cleanup) {
-    const cluster = await cleanup.own(TestCluster.start);
-    const kv = await cleanup.own(() => connectTo(cluster));
-    for (let left = options.number("rounds", 3); left > 0; left--) {
-      const leader = await cluster.leader();
-      const put = (_: number, caller: number) => kv.put(keyOf(caller), VALUE);
-      const [{ maxMs }] = await Promise.all([
-        closedLoop(put, { inFlight: 16, forMs: 2000 }),
-        delay(500).then(() => cluster.kill(leader)),
-      ]);
-      console.log(`${leader} killed: puts waited ${Math.round(maxMs)} ms`);
-      await cluster.restart(leader);
-      await cluster.agreed();
-    }
   },
 };
 

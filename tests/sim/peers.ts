@@ -91,6 +91,13 @@ export class SimPeers implements Network {
     this.#process.after(CHECK_MS, () => this.start());
   }
 
+  /** Ends all connections of this node, as a firewall does that has lost its state. */
+  reset(): void {
+    for (const one of [...this.#outbound.values(), ...this.#inbound.values()]) {
+      this.#close(one);
+    }
+  }
+
   /** The other node, if it would respond now. */
   #reach(nodeId: string): SimPeers | undefined {
     const { clock, network } = this.#cluster;

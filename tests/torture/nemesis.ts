@@ -59,6 +59,7 @@ export const FAULTS = {
     "client refused",
     "hostile clients",
   ],
+  follower: ["reset follower", "flap follower", "restart follower"],
   clock: ["clock ahead", "clock behind"],
   database: ["drain", "transfer database", "new database"],
   data: ["full disk", "damage", "wipe", "wipe majority", "lose new node"],
@@ -74,6 +75,8 @@ const OVERLAPS: Record<FaultGroup, FaultGroup[]> = {
   client: ["process", "network", "data"],
   database: ["process", "network", "client"],
   data: ["client"],
+  // These faults must cause no election, so nothing else may cause one.
+  follower: [],
   // A signal would end a process that is starting.
   clock: ["network", "client"],
 };
@@ -160,7 +163,8 @@ export class Nemesis {
     while (!this.#abort.signal.aborted) {
       const kind = deck.deal(fits);
       const kinds = [kind];
-      const others = FAULTS[random.pick(OVERLAPS[groupOf(kind)])];
+      const groups = OVERLAPS[groupOf(kind)];
+      const others = groups.length > 0 ? FAULTS[random.pick(groups)] : [];
       const isOther = (next: FaultKind) =>
         fits(next) && others.some((one) => one === next);
       if (random.below(3) === 0 && others.some(fits)) {
@@ -233,6 +237,9 @@ export class Nemesis {
     "delay": this.#delay,
     "drop": this.#drop,
     "stall": this.#stall,
+    "reset follower": this.#disturbFollower,
+    "flap follower": this.#disturbFollower,
+    "restart follower": this.#disturbFollower,
     "kill client": this.#disturbClient,
     "client requests lost": this.#disturbClient,
     "client responses lost": this.#disturbClient,
@@ -392,6 +399,36 @@ export class Nemesis {
         await this.#sleep(random.between(50, 800));
       }
     });
+  }
+
+  /** The other followers still hear the leader of `default`, so its term must stay. */
+  async #disturbFollower(kind: FaultKind): Promise<void> {
+    const { cluster, onFault, random } = this.#options;
+    if (!await this.#waitUntilUpToDate()) return;
+    const before = leaderOf(await this.#states());
+    if (before === undefined) return;
+    const { nodeId: leader } = before.header;
+    const id = random.pick(cluster.ids.filter((one) => one !== leader));
+    const ways = between([id], cluster.ids);
+    onFault(kind, id);
+    await this.#affecting([id], async () => {
+      if (kind === "restart follower") {
+        await cluster.kill(id);
+        return await this.#start(id);
+      }
+      for (let left = random.between(2, 6); left > 0; left--) {
+        if (kind === "flap follower") this.#network.cut(ways);
+        await this.#sleep(random.between(20, 400));
+        this.#network.drop(ways);
+        this.#network.mend(ways);
+        await this.#sleep(random.between(20, 400));
+      }
+    });
+    const { term } = await cluster.status(leader);
+    assert(
+      term === before.term,
+      `The term rose from ${before.term} to ${term}`,
+    );
   }
 
   /** Repeatedly interrupts some links of a node, so that data arrives in bursts. */
