@@ -10,7 +10,7 @@ import { setImmediate } from "node:timers/promises";
 import { startEtcd } from "../../tests/etcd/real_etcd.ts";
 import { eventually } from "../../tests/harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
-import { deploy, type EtcdApi, type System, versionOf } from "./system.ts";
+import { deploy, type System, versionOf } from "./system.ts";
 import { type Dialect, unarySystem, type WireEntry } from "./unary.ts";
 
 const TRANSACTION_PUTS_MAX = 64;
@@ -69,9 +69,7 @@ function transactionSystem(findLeader: () => Promise<GrpcClient>): System {
 }
 
 /** Returns null if etcd isn't installed. */
-export async function deployEtcd(
-  wrapper: readonly string[] = [],
-): Promise<EtcdApi | null> {
+export async function deployEtcd(wrapper: readonly string[] = []) {
   const version = await versionOf("etcd");
   return version === null ? null : await deploy(async (stack) => {
     const { addresses, processes } = stack.use(
@@ -98,6 +96,6 @@ export async function deployEtcd(
     const bulk = [transactionSystem(async () => all[await findLeader()]!)];
     const systems = [unarySystem(ETCD_DIALECT, { all, findLeader }), ...bulk];
     const pids = processes.map(({ pid }) => pid);
-    return { version, systems, bulk, pids, addresses, findLeader };
+    return { version, systems, bulk, pids, processes, addresses, findLeader };
   });
 }

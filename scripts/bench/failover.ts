@@ -27,8 +27,7 @@ const ETCD_ATTEMPT_MS = 100;
 /** A running store whose leader can be killed. */
 interface Victim {
   put(key: string): Promise<unknown>;
-  /** Finds the process to kill. */
-  leaderPid(): Promise<number>;
+  leader(): Promise<{ kill(signal: "SIGKILL"): unknown }>;
 }
 
 export const failover: Benchmark = {
@@ -73,10 +72,10 @@ async function pauseMsOf(victim: Victim): Promise<number> {
   // The first part of a key determines its shard.
   const put = (n: number) => victim.put(`${n % 1000}/key`);
   await closedLoop(put, { inFlight: CALLERS, count: WARM_UP_PUTS });
-  const pid = await victim.leaderPid();
+  const leader = await victim.leader();
   const [{ maxMs }] = await Promise.all([
     closedLoop(put, { inFlight: CALLERS, forMs: 2000 }),
-    delay(500).then(() => Deno.kill(pid, "SIGKILL")),
+    delay(500).then(() => leader.kill("SIGKILL")),
   ]);
   return Math.round(maxMs);
 }
@@ -84,24 +83,23 @@ async function pauseMsOf(victim: Victim): Promise<number> {
 async function dkv(cleanup: Cleanup, shards: number): Promise<Victim> {
   const cluster = await cleanup.own(TestCluster.start);
   const main = await cleanup.own(() => connectTo(cluster));
-  const pidOf = (id: string) => cluster.node(id).pid;
   if (shards === 0) {
     return {
       put: (key) => main.put(key, VALUE),
-      leaderPid: async () => pidOf(await cluster.leader()),
+      leader: async () => cluster.node(await cluster.leader()),
     };
   }
   await main.databases.create("shards", { shards });
   const kv = await cleanup.own(() => connectTo(cluster, "shards"));
   return {
     put: (key) => kv.put(key, VALUE),
-    leaderPid: () =>
+    leader: () =>
       eventually("all shards have a leader", async () => {
         const { databases } = await main.databases.list();
         const all = databases.flatMap(({ shards }) => shards);
         const led = Map.groupBy(all, ({ leader }) => leader);
         const [busiest] = [...led].sort(([, a], [, b]) => b.length - a.length);
-        return !led.has("") && pidOf(busiest![0]);
+        return !led.has("") && cluster.node(busiest![0]);
       }),
   };
 }
@@ -122,6 +120,6 @@ async function etcd(cleanup: Cleanup): Promise<Victim | null> {
       const request = { key: Buffer.from(key), value: VALUE };
       return eventually("a put", () => member.unary("KV.Put", request, limits));
     },
-    leaderPid: () => Promise.resolve(store.pids[leader]!),
+    leader: () => Promise.resolve(store.processes[leader]!),
   };
 }
