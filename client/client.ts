@@ -141,6 +141,9 @@ export type {
   Transaction,
   TransactResult,
 } from "./operation.ts";
+export type { Cache, CacheOptions } from "./cache.ts";
+export type { LocalOptions } from "./feed.ts";
+export type { Mirror, MirrorOptions } from "./mirror.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";
 
@@ -436,6 +439,7 @@ export class Client extends Keyspace implements AsyncDisposable {
     const { connections } = this.#endpoints;
     const writes = connections.finish();
     if (writes !== null) await writes;
+    for (const feeds of connections.feeds) feeds.close();
     this.#requests.close();
     this.#endpoints.close();
     connections.close();

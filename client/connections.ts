@@ -11,6 +11,7 @@ import { setImmediate } from "node:timers";
 import { createSecureContext } from "node:tls";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { Channel, type Connecting, ServerLimits } from "./channel.ts";
+import type { Feeds } from "./feed.ts";
 import { ClusterChoice } from "./cluster_choice.ts";
 import type { TlsOptions } from "./connect_target.ts";
 
@@ -98,6 +99,8 @@ export class Connections {
   waitingBytes = 0;
   /** The same for the operations in flight. */
   inFlightBytes = 0;
+  /** The feeds of the client's caches and mirrors, which must know of its writes. */
+  readonly feeds: Set<Pick<Feeds, "track" | "close">> = new Set();
   /** True once the client takes no more calls. */
   isClosing = false;
   /** The writes of all kinds that are not settled. */

@@ -336,11 +336,13 @@ export class Endpoints {
     const sequence = session.begin();
     connections.beginWrite();
     try {
-      return await this.retry((endpoint, limits) => {
+      let write = this.retry((endpoint, limits) => {
         const { client, doneBelow } = session;
         const writeId = formatWriteId({ client, sequence, doneBelow });
         return endpoint.call(call, { ...limits, writeId });
       }, options);
+      for (const feeds of connections.feeds) write = feeds.track(write);
+      return await write;
     } finally {
       session.unsettled.delete(sequence);
       connections.endWrite();

@@ -15,6 +15,7 @@ import {
   checkOptions,
 } from "./arguments.ts";
 import { batch, deleteMany, getMany } from "./batch.ts";
+import { Cache, CACHE_OPTIONS, type CacheOptions } from "./cache.ts";
 import {
   checkTarget,
   isKey,
@@ -43,6 +44,7 @@ import {
   PAGE_OPTIONS,
   type PageOptions,
 } from "./list.ts";
+import { Mirror, MIRROR_OPTIONS, type MirrorOptions } from "./mirror.ts";
 import {
   Atomic,
   checkOperation,
@@ -707,6 +709,45 @@ export class Keyspace {
     checkOptions(options, WATCH_OPTIONS);
     checkTarget(options, { optional: true });
     return this.#requests.watch(options);
+  }
+
+  /**
+   * Returns a {@linkcode Cache} for the keys that start with `prefix`. Its reads may miss the writes of other
+   * clients for up to `staleMsMax`. All other reads of this client stay linearizable.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * using users = kv.cache("user/", { bytesMax: 64 * 1024 * 1024 });
+   * console.log((await users.get("ann"))?.text());
+   * ```
+   */
+  cache(prefix: Key, options: CacheOptions = {}): Cache {
+    checkBytes("prefix", prefix);
+    checkOptions(options, CACHE_OPTIONS);
+    return new Cache(this.#requests.within(prefix), options);
+  }
+
+  /**
+   * Loads all keys that start with `prefix` into a {@linkcode Mirror}, which has synchronous reads and follows
+   * their changes. This client's writes of these keys take a round trip more, to reach the mirror.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * using flags = await kv.mirror("flag/");
+   * await kv.put("flag/dark", "on");
+   * console.log(flags.get("dark")?.text(), flags.isStale); // on false
+   * ```
+   *
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read the whole prefix.
+   */
+  async mirror(prefix: Key, options: MirrorOptions = {}): Promise<Mirror> {
+    checkBytes("prefix", prefix);
+    checkOptions(options, MIRROR_OPTIONS);
+    return await Mirror.open(this.#requests.within(prefix), options);
   }
 
   // ---------------------------------------------------------------- queues

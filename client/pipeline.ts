@@ -257,6 +257,17 @@ export class Pipeline {
     operation: Request,
     options: SubmitOptions<unknown, unknown>,
   ): Promise<unknown> {
+    let result = this.#submit(operation, options);
+    if (!options.write || this.#all.feeds.size === 0) return result;
+    const scope = { endpoints: this.#endpoints, targets: options.targets };
+    for (const feeds of this.#all.feeds) result = feeds.track(result, scope);
+    return result;
+  }
+
+  #submit(
+    operation: Request,
+    options: SubmitOptions<unknown, unknown>,
+  ): Promise<unknown> {
     return new Promise((resolve, reject) => {
       if (this.#closed || this.#all.isClosing) throw closedError();
       options.signal?.throwIfAborted();

@@ -145,7 +145,7 @@ export class Requests {
     const store = this.#storeWith(targets[0]);
     if (store !== null) return store.pipeline.submit(request, options);
     // Only a delete can have a range.
-    const deletes = this.#storesWith(targets[0]).map(({ pipeline }) =>
+    const deletes = this.storesWith(targets[0]).map(({ pipeline }) =>
       pipeline.submit(request, options)
     );
     return allDeleted(deletes as Promise<DeleteResult>[]);
@@ -207,7 +207,7 @@ export class Requests {
     const range = this.prefix.range({ prefix: "" });
     const paths: Uint8Array[] = [];
     await Promise.all(
-      this.#storesWith(range).map(async ({ endpoints }) => {
+      this.storesWith(range).map(async ({ endpoints }) => {
         let start = NO_BYTES;
         do {
           const request = { prefix: range.start, start };
@@ -250,7 +250,7 @@ export class Requests {
   list(options: ListOptions): AsyncGenerator<Entry, void, undefined> {
     const { prefix } = this;
     const range = prefix.range(listedKeys(options));
-    const lists = this.#storesWith(range, options.revision).map((
+    const lists = this.storesWith(range, options.revision).map((
       { endpoints },
     ) => list(endpoints, { ...options, prefix, range }));
     return lists.length === 1 ? lists[0]! : merge(lists, options);
@@ -262,7 +262,7 @@ export class Requests {
     const request = { range, revision, serializable };
     const call = { ...options, spread: !serializable };
     const responses = await Promise.all(
-      this.#storesWith(range, revision).map(({ endpoints }) =>
+      this.storesWith(range, revision).map(({ endpoints }) =>
         endpoints.call(KEY_VALUE_COUNT, request, call)
       ),
     );
@@ -276,7 +276,7 @@ export class Requests {
       ? this.prefix.range(listedKeys(watched))
       : this.prefix.key(key);
     const revision = typeof from === "number" ? from : 0;
-    const stores = this.#storesWith(target, revision);
+    const stores = this.storesWith(target, revision);
     if (stores.length === 1) return stores[0]!.watch(target, options);
     const token = typeof from === "string" ? from : "";
     const tokens = splitToken(token, stores.length);
@@ -336,7 +336,7 @@ export class Requests {
    *
    * @throws {DkvError} CROSS_SHARD for a revision of several shards.
    */
-  #storesWith(target: FullTarget, revision = 0): Store[] {
+  storesWith(target: FullTarget, revision = 0): Store[] {
     if (this.#stores instanceof Store) return [this.#stores];
     const store = this.#stores.storeWith(target);
     if (store !== null) return [store];

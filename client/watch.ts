@@ -144,6 +144,8 @@ export interface StoreWatchOptions extends WatchOptions {
   readonly prefix: Prefix;
   /** Called with each change at the moment at which the token passes it. */
   readonly take?: (change: Change) => void;
+  /** Gets the changes as soon as their revisions are complete. The iteration then delivers none. */
+  readonly onChanges?: (changes: Change[]) => void;
 }
 
 /**
@@ -176,6 +178,8 @@ export class StoreWatch implements Watch {
   /** Called when the buffer is empty, if a stream was closed because it was full. */
   #drained: (() => void) | null = null;
   #ended: { error: unknown } | null = null;
+  /** Why the watch has ended. `#ended` forgets that when the iteration has thrown. */
+  #endError: unknown;
   /** The end of the id of the watched cluster and shard; empty until it is known. */
   #clusterId: string;
   /** The revision of the store when the last stream was opened. */
@@ -187,6 +191,9 @@ export class StoreWatch implements Watch {
   #openMs = OPEN_MS;
   /** Ends the current stream, or the pause before the next stream. */
   #interrupt: () => void = () => {};
+  /** Sends a `ConfirmWatch`; null unless a stream is open. */
+  #ask: (() => void) | null = null;
+  #onAnswer: (wallMs: number | null) => void = () => {};
 
   constructor(
     target: FullTarget,
@@ -255,6 +262,21 @@ export class StoreWatch implements Watch {
 
   async synced(): Promise<void> {
     await Promise.all([this.#started.promise, this.#synced.promise]);
+  }
+
+  get hasEnded(): boolean {
+    return this.#ended !== null;
+  }
+
+  /**
+   * Resolves with the Unix time of the cluster once `onChanges` has every change from before this call; with
+   * null if the watch is being reopened or catches up. Make one call at a time. Rejects if the watch has ended.
+   */
+  async confirm(): Promise<number | null> {
+    if (this.#ended !== null) throw this.#endError;
+    this.#ask?.();
+    return this.#ask &&
+      await new Promise((resolve) => this.#onAnswer = resolve);
   }
 
   async next(): Promise<IteratorResult<Change, undefined>> {
@@ -356,8 +378,9 @@ export class StoreWatch implements Watch {
     if (this.#ended !== null) return;
     this.#ended = { error };
     this.#options.signal?.removeEventListener("abort", this.#onAbort);
-    this.#started.reject(error ?? closedError());
-    this.#synced.reject(error ?? closedError());
+    this.#endError = error ?? closedError();
+    this.#started.reject(this.#endError);
+    this.#synced.reject(this.#endError);
     this.#interrupt();
     this.#drained?.();
     this.#wake();
@@ -407,16 +430,25 @@ export class StoreWatch implements Watch {
       resolve(error);
     };
     const { address } = endpoint;
-    const timer = setTimeout(() => {
-      const text =
-        `${address} did not open the watch within ${this.#openMs} ms`;
-      this.#openMs = Math.min(2 * this.#openMs, OPEN_MS_MAX);
-      failed(new DkvError("UNREACHABLE", text));
-    }, this.#openMs);
+    const expect = (action: string) =>
+      setTimeout(() => {
+        const text =
+          `${address} did not ${action} the watch within ${this.#openMs} ms`;
+        this.#openMs = Math.min(2 * this.#openMs, OPEN_MS_MAX);
+        failed(new DkvError("UNREACHABLE", text));
+      }, this.#openMs);
+    let timer = expect("open");
+    const answered = () => {
+      clearTimeout(timer);
+      this.#ask ??= () => {
+        timer = expect("confirm");
+        call.send(encode(writeWatchRequest, { type: "confirm", watchId: 1 }));
+      };
+    };
     const call = endpoint.open(KEY_VALUE_WATCH, {
       onMessage: (bytes) => {
         try {
-          const end = this.#receive(bytes, () => clearTimeout(timer));
+          const end = this.#receive(bytes, answered);
           if (end === null) return;
           if (end instanceof DkvError) failed(end);
           else resolve(end);
@@ -443,23 +475,29 @@ export class StoreWatch implements Watch {
     return promise.finally(() => {
       clearTimeout(timer);
       call.cancel();
+      this.#ask = null;
+      this.#onAnswer(null);
     });
   }
 
   /** Handles one message; returns the reason if the stream must end. */
-  #receive(bytes: Uint8Array, opened: () => void): End | null {
+  #receive(bytes: Uint8Array, answered: () => void): End | null {
     const { header, response } = readWatchResponse(responseReader(bytes));
     // A newer node may send a type of response that this client doesn't know.
     if (response === null || this.#ended !== null) return null;
     switch (response.type) {
       case "created":
-        opened();
+        answered();
         this.#openMs = OPEN_MS;
         if (this.#isOtherCluster(response.clusterId, header.revision)) {
           return replaced();
         }
         this.#next = response.fromRevision;
         this.#started.resolve(response.fromRevision);
+        return null;
+      case "confirmed":
+        answered();
+        this.#onAnswer(response.isCurrent ? response.wallMs : null);
         return null;
       case "events":
         for (const event of response.events) {
@@ -471,6 +509,12 @@ export class StoreWatch implements Watch {
           this.#next = response.throughRevision + 1;
           this.#arrived = 0;
         } else this.#arrived += response.events.length;
+        if (this.#options.onChanges !== undefined) {
+          if (this.#arrived === 0) {
+            this.#options.onChanges(this.#buffer.splice(0));
+          }
+          return null;
+        }
         this.#wake();
         return this.#bufferBytes > BUFFER_BYTES_MAX ? "full" : null;
       case "cancelled":

@@ -32,6 +32,11 @@ import { DEFAULT } from "../../store/catalogue.ts";
 type Call = DuplexStream<WatchRequest, WatchResponse>;
 type WatchId = CreateWatch["watchId"];
 
+interface StreamWatch extends Pick<Watch, "stop"> {
+  /** Absent until the watch is open. */
+  confirm?(): Promise<void>;
+}
+
 /** Serves one stream. */
 export function serveWatch(
   call: Call,
@@ -41,6 +46,7 @@ export function serveWatch(
   call.on("data", (request) => {
     if (request instanceof InvalidRequest) stream.fail(request.error);
     else if (request.type === "create") stream.create(request);
+    else if (request.type === "confirm") stream.confirm(request.watchId);
     else stream.cancel(request.watchId);
   });
   call.on("end", () => {
@@ -56,7 +62,7 @@ class WatchStream {
   readonly #call: Call;
   readonly #context: Context;
   readonly #writer: ResponseWriter<WatchResponse>;
-  readonly #watches = new Map<WatchId, Pick<Watch, "stop">>();
+  readonly #watches = new Map<WatchId, StreamWatch>();
   readonly #caller: Caller;
   readonly #begin: () => () => void;
 
@@ -123,18 +129,34 @@ class WatchStream {
         this.#sendCancelled(watchId, error, compactRevision);
       },
     });
-    this.#watches.set(watchId, watch);
+    const confirm = async () => {
+      await service.watchable(options);
+      if (this.#watches.get(watchId)?.confirm !== confirm) return;
+      service.admission.check({ type: "read", range }, caller);
+      const isCurrent = (watch.progress() ?? -1) >= service.revision;
+      const wallMs = Math.floor(service.wallMs) || Date.now();
+      this.#write(watchId, { type: "confirmed", isCurrent, wallMs });
+    };
+    this.#watches.set(watchId, { stop: watch.stop, confirm });
     const clusterId = historyIdOf(this.#context);
     const created = { fromRevision: watch.fromRevision, clusterId };
     this.#write(watchId, { type: "created", ...created });
   }
 
-  cancel(watchId: WatchId): void {
+  confirm(watchId: WatchId): void {
+    const watch = this.#watches.get(watchId);
+    watch?.confirm?.().catch((error) => {
+      if (this.#watches.get(watchId) !== watch) return;
+      this.cancel(watchId, this.#context.toError(error));
+    }).finally(this.#begin());
+  }
+
+  cancel(watchId: WatchId, cause: DkvError | null = null): void {
     const watch = this.#watches.get(watchId);
     if (watch === undefined) return; // Already ended; a response with the reason has been sent.
     watch.stop();
     this.#watches.delete(watchId);
-    this.#sendCancelled(watchId, null);
+    this.#sendCancelled(watchId, cause);
   }
 
   /** Ends all watches, because the stream has ended. */

@@ -1,0 +1,193 @@
+/**
+ * A cache for the keys with a prefix. Reads fill it, and a feed (`feed.ts`) keeps it up to date.
+ *
+ * A key gets its slot before it is read, so no change can slip between the read and its response. Responses
+ * and changes arrive in any order: the higher revision wins. An absent key has no revision, so the slot is
+ * dropped if they disagree on whether the key exists.
+ *
+ * @module
+ */
+
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkBytes,
+  checkOptions,
+  type OptionKinds,
+} from "./arguments.ts";
+import {
+  detached,
+  Feeds,
+  LOCAL_OPTIONS,
+  type LocalOptions,
+  nameOf,
+} from "./feed.ts";
+import type { Key } from "./keys.ts";
+import type { Requests } from "./requests.ts";
+import type { Entry } from "./result.ts";
+
+/** Options of {@linkcode Client.cache}. */
+export interface CacheOptions extends LocalOptions {
+  /** About how much memory the cache may take. It drops the keys that were not read lately. Default: 32 MiB. */
+  readonly bytesMax?: number;
+}
+
+/** @internal */
+export const CACHE_OPTIONS = {
+  ...LOCAL_OPTIONS,
+  bytesMax: "count",
+} as const satisfies OptionKinds<CacheOptions>;
+
+const BYTES_DEFAULT = 32 * 1024 * 1024;
+/** Approximate memory of a slot, besides its key and value. */
+const SLOT_BYTES = 600;
+/** Each eviction frees many slots, because finding the first one in a `Map` can take long. */
+const EVICTED_TO = 0.98;
+
+interface Slot {
+  /** The newest state that is known. */
+  entry: Entry | null | undefined;
+  /** True once a read that began after the slot was made has returned. Until then, `entry` may be old. */
+  isFilled: boolean;
+  /** True if it was hit since the last pass of the eviction. */
+  isUsed: boolean;
+  bytes: number;
+}
+
+/**
+ * Reads keys with a prefix from memory where it can. `Client.cache` returns it. A read sees the earlier writes
+ * of its client, and nothing older than an earlier read of this cache has returned for the key.
+ */
+export class Cache implements Disposable {
+  /** How many reads were answered from memory. */
+  hits = 0;
+  /** How many reads went to the cluster. */
+  misses = 0;
+  readonly #requests: Requests;
+  readonly #feeds: Feeds;
+  readonly #bytesMax: number;
+  readonly #slots = new Map<string, Slot>();
+  #bytes = 0;
+  /** The writes of this client whose keys are unknown, and which the feeds may not have delivered yet. */
+  #wideWrites = 0;
+
+  /** @internal */
+  constructor(requests: Requests, options: CacheOptions) {
+    this.#requests = requests;
+    this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
+    this.#feeds = new Feeds(requests, {
+      load: () => this.#clear(),
+      lose: () => this.#clear(),
+      apply: (_, changes) => {
+        for (const { keyBytes, entry } of changes) {
+          this.#learn(nameOf(keyBytes), entry);
+        }
+      },
+      write: (write, { names, catchUp }) => {
+        // The next read of such a key goes to the cluster, where it follows the write.
+        names?.forEach((name) => this.#drop(name));
+        if (names !== null) return write;
+        this.#wideWrites++;
+        write.then(catchUp, catchUp).then(() => this.#wideWrites--);
+        return write;
+      },
+    }, options);
+  }
+
+  /** About how much memory the cached keys take. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /**
+   * Reads a key, given without the prefix; null if it doesn't exist. Reads share the entry, so don't change its
+   * bytes. While the cache is stale or closed, it reads from the cluster, with the errors of `Client.get`.
+   */
+  async get(key: Key, options?: CallOptions): Promise<Entry | null> {
+    checkBytes("key", key);
+    if (options !== undefined) checkOptions(options, CALL_OPTIONS);
+    options?.signal?.throwIfAborted();
+    const name = nameOf(key);
+    const slot = this.#slots.get(name);
+    if (slot?.isFilled && this.#isCurrent(slot.entry!)) {
+      this.hits++;
+      slot.isUsed = true;
+      return slot.entry!;
+    }
+    this.misses++;
+    const own = slot ?? this.#add(name);
+    const { entry } = await this.#requests.run({
+      type: "get",
+      key,
+      ...options,
+    });
+    this.#learn(name, entry, own);
+    return entry;
+  }
+
+  /** Ends the watch and frees the memory. Closing the client does that, too. */
+  close(): void {
+    this.#feeds.close();
+  }
+
+  /** Calls {@linkcode Cache.close}, for `using`. */
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
+  #isCurrent(entry: Entry | null): boolean {
+    const nowMs = performance.now();
+    return nowMs < this.#feeds.freshUntilMs && this.#wideWrites === 0 &&
+      (!entry?.lease || nowMs < this.#feeds.expiryOf(entry));
+  }
+
+  #add(name: string): Slot {
+    const slot = { entry: undefined, isFilled: false, isUsed: false, bytes: 0 };
+    if (this.#feeds.closing.signal.aborted) return slot;
+    this.#slots.set(name, slot);
+    this.#resize(name, slot);
+    return slot;
+  }
+
+  /** Takes a change, or the response to a read that began when the key had the slot `own`. */
+  #learn(name: string, entry: Entry | null, own?: Slot): void {
+    const slot = this.#slots.get(name);
+    if (slot === undefined) return;
+    const known = slot.entry;
+    if (known !== undefined && !known !== !entry) return this.#drop(name);
+    slot.isFilled ||= slot === own;
+    // A renewed TTL has no new revision.
+    const newerBy = known && entry ? entry.modRevision - known.modRevision : 1;
+    if (newerBy < 0 || newerBy === 0 && slot !== own) return;
+    slot.entry = entry && detached(entry);
+    this.#resize(name, slot);
+  }
+
+  /** Counts the new size of a slot, and evicts slots until all fit. */
+  #resize(name: string, slot: Slot): void {
+    const bytes = SLOT_BYTES + 3 * name.length +
+      (slot.entry?.value.length ?? 0);
+    if (bytes > this.#bytesMax) return this.#drop(name);
+    this.#bytes += bytes - slot.bytes;
+    slot.bytes = bytes;
+    if (this.#bytes <= this.#bytesMax) return;
+    // The CLOCK algorithm: a used slot gets a second chance at the end of the map.
+    for (const [name, oldest] of this.#slots) {
+      if (this.#bytes <= EVICTED_TO * this.#bytesMax) return;
+      this.#slots.delete(name);
+      if (oldest.isUsed) this.#slots.set(name, oldest);
+      else this.#bytes -= oldest.bytes;
+      oldest.isUsed = false;
+    }
+  }
+
+  #drop(name: string): void {
+    this.#bytes -= this.#slots.get(name)?.bytes ?? 0;
+    this.#slots.delete(name);
+  }
+
+  #clear(): void {
+    this.#slots.clear();
+    this.#bytes = 0;
+  }
+}

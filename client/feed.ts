@@ -1,0 +1,266 @@
+/**
+ * Keeps a local copy of a prefix up to date (`cache.ts`, `mirror.ts`), and knows how stale the copy can be.
+ *
+ * A silent watch proves nothing, because its node may be cut off. So a feed regularly asks the node to confirm
+ * the watch, which is a linearizable read: the copy then has every write from before the question. No clocks
+ * need to agree for that, and the writers of other clients wait for nobody.
+ *
+ * ```text
+ *   open a watch ─▶ load ─▶ confirm ─▶ pause, or a write of this client ─┐
+ *        ▲                   │  ▲                                        │
+ *        └─ the watch failed ┘  └────────────────────────────────────────┘
+ * ```
+ *
+ * @module
+ */
+
+import { toLatin1 } from "../base/latin1.ts";
+import { after } from "../base/timer.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import type { OptionKinds } from "./arguments.ts";
+import { delay } from "./endpoints.ts";
+import { type FullTarget, isKey, type Key, toBytes } from "./keys.ts";
+import type { Prefix } from "./prefix.ts";
+import type { Requests } from "./requests.ts";
+import { type Change, Entry, textOf } from "./result.ts";
+import type { Store } from "./store.ts";
+import type { StoreWatch } from "./watch.ts";
+
+/** The options that a cache and a mirror share. */
+export interface LocalOptions {
+  /**
+   * How long a write of another client may stay unseen, in milliseconds. It should be many round trips.
+   * Default: 2000.
+   */
+  readonly staleMsMax?: number;
+}
+
+/** @internal */
+export const LOCAL_OPTIONS = {
+  staleMsMax: "count",
+} as const satisfies OptionKinds<LocalOptions>;
+
+/** What the feeds need of a cache or a mirror. @internal */
+export interface Copy {
+  /** A new watch delivers the changes after `revision`. None is applied before this resolves. */
+  load(feed: Feed, revision: number): Promise<void> | void;
+  /** Called before a feed that has loaded counts as fresh, when the time of the cluster is known. */
+  prepare?(): Promise<void>;
+  /** Takes the changes of whole revisions. */
+  apply(feed: Feed, changes: readonly Change[]): void;
+  /** The watch has failed, so changes will be missing. */
+  lose(feed: Feed, error: unknown): void;
+  /**
+   * This client begins a write of the keys with these names, or of any keys if `names` is null. The write
+   * returns when the result settles. `catchUp` resolves when the copy has all earlier writes or is stale.
+   */
+  write<Result>(
+    write: Promise<Result>,
+    options: { names: readonly string[] | null; catchUp(): Promise<unknown> },
+  ): Promise<Result>;
+}
+
+const STALE_MS_DEFAULT = 2000;
+/** Several confirmations in a row can fail before a copy is stale. */
+const CONFIRMATIONS_PER_BOUND = 4;
+/** The pause while a watch is being opened again, or catches up. */
+const RETRY_MS = 25;
+/** The longest pause after a watch has failed. */
+const RESTART_MS_MAX = 1000;
+/** A smaller step back of the cluster's time is a late response, and must not bring an expired key back. */
+const CLOCK_STEP_MS_MIN = 1000;
+
+/** The feeds of one copy: one for each store with some of its keys. @internal */
+export class Feeds {
+  readonly copy: Copy;
+  readonly prefix: Prefix;
+  readonly range: api.Range;
+  readonly staleMsMax: number;
+  readonly all: readonly Feed[];
+  readonly closing: AbortController = new AbortController();
+  /** Resolves when all feeds have been confirmed for the first time. */
+  readonly confirmed: Promise<void>;
+  readonly #onConfirmed: () => void;
+  /** The copy is stale from this time on, by `performance.now()`. */
+  freshUntilMs = -Infinity;
+  /** The Unix time of the cluster minus `performance.now()`. This program's own clock may be wrong. */
+  #clockOffsetMs = -Infinity;
+
+  constructor(requests: Requests, copy: Copy, options: LocalOptions) {
+    this.copy = copy;
+    ({ promise: this.confirmed, resolve: this.#onConfirmed } = Promise
+      .withResolvers<void>());
+    this.prefix = requests.prefix;
+    this.range = this.prefix.range({ prefix: "" });
+    this.staleMsMax = options.staleMsMax ?? STALE_MS_DEFAULT;
+    this.all = requests.storesWith(this.range)
+      .map((store) => new Feed(store, this));
+    this.all[0]!.store.endpoints.connections.feeds.add(this);
+    queueMicrotask(() => this.all.forEach((feed) => void feed.run()));
+  }
+
+  /** When the TTL of an entry ends, by `performance.now()`; Infinity without a TTL. */
+  expiryOf({ expiresAtMs }: Entry): number {
+    return expiresAtMs === null ? Infinity : expiresAtMs - this.#clockOffsetMs;
+  }
+
+  /** Call when the `freshUntilMs` of a feed has changed. */
+  update(): void {
+    this.freshUntilMs = Math.min(...this.all.map((one) => one.freshUntilMs));
+    if (this.freshUntilMs > -Infinity) this.#onConfirmed();
+  }
+
+  /** Takes the Unix time that a node has just sent. */
+  setTime(wallMs: number): void {
+    const offsetMs = wallMs - performance.now();
+    const backMs = this.#clockOffsetMs - offsetMs;
+    if (backMs < 0 || backMs > CLOCK_STEP_MS_MIN) {
+      this.#clockOffsetMs = offsetMs;
+    }
+  }
+
+  /**
+   * Call for each write of the client, and return the result to the program. Without `scope`, the write may
+   * change any key.
+   */
+  track<Result>(
+    write: Promise<Result>,
+    scope?: { endpoints: unknown; targets: readonly FullTarget[] },
+  ): Promise<Result> {
+    const feeds = this.all.filter(({ store }) =>
+      scope === undefined || store.endpoints === scope.endpoints
+    );
+    const { prefix } = this;
+    const names = scope?.targets.every(isKey)
+      ? scope.targets.map(toBytes).filter((key) => prefix.includes(key))
+        .map((key) => nameOf(prefix.strip(key)))
+      : null;
+    if (feeds.length === 0 || names?.length === 0) return write;
+    const catchUp = () => Promise.all(feeds.map((feed) => feed.catchUp()));
+    return this.copy.write(write, { names, catchUp });
+  }
+
+  close(): void {
+    this.all[0]!.store.endpoints.connections.feeds.delete(this);
+    this.closing.abort();
+    for (const feed of this.all) feed.stop();
+  }
+}
+
+/** Follows one store. @internal */
+export class Feed {
+  readonly store: Store;
+  /** See {@linkcode Feeds.freshUntilMs}. */
+  freshUntilMs = -Infinity;
+  readonly #feeds: Feeds;
+  #watch: StoreWatch | null = null;
+  /** What `freshUntilMs` becomes if the confirmation in flight succeeds. */
+  #askedUntilMs = -Infinity;
+  /** Wait for a confirmation that is asked for from now on. */
+  #waiters = new Set<() => void>();
+  #endPause = () => {};
+
+  constructor(store: Store, feeds: Feeds) {
+    this.store = store;
+    this.#feeds = feeds;
+  }
+
+  /** Resolves when the copy has all writes from before this call, or is stale until it has them. */
+  catchUp(): Promise<void> | void {
+    const untilMs = Math.max(this.freshUntilMs, this.#askedUntilMs);
+    if (untilMs <= performance.now()) return;
+    this.#endPause();
+    return new Promise((resolve) => {
+      const done = () => {
+        clearTimeout(timer);
+        this.#waiters.delete(done);
+        resolve();
+      };
+      // Timers may fire a millisecond early.
+      const timer = after(untilMs - performance.now() + 2, done);
+      this.#waiters.add(done);
+    });
+  }
+
+  /** Follows one watch after the other, until the copy is closed. */
+  async run(): Promise<void> {
+    const { copy, closing: { signal } } = this.#feeds;
+    let pauseMs = RETRY_MS;
+    while (!signal.aborted) {
+      const error = await this.#follow().catch((error) => error);
+      if (this.freshUntilMs > -Infinity) pauseMs = RETRY_MS;
+      this.stop();
+      copy.lose(this, error);
+      if (!signal.aborted) await delay(pauseMs, signal);
+      pauseMs = Math.min(2 * pauseMs, RESTART_MS_MAX);
+    }
+  }
+
+  /** Ends the current watch, which makes the copy stale. */
+  stop(): void {
+    void this.#watch?.return();
+    this.freshUntilMs = this.#askedUntilMs = -Infinity;
+    this.#feeds.update();
+    for (const done of this.#waiters) done();
+  }
+
+  /** Rejects when the watch has ended. */
+  async #follow(): Promise<never> {
+    const { copy, prefix, range } = this.#feeds;
+    let early: Change[][] | null = [];
+    const watch = this.#watch = this.store.watch(range, {
+      prefix,
+      onChanges: (changes) => early?.push(changes) ?? copy.apply(this, changes),
+    });
+    const ended = () => this.#endPause();
+    watch.next().then(ended, ended);
+    const { timeoutMs } = this.store.endpoints.connections;
+    await copy.load(this, await watch.started({ timeoutMs }) - 1);
+    for (const changes of early) copy.apply(this, changes);
+    early = null;
+    while (true) await this.#confirm(watch);
+  }
+
+  /** Asks for one confirmation, and waits until the next one is due. */
+  async #confirm(watch: StoreWatch): Promise<void> {
+    const { staleMsMax, copy } = this.#feeds;
+    const waiters = [...this.#waiters];
+    const untilMs = this.#askedUntilMs = performance.now() + staleMsMax;
+    const wallMs = await watch.confirm();
+    if (wallMs !== null) this.#feeds.setTime(wallMs);
+    if (wallMs !== null && this.freshUntilMs === -Infinity) {
+      await copy.prepare?.();
+    }
+    this.#askedUntilMs = -Infinity;
+    if (wallMs !== null && !watch.hasEnded) {
+      this.freshUntilMs = untilMs;
+      this.#feeds.update();
+      for (const done of waiters) done();
+      if (this.#waiters.size > 0) return;
+    } else if (this.freshUntilMs <= performance.now()) {
+      for (const done of this.#waiters) done();
+    }
+    if (watch.hasEnded) return;
+    const pause = new AbortController();
+    this.#endPause = () => pause.abort();
+    await delay(
+      wallMs === null ? RETRY_MS : staleMsMax / CONFIRMATIONS_PER_BOUND,
+      pause.signal,
+    );
+  }
+}
+
+/** Equal for a key as text and as bytes. No text has half a surrogate pair, so that marks binary keys. @internal */
+export function nameOf(key: Key): string {
+  if (typeof key === "string") return key.toWellFormed();
+  return textOf(key) ?? `\ud800${toLatin1(key)}`;
+}
+
+/** The bytes of a received entry are part of a message, which must not stay in memory with it. @internal */
+export function detached(entry: Entry): Entry {
+  return new Entry({
+    ...entry,
+    keyBytes: new Uint8Array(entry.keyBytes),
+    value: new Uint8Array(entry.value),
+  });
+}

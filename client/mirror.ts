@@ -1,0 +1,241 @@
+/**
+ * A complete local copy of the keys with a prefix, which a feed (`feed.ts`) keeps up to date.
+ *
+ * No watch delivers the renewal of a TTL. So the mirror reads a key again shortly before its TTL ends, and after
+ * each write of its own client.
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../base/errors.ts";
+import { toLatin1 } from "../base/latin1.ts";
+import { after, withTimeout } from "../base/timer.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkBytes,
+  type OptionKinds,
+} from "./arguments.ts";
+import { isTransient } from "./endpoints.ts";
+import {
+  detached,
+  type Feed,
+  Feeds,
+  LOCAL_OPTIONS,
+  type LocalOptions,
+  nameOf,
+} from "./feed.ts";
+import type { Key } from "./keys.ts";
+import { list } from "./list.ts";
+import type { Requests } from "./requests.ts";
+import type { Entry } from "./result.ts";
+
+/** Options of {@linkcode Client.mirror}. `timeoutMs` and `signal` end only the wait for the first copy. */
+export interface MirrorOptions extends LocalOptions, CallOptions {}
+
+/** @internal */
+export const MIRROR_OPTIONS = {
+  ...LOCAL_OPTIONS,
+  ...CALL_OPTIONS,
+} as const satisfies OptionKinds<MirrorOptions>;
+
+/** How long before the end of its TTL a key is read again. */
+const RENEWAL_LEAD_MS = 200;
+/** The shortest pause between two rounds of such reads. */
+const RENEWAL_PAUSE_MS = 50;
+
+/**
+ * All keys with a prefix, in memory. `Client.mirror` returns it. It has a write of its client once that write has
+ * returned, unless it is stale. It never goes back, and shows a transaction completely or not at all.
+ */
+export class Mirror implements Disposable, AsyncDisposable {
+  readonly #requests: Requests;
+  readonly #feeds: Feeds;
+  /** By the name of the key. */
+  readonly #items = new Map<string, { entry: Entry; readonly feed: Feed }>();
+  /** The names of the keys with a TTL. */
+  readonly #expiring = new Set<string>();
+  /** Why feeds can't load their keys again, such as PERMISSION_DENIED. */
+  readonly #refusals = new Map<Feed, unknown>();
+  readonly #failed = Promise.withResolvers<never>();
+  #renewAtMs = Infinity;
+  #renewTimer: ReturnType<typeof after>;
+
+  private constructor(requests: Requests, options: LocalOptions) {
+    this.#requests = requests;
+    this.#feeds = new Feeds(requests, {
+      load: (feed, revision) => this.#load(feed, revision),
+      prepare: () => this.#renew(),
+      lose: (feed, error) => this.#lose(feed, error),
+      apply: (feed, changes) => {
+        for (const { keyBytes, entry } of changes) {
+          this.#set(nameOf(keyBytes), entry && { entry, feed });
+        }
+      },
+      write: (write, { names, catchUp }) =>
+        write.finally(async () => {
+          await catchUp();
+          if (!this.isStale) await this.#reread(names ?? []);
+        }),
+    }, options);
+  }
+
+  /** @internal */
+  static async open(
+    requests: Requests,
+    options: MirrorOptions,
+  ): Promise<Mirror> {
+    const { timeoutMs = Infinity, signal } = options;
+    const mirror = new Mirror(requests, options);
+    const text = `The mirror was not complete within ${timeoutMs} ms`;
+    const late = () => new DkvError("DEADLINE_EXCEEDED", text);
+    const first = Promise.race([
+      mirror.#feeds.confirmed,
+      mirror.#failed.promise,
+    ]);
+    try {
+      await withTimeout(first, { timeoutMs, signal, late });
+    } catch (error) {
+      mirror.close();
+      throw error;
+    }
+    return mirror;
+  }
+
+  /** True if writes from more than `staleMsMax` ago, or of this client, may be missing. Reads still work. */
+  get isStale(): boolean {
+    return performance.now() >= this.#feeds.freshUntilMs;
+  }
+
+  /**
+   * Reads a key, given without the prefix; null if it doesn't exist. Reads share the entry, so don't change its
+   * bytes.
+   *
+   * @throws {DkvError} PERMISSION_DENIED, DATABASE_NOT_FOUND and the like, for as long as the cluster refuses.
+   */
+  get(key: Key): Entry | null {
+    checkBytes("key", key);
+    this.#checkAccess();
+    const entry = this.#items.get(nameOf(key))?.entry;
+    return entry !== undefined && this.#isAlive(entry) ? entry : null;
+  }
+
+  /** Returns all entries, in key order. Throws like {@linkcode Mirror.get}. */
+  list(): Entry[] {
+    this.#checkAccess();
+    return [...this.#items.values()]
+      .filter(({ entry }) => this.#isAlive(entry))
+      .map(({ entry }) => ({ entry, order: toLatin1(entry.keyBytes) }))
+      .sort((a, b) => a.order < b.order ? -1 : 1).map(({ entry }) => entry);
+  }
+
+  /** Ends the updates, so the mirror is stale from now on. Closing the client does that, too. */
+  close(): void {
+    this.#feeds.close();
+  }
+
+  /** Calls {@linkcode Mirror.close}, for `using`. */
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
+  /** Calls {@linkcode Mirror.close}, for `await using`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return Promise.resolve(this.close());
+  }
+
+  #checkAccess(): void {
+    if (this.#refusals.size > 0) throw this.#refusals.values().next().value;
+  }
+
+  #isAlive(entry: Entry): boolean {
+    return !entry.lease || performance.now() < this.#feeds.expiryOf(entry);
+  }
+
+  /** Replaces the keys of a feed in one step. */
+  async #load(feed: Feed, revision: number): Promise<void> {
+    const { prefix, range, closing: { signal } } = this.#feeds;
+    const entries = await Array.fromAsync(
+      list(feed.store.endpoints, { prefix, range, revision, signal }),
+    );
+    this.#forget(feed);
+    this.#refusals.delete(feed);
+    for (const entry of entries) {
+      this.#set(nameOf(entry.keyBytes), { entry, feed });
+    }
+  }
+
+  #lose(feed: Feed, error: unknown): void {
+    if (!hasCode(error, "REVISION_COMPACTED")) this.#failed.reject(error);
+    if (this.#feeds.closing.signal.aborted) {
+      return clearTimeout(this.#renewTimer);
+    }
+    const isPassing = !(error instanceof DkvError) || isTransient(error) ||
+      ["REVISION_COMPACTED", "DEADLINE_EXCEEDED", "CANCELLED"].includes(
+        error.code,
+      );
+    if (isPassing) return;
+    this.#refusals.set(feed, error);
+    this.#forget(feed);
+  }
+
+  #forget(feed: Feed): void {
+    for (const [name, item] of this.#items) {
+      if (item.feed === feed) this.#set(name, null);
+    }
+  }
+
+  #set(name: string, item: { entry: Entry; feed: Feed } | null): void {
+    this.#expiring.delete(name);
+    if (item === null) return void this.#items.delete(name);
+    this.#items.set(name, { ...item, entry: detached(item.entry) });
+    if (item.entry.expiresAtMs === null) return;
+    this.#expiring.add(name);
+    this.#renewBy(this.#renewalOf(name));
+  }
+
+  /** When to read a key with a TTL again, by `performance.now()`. */
+  #renewalOf(name: string): number {
+    return this.#feeds.expiryOf(this.#items.get(name)!.entry) - RENEWAL_LEAD_MS;
+  }
+
+  #renewBy(atMs: number): void {
+    if (atMs >= this.#renewAtMs || this.#feeds.closing.signal.aborted) return;
+    this.#renewAtMs = atMs;
+    clearTimeout(this.#renewTimer);
+    const ms = Math.max(atMs - performance.now(), RENEWAL_PAUSE_MS);
+    this.#renewTimer = after(ms, () => void this.#renew());
+  }
+
+  async #renew(): Promise<void> {
+    clearTimeout(this.#renewTimer);
+    this.#renewAtMs = -Infinity; // No timer begins another round meanwhile.
+    const nowMs = performance.now();
+    await this.#reread(
+      [...this.#expiring].filter((name) => this.#renewalOf(name) <= nowMs),
+    );
+    this.#renewAtMs = Infinity;
+    this.#renewBy(
+      [...this.#expiring].map((name) => this.#renewalOf(name))
+        .reduce((min, one) => Math.min(min, one), Infinity),
+    );
+  }
+
+  /** Learns the current TTLs of keys. Only the feeds change values, so that transactions stay whole. */
+  async #reread(names: readonly string[]): Promise<void> {
+    const timeoutMs = this.#feeds.staleMsMax;
+    const withTtl = names.filter((name) => this.#expiring.has(name));
+    await Promise.allSettled(withTtl.map(async (name) => {
+      const { entry: { keyBytes: key, modRevision }, feed } = this.#items
+        .get(name)!;
+      const { entry } = await this.#requests.run({
+        type: "get",
+        key,
+        timeoutMs,
+      });
+      const isSame = entry?.modRevision === modRevision &&
+        this.#items.get(name)?.entry.modRevision === modRevision;
+      if (isSame) this.#set(name, { entry, feed });
+    }));
+  }
+}
