@@ -3321,7 +3321,7 @@ export function writeTransactResponse(writer: pb.Writer, message: TransactRespon
   }
 }
 
-export type WatchRequest = { readonly type: "create" } & CreateWatch | { readonly type: "cancel" } & CancelWatch;
+export type WatchRequest = { readonly type: "create" } & CreateWatch | { readonly type: "cancel" } & CancelWatch | { readonly type: "confirm" } & ConfirmWatch;
 
 export function readWatchRequest(reader: pb.Reader): WatchRequest {
   let $request: pb.Mutable<WatchRequest> | null = null;
@@ -3339,7 +3339,13 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 26: {
+        const outer = reader.enter();
+        $request = readWatchRequest_confirm(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
   if ($request === null) throw reader.malformed("WatchRequest is empty, or has an unknown request");
@@ -3357,6 +3363,12 @@ export function writeWatchRequest(writer: pb.Writer, message: WatchRequest): voi
     case "cancel": {
       const opened = writer.open(2);
       writeCancelWatch(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "confirm": {
+      const opened = writer.open(3);
+      writeConfirmWatch(writer, message);
       writer.close(opened);
       break;
     }
@@ -3428,6 +3440,20 @@ function readWatchRequest_cancel(reader: pb.Reader) {
     }
   }
   return { type: "cancel" as const, watchId: $watchId };
+}
+
+function readWatchRequest_confirm(reader: pb.Reader) {
+  let $watchId: ConfirmWatch["watchId"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $watchId = reader.int64("watchId");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "confirm" as const, watchId: $watchId };
 }
 
 export interface CreateWatch {
@@ -3553,6 +3579,31 @@ export function writeCancelWatch(writer: pb.Writer, message: CancelWatch): void 
   }
 }
 
+/** Asks whether an open watch has delivered every change from before this request, deletions of expired keys included. Like a linearizable read, it needs a majority. If it fails, the watch is canceled. */
+export interface ConfirmWatch {
+  readonly watchId: number;
+}
+
+export function readConfirmWatch(reader: pb.Reader): ConfirmWatch {
+  let $watchId: ConfirmWatch["watchId"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $watchId = reader.int64("watchId");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { watchId: $watchId };
+}
+
+export function writeConfirmWatch(writer: pb.Writer, message: ConfirmWatch): void {
+  if (message.watchId !== 0) {
+    writer.int64(1, message.watchId);
+  }
+}
+
 /** A change of one key. */
 export interface Event {
   readonly kind: EventKind;
@@ -3635,7 +3686,7 @@ export function numberOfEventKind(name: EventKind): number {
 export interface WatchResponse {
   readonly header: Header;
   readonly watchId: number;
-  readonly response: { readonly type: "created" } & WatchCreated | { readonly type: "events" } & WatchEvents | { readonly type: "cancelled" } & WatchCancelled | null;
+  readonly response: { readonly type: "created" } & WatchCreated | { readonly type: "events" } & WatchEvents | { readonly type: "cancelled" } & WatchCancelled | { readonly type: "confirmed" } & WatchConfirmed | null;
 }
 
 export function readWatchResponse(reader: pb.Reader): WatchResponse {
@@ -3672,7 +3723,13 @@ export function readWatchResponse(reader: pb.Reader): WatchResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 50: {
+        const outer = reader.enter();
+        $response = readWatchResponse_confirmed(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
   $header ??= reader.absent(readHeader);
@@ -3704,6 +3761,12 @@ export function writeWatchResponse(writer: pb.Writer, message: WatchResponse): v
     case "cancelled": {
       const opened = writer.open(5);
       writeWatchCancelled(writer, message.response);
+      writer.close(opened);
+      break;
+    }
+    case "confirmed": {
+      const opened = writer.open(6);
+      writeWatchConfirmed(writer, message.response);
       writer.close(opened);
       break;
     }
@@ -3770,6 +3833,25 @@ function readWatchResponse_cancelled(reader: pb.Reader) {
     }
   }
   return { type: "cancelled" as const, error: $error, compactRevision: $compactRevision };
+}
+
+function readWatchResponse_confirmed(reader: pb.Reader) {
+  let $isCurrent: WatchConfirmed["isCurrent"] = false;
+  let $wallMs: WatchConfirmed["wallMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $isCurrent = reader.bool();
+        break;
+      }
+      case 16: {
+        $wallMs = reader.int64("wallMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "confirmed" as const, isCurrent: $isCurrent, wallMs: $wallMs };
 }
 
 /** The first response of every watch that could be created. */
@@ -3845,6 +3927,42 @@ export function writeWatchEvents(writer: pb.Writer, message: WatchEvents): void 
   }
   if (message.throughRevision !== 0) {
     writer.int64(2, message.throughRevision);
+  }
+}
+
+/** The response to ConfirmWatch. */
+export interface WatchConfirmed {
+  /** False if the watch is still catching up: ask again. */
+  readonly isCurrent: boolean;
+  /** The time of the cluster, as Unix time in milliseconds. */
+  readonly wallMs: number;
+}
+
+export function readWatchConfirmed(reader: pb.Reader): WatchConfirmed {
+  let $isCurrent: WatchConfirmed["isCurrent"] = false;
+  let $wallMs: WatchConfirmed["wallMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $isCurrent = reader.bool();
+        break;
+      }
+      case 16: {
+        $wallMs = reader.int64("wallMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { isCurrent: $isCurrent, wallMs: $wallMs };
+}
+
+export function writeWatchConfirmed(writer: pb.Writer, message: WatchConfirmed): void {
+  if (message.isCurrent !== false) {
+    writer.boolean(1, message.isCurrent);
+  }
+  if (message.wallMs !== 0) {
+    writer.int64(2, message.wallMs);
   }
 }
 
