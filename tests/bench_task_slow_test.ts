@@ -68,11 +68,11 @@ needs(CLUSTER_NEEDS, "bench: a run measures every workload", async () => {
   assertEquals(rows.filter(({ error }) => error !== undefined), []);
   assertEquals(
     new Set(rows.map(({ workload }) => workload)),
-    // Only the systems with unary calls have a status.
+    // Only the systems with unary calls have a status, or etcd's API.
     new Set(
-      WORKLOADS.filter(({ needs }) => needs !== "status").map(({ name }) =>
-        name
-      ),
+      WORKLOADS.filter(({ needs }) =>
+        needs !== "status" && needs !== "etcdAddress"
+      ).map(({ name }) => name),
     ),
   );
 });

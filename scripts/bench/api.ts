@@ -8,18 +8,16 @@
 import { Buffer } from "node:buffer";
 import { randomBytes } from "node:crypto";
 import { setTimeout as delay } from "node:timers/promises";
-import { DkvError } from "../../base/errors.ts";
 import { randomHex } from "../../base/random.ts";
 import { RELEASE } from "../../base/version.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
 import { cpuMsDuring } from "../../tests/harness/memory.ts";
-import { tempDir } from "../../tests/harness/needs.ts";
-import { outcomeOf } from "../../tests/harness/outcome.ts";
 import type { Program } from "../../tests/harness/programs.ts";
 import { ratioChart } from "./charts.ts";
 import { QUIET_MS, rotated } from "./compare.ts";
 import { deployDkv } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
+import { h2load, type Load } from "./h2load.ts";
 import type { Benchmark } from "./options.ts";
 import * as report from "./report.ts";
 import { type EtcdApi, SLOW_DISK, versionOf } from "./system.ts";
@@ -38,15 +36,8 @@ const LIST = {
   request: { key: Buffer.from("list/"), range_end: Buffer.from("list0") },
 };
 const LISTED = { keys: 500, valueBytes: 2000 };
-const CONNECTION_STREAMS_MAX = 16;
 /** In multiples of a measurement. V8 collects garbage three times in the first 20 s after a load. */
 const IDLE = { settleRounds: 20, measureRounds: 2 } as const;
-
-interface Load {
-  readonly method: string;
-  readonly request: object;
-  readonly inFlight: number;
-}
 
 interface ApiWorkload extends Load {
   readonly name: string;
@@ -111,14 +102,13 @@ export const api: Benchmark = {
       `${rounds} rounds of ${seconds} s.`,
     ];
     const idle: report.Cells[] = [];
-    const folder = (await cleanup.own(tempDir)).path;
     for (const [isDiskSlow, some] of Map.groupBy(rows, isSlow)) {
       await cleanup.within(async (own) => {
         const wrapper = isDiskSlow ? SLOW_DISK : [];
         const etcd = (await own.own(() => deployEtcd(wrapper)))!;
         const pair = { etcd, dkv: await own.own(() => deployDkv(wrapper)) };
         for (const system of Object.values(pair)) await fill(system);
-        await measureRows(some, { pair, rounds, seconds, folder });
+        await measureRows(some, { pair, rounds, seconds });
         if (!isDiskSlow) {
           idle.push(await measureIdle(pair, { rounds, seconds }));
         }
@@ -217,57 +207,20 @@ function apiCells({ name, atLeast, dkv, etcd }: ApiRow): report.Cells {
 
 interface Measurement {
   readonly seconds: number;
-  /** For the files with the requests. */
-  readonly folder: string;
 }
 
 /** Sends a workload to the leader of a system. */
 async function measure(
   { addresses, pids, findLeader }: EtcdApi,
-  { folder, seconds, writers = 0, ...load }: ApiWorkload & Measurement,
+  { seconds, writers = 0, ...load }: ApiWorkload & Measurement,
 ): Promise<ApiSample> {
   const address = addresses[await findLeader()]!;
-  using client = await GrpcClient.open(address, ETCD_API);
-  const run = async ({ method, request, inFlight }: Load, end: string) => {
-    const [path, encode] = client.method(method);
-    const body = `${folder}/${method}`;
-    await Deno.writeFile(body, framed(encode(request)));
-    const streams = Math.min(inFlight, CONNECTION_STREAMS_MAX);
-    const { stdout } = await outcomeOf([
-      ...["-H", "content-type: application/grpc", "-H", "te: trailers"],
-      ...["-t1", `-c${inFlight / streams}`, `-m${streams}`, end],
-      ...["-d", body, `http://${address}${path}`],
-    ], { command: "h2load" });
-    return resultOf(stdout);
-  };
   await delay(QUIET_MS);
-  const one = await run({ ...load, inFlight: 1 }, "-n1");
-  const end = `-D${Math.ceil(1000 * seconds)}ms`;
+  const forMs = 1000 * seconds;
   const { cpuMs, result: [all] } = await cpuMsDuring(pids, () =>
     Promise.all([
-      run(load, end),
-      writers > 0 && run({ ...PUT, inFlight: writers }, end),
+      h2load(address, { ...load, forMs }),
+      writers > 0 && h2load(address, { ...PUT, inFlight: writers, forMs }),
     ]));
-  // h2load doesn't read the gRPC status. A failed call has no response message, so failures show
-  // as missing bytes. The responses don't shrink, because revisions only grow.
-  if (one.bytes === 0 || all.bytes < all.calls * one.bytes) {
-    throw new DkvError("INTERNAL", `Some calls of ${load.name} failed`);
-  }
   return { ...all, cpuMs };
-}
-
-/** Returns a gRPC message with its prefix: a flag for compression, and the length. */
-function framed(message: Uint8Array): Uint8Array {
-  const bytes = Buffer.concat([Buffer.alloc(5), message]);
-  bytes.writeUint32BE(message.length, 1);
-  return bytes;
-}
-
-/** Parses the output of h2load. `bytes` is the size of all responses. Throws if requests failed. */
-function resultOf(output: string) {
-  const [, perSecond = 0, calls = 0, bytes] = output.match(
-    /, ([\d.]+) req\/s.* (\d+) succeeded, 0 failed, 0 errored.*\((\d+)\) data/s,
-  )?.map(Number) ?? [];
-  if (bytes !== undefined) return { calls, perSecond, bytes };
-  throw new DkvError("INTERNAL", `h2load failed:\n${output}`);
 }

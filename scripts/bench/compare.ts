@@ -12,6 +12,7 @@
 
 import { resolve } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
+import type { Sample } from "../../cli/load.ts";
 import { cpuMsDuring } from "../../tests/harness/memory.ts";
 import { comparisonChart } from "./charts.ts";
 import type { Cleanup } from "./cleanup.ts";
@@ -23,6 +24,7 @@ import * as report from "./report.ts";
 import {
   addRound,
   CHECKOUT_WORKLOADS,
+  HEADLINES,
   type Results,
   tablesOf,
 } from "./results.ts";
@@ -46,14 +48,15 @@ interface Store {
 }
 
 const STORES: readonly Store[] = [
-  { names: ["dkv", "dkv-unary"], start: deployDkv },
+  { names: ["dkv", "dkv-unary", "dkv-etcd"], start: deployDkv },
   { names: ["etcd", "etcd-txn"], start: deployEtcd },
   { names: ["valkey", "valkey-wait"], start: deployValkey },
 ];
 
 export const compare: Benchmark = {
   usage:
-    `dkv next to etcd and Valkey, where installed (default; about 15 minutes)
+    `dkv next to etcd and Valkey, where installed (default; about 25 minutes)
+  --headline       only the main ratios, in 9 rounds of 1 s (about 7 minutes)
   --against DIR    next to another checkout instead (about 7 minutes)
   --seconds S      duration of each measurement (1.25)
   --rounds N       number of rounds (5; 7 with --against)
@@ -114,14 +117,17 @@ export function planOf(
   { stores = STORES, workloads = "*", rounds = 5 } = {},
 ) {
   const isQuick = options.flag("quick");
+  const isHeadline = options.flag("headline");
   const all = stores.flatMap(({ names }) => names).map((name) => ({ name }));
   const only = options.select("only", all).map(({ name }) => name);
   return {
     only,
     stores: stores.filter(({ names }) => names.some((n) => only.includes(n))),
     workloads: options.select("workloads", WORKLOADS, workloads),
-    forMs: 1000 * options.number("seconds", isQuick ? 0.3 : 1.25),
-    rounds: options.number("rounds", isQuick ? 1 : rounds),
+    forMs: 1000 *
+      options.number("seconds", isQuick ? 0.3 : isHeadline ? 1 : 1.25),
+    rounds: options.number("rounds", isQuick ? 1 : isHeadline ? 9 : rounds),
+    isHeadline,
     keys: options.number("keys", isQuick ? 10_000 : 100_000),
     isApart: options.flag("apart"),
     wrapper: options.flag("slow") ? SLOW_DISK : [],
@@ -143,6 +149,13 @@ export function stepsOf(
   return workloads.flatMap((workload) =>
     rotated(systems, round).filter((system) => supports(system, workload))
       .map((system) => ({ round, workload, system }))
+  );
+}
+
+function isInHeadlines(step: ReturnType<typeof stepsOf>[number]): boolean {
+  return HEADLINES.some(({ workload, system = "dkv", other = "etcd" }) =>
+    workload === step.workload.name &&
+    [system, other].includes(step.system.name)
   );
 }
 
@@ -178,7 +191,8 @@ async function measureAll(plan: Plan, cleanup: Cleanup): Promise<Results> {
       }
       const selected = systems.filter(({ name }) => plan.only.includes(name));
       const steps = session.rounds
-        .flatMap((round) => stepsOf(selected, { ...plan, round }));
+        .flatMap((round) => stepsOf(selected, { ...plan, round }))
+        .filter((step) => !plan.isHeadline || isInHeadlines(step));
       await measureSteps(steps, { ...plan, ...results, pids });
     });
   }
@@ -204,11 +218,20 @@ async function measureSteps(
 ): Promise<void> {
   const minutes = steps.length * (QUIET_MS + warmMsOf(forMs) + forMs) / 60_000;
   console.log(`${steps.length} measurements, about ${Math.ceil(minutes)} min`);
-  for (const { round, workload: { name, paced, measure }, system } of steps) {
+  for (const { round, workload, system } of steps) {
+    const { name, paced, warmUp, measure } = workload;
     await delay(QUIET_MS);
-    const run = () =>
-      measure(system as Required<System>, { keys, forMs, seed: round });
+    const args = [system as Required<System>, {
+      keys,
+      forMs,
+      seed: round,
+    }] as const;
+    const run = () => measure(...args);
+    let cold: Sample | undefined;
     const outcome = await Promise.resolve(system.prepare?.())
+      .then(async () => {
+        if (round === steps[0]!.round) cold = await warmUp?.(...args);
+      })
       .then(() => cpuMsDuring(pids.get(system)!, run))
       // The CPU time includes the warm-up, which has about the same rate.
       .then(({ result, cpuMs, elapsedMs }) => ({
@@ -218,7 +241,13 @@ async function measureSteps(
       .catch((error) =>
         `${error}`.split("\n")[0]!.slice(0, ERROR_CHARACTERS_MAX)
       );
-    addRound(rows, { workload: name, system: system.name, paced, outcome });
+    addRound(rows, {
+      workload: name,
+      system: system.name,
+      paced,
+      cold,
+      outcome,
+    });
     const text = typeof outcome === "string"
       ? `failed (${outcome})`
       : `${Math.round(outcome.perSecond)}/s, p99 ${

@@ -11,7 +11,7 @@ import { Users } from "../../client/users.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
 import { ETCD_DIALECT } from "./etcd.ts";
-import { deploy, type System, type SystemName } from "./system.ts";
+import { CLIENTS, deploy, type System, type SystemName } from "./system.ts";
 import { type Dialect, unarySystem, type WireEntry } from "./unary.ts";
 
 /** Long enough for an operation that waits under load. */
@@ -53,17 +53,13 @@ export function librarySystem(kv: Client, name: SystemName = "dkv") {
     put: (key, value) => kv.put(key, value),
     get: (key) => kv.get(key),
     getSerializable: (key) => kv.get(key, { serializable: true }),
-    async update(key, value) {
-      for (let found = await kv.get(key);;) {
-        const { succeeded, results: [result] } = await kv.transact({
-          compares: [{ key, modRevision: found?.modRevision ?? 0 }],
-          then: [{ type: "put", key, value }],
-          else: [{ type: "get", key }],
-        });
-        if (succeeded) return;
-        if (result?.type !== "get") throw new Error("No result of the get");
-        found = result.entry;
-      }
+    update: (key, value) => kv.update(key, () => value),
+    cache(prefix) {
+      const cache = kv.cache(prefix);
+      return {
+        get: (key) => cache.get(key.slice(prefix.length)),
+        [Symbol.dispose]: () => cache.close(),
+      };
     },
     list: (prefix) => Array.fromAsync(kv.list({ prefix }), (one) => one.value),
     async watch(prefix, { count, onChange }) {
@@ -84,14 +80,25 @@ export function connectTo(cluster: TestCluster, database = "default") {
   return connect(cluster.addresses, { database, timeoutMs });
 }
 
-/** Default settings, with the client library and with unary calls. */
+/** Default settings, with the client library, with unary calls, and through etcd's API. */
 export const deployDkv = (wrapper: readonly string[] = []) =>
   deploy(async (stack) => {
     const cluster = stack.use(await TestCluster.start({ wrapper }));
     const kv = stack.use(await connectTo(cluster));
     const nodes = await openNodes(cluster, { stack, api: { keepCase: true } });
-    const bulk = [librarySystem(kv)];
-    const systems = [...bulk, unarySystem(DIALECT, nodes)];
+    const clients = [kv];
+    while (clients.length < CLIENTS) {
+      clients.push(stack.use(await connectTo(cluster)));
+    }
+    const bulk: System[] = [{
+      ...librarySystem(kv),
+      updateFrom: (at, key, value) => clients[at]!.update(key, () => value),
+    }];
+    const etcd = unarySystem(
+      { ...ETCD_DIALECT, name: "dkv-etcd" },
+      await openNodes(cluster, { stack, api: ETCD_API }),
+    );
+    const systems = [...bulk, unarySystem(DIALECT, nodes), etcd];
     const { addresses } = cluster;
     const { findLeader } = nodes;
     return { ...await about(cluster), systems, bulk, addresses, findLeader };
@@ -110,7 +117,7 @@ async function openNodes(
     all.push(stack.use(await GrpcClient.open(address, api)));
   }
   const findLeader = async () => cluster.ids.indexOf(await cluster.leader());
-  return { all, findLeader };
+  return { all, addresses: cluster.addresses, findLeader };
 }
 
 /** The client library of a checkout. Default: this checkout. */

@@ -94,7 +94,10 @@ export async function deployEtcd(wrapper: readonly string[] = []) {
         return at >= 0 && at;
       });
     const bulk = [transactionSystem(async () => all[await findLeader()]!)];
-    const systems = [unarySystem(ETCD_DIALECT, { all, findLeader }), ...bulk];
+    const systems = [
+      unarySystem(ETCD_DIALECT, { all, addresses, findLeader }),
+      ...bulk,
+    ];
     const pids = processes.map(({ pid }) => pid);
     return { version, systems, bulk, pids, processes, addresses, findLeader };
   });

@@ -30,6 +30,7 @@ const RANGES = {
 /** With these options, a run doesn't measure everything. */
 const PARTIAL = [
   "quick",
+  "headline",
   "only",
   "against",
   "workloads",

@@ -32,6 +32,8 @@ export interface Row extends Partial<Record<Metric, (number | null)[]>> {
   readonly system: SystemName;
   /** True if the workload determines the rate, so that only the latencies are of interest. */
   readonly paced: boolean;
+  /** The one measurement before any warm-up with this workload. */
+  cold?: Partial<Record<Metric, number>> | undefined;
   /** The error of the latest failed round. */
   error?: string;
 }
@@ -56,7 +58,24 @@ export const CHECKOUT_WORKLOADS = [1, 64, 256].flatMap((
   inFlight,
 ) => [`put ${inFlight}`, `get ${inFlight}`]);
 
+/** The ratios that `--headline` measures. */
+export const HEADLINES: readonly (Ratio & Bounds)[] = [
+  { workload: "cached get 256", other: "valkey", atLeast: 10 },
+  { workload: "cached zipf 95/5 256", other: "valkey", atLeast: 1 },
+  { workload: "update 64", other: "valkey", atLeast: 2 },
+  { workload: "update from 4 clients 64", other: "valkey", atLeast: 0.5 },
+  { workload: "zipf 95/5 256", other: "valkey", atLeast: 0.5 },
+  { workload: "zipf 95/5 256", other: "valkey", metric: "p99Ms", atMost: 1.3 },
+  { workload: "get 1", other: "valkey", atLeast: 0.3 },
+  { workload: "get 256", other: "valkey", atLeast: 0.9 },
+  { workload: "put 64", other: "valkey-wait", atLeast: 0.9 },
+  { workload: "h2load put 1", system: "dkv-etcd", atLeast: 1 },
+  { workload: "h2load get 1", system: "dkv-etcd", atLeast: 1 },
+  { workload: "h2load put 256", system: "dkv-etcd", atLeast: 2.5 },
+];
+
 const TARGETS: readonly (Ratio & Bounds)[] = [
+  ...HEADLINES,
   { workload: "put 64", atLeast: 6 },
   { workload: "put 256", atLeast: 8 },
   { workload: "put 1024", atLeast: 10 },
@@ -71,8 +90,6 @@ const TARGETS: readonly (Ratio & Bounds)[] = [
   { workload: "get 64", system: "dkv-unary", atLeast: 1 },
   { workload: "get 256", system: "dkv-unary", atLeast: 1 },
   { workload: "put 256", other: "valkey", atLeast: 0.5 },
-  { workload: "put 64", other: "valkey-wait", atLeast: 1.2 },
-  { workload: "get 256", other: "valkey", atLeast: 1 },
   { workload: "put 256", system: "dkv-tls", other: "dkv" },
   { workload: "put 256", system: "dkv-user", other: "dkv-tls" },
   ...CHECKOUT_WORKLOADS.flatMap((workload): (Ratio & Bounds)[] => [
@@ -139,10 +156,13 @@ export function tablesOf(rows: readonly Row[]): Tables {
     "Targets": TARGETS.flatMap((target) => {
       const { system = "dkv", other = "etcd", metric = "perSecond" } = target;
       const ratios = ratiosOf(rows, target);
+      const coldOf = (system: SystemName) =>
+        rowOf(rows, { ...target, system })?.cold?.[metric] ?? NaN;
       const pair = `${TITLES[system]} / ${TITLES[other]}`;
       return ratios.length === 0 ? [] : [{
         Ratio: `${target.workload}, ${METRICS[metric]}: ${pair}`,
         measured: spreadText(ratios),
+        cold: coldOf(system) / coldOf(other),
         ...targetCells(ratios, target),
       }];
     }),

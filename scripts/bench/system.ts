@@ -27,6 +27,9 @@ export const TITLES = {
 
 export type SystemName = keyof typeof TITLES;
 
+/** For {@linkcode System.updateFrom}. */
+export const CLIENTS = 4;
+
 /** Every sync returns 5 ms late, as on a cloud volume. With `-D`, the server keeps its process id. */
 export const SLOW_DISK = [
   ...["strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null"],
@@ -51,6 +54,12 @@ export interface System {
   getSerializable?(key: string): Promise<unknown>;
   /** Reads a key and replaces the value that was read. Retries until no other write intervened. */
   update?(key: string, value: Uint8Array): Promise<unknown>;
+  /** Like `update`, through one of {@linkcode CLIENTS} clients with their own connections. */
+  updateFrom?(client: number, key: string, value: Uint8Array): Promise<unknown>;
+  /** Opens the client's cache for a prefix. A client without a cache reads from its store. */
+  cache?(prefix: string): { get(key: string): Promise<unknown> } & Disposable;
+  /** The address of the leader, if it serves etcd's API and h2load is installed. */
+  etcdAddress?(): string;
   /** Reads all keys with a prefix, and their values. Returns an item for each key. */
   list?(prefix: string): Promise<unknown[]>;
   /** Opens `count` watches on a prefix. Each of them calls `onChange` for every change. */

@@ -8,6 +8,7 @@
 import { Buffer } from "node:buffer";
 import { eventually } from "../../tests/harness/cluster.ts";
 import type { GrpcClient } from "../../tests/harness/grpc_client.ts";
+import { missingProgram } from "../../tests/harness/programs.ts";
 import type { System, SystemName } from "./system.ts";
 
 /** The fields that entries have in both APIs. */
@@ -41,14 +42,20 @@ export interface Dialect {
  */
 export function unarySystem(
   dialect: Dialect,
-  nodes: { all: readonly GrpcClient[]; findLeader(): Promise<number> },
-): Required<System> {
+  nodes: {
+    all: readonly GrpcClient[];
+    addresses: readonly string[];
+    findLeader(): Promise<number>;
+  },
+): System {
   const { name, methods } = dialect;
   let leader = nodes.all[0]!;
   let next = 0;
   return {
     name,
     prepare: async () => leader = nodes.all[await nodes.findLeader()]!,
+    ...methods.put === "KV.Put" && missingProgram("h2load") === null &&
+      { etcdAddress: () => nodes.addresses[nodes.all.indexOf(leader)]! },
     status: () => leader.unary(methods.status, {}),
     put: (key, value) =>
       leader.unary(methods.put, { key: Buffer.from(key), value }),

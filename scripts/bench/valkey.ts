@@ -14,7 +14,13 @@ import { Subprocess } from "../../cli/launch/launcher.ts";
 import { freeAddresses } from "../../tests/harness/ports.ts";
 import { eventually } from "../../tests/harness/cluster.ts";
 import { tempDir } from "../../tests/harness/needs.ts";
-import { deploy, type Deployment, type System, versionOf } from "./system.ts";
+import {
+  CLIENTS,
+  deploy,
+  type Deployment,
+  type System,
+  versionOf,
+} from "./system.ts";
 import { toBuffer } from "../../base/bytes.ts";
 
 /** The timeout of WAIT. */
@@ -55,19 +61,32 @@ interface Pipeline {
 }
 
 /** Puts are acknowledged when the primary, the first of `all`, has them on disk. */
-function plainSystem(all: readonly Valkey[], subscribe: () => Valkey): System {
+function plainSystem(
+  all: readonly Valkey[],
+  { others, subscribe }: { others: readonly Valkey[]; subscribe: () => Valkey },
+): System {
   const primary = all[0]!;
-  primary.defineCommand("replace", { numberOfKeys: 1, lua: REPLACE });
+  const clients = [primary, ...others];
+  for (const client of clients) {
+    client.defineCommand("replace", { numberOfKeys: 1, lua: REPLACE });
+  }
+  const updateFrom = async (at: number, key: string, value: Uint8Array) => {
+    const client = clients[at]!;
+    let old: Buffer | null = await client.getBuffer(key) ?? Buffer.alloc(0);
+    while (old) old = await client.replaceBuffer(key, old, toBuffer(value));
+  };
   let next = 0;
   return {
     name: "valkey",
     put: (key, value) => primary.set(key, toBuffer(value)),
     get: (key) => primary.getBuffer(key),
     getSerializable: (key) => all[next++ % all.length]!.getBuffer(key),
-    async update(key, value) {
-      let old: Buffer | null = await primary.getBuffer(key) ?? Buffer.alloc(0);
-      while (old) old = await primary.replaceBuffer(key, old, toBuffer(value));
-    },
+    update: (key, value) => updateFrom(0, key, value),
+    updateFrom,
+    cache: () => ({
+      get: (key) => primary.getBuffer(key),
+      [Symbol.dispose]() {},
+    }),
     async watch(prefix, { count, onChange }) {
       const stack = new DisposableStack();
       for (const watcher of Array.from({ length: count }, subscribe)) {
@@ -140,7 +159,12 @@ export async function deployValkey(
       const text = await nodes[0]!.info("replication");
       return text.match(/^slave\d+:.*state=online/gm)?.length === 2;
     });
-    const bulk = [plainSystem(nodes, () => connect(ports[0]!, false))];
+    const others = Array.from(
+      { length: CLIENTS - 1 },
+      () => stack.adopt(connect(ports[0]!, true), (one) => one.disconnect()),
+    );
+    const subscribe = () => connect(ports[0]!, false);
+    const bulk = [plainSystem(nodes, { others, subscribe })];
     const systems = [...bulk, waitSystem(nodes[0]!)];
     return { version, systems, bulk, pids, port: ports[0]! };
   });

@@ -5,15 +5,22 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
+import { setTimeout as delay } from "node:timers/promises";
 import { closedLoop, Histogram, type Sample } from "../../cli/load.ts";
+import { h2load } from "./h2load.ts";
 import { openLoop } from "./open_loop.ts";
 import { eventually } from "../../tests/harness/cluster.ts";
-import type { System } from "./system.ts";
+import { CLIENTS, type System } from "./system.ts";
 import { randomOf, zipfOf } from "./zipf.ts";
 
 /** The value that workloads write by default. */
 export const VALUE = valueOf(100);
 const WARM_MS_MAX = 300;
+/** V8 takes this many single calls to optimize their path through a node. Short runs make fewer. */
+const WARM_SINGLE_CALLS = 8000;
+/** Few, so that all of them are in a cache after the warm-up. */
+const CACHED_KEYS = 1000;
 const LISTED_KEYS = 100;
 /** Few, so that concurrent updates conflict. */
 const CONTENDED_KEYS = 16;
@@ -41,7 +48,9 @@ export interface Workload {
   readonly paced: boolean;
   /** The method that a system needs, besides `put`. */
   readonly needs: keyof System;
-  /** Runs a warm-up and then the measurement. */
+  /** Runs before the first round: a measurement without any warm-up, which it returns, and a long warm-up. */
+  warmUp?(system: Required<System>, context: Context): Promise<Sample>;
+  /** Runs a short warm-up and then the measurement. */
   measure(system: Required<System>, context: Context): Promise<Sample>;
 }
 
@@ -69,13 +78,15 @@ const mixed: Operation = (system, { keys, seed }) => {
   };
 };
 
-const updates: Operation = (system, { seed }) => {
+const updates = (clients: number): Operation => (system, { seed }) => {
   const random = randomOf(seed);
   return (n) => {
     // Valkey detects conflicts by comparing values, so each value must be unique.
     const value = VALUE.slice();
     new Float64Array(value.buffer, 0, 2).set([n, performance.now()]);
-    return system.update(`hot/${Math.floor(CONTENDED_KEYS * random())}`, value);
+    const key = `hot/${Math.floor(CONTENDED_KEYS * random())}`;
+    if (clients === 1) return system.update(key, value);
+    return system.updateFrom(n % clients, key, value);
   };
 };
 
@@ -97,7 +108,19 @@ export const WORKLOADS: readonly Workload[] = [
   closed("get serializable", { run: staleGets, needs: "getSerializable" })(256),
   ...[1, 64].map(closed("status", { run: statuses, needs: "status" })),
   closed("zipf 95/5", { run: mixed, needs: "get" })(256),
-  closed("update", { run: updates, needs: "update" })(64),
+  cached(
+    "cached get",
+    (system, context) => gets(system, { ...context, keys: CACHED_KEYS }),
+  ),
+  cached("cached zipf 95/5", mixed),
+  closed("update", { run: updates(1), needs: "update" })(64),
+  closed(`update from ${CLIENTS} clients`, {
+    run: updates(CLIENTS),
+    needs: "updateFrom",
+  })(64),
+  throughH2load("put", 1),
+  throughH2load("put", 256),
+  throughH2load("get", 1),
   closed("list 100 keys", { run: lists, needs: "list" })(16),
   ...[1, 10, 100].map(watches),
   openPuts("1000/s", () => 1000),
@@ -167,9 +190,77 @@ function closed(
     name: `${name} ${inFlight}`,
     paced: false,
     needs,
+    async warmUp(system, context) {
+      const issue = run(system, context);
+      const cold = await closedLoop(issue, { inFlight, forMs: context.forMs });
+      await closedLoop(issue, warmUpOf(inFlight, context));
+      return cold;
+    },
     measure: (system, context) =>
       warmLoop(run(system, context), { inFlight, forMs: context.forMs }),
   });
+}
+
+/** The load of a long warm-up. */
+function warmUpOf(inFlight: number, { forMs }: Context) {
+  if (inFlight > 1) return { inFlight, forMs };
+  const share = Math.min(1, forMs / 1000);
+  return { inFlight, count: Math.ceil(share * WARM_SINGLE_CALLS) };
+}
+
+/** Gets go through a cache. Each measurement fills a new one, so that no other workload pays for its watch. */
+function cached(name: string, run: Operation): Workload {
+  const inFlight = 256;
+  const measure =
+    (loops: number): Workload["measure"] => async (system, context) => {
+      using cache = system.cache("bench/");
+      const issue = run({ ...system, get: cache.get }, context);
+      const load = { inFlight, forMs: context.forMs };
+      for (let loop = 1; loop < loops; loop++) {
+        await closedLoop(issue, load);
+        await delay(10); // Hits leave the event loop no turn, which the watch of the cache needs.
+      }
+      return await closedLoop(issue, load);
+    };
+  return {
+    name: `${name} ${inFlight}`,
+    paced: false,
+    needs: "cache",
+    warmUp: measure(1),
+    measure: measure(2),
+  };
+}
+
+/** etcd's API with a client in C, because grpc-js would limit the rate. It has no latencies. */
+function throughH2load(name: "put" | "get", inFlight: number): Workload {
+  const key = Buffer.from(keyOf(0));
+  const call = name === "put"
+    ? { method: "KV.Put", request: { key, value: VALUE }, inFlight }
+    : { method: "KV.Range", request: { key }, inFlight };
+  const run = async (
+    system: Required<System>,
+    end: object,
+  ): Promise<Sample> => {
+    const { calls, perSecond } = await h2load(system.etcdAddress(), {
+      ...call,
+      ...end,
+    });
+    return { count: calls, perSecond, p50Ms: NaN, p99Ms: NaN, maxMs: NaN };
+  };
+  return {
+    name: `h2load ${name} ${inFlight}`,
+    paced: false,
+    needs: "etcdAddress",
+    async warmUp(system, context) {
+      const cold = await run(system, { forMs: context.forMs });
+      await run(system, warmUpOf(inFlight, context));
+      return cold;
+    },
+    async measure(system, { forMs }) {
+      await run(system, { forMs: warmMsOf(forMs) });
+      return await run(system, { forMs });
+    },
+  };
 }
 
 function openPuts(

@@ -145,4 +145,4 @@ clientSteps("local reads", {
         await cache.get("a").then(() => false, () => true),
     );
   },
-});
+}, { nodes: 1 });

@@ -10,10 +10,12 @@
  */
 
 import {
+  type Cache,
   connect,
   DkvError,
   type Entry,
   type Keyspace,
+  type Mirror,
 } from "../../client/client.ts";
 import { unreachable } from "../../base/errors.ts";
 import { databaseOf, keyspaceOf } from "./keyspaces.ts";
@@ -72,6 +74,9 @@ const REGISTER_KEYS = 3;
 const READS = 40;
 /** The same for clients that use a single node, where stale reads are most likely. */
 const READS_BOUND = 75;
+/** The percentage of local reads among the reads of registers. */
+const LOCAL_READS = 20;
+const STALE_MS_MAX = 400;
 const TIMEOUT_MS_MIN = 1000;
 const TIMEOUT_MS_MAX = 5000;
 const CONNECT_PAUSE_MS = 200;
@@ -115,6 +120,14 @@ class Sequence {
   #operations = 0;
   /** The latest value that it has read from each register. */
   readonly #seen = new Map<string, string>();
+  readonly #cache: Cache;
+  /** A client with a mirror uses it instead of the cache, unless it is stale. */
+  #mirror: Mirror | undefined;
+  /** For each local copy and register: the revision of the last own write or local read. */
+  readonly #floors = {
+    cache: new Map<string, number>(),
+    mirror: new Map<string, number>(),
+  };
 
   constructor(
     kv: Keyspace,
@@ -124,6 +137,10 @@ class Sequence {
     this.#reads = reads;
     this.#name = name;
     this.#random = new Random(seed, name);
+    const options = { staleMsMax: STALE_MS_MAX };
+    this.#cache = kv.cache(REGISTERS, options);
+    if (this.#random.below(3) > 0) return;
+    kv.mirror(REGISTERS, options).then((one) => this.#mirror = one, () => {});
   }
 
   async run(pauseMsMax: number): Promise<void> {
@@ -148,7 +165,8 @@ class Sequence {
     const key = `${REGISTERS}${state.epoch}/${number}`;
     const draw = this.#random.below(100);
     if (this.#random.below(100) < this.#reads) {
-      const response = await this.#do(() => ({ type: "get", key }));
+      const isLocal = this.#random.below(100) < LOCAL_READS;
+      const response = await this.#do(() => ({ type: "get", key }), isLocal);
       if (response?.type === "got") this.#seen.set(key, response.value);
     } else if (draw < 45) await this.#put(key);
     else if (draw < 60) await this.#do(() => ({ type: "delete", key }));
@@ -207,18 +225,50 @@ class Sequence {
   }
 
   /**
-   * Runs and records an operation. `request` gets its id, which is also a unique value to write.
+   * Runs and records an operation. `request` gets its id, which is also a unique value to write. A local read
+   * must be right for a moment within its bound, so its record says that it began that much earlier.
    */
-  async #do(request: (name: string) => Request): Promise<Response | null> {
+  async #do(
+    request: (name: string) => Request,
+    isLocal = false,
+  ): Promise<Response | null> {
     const op = `${this.#name}-${++this.#operations}`;
     const sent = request(op);
-    write({ t: "call", op, at: performance.now(), request: sent });
-    const outcome = await this.#perform(sent).then(
+    const at = performance.now() - (isLocal ? STALE_MS_MAX : 0);
+    write({ t: "call", op, at, request: sent });
+    const performed = isLocal && sent.type === "get"
+      ? this.#readLocally(sent.key)
+      : this.#perform(sent);
+    const outcome = await performed.then(
       (response): Outcome => ({ type: "ok", response }),
       toOutcome,
     );
     write({ t: "return", op, at: performance.now(), outcome });
-    return outcome.type === "ok" ? outcome.response : null;
+    if (outcome.type !== "ok") return null;
+    const { response } = outcome;
+    const isWrite = response.type === "put" ||
+      response.type === "deleted" && response.deleted > 0;
+    for (const floors of Object.values(this.#floors)) {
+      if (isWrite && "key" in sent) floors.set(sent.key, response.revision);
+    }
+    return response;
+  }
+
+  /** Throws if the read goes back, or misses a write of this client. */
+  async #readLocally(key: string): Promise<Response> {
+    const name = key.slice(REGISTERS.length);
+    const mirror = this.#mirror?.isStale === false ? this.#mirror : null;
+    const floors = this.#floors[mirror ? "mirror" : "cache"];
+    const entry = mirror ? mirror.get(name) : await this.#cache.get(name);
+    const [modRevision, floor] = [
+      entry?.modRevision ?? 0,
+      floors.get(key) ?? 0,
+    ];
+    if (entry !== null && modRevision < floor) {
+      throw new Error(`${key} went back from ${floor} to ${modRevision}`);
+    }
+    floors.set(key, Math.max(floor, modRevision));
+    return { type: "got", value: textOf(entry), modRevision };
   }
 
   async #perform(request: Request): Promise<Response> {
