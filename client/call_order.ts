@@ -10,7 +10,7 @@
  * The store keeps the order of calls with sequence numbers (`after` in `proto/kvstore.proto`), so such a call
  * is sent right behind the previous call. Writes have numbers, and a read between two writes gets a number.
  * Other reads cost no log entry: they wait for the write before them, and the next write waits for them.
- * So any number of calls on one key take at most three round trips.
+ * So thousands of calls on one key take a few round trips.
  *
  * @module
  */

@@ -11,7 +11,7 @@ import { setImmediate } from "node:timers";
 import { createSecureContext } from "node:tls";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { Channel, type Connecting, ServerLimits } from "./channel.ts";
-import type { Feeds } from "./feed.ts";
+import type { FullTarget } from "./keys.ts";
 import { ClusterChoice } from "./cluster_choice.ts";
 import type { TlsOptions } from "./connect_target.ts";
 
@@ -90,6 +90,18 @@ export class NodeConnection {
   }
 }
 
+/** The keys that a write may change, and the `Endpoints` of their store. */
+export interface WriteScope {
+  readonly endpoints: object;
+  readonly targets: readonly FullTarget[];
+}
+
+export interface WriteTracker {
+  /** Call for each write, and return the result to the program. Without `scope`, it may change any key. */
+  track<Result>(write: Promise<Result>, scope?: WriteScope): Promise<Result>;
+  close(): void;
+}
+
 export class Connections {
   readonly all: readonly NodeConnection[];
   readonly cluster: ClusterChoice;
@@ -100,7 +112,7 @@ export class Connections {
   /** The same for the operations in flight. */
   inFlightBytes = 0;
   /** The feeds of the client's caches and mirrors, which must know of its writes. */
-  readonly feeds: Set<Pick<Feeds, "track" | "close">> = new Set();
+  readonly feeds: Set<WriteTracker> = new Set();
   /** True once the client takes no more calls. */
   isClosing = false;
   /** The writes of all kinds that are not settled. */

@@ -18,8 +18,9 @@ import { toLatin1 } from "../base/latin1.ts";
 import { after } from "../base/timer.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import type { OptionKinds } from "./arguments.ts";
+import type { WriteScope, WriteTracker } from "./connections.ts";
 import { delay } from "./endpoints.ts";
-import { type FullTarget, isKey, type Key, toBytes } from "./keys.ts";
+import { isKey, type Key, toBytes } from "./keys.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
 import { type Change, Entry, textOf } from "./result.ts";
@@ -71,7 +72,7 @@ const RESTART_MS_MAX = 1000;
 const CLOCK_STEP_MS_MIN = 1000;
 
 /** The feeds of one copy: one for each store with some of its keys. @internal */
-export class Feeds {
+export class Feeds implements WriteTracker {
   readonly copy: Copy;
   readonly prefix: Prefix;
   readonly range: api.Range;
@@ -79,8 +80,7 @@ export class Feeds {
   readonly all: readonly Feed[];
   readonly closing: AbortController = new AbortController();
   /** Resolves when all feeds have been confirmed for the first time. */
-  readonly confirmed: Promise<void>;
-  readonly #onConfirmed: () => void;
+  readonly confirmed: PromiseWithResolvers<void> = Promise.withResolvers();
   /** The copy is stale from this time on, by `performance.now()`. */
   freshUntilMs = -Infinity;
   /** The Unix time of the cluster minus `performance.now()`. This program's own clock may be wrong. */
@@ -88,8 +88,6 @@ export class Feeds {
 
   constructor(requests: Requests, copy: Copy, options: LocalOptions) {
     this.copy = copy;
-    ({ promise: this.confirmed, resolve: this.#onConfirmed } = Promise
-      .withResolvers<void>());
     this.prefix = requests.prefix;
     this.range = this.prefix.range({ prefix: "" });
     this.staleMsMax = options.staleMsMax ?? STALE_MS_DEFAULT;
@@ -107,7 +105,7 @@ export class Feeds {
   /** Call when the `freshUntilMs` of a feed has changed. */
   update(): void {
     this.freshUntilMs = Math.min(...this.all.map((one) => one.freshUntilMs));
-    if (this.freshUntilMs > -Infinity) this.#onConfirmed();
+    if (this.freshUntilMs > -Infinity) this.confirmed.resolve();
   }
 
   /** Takes the Unix time that a node has just sent. */
@@ -119,14 +117,7 @@ export class Feeds {
     }
   }
 
-  /**
-   * Call for each write of the client, and return the result to the program. Without `scope`, the write may
-   * change any key.
-   */
-  track<Result>(
-    write: Promise<Result>,
-    scope?: { endpoints: unknown; targets: readonly FullTarget[] },
-  ): Promise<Result> {
+  track<Result>(write: Promise<Result>, scope?: WriteScope): Promise<Result> {
     const feeds = this.all.filter(({ store }) =>
       scope === undefined || store.endpoints === scope.endpoints
     );

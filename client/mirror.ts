@@ -2,7 +2,7 @@
  * A complete local copy of the keys with a prefix, which a feed (`feed.ts`) keeps up to date.
  *
  * No watch delivers the renewal of a TTL. So the mirror reads a key again shortly before its TTL ends, and after
- * each write of its own client.
+ * its own client has written the key.
  *
  * @module
  */
@@ -57,7 +57,6 @@ export class Mirror implements Disposable, AsyncDisposable {
   readonly #expiring = new Set<string>();
   /** Why feeds can't load their keys again, such as PERMISSION_DENIED. */
   readonly #refusals = new Map<Feed, unknown>();
-  readonly #failed = Promise.withResolvers<never>();
   #renewAtMs = Infinity;
   #renewTimer: ReturnType<typeof after>;
 
@@ -89,12 +88,12 @@ export class Mirror implements Disposable, AsyncDisposable {
     const mirror = new Mirror(requests, options);
     const text = `The mirror was not complete within ${timeoutMs} ms`;
     const late = () => new DkvError("DEADLINE_EXCEEDED", text);
-    const first = Promise.race([
-      mirror.#feeds.confirmed,
-      mirror.#failed.promise,
-    ]);
     try {
-      await withTimeout(first, { timeoutMs, signal, late });
+      await withTimeout(mirror.#feeds.confirmed.promise, {
+        timeoutMs,
+        signal,
+        late,
+      });
     } catch (error) {
       mirror.close();
       throw error;
@@ -166,7 +165,9 @@ export class Mirror implements Disposable, AsyncDisposable {
   }
 
   #lose(feed: Feed, error: unknown): void {
-    if (!hasCode(error, "REVISION_COMPACTED")) this.#failed.reject(error);
+    if (!hasCode(error, "REVISION_COMPACTED")) {
+      this.#feeds.confirmed.reject(error);
+    }
     if (this.#feeds.closing.signal.aborted) {
       return clearTimeout(this.#renewTimer);
     }

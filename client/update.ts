@@ -46,7 +46,8 @@ export async function update(
   const result = Promise.withResolvers<Uint8Array>();
   const endMs = timeoutMs && performance.now() + timeoutMs;
   const one: Update = { change, result, endMs, state: "waiting" };
-  enqueue(requests, key, [one]);
+  // The program may reuse its buffer.
+  enqueue(requests, typeof key === "string" ? key : new Uint8Array(key), [one]);
   if (timeoutMs === undefined && !signal) return await result.promise;
   const text =
     `The key kept changing, or no node responded, for ${timeoutMs} ms`;
@@ -110,7 +111,7 @@ async function attempt(
     key,
     ...limitsOf(round),
   });
-  if (round.some(({ state }) => state === "over")) return;
+  for (const one of round.splice(0)) if (one.state !== "over") round.push(one);
   let value = entry?.value ?? null;
   const outcomes: Outcome[] = [];
   let seen = -1;
