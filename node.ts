@@ -25,6 +25,7 @@ import { KvConnect } from "./service/denokv/kv_connect.ts";
 import { EtcdServices } from "./service/etcd/services.ts";
 import type { Credentials } from "./service/authentication.ts";
 import { NodeRoutes } from "./service/server/node_routes.ts";
+import { webRoute } from "./service/grpc/web.ts";
 import { consoleApi, consoleFiles } from "./service/console/routes.ts";
 import { Activity } from "./cluster/activity.ts";
 import { type Route, textResponse } from "./service/server/http_routes.ts";
@@ -103,6 +104,7 @@ interface Services {
   readonly grpc: GrpcServices;
   readonly etcd: EtcdServices;
   readonly denoKv: KvConnect;
+  readonly web: Route;
   readonly consoleApi: Route;
 }
 
@@ -384,6 +386,7 @@ export class Node {
       isSecure: this.#credentials.isSecure,
       gateway: whenServing(({ etcd }) => guarded(etcd.gateway)),
       denoKv: whenServing(({ denoKv }) => (request) => denoKv.route(request)),
+      web: whenServing(({ web }) => guarded(web)),
       console: [
         consoleFiles(),
         whenServing(({ consoleApi }) => guarded(consoleApi)),
@@ -591,7 +594,15 @@ export class Node {
     grpc.addTo(this.#server, { reflectAlso: etcd.definition });
     etcd.addTo(this.#server);
     const api = consoleApi({ dkv: grpc.root, etcd: etcd.root });
-    return { admin, router, grpc, etcd, denoKv, consoleApi: api };
+    return {
+      admin,
+      router,
+      grpc,
+      etcd,
+      denoKv,
+      web: webRoute(grpc.services),
+      consoleApi: api,
+    };
   }
 
   // ---------------------------------------------------------------- end

@@ -154,6 +154,8 @@ export interface Config {
   readonly allowedPeers: readonly string[];
   /** Other names, such as a load balancer's name, under which clients reach the `http` addresses. */
   readonly httpHosts: readonly string[];
+  /** The origins of the web pages that may use gRPC-Web, such as `https://shop.example.com`. */
+  readonly httpOrigins: readonly string[];
   readonly settings: Settings;
   /** `kvConnect.limits` in the file. */
   readonly denoKvLimits: DenoKvLimits;
@@ -175,6 +177,11 @@ const HOST = checkedString((text) =>
   isAddress(`${text}:80`)
     ? null
     : `${show(text)} is not a host name without a port`
+);
+const ORIGIN = checkedString((text) =>
+  URL.parse(text)?.origin === text && !text.includes("*")
+    ? null
+    : `${show(text)} is not an origin such as https://example.com`
 );
 const PEER = checkedString((text) => {
   if (!/^[\d.]+\//.test(text)) {
@@ -208,6 +215,10 @@ const CONFIG_FILE = z.strictObject({
     .describe("For new nodes: host:port, *.domain:port or 10.0.0.0/24:port"),
   httpHosts: optionalList(HOST, LIMITS.httpHostsMax)
     .describe("Other host names under which clients reach the http addresses"),
+  httpOrigins: optionalList(ORIGIN, LIMITS.httpHostsMax)
+    .describe(
+      "Origins of web pages that may use the client: https://host:port",
+    ),
   settings: integers(SETTINGS),
   kvConnect: z.strictObject({
     databases: REMOVED_DATABASES,

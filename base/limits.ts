@@ -97,7 +97,7 @@ export const LIMITS = {
   configBytesMax: 64 * KIB,
   /** Elements of `allowedPeers` in the configuration file. */
   allowedPeersMax: 100,
-  /** Elements of `httpHosts` in the configuration file. */
+  /** Elements of `httpHosts`, and of `httpOrigins`, in the configuration file. */
   httpHostsMax: 100,
 
   // -------------------------------- Load that is refused

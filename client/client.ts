@@ -39,6 +39,7 @@ import {
   type ConnectOptions,
   type ConnectTarget,
   defaultTarget,
+  httpTarget,
   parseTarget,
   TLS_OPTIONS,
 } from "./connect_target.ts";
@@ -164,7 +165,9 @@ const COMPACT_OPTIONS = {
 /**
  * Connects to a cluster. Pass the addresses of all its nodes, so that the client can switch to
  * another node when a node fails, or a URL that also has the user, the database and TLS:
- * `dkvs://ann:secret@node1:50051,node2:50051/shop?ca=ca.crt`. `dkv://` connects without TLS.
+ * `dkvs://ann:secret@node1:50051,node2:50051/shop?ca=ca.crt`. `dkv://` connects without TLS. Browsers and
+ * edge runtimes reach the same addresses with `fetch`; so does every runtime with addresses such as
+ * `https://node1:50051`.
  *
  * Without addresses, it uses the environment variables of the command line, as far as the program may
  * read them: `DKV_ENDPOINTS`, `DKV_USER`, `DKV_PASSWORD`, `DKV_DATABASE`, `DKV_CLUSTER_ID`, and the paths in
@@ -190,7 +193,9 @@ export async function connect(
 ): Promise<Client> {
   checkOptions(options, CONNECT_OPTIONS);
   const all = endpointsOf(
-    endpoints === undefined ? defaultTarget() : parseTarget(endpoints),
+    endpoints === undefined
+      ? defaultTarget()
+      : httpTarget(endpoints) ?? parseTarget(endpoints),
     options,
   );
   const { signal, lazy } = options;

@@ -10,8 +10,6 @@
  * @module
  */
 
-import { readFileSync } from "node:fs";
-import process from "node:process";
 import { DkvError } from "../base/errors.ts";
 import { DEFAULT_ENDPOINTS, parseAddresses } from "./addresses.ts";
 import {
@@ -19,6 +17,7 @@ import {
   type CallOptions,
   type OptionKinds,
 } from "./arguments.ts";
+import { readFileSync, variable } from "./runtime.ts";
 
 /** Options of `connect`. */
 export interface ConnectOptions extends CallOptions {
@@ -125,6 +124,17 @@ export function parseTarget(
   }
 }
 
+/** Addresses that all begin with `http://` or `https://`, for `fetch`; null for any other endpoints. */
+export function httpTarget(
+  endpoints: string | readonly string[],
+): ConnectTarget | null {
+  const urls = String(endpoints).split(",").map((url) =>
+    url.trim().replace(/\/$/, "")
+  );
+  const isHttp = urls.every((url) => /^https?:\/\/[^@?#\s]+$/.test(url));
+  return isHttp ? { addresses: [...new Set(urls)] } : null;
+}
+
 /** DKV_ENDPOINTS, which may be a URL, or the default addresses. */
 export function defaultEndpoints(): string {
   return variable("DKV_ENDPOINTS") ?? DEFAULT_ENDPOINTS;
@@ -154,16 +164,6 @@ export function defaultTarget(): ConnectTarget {
     ...target,
     ...tls && { tls },
   };
-}
-
-/** Undefined if the variable is empty, or if the program may not read it. */
-function variable(name: string): string | undefined {
-  // Deno would ask the user for permission. Node and Bun have no such object.
-  const { Deno: deno }: { Deno?: Pick<typeof Deno, "permissions"> } =
-    globalThis;
-  const state = deno?.permissions.querySync({ name: "env", variable: name });
-  const isReadable = state === undefined || state.state === "granted";
-  return isReadable && process.env[name] || undefined;
 }
 
 type Paths = Readonly<Record<string, string | undefined>>;

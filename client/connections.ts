@@ -6,14 +6,18 @@
  */
 
 import { DkvError, hasCode } from "../base/errors.ts";
-import { Buffer } from "node:buffer";
-import { setImmediate } from "node:timers";
-import { createSecureContext } from "node:tls";
 import type * as api from "../proto/generated/kvstore_client.ts";
-import { Channel, type Connecting, ServerLimits } from "./channel.ts";
-import type { FullTarget } from "./keys.ts";
+import {
+  type Channel,
+  type ChannelOptions,
+  type Connecting,
+  ServerLimits,
+} from "./channel.ts";
 import { ClusterChoice } from "./cluster_choice.ts";
 import type { TlsOptions } from "./connect_target.ts";
+import { FetchChannel } from "./fetch_channel.ts";
+import { type FullTarget, toBase64Url, toBytes } from "./keys.ts";
+import { DefaultChannel, latestOf, setImmediate } from "./runtime.ts";
 
 /** A login that is more recent is not repeated. */
 const LOGIN_MS_MIN = 1000;
@@ -50,7 +54,9 @@ export class NodeConnection {
     if (this.#isClosed) throw closedError();
     if (this.#channel?.isUsable) return this.#channel;
     this.reset();
-    const channel: Channel = new Channel(this.address, {
+    const Kind: new (address: string, options: ChannelOptions) => Channel =
+      this.address.includes("://") ? FetchChannel : DefaultChannel;
+    const channel: Channel = new Kind(this.address, {
       connecting: this.#connecting,
       limits: this.limits,
       onClose: () => this.#channels.delete(channel),
@@ -197,9 +203,7 @@ export class Connections {
       // Without authentication, everyone may do everything.
       if (!hasCode(error, "AUTH_DISABLED")) throw error;
       // A token with only the name. Once authentication is enabled, nodes refuse it, which causes a login.
-      this.#connecting.token = Buffer.from(this.#login!.user).toString(
-        "base64url",
-      );
+      this.#connecting.token = toBase64Url(toBytes(this.#login!.user));
     }
     this.#connecting.mustLogIn = false;
   }
@@ -223,36 +227,6 @@ export class Connections {
   close(): void {
     for (const connection of this.all) connection.close();
   }
-}
-
-/** Keeps the previous certificates while the new ones are unusable, as they are while files are being copied. */
-function latestOf(read: () => TlsOptions): () => Record<string, string> {
-  const checked = () => {
-    const options = withText(read());
-    createSecureContext(options); // Node throws if the key doesn't match.
-    return options;
-  };
-  let latest = checked();
-  return () => {
-    try {
-      return latest = checked();
-    } catch {
-      return latest;
-    }
-  };
-}
-
-/** Deno's `node:tls` takes certificates only as text. */
-function withText(tls: TlsOptions): Record<string, string> {
-  const decoder = new TextDecoder();
-  return Object.fromEntries(
-    Object.entries(tls).filter(([, pem]) => pem !== undefined).map((
-      [name, pem],
-    ) => [
-      name,
-      typeof pem === "string" ? pem : decoder.decode(pem),
-    ]),
-  );
 }
 
 /** The error of every operation of a closed client. */

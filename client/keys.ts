@@ -7,6 +7,7 @@
 import { DkvError } from "../base/errors.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { checkOptions, checkPresent, type OptionKinds } from "./arguments.ts";
+import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 
 /** A key: text, which is stored as UTF-8, or bytes. Not empty. */
 export type Key = string | Uint8Array;
@@ -136,4 +137,29 @@ export function keyAfter(key: Uint8Array): Uint8Array {
   const after = new Uint8Array(key.length + 1);
   after.set(key);
   return after;
+}
+
+/** The order of keys: negative if `a` comes first. */
+export function compareBytes(a: Uint8Array, b: Uint8Array): number {
+  const length = Math.min(a.length, b.length);
+  for (let at = 0; at < length; at++) {
+    if (a[at] !== b[at]) return a[at]! - b[at]!;
+  }
+  return a.length - b.length;
+}
+
+export function toBase64Url(bytes: Uint8Array): string {
+  return btoa(toLatin1(bytes)).replace(/=+$/, "").replaceAll("+", "-")
+    .replaceAll("/", "_");
+}
+
+/** Ignores everything that isn't part of the encoding. */
+export function fromBase64Url(text: string): Uint8Array {
+  const digits = text.replaceAll("-", "+").replaceAll("_", "/").replace(
+    /[^a-z\d+/]/gi,
+    "",
+  );
+  return fromLatin1(
+    atob(digits.length % 4 === 1 ? digits.slice(0, -1) : digits),
+  );
 }

@@ -9,7 +9,6 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
 import { DkvError } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
@@ -21,7 +20,15 @@ import {
 import type { OptionKinds } from "./arguments.ts";
 import { type CallLimits, cannotReach } from "./channel.ts";
 import type { Endpoint, Endpoints } from "./endpoints.ts";
-import { keyAfter, type KeyRange, type Keys, toRange } from "./keys.ts";
+import {
+  compareBytes,
+  fromBase64Url,
+  keyAfter,
+  type KeyRange,
+  type Keys,
+  toBase64Url,
+  toRange,
+} from "./keys.ts";
 import { responseReader, toInteger } from "./messages.ts";
 import { GET_OPTIONS, type GetOptions } from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
@@ -208,7 +215,7 @@ export async function page(
   ) {
     if (entries.length === limit) {
       const { keyBytes } = entries.at(-1)!;
-      return { entries, cursor: Buffer.from(keyBytes).toString("base64url") };
+      return { entries, cursor: toBase64Url(keyBytes) };
     }
     entries.push(entry);
   }
@@ -223,14 +230,14 @@ function rangeAfter(
   cursor: string,
   { start, end, reverse }: api.Range & { reverse: boolean },
 ): api.Range | null {
-  const last = Buffer.from(cursor, "base64url");
-  if (last.toString("base64url") !== cursor) {
+  const last = fromBase64Url(cursor);
+  if (toBase64Url(last) !== cursor) {
     throw new DkvError("MALFORMED", "The cursor doesn't come from a page");
   }
   if (!reverse) {
     const next = keyAfter(last);
-    if (Buffer.compare(next, start) > 0) start = next;
-  } else if (end.length === 0 || Buffer.compare(last, end) < 0) end = last;
-  const isEmpty = end.length > 0 && Buffer.compare(start, end) >= 0;
+    if (compareBytes(next, start) > 0) start = next;
+  } else if (end.length === 0 || compareBytes(last, end) < 0) end = last;
+  const isEmpty = end.length > 0 && compareBytes(start, end) >= 0;
   return isEmpty ? null : { start, end };
 }

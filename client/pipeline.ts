@@ -47,6 +47,7 @@ import {
   shouldAvoidNode,
 } from "./endpoints.ts";
 import { isFinal, type Session } from "./session.ts";
+import { attend } from "./worker_requests.ts";
 
 /** Operations in flight, on all streams together. A node allows twice as many on one stream. */
 const IN_FLIGHT_MAX = 2048;
@@ -257,7 +258,7 @@ export class Pipeline {
     operation: Request,
     options: SubmitOptions<unknown, unknown>,
   ): Promise<unknown> {
-    let result = this.#submit(operation, options);
+    let result = attend(this.#submit(operation, options));
     if (!options.write || this.#all.feeds.size === 0) return result;
     const scope = { endpoints: this.#endpoints, targets: options.targets };
     for (const feeds of this.#all.feeds) result = feeds.track(result, scope);
@@ -406,6 +407,7 @@ export class Pipeline {
         endsSession: true,
       }),
     );
+    stream?.call.end();
     stream?.call.channel.flush();
   }
 

@@ -5,7 +5,6 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
 import { assert, hasCode } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
@@ -20,7 +19,13 @@ import {
 } from "../proto/generated/kvstore_client.ts";
 import { type CallOptions, sharingTimeout } from "./arguments.ts";
 import type { Endpoints } from "./endpoints.ts";
-import { type FullTarget, type Key, keyAfter, toBytes } from "./keys.ts";
+import {
+  compareBytes,
+  type FullTarget,
+  type Key,
+  keyAfter,
+  toBytes,
+} from "./keys.ts";
 import type { Leases, LeaseStatus } from "./lease.ts";
 import {
   type CountOptions,
@@ -221,7 +226,7 @@ export class Requests {
         } while (start.length > 0);
       }),
     );
-    return paths.sort(Buffer.compare);
+    return paths.sort(compareBytes);
   }
 
   /** The store of a key that has the prefix of this client already. */

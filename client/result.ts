@@ -4,8 +4,8 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
+import { toLatin1 } from "../base/latin1.ts";
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const strictDecoder = new TextDecoder("utf-8", {
@@ -151,7 +151,7 @@ export function bytesField(
 ): Readonly<Record<string, string>> {
   const text = textOf(bytes);
   if (text !== null) return { [name]: text };
-  return { [`${name}Base64`]: Buffer.from(bytes).toString("base64") };
+  return { [`${name}Base64`]: btoa(toLatin1(bytes)) };
 }
 
 /** The fields of an {@linkcode Entry}, for its constructor. */

@@ -40,13 +40,17 @@ export function isFinal(error: unknown): boolean {
 }
 
 export class Session {
-  /** A random id; with the sequence number it identifies a write. */
-  readonly client: Uint8Array = crypto.getRandomValues(new Uint8Array(16));
+  #client: Uint8Array | undefined;
   lastSequence = 0;
   /** True if a write got no response: the store may still receive it. */
   hasLostWrites = false;
   /** The sequence numbers of the writes that are not settled. */
   readonly unsettled: SlidingMap<true> = new SlidingMap();
+
+  /** A random id; with the sequence number it identifies a write. workerd has no random numbers at startup. */
+  get client(): Uint8Array {
+    return this.#client ??= crypto.getRandomValues(new Uint8Array(16));
+  }
 
   /** All writes with a lower sequence number are settled. */
   get doneBelow(): number {

@@ -14,7 +14,6 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
 import { DkvError } from "../base/errors.ts";
 import {
   shardKeyOf,
@@ -24,7 +23,13 @@ import {
 import type { CallOptions } from "./arguments.ts";
 import { withCaller } from "./caller.ts";
 import { Endpoints } from "./endpoints.ts";
-import { type FullTarget, isKey, rangeOf, toBytes } from "./keys.ts";
+import {
+  compareBytes,
+  type FullTarget,
+  isKey,
+  rangeOf,
+  toBytes,
+} from "./keys.ts";
 import type { ListOptions } from "./list.ts";
 import type { Change, Entry } from "./result.ts";
 import { Store } from "./store.ts";
@@ -75,7 +80,7 @@ export async function* merge(
 ): AsyncGenerator<Entry, void, undefined> {
   const sign = reverse ? -1 : 1;
   const compare = (a: Entry, b: Entry) =>
-    sign * Buffer.compare(a.keyBytes, b.keyBytes);
+    sign * compareBytes(a.keyBytes, b.keyBytes);
   try {
     const firsts = await Promise.all(lists.map((list) => list.next()));
     const heads = firsts.flatMap(({ value: entry }, at) =>
@@ -116,7 +121,7 @@ export function checkShardKeys(targets: readonly FullTarget[]): void {
       );
     }
     first ??= { shardKey, target };
-    if (Buffer.compare(first.shardKey, shardKey) === 0) continue;
+    if (compareBytes(first.shardKey, shardKey) === 0) continue;
     const names = `${nameOf(first.target)} and ${nameOf(target)}`;
     throw crossShard(`${names} can be in different shards`);
   }

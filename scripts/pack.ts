@@ -49,6 +49,8 @@ const PEERS = {
   "express-session": "^1.18.0",
   "rate-limiter-flexible": "^11.0.0",
 };
+/** The client over `fetch`. */
+const WEB = { types: "./client.d.ts", default: "./web.js" };
 /** The permission sets of `deno.json` that the programs of `dkv` use. */
 const PERMISSION_SETS: readonly string[] = [
   "cluster",
@@ -157,6 +159,13 @@ function clientManifest({ version, license }: Project): object {
           conditionsOf(name),
         ]),
       ),
+      ".": {
+        workerd: WEB,
+        "edge-light": WEB,
+        browser: WEB,
+        ...conditionsOf("client"),
+      },
+      "./web": WEB,
       "./package.json": "./package.json",
     },
     sideEffects: false,

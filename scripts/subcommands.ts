@@ -70,6 +70,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "does in Chromium what people do in the console",
       "run tests/browser/main.ts test",
     ],
+    client: [
+      "runs the client over fetch in Chromium and workerd",
+      "run tests/browser/main.ts client",
+    ],
     screenshots: [
       "replaces the pictures in docs/; with a folder, saves all pages there",
       "run tests/browser/main.ts screenshots",

@@ -100,3 +100,8 @@ export class ByteBuffer {
     this.#bytes = bytes;
   }
 }
+
+export function uint32(bytes: Uint8Array, at: number): number {
+  return (bytes[at]! << 24 | bytes[at + 1]! << 16 | bytes[at + 2]! << 8 |
+    bytes[at + 3]!) >>> 0;
+}

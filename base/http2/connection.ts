@@ -27,7 +27,6 @@ import {
   FrameWriter,
   protocolError,
   sizeError,
-  uint32,
   unpadded,
 } from "./frame.ts";
 import { checkHeaders } from "./headers.ts";
@@ -38,6 +37,7 @@ import {
   HpackError,
 } from "./hpack.ts";
 import { type Http2Event, type Http2Limits, Http2Stream } from "./stream.ts";
+import { uint32 } from "./byte_buffer.ts";
 
 /**
  * The most frames that the peer may send between two calls of {@linkcode Http2Connection.tick} if they

@@ -9,7 +9,7 @@
  * @module
  */
 
-import { ByteBuffer } from "./byte_buffer.ts";
+import { ByteBuffer, uint32 } from "./byte_buffer.ts";
 import { type HeaderList, HpackEncoder } from "./hpack.ts";
 
 export const PREFACE = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -89,11 +89,6 @@ export function sizeError(name: string): never {
 export function checkWindow(bytes: number): void {
   if (bytes <= WINDOW_BYTES_MAX) return;
   throw new ConnectionError(FLOW_CONTROL_ERROR, "a window above 2^31-1");
-}
-
-export function uint32(bytes: Uint8Array, at: number): number {
-  return (bytes[at]! << 24 | bytes[at + 1]! << 16 | bytes[at + 2]! << 8 |
-    bytes[at + 3]!) >>> 0;
 }
 
 /** RFC 9113, 5.3.1. Priorities have no other effect. */

@@ -7,8 +7,7 @@
  */
 
 import { DkvError } from "../errors.ts";
-import { ByteBuffer } from "./byte_buffer.ts";
-import { uint32 } from "./frame.ts";
+import { ByteBuffer, uint32 } from "./byte_buffer.ts";
 
 export const PREFIX_BYTES = 5;
 /** The reader reserves at most this many bytes for each byte of a message that has arrived. */

@@ -35,6 +35,7 @@ export function configOf({ given }: Pick<Arguments, "given">): Config {
     nodes: nodesOf(flags, file["nodes"]),
     allowedPeers: flags["allowed-peers"],
     httpHosts: flags["http-hosts"],
+    httpOrigins: flags["http-origins"],
     insecure: flags.insecure || undefined,
     settings: settings &&
       withFields(file["settings"], Object.fromEntries(settings)),

@@ -21,6 +21,11 @@ export const CLUSTER_FLAGS = {
     "other names that HTTP clients use for the nodes",
     itemsOf,
   ),
+  "http-origins": valued(
+    "ORIGIN,…",
+    "web pages that may use the client: https://HOST:PORT",
+    itemsOf,
+  ),
 };
 
 /** The flags of a node that environment variables can replace. */

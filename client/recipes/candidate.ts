@@ -15,7 +15,7 @@ import {
   type OptionKinds,
 } from "../arguments.ts";
 import { isTransient } from "../endpoints.ts";
-import { holderName } from "../holder.ts";
+import { holderName } from "../runtime.ts";
 import type { Value } from "../keys.ts";
 import type { Lease } from "../lease.ts";
 import { type Compare, withFullKey } from "../operation.ts";

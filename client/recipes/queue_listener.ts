@@ -8,8 +8,6 @@
  * @module
  */
 
-import process from "node:process";
-import { inspect } from "node:util";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
 import { after, TIMER_MS_MAX, withTimeout } from "../../base/timer.ts";
@@ -24,7 +22,7 @@ import {
 import { cannotReach, noResponse } from "../channel.ts";
 import type { CallLimits } from "../channel.ts";
 import { delay, type Endpoint } from "../endpoints.ts";
-import { holderName } from "../holder.ts";
+import { emitWarning, holderName, inspect } from "../runtime.ts";
 import type { Key } from "../keys.ts";
 import { type Lease, randomLeaseId } from "../lease.ts";
 import { responseReader, toInt32 } from "../messages.ts";
@@ -403,5 +401,5 @@ function deliveryOf({ delivery, id }: api.QueueMessage): string {
 
 function warn(error: unknown, message?: QueueMessage): void {
   const what = message ? `The message ${message.id}` : "The listener";
-  process.emitWarning(`${what} of a queue has failed: ${inspect(error)}`);
+  emitWarning(`${what} of a queue has failed: ${inspect(error)}`);
 }

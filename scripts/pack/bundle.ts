@@ -56,6 +56,7 @@ async function main(): Promise<void> {
   const [clientDir, dkvDir] = Deno.args;
   assert(clientDir !== undefined && dkvDir !== undefined, "Missing arguments");
   await bundleClient(clientDir);
+  Deno.writeTextFileSync(`${clientDir}/web.js`, await webBundle());
   await bundleDkv(dkvDir);
   await bundleChildNode(dkvDir);
   const [client = "", kv = "", all = ""] = declarationsOf([CLIENT, KV, MODULE]);
@@ -93,6 +94,7 @@ async function bundleClient(dir: string): Promise<void> {
 async function bundleChildNode(dir: string): Promise<void> {
   const roots = {
     esm: `import { fileURLToPath as pathOfUrl } from "node:url";
+import { webBundle } from "./web_bundle.ts";
 const PACKAGE_ROOT = pathOfUrl(new URL(".", import.meta.url));`,
     cjs: `"use strict";\nconst PACKAGE_ROOT = __dirname + "/";`,
   };

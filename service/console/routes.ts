@@ -16,7 +16,7 @@
 import type protobuf from "protobufjs";
 import {
   type Browser,
-  type HttpRequest,
+  browserOf,
   type HttpResponse,
   type Route,
   textResponse,
@@ -108,11 +108,6 @@ async function fileResponse(
       headers: [...HEADERS, "content-encoding", "gzip"],
     }
     : { status: 200, type, body: plain, headers: HEADERS };
-}
-
-function browserOf({ header }: HttpRequest): Browser {
-  const encodings = header("accept-encoding") ?? "";
-  return { acceptsGzip: /\bgzip\b(?!;q=0(\.0*)?(,|$))/.test(encodings) };
 }
 
 /** The route for the methods. `roots` are the parsed `.proto` files of both APIs. */

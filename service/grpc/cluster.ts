@@ -182,6 +182,7 @@ function sharedOptions(config: Config): string[] {
     settings: changed(config.settings, SETTINGS).join(),
     "allowed-peers": config.allowedPeers.join(),
     "http-hosts": config.httpHosts.join(),
+    "http-origins": config.httpOrigins.join(),
   };
   return [
     ...Object.entries(values).filter(([, value]) => value !== "")

@@ -99,6 +99,13 @@ export class GrpcServices {
     addReflection(server, { ...this.#definition, ...reflectAlso });
   }
 
+  /** The definitions of the services. */
+  get services(): protobuf.Service[] {
+    return Object.keys(this.#handlers()).map((name) =>
+      this.#protos.root.lookupService(`kvstore.v1.${name}`)
+    );
+  }
+
   /** The parsed `.proto` file. */
   get root(): protobuf.Root {
     return this.#protos.root;

@@ -46,9 +46,11 @@ export interface HttpResponse {
   readonly headers?: readonly string[];
 }
 
-/** The client of the console. */
+/** A client of gRPC-Web, or of the console's files. */
 export interface Browser {
   readonly acceptsGzip: boolean;
+  /** The headers that let the page read a response. */
+  readonly headers: readonly string[];
 }
 
 /** A request whose headers are fine. */
@@ -89,6 +91,8 @@ export interface HttpRoutesOptions {
   readonly routesForAnyHost?: readonly Route[];
   /** The names under which clients may reach the other routes, besides IP addresses and localhost. */
   readonly hostNames: ReadonlySet<string>;
+  /** The origins of other servers whose pages may use gRPC-Web. Default: none. */
+  readonly origins?: readonly string[];
   /** True if the port has TLS, so that its own origin begins with `https`. Default: false. */
   readonly isSecure?: boolean;
   /** The response if no route takes the request. */
@@ -180,11 +184,14 @@ export class HttpRoutes {
   }
 
   /** Refuses a request that a web page of another server has made its visitor's browser send. */
-  #checkOrigin({ header, authority }: HttpRequest): HttpResponse | null {
+  #checkOrigin({ header, authority, path }: HttpRequest): HttpResponse | null {
     const own = `${this.#options.isSecure ? "https" : "http"}://${authority}`;
     const origin = header("origin") ?? own;
     if (origin.toLowerCase() === own.toLowerCase()) return null;
-    const text = "Requests from web pages of other servers are refused";
+    const isListed = this.#options.origins?.includes(origin);
+    if (isListed && path.startsWith("/kvstore.v1.")) return null;
+    const text =
+      "Requests from web pages of other servers are refused. For gRPC-Web, list their origins in httpOrigins";
     return textResponse(403, text);
   }
 
@@ -226,4 +233,16 @@ export function textResponse(status: number, text: string): HttpResponse {
 export function jsonResponse(status: number, value: object): HttpResponse {
   const body = new TextEncoder().encode(JSON.stringify(value));
   return { status, type: "application/json", body };
+}
+
+/** Call only for a request whose origin has been checked. */
+export function browserOf({ header }: HttpRequest): Browser {
+  const encodings = header("accept-encoding") ?? "";
+  const origin = header("origin");
+  return {
+    acceptsGzip: /\bgzip\b(?!;q=0(\.0*)?(,|$))/.test(encodings),
+    headers: origin
+      ? ["access-control-allow-origin", origin, "vary", "origin"]
+      : [],
+  };
 }

@@ -6,8 +6,8 @@
  *   body ─▶ JsonSplitter ─▶ encodeJson ─▶ ServerCall ─▶ JsonResponse ─▶ connection
  * ```
  *
- * A route offers a method in this way by returning its definition: see `service/etcd/gateway.ts`. The
- * console sends and gets the messages as they are, in gRPC-Web, so its calls skip the translation.
+ * A route offers a method in this way by returning its definition: see `service/etcd/gateway.ts`. Clients of
+ * gRPC-Web send and get the messages as they are, so their calls skip the translation.
  *
  * @module
  */
@@ -22,6 +22,7 @@ import { prefixOf } from "../../base/http2/message_reader.ts";
 import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import {
   type CallStream,
+  CLUSTER_HEADER,
   DATABASE_HEADER,
   NODE_HEADER,
   REQUIRE_LEADER_HEADER,
@@ -57,6 +58,7 @@ export function callHeadersOf(
     [REQUIRE_LEADER_HEADER]: metadata(REQUIRE_LEADER_HEADER),
     [DATABASE_HEADER]: metadata(DATABASE_HEADER),
     [WRITE_ID_HEADER]: metadata(WRITE_ID_HEADER),
+    [CLUSTER_HEADER]: metadata(CLUSTER_HEADER),
     [NODE_HEADER]: metadata(NODE_HEADER),
     [TOKEN_HEADER]: metadata(TOKEN_HEADER) ??
       header("authorization")?.replace(/^Bearer /i, ""),
@@ -162,7 +164,9 @@ export class JsonCall implements StreamOwner {
   #split(data: Uint8Array): void {
     if (this.#options.browser) {
       this.#wantsRequests = !this.#hasEnd || this.#body.length > 0;
-      return this.#call.receive(data, !this.#wantsRequests);
+      // The end of the requests would end their watches, and `fetch` can't keep a request open.
+      const isWatch = this.#options.method.name === "Watch";
+      return this.#call.receive(data, !this.#wantsRequests && !isWatch);
     }
     const isSingle = !this.#options.method.requestStream;
     for (const text of this.#splitter.read(data)) {

@@ -10,7 +10,7 @@
  * Errors have the fields of both versions of that library, because clients depend on either: Patroni
  * 4.0.7 reads only the fields of version 1.
  *
- * The console gets gRPC-Web instead: the messages as they are, and then a frame with the trailers.
+ * gRPC-Web has the messages as they are, and then a frame with the trailers.
  *
  * @module
  */
@@ -184,13 +184,19 @@ export class JsonResponse {
 
   #flush(status = 200, headers: Headers = []): void {
     const { sender, stream, browser } = this.#options;
-    const type = browser ? "application/grpc-web" : "application/json";
+    const type = browser ? "application/grpc-web+proto" : "application/json";
     if (!this.#hasSentHeaders) {
       this.#hasSentHeaders = true;
       const buffering = this.#isStream ? UNBUFFERED : [];
       sender.sendHeaders(stream, {
         constant: [":status", `${status}`, "content-type", type],
-        variable: ["date", new Date().toUTCString(), ...buffering, ...headers],
+        variable: [
+          "date",
+          new Date().toUTCString(),
+          ...buffering,
+          ...headers,
+          ...browser?.headers ?? [],
+        ],
       });
     }
     const body = joinBytes(this.#printed.splice(0));

@@ -1,6 +1,6 @@
 /**
- * The plain HTTP that a node serves: monitoring on both of its ports, etcd's gateway on the gRPC port,
- * and Deno KV and the console on the HTTP port.
+ * The plain HTTP that a node serves: monitoring and gRPC-Web on both of its ports, etcd's gateway on the
+ * gRPC port, and Deno KV and the console on the HTTP port.
  *
  * @module
  */
@@ -42,6 +42,8 @@ export interface NodeRoutesOptions extends MonitoringOptions {
   readonly isSecure: boolean;
   readonly gateway: Route;
   readonly denoKv: Route;
+  /** dkv's own API in gRPC-Web. */
+  readonly web: Route;
   /** The console's files and its API. */
   readonly console: readonly Route[];
   readonly onFatalError: (error: unknown) => void;
@@ -53,8 +55,13 @@ export class NodeRoutes {
   readonly httpPort: HttpRoutes;
 
   constructor(options: NodeRoutesOptions) {
-    const { config, isSecure, gateway, denoKv, onFatalError } = options;
-    const shared = { hostNames: hostNamesOf(config), isSecure, onFatalError };
+    const { config, isSecure, gateway, web, denoKv, onFatalError } = options;
+    const shared = {
+      hostNames: hostNamesOf(config),
+      origins: config.httpOrigins,
+      isSecure,
+      onFatalError,
+    };
     const monitoring = monitoringRoute({
       ...options,
       writeMetrics: (text, reader) => {
@@ -64,7 +71,7 @@ export class NodeRoutes {
     });
     this.clientPort = new HttpRoutes({
       ...shared,
-      routes: [gateway],
+      routes: [web, gateway],
       routesForAnyHost: [
         monitoring,
         (request) => isProxied(request) ? denoKv(request) : null,
@@ -74,7 +81,7 @@ export class NodeRoutes {
     });
     this.httpPort = new HttpRoutes({
       ...shared,
-      routes: [monitoring, ...options.console, denoKv],
+      routes: [monitoring, ...options.console, web, denoKv],
       notFound: "Not found",
     });
   }

@@ -22,12 +22,7 @@ import { recycle } from "../../base/buffer_pool.ts";
 import { Http2Connection } from "../../base/http2/connection.ts";
 import type { Http2Event } from "../../base/http2/stream.ts";
 import { Http1Connection } from "./http1_connection.ts";
-import {
-  CANCEL,
-  INTERNAL_ERROR,
-  PREFACE,
-  uint32,
-} from "../../base/http2/frame.ts";
+import { CANCEL, INTERNAL_ERROR, PREFACE } from "../../base/http2/frame.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { PREFIX_BYTES, prefixOf } from "../../base/http2/message_reader.ts";
@@ -53,6 +48,7 @@ import {
   type StreamOwner,
   tokenOf,
 } from "./call.ts";
+import { uint32 } from "../../base/http2/byte_buffer.ts";
 
 export interface ServerConnectionOptions {
   /** By path. */
@@ -892,7 +888,8 @@ function takesNotice(headers: Headers): boolean {
 function isGrpcCall(headers: Headers): boolean {
   const type = headerOf(headers, "content-type") ?? "";
   return headerOf(headers, ":method") === "POST" &&
-    type.startsWith("application/grpc");
+    type.startsWith("application/grpc") &&
+    !type.startsWith("application/grpc-web");
 }
 
 function refusal(status: number, message: string, code = ""): HeaderList {

@@ -7,7 +7,7 @@ import {
   type MessageContext,
   type Queue,
 } from "../../client/client.ts";
-import { holderName } from "../../client/holder.ts";
+import { holderName } from "../../client/runtime.ts";
 import { eventually } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";

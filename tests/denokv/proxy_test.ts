@@ -58,6 +58,7 @@ async function start(revision: number, proxyTo: () => string | null) {
     isSecure: false,
     gateway: () => null,
     console: [],
+    web: () => null,
     denoKv: (request) => kv.route(request),
     readiness: () => ({ isReady: true, reason: "" }),
     writeMetrics: () => {},

@@ -58,6 +58,8 @@ export interface TestClusterOptions {
   readonly allowedPeers?: readonly string[];
   /** `httpHosts` in the configuration file. Default: none. */
   readonly httpHosts?: readonly string[];
+  /** `httpOrigins` in the configuration file. Default: none. */
+  readonly httpOrigins?: readonly string[];
   /** `kvConnect` in the configuration file. If set, the nodes also serve HTTP. */
   readonly kvConnect?: object;
   /** `settings` in the configuration file. */
@@ -578,6 +580,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
       cluster: "test",
       nodes,
       ...(allowedPeers.length > 0 && { allowedPeers }),
+      httpOrigins: this.#options.httpOrigins,
       httpHosts: this.#options.httpHosts,
       kvConnect,
       settings,

@@ -22,6 +22,7 @@ needs(
       config: parseConfig(JSON.stringify({ cluster: "c", nodes }), "n.json"),
       isSecure: false,
       console: [],
+      web: () => null,
       gateway: () => ({ status: 200, type: "", body: new Uint8Array() }),
       denoKv: () => ({ status: 200, type: "", body: new Uint8Array() }),
       readiness: () => ({ isReady: true, reason: "" }),

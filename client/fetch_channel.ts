@@ -1,0 +1,319 @@
+/**
+ * The calls to one node over `fetch`, in gRPC-Web (`doc/PROTOCOL-WEB.md` in gRPC's repository).
+ *
+ * `fetch` can't keep a request open. So a call with a stream of requests is a series of POSTs, each with
+ * the messages that were queued meanwhile. They follow one another, which keeps the messages in order.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import type { Headers } from "../base/http2/hpack.ts";
+import { MessageReader, prefixOf } from "../base/http2/message_reader.ts";
+import { toLatin1 } from "../base/latin1.ts";
+import { encode, type Writer } from "../base/protobuf.ts";
+import {
+  type CallHandlers,
+  type CallSettings,
+  cannotReach,
+  type Channel,
+  type ClientCall,
+  type Connecting,
+  limit,
+  MESSAGE_BYTES_MAX,
+  metadataOf,
+  type Method,
+  noPermission,
+  noResponse,
+  PING_TICKS,
+  SILENT_TICKS_MAX,
+  statusError,
+  TICK_MS,
+  tooLarge,
+} from "./channel.ts";
+import { keepRequestAlive } from "./worker_requests.ts";
+
+/** nginx refuses a body above 1 MiB by default, so messages share a POST only up to this size. */
+const BODY_BYTES_MAX = 1_000_000;
+/** Any response to this method shows that the node is alive, and it needs no login. */
+const PING: Method = { path: "/kvstore.v1.Cluster/Status" };
+
+export class FetchChannel implements Channel {
+  readonly address: string;
+  /** Without a slash at the end. */
+  readonly #url: string;
+  readonly #connecting: Connecting;
+  readonly #calls = new Set<FetchCall>();
+  /** Runs only while there are calls. */
+  #ticker: ReturnType<typeof setInterval> | undefined;
+  #silentTicks = 0;
+  /** The runtime manages the connections, so one channel serves until the client is closed. */
+  isUsable = true;
+  isEstablished = false;
+
+  /** `address` is a URL, or `host:port`. */
+  constructor(address: string, { connecting }: { connecting: Connecting }) {
+    const scheme = connecting.tls ? "https://" : "http://";
+    this.address = address;
+    this.#url = address.includes("://") ? address : scheme + address;
+    this.#connecting = connecting;
+  }
+
+  call(
+    method: Method,
+    handlers: CallHandlers,
+    settings: CallSettings,
+  ): ClientCall {
+    const call: FetchCall = new FetchCall(handlers, {
+      channel: this,
+      isDuplex: method.kind === "duplex",
+      post: (body, signal) => this.#post(method, { ...settings, body, signal }),
+      onData: () => this.#silentTicks = 0,
+      onClose: () => {
+        unlimit();
+        this.#calls.delete(call);
+        if (this.#calls.size > 0) return;
+        clearInterval(this.#ticker);
+        this.#ticker = undefined;
+        this.#silentTicks = 0;
+      },
+    });
+    const unlimit = limit(call, settings);
+    this.#calls.add(call);
+    this.#ticker ??= setInterval(() => this.#tick(), TICK_MS);
+    return call;
+  }
+
+  flush(): void {}
+
+  retire(): void {}
+
+  close(): void {
+    this.isUsable = false;
+    this.#fail(cannotReach(this.address, "the client closed the connection"));
+  }
+
+  #fail(error: DkvError): void {
+    for (const call of [...this.#calls]) call.fail(error);
+  }
+
+  async #post(
+    method: Method,
+    { body, signal, ...settings }: CallSettings & {
+      body: Blob;
+      signal: AbortSignal;
+    },
+  ): Promise<Response> {
+    const { constant, variable } = metadataOf(method, {
+      ...settings,
+      connecting: this.#connecting,
+    });
+    const all = [
+      "content-type",
+      "application/grpc-web+proto",
+      ...constant,
+      ...variable,
+    ];
+    const headers = all.flatMap((name, at): [string, string][] =>
+      at % 2 === 0 ? [[name, all[at + 1]!]] : []
+    );
+    // A redirect would take the token to another server.
+    const redirect = "manual";
+    const response = await fetch(this.#url + method.path, {
+      method: "POST",
+      headers,
+      body,
+      signal,
+      redirect,
+    });
+    this.isEstablished = true;
+    return response;
+  }
+
+  #tick(): void {
+    // An idle pipeline has no request open, and waits for nothing.
+    const isIdle = [...this.#calls].every(({ isReading }) => !isReading);
+    this.#silentTicks = isIdle ? 0 : this.#silentTicks + 1;
+    if (this.#silentTicks > SILENT_TICKS_MAX) {
+      this.#fail(noResponse(this.address));
+    }
+    if (this.#silentTicks !== PING_TICKS) return;
+    const ignored = { onMessage() {}, onEnd() {} };
+    this.call(PING, ignored, { database: "" }).send(new Uint8Array(0));
+  }
+}
+
+interface CallContext {
+  readonly channel: Channel;
+  /** True if the call outlasts the response to a POST, until `end`. */
+  readonly isDuplex: boolean;
+  post(body: Blob, signal: AbortSignal): Promise<Response>;
+  onData(): void;
+  onClose(): void;
+}
+
+class FetchCall implements ClientCall {
+  readonly channel: Channel;
+  readonly isGoingAway = false;
+  /** Each POST is a request of its own, so a proxy's limit never requires a new call. */
+  readonly sentBytes = 0;
+  sentMessages = 0;
+  readonly #handlers: CallHandlers;
+  readonly #context: CallContext;
+  /** The messages of the POST that is next to be sent, with their prefixes. */
+  #next: { parts: Uint8Array[]; bytes: number } | null = null;
+  /** For each POST that has not ended, in order: the functions that start and abort it. */
+  readonly #posts: { start(): void; abort(): void }[] = [];
+  #paused: PromiseWithResolvers<void> | null = null;
+  #isLast: boolean;
+  #isClosed = false;
+  #isFarewell = false;
+
+  constructor(handlers: CallHandlers, context: CallContext) {
+    this.#handlers = handlers;
+    this.#context = context;
+    this.channel = context.channel;
+    this.#isLast = !context.isDuplex;
+  }
+
+  /** True while the call waits for the node. */
+  get isReading(): boolean {
+    return this.#posts.length > 0 && this.#paused === null;
+  }
+
+  send(message: Uint8Array): void {
+    if (this.#isClosed) return;
+    if (
+      this.#next === null || this.#next.bytes + message.length > BODY_BYTES_MAX
+    ) {
+      this.#next = { parts: [], bytes: 0 };
+      keepRequestAlive(this.#post(this.#next.parts));
+    }
+    this.#next.parts.push(prefixOf(message.length), message);
+    this.#next.bytes += message.length;
+  }
+
+  queue(write: (writer: Writer) => void): void {
+    this.send(encode(write, null));
+  }
+
+  end(): void {
+    this.#isLast = true;
+    if (this.#posts.length === 0) this.fail(null);
+  }
+
+  pause(): void {
+    this.#paused ??= Promise.withResolvers();
+  }
+
+  resume(): void {
+    this.#paused?.resolve();
+    this.#paused = null;
+  }
+
+  cancel(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.resume();
+    // As on a socket, the last message still leaves: with it, a closing client ends its session.
+    this.#isFarewell = this.#context.isDuplex && this.#isLast &&
+      this.#next !== null;
+    for (const { start, abort } of this.#posts) {
+      start();
+      abort();
+    }
+    this.#context.onClose();
+  }
+
+  fail(error: DkvError | null): void {
+    if (this.#isClosed) return;
+    this.cancel();
+    this.#handlers.onEnd(error);
+  }
+
+  /**
+   * In workerd, only the request that began this function may touch its I/O. So other requests start and
+   * abort the POST through promises, whose callbacks run in this request.
+   */
+  async #post(parts: Uint8Array[]): Promise<void> {
+    const [turn, aborted] = [
+      Promise.withResolvers<void>(),
+      Promise.withResolvers<void>(),
+    ];
+    const controller = new AbortController();
+    aborted.promise.then(() => controller.abort());
+    const post = { start: turn.resolve, abort: aborted.resolve };
+    if (this.#posts.push(post) > 1) await turn.promise;
+    else await null; // The caller adds its messages first.
+    if (parts === this.#next?.parts) this.#next = null;
+    if (this.#isClosed && !this.#isFarewell) return;
+    const signal = this.#isFarewell
+      ? AbortSignal.timeout(TICK_MS)
+      : controller.signal;
+    this.sentMessages = parts.length / 2;
+    const body = new Blob(parts as Uint8Array<ArrayBuffer>[]);
+    const error = await this.#context.post(body, signal)
+      .then((response) => this.#read(response))
+      .catch((error) => fetchError(this.channel.address, error));
+    if (error !== null) return this.fail(error);
+    this.#posts.shift();
+    if (this.#posts.length > 0) this.#posts[0]!.start();
+    else if (this.#isLast) this.fail(null);
+  }
+
+  /** Passes the messages on, and returns the error in the trailers. */
+  async #read(response: Response): Promise<DkvError | null> {
+    const { address } = this.channel;
+    const { status, headers, body } = response;
+    if (status === 413) return tooLarge(address);
+    if (
+      !body || !headers.get("content-type")?.startsWith("application/grpc-web")
+    ) {
+      const text = `status ${status}, ${
+        (await response.text()).trim().slice(0, 300)
+      }`;
+      // A node's configuration forbids the request, so a retry can't help.
+      if (status === 403) {
+        return new DkvError("CONFIG_INVALID", `${address}: ${text}`);
+      }
+      return cannotReach(address, `the response isn't gRPC-Web: ${text}`);
+    }
+    let trailers: Uint8Array | undefined;
+    // The trailers are the only message with a flag, because the client accepts no compression.
+    const messages = new MessageReader(MESSAGE_BYTES_MAX, {
+      decompress: (flagged) => trailers = flagged,
+    });
+    const reader = body.getReader();
+    for (let part; !(part = await reader.read()).done;) {
+      this.#context.onData();
+      for (const message of messages.read(part.value)) {
+        if (message !== trailers && !this.#isClosed) {
+          this.#handlers.onMessage(message);
+        }
+      }
+      await this.#paused?.promise;
+    }
+    // A proxy may send an error without a body, in the headers.
+    return statusError(
+      address,
+      trailers ? linesOf(trailers) : [...headers].flat(),
+    );
+  }
+}
+
+function linesOf(trailers: Uint8Array): Headers {
+  const lines = toLatin1(trailers).matchAll(/^([\w-]+): ?(.*)/gm);
+  return [...lines].flatMap(([, name, value]) => [name!.toLowerCase(), value!]);
+}
+
+function fetchError(address: string, cause: Error): DkvError {
+  if (cause instanceof DkvError) {
+    return new DkvError("MALFORMED", `${address}: ${cause.message}`);
+  }
+  if (cause.name === "NotCapable") return noPermission(address, cause);
+  // Browsers don't tell a page that CORS is the reason.
+  const isForeign = "document" in globalThis &&
+    !address.startsWith(location.origin);
+  const hint = isForeign ? `. Is ${location.origin} in httpOrigins?` : "";
+  return cannotReach(address, cause.message + hint);
+}

@@ -1,0 +1,76 @@
+/**
+ * All that the client needs from Node, Deno or Bun. The bundle for the web has `web_runtime.ts` in place of
+ * this module, so no other module that `client.ts` imports may import from `node:`.
+ *
+ * @module
+ */
+
+import { hostname } from "node:os";
+import process from "node:process";
+import { createSecureContext } from "node:tls";
+import type { TlsOptions } from "./connect_target.ts";
+
+export { readFileSync } from "node:fs";
+export { setImmediate } from "node:timers";
+export { inspect } from "node:util";
+export { SocketChannel as DefaultChannel } from "./socket_channel.ts";
+
+export function emitWarning(text: string): void {
+  process.emitWarning(text);
+}
+
+/** Undefined if the variable is empty, or if the program may not read it. */
+export function variable(name: string): string | undefined {
+  // Deno would ask the user for permission. Node and Bun have no such object.
+  const { Deno: deno }: { Deno?: Pick<typeof Deno, "permissions"> } =
+    globalThis;
+  const state = deno?.permissions.querySync({ name: "env", variable: name });
+  const isReadable = state === undefined || state.state === "granted";
+  return isReadable && process.env[name] || undefined;
+}
+
+/**
+ * How people recognize the program that holds a lock or a message: `build7, process 4711`. Deno needs `--allow-sys=hostname` for the
+ * host. Without that permission, the name is `process 4711`, and the user isn't asked.
+ */
+export function holderName(): string {
+  const { Deno: deno }: { Deno?: Pick<typeof Deno, "permissions"> } =
+    globalThis;
+  const permission = deno?.permissions.querySync({
+    name: "sys",
+    kind: "hostname",
+  });
+  const name = `process ${process.pid}`;
+  const mayRead = permission === undefined || permission.state === "granted";
+  return mayRead ? `${hostname()}, ${name}` : name;
+}
+
+/** Keeps the previous certificates while the new ones are unusable, as they are while files are being copied. */
+export function latestOf(read: () => TlsOptions): () => Record<string, string> {
+  const checked = () => {
+    const options = withText(read());
+    createSecureContext(options); // Node throws if the key doesn't match.
+    return options;
+  };
+  let latest = checked();
+  return () => {
+    try {
+      return latest = checked();
+    } catch {
+      return latest;
+    }
+  };
+}
+
+/** Deno's `node:tls` takes certificates only as text. */
+function withText(tls: TlsOptions): Record<string, string> {
+  const decoder = new TextDecoder();
+  return Object.fromEntries(
+    Object.entries(tls).filter(([, pem]) => pem !== undefined).map((
+      [name, pem],
+    ) => [
+      name,
+      typeof pem === "string" ? pem : decoder.decode(pem),
+    ]),
+  );
+}

@@ -1,0 +1,417 @@
+/**
+ * A connection to one node and the gRPC calls on it, over a plain socket.
+ *
+ * ```text
+ *   SocketCall ──▶ Http2Connection ──▶ one write per batch ─▶ socket
+ *       ▲               │   ▲                                   │
+ *       └── messages ◀──┘   └───────────────────────────────────┘
+ * ```
+ *
+ * Received messages are passed on at once. Requests wait in the `Http2Connection` while the node
+ * doesn't read them, so callers must limit how much they have in flight.
+ *
+ * @module
+ */
+
+import { connect, isIP, type Socket } from "node:net";
+import { connect as connectTls } from "node:tls";
+import { clearImmediate, setImmediate } from "node:timers";
+import { splitHostPort } from "../base/host_port.ts";
+import { DkvError } from "../base/errors.ts";
+import { Http2Connection } from "../base/http2/connection.ts";
+import { CANCEL } from "../base/http2/frame.ts";
+import { headerOf } from "../base/http2/headers.ts";
+import type { Headers } from "../base/http2/hpack.ts";
+import { MessageReader, PREFIX_BYTES } from "../base/http2/message_reader.ts";
+import type { Http2Event, Http2Stream } from "../base/http2/stream.ts";
+import { Writer } from "../base/protobuf.ts";
+import {
+  type CallHandlers,
+  type CallSettings,
+  cannotReach,
+  type Channel,
+  type ChannelOptions,
+  type ClientCall,
+  type Connecting,
+  isTooLarge,
+  KIB,
+  limit,
+  MESSAGE_BYTES_MAX,
+  metadataOf,
+  type Method,
+  noPermission,
+  noResponse,
+  PING_TICKS,
+  type ServerLimits,
+  SILENT_TICKS_MAX,
+  statusError,
+  TICK_MS,
+  tooLarge,
+} from "./channel.ts";
+
+const HTTP2_LIMITS = {
+  streamsMax: 0,
+  headerBytesMax: 64 * KIB,
+  /** How much a node may send without a WINDOW_UPDATE. The default, 64 KiB, stalls large responses. */
+  windowBytes: KIB * KIB,
+};
+
+/** Bounds the number of connections that wait for a node, whatever the timeout of the client. */
+const SETUP_TICKS_MAX = 60;
+
+/** The first byte of the response to a client without TLS. */
+const TLS_ALERT = 0x15;
+const OR_CLOCK = "or a clock is wrong";
+/** Deno reports the same error for all three. */
+const UNVERIFIED =
+  `the certificate of the node has expired, or is from an unknown authority, ${OR_CLOCK}`;
+
+const NO_PREFIX = new Uint8Array(PREFIX_BYTES);
+const writer = new Writer();
+
+export class SocketChannel implements Channel {
+  readonly address: string;
+  readonly #connecting: Connecting;
+  readonly #limits: ServerLimits;
+  readonly #onClose: () => void;
+  readonly #onLate: () => boolean;
+  readonly #socket: Socket;
+  readonly #http2 = new Http2Connection<SocketCall>("client", HTTP2_LIMITS);
+  readonly #calls = new Set<SocketCall>();
+  readonly #ticker = setInterval(() => this.#tick(), TICK_MS);
+  #flush: ReturnType<typeof setImmediate> | undefined;
+  /** True until the socket is connected, and while its buffer is full. */
+  #isBlocked = true;
+  #hasReceived = false;
+  #isRetired = false;
+  #isClosed = false;
+  #silentTicks = 0;
+
+  constructor(
+    address: string,
+    { connecting, limits, onClose, onLate }: ChannelOptions,
+  ) {
+    this.address = address;
+    this.#connecting = connecting;
+    this.#limits = limits;
+    const target = splitHostPort(address);
+    const { tls } = connecting;
+    // Proxies route by this name. Node sends none by itself, and RFC 6066 forbids addresses.
+    const name = isIP(target.host) ? {} : { servername: target.host };
+    const socket = tls === null ? connect(target) : connectTls({
+      ...target,
+      ...name,
+      ...tls(),
+      ALPNProtocols: ["h2"],
+    });
+    this.#socket = socket;
+    this.#onClose = onClose;
+    this.#onLate = onLate;
+    socket.on(tls === null ? "connect" : "secureConnect", () => {
+      socket.setNoDelay(true);
+      this.#unblock();
+    });
+    socket.on("drain", () => this.#unblock());
+    socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
+    socket.on("error", (error) => this.#fail(connectionError(address, error)));
+    // A write between "end" and "close" would fail with a less helpful error.
+    const onClosed = () =>
+      this.#fail(cannotReach(address, "the node closed the connection"));
+    socket.on("end", onClosed).on("close", onClosed);
+  }
+
+  get isEstablished(): boolean {
+    return this.#hasReceived && !this.#isClosed;
+  }
+
+  get isUsable(): boolean {
+    if (this.#isRetired || this.#isClosed) return false;
+    return this.#hasReceived
+      ? this.#http2.streamsLeft > 0
+      : this.#calls.size < this.#limits.callsMax;
+  }
+
+  call(
+    method: Method,
+    handlers: CallHandlers,
+    options: CallSettings,
+  ): ClientCall {
+    const http2 = this.#http2;
+    const stream = http2.open();
+    const call = new SocketCall(handlers, {
+      http2,
+      stream,
+      channel: this,
+      onClose: () => {
+        unlimit();
+        this.#calls.delete(call);
+        if (this.#isRetired) this.retire();
+      },
+    });
+    const unlimit = limit(call, options);
+    stream.owner = call;
+    this.#calls.add(call);
+    const { constant, variable } = metadataOf(method, {
+      ...options,
+      connecting: this.#connecting,
+    });
+    const scheme = this.#connecting.tls ? "https" : "http";
+    http2.sendHeaders(stream, {
+      constant: [
+        ...[":method", "POST", ":scheme", scheme],
+        ...[":path", method.path, ":authority", this.address],
+        ...["content-type", "application/grpc", "te", "trailers"],
+        ...constant,
+      ],
+      variable,
+    });
+    this.schedule();
+    return call;
+  }
+
+  flush(): void {
+    while (!this.#isBlocked && !this.#isClosed) {
+      const output = this.#http2.takeOutput();
+      if (output.length === 0) break;
+      this.#isBlocked = !this.#socket.write(output);
+    }
+  }
+
+  retire(): void {
+    this.#isRetired = true;
+    if (this.#calls.size === 0 && this.#hasReceived) this.close();
+  }
+
+  close(): void {
+    this.#fail(cannotReach(this.address, "the client closed the connection"));
+  }
+
+  #fail(error: DkvError): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    clearInterval(this.#ticker);
+    clearImmediate(this.#flush);
+    this.#socket.destroy();
+    this.#onClose();
+    for (const call of [...this.#calls]) call.fail(error);
+  }
+
+  #unblock(): void {
+    this.#isBlocked = false;
+    this.#silentTicks = 0;
+    this.flush();
+  }
+
+  /** Everything that is sent in one iteration of the event loop leaves in one write. */
+  schedule(): void {
+    if (this.#isBlocked || this.#isClosed) return;
+    this.#flush ??= setImmediate(() => {
+      this.#flush = undefined;
+      this.flush();
+    });
+  }
+
+  #receive(chunk: Uint8Array): void {
+    this.#silentTicks = 0;
+    if (!this.#hasReceived && chunk[0] === TLS_ALERT) {
+      const reason = "the node only accepts encrypted connections: use TLS";
+      return this.#fail(cannotReach(this.address, reason));
+    }
+    const isLate = this.#isRetired && !this.#hasReceived;
+    this.#hasReceived = true;
+    if (isLate && this.#onLate()) this.#isRetired = false;
+    else if (isLate) this.retire();
+    // Not a Buffer, whose views take longer to make.
+    const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
+    for (const event of this.#http2.receive(bytes)) this.#onEvent(event);
+    if (this.#http2.hasOutput) this.schedule();
+  }
+
+  #onEvent(event: Http2Event<SocketCall>): void {
+    const { address } = this;
+    switch (event.type) {
+      case "headers":
+        this.#limits.learnFrom(event.headers);
+        this.#limits.callsMax = this.#http2.peerStreamsMax;
+        event.stream.owner?.onHeaders(event.headers, event.isEnd);
+        return;
+      case "data":
+        event.stream.owner?.onData(event.data, event.isEnd);
+        return;
+      case "reset": {
+        const reason = `the node reset the call, with code ${event.code}`;
+        event.stream.owner?.fail(cannotReach(address, reason));
+        return;
+      }
+      case "goaway":
+        for (const call of [...this.#calls]) {
+          call.isGoingAway = true;
+          if (call.streamId <= event.lastStreamId) continue;
+          call.fail(cannotReach(address, "the node is shutting down"));
+        }
+        return this.retire();
+      case "failed": {
+        const reason = `the response isn't valid HTTP/2: ${event.reason}`;
+        this.#fail(cannotReach(address, reason));
+      }
+    }
+  }
+
+  #tick(): void {
+    this.#http2.tick();
+    const isIdle = this.#calls.size === 0 && this.#hasReceived;
+    this.#silentTicks = isIdle ? 0 : this.#silentTicks + 1;
+    const { setupMsMax = 0 } = this.#connecting;
+    const setupTicks = this.#hasReceived
+      ? 0
+      : Math.min(setupMsMax / TICK_MS, SETUP_TICKS_MAX);
+    if (this.#silentTicks > Math.max(SILENT_TICKS_MAX, setupTicks)) {
+      this.#fail(noResponse(this.address));
+    }
+    if (this.#silentTicks !== PING_TICKS) return;
+    this.#http2.ping();
+    this.flush();
+  }
+}
+
+interface CallContext {
+  readonly channel: SocketChannel;
+  readonly http2: Http2Connection<SocketCall>;
+  readonly stream: Http2Stream<SocketCall>;
+  readonly onClose: () => void;
+}
+
+class SocketCall implements ClientCall {
+  readonly #handlers: CallHandlers;
+  readonly #context: CallContext;
+  readonly channel: SocketChannel;
+  #reader: MessageReader | null = null;
+  isGoingAway = false;
+  sentMessages = 0;
+  sentBytes = 0;
+  #isClosed = false;
+
+  constructor(handlers: CallHandlers, context: CallContext) {
+    this.#handlers = handlers;
+    this.#context = context;
+    this.channel = context.channel;
+  }
+
+  get streamId(): number {
+    return this.#context.stream.id;
+  }
+
+  send(message: Uint8Array): void {
+    this.queue((writer) => writer.raw(message), message.length);
+    this.channel.schedule();
+  }
+
+  queue(write: (writer: Writer) => void, expectedBytes: number): void {
+    writer.reset(PREFIX_BYTES + expectedBytes);
+    writer.raw(NO_PREFIX);
+    write(writer);
+    if (this.#isClosed) return;
+    const bytes = writer.finish();
+    new DataView(bytes.buffer, bytes.byteOffset).setUint32(
+      1,
+      bytes.length - PREFIX_BYTES,
+    );
+    const { http2, stream } = this.#context;
+    http2.sendData(stream, bytes);
+    this.sentMessages++;
+    this.sentBytes += bytes.length;
+  }
+
+  end(): void {
+    const { http2, stream } = this.#context;
+    http2.end(stream);
+    this.channel.schedule();
+  }
+
+  pause(): void {
+    this.#context.stream.isPaused = true;
+  }
+
+  resume(): void {
+    const { http2, stream } = this.#context;
+    if (!this.#isClosed) http2.resume(stream);
+    this.channel.schedule();
+  }
+
+  cancel(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    const { http2, stream, onClose } = this.#context;
+    http2.reset(stream, CANCEL);
+    this.channel.schedule();
+    onClose();
+  }
+
+  fail(error: DkvError | null): void {
+    if (this.#isClosed) return;
+    this.cancel();
+    this.#handlers.onEnd(error);
+  }
+
+  onHeaders(headers: Headers, isEnd: boolean): void {
+    const { address } = this.channel;
+    if (isTooLarge(headers)) {
+      return this.fail(tooLarge(address));
+    }
+    if (isEnd) return this.fail(statusError(address, headers));
+    const status = headerOf(headers, ":status");
+    const type = headerOf(headers, "content-type") ?? "";
+    if (status !== "200" || !type.startsWith("application/grpc")) {
+      const reason = `the response isn't gRPC: status ${status}, ${type}`;
+      return this.fail(cannotReach(address, reason));
+    }
+    this.#reader = new MessageReader(MESSAGE_BYTES_MAX);
+  }
+
+  onData(data: Uint8Array, isEnd: boolean): void {
+    if (this.#isClosed || this.#reader === null) return;
+    const { address } = this.channel;
+    let messages: Uint8Array[];
+    try {
+      messages = this.#reader.read(data);
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      const text = `${address}: ${error.message}`;
+      return this.fail(new DkvError("MALFORMED", text));
+    }
+    for (const message of messages) {
+      // The handler may cancel the call.
+      if (!this.#isClosed) this.#handlers.onMessage(message);
+    }
+    if (isEnd) this.fail(cannotReach(address, "the call ended early"));
+  }
+}
+
+/** Explanations of the errors of `node:tls`. */
+const TLS_REASONS: Readonly<Record<string, string>> = {
+  SELF_SIGNED_CERT_IN_CHAIN: UNVERIFIED,
+  DEPTH_ZERO_SELF_SIGNED_CERT: UNVERIFIED,
+  UNABLE_TO_GET_ISSUER_CERT: UNVERIFIED,
+  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNVERIFIED,
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNVERIFIED,
+  CERT_HAS_EXPIRED: `the certificate of the node has expired, ${OR_CLOCK}`,
+  CERT_NOT_YET_VALID:
+    `the certificate of the node is not valid yet, ${OR_CLOCK}`,
+  ERR_TLS_CERT_ALTNAME_INVALID:
+    "the certificate of the node is for other addresses",
+};
+
+function connectionError(
+  address: string,
+  cause: Error & { code?: string; syscall?: string },
+): DkvError {
+  const { name, code, syscall, message } = cause;
+  const isPermission = name === "NotCapable" || code === "ERR_ACCESS_DENIED" ||
+    code === "EPERM" && syscall === "getaddrinfo";
+  if (isPermission) return noPermission(address, cause);
+  const isPlaintext = /wrong version number/i.test(message);
+  const reason = isPlaintext
+    ? "the node doesn't use TLS"
+    : TLS_REASONS[code ?? ""] ?? message;
+  return cannotReach(address, reason);
+}

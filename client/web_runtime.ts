@@ -1,0 +1,41 @@
+/**
+ * Replaces `runtime.ts` in the bundle for browsers and edge runtimes, which have only `fetch`.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import type { TlsOptions } from "./connect_target.ts";
+
+export { FetchChannel as DefaultChannel } from "./fetch_channel.ts";
+
+/** Browsers delay timers, by up to a minute in hidden tabs. */
+export function setImmediate(run: () => void): void {
+  queueMicrotask(run);
+}
+
+export function inspect(value: unknown): string {
+  return value instanceof Error ? value.stack ?? value.message : String(value);
+}
+
+export function emitWarning(text: string): void {
+  console.warn(text);
+}
+
+export function variable(): undefined {}
+
+export function holderName(): string {
+  return globalThis.location?.host ?? globalThis.navigator?.userAgent ?? "";
+}
+
+export function readFileSync(): never {
+  throw new DkvError("CONFIG_INVALID", "This runtime has no files");
+}
+
+export function latestOf(read: () => TlsOptions): () => Record<string, string> {
+  if (!Object.values(read()).some(Boolean)) return () => ({});
+  throw new DkvError(
+    "CONFIG_INVALID",
+    "fetch takes no certificates: pass tls: true",
+  );
+}

@@ -1,0 +1,45 @@
+/**
+ * Offers every method of `proto/kvstore.proto` in gRPC-Web, under its path in gRPC. `service/server/json_call.ts`
+ * serves the calls with the handlers for gRPC, so they have the same permissions and limits.
+ *
+ * A login is a token in a header and never a cookie, so other sites can't act as a user.
+ *
+ * @module
+ */
+
+import type protobuf from "protobufjs";
+import { browserOf, type Route, textResponse } from "../server/http_routes.ts";
+
+/** The route for the methods of these services. */
+export function webRoute(services: readonly protobuf.Service[]): Route {
+  const methods = new Map<string, protobuf.Method>(
+    services.flatMap(({ fullName, methodsArray }) =>
+      methodsArray.map((one) =>
+        [`/${fullName.slice(1)}/${one.name}`, one] as const
+      )
+    ),
+  );
+  return (request) => {
+    const method = methods.get(request.path);
+    if (method === undefined) return null;
+    const browser = browserOf(request);
+    if (request.method === "OPTIONS") {
+      const headers = [...browser.headers, ...PREFLIGHT];
+      return { ...textResponse(200, "POST"), headers };
+    }
+    if (request.method !== "POST") {
+      return textResponse(405, "Method Not Allowed: use POST");
+    }
+    // A form can't send this type, so a browser must ask first, even if it omits the origin.
+    const type = request.header("content-type") ?? "";
+    return /^application\/grpc-web(\+proto)?$/.test(type)
+      ? { method, browser }
+      : textResponse(415, "Expected application/grpc-web+proto");
+  };
+}
+
+const PREFLIGHT = Object.entries({
+  // The wildcard doesn't cover `authorization`.
+  "access-control-allow-headers": "*, authorization",
+  "access-control-max-age": "7200",
+}).flat();
