@@ -46,6 +46,7 @@ import {
 } from "./connections.ts";
 import { responseReader } from "./messages.ts";
 import { isFinal, Session } from "./session.ts";
+import { keepRequestAlive, SHARED_WORK_MS_MAX } from "./worker_requests.ts";
 
 /** Timeout of a status query, which includes connecting; doubled while a node doesn't respond in time. */
 const PROBE_MS = 1000;
@@ -252,7 +253,9 @@ export class Endpoints {
    */
   find(): Promise<Endpoint> {
     if (this.#current !== null) return Promise.resolve(this.#current);
-    return this.#finding ??= this.#find().finally(() => this.#finding = null);
+    this.#finding ??= this.#find().finally(() => this.#finding = null);
+    keepRequestAlive(this.#finding);
+    return this.#finding;
   }
 
   /**
@@ -369,6 +372,7 @@ export class Endpoints {
 
   async #find(): Promise<Endpoint> {
     const { signal } = this.#closing;
+    const endMs = performance.now() + SHARED_WORK_MS_MAX;
     let backoffMs = BACKOFF_MS_MIN;
     while (true) {
       if (signal.aborted) throw closedError();
@@ -384,6 +388,7 @@ export class Endpoints {
       // Only after several rounds: a load balancer may also have nodes of the client's cluster.
       const isLast = backoffMs === BACKOFF_MS_MAX;
       if (isLast && this.connections.cluster.isOutnumbered) throw this.reason;
+      if (performance.now() > endMs) throw this.reason;
       await delay(backoffMs * (0.5 + Math.random()), signal);
       backoffMs = Math.min(2 * backoffMs, BACKOFF_MS_MAX);
     }

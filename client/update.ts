@@ -18,6 +18,7 @@ import { type CallOptions, checkBytes } from "./arguments.ts";
 import { type Key, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
+import { attend, keepRequestAlive } from "./worker_requests.ts";
 
 /** Computes the new value of a key from the current value, which is null if the key doesn't exist. */
 export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
@@ -48,7 +49,7 @@ export async function update(
   const one: Update = { change, result, endMs, state: "waiting" };
   // The program may reuse its buffer.
   enqueue(requests, typeof key === "string" ? key : new Uint8Array(key), [one]);
-  if (timeoutMs === undefined && !signal) return await result.promise;
+  if (timeoutMs === undefined && !signal) return await attend(result.promise);
   const text =
     `The key kept changing, or no node responded, for ${timeoutMs} ms`;
   try {
@@ -77,7 +78,7 @@ function enqueue(requests: Requests, key: Key, added: Update[]): void {
     release();
     enqueue(requests, key, [...others, ...added.splice(0)]);
   };
-  void (async () => {
+  keepRequestAlive((async () => {
     let round: Update[] = [];
     while (true) {
       round = [...round, ...added.splice(0)]
@@ -89,7 +90,7 @@ function enqueue(requests: Requests, key: Key, added: Update[]): void {
         round.forEach((one) => settle(one, { error }));
       }
     }
-  })();
+  })());
 }
 
 type Outcome = { value: Uint8Array } | { error: unknown };

@@ -13,6 +13,9 @@ const IS_WORKER = globalThis.navigator?.userAgent === "Cloudflare-Workers";
 /** How often a waiting request runs the timers of requests that have ended. */
 const POLL_MS = 25;
 
+/** Cloudflare ends a request 30 s after its response. Whoever still waited for its work would wait forever. */
+export const SHARED_WORK_MS_MAX: number = IS_WORKER ? 20_000 : Infinity;
+
 interface Timer {
   dueMs: number;
   readonly everyMs: number | null;
@@ -29,11 +32,11 @@ let workers: { waitUntil(work: Promise<unknown>): void } | undefined;
 
 /** The running request goes on until the work is done, because other requests may depend on the work. */
 export function keepRequestAlive(work: Promise<unknown>): void {
-  if (workers) workers.waitUntil(work);
-  else if (IS_WORKER) {
-    import(/* webpackIgnore: true */ /* @vite-ignore */ WORKERS_MODULE)
-      .then((module) => (workers = module).waitUntil(work));
-  }
+  if (!IS_WORKER) return;
+  const done = work.catch(() => {});
+  if (workers) return workers.waitUntil(done);
+  import(/* webpackIgnore: true */ /* @vite-ignore */ WORKERS_MODULE)
+    .then((module) => (workers = module).waitUntil(done));
 }
 
 /** Returns a promise that the running request will wait for, and that another request may settle. */

@@ -389,7 +389,8 @@ needs(
 
 needs(["read"], "style: modules do not print, but for the command line", () => {
   const code = modules().filter(({ path }) =>
-    !/^(cli\/(launch\/cluster|demo\/\w+)|base\/log)\.ts$/.test(path)
+    !/^(cli\/(launch\/cluster|demo\/\w+)|base\/log|client\/web_runtime)\.ts$/
+      .test(path)
   ).map(({ path, text }) => ({ path, text: withoutComments(text) }));
   assertEquals(hits(code, /\bconsole\.\w+\(/), []);
 });

@@ -26,7 +26,7 @@ const PAGES = {
   async queue() {
     const queue = kv.queue("worker/jobs");
     const { promise, resolve } = Promise.withResolvers();
-    const listener = queue.listen(() => resolve("done"));
+    const listener = await queue.listen(() => resolve("done"));
     await queue.enqueue("job");
     await promise;
     await listener[Symbol.asyncDispose]();
