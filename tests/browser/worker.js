@@ -24,7 +24,7 @@ const PAGES = {
     for await (const { entry } of watch) return entry.text();
   },
   async queue() {
-    const queue = kv.queue("worker/jobs");
+    const queue = kv.queue("jobs");
     const { promise, resolve } = Promise.withResolvers();
     const listener = await queue.listen(() => resolve("done"));
     await queue.enqueue("job");
