@@ -154,7 +154,7 @@ async function inChromium(
       ${GRPC_WEB}
       const web = module.exports;
       const method = new web.MethodDescriptor("Get", "unary", Object, Array, () => Uint8Array.of(${request}), Array.from);
-      return new web.GrpcWebClientBase({ format: "binary" }).thenableCall("${url}", {}, {}, method).catch(({ code }) => code);
+      return new web.GrpcWebClientBase({ format: "binary" }).unaryCall("${url}", {}, {}, method).catch(({ code }) => code);
     })()`);
   };
   const response = new Reader(
