@@ -8,7 +8,7 @@
  * ```
  *
  * The store keeps the order of calls with sequence numbers (`after` in `proto/kvstore.proto`), so such a call
- * is sent right behind the previous call. Writes have numbers, and a read between two writes gets a number.
+ * is sent right behind the previous calls. Writes have numbers, and a read between two writes gets a number.
  * Other reads cost no log entry: they wait for the write before them, and the next write waits for them.
  * So thousands of calls on one key take a few round trips.
  *
@@ -27,8 +27,8 @@ export interface OrderedCall<Call> {
   readonly isInFlight: boolean;
   /** The calls that must be settled before this call is sent. */
   earlier: Call[] | null;
-  /** The write that must be in flight or settled before this call is sent. */
-  follows: Call | null;
+  /** The calls that only must be in flight or settled, because the store keeps the order. */
+  follows: Call[] | null;
 }
 
 /** The calls on one key. */
@@ -72,36 +72,22 @@ export class CallOrder<Call extends OrderedCall<Call>> {
   #buckets = emptyBuckets<Call>(BUCKETS_MIN);
   #size = 0;
 
-  /** The latest write on one of these keys, if it is unsettled. A new write follows it. */
-  lastWriteOn(keys: readonly string[]): Call | null {
-    let last: Call | null = null;
-    for (const key of keys) {
-      const write = this.#find(key, hashOf(key))?.lastWrite;
-      if (write && write.sequence > (last?.sequence ?? 0)) last = write;
-    }
-    return last?.settled === false ? last : null;
-  }
-
   /** The reads of a key since its latest write. Some may be settled. */
   readsOn(key: string): readonly Call[] | null {
     return this.#find(key, hashOf(key))?.reads ?? null;
   }
 
-  /** Adds a call whose `follows` is set, and sets its `earlier`. The store puts `chain` before it. */
-  add(call: Call, chain: ReadonlySet<Call> | null): void {
+  /** Adds a call, and sets its `earlier`. */
+  add(call: Call): void {
     for (const key of call.keys) {
       const hash = hashOf(key);
       const calls = this.#find(key, hash) ?? this.#insert(key, hash);
       const { lastWrite, reads } = calls;
       calls.unsettled++;
       if (lastWrite === call) continue; // A transaction names this key twice.
-      const isChained = lastWrite === null || lastWrite === call.follows ||
-        chain?.has(lastWrite);
-      if (!isChained) (call.earlier ??= []).push(lastWrite);
+      if (lastWrite !== null) (call.earlier ??= []).push(lastWrite);
       if (call.sequence > 0) {
-        reads?.forEach((read) =>
-          chain?.has(read) || (call.earlier ??= []).push(read)
-        );
+        reads?.forEach((read) => (call.earlier ??= []).push(read));
         calls.lastWrite = call;
         calls.reads = null;
       } else if (reads === null) calls.reads = [call];
@@ -117,7 +103,7 @@ export class CallOrder<Call extends OrderedCall<Call>> {
       const calls = this.#find(key, hashOf(key))!;
       if (--calls.unsettled === 0) this.#delete(calls);
     }
-    if (call.follows !== null) (call.earlier ??= []).push(call.follows);
+    if (call.follows !== null) (call.earlier ??= []).push(...call.follows);
     const left = call.earlier?.filter((one) => !one.settled || one.earlier);
     call.earlier = left?.length ? left : null;
     call.follows = null;
@@ -192,11 +178,12 @@ function hashOf(key: string): number {
 export function blockerOf<Call extends OrderedCall<Call>>(
   call: Call,
 ): Call | null {
-  if (call.follows?.settled) {
-    (call.earlier ??= []).push(call.follows);
-    call.follows = null;
+  const { follows } = call;
+  if (follows?.some(({ settled }) => settled)) {
+    (call.earlier ??= []).push(...follows.filter(({ settled }) => settled));
+    call.follows = follows.filter(({ settled }) => !settled);
   }
-  const { earlier, follows } = call;
+  const { earlier } = call;
   let seen: Set<Call> | undefined;
   while (earlier !== null && earlier.length > 0) {
     const last = earlier.at(-1)!;
@@ -206,5 +193,5 @@ export function blockerOf<Call extends OrderedCall<Call>>(
     seen.add(last);
     for (const one of last.earlier) earlier.push(one);
   }
-  return follows === null || follows.isInFlight ? null : follows;
+  return call.follows?.find(({ isInFlight }) => !isInFlight) ?? null;
 }

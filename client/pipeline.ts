@@ -65,6 +65,8 @@ const SEQUENCES_MAX = 4000;
 const WAITING_BYTES_MAX = 256 * 1024 * 1024;
 /** Approximate memory of a waiting operation, besides its encoded bytes. */
 const OPERATION_OVERHEAD_BYTES = 400;
+/** An operation names at most this many earlier operations, and waits for the results of any others. */
+const FOLLOWED_MAX = 128;
 /** Operations share a message up to this size: see `LIMITS.requestElementsMax`. */
 const MESSAGE_BYTES = 128 * 1024;
 /** The client divides larger batches of reads among the followers, so that they work in parallel. */
@@ -128,7 +130,6 @@ type PendingFields = Pick<
   | "id"
   | "sequence"
   | "keys"
-  | "follows"
   | "timeoutMs"
   | "convert"
   | "resolve"
@@ -158,7 +159,7 @@ class PendingOperation {
   sharers: ((result: unknown) => void)[] | null = null;
   readonly keys: readonly string[];
   /** See `OrderedCall`. */
-  follows: PendingOperation | null;
+  follows: PendingOperation[] | null = null;
   earlier: PendingOperation[] | null = null;
   /** The operations that wait for this operation. */
   parked: PendingOperation[] | null = null;
@@ -190,7 +191,6 @@ class PendingOperation {
     this.sequence = fields.sequence;
     this.isWrite = fields.sequence > 0;
     this.keys = fields.keys;
-    this.follows = fields.follows;
     this.timeoutMs = fields.timeoutMs;
     this.convert = fields.convert;
     this.resolve = fields.resolve;
@@ -279,21 +279,17 @@ export class Pipeline {
         keys.length > 0 && options.signal === undefined;
       const shared = canShare ? this.#sharersOf(keys[0]!, options) : null;
       if (shared !== null) return void shared.push(resolve);
-      const last = options.write ? this.#order.lastWriteOn(keys) : null;
-      const chain = last && this.#logReads(keys, last);
-      const follows = chain?.at(-1) ?? last;
+      if (options.write) this.#logReads(keys);
       const sequence = options.write ? this.#session.lastSequence + 1 : 0;
-      const after = follows?.sequence ?? 0;
       const pending = new PendingOperation({
         encoded: encodeOperation({
           id,
           sequence,
           timeoutMs: 0,
           operation,
-          after,
+          after: 0,
         }),
         keys,
-        follows,
         id,
         sequence,
         timeoutMs: options.timeoutMs ?? this.#all.timeoutMs,
@@ -302,10 +298,11 @@ export class Pipeline {
         reject,
       });
       this.#lastId = id;
-      this.#order.add(pending, chain && new Set(chain));
+      this.#order.add(pending);
       if (options.write) {
         this.#all.beginWrite();
         this.#session.begin();
+        if (pending.earlier !== null) leaveOrderToStore(pending);
       } else if (pending.earlier !== null) {
         pending.issuedAtSequence = this.#session.lastSequence;
         if (canShare) pending.sharers = [];
@@ -332,44 +329,24 @@ export class Pipeline {
     return isEqual ? get.sharers : null;
   }
 
-  /**
-   * Call before a write of `keys`. Gives the waiting reads of these keys sequence numbers, so that the store
-   * runs them between `last` and that write. Returns `last` and these reads, in order; null without reads.
-   */
-  #logReads(
-    keys: readonly string[],
-    last: PendingOperation,
-  ): PendingOperation[] | null {
-    let chain: PendingOperation[] | null = null;
+  /** Call before a write of `keys`: numbers their waiting reads, so that the write needn't wait for them. */
+  #logReads(keys: readonly string[]): void {
     for (const key of keys) {
-      for (const read of this.#order.readsOn(key) ?? []) {
-        if (!this.#canLog(read)) continue;
-        const follows = (chain ??= [last]).at(-1)!;
+      this.#order.readsOn(key)?.forEach((read) => {
+        if (!this.#canLog(read)) return;
         read.earlier?.forEach((one) => this.#unparkAt(one));
-        read.earlier = read.earlier?.filter((one) => one !== last) ?? null;
-        read.follows = follows;
         read.sequence = this.#session.begin();
-        // Protobuf merges the fields of messages that follow each other.
-        const head = encodeOperation({
-          id: 0,
-          sequence: read.sequence,
-          timeoutMs: 0,
-          operation: null,
-          after: follows.sequence,
-        });
-        read.encoded = new Uint8Array([...head, ...read.encoded]);
-        this.#all.waitingBytes += head.length;
-        chain.push(read);
-      }
+        this.#all.waitingBytes += leaveOrderToStore(read);
+      });
     }
-    return chain;
   }
 
   /** An operation that is `SEQUENCES_MAX` ahead stops the queue, so no much older write may be behind it. */
   #canLog(read: PendingOperation): boolean {
     const { lastSequence, doneBelow } = this.#session;
     const isWaiting = read.issuedAtSequence > 0 && read.sequence === 0 &&
-      read.attempts === 0 && !read.settled;
+      read.attempts === 0 && !read.settled &&
+      read.earlier?.some(isInLog) === true;
     const isNew = read.deadlineMs === Infinity &&
       lastSequence < read.issuedAtSequence + SEQUENCES_MAX / 2;
     return isWaiting && (isNew || lastSequence + 1 < doneBelow + SEQUENCES_MAX);
@@ -866,6 +843,38 @@ export class Pipeline {
       : "The deadline passed before the operation could be sent: it waited for too many others";
     this.#fail(pending, new DkvError("DEADLINE_EXCEEDED", text));
   }
+}
+
+function isInLog({ sequence, settled }: PendingOperation): boolean {
+  return sequence > 0 && !settled;
+}
+
+/**
+ * Names the earlier operations of an operation in its request, so that it needn't wait for their results.
+ * Returns by how many bytes it has grown.
+ */
+function leaveOrderToStore(pending: PendingOperation): number {
+  const { encoded, sequence } = pending;
+  const earlier = new Set(pending.earlier);
+  const follows = [...earlier].filter(isInLog).slice(0, FOLLOWED_MAX);
+  const [after, ...all] = follows.map((one) => one.sequence);
+  if (after === undefined) return 0;
+  for (const one of follows) earlier.delete(one);
+  pending.earlier = [...earlier];
+  pending.follows = follows;
+  // Protobuf merges the fields of messages that follow each other.
+  const head = encodeOperation({
+    id: 0,
+    sequence,
+    timeoutMs: 0,
+    operation: null,
+    after,
+    alsoAfter: all.length > 0 ? { all } : undefined,
+  });
+  pending.encoded = new Uint8Array(head.length + encoded.length);
+  pending.encoded.set(head);
+  pending.encoded.set(encoded, head.length);
+  return head.length;
 }
 
 /** True for a write that a node has received, or may have. */

@@ -167,8 +167,11 @@ export class Sessions {
         `Sequence ${sequence} is stale: the client has confirmed all results below ${floor}`,
       );
     }
-    const { after = -1 } = writeId;
-    if (after >= floor && session?.results.get(after) === undefined) {
+    const after = writeId.after &&
+      [writeId.after, ...writeId.alsoAfter?.all ?? []].find((one) =>
+        one >= floor && session?.results.get(one) === undefined
+      );
+    if (after) {
       return errorResult(
         "OUT_OF_ORDER",
         `Write ${sequence} of the client arrived before write ${after}, which it must follow`,

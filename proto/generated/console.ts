@@ -342,6 +342,8 @@ export interface WriteId {
   readonly after?: number | undefined;
   /** Only nodes set it, for a step of a write with several commands. A step is applied only while the write has no result, and doesn't give it one. */
   readonly isStep?: boolean | undefined;
+  /** Further writes that must take effect first, like `after`. */
+  readonly alsoAfter?: Sequences | undefined;
 }
 
 export function writeWriteId(writer: pb.Writer, message: WriteId): void {
@@ -359,6 +361,26 @@ export function writeWriteId(writer: pb.Writer, message: WriteId): void {
   }
   if (message.isStep !== undefined) {
     writer.boolean(5, message.isStep);
+  }
+  if (message.alsoAfter !== undefined) {
+    const opened = writer.open(6);
+    writeSequences(writer, message.alsoAfter);
+    writer.close(opened);
+  }
+}
+
+/** Sequence numbers of one client. */
+export interface Sequences {
+  readonly all: readonly (number)[];
+}
+
+export function writeSequences(writer: pb.Writer, message: Sequences): void {
+  if (message.all.length !== 0) {
+    const opened = writer.open(1);
+    for (const one of message.all) {
+      writer.packedInt64(one);
+    }
+    writer.close(opened);
   }
 }
 

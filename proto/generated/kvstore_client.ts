@@ -474,6 +474,8 @@ export interface WriteId {
   readonly after?: number | undefined;
   /** Only nodes set it, for a step of a write with several commands. A step is applied only while the write has no result, and doesn't give it one. */
   readonly isStep?: boolean | undefined;
+  /** Further writes that must take effect first, like `after`. */
+  readonly alsoAfter?: Sequences | undefined;
 }
 
 export function readWriteId(reader: pb.Reader): WriteId {
@@ -482,6 +484,7 @@ export function readWriteId(reader: pb.Reader): WriteId {
   let $doneBelow: WriteId["doneBelow"] = 0;
   let $after: WriteId["after"];
   let $isStep: WriteId["isStep"];
+  let $alsoAfter: WriteId["alsoAfter"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -504,10 +507,16 @@ export function readWriteId(reader: pb.Reader): WriteId {
         $isStep = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 50: {
+        const outer = reader.enter();
+        $alsoAfter = readSequences(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after, isStep: $isStep };
+  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after, isStep: $isStep, alsoAfter: $alsoAfter };
 }
 
 export function writeWriteId(writer: pb.Writer, message: WriteId): void {
@@ -525,6 +534,50 @@ export function writeWriteId(writer: pb.Writer, message: WriteId): void {
   }
   if (message.isStep !== undefined) {
     writer.boolean(5, message.isStep);
+  }
+  if (message.alsoAfter !== undefined) {
+    const opened = writer.open(6);
+    writeSequences(writer, message.alsoAfter);
+    writer.close(opened);
+  }
+}
+
+/** Sequence numbers of one client. */
+export interface Sequences {
+  readonly all: readonly (number)[];
+}
+
+export function readSequences(reader: pb.Reader): Sequences {
+  const $all: Sequences["all"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        reader.countElement($all);
+        $all.push(reader.int64("all"));
+        break;
+      }
+      case 10: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($all);
+          $all.push(reader.int64("all"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { all: $all };
+}
+
+export function writeSequences(writer: pb.Writer, message: Sequences): void {
+  if (message.all.length !== 0) {
+    const opened = writer.open(1);
+    for (const one of message.all) {
+      writer.packedInt64(one);
+    }
+    writer.close(opened);
   }
 }
 
@@ -4110,6 +4163,8 @@ export interface PipelineOperation {
   readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | null;
   /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, this write fails with OUT_OF_ORDER. A read with `sequence` and `after` runs in the log like a write, so a later write can follow it in turn. */
   readonly after: number;
+  /** Further operations that must take effect first, like `after`. */
+  readonly alsoAfter?: Sequences | undefined;
 }
 
 export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
@@ -4118,6 +4173,7 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
   let $timeoutMs: PipelineOperation["timeoutMs"] = 0;
   let $operation: PipelineOperation["operation"] | null = null;
   let $after: PipelineOperation["after"] = 0;
+  let $alsoAfter: PipelineOperation["alsoAfter"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4166,10 +4222,16 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
         $after = reader.int64("after");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 8]);
+      case 122: {
+        const outer = reader.enter();
+        $alsoAfter = readSequences(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 8, 15]);
     }
   }
-  return { id: $id, sequence: $sequence, timeoutMs: $timeoutMs, operation: $operation, after: $after };
+  return { id: $id, sequence: $sequence, timeoutMs: $timeoutMs, operation: $operation, after: $after, alsoAfter: $alsoAfter };
 }
 
 export function writePipelineOperation(writer: pb.Writer, message: PipelineOperation): void {
@@ -4216,6 +4278,11 @@ export function writePipelineOperation(writer: pb.Writer, message: PipelineOpera
   }
   if (message.after !== 0) {
     writer.int64(8, message.after);
+  }
+  if (message.alsoAfter !== undefined) {
+    const opened = writer.open(15);
+    writeSequences(writer, message.alsoAfter);
+    writer.close(opened);
   }
 }
 

@@ -507,9 +507,12 @@ class PipelineStream {
 }
 
 function toPipelineWriteId(
-  { sequence, after }: PipelineOperation,
+  { sequence, after, alsoAfter }: PipelineOperation,
   { client, session, doneBelow }: Sender,
 ): WriteId | null {
   if (sequence === 0) return null;
-  return checkWriteId({ client, sequence, doneBelow, after }, session);
+  return checkWriteId(
+    { client, sequence, doneBelow, after, alsoAfter },
+    session,
+  );
 }

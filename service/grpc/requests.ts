@@ -100,6 +100,7 @@ export function checkWriteId(writeId: WriteId, session: string): WriteId {
     sequence,
     doneBelow,
     after: isEarlier ? after : undefined,
+    alsoAfter: writeId.alsoAfter,
   };
 }
 

@@ -31,6 +31,20 @@ clientSteps("hot key", {
     assertLess(await indexOf(kv) - before, 100);
   },
 
+  async "so do transactions that follow the writes of several keys"(kv) {
+    const before = await indexOf(kv);
+    const seen = await Promise.all(times(300, (at) =>
+      Promise.all([
+        kv.put("a", `${at}`),
+        kv.put("b", `${at}`),
+        kv.transact({
+          compares: ["a", "b"].map((key) => ({ key, value: `${at}` })),
+        }),
+      ])));
+    assertEquals(seen.filter(([, , read]) => !read.succeeded), []);
+    assertLess(await indexOf(kv) - before, 30);
+  },
+
   async "a read behind a refused write sees neither it nor the next write"(kv) {
     const [, , entry] = await Promise.all([
       kv.put("k", "first"),
