@@ -180,6 +180,8 @@ export class KeyValueService {
   readonly quota: QuotaCheck;
   readonly #audit: Audit;
   readonly #shard: Shard | null;
+  /** The last write of each client that waits for memory. A write that overtook it would be OUT_OF_ORDER. */
+  readonly #waitingWrites = new Map<string, Promise<void>>();
 
   constructor(group: Group, options: KeyValueServiceOptions) {
     const { settings, database } = options;
@@ -346,7 +348,8 @@ export class KeyValueService {
       largestSum(footprint, this.#reservedBytes),
       LIMITS.responseBytesMax,
     );
-    if (releaseQuota === null && bytes === 0) {
+    const ahead = writeId?.after && this.#waitingWrites.get(writeId.client);
+    if (releaseQuota === null && bytes === 0 && !ahead) {
       return this.#group.propose(request, waiter);
     }
     const startMs = performance.now();
@@ -371,9 +374,15 @@ export class KeyValueService {
         settle(error as Error);
       }
     };
-    const waiting = bytes === 0 ? null : this.reads.reserve(bytes, waiter);
-    if (waiting === null) propose();
-    else waiting.then(propose, settle);
+    const reserve = () => bytes > 0 ? this.reads.reserve(bytes, waiter) : null;
+    const waiting = ahead ? ahead.then(reserve) : reserve();
+    if (waiting === null) return propose();
+    const client = writeId?.client ?? "";
+    const proposed: Promise<void> = waiting.then(propose, settle).then(() => {
+      const isLast = this.#waitingWrites.get(client) === proposed;
+      if (isLast) this.#waitingWrites.delete(client);
+    });
+    this.#waitingWrites.set(client, proposed);
   }
 
   /** The memory for the entries that a write returns, and for the values that it copies. */
