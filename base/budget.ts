@@ -85,6 +85,12 @@ export class Budget {
     }
   }
 
+  /** Waits for a slot, and holds it until `run` has settled. The caller bounds the number of waiters. */
+  async inTurn<T>(run: () => Promise<T>): Promise<T> {
+    await new Promise<void>((resolve) => this.acquire(1, resolve));
+    return await run().finally(() => this.release(1));
+  }
+
   /** Takes `amount` if there is room and nobody waits for it. */
   tryAcquire(amount: number): boolean {
     if (this.#blocker(amount) !== null) return false;

@@ -111,30 +111,19 @@ export interface Address extends HostPort {
 }
 
 /** Limits of one request from a Deno KV client. */
-export interface DenoKvLimits {
-  readonly valueBytesMax: number;
-  /** Keys, values and the `min` and `max` of sums in one atomic write. */
-  readonly payloadBytesMax: number;
-  readonly checksMax: number;
-  readonly mutationsMax: number;
-  readonly rangesMax: number;
-  /** The `limit`s of all ranges of one read, added up. */
-  readonly entriesMax: number;
-  readonly watchedKeysMax: number;
-}
+export type DenoKvLimits = Readonly<
+  Record<keyof typeof DENO_KV_LIMITS, number>
+>;
 
 /** The default is also the minimum: Deno's own clients send requests of that size. */
-export const DENO_KV_LIMITS: {
-  readonly [Name in keyof DenoKvLimits]: {
-    readonly default: number;
-    readonly max: number;
-  };
-} = {
+export const DENO_KV_LIMITS = {
   valueBytesMax: { default: 64 * KIB, max: 1000 * KIB },
+  /** Keys, values and the `min` and `max` of sums in one atomic write. */
   payloadBytesMax: { default: 800 * KIB, max: 1000 * KIB },
   checksMax: { default: 100, max: 10_000 },
   mutationsMax: { default: 1000, max: 10_000 },
   rangesMax: { default: 10, max: 1000 },
+  /** The `limit`s of all ranges of one read, added up. */
   entriesMax: { default: 1000, max: 10_000 },
   watchedKeysMax: { default: 10, max: 1000 },
 };

@@ -79,7 +79,7 @@ export async function identityOf(
     : tlsOptions(folder);
   // Each connection reads the files again, so that a command outlives renewed certificates and a new CA.
   const tls = first ? () => tlsOptions(folder) ?? first : url.tls ?? null;
-  const clusterId = url.clusterId ?? readVariable("DKV_CLUSTER_ID") ??
+  const clusterId = url.clusterId || readVariable("DKV_CLUSTER_ID") ||
     chosenClusters.get(cli);
   if (clusterId && !/^[\da-f]{32}$/.test(clusterId)) {
     throw new UsageError("The id of a cluster has 32 hexadecimal digits");

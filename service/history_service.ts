@@ -63,7 +63,7 @@ export function locate(
 ): Promise<LocateResponse> {
   return service.inspect(
     { type: "inspect" },
-    { ...options, bytesOf: () => 0 },
+    options,
     (group) => locateSteps(group, { timeMs, database: service.database }),
   );
 }
@@ -129,14 +129,10 @@ export function findLastChange(
 ): Promise<LastChangeResponse> {
   checkRevision(query.revision);
   const access = { type: "read", range: query.range } as const;
-  return service.inspect(
-    access,
-    { ...options, bytesOf: () => 0 },
-    function* (group) {
-      const revision = yield* lastChange(() => group.store, query);
-      return { revision, timeMs: revision && timeOf(group, revision) };
-    },
-  );
+  return service.inspect(access, options, function* (group) {
+    const revision = yield* lastChange(() => group.store, query);
+    return { revision, timeMs: revision && timeOf(group, revision) };
+  });
 }
 
 /** A page of the versions of a key, the newest first. `revision` 0 begins with the current one. */
@@ -260,7 +256,7 @@ async function undoAll(
   const conflicts = changed.length && await afterChange(
     service.inspect(
       { type: "read", range },
-      { ...options, bytesOf: () => 0 },
+      options,
       (group) => countConflicts(group, changed),
     ),
     "The keys were reverted, but the conflicts could not be counted",

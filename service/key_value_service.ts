@@ -619,7 +619,8 @@ export class KeyValueService {
     access: Footprint,
     options: CallOptions & {
       serializable?: boolean;
-      bytesOf: (result: T) => number;
+      /** The memory that the result takes. Default: 0. */
+      bytesOf?: (result: T) => number;
     },
     begin: (group: Group) => Steps<T>,
   ): Promise<T> {
@@ -629,7 +630,7 @@ export class KeyValueService {
     this.quota.checkRead();
     return await this.reads.runSteps(
       () => begin(this.#group),
-      { ...options, kind: "range", check },
+      { bytesOf: () => 0, ...options, kind: "range", check },
     ).finally(this.#pin());
   }
 

@@ -136,12 +136,8 @@ class Lane {
     this.#guesses = new TokenBucket(clock, { perSecond: 1, burst: guesses });
   }
 
-  async run(
-    { reader }: Login,
-    check: () => Promise<Verdict>,
-  ): Promise<Verdict> {
-    await new Promise<void>((resolve) => this.#turn.acquire(1, resolve));
-    try {
+  run({ reader }: Login, check: () => Promise<Verdict>): Promise<Verdict> {
+    return this.#turn.inTurn(async () => {
       if (reader?.cancelled) {
         throw new DkvError("CANCELLED", "The client has cancelled the login");
       }
@@ -154,8 +150,6 @@ class Lane {
       const verdict = await check();
       if (verdict === "wrong") this.#guesses.take(1);
       return verdict;
-    } finally {
-      this.#turn.release(1);
-    }
+    });
   }
 }

@@ -66,14 +66,9 @@ export class PasswordHasher {
     });
   }
 
-  async #enqueue<T>(run: () => Promise<T>): Promise<T> {
-    return await this.#pending.hold(
-      "passwords are waiting to be hashed",
-      async () => {
-        await new Promise<void>((resolve) => this.#running.acquire(1, resolve));
-        return await run().finally(() => this.#running.release(1));
-      },
-    );
+  #enqueue<T>(run: () => Promise<T>): Promise<T> {
+    const what = "passwords are waiting to be hashed";
+    return this.#pending.hold(what, () => this.#running.inTurn(run));
   }
 }
 
@@ -142,12 +137,8 @@ function matchesBcrypt(password: string, hash: string): Promise<boolean> {
     worker.onmessage = ({ data }) => resolve(data);
     worker.onerror = (event) => {
       event.preventDefault();
-      reject(
-        new DkvError(
-          "INTERNAL",
-          `Cannot check a password from etcd: ${event.message}`,
-        ),
-      );
+      const text = `Cannot check a password from etcd: ${event.message}`;
+      reject(new DkvError("INTERNAL", text));
     };
     worker.postMessage({ password, hash });
   }).finally(() => worker.terminate());

@@ -110,6 +110,8 @@ async function* recordsOf(
   client: Client,
   options: ListOptions,
 ): AsyncGenerator<KeyValueRecord> {
+  // The cluster's Unix time when the monotonic clock was 0. The clock of this machine may be wrong.
+  const originMs = (await client.status()).timeMs - performance.now();
   let hasMajority = true;
   const expiryOf = async ({ keyBytes, lease, expiresAtMs }: Entry) => {
     if (expiresAtMs !== null) return expiresAtMs;
@@ -117,7 +119,8 @@ async function* recordsOf(
     try {
       const patience = options.serializable ? BRIEFLY : {};
       const leftMs = await client.ttl(keyBytes, patience) ?? 0;
-      return leftMs < Infinity ? Date.now() + leftMs : undefined;
+      if (leftMs === Infinity) return undefined;
+      return Math.round(originMs + performance.now() + leftMs);
     } catch (error) {
       if (!options.serializable) throw error;
       if (hasMajority) note(LEASES_LEFT_OUT);

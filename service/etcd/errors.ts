@@ -6,8 +6,8 @@
  */
 
 import * as grpc from "@grpc/grpc-js";
-import { ERROR_TABLE } from "../../base/error_table.ts";
-import { DkvError, type ErrorCode } from "../../base/errors.ts";
+import type { DkvError, ErrorCode } from "../../base/errors.ts";
+import { grpcStatus, toStatus } from "../server/call.ts";
 
 const {
   CANCELLED,
@@ -160,30 +160,13 @@ const EQUIVALENTS: Readonly<Partial<Record<ErrorCode, Row>>> = {
   DATA_CORRUPT: [DATA_LOSS, "corrupt cluster"],
 };
 
-/** The status and message that etcd has for one of dkv's errors. */
-function toEtcdError(
-  error: DkvError,
-): { code: grpc.status; message: string } {
-  if (error.cause instanceof EtcdError) return error.cause;
-  const row = EQUIVALENTS[error.code];
-  if (row !== undefined) return new EtcdError(row);
-  const { message } = error;
-  return { code: ERROR_TABLE[error.code].grpc as grpc.status, message };
-}
-
-/** The gRPC status of an error. dkv's errors also have their own code in the trailer `dkv-code`. */
-export function etcdStatus(
-  error: DkvError | EtcdError,
-): grpc.ServiceError {
-  const metadata = new grpc.Metadata();
-  const isDkvError = error instanceof DkvError;
-  if (isDkvError) metadata.set("dkv-code", error.code);
-  const { code, message } = isDkvError ? toEtcdError(error) : error;
-  return Object.assign(new Error(message), {
-    code,
-    details: message,
-    metadata,
-  });
+/** The gRPC status that etcd has for an error. dkv's errors also have their own code in the trailer `dkv-code`. */
+export function etcdStatus(error: DkvError | EtcdError): grpc.ServiceError {
+  if (error instanceof EtcdError) return grpcStatus(error);
+  const { code, cause } = error;
+  if (cause instanceof EtcdError) return grpcStatus(cause, code);
+  const row = EQUIVALENTS[code];
+  return row ? grpcStatus(new EtcdError(row), code) : toStatus(error);
 }
 
 /**

@@ -76,14 +76,11 @@ export function makeEtcdContext(
     return made;
   };
   const memberIds = new Map<string, bigint>();
+  const hashMember = (name: string) => hashId(["member", config.cluster, name]);
   const memberId = (id: string) => {
     const name = admin.invitedAs(id);
-    const known = memberIds.get(name);
-    if (known !== undefined) return known;
     if (memberIds.size >= MEMBER_IDS_MAX) memberIds.clear();
-    const made = hashId(["member", config.cluster, name]);
-    memberIds.set(name, made);
-    return made;
+    return memberIds.getOrInsertComputed(name, hashMember);
   };
   const make = (service: KeyValueService): EtcdContext => ({
     ...options,

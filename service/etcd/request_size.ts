@@ -5,42 +5,34 @@
  * @module
  */
 
-import type * as grpc from "@grpc/grpc-js";
-import type { Buffer } from "node:buffer";
 import { DkvError } from "../../base/errors.ts";
 import { KIB } from "../../base/limits.ts";
 import type { TxnRequest } from "../../proto/generated/etcd.ts";
-import { checkedDefinition } from "../grpc/proto.ts";
+import { checked, type Decode } from "../grpc/proto.ts";
 import { InvalidRequest } from "../server/call.ts";
 import { EtcdError } from "./errors.ts";
 
 const OVERHEAD_BYTES = 512 * KIB;
 
-/** A service whose handlers get an {@linkcode InvalidRequest} for a malformed or too large request. */
+/** A decoder that returns an {@linkcode InvalidRequest} for a malformed or too large request. */
 export function withSizeLimits(
-  service: grpc.ServiceDefinition,
+  name: string,
+  decode: Decode,
   requestBytesMax: number,
-): grpc.ServiceDefinition {
+): Decode {
   const messageBytesMax = requestBytesMax + OVERHEAD_BYTES;
-  const checked = checkedDefinition(service, () => messageBytesMax);
-  const methods = Object.entries(checked).map(([name, method]) => {
-    const requestDeserialize = (bytes: Buffer) => {
-      const request = method.requestDeserialize(bytes);
-      const { length } = bytes;
-      if (length <= requestBytesMax || onlyReads(name, request)) return request;
-      const cause = length > messageBytesMax
-        ? new EtcdError(
-          "messageTooLarge",
-          ` (${length} vs. ${messageBytesMax})`,
-        )
-        : new EtcdError("requestTooLarge");
-      return new InvalidRequest(
-        new DkvError("REQUEST_TOO_LARGE", cause.message, { cause }),
-      );
-    };
-    return [name, { ...method, requestDeserialize }];
-  });
-  return Object.fromEntries(methods);
+  const decodeChecked = checked(name, decode, messageBytesMax);
+  return (bytes) => {
+    const request = decodeChecked(bytes);
+    const { length } = bytes;
+    if (length <= requestBytesMax || onlyReads(name, request)) return request;
+    const cause = length > messageBytesMax
+      ? new EtcdError("messageTooLarge", ` (${length} vs. ${messageBytesMax})`)
+      : new EtcdError("requestTooLarge");
+    return new InvalidRequest(
+      new DkvError("REQUEST_TOO_LARGE", cause.message, { cause }),
+    );
+  };
 }
 
 function onlyReads(method: string, request: unknown): boolean {

@@ -10,7 +10,7 @@ import type { PackageDefinition } from "@grpc/proto-loader";
 import type protobuf from "protobufjs";
 import { DkvError } from "../../base/errors.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
-import { bind, loadProtos } from "../grpc/proto.ts";
+import { addService, type Decode, loadProtos } from "../grpc/proto.ts";
 import { serve, type Served } from "../server/handler.ts";
 import type { Route } from "../server/http_routes.ts";
 import { ownAlarmsOf } from "./alarms.ts";
@@ -95,15 +95,10 @@ export class EtcdServices {
 
   addTo(server: Pick<grpc.Server, "addService">): void {
     const { requestBytesMax } = this.#context.config.settings;
-    for (const [name, handlers] of Object.entries(SERVICES)) {
-      const { definition, implementation } = bind(
-        this.definition[name],
-        handlers(this.#context),
-      );
-      server.addService(
-        withSizeLimits(definition, requestBytesMax),
-        implementation,
-      );
+    const limit = (name: string, decode: Decode) =>
+      withSizeLimits(name, decode, requestBytesMax);
+    for (const handlers of Object.values(SERVICES)) {
+      addService(server, handlers(this.#context), limit);
     }
   }
 }

@@ -13,10 +13,9 @@ import {
   type HealthCheckRequest,
   type HealthCheckResponse,
 } from "../../proto/generated/health.ts";
-import HEALTH_PROTO from "../../proto/health.proto" with { type: "text" };
 import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
 import type { Served } from "../server/handler.ts";
-import { bind, loadProtos } from "./proto.ts";
+import { addService } from "./proto.ts";
 
 type ServingStatus = HealthCheckResponse["status"];
 type HealthCall = DuplexStream<never, HealthCheckResponse>;
@@ -33,15 +32,10 @@ export class Health {
   }
 
   addTo(server: Pick<grpc.Server, "addService">): void {
-    const { definitions } = loadProtos([HEALTH_PROTO]);
-    const { definition, implementation } = bind(
-      definitions["grpc.health.v1.Health"],
-      {
-        Check: served("Check", (call, service) => this.#check(call, service)),
-        Watch: served("Watch", (call, service) => this.#watch(call, service)),
-      },
-    );
-    server.addService(definition, implementation);
+    addService(server, {
+      Check: served("Check", (call, service) => this.#check(call, service)),
+      Watch: served("Watch", (call, service) => this.#watch(call, service)),
+    });
   }
 
   set isServing(isServing: boolean) {

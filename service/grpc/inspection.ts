@@ -24,7 +24,7 @@ export const BROWSING: HandlersOf<
   Browse: ({ serializable, ...query }, { service }, options) =>
     service.inspect(
       { type: "read", range: rangeBelow(query.prefix) },
-      { ...options, serializable, bytesOf: () => 0 },
+      { ...options, serializable },
       (group) => {
         const expired = service.expiredKeys({ serializable });
         const ranges = () => withoutExpired(group.store.ranges, expired);
@@ -35,7 +35,7 @@ export const BROWSING: HandlersOf<
   ListLocks: ({ prefix }, { service }, options) =>
     service.inspect(
       { type: "read", range: rangeBelow(prefix) },
-      { ...options, bytesOf: () => 0 },
+      options,
       (group) => findLocks(() => group.store, prefix),
     ),
 };

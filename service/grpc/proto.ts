@@ -11,7 +11,6 @@ import {
   type PackageDefinition,
 } from "@grpc/proto-loader";
 import type * as grpc from "@grpc/grpc-js";
-import type { Buffer } from "node:buffer";
 import protobuf from "protobufjs";
 import { DkvError } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
@@ -34,66 +33,65 @@ export function loadProtos(
   return { definitions, root };
 }
 
+/** Turns the bytes of a request into what its handler gets. */
+export type Decode = (bytes: Uint8Array) => unknown;
+
 /**
- * The two arguments of `addService`. The definition has the paths and streaming flags that proto-loader
- * has loaded, and the generated codecs of the handlers' methods.
+ * Offers the methods of one service, with their generated codecs.
+ *
+ * @param limit Adds the limits of the API to the decoder of a method, with {@linkcode checked}.
  */
-export function bind(
-  loaded: PackageDefinition[string] | grpc.ServiceDefinition | undefined,
+export function addService(
+  server: Pick<grpc.Server, "addService">,
   handlers: Readonly<Record<string, Served>>,
-) {
-  const definition = { ...loaded as grpc.ServiceDefinition };
-  const implementation: grpc.UntypedServiceImplementation = {};
-  for (const [name, served] of Object.entries(handlers)) {
-    // The types of grpc-js describe its own calls, of which `ServerCall` has only a part.
-    implementation[name] = served.run as unknown as grpc.UntypedHandleCall;
-    definition[name] = { ...definition[name]!, ...codecsOf(served.method) };
+  limit: (name: string, decode: Decode) => Decode = (_, decode) => decode,
+): void {
+  for (const [name, { method, run }] of Object.entries(handlers)) {
+    const { path, kind, readRequest, writeResponse } = method;
+    const decode: Decode = (bytes) => readRequest(requestReader(bytes, "it"));
+    const definition: object = {
+      path,
+      requestStream: kind === "duplex",
+      responseStream: kind !== "unary",
+      requestDeserialize: limit(name, decode),
+      responseSerialize: (response: object | EncodedResponse) =>
+        "encoded" in response
+          ? response.encoded
+          : encode(writeResponse, response as never),
+    };
+    // The types describe the server of grpc-js. dkv's server needs no codecs for clients, also sends
+    // pieces and streams, and has its own calls.
+    server.addService(
+      { [name]: definition as grpc.MethodDefinition<unknown, object> },
+      { [name]: run as unknown as grpc.UntypedHandleCall },
+    );
   }
-  return { definition, implementation };
-}
-
-function codecsOf({ readRequest, writeResponse }: Served["method"]) {
-  const serialize = (response: object | EncodedResponse) =>
-    "encoded" in response
-      ? response.encoded
-      : encode(writeResponse, response as never);
-  return {
-    requestDeserialize: (bytes: Uint8Array) =>
-      readRequest(requestReader(bytes, "it")),
-    // Unlike the server of grpc-js, dkv's server takes any bytes, and also pieces and streams.
-    responseSerialize: serialize as grpc.serialize<object>,
-  };
 }
 
 /**
- * A service definition whose handlers get an {@linkcode InvalidRequest} for a request that is too
- * large or cannot be decoded, so that each API reports the error in its own way.
+ * A decoder that returns an {@linkcode InvalidRequest} for a request that is too large or cannot be
+ * decoded, so that each API reports the error in its own way.
  */
-export function checkedDefinition(
-  definition: grpc.ServiceDefinition,
-  bytesMaxOf: (method: string) => number,
-): grpc.ServiceDefinition {
-  const methods = Object.entries(definition).map(([name, method]) => {
-    const bytesMax = bytesMaxOf(name);
-    const requestDeserialize = (bytes: Buffer) => {
-      if (bytes.length > bytesMax) {
-        const text =
-          `The request is too large: ${bytes.length} bytes, at most ${bytesMax}`;
-        return new InvalidRequest(new DkvError("REQUEST_TOO_LARGE", text));
+export function checked(
+  name: string,
+  decode: Decode,
+  bytesMax: number,
+): Decode {
+  return (bytes) => {
+    if (bytes.length > bytesMax) {
+      const text =
+        `The request is too large: ${bytes.length} bytes, at most ${bytesMax}`;
+      return new InvalidRequest(new DkvError("REQUEST_TOO_LARGE", text));
+    }
+    try {
+      return decode(bytes);
+    } catch (cause) {
+      if (cause instanceof DkvError && cause.code !== "MALFORMED") {
+        return new InvalidRequest(cause);
       }
-      try {
-        return method.requestDeserialize(bytes);
-      } catch (cause) {
-        if (cause instanceof DkvError && cause.code !== "MALFORMED") {
-          return new InvalidRequest(cause);
-        }
-        const text = `The request is not a ${name} message: ${
-          (cause as Error).message
-        }`;
-        return new InvalidRequest(new DkvError("MALFORMED", text, { cause }));
-      }
-    };
-    return [name, { ...method, requestDeserialize }];
-  });
-  return Object.fromEntries(methods);
+      const { message } = cause as Error;
+      const text = `The request is not a ${name} message: ${message}`;
+      return new InvalidRequest(new DkvError("MALFORMED", text, { cause }));
+    }
+  };
 }

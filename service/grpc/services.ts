@@ -25,7 +25,7 @@ import type protobuf from "protobufjs";
 import type { Histogram, MetricsText } from "../../base/metrics.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 
-import { bind, checkedDefinition, loadProtos } from "./proto.ts";
+import { addService, checked, type Decode, loadProtos } from "./proto.ts";
 import { CLUSTER, DATABASES, LEADERSHIP } from "./cluster.ts";
 import {
   CLUSTER_METHODS,
@@ -45,12 +45,17 @@ import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
 import { ReflectionService } from "@grpc/reflection";
 import { OperationStatistics } from "../server/call_statistics.ts";
 
+/** The methods whose requests have another limit than `requestBytesMax`. */
+const LARGER_REQUESTS: Readonly<Record<string, number>> = {
+  Pipeline: LIMITS.pipelineInFlightBytesMax,
+  Restore: LIMITS.restoreBytesMax,
+};
+
 /** The gRPC services of one node, with health checks and reflection. */
 export class GrpcServices {
   readonly #context: Context;
   readonly #health = new Health(["kvstore.v1.KeyValue", "kvstore.v1.Cluster"]);
   readonly #protos = loadProtos([KVSTORE_PROTO]);
-  readonly #definition: PackageDefinition = this.#protos.definitions;
 
   constructor(options: GrpcOptions) {
     const operations = new OperationStatistics();
@@ -77,26 +82,14 @@ export class GrpcServices {
     server: Pick<grpc.Server, "addService">,
     { reflectAlso }: { reflectAlso: PackageDefinition },
   ): void {
-    const requestBytesMax = this.#context.settings.requestBytesMax;
-    for (const [name, handlers] of Object.entries(this.#handlers())) {
-      const loaded = this.#definition[`kvstore.v1.${name}`];
-      const { definition, implementation } = bind(
-        loaded,
-        handlers,
-      );
-      const checked = checkedDefinition(
-        definition,
-        (method) =>
-          method === "Pipeline"
-            ? LIMITS.pipelineInFlightBytesMax
-            : method === "Restore"
-            ? LIMITS.restoreBytesMax
-            : requestBytesMax,
-      );
-      server.addService(checked, implementation);
+    const { requestBytesMax } = this.#context.settings;
+    const limit = (name: string, decode: Decode) =>
+      checked(name, decode, LARGER_REQUESTS[name] ?? requestBytesMax);
+    for (const handlers of this.#handlers()) {
+      addService(server, handlers, limit);
     }
     this.#health.addTo(server);
-    addReflection(server, { ...this.#definition, ...reflectAlso });
+    addReflection(server, { ...this.#protos.definitions, ...reflectAlso });
   }
 
   /** The definitions of the services. */
@@ -126,23 +119,19 @@ export class GrpcServices {
     this.#health.isServing = serving;
   }
 
-  #handlers(): Record<string, Record<string, Served>> {
+  #handlers(): Record<string, Served>[] {
     const context = this.#context;
     const whole = clusterContext(context);
-    return {
-      KeyValue: {
-        ...keyValueHandlers(context),
-        ...serve(KEY_VALUE_METHODS, context, BROWSING),
-      },
-      Queues: serve(QUEUES_METHODS, context, QUEUES),
-      History: serve(HISTORY_METHODS, context, HISTORY),
-      Cluster: {
-        ...serve(CLUSTER_METHODS, whole, CLUSTER),
-        ...serve(CLUSTER_METHODS, context, LEADERSHIP),
-      },
-      Users: serve(USERS_METHODS, whole, USERS),
-      Databases: serve(DATABASES_METHODS, whole, DATABASES),
-    };
+    return [
+      keyValueHandlers(context),
+      serve(KEY_VALUE_METHODS, context, BROWSING),
+      serve(QUEUES_METHODS, context, QUEUES),
+      serve(HISTORY_METHODS, context, HISTORY),
+      serve(CLUSTER_METHODS, whole, CLUSTER),
+      serve(CLUSTER_METHODS, context, LEADERSHIP),
+      serve(USERS_METHODS, whole, USERS),
+      serve(DATABASES_METHODS, whole, DATABASES),
+    ];
   }
 }
 
@@ -155,17 +144,19 @@ function addReflection(
 ): void {
   // Indexing the packages would take a sixth of a node's start, so it waits for the first call.
   let services: ReflectionVersion[] | undefined;
-  reflectionOf({}).forEach(({ definition }, at) =>
-    server.addService(
-      checkedDefinition(definition, () => LIMITS.reflectionRequestBytesMax),
-      {
-        ServerReflectionInfo: (call: ReflectionCall) => {
-          refuseInvalid(call);
-          (services ??= reflectionOf(packages))[at]!.serve(call);
-        },
+  for (const [at, { definition }] of reflectionOf({}).entries()) {
+    const name = "ServerReflectionInfo";
+    const method = definition[name]!;
+    const decode = method.requestDeserialize as Decode;
+    const bytesMax = LIMITS.reflectionRequestBytesMax;
+    const requestDeserialize = checked(name, decode, bytesMax);
+    server.addService({ [name]: { ...method, requestDeserialize } }, {
+      [name]: (call: ReflectionCall) => {
+        refuseInvalid(call);
+        (services ??= reflectionOf(packages))[at]!.serve(call);
       },
-    )
-  );
+    });
+  }
 }
 
 type ReflectionCall = grpc.ServerDuplexStream<unknown, unknown>;

@@ -154,12 +154,20 @@ export class InvalidRequest {
 }
 
 /** The gRPC status of an error, with its stable code in the trailer `dkv-code`. */
-export function toStatus(error: DkvError): grpc.ServiceError {
+export function toStatus({ code, message }: DkvError): grpc.ServiceError {
+  return grpcStatus({ code: ERROR_TABLE[code].grpc, message }, code);
+}
+
+/** A gRPC status, with the trailer `dkv-code` if there is an `ownCode`. */
+export function grpcStatus(
+  { code, message }: { code: grpc.status; message: string },
+  ownCode?: string,
+): grpc.ServiceError {
   const metadata = new grpc.Metadata();
-  metadata.set("dkv-code", error.code);
-  return Object.assign(new Error(error.message), {
-    code: ERROR_TABLE[error.code].grpc as grpc.status,
-    details: error.message,
+  if (ownCode !== undefined) metadata.set("dkv-code", ownCode);
+  return Object.assign(new Error(message), {
+    code,
+    details: message,
     metadata,
   });
 }

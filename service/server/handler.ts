@@ -10,7 +10,7 @@
  *   async *RangeStream(request, context, options) { … }, // a stream of responses
  *   Watch(call, { context, caller }) { … },           // streams in both directions
  * });
- * const { definition, implementation } = bind(loaded, handlers); // in service/grpc/proto.ts
+ * addService(server, handlers); // in service/grpc/proto.ts
  * ```
  *
  * @module

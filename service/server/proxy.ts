@@ -8,7 +8,6 @@
  * @module
  */
 
-import * as grpc from "@grpc/grpc-js";
 import type { Buffer } from "node:buffer";
 import { unescape } from "node:querystring";
 import { Budget } from "../../base/budget.ts";
@@ -16,6 +15,7 @@ import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import {
   CLUSTER_HEADER,
   DATABASE_HEADER,
+  grpcStatus,
   NODE_HEADER,
   REQUIRE_LEADER_HEADER,
   TOKEN_HEADER,
@@ -409,15 +409,10 @@ function noResponse({ address }: ProxyTarget, reason: string): string {
   return `The node at ${address} did not respond: ${reason}`;
 }
 
-function statusOf(trailers: Headers): grpc.StatusObject {
-  const metadata = new grpc.Metadata();
-  const code = headerOf(trailers, "dkv-code");
-  if (code !== undefined) metadata.set("dkv-code", code);
-  return {
-    code: Number(headerOf(trailers, "grpc-status")),
-    details: unescape(headerOf(trailers, "grpc-message") ?? ""),
-    metadata,
-  };
+function statusOf(trailers: Headers) {
+  const code = Number(headerOf(trailers, "grpc-status"));
+  const message = unescape(headerOf(trailers, "grpc-message") ?? "");
+  return grpcStatus({ code, message }, headerOf(trailers, "dkv-code"));
 }
 
 /** Null for a request that comes from its client. */
@@ -477,13 +472,10 @@ function grpcHeadersOf(
     ["content-type", "application/grpc"],
     ["grpc-timeout", info.timeout],
     [DATABASE_HEADER, info.database],
-    [CLUSTER_HEADER, headerOf(info.headers ?? [], CLUSTER_HEADER)],
     [TOKEN_HEADER, target.renewToken?.() ?? token],
-    [
-      REQUIRE_LEADER_HEADER,
-      headerOf(info.headers ?? [], REQUIRE_LEADER_HEADER),
-    ],
-    [WRITE_ID_HEADER, headerOf(info.headers ?? [], WRITE_ID_HEADER)],
+    ...[CLUSTER_HEADER, REQUIRE_LEADER_HEADER, WRITE_ID_HEADER].map((name) =>
+      [name, headerOf(info.headers ?? [], name)] as const
+    ),
     // The other node trusts it, because it comes from a node.
     [PROXIED_USER, user && encodeURIComponent(user)],
   ]);

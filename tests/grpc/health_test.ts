@@ -18,6 +18,7 @@ for (const method of ["Check", "Watch"]) {
       };
       new Health([]).addTo({
         addService: (_, handlers) =>
+          method in handlers &&
           Reflect.apply(handlers[method]!, null, [call, fail]),
       });
       assertEquals(codes, [16]);

@@ -239,8 +239,7 @@ type Method = Grpc.MethodDefinition<object, object>;
 
 async function clientMethods(): Promise<Record<string, Method>> {
   const { loadSync } = await import("@grpc/proto-loader");
-  const { Health } = await import("../../service/grpc/health.ts");
-  const files = ["kvstore", "etcd/rpc", "etcd/lock", "etcd/election"];
+  const files = ["kvstore", "etcd/rpc", "etcd/lock", "etcd/election", "health"];
   const definition = loadSync(
     files.map((name) => `${ROOT}proto/${name}.proto`),
     { enums: String, longs: String, oneofs: true },
@@ -255,13 +254,6 @@ async function clientMethods(): Promise<Record<string, Method>> {
   for (const [name, service] of Object.entries(definition)) {
     if (!("format" in service)) add(name, service);
   }
-  const server = {
-    addService: (service: object) => {
-      const [{ path }] = Object.values(service) as [Method];
-      add(path.split("/")[1]!, service);
-    },
-  };
-  new Health([]).addTo(server as never);
   return found;
 }
 
