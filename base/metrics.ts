@@ -40,10 +40,7 @@ export class Histogram {
   /** For each bound, and finally for infinity: the number of values up to it. */
   cumulative(): number[] {
     let total = 0;
-    return Array.from(
-      this.#counts.subarray(0, -1),
-      (count) => total += count,
-    );
+    return Array.from(this.#counts.subarray(0, -1), (count) => total += count);
   }
 }
 

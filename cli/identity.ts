@@ -109,9 +109,7 @@ async function askPassword(user: string): Promise<string> {
   if (Deno.stdin.isTerminal()) {
     return await readPassword(`Password of ${user}: `, advice);
   }
-  throw new UsageError(
-    `${advice}. Without a terminal, dkv can't ask for it`,
-  );
+  throw new UsageError(`${advice}. Without a terminal, dkv can't ask for it`);
 }
 
 function tlsOptions(folder: string | undefined): TlsOptions | null {

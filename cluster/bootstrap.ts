@@ -132,7 +132,7 @@ export class Bootstrap {
   #conclude(asked: ReadonlyMap<string, string>, outcome: Outcome): void {
     if (this.#isStopped) return outcome.resolve(null);
     try {
-      const decision = this.#decide(asked, this.#answers);
+      const decision = this.#decide(asked);
       if (decision.type === "stop") outcome.reject(decision.error);
       else if (decision.type === "wait") this.#wait(decision.reason, outcome);
       else outcome.resolve(decision);
@@ -194,10 +194,7 @@ export class Bootstrap {
     this.#askAgain();
   }
 
-  #decide(
-    asked: ReadonlyMap<string, string>,
-    answers: ReadonlyMap<string, Answer>,
-  ): StartDecision {
+  #decide(asked: ReadonlyMap<string, string>): StartDecision {
     const { absent, host } = this.#options;
     const identity = this.#options.identity();
     const { storage } = host() ?? {};
@@ -215,7 +212,7 @@ export class Bootstrap {
         configurationIndex: storage.configuration.index,
       },
     };
-    return decideStart(self, { asked, answers });
+    return decideStart(self, { asked, answers: this.#answers });
   }
 
   /**
@@ -247,8 +244,7 @@ export class Bootstrap {
     if (isSame(this.#seen.get(nodeId))) return done();
     const address = this.#addresses().get(nodeId) ?? "";
     // Concurrent questions from one node share one check.
-    const waiting = this.#checks.get(nodeId) ?? [];
-    this.#checks.set(nodeId, waiting);
+    const waiting = this.#checks.getOrInsert(nodeId, []);
     waiting.push((response) => {
       if (response instanceof DkvError) {
         const text =

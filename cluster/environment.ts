@@ -168,8 +168,7 @@ class FileTransfers implements SnapshotTransfers {
     if (this.#sending.has(to)) return;
     this.#sending.add(to);
     const { slots } = this.#options;
-    const slot = slots.get(nodeOfMember(to)) ?? new Budget(1);
-    slots.set(nodeOfMember(to), slot);
+    const slot = slots.getOrInsert(nodeOfMember(to), new Budget(1));
     slot.acquire(1, async () => {
       const index = await this.#send(to, term)
         .finally(() => slot.release(1))

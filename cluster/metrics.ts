@@ -320,10 +320,7 @@ function writeContents(text: MetricsText, { store }: Group): void {
   ]);
 }
 
-function writeStore(
-  text: MetricsText,
-  { group, memory }: NodeHost,
-): void {
+function writeStore(text: MetricsText, { group, memory }: NodeHost): void {
   const { store, watchers } = group;
   const { sessions } = store.metrics;
   text.gauges([

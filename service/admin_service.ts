@@ -205,14 +205,12 @@ export class AdminService {
       commandOf(request).footprint(request),
       options,
     );
-    const { promise, resolve: settle } = Promise.withResolvers<
-      Result | Error
-    >();
+    const { promise, resolve } = Promise.withResolvers<Result | Error>();
     this.#group.propose(request, {
       ...options,
       timeoutMs,
       writeId: options.writeId ?? null,
-      settle,
+      settle: resolve,
     });
     const result = expectResult(await promise, "done");
     if (result instanceof Error) throw result;

@@ -364,10 +364,7 @@ function nameInToken(token: string): string {
 }
 
 /** The user of a token; null if the token isn't valid. */
-function userOfToken(
-  token: string,
-  users: UserDirectory,
-): TokenUser | null {
+function userOfToken(token: string, users: UserDirectory): TokenUser | null {
   const name = nameInToken(token);
   const known = users.tokenOf(name);
   const expected = Buffer.from(known?.tokenDigest ?? NO_DIGEST, "latin1");

@@ -288,10 +288,7 @@ export class DatabaseRouter {
  * The group of a database. For a shard, a number follows the name: `events#12`. With `events#12/64`,
  * the client also says how many shards it expects.
  */
-function groupOf(
-  name: string,
-  catalogue: CatalogueReader,
-): GroupId | DkvError {
+function groupOf(name: string, catalogue: CatalogueReader): GroupId | DkvError {
   if (name === DEFAULT) return DEFAULT;
   const [, databaseName = name, shard, count] =
     name.match(/^(.*)#(\d{1,4})(?:\/(\d{1,4}))?$/) ?? [];

@@ -722,10 +722,7 @@ export class KeyValueService {
     const { range, fromRevision } = options;
     checkRevision(fromRevision);
     const access = { type: "read", range } as const;
-    return this.admission.readyFor(access, {
-      serializable: false,
-      ...options,
-    });
+    return this.admission.readyFor(access, { serializable: false, ...options });
   }
 
   /** @throws {DkvError} OVERLOADED, PERMISSION_DENIED and others */

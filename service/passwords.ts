@@ -53,10 +53,7 @@ export class PasswordHasher {
    *
    * @throws {DkvError} OVERLOADED
    */
-  verify(
-    password: string,
-    hash = "",
-  ): Promise<boolean> {
+  verify(password: string, hash = ""): Promise<boolean> {
     return this.#enqueue(async () => {
       if (BCRYPT_REGEXP.test(hash)) return await matchesBcrypt(password, hash);
       const known = parse(hash);

@@ -8,8 +8,7 @@
 import type { X509Certificate } from "node:crypto";
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { DkvError } from "../errors.ts";
-import { withoutSecrets } from "../text.ts";
-import { counted } from "../text.ts";
+import { counted, withoutSecrets } from "../text.ts";
 import {
   type CertificatePaths,
   certificatesIn,

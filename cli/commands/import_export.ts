@@ -51,10 +51,7 @@ const exportRecords = command({
     "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Keys with a TTL or a lease get expiresAt. Other databases, locks, elections, users and roles are not exported: see dkv backup. The first line is the revision of the cluster, and the last line is a checksum. With --file, the file appears only when the export is complete.",
   ],
   permissions: ["write"],
-  examples: [
-    "dkv export > all.jsonl",
-    "dkv export gre --file greetings.jsonl",
-  ],
+  examples: ["dkv export > all.jsonl", "dkv export gre --file greetings.jsonl"],
   synonyms: ["dump"],
   flags: {
     file: text("FILE", "file to write; - is standard output"),
@@ -204,10 +201,7 @@ const importRecords = command({
     "The whole file is checked first: if a line is invalid, or an export fails its checksum, nothing is imported. --resume continues an interrupted import; its progress is in FILE.progress. Standard input, -, is imported as it arrives.",
   ],
   permissions: ["write"],
-  examples: [
-    "dkv import all.jsonl",
-    "dkv export | dkv import -",
-  ],
+  examples: ["dkv import all.jsonl", "dkv export | dkv import -"],
   flags: {
     resume: toggle("continue an interrupted import"),
     "skip-lines": number("skip the first N lines"),
@@ -231,18 +225,12 @@ const importRecords = command({
     let isFirst = true;
     try {
       await source.check(stop.abortSignal);
-      await using client = await connect(cli, {
-        timeoutMs: TIMEOUT_MS,
-        stop,
-      });
+      await using client = await connect(cli, { timeoutMs: TIMEOUT_MS, stop });
       const status = await client.status();
       const { database, cluster } = status;
       const name = database || "default";
       source.setTarget(`database ${name} of cluster ${cluster}`);
-      await using writer = new BatchWriter(client, {
-        source,
-        status,
-      });
+      await using writer = new BatchWriter(client, { source, status });
       const progress = new ProgressBar("importing");
       await source.each(stop.abortSignal, async (record, line) => {
         if (isFirst) await continueAfter(source.revision, { client, cli });

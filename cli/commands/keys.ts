@@ -123,10 +123,7 @@ const get = command({
   details: [
     "If the output is a pipe or a file, it contains exactly the value's bytes, without a newline. In a terminal, control characters are escaped.",
   ],
-  examples: [
-    "dkv get greeting",
-    "dkv get greeting --json",
-  ],
+  examples: ["dkv get greeting", "dkv get greeting --json"],
   synonyms: ["read"],
   flags: { ...STATE_FLAGS, ...DATABASE_FLAGS },
   async run(cli) {
@@ -156,9 +153,7 @@ const get = command({
 const ttl = command({
   usage: ["KEY"],
   about: "print the time until a key expires",
-  details: [
-    "A key expires if it was put with --ttl or attached to a lease.",
-  ],
+  details: ["A key expires if it was put with --ttl or attached to a lease."],
   examples: ["dkv ttl code", "dkv ttl greeting"],
   flags: DATABASE_FLAGS,
   async run(cli) {
@@ -198,9 +193,7 @@ function printTtl(cli: Invocation, remainingMs: number | null): Promise<void> {
 const rename = command({
   usage: ["FROM TO"],
   about: "move a value to another key",
-  details: [
-    "The value keeps its TTL or lease, and replaces any value of TO.",
-  ],
+  details: ["The value keeps its TTL or lease, and replaces any value of TO."],
   examples: ["dkv rename code pin"],
   synonyms: ["mv", "move"],
   flags: DATABASE_FLAGS,
@@ -421,9 +414,7 @@ const watch = command({
   details: [
     "Without KEY, dkv prints the changes of all keys. It runs until Ctrl-C. Every change is printed exactly once and in order, even if nodes fail.",
   ],
-  examples: [
-    "dkv watch --prefix gre --revision 1 --limit 1",
-  ],
+  examples: ["dkv watch --prefix gre --revision 1 --limit 1"],
   synonyms: ["subscribe"],
   flags: {
     ...KEYS_FLAGS,

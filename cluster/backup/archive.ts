@@ -116,8 +116,7 @@ export class Archive {
     for (const stored of sections) {
       const beganMs = header.wallTimeMs;
       const section = { ...stored, beganMs, confirmedMs: beganMs };
-      const own = this.sections.get(section.group) ?? [];
-      this.sections.set(section.group, own);
+      const own = this.sections.getOrInsert(section.group, []);
       append(own, section);
       if (movesHeads) this.heads.set(section.group, own.at(-1)!);
     }

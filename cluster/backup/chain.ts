@@ -95,9 +95,8 @@ export class Chain {
       if (section.end.appliedIndex > appliedIndex) {
         if ((section.sinceIndex ?? Infinity) > appliedIndex) continue;
         this.#sections.push(section);
+        throughMs = 0; // Earlier sections may have the times of other clocks.
       }
-      // Earlier sections may have the times of other clocks.
-      if (section.end.appliedIndex > appliedIndex) throughMs = 0;
       if (section.end.appliedIndex < appliedIndex) continue;
       throughMs = Math.max(throughMs, section.confirmedMs);
     }

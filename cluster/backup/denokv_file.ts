@@ -189,11 +189,16 @@ function* versionsOf(
       skip(`The ${name()} is left out: the file lacks the bytes of its Blob`);
       continue;
     }
-    yield putOf(toLatin1(row.k), {
+    const createRevision = Math.max(1, row.version);
+    yield {
+      type: "put",
+      key: entryKey(DEFAULT, toLatin1(row.k)),
       value: encodeStoredValue(value),
-      revision: Math.max(1, row.version),
+      revision: createRevision,
+      createRevision,
+      version: 1,
       lease: row.expiration_ms < 0 ? 0n : leaseOfDeadline(row.expiration_ms),
-    });
+    };
   }
   let count = 0;
   const messages =
@@ -219,19 +224,6 @@ function* versionsOf(
       keysIfUndelivered: keys.map((key) => toLatin1(Uint8Array.from(key))),
     }, revision);
   }
-}
-
-function putOf(
-  key: string,
-  put: Pick<BackupVersion, "value" | "revision" | "lease">,
-): BackupVersion {
-  return {
-    ...put,
-    type: "put",
-    key: entryKey(DEFAULT, key),
-    createRevision: put.revision,
-    version: 1,
-  };
 }
 
 function hasBlob(serialized: Uint8Array): boolean {

@@ -152,10 +152,7 @@ export async function backupOf(
 /** The databases in the rows of a catalogue, sorted by name, except databases whose restore is unfinished. */
 export function databasesIn(rows: readonly SettingRow[]): Database[] {
   const databases = rows.filter(({ kind }) => kind === "database")
-    .map(({ name, data }) => ({
-      ...decodeRow(readDatabase, data),
-      name,
-    }));
+    .map(({ name, data }) => ({ ...decodeRow(readDatabase, data), name }));
   // `default` has a row only if it has had a quota.
   if (!databases.some(({ name }) => name === DEFAULT)) {
     databases.push({ ...DEFAULT_DATABASE, groups: [DEFAULT] });

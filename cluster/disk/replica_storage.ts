@@ -398,10 +398,7 @@ export class ReplicaStorage implements LogStorage {
    * the old journal as void. The file must have passed `verifyDatabase` and `metaOf` of `sqlite.ts`.
    */
   installSnapshot(file: string, meta: SnapshotMeta): void {
-    assert(
-      this.path !== ":memory:",
-      "Only a disk on files can install a file",
-    );
+    assert(this.path !== ":memory:", "Only a disk on files can install a file");
     const incoming = this.#openCopy({ path: file });
     try {
       incoming.#becomeSnapshot(meta, this);

@@ -283,12 +283,8 @@ function rowStatements({ write, rows }: {
     userPut: write("INSERT OR REPLACE INTO user VALUES (?, ?, ?, ?)"),
     userRemove: write("DELETE FROM user WHERE kind = ? AND name = ?"),
     userAll: rows<row.UserColumns>("SELECT kind, name, crc, data FROM user"),
-    cataloguePut: write(
-      "INSERT OR REPLACE INTO catalogue VALUES (?, ?, ?, ?)",
-    ),
-    catalogueRemove: write(
-      "DELETE FROM catalogue WHERE kind = ? AND name = ?",
-    ),
+    cataloguePut: write("INSERT OR REPLACE INTO catalogue VALUES (?, ?, ?, ?)"),
+    catalogueRemove: write("DELETE FROM catalogue WHERE kind = ? AND name = ?"),
     catalogueAll: rows<row.CatalogueColumns>(
       "SELECT kind, name, crc, data FROM catalogue",
     ),

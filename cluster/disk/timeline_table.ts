@@ -180,21 +180,19 @@ export class TimelineTable {
       : last.offsetBytes + ROW_BYTES + last.data.length;
   }
 
+  /** @throws {DkvError} DATA_CORRUPT */
   #decode(row: TimelineColumns | undefined): TimelineBlock | null {
-    return row === undefined ? null : timelineBlockOf(row, this.#path);
+    if (row === undefined) return null;
+    const [crc, data, ...numbers] = row;
+    if (!isBlob(data) || checksumOf(data, numbers) !== crc) {
+      throw corruptError(
+        this.#path,
+        "a row of the timeline fails its checksum",
+      );
+    }
+    const [lastIndex, afterIndex, revision, timeMs, offsetBytes] = numbers;
+    return { lastIndex, afterIndex, revision, timeMs, offsetBytes, data };
   }
-}
-
-/** @throws {DkvError} DATA_CORRUPT, naming `path` */
-function timelineBlockOf(
-  [crc, data, ...numbers]: TimelineColumns,
-  path: string,
-): TimelineBlock {
-  if (!isBlob(data) || checksumOf(data, numbers) !== crc) {
-    throw corruptError(path, "a row of the timeline fails its checksum");
-  }
-  const [lastIndex, afterIndex, revision, timeMs, offsetBytes] = numbers;
-  return { lastIndex, afterIndex, revision, timeMs, offsetBytes, data };
 }
 
 function checksumOf(data: Uint8Array, numbers: readonly number[]): number {

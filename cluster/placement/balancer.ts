@@ -159,8 +159,7 @@ export class Balancer {
         this.#unevenSinceMs.delete(node.host);
         continue;
       }
-      const sinceMs = this.#unevenSinceMs.get(node.host) ?? timeMs;
-      this.#unevenSinceMs.set(node.host, sinceMs);
+      const sinceMs = this.#unevenSinceMs.getOrInsert(node.host, timeMs);
       if (timeMs - sinceMs >= this.#options.unevenMs) {
         found.push({ node, distance });
       }
@@ -240,7 +239,6 @@ function bestMove(
   },
 ): Move | null {
   let found: Move | null = null;
-  let foundValue = 0;
   for (const from of sources) {
     for (const planned of from.groups) {
       if (planned.isFixed) continue;
@@ -248,10 +246,10 @@ function bestMove(
       const copied = planned.group.bytes + COPY_BYTES_MIN;
       for (const to of targets) {
         const value = evenness.gain(from.amounts, to.amounts, moved) / copied;
-        if (value <= foundValue || planned.replicas.includes(to)) continue;
+        if (value <= (found?.value ?? 0)) continue;
+        if (planned.replicas.includes(to)) continue;
         if (addedConflicts(planned.replicas, { from, to }) > 0) continue;
         found = { planned, from, to, value };
-        foundValue = value;
       }
     }
   }

@@ -105,10 +105,7 @@ const AUTH: EtcdHandlers<Omit<Methods, "Authenticate">> = {
     user: toName(name),
     role: toName(role),
   })),
-  RoleAdd: changing(({ name }) => ({
-    type: "addRole",
-    role: toName(name),
-  })),
+  RoleAdd: changing(({ name }) => ({ type: "addRole", role: toName(name) })),
   RoleDelete: changing(({ role }) => ({
     type: "deleteRole",
     role: toName(role),

@@ -44,10 +44,7 @@ const TABLE = {
   peerUrlExists: [FAILED_PRECONDITION, "Peer URLs already exists"],
   memberBadUrls: [INVALID_ARGUMENT, "given member URLs are invalid"],
   memberNotFound: [NOT_FOUND, "member not found"],
-  memberNotLearner: [
-    FAILED_PRECONDITION,
-    "can only promote a learner member",
-  ],
+  memberNotLearner: [FAILED_PRECONDITION, "can only promote a learner member"],
   learnerNotReady: [
     FAILED_PRECONDITION,
     "can only promote a learner member which is in sync with leader",

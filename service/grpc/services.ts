@@ -21,7 +21,7 @@ import {
 
 import { Health } from "./health.ts";
 import { keyValueHandlers } from "./key_value.ts";
-import type protobuf from "protobufjs";
+import protobuf from "protobufjs";
 import type { Histogram, MetricsText } from "../../base/metrics.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 
@@ -94,9 +94,10 @@ export class GrpcServices {
 
   /** The definitions of the services. */
   get services(): protobuf.Service[] {
-    return Object.keys(this.#handlers()).map((name) =>
-      this.#protos.root.lookupService(`kvstore.v1.${name}`)
-    );
+    const { nestedArray } = this.root.lookup(
+      "kvstore.v1",
+    ) as protobuf.Namespace;
+    return nestedArray.filter((one) => one instanceof protobuf.Service);
   }
 
   /** The parsed `.proto` file. */

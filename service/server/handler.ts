@@ -190,10 +190,7 @@ export function serve<
  *
  * @throws {DkvError} DATABASE_NOT_FOUND and others; without a login, AUTH_REQUIRED
  */
-function contextOf<C extends UnaryContext>(
-  context: C,
-  call: ServerCall,
-): C {
+function contextOf<C extends UnaryContext>(context: C, call: ServerCall): C {
   const { service, inDatabase } = context;
   const { database } = call;
   if (database === undefined || inDatabase === null) return context;
@@ -328,9 +325,7 @@ function streamHandler<Request, C extends UnaryContext>(
 }
 
 /** A signal that is aborted when the client cancels the call or disconnects. */
-export function signalOf(
-  call: ServerCall,
-): AbortSignal {
+export function signalOf(call: ServerCall): AbortSignal {
   const controller = new AbortController();
   const abort = () => controller.abort();
   if (call.cancelled) abort();
@@ -468,10 +463,7 @@ export function serveRenewals<Request, Response>(
 }
 
 /** What the service needs to know about a call. */
-function optionsOf(
-  call: ServerCall,
-  context: UnaryContext,
-): HandlerOptions {
+function optionsOf(call: ServerCall, context: UnaryContext): HandlerOptions {
   const caller = callerOf(call, context);
   const writeId = context.writeIdOf?.(call, caller) ?? null;
   return { timeoutMs: timeoutOf(call), reader: call, caller, writeId };

@@ -13,12 +13,11 @@ import {
   type TestCluster,
 } from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";
-import { CommandLine } from "./command_line.ts";
+import { CommandLine, jsonLines } from "./command_line.ts";
 
 clusterTest("cli: export and import", ONE_NODE, async (cluster) => {
-  for (
-    const step of [invalidLines, roundTrip, sharded, interrupted, repeated]
-  ) {
+  const steps = [invalidLines, roundTrip, sharded, interrupted, repeated];
+  for (const step of [...steps, wrongClock]) {
     await step(new CommandLine(cluster), cluster);
   }
 });
@@ -169,4 +168,17 @@ async function repeated(dkv: CommandLine, cluster: TestCluster) {
   await dkv.exits(line, 4, /may be imported[^]*QUOTA_EXCEEDED/);
   await dkv.prints("database quota again --max-keys 0");
   await dkv.prints(line);
+}
+
+/** The node runs in this process, so only the exporting process keeps the real clock. */
+async function wrongClock(dkv: CommandLine) {
+  const [{ lease }] = await dkv.json("lease grant 60s");
+  await dkv.prints(`put leased yes --lease ${lease}`);
+  const { now } = Date;
+  const behindMs = 5 * 3_600_000;
+  Date.now = () => now() - behindMs;
+  const { out } = await dkv.with({ inProcess: false }).run("export leased")
+    .finally(() => Date.now = now);
+  const [, { expiresAt }] = jsonLines(out);
+  assertLess(Math.abs(Date.parse(expiresAt) + behindMs - now()), 120_000);
 }
