@@ -46,6 +46,30 @@ export const LIMITS = {
   leaseTtlMsMax: 9_000_000_000_000,
   /** Leases of a database or shard, not counting the leases of keys with a TTL. */
   leasesMax: 1_000_000,
+  /** The name of a queue, with its prefix. */
+  queueBytesMax: 4 * KIB,
+  /** The value of a message in a queue. */
+  messageBytesMax: 1 * MIB,
+  /** The id of a message, its order key, and the name of its holder. */
+  messageIdBytesMax: 255,
+  /** The priority of a message, above or below 0. */
+  messagePriorityMax: 1_000_000,
+  /** The retries of a message. */
+  messageRetriesMax: 100,
+  /** The error of a failed message, and its causes. */
+  messageErrorsMax: 16,
+  /** The names, texts and stacks of these errors. dkv's client shortens them. */
+  messageErrorCharactersMax: 32_768,
+  /** What a message of Deno KV writes to all its `keysIfUndelivered`. */
+  undeliveredBytesMax: 8 * MIB,
+  /** The messages that one listener holds. */
+  listenerConcurrencyMax: 10_000,
+  /** The name of a schedule. With a time, it is the id of a message. */
+  scheduleNameBytesMax: 200,
+  /** The interval of a schedule. */
+  scheduleEveryMsMin: 100,
+  /** A cron expression with its time zone. */
+  cronCharactersMax: 1000,
   /** Users, and roles. */
   usersMax: 100_000,
   /** The name of a user or a role. */

@@ -188,7 +188,7 @@ export class Requests {
       change: api.Operation;
       transaction?: CheckedTransaction;
     },
-  ): Promise<TransactResult & { count: number }> {
+  ): Promise<TransactResult & api.QueueChangeResponse> {
     const request = transactRequest(transaction, this.prefix);
     const { targets } = footprintOf(request);
     if (this.#isSharded) checkShardKeys([queue, ...targets]);
@@ -199,8 +199,8 @@ export class Requests {
       targets,
       checked: transaction.checked,
       convert: ({ results: [first, ...results], ...response }) => ({
+        ...first && "count" in first ? first : { count: 0 },
         ...transactResult({ ...response, results }, this.prefix),
-        count: first && "count" in first ? first.count : 0,
       }),
       timeoutMs,
       signal,

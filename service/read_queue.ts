@@ -30,8 +30,11 @@ import type { NodeResources } from "../base/resources.ts";
 import type { Steps } from "../base/scheduler.ts";
 
 export interface ReadCall<T> extends CallLimits {
-  /** Reads of one key have more room than the others. "nextPage" continues a long response. */
-  readonly kind: "key" | "range" | "nextPage";
+  /**
+   * Reads of one key have more room than the others. "nextPage" continues a long response.
+   * "push" has the room of "nextPage", but runs at once, so its response leaves with the results of writes.
+   */
+  readonly kind: "key" | "range" | "nextPage" | "push";
   readonly bytesOf: (result: T) => number;
 }
 
@@ -85,7 +88,7 @@ export class ReadQueue {
     const { scheduler, unsentBytes, unsentRangeBytes, streamedBytes } =
       this.resources;
     const { reader, kind } = call;
-    const isNext = kind === "nextPage";
+    const isNext = kind === "nextPage" || kind === "push";
     const shared = isNext
       ? streamedBytes
       : kind === "key"
@@ -118,7 +121,7 @@ export class ReadQueue {
       };
       // A scheduled slice includes what the caller does with the page, such as hashing it.
       const start = () =>
-        isNext
+        kind === "nextPage"
           ? scheduler.schedule(step, BULK)
           : scheduler.run(step, { priority: "request", owner: own });
       start();

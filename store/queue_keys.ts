@@ -26,6 +26,7 @@
  */
 
 import { type Key, prefixEnd } from "../base/latin1.ts";
+import { LIMITS } from "../base/limits.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { bookkeepingKey, pathOf } from "../proto/formats/bookkeeping.ts";
 import type { KeyRecord } from "./index/key_index.ts";
@@ -50,8 +51,6 @@ export const KIND = {
 } as const;
 
 const QUEUE_KEYS = bookkeepingKey("queue", "");
-export const QUEUE_BYTES_MAX = 4096;
-export const PRIORITY_MAX = 1_000_000;
 const DIGITS = { rank: 5, time: 9, revision: 11, count: 5, lease: 13 } as const;
 export const SEQUENCE_DIGITS: number = DIGITS.revision + DIGITS.count;
 /** The ready messages that a lost listener has held come before all priorities. */
@@ -97,7 +96,7 @@ export function listenerOf(lease: bigint): string {
 /** A place is the part of a message's key between the base and the id. These lack their sequence. */
 export const PLACE = {
   ready: (priority: number): string =>
-    KIND.ready + digits(PRIORITY_MAX + 1 - priority, DIGITS.rank),
+    KIND.ready + digits(LIMITS.messagePriorityMax + 1 - priority, DIGITS.rank),
   blocked: (orderKey: string): string =>
     KIND.blocked + String.fromCharCode(orderKey.length) + orderKey,
   delayed: (dueMs: number): string => KIND.delayed + digits(dueMs, DIGITS.time),

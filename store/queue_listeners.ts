@@ -37,6 +37,12 @@ import { type Messages, readMessage, type Release } from "./queue_messages.ts";
 import type { Key } from "./range.ts";
 import { decodeRow } from "./records.ts";
 
+/**
+ * The messages of a log entry go to this many listeners, if these have room. A listener's batch costs a
+ * response, a request and another response, which together take as long as several messages.
+ */
+const BATCHES_PER_ENTRY = 2;
+
 /** What the keys of a listener say. */
 interface Load {
   /** See {@linkcode listenerOf}. */
@@ -231,29 +237,29 @@ export class Listeners {
   #handOutIn(base: Key, cached: Cached): void {
     const { mvcc } = this.#writer;
     const loads = [...cached.loads.values()];
-    let free = inTurn(loads.filter(hasRoom), mvcc.revision);
+    const free = inTurn(loads.filter(hasRoom), mvcc.revision);
     if (free.length === 0) return;
     const suspects = rangeWith(base + SUSPECTS);
-    for (const ready of firstKeys(mvcc, suspects, free.length)) {
+    for (const suspect of firstKeys(mvcc, suspects, free.length)) {
       if (free[0]!.running > 0) {
         // The least busy listener gets nothing more until it is empty. The others go on.
         if (!loads.some((one) => one.hasSuspect)) free.shift();
         break;
       }
       free[0]!.hasSuspect = true;
-      this.#assign(base, ready, free.shift()!);
+      this.#assign(base, suspect, free.shift()!);
     }
     const { end } = rangeWith(base + KIND.ready);
     if (cached.readyFrom < suspects.end) cached.readyFrom = suspects.end;
     const room = free.reduce((sum, one) => sum + roomOf(one), 0);
-    let turn = 0;
-    for (
-      const ready of firstKeys(mvcc, { start: cached.readyFrom, end }, room)
-    ) {
-      if (turn === free.length) [free, turn] = [free.filter(hasRoom), 0];
-      this.#assign(base, ready, free[turn++]!);
-      cached.readyFrom = ready.key;
+    const ready = firstKeys(mvcc, { start: cached.readyFrom, end }, room);
+    const share = Math.ceil(ready.length / BATCHES_PER_ENTRY);
+    for (let at = 0, turn = 0; at < ready.length; turn++) {
+      const load = free[turn % free.length]!;
+      const stop = Math.min(at + share, at + roomOf(load), ready.length);
+      while (at < stop) this.#assign(base, ready[at++]!, load);
     }
+    cached.readyFrom = ready.at(-1)?.key ?? cached.readyFrom;
   }
 
   #assign(base: Key, ready: KeyRecord, load: Load): void {

@@ -29,6 +29,7 @@ import type {
   EnqueueRequest,
   EnqueueResponse,
   Failure,
+  QueueChangeResponse,
 } from "../proto/generated/kvstore.ts";
 import type { KeyRecord } from "./index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
@@ -55,7 +56,7 @@ const CRASHES_MAX = 10;
 /** A message with a larger value always has a second record, so that its steps never read the value. */
 const SMALL_VALUE_BYTES_MAX = 2048;
 /** Bounds the work of one operation. */
-const CHANGES_PER_OPERATION_MAX = 256;
+const PAGE_MESSAGES = 256;
 const LOST: Failure = {
   name: "Error",
   message: "Its listener crashed or was cut off",
@@ -283,18 +284,20 @@ export class Messages {
     this.#save({ ...next, place: this.#waitingPlace(next, next.sequence) });
   }
 
-  /** Cancels, drops or retries messages. Returns their number. */
-  change(request: ChangeMessagesRequest): number {
-    const { queue, action, id, allThroughRevision } = request;
+  /** Cancels, drops or retries one message, or one page of messages. */
+  change(request: ChangeMessagesRequest): QueueChangeResponse {
+    const { queue, action, id, allThroughRevision, start = "" } = request;
     const base = baseOf(queue);
-    if (id !== "") return Number(this.#changeOne(base, id, action));
+    if (id !== "") return { count: Number(this.#changeOne(base, id, action)) };
     const { mvcc } = this.#writer;
-    let count = 0;
-    // Blocked messages come first, so that no cancellation unblocks one.
+    let [count, left] = [0, PAGE_MESSAGES];
+    // In the order of their keys. Waiting messages only move forward in it, so no page misses a message.
     const waiting = [KIND.blocked, KIND.delayed, KIND.ready];
     for (const kind of action === "cancel" ? waiting : [KIND.dead]) {
-      const limit = CHANGES_PER_OPERATION_MAX - count;
-      for (const one of firstKeys(mvcc, rangeWith(base + kind), limit)) {
+      const range = rangeWith(base + kind);
+      if (start > kind) range.start = base + start;
+      for (const one of firstKeys(mvcc, range, left + 1)) {
+        if (left-- === 0) return { count, next: one.key.slice(base.length) };
         const id = idOf(base, one.key);
         const since = kind === KIND.dead
           ? one
@@ -303,7 +306,7 @@ export class Messages {
         count += Number(this.#changeOne(base, id, action));
       }
     }
-    return count;
+    return { count };
   }
 
   #changeOne(

@@ -308,9 +308,13 @@ export class Queue<Input = Value, Output = Uint8Array>
       : 0;
     const queue = this.path;
     const request = { queue, action, id, allThroughRevision };
-    const change = { type: "changeMessages", ...request } as const;
-    for (let total = 0;;) {
-      const { count } = await this.#requests
+    for (let total = 0, start: Key = "";;) {
+      const change: api.Operation = {
+        type: "changeMessages",
+        ...request,
+        start,
+      };
+      const { count, next }: api.QueueChangeResponse = await this.#requests
         .changeQueue(queue, { ...options, change }).catch((error) => {
           if (total === 0) throw error;
           throw new OutcomeUnknownError(
@@ -319,7 +323,8 @@ export class Queue<Input = Value, Output = Uint8Array>
           );
         });
       total += count;
-      if (count === 0 || id !== "") return total;
+      if (next === undefined) return total;
+      start = next;
     }
   }
 

@@ -13,16 +13,11 @@
  * @module
  */
 
+import { LIMITS } from "../../base/limits.ts";
 import { encode, NO_BYTES } from "../../base/protobuf.ts";
 import { deadlineOf, leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import { writeStoredMessage } from "../../proto/generated/entry.ts";
-import {
-  baseOf,
-  KIND,
-  PLACE,
-  QUEUE_BYTES_MAX,
-  sequenceOf,
-} from "../../store/queue_keys.ts";
+import { baseOf, KIND, PLACE, sequenceOf } from "../../store/queue_keys.ts";
 import type { Key } from "../../store/range.ts";
 import type { BackupGroup, BackupVersion } from "./backup.ts";
 
@@ -126,7 +121,7 @@ export function withConvertedMessages(group: BackupGroup): BackupGroup {
 
 /** Messages that no request could name any more stay ordinary keys. */
 function mayBeOld(key: Key): boolean {
-  return key.includes("queue:") && key.length <= QUEUE_BYTES_MAX &&
+  return key.includes("queue:") && key.length <= LIMITS.queueBytesMax &&
     !key.includes("/\0");
 }
 

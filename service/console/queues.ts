@@ -18,6 +18,7 @@ import {
   KEY_VALUE_METHODS,
   type QueueMessage,
   QUEUES_METHODS,
+  type TransactResponse,
 } from "../../proto/generated/console.ts";
 import { actionButton } from "./action.ts";
 import { type Bytes, call, callShards, shardsOf } from "./api.ts";
@@ -210,19 +211,16 @@ function changeButton(verb: Verb, { queue, database }: Place, id = ""): VNode {
         options,
       );
       const which = id ? { id } : { allThroughRevision: header?.revision ?? 0 };
-      const then = [
-        { type: "changeMessages", queue, action: verb, ...which } as const,
-      ];
-      while (true) {
-        const request = { compares: [], then, else: [] };
-        const { results: [result] } = await call(
+      const change = { type: "changeMessages", queue, action: verb } as const;
+      for (let start: Bytes | undefined = ""; start !== undefined;) {
+        const { results: [result] }: TransactResponse = await call(
           KEY_VALUE_METHODS.Transact,
-          request,
+          { compares: [], then: [{ ...change, ...which, start }], else: [] },
           options,
         );
-        const isChanged = result?.type === "changeMessages" && result.count > 0;
-        if (id && !isChanged) throw new Error("This message has moved on.");
-        if (id || !isChanged) return;
+        if (result?.type !== "changeMessages") return;
+        if (id && !result.count) throw new Error("This message has moved on.");
+        start = result.next;
       }
     },
   });

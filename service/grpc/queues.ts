@@ -160,7 +160,7 @@ class ListenerStream implements Disposable {
       }
       const messages = await this.#service.reads.run(
         () => this.#takeUnsent(),
-        { kind: "nextPage", reader, timeoutMs: Infinity, bytesOf },
+        { kind: "push", reader, timeoutMs: Infinity, bytesOf },
       );
       if (messages.length === 0 || this.#end !== undefined) continue;
       this.#sentThrough = messages.at(-1)!.delivery;

@@ -7,7 +7,7 @@
 
 import { nextOccurrence } from "../../base/cron.ts";
 import { DkvError } from "../../base/errors.ts";
-import { LIMITS, MIB } from "../../base/limits.ts";
+import { LIMITS } from "../../base/limits.ts";
 import {
   denoKvDatabaseOf,
   queuePartsOf,
@@ -15,33 +15,24 @@ import {
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { all, type Footprint } from "../footprint.ts";
-import { PRIORITY_MAX, QUEUE_BYTES_MAX, rangeWith } from "../queue_keys.ts";
+import { rangeWith } from "../queue_keys.ts";
 import type { Key } from "../range.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
 import { GRANT } from "./grant.ts";
 import { checkLease, checkRevision, printable } from "./validate.ts";
 
-const NAME_BYTES_MAX = 255;
-/** Leaves room for the time in the id of an occurrence. */
-const SCHEDULE_NAME_BYTES_MAX = 200;
-const VALUE_BYTES_MAX = MIB;
-/** What a message writes to all its `keys_if_undelivered`. */
-const UNDELIVERED_BYTES_MAX = 8 * MIB;
-const RETRIES_MAX = 100;
-const ERRORS_MAX = 16;
-const ERROR_CHARACTERS_MAX = 32 * 1024;
-const CONCURRENCY_MAX = 10_000;
-const EVERY_MS_MIN = 100;
-const DURATION_MS_MAX = LIMITS.leaseTtlMsMax;
+const NAME_BYTES = [0, LIMITS.messageIdBytesMax] as const;
+const DURATION_MS = [0, LIMITS.leaseTtlMsMax] as const;
 /** The keys and the record of a message, besides its queue and its value. */
 const MESSAGE_OVERHEAD_BYTES = 200;
 
 /** @throws {DkvError} MALFORMED */
 export function checkQueue(queue: Key): void {
-  checkBetween("length of a queue's name and prefix", queue.length, {
-    max: QUEUE_BYTES_MAX,
-  });
+  checkBetween("length of a queue's name and prefix", queue.length, [
+    0,
+    LIMITS.queueBytesMax,
+  ]);
   // In the keys of the store, these two bytes end the queue.
   if (queuePartsOf(queue) !== null && !queue.includes("/\0")) return;
   throw malformed(
@@ -54,7 +45,7 @@ export function checkQueue(queue: Key): void {
 function checkBetween(
   what: string,
   value: number,
-  { min = 0, max }: { min?: number; max: number },
+  [min, max]: readonly [number, number],
 ): void {
   if (value >= min && value <= max) return;
   throw malformed(`The ${what} must be ${min} to ${max}, not ${value}`);
@@ -79,25 +70,25 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
     const { queue, value, id, orderKey, keysIfUndelivered: keys } = request;
     const { delayMs, keepIdMs = 0, priority, backoff } = request;
     checkQueue(queue);
-    if (value.length > VALUE_BYTES_MAX) {
+    if (value.length > LIMITS.messageBytesMax) {
       const text =
-        `The message is too large: ${value.length} bytes, at most ${VALUE_BYTES_MAX}`;
+        `The message is too large: ${value.length} bytes, at most ${LIMITS.messageBytesMax}`;
       throw new DkvError("VALUE_TOO_LARGE", text);
     }
-    const [name, duration] = [{ max: NAME_BYTES_MAX }, {
-      max: DURATION_MS_MAX,
-    }];
-    checkBetween("bytes of an id", id.length, name);
-    checkBetween("bytes of an order key", orderKey.length, name);
-    checkBetween("delay in ms", delayMs, duration);
-    checkBetween("time to keep an id in ms", keepIdMs, duration);
-    checkBetween("priority", priority, {
-      min: -PRIORITY_MAX,
-      max: PRIORITY_MAX,
-    });
+    checkBetween("bytes of an id", id.length, NAME_BYTES);
+    checkBetween("bytes of an order key", orderKey.length, NAME_BYTES);
+    checkBetween("delay in ms", delayMs, DURATION_MS);
+    checkBetween("time to keep an id in ms", keepIdMs, DURATION_MS);
+    checkBetween("priority", priority, [
+      -LIMITS.messagePriorityMax,
+      LIMITS.messagePriorityMax,
+    ]);
     const { pausesMs = [] } = backoff ?? {};
-    checkBetween("number of retries", pausesMs.length, { max: RETRIES_MAX });
-    for (const ms of pausesMs) checkBetween("backoff in ms", ms, duration);
+    checkBetween("number of retries", pausesMs.length, [
+      0,
+      LIMITS.messageRetriesMax,
+    ]);
+    for (const ms of pausesMs) checkBetween("backoff in ms", ms, DURATION_MS);
     if (keys.length === 0) return;
     if (denoKvDatabaseOf(queue) === null || keys.includes("")) {
       throw malformed(
@@ -107,7 +98,7 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
     checkBetween(
       "bytes written to keys_if_undelivered",
       keys.length * (value.length + MESSAGE_OVERHEAD_BYTES),
-      { max: UNDELIVERED_BYTES_MAX },
+      [0, LIMITS.undeliveredBytesMax],
     );
   },
 
@@ -130,14 +121,18 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
 export const FINISH: OperationDefinition<api.FinishRequest> = {
   check({ queue, errors }) {
     checkQueue(queue);
-    checkBetween("number of errors", errors.length, { max: ERRORS_MAX });
+    checkBetween("number of errors", errors.length, [
+      0,
+      LIMITS.messageErrorsMax,
+    ]);
     const characters = errors.flatMap((
       one,
     ) => [one.name, one.message, one.stack])
       .reduce((sum, text) => sum + text.length, 0);
-    checkBetween("characters of errors", characters, {
-      max: ERROR_CHARACTERS_MAX,
-    });
+    checkBetween("characters of errors", characters, [
+      0,
+      LIMITS.messageErrorCharactersMax,
+    ]);
   },
 
   footprint: ({ queue }) => use(queue),
@@ -169,7 +164,7 @@ export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
   apply: (request, execution) =>
     execution.changeQueues(
       { type: "changeMessages", count: 0 },
-      ({ messages }) => ({ count: messages.change(request) }),
+      ({ messages }) => messages.change(request),
     ),
 };
 
@@ -188,10 +183,10 @@ export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
   check(request, limits) {
     const { message, name, everyMs, cron, timeZone } = request;
     ENQUEUE.check(message, limits);
-    checkBetween("bytes of a schedule's name", name.length, {
-      min: 1,
-      max: SCHEDULE_NAME_BYTES_MAX,
-    });
+    checkBetween("bytes of a schedule's name", name.length, [
+      1,
+      LIMITS.scheduleNameBytesMax,
+    ]);
     if (message.id !== "" || message.delayMs !== 0) {
       throw malformed("The message of a schedule must have no id and no delay");
     }
@@ -201,12 +196,15 @@ export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
       );
     }
     if (everyMs !== 0) {
-      const bounds = { min: EVERY_MS_MIN, max: DURATION_MS_MAX };
+      const bounds = [LIMITS.scheduleEveryMsMin, LIMITS.leaseTtlMsMax] as const;
       checkBetween("interval in ms", everyMs, bounds);
     }
     if (cron === "") return;
     const characters = cron.length + timeZone.length;
-    checkBetween("length of a cron expression", characters, { max: 1000 });
+    checkBetween("length of a cron expression", characters, [
+      0,
+      LIMITS.cronCharactersMax,
+    ]);
     if (nextOccurrence(request, 0) !== null) return;
     throw malformed(`The cron expression ${JSON.stringify(cron)} never occurs`);
   },
@@ -231,8 +229,11 @@ export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
     checkQueue(queue);
     checkLease(lease);
     if (ttlMs !== 0) GRANT.check(request, limits);
-    checkBetween("concurrency", concurrency, { min: 1, max: CONCURRENCY_MAX });
-    checkBetween("length of a holder", holder.length, { max: NAME_BYTES_MAX });
+    checkBetween("concurrency", concurrency, [
+      1,
+      LIMITS.listenerConcurrencyMax,
+    ]);
+    checkBetween("length of a holder", holder.length, NAME_BYTES);
   },
 
   // Unlike `grantLease`, `renewLease` needs no room.

@@ -295,6 +295,21 @@ clientSteps("queue", {
       assertEquals(await counts(queue), [0, 0, 0, 0]);
     },
 
+  "cancelling all messages gets past those that come meanwhile": async (kv) => {
+    const queue = kv.queue("behind");
+    const fill = (priority: number) =>
+      Promise.all(
+        Array.from({ length: 600 }, () => queue.enqueue("", { priority })),
+      );
+    await fill(0);
+    const cancelled = queue.cancel({ all: true });
+    // This read follows the read with which the cancellation begins.
+    await queue.status();
+    await fill(1);
+    const count = await cancelled;
+    assertEquals([count, (await queue.status()).ready], [600, 600]);
+  },
+
   "listeners share messages up to their concurrency, also in a sharded database":
     async (_, cluster) => {
       await using kv = await create(cluster, "sharded", { shards: 2 });
