@@ -26,6 +26,8 @@ export function nextOccurrence(
   try {
     // croner would take the text for a date.
     if (cron.includes(":")) throw new Error("it contains a colon");
+    // With this extension of croner, the search for a day that never comes takes seconds.
+    if (cron.includes("+")) throw new Error("it contains a plus sign");
     const job = new Cron(cron, {
       mode: "5-or-6-parts",
       sloppyRanges: true,
@@ -40,4 +42,15 @@ export function nextOccurrence(
     }`;
     throw new DkvError("MALFORMED", text, { cause });
   }
+}
+
+/**
+ * croner searches each month until the year 3000. The 28 years before that have every date on every day of
+ * the week, so a search from there finds the same, and gives up sooner.
+ */
+const LAST_CYCLE_MS = Date.UTC(2971, 0);
+
+/** False for an expression such as February 30. Throws like {@linkcode nextOccurrence}. */
+export function everOccurs(timing: CronTiming): boolean {
+  return nextOccurrence(timing, LAST_CYCLE_MS) !== null;
 }

@@ -68,6 +68,8 @@ export const LIMITS = {
   scheduleNameBytesMax: 200,
   /** The interval of a schedule. */
   scheduleEveryMsMin: 100,
+  /** The messages of a schedule with `pileUp`. Above it, occurrences are skipped as without `pileUp`. */
+  pileBytesMax: 64 * MIB,
   /** A cron expression with its time zone. */
   cronCharactersMax: 1000,
   /** Users, and roles. */

@@ -6,9 +6,9 @@
 
 import { Buffer } from "node:buffer";
 import type { Labels, MetricsText } from "../base/metrics.ts";
-import { queuePartsOf } from "../proto/formats/queue_path.ts";
+import { MESSAGE_STATES, queuePartsOf } from "../proto/formats/queue_path.ts";
 import { basesIn } from "../store/queue_keys.ts";
-import { MESSAGE_STATES, queueStatus } from "../store/queue_reads.ts";
+import { queueStatus } from "../store/queue_reads.ts";
 import type { Group } from "./group/group.ts";
 
 /** Clients choose the names of queues, so the number of series needs a limit. */

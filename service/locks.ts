@@ -17,10 +17,10 @@
  */
 
 import { hasCode } from "../base/errors.ts";
-import { prefixEnd } from "../base/latin1.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import type { WatchEvent } from "../store.ts";
 import type { Compare } from "../store/command.ts";
+import { rangeWith } from "../store/queue_keys.ts";
 import {
   type Key,
   type KeyRange,
@@ -57,10 +57,6 @@ export interface Place extends Ticket {
 
 export type Position = Omit<Place, "prefix">;
 
-export function queueRange(prefix: Key): KeyRange {
-  return { start: prefix, end: prefixEnd(prefix) };
-}
-
 export function createdAt(key: Key, revision: number): Compare {
   return { key, relation: "equal", createRevision: revision };
 }
@@ -74,7 +70,7 @@ export async function enter(
   { prefix, key, lease }: Ticket,
   { value, ifFree = false }: { value: Uint8Array; ifFree?: boolean },
 ): Promise<{ revision: number; entry: StoredEntry | null }> {
-  const { start, end } = queueRange(prefix);
+  const { start, end } = rangeWith(prefix);
   const get = { type: "get", key, revision: 0, serializable: false } as const;
   const { revision, results } = await service.write({
     type: "transact",
@@ -122,7 +118,7 @@ export function pagesOf(
 ): ReturnType<KeyValueService["list"]> {
   return service.list({
     ...write,
-    range: queueRange(prefix),
+    range: rangeWith(prefix),
     revision,
     limit: 0,
     keysOnly,

@@ -33,6 +33,7 @@ import type { KeyRecord } from "./index/key_index.ts";
 import type { Keys } from "./keys.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { KeyRange } from "./range.ts";
+import { decodeRow } from "./records.ts";
 
 /** The letter of each kind of key. */
 export const KIND = {
@@ -51,6 +52,8 @@ export const KIND = {
 } as const;
 
 const QUEUE_KEYS = bookkeepingKey("queue", "");
+/** The keys and the record of a message, besides its queue and its value. */
+export const MESSAGE_OVERHEAD_BYTES = 200;
 const DIGITS = { rank: 5, time: 9, revision: 11, count: 5, lease: 13 } as const;
 export const SEQUENCE_DIGITS: number = DIGITS.revision + DIGITS.count;
 /** The ready messages that a lost listener has held come before all priorities. */
@@ -126,6 +129,16 @@ export function firstKeys(
   const records: KeyRecord[] = [];
   if (limit > 0) mvcc.visit(range, (record) => records.push(record) < limit);
   return records;
+}
+
+/** Decodes the value of a key; null if the key doesn't exist. */
+export function readStored<Stored>(
+  mvcc: Pick<Mvcc, "find" | "read">,
+  key: Key,
+  read: Parameters<typeof decodeRow<Stored>>[0],
+): Stored | null {
+  const record = mvcc.find(key);
+  return record ? decodeRow(read, mvcc.read(record.position).value) : null;
 }
 
 /** The bases of the queues that begin with `prefix`, from the queue `start` on. The store may change meanwhile. */

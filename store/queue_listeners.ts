@@ -31,11 +31,11 @@ import {
   listenerOf,
   type QueueWriter,
   rangeWith,
+  readStored,
   SUSPECTS,
 } from "./queue_keys.ts";
 import { type Messages, readMessage, type Release } from "./queue_messages.ts";
 import type { Key } from "./range.ts";
-import { decodeRow } from "./records.ts";
 
 /**
  * The messages of a log entry go to this many listeners, if these have room. A listener's batch costs a
@@ -61,12 +61,11 @@ interface Cached {
 
 /** Null if the listener doesn't exist. */
 export function readListener(
-  mvcc: Pick<Mvcc, "get">,
+  mvcc: Pick<Mvcc, "find" | "read">,
   base: Key,
   name: string,
 ): StoredListener | null {
-  const entry = mvcc.get(base + KIND.listener + name, 0);
-  return entry && decodeRow(readStoredListener, entry.value);
+  return readStored(mvcc, base + KIND.listener + name, readStoredListener);
 }
 
 /** The names of the first listeners of a queue. */

@@ -42,11 +42,11 @@ import {
   queueOf,
   type QueueWriter,
   rangeWith,
+  readStored,
   SEQUENCE_DIGITS,
   SUSPECTS,
 } from "./queue_keys.ts";
 import type { Key } from "./range.ts";
-import { decodeRow } from "./records.ts";
 
 /** As in Deno KV. */
 const BACKOFF_MS: readonly number[] = [100, 1000, 5000, 30_000, 60_000];
@@ -78,11 +78,10 @@ export function readMessage(
   base: Key,
   id: string,
 ): Message | null {
-  const record = mvcc.find(base + KIND.progress + id) ??
-    mvcc.find(base + KIND.message + id);
-  if (record === undefined) return null;
-  const stored = decodeRow(readStoredMessage, mvcc.read(record.position).value);
-  return Object.assign(stored, { base, id });
+  const stored =
+    readStored(mvcc, base + KIND.progress + id, readStoredMessage) ??
+      readStored(mvcc, base + KIND.message + id, readStoredMessage);
+  return stored && Object.assign(stored, { base, id });
 }
 
 /** The value of a message that exists. */
@@ -91,8 +90,7 @@ export function readValue(
   { base, id, value }: Message,
 ): Uint8Array {
   if (value.length > 0) return value;
-  const { position } = mvcc.find(base + KIND.message + id)!;
-  return decodeRow(readStoredMessage, mvcc.read(position).value).value;
+  return readStored(mvcc, base + KIND.message + id, readStoredMessage)!.value;
 }
 
 export class Messages {

@@ -5,6 +5,7 @@
  */
 
 import { deadlineOf } from "../proto/formats/deadline.ts";
+import { MESSAGE_STATES } from "../proto/formats/queue_path.ts";
 import type * as api from "../proto/generated/kvstore.ts";
 import type { KeyRecord } from "./index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
@@ -21,18 +22,7 @@ import { readMessage, readValue } from "./queue_messages.ts";
 import { readSchedule } from "./queue_schedules.ts";
 import type { Key } from "./range.ts";
 
-export type QueueSource = Pick<
-  Mvcc,
-  "count" | "find" | "get" | "read" | "visit"
->;
-
-export const MESSAGE_STATES: readonly api.QueueMessageState[] = [
-  "ready",
-  "blocked",
-  "delayed",
-  "running",
-  "dead",
-];
+export type QueueSource = Pick<Mvcc, "count" | "find" | "read" | "visit">;
 
 /** The age of a queue is the age of the first message of one of this many priorities. */
 const AGED_PRIORITIES_MAX = 16;
@@ -94,7 +84,7 @@ export function queueSchedules(
 export function messageAt(
   mvcc: QueueSource,
   base: Key,
-  { key, revision }: Pick<KeyRecord, "key" | "revision">,
+  { key, revision }: KeyRecord,
 ): api.QueueMessage {
   const message = readMessage(mvcc, base, idOf(base, key))!;
   const value = readValue(mvcc, message);

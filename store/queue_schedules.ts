@@ -10,12 +10,12 @@
  */
 
 import type { CronTiming } from "../base/cron.ts";
+import { LIMITS } from "../base/limits.ts";
 import { encode } from "../base/protobuf.ts";
 import { leaseOfDeadline } from "../proto/formats/deadline.ts";
 import {
   type PlannedOccurrence,
   readScheduleTimer,
-  type ScheduleTimer,
   writeScheduleTimer,
 } from "../proto/generated/entry.ts";
 import {
@@ -29,10 +29,12 @@ import {
   baseOfKey,
   firstKeys,
   KIND,
+  MESSAGE_OVERHEAD_BYTES,
   NO_QUEUE,
   queueOf,
   type QueueWriter,
   rangeWith,
+  readStored,
 } from "./queue_keys.ts";
 import { type Messages, readMessage } from "./queue_messages.ts";
 import { compareBytes, type Key } from "./range.ts";
@@ -47,12 +49,11 @@ export interface Unplanned extends CronTiming {
 
 /** Null if the schedule doesn't exist. */
 export function readSchedule(
-  mvcc: Pick<Mvcc, "get">,
+  mvcc: Pick<Mvcc, "find" | "read">,
   base: Key,
   name: string,
 ): ScheduleRequest | null {
-  const entry = mvcc.get(base + KIND.schedule + name, 0);
-  return entry && decodeRow(readScheduleRequest, entry.value);
+  return readStored(mvcc, base + KIND.schedule + name, readScheduleRequest);
 }
 
 export class Schedules {
@@ -69,10 +70,8 @@ export class Schedules {
     const writer = this.#writer;
     const { name, everyMs, cron, timeZone } = request;
     const base = baseOf(request.message.queue);
-    const [key, timer] = [
-      base + KIND.schedule + name,
-      base + KIND.timer + name,
-    ];
+    const key = base + KIND.schedule + name;
+    const timer = base + KIND.timer + name;
     if (everyMs === 0 && cron === "") {
       writer.delete(timer);
       writer.delete(NO_QUEUE + timer);
@@ -86,7 +85,8 @@ export class Schedules {
     const isSameTiming = old?.everyMs === everyMs && old.cron === cron &&
       old.timeZone === timeZone;
     if (isSameTiming) return true;
-    const { lastMs } = this.#readTimer(timer) ?? { lastMs: 0 };
+    const lastMs = readStored(writer.mvcc, timer, readScheduleTimer)?.lastMs ??
+      0;
     this.#wind(timer, { everyMs, lastMs });
     return true;
   }
@@ -102,7 +102,10 @@ export class Schedules {
     const last = readMessage(mvcc, base, `${name}@${lastMs}`);
     const isWaiting = last?.attempts === 0 &&
       mvcc.find(base + last.place + last.id) !== undefined;
-    if (pileUp || !isWaiting) {
+    // No quota refuses an occurrence, so a pile needs a limit of its own.
+    const pileBytes = (message.value.length + MESSAGE_OVERHEAD_BYTES) *
+      mvcc.count(rangeWith(`${base}${KIND.message}${name}@`), 0);
+    if (!isWaiting || pileUp && pileBytes < LIMITS.pileBytesMax) {
       lastMs = expired.atMs;
       // A restore may have given the queue another prefix.
       const [queue, id] = [queueOf(base), `${name}@${lastMs}`];
@@ -128,11 +131,6 @@ export class Schedules {
     writer.delete(NO_QUEUE + timer);
   }
 
-  #readTimer(timer: Key): ScheduleTimer | null {
-    const entry = this.#writer.mvcc.get(timer, 0);
-    return entry && decodeRow(readScheduleTimer, entry.value);
-  }
-
   /** The first timers that wait for the leader. */
   unplanned(limit: number): Unplanned[] {
     const { mvcc } = this.#writer;
@@ -141,7 +139,7 @@ export class Schedules {
       const base = baseOfKey(timer);
       const { cron = "", timeZone = "" } =
         readSchedule(mvcc, base, timer.slice(base.length + 1)) ?? {};
-      const { afterMs = 0 } = this.#readTimer(timer) ?? {};
+      const { afterMs = 0 } = readStored(mvcc, timer, readScheduleTimer) ?? {};
       return { timer, revision: marker.revision, cron, timeZone, afterMs };
     });
   }

@@ -19,8 +19,7 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
-import { cannotReach, noResponse } from "../channel.ts";
-import type { CallLimits } from "../channel.ts";
+import { type CallLimits, cannotReach, noResponse } from "../channel.ts";
 import { delay, type Endpoint } from "../endpoints.ts";
 import { emitWarning, holderName, inspect } from "../runtime.ts";
 import type { Key } from "../keys.ts";

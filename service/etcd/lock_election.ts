@@ -31,6 +31,7 @@ import {
 } from "../server/handler.ts";
 import { EtcdError } from "./errors.ts";
 import { toPutOperation } from "./convert.ts";
+import { rangeWith } from "../../store/queue_keys.ts";
 import { compareBytes, rangeOf } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
@@ -44,7 +45,6 @@ import {
   pagesOf,
   type Place,
   type Position,
-  queueRange,
   type Ticket,
   waitUntilFirst,
 } from "../locks.ts";
@@ -160,7 +160,7 @@ async function* leadersOf(
   let { first, revision } = await firstOf(client, { name });
   if (first !== null) yield first;
   const changes = changesOf(client, {
-    ranges: [queueRange(prefixOf(name))],
+    ranges: [rangeWith(prefixOf(name))],
     fromRevision: revision + 1,
     signal,
   });
@@ -214,7 +214,7 @@ async function acquire(
   const { service, write } = client;
   const prefix = prefixOf(request.name);
   await service.admission.authorize(
-    { type: "read", range: queueRange(prefix) },
+    { type: "read", range: rangeWith(prefix) },
     write,
   );
   const isOwnLease = request.lease === 0n;

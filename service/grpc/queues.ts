@@ -251,12 +251,10 @@ class ListenerStream implements Disposable {
     for (const [key, revision] of this.#unsent) {
       if (bytes >= RESPONSE_BYTES) break;
       this.#unsent.delete(key);
+      const record = this.#mvcc.find(key);
       // After a snapshot, the events are behind the state for a while.
-      if (this.#mvcc.find(key)?.revision !== revision) continue;
-      const message = reads.messageAt(this.#mvcc, this.#base, {
-        key,
-        revision,
-      });
+      if (record?.revision !== revision) continue;
+      const message = reads.messageAt(this.#mvcc, this.#base, record);
       bytes += reads.messageBytes(message);
       messages.push(message);
     }

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { nextOccurrence } from "../../base/cron.ts";
+import { everOccurs } from "../../base/cron.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import {
@@ -15,7 +15,7 @@ import {
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { all, type Footprint } from "../footprint.ts";
-import { rangeWith } from "../queue_keys.ts";
+import { MESSAGE_OVERHEAD_BYTES, rangeWith } from "../queue_keys.ts";
 import type { Key } from "../range.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
@@ -24,8 +24,6 @@ import { checkLease, checkRevision, printable } from "./validate.ts";
 
 const NAME_BYTES = [0, LIMITS.messageIdBytesMax] as const;
 const DURATION_MS = [0, LIMITS.leaseTtlMsMax] as const;
-/** The keys and the record of a message, besides its queue and its value. */
-const MESSAGE_OVERHEAD_BYTES = 200;
 
 /** @throws {DkvError} MALFORMED */
 export function checkQueue(queue: Key): void {
@@ -205,7 +203,7 @@ export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
       0,
       LIMITS.cronCharactersMax,
     ]);
-    if (nextOccurrence(request, 0) !== null) return;
+    if (everOccurs(request)) return;
     throw malformed(`The cron expression ${JSON.stringify(cron)} never occurs`);
   },
 

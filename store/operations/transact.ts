@@ -117,7 +117,7 @@ function checkBranches(
   compares.forEach(checkCompare);
   const left = max - Math.max(compares.length, then.length, otherwise.length);
   let total = compares.length + then.length + otherwise.length;
-  // Checking a cron expression can take milliseconds, and a transaction is checked in one step.
+  // Checking a cron expression can take a millisecond, and a transaction is checked in one step.
   let cronsLeft = depth === 1 ? 1 : 0;
   for (const one of [...then, ...otherwise]) {
     if (one.type === "schedule" && one.cron !== "" && cronsLeft-- === 0) {

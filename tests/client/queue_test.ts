@@ -128,6 +128,8 @@ clientSteps("queue", {
     for (
       const options of [
         { cron: "61 * * * *" },
+        { cron: "0 0 30 2 *" },
+        { cron: "0 0 1 * +1" },
         { cron: "* * * * *", timeZone: "Mars/Olympus" },
         { everyMs: 1 },
       ]

@@ -8,6 +8,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
+import { MESSAGE_STATES } from "../../proto/formats/queue_path.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import {
   type Applied,
@@ -18,7 +19,7 @@ import {
 } from "../../store.ts";
 import type { Operation, Request } from "../../store/command.ts";
 import { baseOf } from "../../store/queue_keys.ts";
-import { listMessages, MESSAGE_STATES } from "../../store/queue_reads.ts";
+import { listMessages } from "../../store/queue_reads.ts";
 import { FakeRows } from "./fake_rows.ts";
 
 /** The model ignores other queues. */

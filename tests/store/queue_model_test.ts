@@ -1,7 +1,8 @@
 /** Queues against their model, and examples of what the model leaves out. */
 
-import { assertEquals, assertLess } from "@std/assert";
+import { assertEquals, assertLess, assertThrows } from "@std/assert";
 import { nextOccurrence } from "../../base/cron.ts";
+import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
 import type { ScheduleRequest } from "../../proto/generated/kvstore.ts";
@@ -10,6 +11,8 @@ import { ANONYMOUS } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import { growsStore } from "../../store/footprint.ts";
 import { checkRequest } from "../../store/operations/table.ts";
+import { baseOf } from "../../store/queue_keys.ts";
+import { queueListeners } from "../../store/queue_reads.ts";
 import { encodeVersions } from "../../store/restore_block.ts";
 import { SEED } from "../harness/seed.ts";
 import { Random } from "../sim/random.ts";
@@ -242,6 +245,43 @@ Deno.test("queues: each occurrence is enqueued once, and missed ones become one"
     assertEquals(occurrences(timing, timesMs), [1000, 2000, 3000, 10_000]);
     assertEquals(occurrences({ ...timing, pileUp: false }, timesMs), [1000]);
   }
+});
+
+Deno.test("queues: the occurrences of a schedule pile up only to a limit", () => {
+  const message = enqueue(QUEUE, {
+    value: new Uint8Array(LIMITS.messageBytesMax),
+  });
+  const timesMs = Array.from({ length: 70 }, (_, at) => 1 + 1000 * at);
+  assertEquals(occurrences({ everyMs: 1000, message }, timesMs).length, 64);
+});
+
+Deno.test("queues: a transaction has one cron expression at most", () => {
+  const timing = {
+    everyMs: 0,
+    cron: "0 0 * 2 1#5",
+    timeZone: "",
+    pileUp: false,
+  };
+  const one = {
+    type: "schedule",
+    message: enqueue(QUEUE),
+    name: "n",
+    ...timing,
+  } as const;
+  checkRequest(transact(one), LIMITS);
+  for (const request of [transact(one, one), transact(transact(one))]) {
+    const error = assertThrows(() => checkRequest(request, LIMITS), DkvError);
+    assertEquals(error.code, "TOO_MANY_OPERATIONS");
+  }
+});
+
+Deno.test("queues: the messages of an entry go to few listeners", () => {
+  const { store } = emptyStore();
+  applyEntry(store, [1n, 2n, 3n, 4n, 5n, 6n].map((lease) => listen(lease, 4)));
+  applyOne(store, transact(...Array(10).fill(enqueue(QUEUE))));
+  const loads = queueListeners(store.ranges, baseOf(QUEUE))
+    .map(({ running }) => running);
+  assertEquals(loads.sort(), [0, 0, 0, 2, 4, 4]);
 });
 
 Deno.test("queues: daylight saving time neither skips nor repeats a daily occurrence, and keeps hourly ones", () => {
