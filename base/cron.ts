@@ -45,10 +45,10 @@ export function nextOccurrence(
 }
 
 /**
- * croner searches each month until the year 3000. The 28 years before that have every date on every day of
- * the week, so a search from there finds the same, and gives up sooner.
+ * croner searches each month until the year 9999. The 28 years before that have every date on every day of
+ * the week, so a search from there finds the same, and gives up much sooner.
  */
-const LAST_CYCLE_MS = Date.UTC(2971, 0);
+const LAST_CYCLE_MS = Date.UTC(9970, 0);
 
 /** False for an expression such as February 30. Throws like {@linkcode nextOccurrence}. */
 export function everOccurs(timing: CronTiming): boolean {
