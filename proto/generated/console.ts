@@ -1546,58 +1546,78 @@ function readOperationResult_enqueue(reader: pb.Reader) {
 
 function readOperationResult_finish(reader: pb.Reader) {
   let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $count = reader.int64("count");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "finish" as const, count: $count };
+  return { type: "finish" as const, count: $count, next: $next };
 }
 
 function readOperationResult_changeMessages(reader: pb.Reader) {
   let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $count = reader.int64("count");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "changeMessages" as const, count: $count };
+  return { type: "changeMessages" as const, count: $count, next: $next };
 }
 
 function readOperationResult_stopListening(reader: pb.Reader) {
   let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $count = reader.int64("count");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "stopListening" as const, count: $count };
+  return { type: "stopListening" as const, count: $count, next: $next };
 }
 
 function readOperationResult_schedule(reader: pb.Reader) {
   let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $count = reader.int64("count");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "schedule" as const, count: $count };
+  return { type: "schedule" as const, count: $count, next: $next };
 }
 
 export interface TransactRequest {
@@ -2082,8 +2102,10 @@ export interface ChangeMessagesRequest {
   readonly action?: ChangeMessagesRequestAction | undefined;
   /** The id of the message; empty with `all_through_revision`. */
   readonly id?: string | undefined;
-  /** Cancel the messages that existed at this revision, or drop or retry the messages that were dead then. Repeat the request until its count is 0. */
+  /** Cancel the messages that existed at this revision, or drop or retry the messages that were dead then. */
   readonly allThroughRevision?: number | undefined;
+  /** With `all_through_revision`: the `next` of the previous response. Repeat the request until there is none. */
+  readonly start?: string | undefined;
 }
 
 export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMessagesRequest): void {
@@ -2098,6 +2120,9 @@ export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMes
   }
   if (message.allThroughRevision !== undefined) {
     writer.int64(4, message.allThroughRevision);
+  }
+  if (message.start !== undefined) {
+    writer.latin1(5, message.start);
   }
 }
 
@@ -2148,7 +2173,7 @@ export interface ScheduleRequest {
   readonly name?: string | undefined;
   /** Occur at the multiples of this interval in Unix time, at least 100. Without it and `cron`, the request removes the schedule. */
   readonly everyMs?: number | undefined;
-  /** Five fields, or six with seconds first; Sunday is 0 or 7. */
+  /** Five fields, or six with seconds first; Sunday is 0 or 7. A transaction may have only one cron expression. */
   readonly cron?: string | undefined;
   /** For `cron`: a name such as Europe/Berlin; empty for UTC. As in Vixie cron, a fixed time that the clocks skip occurs right after their jump, and a fixed time that they repeat occurs once. */
   readonly timeZone?: string | undefined;
@@ -2182,6 +2207,8 @@ export function writeScheduleRequest(writer: pb.Writer, message: ScheduleRequest
 export interface QueueChangeResponse {
   /** The number of messages or schedules that the operation has changed. */
   readonly count: number;
+  /** Where the next ChangeMessagesRequest starts; absent after the last page. */
+  readonly next?: string | undefined;
 }
 
 /** A message of a queue. */

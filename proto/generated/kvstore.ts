@@ -2650,6 +2650,7 @@ function readOperation_changeMessages(reader: pb.Reader) {
   let $action: ChangeMessagesRequest["action"] = "cancel";
   let $id: ChangeMessagesRequest["id"] = "";
   let $allThroughRevision: ChangeMessagesRequest["allThroughRevision"] = 0;
+  let $start: ChangeMessagesRequest["start"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2668,10 +2669,14 @@ function readOperation_changeMessages(reader: pb.Reader) {
         $allThroughRevision = reader.revision("allThroughRevision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        $start = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "changeMessages" as const, queue: $queue, action: $action, id: $id, allThroughRevision: $allThroughRevision };
+  return { type: "changeMessages" as const, queue: $queue, action: $action, id: $id, allThroughRevision: $allThroughRevision, start: $start };
 }
 
 function readOperation_stopListening(reader: pb.Reader) {
@@ -3188,58 +3193,78 @@ function readOperationResult_enqueue(reader: pb.Reader) {
 
 function readOperationResult_finish(reader: pb.Reader) {
   let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $count = reader.int64("count");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "finish" as const, count: $count };
+  return { type: "finish" as const, count: $count, next: $next };
 }
 
 function readOperationResult_changeMessages(reader: pb.Reader) {
   let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $count = reader.int64("count");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "changeMessages" as const, count: $count };
+  return { type: "changeMessages" as const, count: $count, next: $next };
 }
 
 function readOperationResult_stopListening(reader: pb.Reader) {
   let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $count = reader.int64("count");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "stopListening" as const, count: $count };
+  return { type: "stopListening" as const, count: $count, next: $next };
 }
 
 function readOperationResult_schedule(reader: pb.Reader) {
   let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $count = reader.int64("count");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "schedule" as const, count: $count };
+  return { type: "schedule" as const, count: $count, next: $next };
 }
 
 export interface TransactRequest {
@@ -6241,8 +6266,10 @@ export interface ChangeMessagesRequest {
   readonly action: ChangeMessagesRequestAction;
   /** The id of the message; empty with `all_through_revision`. */
   readonly id: string;
-  /** Cancel the messages that existed at this revision, or drop or retry the messages that were dead then. Repeat the request until its count is 0. */
+  /** Cancel the messages that existed at this revision, or drop or retry the messages that were dead then. */
   readonly allThroughRevision: number;
+  /** With `all_through_revision`: the `next` of the previous response. Repeat the request until there is none. */
+  readonly start?: string | undefined;
 }
 
 export function readChangeMessagesRequest(reader: pb.Reader): ChangeMessagesRequest {
@@ -6250,6 +6277,7 @@ export function readChangeMessagesRequest(reader: pb.Reader): ChangeMessagesRequ
   let $action: ChangeMessagesRequest["action"] = "cancel";
   let $id: ChangeMessagesRequest["id"] = "";
   let $allThroughRevision: ChangeMessagesRequest["allThroughRevision"] = 0;
+  let $start: ChangeMessagesRequest["start"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6268,10 +6296,14 @@ export function readChangeMessagesRequest(reader: pb.Reader): ChangeMessagesRequ
         $allThroughRevision = reader.revision("allThroughRevision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        $start = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { queue: $queue, action: $action, id: $id, allThroughRevision: $allThroughRevision };
+  return { queue: $queue, action: $action, id: $id, allThroughRevision: $allThroughRevision, start: $start };
 }
 
 export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMessagesRequest): void {
@@ -6286,6 +6318,9 @@ export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMes
   }
   if (message.allThroughRevision !== 0) {
     writer.int64(4, message.allThroughRevision);
+  }
+  if (message.start !== undefined) {
+    writer.latin1(5, message.start);
   }
 }
 
@@ -6372,7 +6407,7 @@ export interface ScheduleRequest {
   readonly name: string;
   /** Occur at the multiples of this interval in Unix time, at least 100. Without it and `cron`, the request removes the schedule. */
   readonly everyMs: number;
-  /** Five fields, or six with seconds first; Sunday is 0 or 7. */
+  /** Five fields, or six with seconds first; Sunday is 0 or 7. A transaction may have only one cron expression. */
   readonly cron: string;
   /** For `cron`: a name such as Europe/Berlin; empty for UTC. As in Vixie cron, a fixed time that the clocks skip occurs right after their jump, and a fixed time that they repeat occurs once. */
   readonly timeZone: string;
@@ -6448,25 +6483,35 @@ export function writeScheduleRequest(writer: pb.Writer, message: ScheduleRequest
 export interface QueueChangeResponse {
   /** The number of messages or schedules that the operation has changed. */
   readonly count: number;
+  /** Where the next ChangeMessagesRequest starts; absent after the last page. */
+  readonly next?: string | undefined;
 }
 
 export function readQueueChangeResponse(reader: pb.Reader): QueueChangeResponse {
   let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
         $count = reader.int64("count");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { count: $count };
+  return { count: $count, next: $next };
 }
 
 export function writeQueueChangeResponse(writer: pb.Writer, message: QueueChangeResponse): void {
   if (message.count !== 0) {
     writer.int64(1, message.count);
+  }
+  if (message.next !== undefined) {
+    writer.latin1(2, message.next);
   }
 }
 
