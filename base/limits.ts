@@ -191,6 +191,10 @@ export const LIMITS = {
   receiveWindowBytes: 4 * MIB,
   /** The HTTP/2 window of a new call. A larger request waits for `uploadBytesMax`. */
   initialWindowBytes: 32 * KIB,
+  /** The window of a new call on a connection with recent large requests, of which none had to wait. */
+  wideWindowBytes: 2 * MIB,
+  /** Connections with that window. Each may send `receiveWindowBytes` beyond `uploadBytesMax`. */
+  wideConnectionsMax: 16,
   /** Large requests that a node receives and handles at a time. */
   uploadBytesMax: 32 * MIB,
   /** Large requests that a node receives and handles at a time on one connection. */

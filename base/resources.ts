@@ -39,6 +39,7 @@ export class NodeResources {
   readonly longLivedCalls: Budget;
   /** The announced sizes of the large requests that clients may send now. */
   readonly uploadBytes: Budget;
+  readonly wideConnections: Budget;
   /** Responses that clients have not read yet, and results that wait for them. */
   readonly unsentBytes: Budget;
   /** The same bytes with a lower limit, so that reads of ranges leave room for reads of one key. */
@@ -75,6 +76,7 @@ export class NodeResources {
     this.requestBytes = budget(LIMITS.requestBytesMax);
     this.longLivedCalls = budget(LIMITS.longLivedCallsMax);
     this.uploadBytes = budget(LIMITS.uploadBytesMax);
+    this.wideConnections = budget(LIMITS.wideConnectionsMax);
     this.unsentBytes = budget(LIMITS.unsentBytesMax);
     this.unsentRangeBytes = this.unsentBytes.child(this.unsentBytes.limit / 2);
     this.streamedBytes = this.unsentRangeBytes.child(

@@ -174,10 +174,10 @@ export async function* fetchBackup(
   { request, signal }: Fetch,
 ): AsyncGenerator<Uint8Array> {
   // A full backup spares the leader. Incremental backups stay with one node, which keeps rows for them.
-  const spread = request.cursors.size === 0;
+  const read = request.cursors.size === 0 ? { serializable: false } : undefined;
   const responses = await client.retry(
     (endpoint, limits) => startCall(endpoint, { request, ...limits }),
-    { signal, spread, firstAttemptMs: Infinity },
+    { signal, read, firstAttemptMs: Infinity },
   );
   for await (const response of responses) yield decodeBackupResponse(response);
 }

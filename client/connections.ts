@@ -38,6 +38,10 @@ export class NodeConnection {
   /** `host:port`. */
   readonly address: string;
   readonly limits: ServerLimits = new ServerLimits();
+  /** The shortest time of a status query since the node last failed; Infinity if there was none. */
+  roundTripMs = Infinity;
+  /** When the node may be queried again only to measure that time, by `performance.now()`. */
+  measureAtMs = 0;
   readonly #connecting: Connecting;
   #channel: Channel | null = null;
   /** All connections that are not closed; the ones besides `#channel` only end their calls. */

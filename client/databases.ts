@@ -73,6 +73,8 @@ export interface DatabaseInfo {
   readonly isSharded: boolean;
   /** Limits of 0 don't apply. */
   readonly quota: Required<Quota>;
+  /** See {@linkcode Databases.placeLeaders}. */
+  readonly leaderPlace?: string | undefined;
   /** One if the database isn't sharded; none for `default`, which every node has. */
   readonly shards: readonly ShardPlace[];
 }
@@ -201,6 +203,23 @@ export class Databases {
       { type: "setQuota", name, quota: quotaOf(quota) },
       options,
     );
+  }
+
+  /**
+   * Keeps the leaders of a database on a node or in a zone, while a node there can lead. They move
+   * within seconds. With null, they may be anywhere.
+   *
+   * @throws {DkvError} DATABASE_NOT_FOUND; MEMBERSHIP_REFUSED if there is no such node or zone.
+   */
+  async placeLeaders(
+    name: string,
+    place: string | null,
+    options: CallOptions = {},
+  ): Promise<void> {
+    place ??= "";
+    checkArgument("name", { kind: "text", value: name });
+    checkArgument("place", { kind: "text", value: place });
+    await this.#change({ type: "placeLeaders", name, place }, options);
   }
 
   /**

@@ -10,7 +10,7 @@
  *             or without a leader
  * ```
  *
- * Writes go to the current node, reads to the other serving nodes, round-robin. A node is serving
+ * Writes go to the current node, reads to the other serving nodes that are near, round-robin. A node is serving
  * if its last status named a leader and no request to it has failed since. The status of nodes that
  * aren't serving is queried every two seconds.
  *
@@ -55,6 +55,8 @@ const PROBE_MS_MAX = 4000;
 const PREFER_LEADER_MS = 150;
 /** How long an endpoint is avoided if there is another. */
 const AVOID_MS = 2000;
+/** A longer round trip leaves the region. */
+const NEAR_MS = 10;
 /** Timeout of the first attempt of a call; doubled with each attempt. */
 const ATTEMPT_MS = 1500;
 /** Pause before the second attempt; doubled with each attempt. */
@@ -85,8 +87,8 @@ export interface RetryOptions {
   readonly signal?: AbortSignal | undefined;
   /** True if an attempt without a response may have changed something. */
   readonly write?: boolean;
-  /** Spreads the calls over all serving nodes, as {@linkcode Endpoints.nextReader} does. */
-  readonly spread?: boolean;
+  /** For a read, which needn't go to the current node. */
+  readonly read?: { readonly serializable: boolean } | undefined;
   /** Replaces the timeout of the first attempt, for calls that are expensive to repeat. */
   readonly firstAttemptMs?: number | undefined;
 }
@@ -175,7 +177,10 @@ export class Endpoint {
     const startMs = performance.now();
     this.probes++;
     try {
-      return await this.status({ timeoutMs: this.#probeMs });
+      const status = await this.status({ timeoutMs: this.#probeMs });
+      const { connection } = this, tookMs = performance.now() - startMs;
+      connection.roundTripMs = Math.min(connection.roundTripMs, tookMs);
+      return status;
     } finally {
       this.probes--;
       const twiceMs = 2 * (performance.now() - startMs);
@@ -218,16 +223,45 @@ export class Endpoints {
   }
 
   /**
-   * The node for the next read; null if none is known. Round-robin over the serving nodes with a
-   * replica, except the current node, which handles all writes and is used only if there is no other.
+   * The node for the next read; null if none is known. Round-robin over the near nodes with a replica,
+   * except the current node, which handles all writes and is used only if there is no other.
+   *
+   * A follower asks the leader before a linearizable read, so the way to the follower adds to the time.
+   * For a serializable read, a node only has to be about as near as the nearest one.
    */
-  nextReader(): Endpoint | null {
+  nextReader({ serializable = false } = {}): Endpoint | null {
+    const limitMs = NEAR_MS + (serializable ? this.#nearestMs : 0);
     for (let tries = 0; tries < this.all.length; tries++) {
       this.#readerAt = (this.#readerAt + 1) % this.all.length;
       const endpoint = this.all[this.#readerAt] as Endpoint;
-      if (endpoint.hasData && endpoint !== this.#current) return endpoint;
+      if (!endpoint.hasData || endpoint === this.#current) continue;
+      if (endpoint.connection.roundTripMs <= limitMs) return endpoint;
+      this.#measure(endpoint);
     }
     return this.#current;
+  }
+
+  get #nearestMs(): number {
+    let ms = Infinity;
+    for (const { hasData, connection } of this.all) {
+      if (hasData) ms = Math.min(ms, connection.roundTripMs);
+    }
+    return ms;
+  }
+
+  /** Queries a node that seems far. Its first query includes connecting, and it may have been busy. */
+  #measure(endpoint: Endpoint): void {
+    const nowMs = performance.now();
+    if (nowMs < endpoint.connection.measureAtMs) return;
+    endpoint.connection.measureAtMs = nowMs + AVOID_MS;
+    this.#refresh(endpoint);
+  }
+
+  /** Unlike gets, serializable lists and counts stay at the current node unless it is far. */
+  #readerOf(read: { serializable: boolean }): Endpoint | null {
+    const currentMs = this.#current?.connection.roundTripMs ?? 0;
+    const stays = read.serializable && currentMs <= this.#nearestMs + NEAR_MS;
+    return stays ? null : this.nextReader(read);
   }
 
   /** Sends writes to the leader that a response named, if that node is serving. */
@@ -268,6 +302,10 @@ export class Endpoints {
     if (isLoginOver) this.#current = null;
     if (this.#current === endpoint) this.#current = null;
     endpoint.avoidedMs = performance.now();
+    // The node may return somewhere else.
+    if (hasCode(error, "UNREACHABLE")) {
+      endpoint.connection.roundTripMs = Infinity;
+    }
     this.#setServing(endpoint, { serving: false });
   }
 
@@ -282,7 +320,7 @@ export class Endpoints {
     attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
     options: RetryOptions,
   ): Promise<Result> {
-    const { signal, write = false, spread = false } = options;
+    const { signal, write = false, read } = options;
     const { timeoutMs: totalMs = this.connections.timeoutMs } = options;
     const { firstAttemptMs = ATTEMPT_MS } = options;
     if (this.connections.isClosing) throw closedError();
@@ -293,7 +331,7 @@ export class Endpoints {
     for (let tries = 0;; tries++) {
       try {
         signal?.throwIfAborted();
-        const reader = spread ? this.nextReader() : null;
+        const reader = read && this.#readerOf(read);
         const endpoint = reader ?? await this.#findUntil(deadlineMs, signal);
         const leftMs = Math.max(1, deadlineMs - performance.now());
         const timeoutMs = Math.min(firstAttemptMs * 2 ** tries, leftMs);
@@ -529,12 +567,16 @@ export class Endpoints {
       this.#recheck = undefined;
     }
     for (const endpoint of this.all) {
-      if (endpoint.hasData || endpoint.probes > 0) continue;
-      this.#query(endpoint).catch((error) => {
-        this.avoid(endpoint, error);
-        endpoint.connection.reset();
-      });
+      if (!endpoint.hasData) this.#refresh(endpoint);
     }
+  }
+
+  #refresh(endpoint: Endpoint): void {
+    if (endpoint.probes > 0) return;
+    this.#query(endpoint).catch((error) => {
+      this.avoid(endpoint, error);
+      endpoint.connection.reset();
+    });
   }
 
   #unreachable(error: DkvError): DkvError {

@@ -108,7 +108,7 @@ export async function* list(
     const { pages, isCutOff } = await endpoints.retry(
       (endpoint, attempt) => fetch(endpoint, { request, ...attempt }),
       // Serializable reads stay on one node: others may not have reached the first page's revision.
-      { ...options, spread: !serializable },
+      { ...options, read: { serializable } },
     );
     let last: Uint8Array | undefined;
     let more = isCutOff;

@@ -164,6 +164,7 @@ class PendingOperation {
   /** The operations that wait for this operation. */
   parked: PendingOperation[] | null = null;
   isInFlight = false;
+  isSerializable = false;
   /** True until `SubmitOptions.checked` resolves. Meanwhile, the operation is parked at itself. */
   isUnchecked = false;
   readonly timeoutMs: number;
@@ -298,6 +299,8 @@ export class Pipeline {
         reject,
       });
       this.#lastId = id;
+      pending.isSerializable = "serializable" in operation &&
+        operation.serializable;
       this.#order.add(pending);
       if (options.write) {
         this.#all.beginWrite();
@@ -410,7 +413,10 @@ export class Pipeline {
       const batch = this.#nextBatch();
       if (batch.length === 0) break;
       const reads = batch.every(({ sequence }) => sequence === 0);
-      const endpoint = reads ? this.#endpoints.nextReader() : current;
+      const serializable = batch.every((one) => one.isSerializable);
+      const endpoint = reads
+        ? this.#endpoints.nextReader({ serializable })
+        : current;
       this.#send(this.#streamTo(endpoint ?? current), batch);
     }
     if (this.#head < this.#queue.length) return;

@@ -265,7 +265,7 @@ export class Requests {
     const { revision = 0, serializable = false } = options;
     const range = this.prefix.range(listedKeys(options));
     const request = { range, revision, serializable };
-    const call = { ...options, spread: !serializable };
+    const call = { ...options, read: { serializable } };
     const responses = await Promise.all(
       this.storesWith(range, revision).map(({ endpoints }) =>
         endpoints.call(KEY_VALUE_COUNT, request, call)

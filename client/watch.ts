@@ -399,7 +399,8 @@ export class StoreWatch implements Watch {
     while (this.#ended === null) {
       let endpoint: Endpoint;
       try {
-        endpoint = this.#endpoints.nextReader() ?? await this.#endpoints.find();
+        endpoint = this.#endpoints.nextReader({ serializable: true }) ??
+          await this.#endpoints.find();
       } catch (error) {
         return this.end(error);
       }

@@ -13,7 +13,12 @@
 
 import { nodeOfMember } from "./peer/identity.ts";
 import type { MemberId, Message } from "../replicate/message.ts";
-import type { GroupPlacement, HostId } from "../store/catalogue.ts";
+import {
+  DEFAULT,
+  type GroupPlacement,
+  type HostId,
+} from "../store/catalogue.ts";
+import { hostsAt } from "./placement/placement.ts";
 import type { CatalogueChange } from "../proto/generated/entry.ts";
 import {
   Balancer,
@@ -103,7 +108,18 @@ export class Balancing {
       return;
     }
     this.#noteDown();
-    if (this.#ticks % DECIDE_TICKS === 0) this.#decide();
+    if (this.#ticks % DECIDE_TICKS !== 0) return;
+    this.#decide();
+    this.#placeOwnLeader();
+  }
+
+  /** `default` has a replica on every node, and no placement in the catalogue. */
+  #placeOwnLeader(): void {
+    const { main, host, locations } = this.#options;
+    const place = main.store.catalogue.database(DEFAULT)!.leaderPlace;
+    const hosts = hostsAt(place, locations());
+    if (hosts.includes(host)) return;
+    for (const target of hosts) main.leadership.prefer(target);
   }
 
   #report({ hasNewPeer }: { hasNewPeer: boolean }): void {
@@ -258,6 +274,7 @@ export class Balancing {
       hasFormer: former.length > 0,
       vacated,
       replicasWanted: catalogue.database(database)!.replicas,
+      leaderPlace: catalogue.database(database)!.leaderPlace,
       leader: isCurrent ? report.host : null,
       leaderLoad: (writes * WRITE_COST.leaderUs + reads * READ_US) / 1e6,
       followerLoad: writes * WRITE_COST.followerUs / 1e6,
@@ -278,6 +295,7 @@ function hostsAfter(
   }
   // The new host is the last one. The balancer expects it to lead if it replaces the leader.
   const { hosts, reason } = decision;
-  const replacesLeader = reason === "balance" && hosts[0] !== before[0];
+  const replacesLeader = reason === "leader" ||
+    reason === "balance" && hosts[0] !== before[0];
   return replacesLeader ? [...hosts.slice(-1), ...hosts.slice(0, -1)] : hosts;
 }

@@ -34,7 +34,7 @@ import {
   sharedCatchUp,
 } from "./admission.ts";
 import { type Audit, describeChange } from "./audit.ts";
-import { placeNewGroups } from "../cluster/placement/placement.ts";
+import { hostsAt, placeNewGroups } from "../cluster/placement/placement.ts";
 import type {
   BalancerGroup,
   ClusterState,
@@ -450,6 +450,15 @@ export class AdminService {
           request.name,
           () => request,
         );
+      case "placeLeaders":
+        return await change(
+          "place the leaders of database",
+          request.name,
+          () => {
+            if (request.place !== "") this.#checkPlace(request.place);
+            return request;
+          },
+        );
       case "drain": {
         const { node, isDraining } = request;
         return await change(
@@ -552,6 +561,12 @@ export class AdminService {
       "MEMBERSHIP_REFUSED",
       `The cluster has no node ${printable(node)}`,
     );
+  }
+
+  #checkPlace(place: string): void {
+    if (hostsAt(place, this.#options.state().nodes).length > 0) return;
+    const text = `The cluster has no node or zone ${printable(place)}`;
+    throw new DkvError("MEMBERSHIP_REFUSED", text);
   }
 
   /**

@@ -40,7 +40,12 @@ import {
   writeDatabase,
   writeGroupPlacement,
 } from "../proto/generated/entry.ts";
-import type { DrainNode, Quota, SetQuota } from "../proto/generated/kvstore.ts";
+import type {
+  DrainNode,
+  PlaceLeaders,
+  Quota,
+  SetQuota,
+} from "../proto/generated/kvstore.ts";
 import type { Digest } from "./digest.ts";
 import { isName } from "../base/limits.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
@@ -256,6 +261,8 @@ export class Catalogue implements CatalogueReader {
         return this.#delete(change.name);
       case "setQuota":
         return this.#setQuota(change);
+      case "placeLeaders":
+        return this.#placeLeaders(change);
       case "setAlarm":
         return this.#setAlarm(change);
       case "placeGroup":
@@ -370,6 +377,15 @@ export class Catalogue implements CatalogueReader {
     if (error !== null) return error;
     if (isSameQuota(quota, database.quota)) return DONE;
     this.#putDatabase({ ...database, quota });
+    return this.#changed();
+  }
+
+  #placeLeaders({ name, place }: PlaceLeaders): Result {
+    const database = this.#databases.get(name);
+    if (database === undefined) return unknownDatabase(name);
+    const { leaderPlace = "", ...rest } = database;
+    if (place === leaderPlace) return DONE;
+    this.#putDatabase(place === "" ? rest : { ...rest, leaderPlace: place });
     return this.#changed();
   }
 

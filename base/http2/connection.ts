@@ -78,6 +78,7 @@ export class Http2Connection<Owner> {
   #sendWindow = frame.WINDOW_BYTES_DEFAULT;
   #receiveWindow: number;
   #peerWindowBytes = frame.WINDOW_BYTES_DEFAULT;
+  #initialWindowBytes: number;
   #peerStreamsMax = Infinity;
   /** The most streams beyond `streamsMax` that the peer was ever allowed. */
   #extraStreams = 0;
@@ -94,6 +95,7 @@ export class Http2Connection<Owner> {
     this.#limits = limits;
     this.#decoder = new HpackDecoder(limits.headerBytesMax);
     this.#receiveWindow = limits.windowBytes;
+    this.#initialWindowBytes = limits.initialWindowBytes ?? limits.windowBytes;
     assert(limits.windowBytes >= frame.WINDOW_BYTES_DEFAULT, "small window");
     if (!this.#isServer) this.#output.preface();
     this.#sendSettings();
@@ -241,6 +243,18 @@ export class Http2Connection<Owner> {
       } else throw error;
     }
     return this.#events;
+  }
+
+  /** How much the peer may send on a new stream. A change also applies to open streams (RFC 9113, 6.9.2). */
+  get initialWindowBytes(): number {
+    return this.#initialWindowBytes;
+  }
+
+  set initialWindowBytes(bytes: number) {
+    const change = bytes - this.#initialWindowBytes;
+    this.#initialWindowBytes = bytes;
+    this.#streams.forEach((stream) => stream.receiveWindow += change);
+    this.#output.settings([[frame.INITIAL_WINDOW_SIZE, bytes]]);
   }
 
   /** Lets the peer send more on a stream. */
@@ -502,12 +516,11 @@ export class Http2Connection<Owner> {
   // ---------------------------------------------------------------- streams
 
   #addStream(id: number): Http2Stream<Owner> {
-    const { windowBytes, initialWindowBytes } = this.#limits;
     const stream = new Http2Stream<Owner>(id, {
       sendWindow: this.#peerWindowBytes,
-      receiveWindow: initialWindowBytes ?? windowBytes,
+      receiveWindow: this.#initialWindowBytes,
     });
-    stream.isPaused = initialWindowBytes !== undefined;
+    stream.isPaused = this.#limits.initialWindowBytes !== undefined;
     this.#streams.set(id, stream);
     return stream;
   }
@@ -645,10 +658,7 @@ export class Http2Connection<Owner> {
   #sendSettings(): void {
     const { streamsMax, headerBytesMax, windowBytes } = this.#limits;
     this.#output.settings([
-      [
-        frame.INITIAL_WINDOW_SIZE,
-        this.#limits.initialWindowBytes ?? windowBytes,
-      ],
+      [frame.INITIAL_WINDOW_SIZE, this.#initialWindowBytes],
       [frame.MAX_HEADER_LIST_SIZE, headerBytesMax],
       this.#isServer
         ? [frame.MAX_CONCURRENT_STREAMS, streamsMax]

@@ -15,7 +15,7 @@ import type {
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
 import { UsageError } from "../exit.ts";
-import { defined, number, toggle, type ValuesOf } from "../flags.ts";
+import { defined, number, text, toggle, type ValuesOf } from "../flags.ts";
 import type { Actions, Invocation } from "../invocation.ts";
 import { table } from "../terminal.ts";
 
@@ -36,6 +36,7 @@ const FLAGS = {
   "max-requests": number(
     "create, quota: limit per second and node; 0 for none",
   ),
+  at: text("PLACE", "leaders: the node or zone for them; default: anywhere"),
   yes: toggle("del: really delete all keys"),
   ...CLIENT_FLAGS,
   timeout: timeoutFlag(TIMEOUT_MS),
@@ -60,6 +61,10 @@ const ACTIONS: Actions<Action> = {
     const { quota } = find(await databases.list(), name);
     await databases.setQuota(name, { ...quota, ...changed });
   }],
+  leaders: [
+    ["NAME"],
+    ({ databases }, name, { at }) => databases.placeLeaders(name, at ?? null),
+  ],
   del: [["NAME"], ({ databases }, name, { yes }) => {
     if (yes) return databases.delete(name);
     throw new UsageError(
@@ -74,6 +79,7 @@ export const database = command({
     "[list [NAME]]",
     "create NAME [--shards N] [--replicas N] [--max-bytes N] …",
     "quota NAME [--max-bytes N] …",
+    "leaders NAME [--at PLACE]",
     "del NAME --yes",
   ],
   about: "list and change databases, which have keys of their own",
@@ -129,6 +135,9 @@ export function overviewOf(list: DatabaseList): string[] {
       const trouble = troubleOf(shards);
       return trouble === null ? [] : [`${name}: ${trouble}`];
     }),
+    ...list.databases.flatMap(({ name, leaderPlace }) =>
+      leaderPlace ? [`${name}: leaders belong at ${leaderPlace}`] : []
+    ),
     ...(list.restoring ?? []).map((name) =>
       `${name} is unavailable until dkv restore has finished`
     ),

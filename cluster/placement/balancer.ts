@@ -6,7 +6,7 @@
  *   it replaces the leader's replica, the leadership goes to the new replica.
  * - `transferLeadership`: another replica of a group becomes its leader.
  *
- * Repairs come first. Then the balancer makes the nodes more even
+ * Repairs come first, and then the places that operators have chosen for leaders. Then the balancer makes the nodes more even
  * (`planned_cluster.ts`), and prefers transfers, which copy nothing. To avoid moves that would soon be
  * undone, it acts only on nodes that have had too much or too little for a while, and then doesn't move
  * the same group for a while.
@@ -25,6 +25,7 @@ import {
   chooseNodes,
   conflictsAmong,
   conflictsWith,
+  hostsAt,
 } from "./placement.ts";
 import {
   amountsOn,
@@ -43,7 +44,7 @@ export type Decision =
     readonly type: "place";
     readonly group: GroupId;
     readonly hosts: readonly HostId[];
-    readonly reason: RepairReason | "balance";
+    readonly reason: RepairReason | "leader" | "balance";
   }
   | {
     readonly type: "transferLeadership";
@@ -111,8 +112,40 @@ export class Balancer {
     const cluster = new PlannedCluster(state, this.#options.replaceAfterMs);
     return [
       ...repairReplicas(cluster, this.#options),
+      ...cluster.groups.flatMap((one) => this.#placeLeader(one, cluster) ?? []),
       ...this.#balance(cluster, state.timeMs),
     ];
+  }
+
+  /** Brings a leader to its place. Moves a replica there if necessary, unless the replicas would be closer. */
+  #placeLeader(
+    planned: PlannedGroup,
+    cluster: PlannedCluster,
+  ): Decision | null {
+    const { group: { id: group }, leader, replicas } = planned;
+    if (leader === null || planned.isFixed || planned.isMoving) return null;
+    if (mayLead(leader, planned)) return null;
+    const added = leadershipAmounts(planned);
+    const cost = (node: PlannedNode) =>
+      cluster.evenness.cost(node.amounts, added);
+    const nodes = cluster.available.filter((node) => mayLead(node, planned))
+      .sort((a, b) => cost(a) - cost(b));
+    const target = nodes.find((node) => replicas.includes(node));
+    if (target !== undefined) {
+      cluster.transfer(planned, target);
+      return { type: "transferLeadership", group, target: target.host };
+    }
+    const { copiesMax, copiesPerNodeMax } = this.#options;
+    if (!this.#mayBalance(planned) || cluster.copies >= copiesMax) return null;
+    for (const to of nodes.filter((one) => one.incoming < copiesPerNodeMax)) {
+      const from = replicas.find((from) =>
+        addedConflicts(replicas, { from, to }) <= 0
+      );
+      if (from === undefined) continue;
+      const hosts = cluster.replace(planned, { from: from.host, to });
+      return { type: "place", group, hosts, reason: "leader" };
+    }
+    return null;
   }
 
   #balance(cluster: PlannedCluster, timeMs: number): Decision[] {
@@ -213,6 +246,12 @@ export class Balancer {
   }
 }
 
+/** False if an operator wants the group's leader somewhere else. */
+function mayLead(node: PlannedNode, { group }: PlannedGroup): boolean {
+  const place = group.leaderPlace;
+  return place === undefined || hostsAt(place, [node]).length > 0;
+}
+
 /** The best transfer of leadership away from a node, or to it. */
 function bestTransfer(node: PlannedNode, evenness: Evenness): Move | null {
   let found: Move | null = null;
@@ -221,7 +260,7 @@ function bestTransfer(node: PlannedNode, evenness: Evenness): Move | null {
     if (isFixed || leader === null) continue;
     const moved = leadershipAmounts(planned);
     for (const to of leader === node ? replicas : [node]) {
-      if (to === leader || !to.isAvailable) continue;
+      if (to === leader || !to.isAvailable || !mayLead(to, planned)) continue;
       const value = evenness.gain(leader.amounts, to.amounts, moved);
       if (value <= (found?.value ?? 0)) continue;
       found = { planned, from: leader, to, value };
@@ -248,6 +287,7 @@ function bestMove(
         const value = evenness.gain(from.amounts, to.amounts, moved) / copied;
         if (value <= (found?.value ?? 0)) continue;
         if (planned.replicas.includes(to)) continue;
+        if (from === planned.leader && !mayLead(to, planned)) continue;
         if (addedConflicts(planned.replicas, { from, to }) > 0) continue;
         found = { planned, from, to, value };
       }

@@ -14,6 +14,7 @@
  */
 
 import type { HostId } from "../../store/catalogue.ts";
+import { nodeOfMember } from "../peer/identity.ts";
 import {
   type ClusterState,
   type NodeLocation,
@@ -167,4 +168,14 @@ export function placementChange(
   const remove = members.filter((id) => !wanted.includes(id));
   if (promote.length + remove.length === 0) return null;
   return { promote, remove };
+}
+
+/** The hosts at a place, which is the id of a node, or a zone. */
+export function hostsAt(
+  place: string | undefined,
+  nodes: readonly NodeLocation[],
+): HostId[] {
+  return nodes
+    .filter(({ host, zone }) => zone === place || nodeOfMember(host) === place)
+    .map(({ host }) => host);
 }

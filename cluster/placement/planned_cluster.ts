@@ -45,6 +45,8 @@ export interface BalancerGroup {
   readonly vacated?: HostId | undefined;
   /** How many replicas the group should have: 3 or 5. */
   readonly replicasWanted: number;
+  /** The node or zone where an operator wants the leader. */
+  readonly leaderPlace?: string | undefined;
   /** The leader's host, or null while there is none. */
   readonly leader: HostId | null;
   /**

@@ -2401,7 +2401,7 @@ export function writeChangeCatalogue(writer: pb.Writer, message: ChangeCatalogue
 }
 
 /** A change of the catalogue: databases, and the groups that hold their data. */
-export type CatalogueChange = { readonly type: "createDatabase" } & NewDatabase | { readonly type: "deleteDatabase" } & DatabaseName | { readonly type: "setQuota" } & imported.SetQuota | { readonly type: "drainNode" } & imported.DrainNode | { readonly type: "placeGroup" } & PlaceGroup | { readonly type: "settleGroup" } & SettleGroup | { readonly type: "setAlarm" } & SetAlarm;
+export type CatalogueChange = { readonly type: "createDatabase" } & NewDatabase | { readonly type: "deleteDatabase" } & DatabaseName | { readonly type: "setQuota" } & imported.SetQuota | { readonly type: "drainNode" } & imported.DrainNode | { readonly type: "placeGroup" } & PlaceGroup | { readonly type: "settleGroup" } & SettleGroup | { readonly type: "setAlarm" } & SetAlarm | { readonly type: "placeLeaders" } & imported.PlaceLeaders;
 
 export function readCatalogueChange(reader: pb.Reader): CatalogueChange {
   let $change: pb.Mutable<CatalogueChange> | null = null;
@@ -2449,7 +2449,13 @@ export function readCatalogueChange(reader: pb.Reader): CatalogueChange {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 66: {
+        const outer = reader.enter();
+        $change = readCatalogueChange_placeLeaders(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
   if ($change === null) throw reader.malformed("CatalogueChange is empty, or has an unknown change");
@@ -2497,6 +2503,12 @@ export function writeCatalogueChange(writer: pb.Writer, message: CatalogueChange
     case "setAlarm": {
       const opened = writer.open(7);
       writeSetAlarm(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "placeLeaders": {
+      const opened = writer.open(8);
+      imported.writePlaceLeaders(writer, message);
       writer.close(opened);
       break;
     }
@@ -2665,6 +2677,25 @@ function readCatalogueChange_setAlarm(reader: pb.Reader) {
     }
   }
   return { type: "setAlarm" as const, name: $name, isRaised: $isRaised };
+}
+
+function readCatalogueChange_placeLeaders(reader: pb.Reader) {
+  let $name: imported.PlaceLeaders["name"] = "";
+  let $place: imported.PlaceLeaders["place"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        $place = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "placeLeaders" as const, name: $name, place: $place };
 }
 
 /** A database to create, with the hosts that the proposing node has chosen. */
@@ -4084,6 +4115,8 @@ export interface Database {
   readonly restoreId?: string | undefined;
   /** That restore is unfinished, so clients can't use the database. */
   readonly isRestoring?: boolean | undefined;
+  /** The node or zone where its leaders should be. */
+  readonly leaderPlace?: string | undefined;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -4093,6 +4126,7 @@ export function readDatabase(reader: pb.Reader): Database {
   let $replicas: Database["replicas"] = 0;
   let $restoreId: Database["restoreId"];
   let $isRestoring: Database["isRestoring"];
+  let $leaderPlace: Database["leaderPlace"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4122,11 +4156,15 @@ export function readDatabase(reader: pb.Reader): Database {
         $isRestoring = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 58: {
+        $leaderPlace = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
   $quota ??= reader.absent(imported.readQuota);
-  return { groups: $groups, isSharded: $isSharded, quota: $quota, replicas: $replicas, restoreId: $restoreId, isRestoring: $isRestoring };
+  return { groups: $groups, isSharded: $isSharded, quota: $quota, replicas: $replicas, restoreId: $restoreId, isRestoring: $isRestoring, leaderPlace: $leaderPlace };
 }
 
 export function writeDatabase(writer: pb.Writer, message: Database): void {
@@ -4149,6 +4187,9 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
   }
   if (message.isRestoring !== undefined) {
     writer.boolean(6, message.isRestoring);
+  }
+  if (message.leaderPlace !== undefined) {
+    writer.string(7, message.leaderPlace);
   }
 }
 

@@ -217,6 +217,13 @@ export class ServerConnection implements CallSender, HttpSender {
     this.output = resources.newOutput();
     this.#uploads = new Uploads(
       resources.uploadBytes.child(LIMITS.connectionUploadBytesMax),
+      {
+        slots: resources.wideConnections,
+        resize: (bytes) => {
+          if (!(this.#http instanceof Http2Connection)) return;
+          this.#http.initialWindowBytes = bytes;
+        },
+      },
     );
     socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
     socket.on("drain", () => {
@@ -615,7 +622,8 @@ export class ServerConnection implements CallSender, HttpSender {
       this.#endHold(owner);
       this.#resume(stream);
     });
-    if (!this.#http1 || !this.#uploads.isWaiting(owner)) return;
+    if (!this.#http1) return this.#uploads.widen();
+    if (!this.#uploads.isWaiting(owner)) return;
     this.#heldCall = owner;
     // In Deno 2.9.3, a paused TLS socket goes on reading, into memory that no budget counts.
     if (!(this.#socket instanceof TLSSocket)) this.#socket.pause();
@@ -632,8 +640,8 @@ export class ServerConnection implements CallSender, HttpSender {
   #contentLengthOf(stream: CallStream): number | null {
     const { expectedBytes, receiveWindow } = stream;
     if (expectedBytes < 0) return null;
-    if (this.#http1) return expectedBytes;
-    return expectedBytes + LIMITS.initialWindowBytes - receiveWindow;
+    if (!(this.#http instanceof Http2Connection)) return expectedBytes;
+    return expectedBytes + this.#http.initialWindowBytes - receiveWindow;
   }
 
   #resume(stream: CallStream): void {
@@ -850,6 +858,7 @@ export class ServerConnection implements CallSender, HttpSender {
     if (this.#isClosed) return;
     this.#isClosed = true;
     for (const call of [...this.#calls]) call.cancel();
+    this.#uploads.narrow();
     this.#cancelInput?.();
     this.#cancelWrite?.();
     this.#input = new ByteQueue();

@@ -4,11 +4,15 @@
  * writes at once, and they wait in the client. Pausing the whole connection would deadlock, because
  * clients interleave their requests. With HTTP/1.1, a connection has one request at a time, and pauses.
  *
+ * Waiting for the window costs a round trip. So after a large request, the next calls of the connection
+ * begin with a wide window, until a request has to wait for memory.
+ *
  * @module
  */
 
 import type { Budget } from "../../base/budget.ts";
 import type { Cancel } from "../../base/clock.ts";
+import { LIMITS } from "../../base/limits.ts";
 import type { StreamOwner } from "./call.ts";
 
 /**
@@ -16,14 +20,29 @@ import type { StreamOwner } from "./call.ts";
  * others. It still counts for `LIMITS.requestBytesMax`.
  */
 const RESERVED_TICKS = 5;
+/** Without large requests, a connection leaves its wide window to another connection after this time. */
+const WIDE_TICKS = 60;
+
+interface WindowOptions {
+  /** The node's slots for connections with a wide window. */
+  readonly slots: Budget;
+  readonly resize: (initialWindowBytes: number) => void;
+}
 
 export class Uploads {
   readonly #budget: Budget;
   readonly #waiting = new Map<StreamOwner, Cancel>();
   readonly #reserved = new Map<StreamOwner, { bytes: number; ticks: number }>();
 
-  constructor(budget: Budget) {
+  readonly #window: WindowOptions;
+  /** How long the window stays wide; 0 if it is small. */
+  #wideTicks = 0;
+  /** True if a request has waited since the last tick. */
+  #hasWaited = false;
+
+  constructor(budget: Budget, window: WindowOptions) {
     this.#budget = budget;
+    this.#window = window;
   }
 
   /** Calls `resume` when there is room for the request. */
@@ -34,6 +53,25 @@ export class Uploads {
       resume();
     });
     if (!this.#reserved.has(call)) this.#waiting.set(call, cancel);
+    this.#hasWaited ||= this.#waiting.size > 0;
+    if (this.#hasWaited) this.narrow();
+  }
+
+  /** Call after `add` for a request with HTTP/2. */
+  widen(): void {
+    if (this.#wideTicks === 0) {
+      if (this.#hasWaited || !this.#window.slots.tryAcquire(1)) return;
+      this.#window.resize(LIMITS.wideWindowBytes);
+    }
+    this.#wideTicks = WIDE_TICKS;
+  }
+
+  /** Returns to the small window. Call when the connection closes. */
+  narrow(): void {
+    if (this.#wideTicks === 0) return;
+    this.#wideTicks = 0;
+    this.#window.slots.release(1);
+    this.#window.resize(LIMITS.initialWindowBytes);
   }
 
   isWaiting(call: StreamOwner): boolean {
@@ -51,6 +89,9 @@ export class Uploads {
   }
 
   tick(): void {
+    this.#hasWaited = this.#waiting.size > 0;
+    if (this.#wideTicks > 1) this.#wideTicks--;
+    else this.narrow();
     for (const [call, reserved] of [...this.#reserved]) {
       if (++reserved.ticks > RESERVED_TICKS) this.remove(call);
     }

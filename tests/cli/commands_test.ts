@@ -137,6 +137,10 @@ async function databases(dkv: CommandLine): Promise<void> {
   await orders.exits("get a --database default", 1, /Key not found/);
   await dkv.exits("member drain node1", 4, /its replicas of events, orders/);
   await dkv.prints("database quota orders --max-bytes 2048", "");
+  await dkv.exits("database leaders orders --at mars", 4, /no node or zone/);
+  await dkv.prints("database leaders orders --at node1", "");
+  await dkv.prints("database", /^orders: leaders belong at node1$/m);
+  await dkv.prints("database leaders orders", "");
 
   const shards = await eventually("the reports of the leaders", async () => {
     const text = await dkv.prints("database list events");

@@ -60,6 +60,8 @@ class FakeNode implements Disposable {
   /** If true, status queries get no response, and set `isQueried`. */
   holdStatus = false;
   isQueried = false;
+  /** Makes the node seem far. */
+  statusDelayMs = 0;
   #server: Disposable | null = null;
   #call: FakeCall<Message> | null = null;
 
@@ -68,8 +70,11 @@ class FakeNode implements Disposable {
     const server = await serveFake<Message>((message, call) => {
       const { header } = node;
       if (call.getPath().endsWith("/Status")) {
+        const respond = () =>
+          call.write({ header, role, ...CLUSTER }, () => call.end());
         if (node.holdStatus) node.isQueried = true;
-        else call.write({ header, role, ...CLUSTER }, () => call.end());
+        else if (node.statusDelayMs === 0) respond();
+        else setTimeout(respond, node.statusDelayMs);
         return;
       }
       node.#call = call;
@@ -425,6 +430,31 @@ function testThree(
     await fn(kv, nodes);
   });
 }
+
+test("reads avoid far followers, and only serializable reads avoid a far leader", async () => {
+  for (const delaysMs of [[0, 300], [600, 300]]) {
+    using leader = await FakeNode.start(mixed);
+    using follower = await FakeNode.start(mixed, "follower");
+    const nodes = [leader, follower];
+    nodes.forEach((node, at) =>
+      Object.assign(node, {
+        nodeId: `n${at}`,
+        leader: "n0",
+        statusDelayMs: delaysMs[at],
+      })
+    );
+    await using kv = await open(...nodes);
+    await eventually("a write at the leader", async () => {
+      await kv.put("a", "b");
+      return leader.operations.length > 0;
+    });
+    for (const node of nodes) node.messages.length = 0;
+    await kv.get("a");
+    assertEquals(follower.operations.length, 0);
+    await kv.get("a", { serializable: true });
+    assertEquals(follower.operations.length, delaysMs[0] === 0 ? 0 : 1);
+  }
+});
 
 testThree(
   "reads are spread over the followers, writes go to the leader",

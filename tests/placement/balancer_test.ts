@@ -377,3 +377,25 @@ Deno.test("balancer: any cluster settles with the replicas apart, also after a n
     checkPlacement(cluster, `seed ${seed}`);
   }
 });
+
+Deno.test("balancer: leaders go to their place and stay there, and replicas stay in three zones", () => {
+  for (
+    const [leaderPlace, leaders] of [["b", ["b1", "b2"]], ["c2", [
+      "c2",
+    ]]] as const
+  ) {
+    const cluster = new ModelCluster({ seed: 1 });
+    for (const host of ["a1", "a2", "b1", "b2", "c1", "c2"]) {
+      cluster.addNode({ host, zone: host[0]! });
+    }
+    cluster.addGroups(
+      12,
+      () => ({ leaderPlace, leaderLoad: 0.05, bytes: MIB }),
+    );
+    cluster.run(600_000);
+    assertEquals(cluster.run(300_000), []);
+    const found = cluster.groups.values().map(({ leader }) => leader);
+    assertEquals(new Set(found), new Set(leaders));
+    assertEquals(new Set(uses(cluster, "zone")), new Set([3]));
+  }
+});

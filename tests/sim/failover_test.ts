@@ -53,6 +53,26 @@ for (const [seed, nodes] of [[1, 3], [2, 3], [3, 5]] as const) {
   });
 }
 
+Deno.test("failover: leaders return to the place that an operator has chosen", () => {
+  using idle = idleCluster(5, 3);
+  const { cluster, runFor } = idle;
+  const home = cluster.machines.find((one) =>
+    one !== cluster.main.leader!.machine
+  )!;
+  for (const { name } of cluster.catalogue!.databases()) {
+    cluster.operator.change({ type: "placeLeaders", name, place: home.name });
+  }
+  const places = () =>
+    new Set(idle.leaders().map(({ machine }) => machine.name));
+  runFor(15_000);
+  assertEquals(places(), new Set([home.name]));
+  home.crash("killed", 2000);
+  runFor(1000);
+  assert(!places().has(home.name));
+  runFor(30_000);
+  assertEquals(places(), new Set([home.name]));
+});
+
 Deno.test("failover: resets, a flapping link and restarts of a follower cause no election", () => {
   using idle = idleCluster(4, 3);
   const { cluster, runFor } = idle;

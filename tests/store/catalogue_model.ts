@@ -171,6 +171,8 @@ export class CatalogueModel {
         this.#databases.set(name, { ...database, quota });
         return null;
       }
+      case "placeLeaders":
+        return this.#databases.has(change.name) ? null : "DATABASE_NOT_FOUND";
       case "placeGroup":
       case "settleGroup":
         return this.#moveGroup(change, next);
