@@ -4206,6 +4206,8 @@ export interface Database {
   readonly quota: Quota;
   /** One if the database isn't sharded; none for `default`, which every node has. */
   readonly shards: readonly (Shard)[];
+  /** The node or zone where its leaders should be. Absent: anywhere. */
+  readonly leaderPlace?: string | undefined;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -4213,6 +4215,7 @@ export function readDatabase(reader: pb.Reader): Database {
   let $isSharded: Database["isSharded"] = false;
   let $quota: Database["quota"] | null = null;
   const $shards: Database["shards"][number][] = [];
+  let $leaderPlace: Database["leaderPlace"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4236,11 +4239,15 @@ export function readDatabase(reader: pb.Reader): Database {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        $leaderPlace = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
   $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards };
+  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace };
 }
 
 export interface Shard {
@@ -4322,7 +4329,7 @@ export function readShard(reader: pb.Reader): Shard {
 }
 
 /** Exactly one field is set. */
-export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode;
+export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders;
 
 export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDatabasesRequest): void {
   switch (message?.type) {
@@ -4345,6 +4352,12 @@ export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDa
     case "drain": {
       const opened = writer.open(4);
       writeDrainNode(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "placeLeaders": {
+      const opened = writer.open(5);
+      writePlaceLeaders(writer, message);
       writer.close(opened);
       break;
     }
@@ -4415,6 +4428,23 @@ export function writeSetQuota(writer: pb.Writer, message: SetQuota): void {
     const opened = writer.open(2);
     writeQuota(writer, message.quota);
     writer.close(opened);
+  }
+}
+
+/** Says where the leaders of a database should be, while a node there can lead. */
+export interface PlaceLeaders {
+  /** The name of the database. */
+  readonly name: string;
+  /** The id of a node, or a zone. Empty: anywhere. */
+  readonly place: string;
+}
+
+export function writePlaceLeaders(writer: pb.Writer, message: PlaceLeaders): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.place !== "") {
+    writer.string(2, message.place);
   }
 }
 

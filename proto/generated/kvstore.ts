@@ -9886,6 +9886,8 @@ export interface Database {
   readonly quota: Quota;
   /** One if the database isn't sharded; none for `default`, which every node has. */
   readonly shards: readonly (Shard)[];
+  /** The node or zone where its leaders should be. Absent: anywhere. */
+  readonly leaderPlace?: string | undefined;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -9893,6 +9895,7 @@ export function readDatabase(reader: pb.Reader): Database {
   let $isSharded: Database["isSharded"] = false;
   let $quota: Database["quota"] | null = null;
   const $shards: Database["shards"][number][] = [];
+  let $leaderPlace: Database["leaderPlace"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9916,11 +9919,15 @@ export function readDatabase(reader: pb.Reader): Database {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        $leaderPlace = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
   $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards };
+  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace };
 }
 
 export function writeDatabase(writer: pb.Writer, message: Database): void {
@@ -9939,6 +9946,9 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
     const opened = writer.open(4);
     writeShard(writer, one);
     writer.close(opened);
+  }
+  if (message.leaderPlace !== undefined) {
+    writer.string(5, message.leaderPlace);
   }
 }
 
@@ -10051,7 +10061,7 @@ export function writeShard(writer: pb.Writer, message: Shard): void {
 }
 
 /** Exactly one field is set. */
-export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode;
+export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders;
 
 export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRequest {
   let $change: pb.Mutable<ChangeDatabasesRequest> | null = null;
@@ -10079,7 +10089,13 @@ export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRe
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        const outer = reader.enter();
+        $change = readChangeDatabasesRequest_placeLeaders(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
   if ($change === null) throw reader.malformed("ChangeDatabasesRequest is empty, or has an unknown change");
@@ -10107,6 +10123,12 @@ export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDa
     case "drain": {
       const opened = writer.open(4);
       writeDrainNode(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "placeLeaders": {
+      const opened = writer.open(5);
+      writePlaceLeaders(writer, message);
       writer.close(opened);
       break;
     }
@@ -10184,6 +10206,25 @@ function readChangeDatabasesRequest_drain(reader: pb.Reader) {
     }
   }
   return { type: "drain" as const, node: $node, isDraining: $isDraining };
+}
+
+function readChangeDatabasesRequest_placeLeaders(reader: pb.Reader) {
+  let $name: PlaceLeaders["name"] = "";
+  let $place: PlaceLeaders["place"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        $place = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "placeLeaders" as const, name: $name, place: $place };
 }
 
 export interface ChangeDatabasesResponse {
@@ -10312,6 +10353,42 @@ export function writeSetQuota(writer: pb.Writer, message: SetQuota): void {
     const opened = writer.open(2);
     writeQuota(writer, message.quota);
     writer.close(opened);
+  }
+}
+
+/** Says where the leaders of a database should be, while a node there can lead. */
+export interface PlaceLeaders {
+  /** The name of the database. */
+  readonly name: string;
+  /** The id of a node, or a zone. Empty: anywhere. */
+  readonly place: string;
+}
+
+export function readPlaceLeaders(reader: pb.Reader): PlaceLeaders {
+  let $name: PlaceLeaders["name"] = "";
+  let $place: PlaceLeaders["place"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        $place = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { name: $name, place: $place };
+}
+
+export function writePlaceLeaders(writer: pb.Writer, message: PlaceLeaders): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.place !== "") {
+    writer.string(2, message.place);
   }
 }
 
