@@ -154,9 +154,11 @@ export class Mirror implements Disposable, AsyncDisposable {
   /** Replaces the keys of a feed in one step. */
   async #load(feed: Feed, revision: number): Promise<void> {
     const { prefix, range, closing: { signal } } = this.#feeds;
-    const entries = await Array.fromAsync(
-      list(feed.store.endpoints, { prefix, range, revision, signal }),
-    );
+    const options = { prefix, range, revision, signal };
+    const entries: Entry[] = [];
+    for await (const entry of list(feed.store.endpoints, options)) {
+      entries.push(entry);
+    }
     this.#forget(feed);
     this.#refusals.delete(feed);
     for (const entry of entries) {
