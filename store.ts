@@ -6,6 +6,7 @@
  * @module
  */
 import { assert } from "./base/errors.ts";
+import { allSteps, type Steps } from "./base/scheduler.ts";
 import { deadlineOf } from "./proto/formats/deadline.ts";
 import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
@@ -26,6 +27,7 @@ import {
   type WatchEvent,
 } from "./store/mvcc.ts";
 import { commandOf } from "./store/operations/table.ts";
+import { isSteps, type Work } from "./store/pace.ts";
 import type { StoreLimits, StoreParts } from "./store/parts.ts";
 import type { QueueSource } from "./store/queue_reads.ts";
 import type { Unplanned } from "./store/queue_schedules.ts";
@@ -62,11 +64,6 @@ export type { Rows, StoreState } from "./store/rows.ts";
 
 /** How many leases can expire with one log entry; the others expire with the next entries. */
 const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
-/**
- * How many expired keys an entry without commands deletes. No command may see one, so an entry with
- * commands deletes all of them, and the leader holds it back while there are more.
- */
-export const KEY_EXPIRIES_PER_ENTRY_MAX = 4000;
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
 /** The records of more keys would push each other out of the processor's first caches. */
 const PREFETCH_COMMANDS = 32;
@@ -91,7 +88,7 @@ export interface AppliedResult {
 export interface Applied {
   /** One per command, in order. */
   readonly results: readonly AppliedResult[];
-  /** All changes, in order. Pass them to `Watchers.publish` before the next `apply`. */
+  /** All changes, in order. */
   readonly events: readonly WatchEvent[];
 }
 
@@ -292,28 +289,67 @@ export class Store {
     return this.#mvcc.indexBytes;
   }
 
+  /** True between two steps of an entry. Reads then see the state after its last complete command. */
+  get isPaused(): boolean {
+    return this.#mvcc.isPaused;
+  }
+
+  /** Like {@linkcode applyInSteps}, but at once. */
+  apply(entry: AppliedEntry): Applied {
+    this.beginStep(Infinity);
+    const results = allSteps(this.#entrySteps(entry));
+    return { results, events: this.takeEvents() };
+  }
+
+  /** Lets the next calls of {@linkcode applyInSteps} together delete or compare this many keys. */
+  beginStep(keys: number): void {
+    this.#parts.keys.pace.keysLeft = keys;
+  }
+
   /**
    * Applies the next log entry: advances the clocks, ends expired leases, keys and sessions, then runs
-   * the commands in order. The result must depend only on the state and the entry, or the replicas
-   * would diverge. An exception is fatal to the node, because part of the entry may have been
-   * applied.
+   * the commands in order, and returns one result for each. The results must depend only on the state and
+   * the entry, or the replicas would diverge. An exception is fatal to the node, because part of the entry
+   * may have been applied. For the same reason, the rows must not be committed between two steps.
    */
-  apply({ index, term, batch, members }: AppliedEntry): Applied {
+  *applyInSteps(entry: AppliedEntry): Steps<AppliedResult[]> {
+    const steps = this.#entrySteps(entry);
+    for (let step = steps.next();; step = steps.next()) {
+      if (step.done) return step.value;
+      this.#mvcc.isPaused = true;
+      yield;
+      this.#mvcc.isPaused = false;
+    }
+  }
+
+  /** The changes since the last call, in order, also the hidden ones. For `Watchers.publish` after each step. */
+  takeEvents(): WatchEvent[] {
+    const { events } = this.#parts.keys;
+    this.#parts.keys.events = [];
+    return events;
+  }
+
+  *#entrySteps(
+    { index, term, batch, members }: AppliedEntry,
+  ): Steps<AppliedResult[]> {
     assert(
       index === this.#appliedIndex + 1,
       () => `Entry ${index} applied after entry ${this.#appliedIndex}`,
     );
     this.#parts.digest.number(index);
     this.#parts.digest.number(term);
-    const events: WatchEvent[] = [];
-    this.#parts.keys.events = events;
+    const { keys, queues, sessions } = this.#parts;
     if (members !== undefined) this.#parts.catalogue.setHosts(members);
     if (batch !== null) this.#advance(batch);
     this.#parts.digest.number(this.#timeMs);
-    if (!this.isRestoring) this.#expireLeases();
-    this.#parts.sessions.expire(this.#timeMs);
-    if (batch?.commands.length === 0) {
-      this.#expireKeys(KEY_EXPIRIES_PER_ENTRY_MAX);
+    for (let count = 0; count < LEASE_EXPIRIES_PER_ENTRY_MAX; count++) {
+      if ((this.nextLeaseDeadlineMs ?? Infinity) > this.#timeMs) break;
+      const { lease } = this.#leases.next!;
+      yield* this.#expire(keys.endLease(lease, { isExpired: true }));
+    }
+    sessions.expire(this.#timeMs);
+    if (batch?.commands.length === 0 && this.#isExpiryDue) {
+      yield* this.#expire(keys.expire());
     }
     const results: AppliedResult[] = [];
     const commands = batch?.commands ?? [];
@@ -323,22 +359,28 @@ export class Store {
         const next = commands.slice(offset, offset + PREFETCH_COMMANDS);
         this.#mvcc.prefetch(keysToPut(next));
       }
-      this.#expireKeys(Infinity);
+      // No command may see an expired key.
+      if (this.#isExpiryDue) yield* this.#expire(keys.expire());
+      this.#mvcc.markComplete();
+      const { origin, id, writeId } = command;
       const at = { index, offset, timeMs: this.#timeMs };
-      results.push({
-        origin: command.origin,
-        id: command.id,
-        result: this.#applyCommand(command, at),
-      });
+      // A retry with a write id gets the result of the first attempt.
+      const earlier = writeId === null ? null : sessions.admit(writeId, at);
+      const work = earlier ?? this.#applyRequest(command, at);
+      const result = isSteps(work) ? yield* work : work;
+      if (writeId !== null && earlier === null) {
+        sessions.remember(writeId, { result, at });
+      }
+      if (keys.endedBookkeeping.length > 0) yield* queues.followExpiries();
+      results.push({ origin, id, result });
     }
-    this.#parts.queues.followExpiries();
-    this.#parts.queues.listeners.handOut(this);
-    this.#parts.sessions.flush();
+    queues.listeners.handOut(this);
+    sessions.flush();
     this.#appliedIndex = index;
     this.#appliedTerm = term;
     this.#hash = this.#parts.digest.seal();
     this.#recentHashes.add(this.#hash);
-    return { results, events };
+    return results;
   }
 
   /** Follows the clocks and the cluster version of an entry. */
@@ -357,30 +399,16 @@ export class Store {
     this.#parts.digest.number(clusterVersion);
   }
 
-  /** Ends expired leases in the order of their deadlines, each in its own revision. */
-  #expireLeases(): void {
-    for (let count = 0; count < LEASE_EXPIRIES_PER_ENTRY_MAX; count++) {
-      const next = this.#leases.next;
-      if (next === undefined || next.deadlineMs > this.#timeMs) return;
-      this.#parts.keys.endLease(next.lease, { isExpired: true });
-      this.#parts.queues.followExpiries();
-    }
+  get #isExpiryDue(): boolean {
+    return this.#parts.keys.isExpiryDue && !this.isRestoring;
   }
 
-  #expireKeys(countMax: number): void {
-    if (!this.isRestoring) this.#parts.keys.expire(countMax);
-    this.#parts.queues.followExpiries();
-  }
-
-  /** Applies a command. A retry with a write id returns the result of the first attempt. */
-  #applyCommand(command: Command, at: LogPosition): Result {
-    const { writeId } = command;
-    if (writeId === null) return this.#applyRequest(command, at);
-    const earlier = this.#parts.sessions.admit(writeId, at);
-    if (earlier !== null) return earlier;
-    const result = this.#applyRequest(command, at);
-    this.#parts.sessions.remember(writeId, { result, at });
-    return result;
+  /** Runs the end of a lease or the expiry of keys. Reads see it together with its effects on queues. */
+  *#expire(steps: Steps<unknown>): Steps<void> {
+    this.#mvcc.markComplete();
+    yield* steps;
+    yield* this.#parts.queues.followExpiries();
+    this.#parts.keys.expiring.length = 0;
   }
 
   /**
@@ -422,7 +450,7 @@ export class Store {
         : null);
   }
 
-  #applyRequest(command: Command, at: LogPosition): Result {
+  #applyRequest(command: Command, at: LogPosition): Work<Result> {
     const { request, caller, deferReads = false } = command;
     const definition = commandOf(request);
     const footprint = definition.footprint(request);
@@ -527,18 +555,18 @@ export class Store {
 
   /** The Unix time at which the next key expires; Infinity if none does. */
   get nextKeyDeadlineMs(): number {
-    return this.isRestoring ? Infinity : this.#mvcc.deadlines.firstDeadlineMs;
+    if (this.isRestoring) return Infinity;
+    const first = this.#parts.keys.expiring[0];
+    return first
+      ? deadlineOf(first.lease)
+      : this.#mvcc.deadlines.firstDeadlineMs;
   }
 
-  /** The number of keys that have expired at a Unix time and aren't deleted yet, but at most `countMax`. */
-  countExpired(wallMs: number, countMax: number): number {
-    if (this.nextKeyDeadlineMs > wallMs) return 0;
-    return this.#mvcc.deadlines.due(wallMs, countMax).length;
-  }
-
-  /** Like {@linkcode countExpired}, but returns the keys. */
+  /** At most `countMax` of the keys that have expired at a Unix time and aren't deleted yet. */
   expiredKeys(wallMs: number, countMax: number): Key[] {
-    return this.#mvcc.keysDue(wallMs, countMax);
+    const hidden = this.#parts.keys.expiring.slice(0, countMax)
+      .filter(({ lease }) => deadlineOf(lease) <= wallMs).map(({ key }) => key);
+    return hidden.concat(this.#mvcc.keysDue(wallMs, countMax - hidden.length));
   }
 
   /**
@@ -551,7 +579,7 @@ export class Store {
       if (typeof target === "string") {
         return deadlineOf(this.leaseOfKey(target) ?? 0n) <= wallMs;
       }
-      due ??= this.#mvcc.keysDue(wallMs, EXPIRED_KEYS_SEARCHED_MAX);
+      due ??= this.expiredKeys(wallMs, EXPIRED_KEYS_SEARCHED_MAX);
       return due.length === EXPIRED_KEYS_SEARCHED_MAX ||
         due.some((key) => isWithin(target, key));
     });
@@ -562,9 +590,9 @@ export class Store {
     return this.#leases.ids();
   }
 
-  /** The keys attached to a lease, sorted. */
+  /** The keys attached to a lease, sorted. It doesn't hide the changes of a paused command. */
   leaseKeys(lease: bigint): Key[] {
-    return this.#leases.keys(lease);
+    return [...this.#leases.keys(lease)].sort();
   }
 
   /** The log time at which the next lease expires; null if there are no leases. */

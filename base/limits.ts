@@ -28,7 +28,7 @@ export const LIMITS = {
   transactionOperationsMax: 128,
   /** All operations of nested transactions, or three times the setting above. */
   nestedOperationsMax: 12_500,
-  /** Keys in all ranges that a transaction with writes compares. Every replica visits them in one step. */
+  /** Keys in all ranges that a transaction with writes compares. Later writes of the database wait for it. */
   comparedKeysMax: 20_000_000,
   /** Keys whose values such a transaction compares. The values are read from disk. */
   comparedValuesMax: 200_000,

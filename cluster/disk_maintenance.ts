@@ -157,6 +157,7 @@ function* defragment(replica: HostedReplica): Steps<void> {
 /** Runs steps until one returns false, or the replica stops. */
 function* repeat(replica: HostedReplica, step: () => boolean): Steps<void> {
   for (let hasMore = true; hasMore; yield) {
+    if (replica.disk.isInEntry && !replica.isHalted) continue;
     hasMore = false;
     replica.guard(() => hasMore = step());
   }

@@ -37,6 +37,7 @@ import type {
 } from "../replicate/message.ts";
 import type { IncomingSnapshot } from "../base/files.ts";
 import type { KeyLoader } from "../store/index/key_loader.ts";
+import type { StepLimits } from "../store/pace.ts";
 import type { Logger } from "../base/log.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import type { Group } from "./group/group.ts";
@@ -69,6 +70,8 @@ export interface Environment<N extends Network = Network> {
   readonly clock: Clock;
   readonly scheduler: Scheduler;
   readonly files: ReplicaFiles;
+  /** The simulator has tiny steps. */
+  readonly stepLimits?: StepLimits;
   /** Default: no limits. */
   readonly memory?: ProcessMemory;
   /** Twice as many hexadecimal digits as `bytes`. */

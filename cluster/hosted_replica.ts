@@ -111,6 +111,7 @@ export class HostedReplica {
       ...options,
       settings,
       raft: options.tuning.raft,
+      stepLimits: environment.stepLimits,
       announcesCommits: options.tuning.announcesCommits,
       seed: Number.parseInt(environment.randomHex(4), 16),
       origin: Number.parseInt(environment.randomHex(6), 16),

@@ -436,13 +436,16 @@ export class Replicas {
     throw new DkvError("DISK_FULL", `No space left to create ${path}`);
   }
 
-  /** Deletes or opens one replica per step. The catalogue may change between steps. */
+  /**
+   * Deletes or opens one replica per step. The catalogue may change between steps. Both need a commit of
+   * the catalogue, so they are tried again later if `default` is in the middle of an entry.
+   */
   *#reconcile(): Generator<void> {
     const { epoch } = this.#catalogue;
     let isComplete = true;
     for (const [id, created] of this.#created) {
       if (this.#ownReplica(id)?.id === created) continue;
-      if (!this.#remove(id)) isComplete = false;
+      if (this.main.disk.isInEntry || !this.#remove(id)) isComplete = false;
       yield;
     }
     for (const id of this.#withoutSpace) {
@@ -456,7 +459,8 @@ export class Replicas {
       const member = this.#ownReplica(id)?.id;
       const isReplaced = (this.#created.get(id) ?? member) !== member;
       if (this.#slots.has(id) || member === undefined || isReplaced) continue;
-      if (this.#open(placement, member)) this.#withoutSpace.delete(id);
+      if (this.main.disk.isInEntry) isComplete = false;
+      else if (this.#open(placement, member)) this.#withoutSpace.delete(id);
       else this.#withoutSpace.add(id);
       yield;
     }

@@ -752,6 +752,10 @@ export class KeyValueService {
   ): Promise<LeaseInfo & { keys: () => readonly Key[] }> {
     checkLease(lease);
     await this.admission.checkNow({ type: "inspectData" }, options);
+    // The keys of a lease have no older versions, which could hide the changes of a paused command.
+    while (this.store.isPaused) {
+      await this.admission.checkNow({ type: "inspectData" }, options);
+    }
     const { store } = this.#group;
     const info = this.#leaseInfo(lease);
     if (info === null) {

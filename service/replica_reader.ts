@@ -28,6 +28,7 @@ const RESTARTS_MAX = 3;
 /** Above this many writes per second on the node, a full backup slows down. */
 const BUSY_WRITES_PER_SECOND = 200;
 const SAMPLE_MS = 50;
+const PAUSE_POLL_MS = 5;
 
 /** The parts of `HostedReplica` that a backup needs. */
 interface Replica {
@@ -123,6 +124,10 @@ export class ReplicaReader {
     replica: Replica,
     { name, request, afterRevision, frames }: Reading,
   ): AsyncGenerator<Frame, boolean> {
+    // A section begins at the end of an entry.
+    while (replica.group.store.isPaused && !replica.isHalted) {
+      await delay(PAUSE_POLL_MS);
+    }
     const { group, group: { store }, disk: { rows } } = replica;
     const steps = frames({ ...name, store, rows });
     let release: Cancel = () => {};

@@ -40,7 +40,7 @@ export function usesData(footprint: Footprint): boolean {
 /** What the rules need to know about leases. */
 export interface LeaseRules {
   ids(): readonly bigint[];
-  keys(lease: bigint): readonly Key[];
+  keys(lease: bigint): ReadonlySet<Key>;
   /** True if the user may write all keys that are attached to the lease. */
   isWritable(lease: bigint, grant: Grant): boolean;
 }
@@ -144,7 +144,7 @@ function refusalOfKeysOf(
   { grant, leases }: Rules,
 ): ErrorResult | null {
   const isReadable = (key: Key) => grant.refusal("read", rangeOf(key)) === null;
-  return ids.every((lease) => leases.keys(lease).every(isReadable))
+  return ids.every((lease) => leases.keys(lease).values().every(isReadable))
     ? null
     : grant.denied("read all keys of a lease");
 }
@@ -175,5 +175,5 @@ function mayRevoke(
   { leases }: Rules,
 ): boolean {
   return writable === undefined ||
-    leases.keys(lease).every((key) => covers(writable, rangeOf(key)));
+    leases.keys(lease).values().every((key) => covers(writable, rangeOf(key)));
 }

@@ -6,12 +6,17 @@
  */
 
 import { DkvError } from "../base/errors.ts";
+import type { Steps } from "../base/scheduler.ts";
 import type { Compare } from "../proto/generated/kvstore.ts";
 import type { Access } from "./footprint.ts";
 import type { KeyRecord } from "./index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { checkKey } from "./operations/validate.ts";
+import type { Pace } from "./pace.ts";
 import { compareBytes, keyAfter, type KeyRange } from "./range.ts";
+
+/** Reading this much of a value takes as long as the work on one key. */
+const VALUE_BYTES_PER_KEY = 1024;
 
 /** An existing key. Its value is read only if it is compared. */
 export interface Compared {
@@ -43,19 +48,31 @@ export function compareAccess(compare: Compare): Access {
   return { type: "compare", range: comparedRange(compare), value };
 }
 
-/** Evaluates a comparison on the current state. */
-export function isTrue(compare: Compare, mvcc: Mvcc): boolean {
-  if (compare.count !== undefined) {
-    return isTrueOfCount(compare, mvcc.count(comparedRange(compare), 0));
-  }
-  const holds = (record?: KeyRecord) =>
-    isTrueFor(
-      compare,
-      record && { record, value: () => mvcc.read(record.position).value },
-    );
-  if (compare.end === undefined) return holds(mvcc.find(compare.key));
-  let result = holds();
-  mvcc.visit(comparedRange(compare), (record) => result = holds(record));
+/** Compares the current version of a key; `record` is undefined if the key does not exist. */
+export function isTrue(
+  compare: Compare,
+  mvcc: Mvcc,
+  record?: KeyRecord,
+): boolean {
+  return isTrueFor(
+    compare,
+    record && { record, value: () => mvcc.read(record.position).value },
+  );
+}
+
+/** Compares the current versions of a range. */
+export function* isTrueForAll(
+  compare: Compare,
+  mvcc: Mvcc,
+  pace: Pace,
+): Steps<boolean> {
+  let result = isTrueFor(compare);
+  yield* mvcc.visitInSteps(comparedRange(compare), pace, (record) => {
+    if (compare.value !== undefined) {
+      pace.keysLeft -= 1 + mvcc.valueBytesOf(record.key) / VALUE_BYTES_PER_KEY;
+    }
+    return result = isTrue(compare, mvcc, record);
+  });
   return result;
 }
 

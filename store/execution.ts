@@ -14,7 +14,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { allSteps } from "../base/scheduler.ts";
+import { allSteps, type Steps } from "../base/scheduler.ts";
 import {
   accessesOf,
   findDuplicateWrite,
@@ -109,7 +109,7 @@ export class Execution {
   }
 
   /** The error if a transaction with this footprint must not begin, otherwise null. */
-  checkTransaction(footprint: Footprint): ErrorResult | null {
+  *checkTransaction(footprint: Footprint): Steps<ErrorResult | null> {
     if (!this.#deferReads) this.#announced = { writes: [], deletes: [] };
     const duplicate = findDuplicateWrite(footprint);
     if (duplicate !== null) {
@@ -134,13 +134,13 @@ export class Execution {
     return refusal(values, "values", this.limits.comparedValuesMax) ??
       refusal(keys, "keys", this.limits.comparedKeysMax) ??
       refusal(
-        this.#comparedBytes(footprint),
+        yield* this.#comparedBytes(footprint),
         "bytes",
         this.limits.comparedValueBytesMax,
       );
   }
 
-  #comparedBytes(footprint: Footprint): number {
+  *#comparedBytes(footprint: Footprint): Steps<number> {
     let bytes = 0;
     const add = (
       { key }: { key: Key },
@@ -148,7 +148,7 @@ export class Execution {
     for (const access of accessesOf(footprint)) {
       if (access.type !== "compare" || access.value === undefined) continue;
       if (isOneKey(access.range)) add({ key: access.range.start });
-      else this.mvcc.visit(access.range, add);
+      else yield* this.mvcc.visitInSteps(access.range, this.keys.pace, add);
     }
     return bytes;
   }

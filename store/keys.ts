@@ -5,7 +5,9 @@
  * @module
  */
 
+import { LIMITS } from "../base/limits.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
+import type { Steps } from "../base/scheduler.ts";
 import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
 import {
   isDeadline,
@@ -16,6 +18,7 @@ import type { Digest } from "./digest.ts";
 import type { KeyRecord } from "./index/key_index.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
+import { Pace } from "./pace.ts";
 import type { Key, KeyRange } from "./range.ts";
 import type { Renewals } from "./renewals.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
@@ -39,10 +42,13 @@ export interface EntryClocks {
 }
 
 export class Keys {
-  /** The changes made by the log entry that is being applied. The store replaces the list for each entry. */
+  /** The changes made by the log entry that is being applied, until the store takes them. */
   events: WatchEvent[] = [];
   /** The keys of bookkeeping that have expired or lost their lease, until `Queues` has followed them. */
   readonly endedBookkeeping: KeyRecord[] = [];
+  /** The first keys of an expiry that isn't complete. Reads must still find that they have expired. */
+  readonly expiring: KeyRecord[] = [];
+  readonly pace = new Pace();
   readonly #mvcc: Mvcc;
   readonly #leases: Leases;
   readonly #renewals: Renewals;
@@ -103,10 +109,17 @@ export class Keys {
     return record.version;
   }
 
+  /** False if the key doesn't exist. */
+  delete(key: Key, revision: number): boolean {
+    const record = this.#mvcc.find(key);
+    if (record !== undefined) this.deleteRecord(record, revision);
+    return record !== undefined;
+  }
+
   /** Returns the number of deleted keys. */
-  delete(range: KeyRange, revision: number): number {
+  *deleteRange(range: KeyRange, revision: number): Steps<number> {
     let deleted = 0;
-    this.#mvcc.visit(range, (record) => {
+    yield* this.#mvcc.visitInSteps(range, this.pace, (record) => {
       this.deleteRecord(record, revision);
       deleted++;
       return true;
@@ -121,24 +134,30 @@ export class Keys {
   }
 
   /** Deletes a lease and, in one revision, its keys. Returns the number of keys. */
-  endLease(lease: bigint, { isExpired = false } = {}): number {
-    const keys = this.#leases.end(lease);
+  *endLease(lease: bigint, { isExpired = false } = {}): Steps<number> {
+    const keys = this.#leases.keys(lease);
     const revision = this.#mvcc.revision + 1;
-    for (const key of keys) {
-      const record = this.#mvcc.record(key)!;
+    yield* this.#mvcc.visitSorted(keys, this.pace, (record) => {
       this.#deleteDetached(record, { revision, isExpired });
-      if (isBookkeeping(key)) this.endedBookkeeping.push(record);
-    }
-    return keys.length;
+      if (isBookkeeping(record.key)) this.endedBookkeeping.push(record);
+    });
+    this.#leases.end(lease);
+    return keys.size;
   }
 
-  /** Deletes expired keys in the order of their deadlines, in one revision. */
-  expire(countMax: number): void {
-    const mvcc = this.#mvcc;
-    const revision = mvcc.revision + 1;
-    for (let count = 0; count < countMax; count++) {
-      if (mvcc.deadlines.firstDeadlineMs > this.#clocks.wallTimeMs) return;
-      const record = mvcc.nextToExpire;
+  get isExpiryDue(): boolean {
+    return this.#mvcc.deadlines.firstDeadlineMs <= this.#clocks.wallTimeMs;
+  }
+
+  /** Deletes all expired keys in the order of their deadlines, in one revision. */
+  *expire(): Steps<void> {
+    const revision = this.#mvcc.revision + 1;
+    while (this.isExpiryDue) {
+      while (!this.pace.take()) yield;
+      const record = this.#mvcc.nextToExpire;
+      if (this.expiring.length <= LIMITS.expiredKeysSkippedMax) {
+        this.expiring.push(record);
+      }
       this.#deleteDetached(record, { revision, isExpired: true });
       if (isBookkeeping(record.key)) this.endedBookkeeping.push(record);
     }

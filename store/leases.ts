@@ -160,9 +160,9 @@ export class Leases {
     return this.#index.byDeadline.keysArray().map(({ lease }) => lease);
   }
 
-  /** The attached keys, sorted. The order of the set would change after a restart. */
-  keys(lease: bigint): Key[] {
-    return [...this.#index.byId.get(lease)?.keys ?? []].sort();
+  /** The attached keys. Their order differs between replicas. */
+  keys(lease: bigint): ReadonlySet<Key> {
+    return this.#index.byId.get(lease)?.keys ?? new Set();
   }
 
   grant(request: { lease: bigint; ttlMs: number }, at: LogPosition): Result {
@@ -240,17 +240,15 @@ export class Leases {
     return { type: "lease", lease, ttlMs };
   }
 
-  /** Removes a lease. Returns its keys like {@linkcode Leases.keys}, for the caller to delete. */
-  end(lease: bigint): Key[] {
+  /** Removes a lease. The caller must have deleted its keys. */
+  end(lease: bigint): void {
     const old = this.#index.byId.get(lease);
     assert(old !== undefined, `Unknown lease ended: ${lease}`);
-    const keys = this.keys(lease);
     this.#index.byId.delete(lease);
     this.#index.byDeadline.delete(old);
     this.#rows.removeLease(lease);
     this.#digest.number(DIGEST_KIND.end);
     this.#digest.bigint(lease);
-    return keys;
   }
 
   attach(key: Key, lease: bigint): void {

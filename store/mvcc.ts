@@ -3,17 +3,26 @@
  * stay readable until they are compacted. This module keeps the rows on disk and the key index in
  * memory consistent.
  *
+ * Between two steps of a long command, reads see the state before that command: see {@linkcode Mvcc.isPaused}.
+ *
  * @module
  */
 import { assert, DkvError } from "../base/errors.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
-import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
+import type { Steps } from "../base/scheduler.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  leaseOfDeadline,
+} from "../proto/formats/deadline.ts";
 import type { DeadlineHeap } from "./index/deadline_heap.ts";
 import type { Key, KeyRange, StoredEntry } from "./command.ts";
 import { KeyIndex, type KeyRecord } from "./index/key_index.ts";
 import type { KeyLoader } from "./index/key_loader.ts";
 import { PositionQueue } from "./index/position_queue.ts";
+import type { Pace } from "./pace.ts";
 import {
+  endOf,
   type EntryMeta,
   entryWith,
   isOneKey,
@@ -158,6 +167,9 @@ export interface Change {
 }
 
 export class Mvcc {
+  /** While it is true, nothing changes, and reads don't see the changes since {@linkcode markComplete}. */
+  isPaused = false;
+  readonly #complete = { revision: 0, position: 0, size: 0 };
   readonly #rows: VersionRows;
   readonly #renewals: Renewals;
   #keys: KeyIndex;
@@ -199,7 +211,14 @@ export class Mvcc {
 
   /** The revision of the last change. */
   get revision(): number {
-    return this.#revision;
+    return this.isPaused ? this.#complete.revision : this.#revision;
+  }
+
+  /** Call when all changes so far may be seen. */
+  markComplete(): void {
+    this.#complete.revision = this.#revision;
+    this.#complete.position = this.#position;
+    this.#complete.size = this.#keys.live;
   }
 
   get compactRevision(): number {
@@ -208,12 +227,12 @@ export class Mvcc {
 
   /** The position of the row that the next change will append. */
   get nextPosition(): number {
-    return this.#position + 1;
+    return (this.isPaused ? this.#complete.position : this.#position) + 1;
   }
 
   /** The number of keys that exist now. */
   get size(): number {
-    return this.#keys.live;
+    return this.isPaused ? this.#complete.size : this.#keys.live;
   }
 
   /** See {@linkcode KeyIndex.bytes}. */
@@ -224,8 +243,8 @@ export class Mvcc {
   /** This module's part of {@linkcode StoreState}. */
   get state() {
     return {
-      revision: this.#revision,
-      position: this.#position,
+      revision: this.revision,
+      position: this.nextPosition - 1,
       compactRevision: this.#compactRevision,
       watchableRevision: this.#watchableRevision,
       removedDeletes: this.#removedDeletes,
@@ -241,19 +260,33 @@ export class Mvcc {
 
   /** Returns the record of a key that has any version. `version` is 0 if the key was deleted. */
   record(key: Key): KeyRecord | undefined {
-    return this.#keys.get(key);
+    const record = this.#keys.get(key);
+    return this.isPaused && record ? this.#completeOf(record) : record;
+  }
+
+  /** The record of a key before the changes that a pause hides; undefined if it didn't exist. */
+  #completeOf(newest: KeyRecord): KeyRecord | undefined {
+    if (newest.revision <= this.revision) return newest;
+    const { id, key } = newest;
+    const position = this.#keys.positionAt(id, this.revision);
+    if (position === 0) return undefined;
+    const { modRevision: revision, createRevision, version, lease } = this
+      .#metaOf(id, position);
+    return { id, key, position, revision, createRevision, version, lease };
   }
 
   /** Returns the record of a key that exists now. */
   find(key: Key): KeyRecord | undefined {
-    const record = this.#keys.get(key);
+    const record = this.record(key);
     return record?.version === 0 ? undefined : record;
   }
 
   /** The size of a key's current value; 0 if the key doesn't exist. */
   valueBytesOf(key: Key): number {
     const record = this.find(key);
-    return record === undefined ? 0 : this.#keys.meta(record.id).valueBytes;
+    return record === undefined
+      ? 0
+      : this.#metaOf(record.id, record.position).valueBytes;
   }
 
   /** Reads the entry of a row, which must be a put. */
@@ -263,7 +296,7 @@ export class Mvcc {
     const entry = toEntry(row);
     if (!isDeadline(row.lease)) return entry;
     // Only the index knows whether the deadline has been renewed.
-    const newest = this.#keys.get(row.key);
+    const newest = this.record(row.key);
     return newest?.position === position
       ? { ...entry, lease: newest.lease }
       : entry;
@@ -322,11 +355,54 @@ export class Mvcc {
    * the key, but must not change others.
    */
   visit(range: KeyRange, visit: (record: KeyRecord) => boolean): void {
-    this.#keys.visit(
-      range,
-      (id) => !this.#keys.isLive(id) || visit(this.#keys.record(id)),
-      { onlyLive: true },
-    );
+    const { isPaused } = this;
+    this.#keys.visit(range, (id) => {
+      if (!isPaused && !this.#keys.isLive(id)) return true;
+      const newest = this.#keys.record(id);
+      const record = isPaused ? this.#completeOf(newest) : newest;
+      return !record?.version || visit(record);
+    }, { onlyLive: !isPaused });
+  }
+
+  /** Like {@linkcode visit}, for any number of keys. */
+  *visitInSteps(
+    range: KeyRange,
+    pace: Pace,
+    visit: (record: KeyRecord) => boolean,
+  ): Steps<void> {
+    const end = endOf(range);
+    for (let rest = range;;) {
+      let next: Key | undefined;
+      let isWanted = true;
+      this.visit(rest, (record) => {
+        if (pace.take()) return isWanted = visit(record);
+        next = record.key;
+        return false;
+      });
+      if (next !== undefined) yield;
+      else if (!isWanted || endOf(rest) === end) return;
+      // The rest of a range with several kinds of bookkeeping has only one kind.
+      rest = { start: next ?? endOf(rest)!, end };
+    }
+  }
+
+  /** Like {@linkcode visitInSteps}, for existing keys in any order. It visits them in key order. */
+  *visitSorted(
+    keys: ReadonlySet<Key>,
+    pace: Pace,
+    visit: (record: KeyRecord) => void,
+  ): Steps<void> {
+    const ids = new Int32Array(keys.size);
+    let count = 0;
+    for (const key of keys) {
+      while (!pace.take()) yield;
+      ids[count++] = this.#keys.get(key)!.id;
+    }
+    if (count > 1) yield* this.#keys.sortIds(ids);
+    for (const id of ids) {
+      while (!pace.take()) yield;
+      visit(this.#keys.record(id));
+    }
   }
 
   /** Changes a key. A key may change only once per revision. */
@@ -394,17 +470,17 @@ export class Mvcc {
 
   /** Resolves 0 to the current revision. Throws if the revision can't be read. */
   #readable(revision: number): number {
-    if (revision === 0) return this.#revision;
+    if (revision === 0) return this.revision;
     if (!Number.isSafeInteger(revision) || revision < 0) {
       throw new DkvError(
         "REVISION_INVALID",
         `Revision is not a positive integer: ${revision}`,
       );
     }
-    if (revision > this.#revision) {
+    if (revision > this.revision) {
       throw new DkvError(
         "REVISION_FUTURE",
-        `Cannot read at revision ${revision}: the store is at revision ${this.#revision}`,
+        `Cannot read at revision ${revision}: the store is at revision ${this.revision}`,
       );
     }
     if (revision < this.#compactRevision) {
@@ -443,12 +519,13 @@ export class Mvcc {
   /** Counts the keys in a range at a revision, 0 for the current one. */
   count(range: KeyRange, revision: number): number {
     const at = this.#readable(revision);
-    if (at === this.#revision) return this.#keys.count(range);
-    let count = 0;
+    let count = this.#keys.count(range);
+    if (at === this.#revision) return count;
     this.#keys.visit(range, (id) => {
-      if (this.#keys.positionAt(id, at) !== 0) count++;
+      const existed = this.#keys.positionAt(id, at) !== 0;
+      count += Number(existed) - Number(this.#keys.isLive(id));
       return true;
-    });
+    }, { changedFrom: at + 1 });
     return count;
   }
 
@@ -616,13 +693,14 @@ export class Mvcc {
     if (newest.position === position) return newest;
     const [row] = this.#rows.scanVersions(position, 1);
     assert(row?.position === position, () => `Row ${position} is missing`);
-    const {
-      createRevision,
-      revision: modRevision,
-      version,
-      lease,
-      valueBytes,
-    } = row;
+    const { createRevision, revision: modRevision, version, valueBytes } = row;
+    // A version that a pause still shows as the newest keeps its renewed deadline.
+    const isShown = this.isPaused &&
+      position === this.#keys.positionAt(id, this.revision);
+    const renewedMs = isShown
+      ? this.#renewals.deadlineMsOf(position)
+      : undefined;
+    const lease = renewedMs ? leaseOfDeadline(renewedMs) : row.lease;
     const { key } = newest;
     return {
       key,
@@ -661,11 +739,11 @@ export class Mvcc {
   history(options: HistoryOptions): HistoryPage {
     const { fromRevision, eventsMax, bytesMax, rowsMax } = options;
     const atEnd = {
-      throughRevision: this.#revision,
-      nextPosition: this.#position + 1,
+      throughRevision: this.revision,
+      nextPosition: this.nextPosition,
       skip: 0,
     };
-    if (fromRevision > this.#revision) return { events: [], rows: 0, ...atEnd };
+    if (fromRevision > this.revision) return { events: [], rows: 0, ...atEnd };
     if (!this.hasChangesFrom(options.range, fromRevision)) {
       throw this.#compacted(fromRevision);
     }
@@ -678,6 +756,7 @@ export class Mvcc {
     let revision = 0;
     let start = { position: 0, events: 0 };
     for (const row of this.#historyRows(options)) {
+      if (row.revision > atEnd.throughRevision) break;
       const isNext = row.revision > revision;
       if (isNext) {
         revision = row.revision;

@@ -5,6 +5,7 @@
  * @module
  */
 
+import type { Steps } from "../base/scheduler.ts";
 import { deadlineOf } from "../proto/formats/deadline.ts";
 import type { Keys } from "./keys.ts";
 import type { Mvcc } from "./mvcc.ts";
@@ -38,12 +39,13 @@ export class Queues {
   }
 
   /** Call after keys have expired or a lease has ended, before the next command sees the queues. */
-  followExpiries(): void {
+  *followExpiries(): Steps<void> {
     const { endedBookkeeping: ended } = this.#keys;
     if (ended.length === 0) return;
     this.writer.begin();
     for (const { key, position, lease } of ended.splice(0)) {
       if (!isQueueKey(key)) continue;
+      while (!this.#keys.pace.take()) yield;
       const base = baseOfKey(key);
       const kind = key[base.length];
       if (kind === KIND.delayed) this.messages.becomeDue(base, key);

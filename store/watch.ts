@@ -25,8 +25,9 @@
  */
 import type { Budget } from "../base/budget.ts";
 import type { Caller } from "./caller.ts";
-import type { KeyRange } from "./command.ts";
+import type { Key, KeyRange } from "./command.ts";
 import { eventBytes } from "./mvcc.ts";
+import { endOf } from "./range.ts";
 import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
 import { assert, DkvError } from "../base/errors.ts";
@@ -108,7 +109,7 @@ export interface WatchStore {
   readonly revision: number;
   readonly compactRevision: number;
   readonly isRestoring: boolean;
-  readonly state: Pick<StoreState, "removedDeletes">;
+  readonly state: Pick<StoreState, "removedDeletes" | "position">;
   hasChangesFrom: Store["hasChangesFrom"];
   history(options: HistoryOptions): HistoryPage;
   previousOf(event: WatchEvent): ReturnType<Store["previousOf"]>;
@@ -163,12 +164,23 @@ interface Watcher {
   isInRevision: boolean;
 }
 
+/** Changes of one command that were too many to keep: the bounds of their keys, and where they begin. */
+interface Dropped {
+  first: Key;
+  last: Key;
+  readonly revision: number;
+  readonly position: number;
+}
+
 export class Watchers {
   #store: WatchStore;
   readonly #limits: WatchLimits;
   readonly #budget: Budget;
   /** All changes up to this revision have been published. */
   #published: number;
+  /** The changes of a paused command, which the store still hides. */
+  #held: WatchEvent[] = [];
+  #dropped: Dropped | null = null;
   readonly #live = new RangeIndex<Watcher>();
   /** In the order in which they get their next pages. */
   readonly #late = new Set<Watcher>();
@@ -239,10 +251,23 @@ export class Watchers {
   }
 
   /**
-   * Delivers the changes of an applied log entry. Must be called for each entry, before the store
-   * is changed again.
+   * Delivers the changes of an applied log entry, or of one of its steps. Must be called for each, before the
+   * store is changed again. It holds up to `heldMax` changes back while the store hides them.
    */
-  publish(events: readonly WatchEvent[]): void {
+  publish(changes: readonly WatchEvent[], heldMax = Infinity): void {
+    const { revision } = this.#store;
+    if (this.#dropped !== null && this.#dropped.revision <= revision) {
+      this.#sendToHistory(this.#dropped);
+      this.#dropped = null;
+    }
+    let events = changes;
+    if (this.#held.length > 0) events = this.#held.splice(0).concat(changes);
+    if ((events.at(-1)?.modRevision ?? 0) > revision) {
+      const end = events.findIndex((one) => one.modRevision > revision);
+      this.#held = events.slice(end);
+      events = events.slice(0, end);
+      if (this.#dropped !== null || this.#held.length > heldMax) this.#drop();
+    }
     if (events.length > 0 && this.#live.size > 0) this.#publish(events);
     if (this.#store.isRestoring) {
       // Restored keys have no events, so clients must read them.
@@ -257,6 +282,32 @@ export class Watchers {
     ) return;
     this.#checkpointed = this.#published;
     for (const watcher of this.#all()) this.#checkpoint(watcher);
+  }
+
+  #drop(): void {
+    const { key, modRevision: revision } = this.#held[0]!;
+    const position = this.#store.state.position + 1;
+    const dropped = this.#dropped ??= {
+      first: key,
+      last: key,
+      revision,
+      position,
+    };
+    for (const { key } of this.#held.splice(0)) {
+      if (key < dropped.first) dropped.first = key;
+      if (key > dropped.last) dropped.last = key;
+    }
+  }
+
+  /** Makes the watchers late that may need dropped changes. */
+  #sendToHistory({ first, last, revision, position }: Dropped): void {
+    for (const watcher of [...this.#live.values()]) {
+      const { range } = watcher.options;
+      const end = endOf(range);
+      if (last < range.start || end !== null && end <= first) continue;
+      this.#makeLate(watcher, revision);
+      if (watcher.nextRevision === revision) watcher.nextPosition = position;
+    }
   }
 
   #checkpoint({ state, options }: Watcher): void {
@@ -430,6 +481,8 @@ export class Watchers {
       this.#unplace(watcher);
     }
     this.#store = store;
+    this.#held = [];
+    this.#dropped = null;
     this.#published = store.revision;
     for (const watcher of all) this.#place(watcher);
     this.checkPermissions();

@@ -101,6 +101,8 @@ export class ReplicaStorage implements LogStorage {
   readonly rows: SqliteRows;
   /** The SQLite file. */
   readonly path: string;
+  /** True while the rows have a part of a log entry. Commits wait, so a crash discards that part. */
+  isInEntry = false;
   readonly #options: ReplicaStorageOptions;
   readonly #commitBytes: number;
   readonly #group: string;
@@ -307,8 +309,9 @@ export class ReplicaStorage implements LogStorage {
   }
 
   /**
-   * Makes everything written so far durable. If the rows have to wait for space, the journal keeps
-   * their entries. With `inBackground`, it doesn't wait for the sync of the rows, unless an earlier one is still
+   * Makes everything written so far durable. If the rows have to wait for space or for the end of an entry,
+   * the journal keeps their entries.
+   * With `inBackground`, it doesn't wait for the sync of the rows, unless an earlier one is still
    * running. The journal then keeps their entries until that sync has ended.
    *
    * @throws {DkvError} as {@linkcode ReplicaStorage.sync}, also for an earlier commit in the background
@@ -316,6 +319,7 @@ export class ReplicaStorage implements LogStorage {
   commit({ inBackground = false } = {}): void {
     if (this.#failure !== null) throw this.#failure;
     this.sync();
+    if (this.isInEntry) return;
     if (!this.rows.dirty && (inBackground || !this.#isSyncingRows)) return;
     this.#markFrame();
     const beganMs = performance.now();
@@ -344,13 +348,14 @@ export class ReplicaStorage implements LogStorage {
 
   /** True if a commit is overdue: without it, a restart would have too much to replay. */
   get isCommitOverdue(): boolean {
+    if (this.isInEntry) return false;
     return this.#uncommittedBytes >= LATE_COMMITS * this.#commitBytes ||
       this.rows.isCommitOverdue;
   }
 
   /** True if the node should commit this replica when it has time. */
   get isCommitDue(): boolean {
-    return this.#failure !== null || this.rows.dirty &&
+    return this.#failure !== null || this.rows.dirty && !this.isInEntry &&
         (this.#isCommitWanted || this.#uncommittedBytes >= this.#commitBytes ||
           this.rows.isCommitOverdue);
   }
@@ -382,6 +387,7 @@ export class ReplicaStorage implements LogStorage {
   makeSpace(): void {
     if (this.#failure !== null) throw this.#failure;
     this.sync();
+    if (this.isInEntry) return;
     // Otherwise, each attempt would use a page of the reserve.
     if (this.rows.dirty) this.#markFrame();
     this.rows.checkpoint();

@@ -19,7 +19,7 @@
 import type { Point } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";
 import { GroupBudgets } from "../../base/resources.ts";
-import type { Step } from "../../base/scheduler.ts";
+import type { Step, Steps } from "../../base/scheduler.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import {
@@ -83,7 +83,8 @@ import { Replica } from "../../replicate.ts";
 import type { Result } from "../../store/result.ts";
 import { StateCheck } from "./state_check.ts";
 import { Leadership } from "./leadership.ts";
-import { KEY_EXPIRIES_PER_ENTRY_MAX, Store } from "../../store.ts";
+import { type AppliedResult, Store } from "../../store.ts";
+import { STEP_LIMITS, type StepLimits } from "../../store/pace.ts";
 import {
   type LeaderClocks,
   majorityWallMs,
@@ -104,11 +105,11 @@ const CLOCK_WAIT_TICKS = 60;
  * the oldest message.
  */
 const WAITING_FOR_DISK_MAX = 2 * LIMITS.inflightMessagesMax;
-/** Entries that are applied in one step. An entry is never divided. */
+/** Entries that are applied in one step, unless they delete or compare many keys. */
 const APPLY_STEP_BYTES = 64 * 1024;
 
-/** The work of a group that may take longer than a time slice. */
-type Job = "apply" | "deliverHistory" | "removeRows";
+/** The work of a group that may take longer than a time slice. "resume" continues a paused entry. */
+type Job = "apply" | "resume" | "deliverHistory" | "removeRows";
 const DIVERGED = "The replica on this node has other data than the others";
 
 /** The messages and the log position that wait for one fsync. */
@@ -168,6 +169,11 @@ export class Group {
   /** Committed entries that the store has not applied yet. */
   #committed: Entry[] = [];
   #appliedTerm: Term;
+  /** The remaining steps of the first committed entry, if it has paused. */
+  #paused: Steps<AppliedResult[]> | null = null;
+  /** Snapshots that wait for the end of the paused entry. */
+  #postponed: Effect[] = [];
+  readonly #stepLimits: StepLimits;
   /** The jobs that wait for their next time slice. */
   readonly #jobs = new Set<Job>();
 
@@ -179,8 +185,6 @@ export class Group {
   readonly #forwarded: ForwardedProposals;
   readonly fullDisks = new FullDisks(() => this.#out.writeRefusal() !== null);
   readonly #batches: Batches;
-  /** True while writes wait for the deletion of expired keys. */
-  #isHoldingWrites = false;
   /** True if this leader has proposed the id of the cluster. */
   #hasIdentified = false;
   /** The cluster version in the last entry of this leader; 0 before its first one. */
@@ -203,6 +207,7 @@ export class Group {
     this.#options = options;
     this.#out = options.outputs;
     this.#disk = disk;
+    this.#stepLimits = options.stepLimits ?? STEP_LIMITS;
     this.stateCheck = new StateCheck(() => this.#onVerdict(), disk);
     this.#compaction = new CompactionPolicy(
       settings,
@@ -602,7 +607,7 @@ export class Group {
     this.#persist();
     this.#apply();
     const isMore = this.#hasToPersist ||
-      this.#committed.length > 0 && !this.#jobs.has("apply") ||
+      this.#committed.length > 0 && !this.#jobs.has(this.#applyJob) ||
       this.#inbox.length > 0;
     if (isMore) this.#out.wake();
   }
@@ -749,6 +754,7 @@ export class Group {
       case "readLost":
         return this.#reads.lose(effect.id);
       case "sendSnapshot":
+        if (this.#paused !== null) return void this.#postponed.push(effect);
         this.#disk.commit(); // The snapshot is a copy of the last committed state.
         this.#logRetention.hold(effect.member, {
           index: this.#disk.storeState.appliedIndex,
@@ -878,14 +884,10 @@ export class Group {
     const isSyncing = this.#ticks <= (this.#syncs[0]?.beganTick ?? -1);
     if (!this.#core.canPropose || isSyncing) return;
     this.#refuseGrowth();
-    this.#isHoldingWrites = false;
     if (this.#proposals.queued + this.#forwarded.size === 0) return;
     // With a wrong time, a write could see an expired key, or get a wrong deadline.
     const wallMs = this.#majorityWallMs();
     if (wallMs === null) return;
-    const max = KEY_EXPIRIES_PER_ENTRY_MAX;
-    this.#isHoldingWrites = this.#store.countExpired(wallMs, max + 1) > max;
-    if (this.#isHoldingWrites) return this.#proposeExpiry();
     while (this.#proposals.queued > 0 || this.#forwarded.size > 0) {
       const { own, forwarded } = this.#batches.next();
       const commands = [...own, ...forwarded].map(({ data }) => data);
@@ -977,28 +979,46 @@ export class Group {
   /** Applies committed entries, responds to this node's clients and feeds the watchers. */
   #apply(): void {
     if (this.#committed.length > 0) {
-      this.#runJob("apply", () => this.#applyStep());
+      const job = this.#applyJob;
+      this.#runJob(job, () => this.#applyStep(job));
     }
     this.#reads.applied(this.#store.appliedIndex);
     if (this.watchers.metrics.late === 0) return;
     this.#runJob("deliverHistory", () => this.watchers.deliverHistory());
   }
 
-  #applyStep(): boolean {
-    // Outside a Ready cycle, request one: it sends the messages and serves the reads.
-    if (this.#jobs.has("apply") || this.#isHoldingWrites) this.#out.wake();
+  /** A paused entry gets shorter time slices, so that it doesn't delay the other groups. */
+  get #applyJob(): Job {
+    return this.#paused === null ? "apply" : "resume";
+  }
+
+  #applyStep(job: Job): boolean {
+    // Outside a Ready cycle, request one: it sends the messages, serves the reads and starts the next job.
+    if (this.#jobs.has(job)) this.#out.wake();
+    if (job !== this.#applyJob) return false; // A snapshot has replaced the paused entry.
+    this.#store.beginStep(this.#stepLimits.keysPerStep);
+    let count = 0;
     let bytes = 0;
-    const end = this.#committed.findIndex((entry) =>
-      entry.type === "batch" && (bytes += entry.data.length) >= APPLY_STEP_BYTES
-    );
-    const entries = this.#committed.splice(0, end === -1 ? Infinity : end + 1);
-    if (entries.length > 0) {
-      for (const entry of entries) this.#applyEntry(entry);
+    for (const entry of this.#committed) {
+      if (!this.#applyEntry(entry)) break;
+      count++;
+      if (entry.type === "batch") bytes += entry.data.length;
+      if (bytes >= APPLY_STEP_BYTES || job === "resume") break;
+    }
+    if (count > 0) {
+      this.#committed.splice(0, count);
       this.#disk.saveStoreState(this.#store.state);
       this.#step({ type: "applied", index: this.#store.appliedIndex });
       this.#pacing.flush();
+      if (job === "resume") this.#afterPause();
     }
-    return this.#committed.length > 0;
+    return this.#committed.length > 0 && job === this.#applyJob;
+  }
+
+  /** Does what has waited for the end of an entry, since the next entry may pause, too. */
+  #afterPause(): void {
+    if (this.#disk.isCommitDue) this.#disk.commit({ inBackground: true });
+    for (const effect of this.#postponed.splice(0)) this.#perform(effect);
   }
 
   /** Runs the steps of a job, unless it is running already. */
@@ -1014,27 +1034,34 @@ export class Group {
     else if (!this.#out.runJob(next, priority)) this.#jobs.add(job);
   }
 
-  #applyEntry(entry: Entry): void {
+  /** Begins or continues an entry. False if it has paused. */
+  #applyEntry(entry: Entry): boolean {
     const { index, term } = entry;
+    const store = this.#store;
     if (term > this.#appliedTerm) {
       this.#appliedTerm = term;
       this.#proposals.requeueBefore(term);
     }
-    if (entry.type === "configuration") {
+    const { revision } = store.users;
+    const steps = this.#paused ?? store.applyInSteps(toAppliedEntry(entry));
+    const { done, value: results } = steps.next();
+    this.#paused = done ? null : steps;
+    this.#disk.isInEntry = !done;
+    if (done && entry.type === "configuration") {
       this.#disk.saveConfiguration(entry.configuration, index);
     }
-    const { revision } = this.#store.users;
-    const applied = this.#store.apply(toAppliedEntry(entry));
-    this.#disk.rows.endEntry(this.#store.state);
-    if (this.#store.users.revision !== revision) {
+    if (done) this.#disk.rows.endEntry(store.state);
+    if (store.users.revision !== revision) {
       this.watchers.checkPermissions();
       this.#out.usersChanged?.();
     }
-    this.watchers.publish(applied.events);
-    this.commandsApplied += applied.results.length;
-    for (const { origin, id, result } of applied.results) {
+    this.watchers.publish(store.takeEvents(), this.#stepLimits.eventsKeptMax);
+    if (!done) return false;
+    this.commandsApplied += results.length;
+    for (const { origin, id, result } of results) {
       if (origin === this.#options.origin) this.#proposals.settle(id, result);
     }
+    return true;
   }
 
   /** Replaces the whole state with a snapshot from the leader. */
@@ -1047,6 +1074,8 @@ export class Group {
     const { appliedIndex } = state;
     assert(appliedIndex === index, `Snapshot at ${appliedIndex}, not ${index}`);
     this.#committed = [];
+    this.#paused = null;
+    this.#disk.isInEntry = false;
     this.#appliedTerm = term;
     this.#written = { term, index };
     this.#clock.set(this.#store.state.timeMs);
@@ -1083,8 +1112,8 @@ export class Group {
     this.#ticks++;
     this.#pacing.tick();
     const hasLeader = this.#core.leader !== null;
-    // While writes are held, nobody can renew a lease, just as without a leader.
-    this.#clock.tick({ hasLeader: hasLeader && !this.#isHoldingWrites });
+    // During a long entry, no renewal of a lease gets its response, just as without a leader.
+    this.#clock.tick({ hasLeader: hasLeader && this.#paused === null });
     // With a full disk, a follower receives no changes either.
     const isStale = this.#core.role !== "leader" && this.#out.diskExhausted();
     this.watchers.tick(hasLeader && !isStale);
@@ -1251,7 +1280,8 @@ export class Group {
     this.leadership.roleChanged();
     this.#compaction.reset();
     this.#logRetention.clear();
-    this.#hasIdentified = this.#isHoldingWrites = false;
+    this.#postponed = [];
+    this.#hasIdentified = false;
     this.#writtenVersion = 0;
     // Followers repeat the writes that the last leader has lost once they see a commit of the new term.
     if (role === "leader") this.#pacing.clientsWait();

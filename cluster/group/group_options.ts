@@ -20,6 +20,7 @@ import type {
   Term,
 } from "../../replicate/message.ts";
 import type { KeyLoader } from "../../store/index/key_loader.ts";
+import type { StepLimits } from "../../store/pace.ts";
 
 /** How a group reaches the network, timers and files. */
 export interface GroupOutputs {
@@ -95,6 +96,8 @@ export interface GroupOptions {
    * heartbeat, unless they have much to apply. That halves the messages of shards. Default: true.
    */
   announcesCommits?: boolean;
+  /** Default: `STEP_LIMITS`. */
+  stepLimits?: StepLimits | undefined;
   /** Overrides the limits of the Raft core. */
   raft?:
     | Partial<

@@ -44,13 +44,14 @@ export const stall: Benchmark = {
     `elections and waits of small requests during long work (about 3 minutes)
   --parts A,B      reads: ten large reads from the leader, next to etcd;
                    open: a restarted node opens a large database;
+                   steps: a large delete, and the end of a large lease;
                    memory: what one range adds to a node, next to etcd (all)
   --megabytes N    size of each read (60; for memory, 500)
   --keys N         keys of the database (1000000)
   --rounds N       number of rounds (3)`,
   async run(options, cleanup) {
     const all: Series[] = [];
-    for (const part of options.select("parts", [reads, open, memory])) {
+    for (const part of options.select("parts", [reads, open, steps, memory])) {
       all.push(...await cleanup.within((inner) => part(options, inner)));
     }
     const title =
@@ -236,6 +237,39 @@ async function open(options: Options, cleanup: Cleanup): Promise<Series[]> {
     rounds.push({ ...waits, elections: report.sum(terms) });
   }
   return [{ work, system: "dkv", rounds }];
+}
+
+/** The small requests go to `default` on the leader of another database, which does the work. */
+async function steps(options: Options, cleanup: Cleanup): Promise<Series[]> {
+  const keys = options.number("keys", 1_000_000);
+  const cluster = await cleanup.own(TestCluster.start);
+  await (await cleanup.own(() => connectTo(cluster))).databases.create("large");
+  await using kv = await connectTo(cluster, "large");
+  const terms = async () =>
+    (await cluster.agreed())[0]!.term +
+    (await cluster.agreed("large"))[0]!.term;
+  const all: Series[] = [];
+  const measure = async (work: string, run: () => Promise<unknown>) => {
+    const before = await terms();
+    const { leader } = (await cluster.agreed("large"))[0]!;
+    const waits = await probe(cluster.address(leader!), run);
+    const rounds = [{ ...waits, elections: await terms() - before }];
+    all.push({ work, system: "dkv", rounds });
+  };
+  const call = { timeoutMs: WORK_MS_MAX };
+  await fill(keys, (n) => kv.put(`a/${n}`, VALUE));
+  await measure("idle", () => delay(3000));
+  await measure(
+    `a delete of ${keys} keys`,
+    () => kv.delete({ prefix: "a/" }, call),
+  );
+  const lease = await kv.lease({ ttlMs: WORK_MS_MAX });
+  await fill(keys, (n) => kv.put(`b/${n}`, VALUE, { lease: lease.id }));
+  await measure(
+    `the end of a lease with ${keys} keys`,
+    () => lease.revoke(call),
+  );
+  return all;
 }
 
 /** Sends small puts and linearizable gets through etcd's API at a fixed rate, while `work` runs. */

@@ -415,6 +415,11 @@ export class KeyIndex {
     this.#isSorted = true;
   }
 
+  /** Sorts ids in place by their keys. */
+  sortIds(ids: Int32Array): Steps<void> {
+    return sortByKey(ids, this.#records.keys);
+  }
+
   /** The number of keys that exist now. */
   get live(): number {
     return this.#live;

@@ -202,7 +202,7 @@ class Overlay {
       if (!isChanged) continue;
       const key = entryKey(this.#database, name);
       const lease = expireAtMs === 0 ? 0n : leaseOfDeadline(expireAtMs);
-      if (current === null) keys.delete(rangeOf(key), revision);
+      if (current === null) keys.delete(key, revision);
       else {keys.put(
           { key, value: encodeStoredValue(current), lease },
           revision,

@@ -7,6 +7,7 @@
 import type { Steps } from "../../base/scheduler.ts";
 import type { Execution, Selected } from "../execution.ts";
 import type { Footprint, Selection } from "../footprint.ts";
+import type { Work } from "../pace.ts";
 import type { StoreParts } from "../parts.ts";
 import type { Query } from "../query.ts";
 import type { ErrorResult, OperationResult, Result } from "../result.ts";
@@ -29,16 +30,19 @@ interface Definition<Request> {
   footprint(request: Request): Footprint;
 }
 
+/** Makes the change of an operation, and cannot fail. */
+export type Change = () => Work<OperationResult>;
+
 /** An operation on keys, which can be part of a transaction. */
 export interface OperationDefinition<Request> extends Definition<Request> {
   /**
-   * Looks at the state before the transaction and changes nothing. Returns an error, or a function that
-   * makes the change and cannot fail. So a transaction takes effect completely or not at all.
+   * Looks at the state before the transaction and changes nothing. Returns an error or the change. So a
+   * transaction takes effect completely or not at all.
    */
   apply(
     request: Request,
     execution: Execution,
-  ): ErrorResult | (() => OperationResult);
+  ): Work<ErrorResult | Change>;
   /** Runs the operation in steps and without a log entry. Only operations that never write have it. */
   query?(request: Request, query: Query): Steps<OperationResult>;
 }
@@ -49,7 +53,7 @@ export interface CommandDefinition<Request, Type extends Result["type"]>
   /** The type of the result, unless the command fails. */
   readonly result: Type;
   /** Makes the change. If it returns an error, nothing was changed. All replicas must get the same result. */
-  apply(request: Request, context: CommandContext): Result;
+  apply(request: Request, context: CommandContext): Work<Result>;
 }
 
 /** A command that is being applied, and the store that it changes. */

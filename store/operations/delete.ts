@@ -5,9 +5,10 @@
  */
 
 import type { DeleteRequest } from "../../proto/generated/kvstore.ts";
+import type { Selected } from "../execution.ts";
 import { withPrevious } from "../footprint.ts";
-import { targetOf } from "../range.ts";
-import { withDeferred } from "../result.ts";
+import { isOneKey, targetOf } from "../range.ts";
+import { type OperationResult, withDeferred } from "../result.ts";
 import type { OperationDefinition } from "./definition.ts";
 import { checkTarget, refuseWriteId } from "./validate.ts";
 
@@ -28,14 +29,21 @@ export const DELETE: OperationDefinition<DeleteRequest> = {
     const { returnPrevious } = request;
     execution.announceDelete(range);
     const readPrevious = execution.selectPrevious(returnPrevious && range);
-    return () => {
-      const { entries: previous, deferred } = readPrevious();
-      const deleted = execution.keys.delete(range, execution.revision);
-      const { revision } = execution.mvcc;
-      return withDeferred(
-        { type: "delete", revision, deleted, previous },
+    const { keys, mvcc, revision } = execution;
+    const resultOf = (
+      { entries: previous, deferred }: Selected,
+      deleted: number,
+    ): OperationResult =>
+      withDeferred(
+        { type: "delete", revision: mvcc.revision, deleted, previous },
         deferred,
       );
+    if (isOneKey(range)) {
+      return () =>
+        resultOf(readPrevious(), Number(keys.delete(range.start, revision)));
+    }
+    return function* () {
+      return resultOf(readPrevious(), yield* keys.deleteRange(range, revision));
     };
   },
 };

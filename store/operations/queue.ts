@@ -19,6 +19,7 @@ import { MESSAGE_OVERHEAD_BYTES, rangeWith } from "../queue_keys.ts";
 import type { Key } from "../range.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
+import { isSteps } from "../pace.ts";
 import { GRANT } from "./grant.ts";
 import { checkLease, checkRevision, printable } from "./validate.ts";
 
@@ -238,13 +239,14 @@ export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
   footprint: ({ request: { queue, lease } }) =>
     all(use(queue), readQueue(queue), { type: "renewLease", lease }),
 
-  apply(command, context) {
+  *apply(command, context) {
     const { leases, queues } = context.store;
     const { lease, ttlMs } = command.request;
     const isNew = ttlMs !== 0 && leases.get(lease) === undefined;
-    const renewed = isNew
+    const work = isNew
       ? GRANT.apply({ lease, ttlMs }, context)
       : leases.keepAlive(lease, context.at.timeMs);
+    const renewed = isSteps(work) ? yield* work : work;
     if (renewed.type === "error") return renewed;
     queues.writer.begin();
     queues.listeners.listen(command);

@@ -38,7 +38,7 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     if (error !== null) return error;
     execution.announceDelete(rangeOf(from));
     return () => {
-      if (from !== to) keys.delete(rangeOf(from), revision);
+      if (from !== to) keys.delete(from, revision);
       return { type: "rename", revision, version: keys.put(write, revision) };
     };
   },

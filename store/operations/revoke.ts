@@ -19,9 +19,9 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
     writable: writable?.ranges,
   }),
 
-  apply({ lease }, { store: { leases, keys, mvcc } }) {
+  *apply({ lease }, { store: { leases, keys, mvcc } }) {
     if (leases.get(lease) === undefined) return unknownLease(lease);
-    const deleted = keys.endLease(lease);
+    const deleted = yield* keys.endLease(lease);
     return { type: "revoked", revision: mvcc.revision, deleted };
   },
 };

@@ -6,15 +6,23 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import type { Operation, Request } from "../command.ts";
 import { Execution } from "../execution.ts";
 import { findDuplicateWrite, type Footprint } from "../footprint.ts";
-import type { Result, ResultOf } from "../result.ts";
+import { andThen, isSteps, type Work } from "../pace.ts";
+import type {
+  ErrorResult,
+  OperationResult,
+  Result,
+  ResultOf,
+} from "../result.ts";
 import { ATOMIC_WRITE } from "./atomic_write.ts";
 import { CHANGE_CATALOGUE } from "./change_catalogue.ts";
 import { CHANGE_USERS } from "./change_users.ts";
 import { COMPACT } from "./compact.ts";
 import type {
+  Change,
   CommandDefinition,
   OperationDefinition,
   RequestLimits,
@@ -134,16 +142,34 @@ function asCommand<Type extends Operation["type"] & Result["type"]>(
     footprint: definition.footprint,
     apply(request, { store, footprint, deferReads }) {
       const execution = new Execution(store, deferReads);
-      const change =
-        (type === "transact" ? execution.checkTransaction(footprint) : null) ??
-          definition.apply(request, execution);
-      if (typeof change !== "function") return change;
-      const error = execution.checkSelections();
-      if (error !== null) return error;
-      const result = change();
-      if (!execution.finishQueues()) return result as Result;
-      const revision = Math.min(execution.revision, store.mvcc.revision);
-      return atRevision(result, revision) as Result;
+      const change = type === "transact"
+        ? prepareTransaction(request, execution, footprint)
+        : definition.apply(request, execution);
+      return andThen(change, makeChange, execution);
     },
   };
+}
+
+function* prepareTransaction(
+  request: Operation,
+  execution: Execution,
+  footprint: Footprint,
+): Steps<ErrorResult | Change> {
+  const work = (yield* execution.checkTransaction(footprint)) ??
+    operationOf(request).apply(request, execution);
+  return isSteps(work) ? yield* work : work;
+}
+
+function makeChange(
+  change: ErrorResult | Change,
+  execution: Execution,
+): Work<Result> {
+  if (typeof change !== "function") return change;
+  return execution.checkSelections() ?? andThen(change(), finish, execution);
+}
+
+function finish(result: OperationResult, execution: Execution): Result {
+  if (!execution.finishQueues()) return result as Result;
+  const revision = Math.min(execution.revision, execution.mvcc.revision);
+  return atRevision(result, revision) as Result;
 }

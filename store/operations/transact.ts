@@ -12,10 +12,16 @@ import type {
   Operation,
   TransactRequest,
 } from "../../proto/generated/kvstore.ts";
-import { checkCompare, compareAccess, isTrue } from "../compare.ts";
+import {
+  checkCompare,
+  compareAccess,
+  isTrue,
+  isTrueForAll,
+} from "../compare.ts";
 import type { Footprint } from "../footprint.ts";
+import { isSteps } from "../pace.ts";
 import type { OperationResult } from "../result.ts";
-import type { OperationDefinition } from "./definition.ts";
+import type { Change, OperationDefinition } from "./definition.ts";
 import { refuseWriteId } from "./validate.ts";
 
 /** Finds the definition of an operation. It is a parameter, because the table of operations imports this module. */
@@ -51,17 +57,27 @@ export function defineTransact(
       ],
     }),
 
-    apply(request, execution) {
+    *apply(request, execution) {
       const { mvcc } = execution;
-      const succeeded = request.compares.every((one) => isTrue(one, mvcc));
-      const changes: (() => OperationResult)[] = [];
+      let succeeded = true;
+      for (const one of request.compares) {
+        succeeded &&= one.end === undefined
+          ? isTrue(one, mvcc, mvcc.find(one.key))
+          : yield* isTrueForAll(one, mvcc, execution.keys.pace);
+      }
+      const changes: Change[] = [];
       for (const one of succeeded ? request.then : request.else) {
-        const change = definitionOf(one).apply(one, execution);
+        const work = definitionOf(one).apply(one, execution);
+        const change = isSteps(work) ? yield* work : work;
         if (typeof change !== "function") return change;
         changes.push(change);
       }
-      return () => {
-        const made = changes.map((change) => change());
+      return function* () {
+        const made: OperationResult[] = [];
+        for (const change of changes) {
+          const work = change();
+          made.push(isSteps(work) ? yield* work : work);
+        }
         const { revision } = mvcc;
         const results = made.map((one) => atRevision(one, revision));
         return { type: "transact", revision, succeeded, results };

@@ -180,10 +180,12 @@ export class Client {
         });
       case 7:
         return this.#read(only(key), { isLinearizable: false, past: true });
-      case 8:
+      case 8: // The range also has the key that only transactions write.
         return this.#write({
           type: "delete",
-          range: only(key),
+          range: this.#sequence % 4
+            ? { start: key, end: `${key}/` }
+            : only(key),
           returnPrevious: random.chance(500),
         });
       case 9:

@@ -217,6 +217,7 @@ export class Cluster {
       machine.start();
       if (machine.process === null) continue;
       machine.process.writesUntilCrash = null;
+      machine.process.crashesInEntry = false;
       pausedMs = Math.max(
         pausedMs,
         machine.process.pausedUntilMs - this.clock.nowMs,

@@ -143,7 +143,7 @@ export class SimDisk extends ReplicaStorage {
 
   override commit(): void {
     this.sync();
-    if (!this.rows.dirty) return;
+    if (!this.rows.dirty || this.isInEntry) return;
     this.#files.write(() => {
       super.commit();
       this.written = {

@@ -57,7 +57,12 @@ export function startFaults(cluster: Cluster): void {
 
 /** Each returns null if the fault doesn't apply now; otherwise any details for the trace. */
 const STRIKES: Record<Fault, (target: Target) => unknown> = {
-  crash: ({ machine }) => machine.crash("crash"),
+  crash({ cluster, machine }) {
+    machine.crash("crash");
+    for (const { process } of cluster.machines) {
+      if (process !== null) process.crashesInEntry = true;
+    }
+  },
   crashSome: (target) => some(target).forEach((one) => one.crash("crash")),
   crashAll: ({ cluster }) =>
     cluster.machines.forEach((one) => one.crash("crash")),

@@ -271,10 +271,21 @@ export class SimGroup {
     (core as Replica).assertInvariants();
     for (const watch of this.watches) watch.afterCycle(replica);
     checkBounds(replica, this.clients.length);
+    if (replica.group!.store.isPaused) this.#onPause(replica);
     if (++this.#parts % CONTENTS_EVERY === 0) {
       this.states.compareContents(replica);
     }
     return result;
+  }
+
+  #onPause({ machine, machine: { process }, group }: SimReplica): void {
+    this.cluster.count("pauses in entries");
+    this.clock.after(0, () => {
+      if (machine.process !== process || !process?.crashesInEntry) return;
+      if (!group!.store.isPaused) return;
+      this.cluster.count("crashes in entries");
+      machine.crash("crash in an entry");
+    });
   }
 
   #updateOracle(replica: SimReplica): void {

@@ -111,6 +111,8 @@ export class Process implements Clock {
   spentMs = 0;
   /** Makes one of the next writes lose power or fail. */
   writesUntilCrash: { count: number; phase: Phase } | null = null;
+  /** Makes the process die the next time that a replica is between two steps of an entry. */
+  crashesInEntry = false;
   readonly #cluster: Cluster;
   readonly #known: KnownMembers;
   readonly #bootstrap: Bootstrap;
@@ -317,6 +319,11 @@ export class Process implements Clock {
     }, {
       clock: this,
       scheduler: new Scheduler(this),
+      // Each process has its own pace, and the replicas must still agree.
+      stepLimits: {
+        keysPerStep: random.pick([1, 1, 2]),
+        eventsKeptMax: random.pick([0, 100]),
+      },
       files: this.files,
       randomHex: (bytes) => random.hex(bytes),
       mayReach: () => true,

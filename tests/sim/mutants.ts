@@ -39,6 +39,20 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "if (false)",
   },
   {
+    name: "steps-visible",
+    what: "reads see a part of a revision between two steps",
+    file: "store/mvcc.ts",
+    find: "this.isPaused ? this.#complete.revision : this.#revision",
+    replace: "this.#revision",
+  },
+  {
+    name: "commit-between-steps",
+    what: "a part of an entry becomes durable",
+    file: "cluster/group/group.ts",
+    find: "this.#disk.isInEntry = !done;",
+    replace: "if (!done) this.#disk.commit();",
+  },
+  {
     name: "vote-before-disk",
     what: "a vote is sent before it is durable",
     file: "replicate.ts",
@@ -127,8 +141,9 @@ export const MUTANTS: readonly Mutant[] = [
     name: "no-deduplication",
     what: "a retried write is applied again",
     file: "store.ts",
-    find: "if (earlier !== null) return earlier;",
-    replace: 'if (earlier?.type === "error") return earlier;',
+    find: "earlier ?? this.#applyRequest(command, at)",
+    replace:
+      'earlier?.type === "error" ? earlier : this.#applyRequest(command, at)',
   },
   {
     name: "tombstone-dropped",
@@ -170,10 +185,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 4,
     what: "the state and its applied index are committed separately",
     file: "cluster/group/group.ts",
-    find:
-      "for (const entry of entries) this.#applyEntry(entry);\n      this.#disk.saveStoreState",
-    replace:
-      "for (const entry of entries) this.#applyEntry(entry);\n      this.#disk.commit();\n      this.#disk.saveStoreState",
+    find: "this.#committed.splice(0, count);",
+    replace: "this.#committed.splice(0, count); this.#disk.commit();",
   },
   {
     name: "leader-counts-itself-early",
@@ -244,18 +257,18 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 2,
     what: "a write that changed nothing can take effect when retried",
     file: "store.ts",
-    find: "this.#parts.sessions.remember(writeId, { result, at });",
+    find: "sessions.remember(writeId, { result, at });",
     replace:
-      'if (result.type !== "error" && !("deleted" in result && result.deleted === 0)) this.#parts.sessions.remember(writeId, { result, at });',
+      'if (result.type !== "error" && !("deleted" in result && result.deleted === 0)) sessions.remember(writeId, { result, at });',
   },
   {
     name: "administration-repeated",
     seed: 2,
     what: "a retried change of users is applied again",
     file: "store.ts",
-    find: "if (earlier !== null) return earlier;",
+    find: "earlier ?? this.#applyRequest(command, at)",
     replace:
-      'if (earlier !== null && command.request.type !== "changeUsers") return earlier;',
+      '(command.request.type === "changeUsers" ? null : earlier) ?? this.#applyRequest(command, at)',
   },
   {
     name: "active-session-replaced",

@@ -59,6 +59,17 @@ Deno.test("sim: queues with crashes, partitions and wrong clocks", () => {
   mustPass(SEED, changes);
 });
 
+Deno.test("sim: crashes between the steps of an entry", () => {
+  const changes = { ...SHORT, clients: 4, groups: 1, only: ["crash"] } as const;
+  for (
+    let seed = 1;
+    !mustPass(seed, changes).has("crashes in entries");
+    seed++
+  ) {
+    assert(seed < 20, "No run had such a crash");
+  }
+});
+
 Deno.test("sim: another seed, which finds new bugs over time", () => {
   mustPass(SEED, { ...SHORT, groups: 1 + SEED % 3 });
 });

@@ -376,7 +376,7 @@ Deno.test("store: the digest depends on the type and the content of every change
   const all = new TestStore();
   all.apply(...base, ...last.filter((request) => request !== null));
   all.apply([write("c", 1), put("b")]);
-  assertEquals(all.store.state.hash, 1309528339850723);
+  assertEquals(all.store.state.hash, 7956201231509065);
 });
 
 Deno.test("store: remembers the hashes after the last entries", () => {

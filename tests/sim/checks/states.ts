@@ -48,6 +48,8 @@ export class States {
       () => `${replica.member} reports: ${stateCheck.verdict}`,
     );
     if (stateCheck.verdict === "minority") checkRefusal(replica.group!);
+    // Between two steps, the state is not the state of any index.
+    if (store.isPaused) return this.compareContents(replica);
     const index = store.appliedIndex;
     const last = this.#applied.get(replica);
     const isSameRun = last?.generation === replica.generation;

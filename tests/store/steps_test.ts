@@ -1,0 +1,145 @@
+/** Long commands in steps: between two steps, reads and watches see nothing of the command. */
+
+import { assertEquals, assertGreater } from "@std/assert";
+import { Budget } from "../../base/budget.ts";
+import { EMPTY_STATE, Store, type WatchEvent } from "../../store.ts";
+import { ANONYMOUS } from "../../store/caller.ts";
+import type { KeyRange, Request } from "../../store/command.ts";
+import { Watchers } from "../../store/watch.ts";
+import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
+import {
+  ALL,
+  applyEntry,
+  delRange,
+  grant,
+  LIST,
+  put,
+  transact,
+} from "./requests.ts";
+
+const KEYS = Array.from({ length: 30 }, (_, at) => `k${at * 7 % 30}`);
+const OF_KEYS = { start: "k", end: "l" };
+const LATE_MS = 5000;
+
+/** All keys have a lease, or a TTL. Both end before `LATE_MS`. */
+function filledStore(hasTtl: boolean): Store {
+  const store = Store.load(new FakeRows(), EMPTY_STATE, TEST_LIMITS);
+  const puts = KEYS.map((key) =>
+    hasTtl ? { ...put(key), ttlMs: 1000 } : put(key, "v", 1n)
+  );
+  applyEntry(store, [grant(1n, 1000), put("z"), ...puts], 1);
+  return store;
+}
+
+function readAll(store: Store) {
+  const { ranges } = store;
+  const visited: string[] = [];
+  ranges.visit(ALL, ({ key }) => visited.push(key) > 0);
+  const expired = store.expiredKeys(LATE_MS, 100).sort();
+  return {
+    page: store.list(ALL, LIST),
+    scan: ranges.scan(ALL, { at: ranges.pointOf(0), keysMax: 100 }).metas,
+    counts: [store.count(ALL, 0), store.metrics.keys],
+    single: [...KEYS, "a"].map((
+      key,
+    ) => [store.get(key, 0), store.has(key), store.leaseOfKey(key)]),
+    visited,
+    expired,
+  };
+}
+
+function watch(
+  watchers: Watchers,
+  range: KeyRange,
+  fromRevision: number,
+): string[] {
+  const seen: string[] = [];
+  watchers.add({
+    caller: ANONYMOUS,
+    range,
+    fromRevision,
+    withPrevious: false,
+    noPuts: false,
+    noDeletes: false,
+    hasRoom: () => true,
+    deliver: (events) => seen.push(...events.map(textOf)) >= 0,
+    cancel: ({ code }) => seen.push(code),
+  });
+  return seen;
+}
+
+const textOf = ({ modRevision, type, key }: WatchEvent) =>
+  `${modRevision} ${type} ${key}`;
+
+const COMPARED = { key: "k", end: "l", relation: "equal", version: 1 } as const;
+const ENTRIES: Record<
+  string,
+  { requests: Request[]; timeMs?: number; hasTtl?: true }
+> = {
+  "a range delete": { requests: [delRange(OF_KEYS), put("k1")] },
+  "a transaction": {
+    requests: [{
+      ...transact(put("a"), delRange(OF_KEYS), put("z")),
+      compares: [COMPARED],
+    }],
+  },
+  "a revoked lease": { requests: [{ type: "revoke", lease: 1n }] },
+  "an expired lease": { requests: [], timeMs: LATE_MS },
+  "expired keys": { requests: [put("k1")], timeMs: LATE_MS, hasTtl: true },
+};
+
+for (
+  const [name, { requests, timeMs = 1, hasTtl = false }] of Object.entries(
+    ENTRIES,
+  )
+) {
+  Deno.test(`store/steps: ${name} appears at once, however the steps are sliced`, () => {
+    const whole = filledStore(hasTtl);
+    const expected = applyEntry(whole, requests, timeMs);
+    for (
+      const [keysPerStep, heldMax] of [[1, 0], [4, 10], [7, Infinity]] as const
+    ) {
+      const store = filledStore(hasTtl);
+      const watchers = new Watchers(store, {
+        watchSliceBytes: 1000,
+        electionTicksMin: 1,
+        tickMs: 50,
+        historyMs: 10_000,
+        historyRevisionsMax: 100,
+      }, new Budget(1000));
+      const before = readAll(store);
+      const live = [watch(watchers, ALL, 0)];
+      const late: string[][] = [];
+      const commands = requests.map((request, id) => ({
+        origin: 1,
+        id,
+        caller: ANONYMOUS,
+        writeId: null,
+        request,
+      }));
+      const batch = { timeMs, wallTimeMs: timeMs, commands };
+      const steps = store.applyInSteps({ index: 2, term: 1, batch });
+      const last = store.revision;
+      const advance = () => {
+        store.beginStep(keysPerStep);
+        const step = steps.next();
+        watchers.publish(store.takeEvents(), heldMax);
+        while (watchers.deliverHistory());
+        return step;
+      };
+      let step = advance();
+      for (; !step.done; step = advance()) {
+        assertEquals(readAll(store), before);
+        assertEquals(live.flat(), []);
+        live.push(watch(watchers, ALL, 0));
+        late.push(watch(watchers, ALL, last));
+      }
+      assertGreater(late.length, 3);
+      assertEquals(step.value, expected.results);
+      assertEquals(store.state, whole.state);
+      const events = expected.events.map(textOf);
+      for (const seen of live) assertEquals(seen, events);
+      for (const seen of late) assertEquals(seen.slice(1), events);
+    }
+  });
+}
