@@ -49,6 +49,7 @@ export type ErrorCode =
   | "LEASE_INVALID"
   | "TOO_MANY_OPERATIONS"
   | "DUPLICATE_KEY"
+  | "UNIQUE_VIOLATION"
   | "CROSS_SHARD"
   | "SEQUENCE_STALE"
   | "OUT_OF_ORDER"
@@ -120,6 +121,7 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
   TOO_MANY_OPERATIONS:
     "split it, or use `batch` if the operations don't depend on each other",
   DUPLICATE_KEY: "combine both changes into one",
+  UNIQUE_VIOLATION: "choose another value, or change the other record first",
   CROSS_SHARD: "use keys with the same first part, or one operation for each",
   SEQUENCE_STALE:
     "check whether the write was applied, and use a new number for each write",

@@ -145,6 +145,29 @@ export type {
 export type { Cache, CacheOptions } from "./cache.ts";
 export type { LocalOptions } from "./feed.ts";
 export type { Mirror, MirrorOptions } from "./mirror.ts";
+export type { Life } from "./attempt.ts";
+export type { Tx, TxFunction, TxListOptions } from "./transaction.ts";
+export type {
+  IndexField,
+  IndexOptions,
+  IndexProblem,
+  IndexRange,
+  IndexValue,
+} from "./recipes/json_index.ts";
+export type {
+  IndexListOptions,
+  JsonIndex,
+  JsonPage,
+  JsonReader,
+  JsonRecord,
+  JsonTx,
+} from "./recipes/json_records.ts";
+export type {
+  JsonChange,
+  JsonMirror,
+  JsonOptions,
+  JsonValues,
+} from "./recipes/json_view.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";
 
@@ -442,6 +465,8 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   async #close(): Promise<void> {
     const { connections } = this.#endpoints;
+    const turns = this.#requests.shared.turns.ended;
+    if (turns !== null) await turns;
     const writes = connections.finish();
     if (writes !== null) await writes;
     for (const feeds of connections.feeds) feeds.close();

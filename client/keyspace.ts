@@ -19,7 +19,6 @@ import { Cache, CACHE_OPTIONS, type CacheOptions } from "./cache.ts";
 import {
   checkTarget,
   isKey,
-  json,
   type Key,
   type Keys,
   TARGET,
@@ -67,25 +66,22 @@ import {
 } from "./operation.ts";
 import { type Contest, tryWin, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
-import {
-  checkSchema,
-  parseJson,
-  type StandardSchema,
-} from "./recipes/json_schema.ts";
+import { checkSchema, type StandardSchema } from "./recipes/json_schema.ts";
 import {
   Lock,
   LOCK_OPTIONS,
   type LockOptions,
   TRY_LOCK_OPTIONS,
 } from "./recipes/lock.ts";
+import type { IndexField } from "./recipes/json_index.ts";
+import { type JsonOptions, JsonValues } from "./recipes/json_view.ts";
 import { Queue } from "./recipes/queue.ts";
 import { checkQueueName } from "./recipes/queue_message.ts";
 import type { BatchOperation, Requests } from "./requests.ts";
 import { type Entry, textOf } from "./result.ts";
+import { transaction, type TxFunction } from "./transaction.ts";
 import { update, type Updater } from "./update.ts";
 import { type Watch, WATCH_OPTIONS, type WatchOptions } from "./watch.ts";
-
-const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /**
  * The operations on keys. A {@linkcode Client} has them for the whole store.
@@ -276,6 +272,35 @@ export class Keyspace {
   }
 
   /**
+   * Runs a function as a strictly serializable transaction, and returns its result. The writes of the function
+   * are applied together when it returns, and not at all if it throws. If anything that it has read has changed
+   * by then, it runs again. `timeoutMs` is for all attempts together.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const isBooked = await kv.transaction(async (tx) => {
+   *   if (await tx.count({ prefix: "guest/" }) >= 20) return false;
+   *   tx.put("guest/ann", "2 seats");
+   *   return true;
+   * });
+   * console.log(isBooked);
+   * ```
+   *
+   * @throws {OutcomeUnknownError} if the writes may or may not have been applied. After any other error, they
+   * were not.
+   * @throws {DkvError} TOO_MANY_OPERATIONS above 128 writes, or if it writes after more than 128 reads, of which
+   * a list counts as two; REQUEST_TOO_LARGE; CROSS_SHARD if the keys have different shard keys.
+   */
+  transaction<Result>(
+    run: TxFunction<Result>,
+    options: CallOptions = {},
+  ): Promise<Result> {
+    return transaction(this.#requests, run, options);
+  }
+
+  /**
    * Begins a transaction of checks and changes. Nothing is sent before `commit`, which applies all
    * changes if all checks hold, and otherwise none.
    *
@@ -385,7 +410,7 @@ export class Keyspace {
   /**
    * Adds to a number and returns the new number. The store does the addition, so no concurrent
    * increment is lost. A missing key counts as 0. The number is stored as decimal text, such as
-   * `42`.
+   * `42`. The result is a bigint if `by` is. Otherwise, a sum beyond 2^53 is stored, but throws a `RangeError`.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -404,28 +429,29 @@ export class Keyspace {
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const requests = await kv.increment("requests/ann", { ttlMs: 60_000 });
-   * console.log(requests <= 100n ? "served" : "too many requests");
+   * console.log(requests <= 100 ? "served" : "too many requests");
    * ```
    *
    * @throws {DkvError} VALUE_INVALID if the current value isn't a whole number, or if the sum
    * doesn't fit in 64 bits.
    * @throws {OutcomeUnknownError} if the number may or may not have been changed.
    */
-  async increment(
+  async increment<By extends number | bigint = number>(
     key: Key,
-    options: IncrementOptions = {},
-  ): Promise<bigint> {
+    options: IncrementOptions & { readonly by?: By } = {},
+  ): Promise<Like<By>> {
     checkOptions(options, { ...CALL_OPTIONS, ...INCREMENT });
     const { by = 1, ttlMs, ...call } = options;
     const increment = ttlMs === undefined ? { by } : { by, ttlMs };
     return toNumber(
       await this.#modify(this.atomic().increment(key, increment), call),
+      by as By,
     );
   }
 
   /**
    * Lowers a number to `limit` if it is larger, and returns the resulting number. A missing key is
-   * set to `limit`.
+   * set to `limit`. The result is a bigint if `limit` is.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -438,19 +464,20 @@ export class Keyspace {
    * @throws {DkvError} VALUE_INVALID if the current value isn't a whole number of 64 bits.
    * @throws {OutcomeUnknownError} if the number may or may not have been changed.
    */
-  async min(
+  async min<Limit extends number | bigint>(
     key: Key,
-    limit: number | bigint,
+    limit: Limit,
     options: CallOptions = {},
-  ): Promise<bigint> {
+  ): Promise<Like<Limit>> {
     return toNumber(
       await this.#modify(this.atomic().min(key, limit), options),
+      limit,
     );
   }
 
   /**
    * Raises a number to `limit` if it is smaller, and returns the resulting number. A missing key is
-   * set to `limit`.
+   * set to `limit`. The result is a bigint if `limit` is.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -463,13 +490,14 @@ export class Keyspace {
    * @throws {DkvError} VALUE_INVALID if the current value isn't a whole number of 64 bits.
    * @throws {OutcomeUnknownError} if the number may or may not have been changed.
    */
-  async max(
+  async max<Limit extends number | bigint>(
     key: Key,
-    limit: number | bigint,
+    limit: Limit,
     options: CallOptions = {},
-  ): Promise<bigint> {
+  ): Promise<Like<Limit>> {
     return toNumber(
       await this.#modify(this.atomic().max(key, limit), options),
+      limit,
     );
   }
 
@@ -666,7 +694,8 @@ export class Keyspace {
 
   /**
    * Returns the keys that start with `prefix` as JSON values of one type. The schema checks each value
-   * that is written or read, and may be from any library that implements Standard Schema.
+   * that is written or read, and may be from any library that implements Standard Schema. With `indexes`, `by`
+   * finds records by a field.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -677,12 +706,22 @@ export class Keyspace {
    * const { seats } = await flights.update("7", (old) => ({ seats: (old?.seats ?? 0) - 1 }));
    * console.log(seats);
    * ```
+   *
+   * @throws {DkvError} CROSS_SHARD for indexes in a sharded database, unless the prefix determines the shard.
    */
-  json<Input = unknown, Output = Input>(
+  json<
+    Input = unknown,
+    Output = Input,
+    Field extends IndexField<Output> = never,
+  >(
     prefix: string,
     schema?: StandardSchema<Input, Output>,
-  ): JsonView<Input, Output> {
-    return new JsonView(this.prefix(prefix), schema);
+    options: JsonOptions<Field> = {},
+  ): JsonView<Input, Output, Field> {
+    const keys = this.prefix(prefix);
+    const keysOf = (requests: Requests) => new Keyspace(requests);
+    const values = new JsonValues(keys.#requests, { keysOf, schema, options });
+    return Object.assign(values, { keys });
   }
 
   /**
@@ -973,8 +1012,21 @@ export class Keyspace {
   }
 }
 
-function toNumber({ value }: ModifyResult): bigint {
-  return BigInt(new TextDecoder().decode(value));
+/** The result of arithmetic has the type of its operand. */
+type Like<Operand> = Operand extends bigint ? bigint : number;
+
+function toNumber<Operand>(
+  { value }: ModifyResult,
+  operand: Operand,
+): Like<Operand> {
+  const text = new TextDecoder().decode(value);
+  const number = typeof operand === "bigint" ? BigInt(text) : Number(text);
+  if (typeof number === "bigint" || Number.isSafeInteger(number)) {
+    return number as Like<Operand>;
+  }
+  throw new RangeError(
+    `The key is ${text} now, which a number can't hold. Pass a bigint to get a bigint`,
+  );
 }
 
 /** `Array.isArray` doesn't narrow a readonly array. */
@@ -982,92 +1034,7 @@ function isArray(target: unknown): target is readonly Key[] {
   return Array.isArray(target);
 }
 
-// A view and its keyspace refer to each other, so they share a module.
-
-/**
- * Reads and writes JSON values of one type. `Client.json` returns the view. It stores what you pass, and
- * returns what the schema makes of that.
- */
-export class JsonView<Input, Output = Input> {
-  /** The same keys as text and bytes, for deletes, watches, transactions and TTLs. */
-  readonly keys: Keyspace;
-  readonly #schema: StandardSchema<Input, Output> | undefined;
-
-  /**
-   * Use `Client.json`.
-   *
-   * @internal
-   */
-  constructor(keys: Keyspace, schema?: StandardSchema<Input, Output>) {
-    checkSchema(schema);
-    this.keys = keys;
-    this.#schema = schema;
-  }
-
-  /**
-   * Reads a value; null if the key doesn't exist.
-   *
-   * @throws {DkvError} VALUE_INVALID if the stored value isn't JSON, or doesn't match the schema.
-   */
-  async get(key: string, options: GetOptions = {}): Promise<Output | null> {
-    const entry = await this.keys.get(key, options);
-    return entry && await parseJson(entry, this.#schema);
-  }
-
-  /**
-   * Stores a value, like {@linkcode Client.put}.
-   *
-   * @throws {DkvError} VALUE_INVALID if its JSON doesn't match the schema; MALFORMED if it has none.
-   */
-  async put(
-    key: string,
-    value: Input,
-    options: PutOptions = {},
-  ): Promise<PutResult> {
-    const text = json(value);
-    const checked = parseJson({ key, text: () => text }, this.#schema);
-    // Without a pause, so that the write keeps its place among the calls on its key.
-    if (checked instanceof Promise) await checked;
-    return await this.keys.put(key, text, options);
-  }
-
-  /**
-   * Replaces a value by what `change` makes of it, and returns the new value. If another program changes the
-   * key in between, it calls `change` again. The key keeps its TTL.
-   *
-   * @throws {DkvError} VALUE_INVALID, like `get` and `put`; DEADLINE_EXCEEDED if the key keeps changing for
-   * the `timeoutMs` of this call.
-   * @throws {OutcomeUnknownError} if the value may or may not have been changed.
-   */
-  async update(
-    key: string,
-    change: (current: Output | null) => Input | Promise<Input>,
-    options: CallOptions = {},
-  ): Promise<Output> {
-    checkArgument("change", { kind: "callback", value: change });
-    checkOptions(options, CALL_OPTIONS);
-    let value: Output;
-    await this.keys.update(key, async (stored) => {
-      const old = stored && { key, text: () => decoder.decode(stored) };
-      const text = json(
-        await change(old && await parseJson(old, this.#schema)),
-      );
-      value = await parseJson({ key, text: () => text }, this.#schema);
-      return text;
-    }, options);
-    return value!;
-  }
-
-  /**
-   * Iterates over keys and values, like {@linkcode Client.list}.
-   *
-   * @throws {DkvError} VALUE_INVALID, like `get`.
-   */
-  async *list(
-    options: Omit<ListOptions, "keysOnly"> = {},
-  ): AsyncGenerator<{ key: string; value: Output }, void, undefined> {
-    for await (const entry of this.keys.list(options)) {
-      yield { key: entry.key, value: await parseJson(entry, this.#schema) };
-    }
-  }
-}
+/** What {@linkcode Client.json} returns. `keys` has the same keys as text and bytes, without schema and indexes. */
+export type JsonView<Input, Output = Input, Field extends string = never> =
+  & JsonValues<Input, Output, Field>
+  & { readonly keys: Keyspace };

@@ -199,15 +199,15 @@ export const PAGE_OPTIONS = {
 const LIMIT = 100;
 
 /** @internal */
-export async function page(
-  store: { list(options: ListOptions): AsyncIterable<Entry> },
+export async function page<Item extends Pick<Entry, "keyBytes">>(
+  store: { list(options: ListOptions): AsyncIterable<Item> },
   options: PageOptions,
-): Promise<Page> {
+): Promise<{ entries: Item[]; cursor: string | null }> {
   const { prefix: _, cursor, limit = LIMIT, ...others } = options;
   const all = toRange(listedKeys(options));
   const { reverse = false } = options;
   const range = cursor ? rangeAfter(cursor, { ...all, reverse }) : all;
-  const entries: Entry[] = [];
+  const entries: Item[] = [];
   if (range === null) return { entries, cursor: null };
   // One more than the page takes shows whether there is another page.
   for await (

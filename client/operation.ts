@@ -38,6 +38,7 @@ import {
   type QueueTarget,
 } from "./recipes/queue_message.ts";
 import type { Entry } from "./result.ts";
+import { nameOf } from "./turns.ts";
 
 // ------------------------------------------------------------------ options
 
@@ -539,6 +540,8 @@ export type Compare =
   & {
     /** The key to look at. */
     readonly key: Key;
+    /** Look at all keys from `key` to this exclusive end; empty for no bound. Each must meet the condition. */
+    readonly end?: Key;
     /** Default: `equal`. */
     readonly relation?: Relation;
   }
@@ -548,6 +551,8 @@ export type Compare =
     | { readonly modRevision: number }
     | { readonly value: Value }
     | { readonly lease: bigint }
+    /** The number of keys. */
+    | { readonly count: number }
   );
 
 const FULL_KEY = Symbol("full key");
@@ -588,6 +593,8 @@ export interface TransactResult {
 
 const COMPARE = {
   key: "bytes",
+  end: "bytes",
+  count: "integer",
   relation: "relation",
   version: "integer",
   createRevision: "integer",
@@ -605,10 +612,10 @@ const TRANSACTION = {
 function checkCompare(compare: Compare): void {
   checkOptions(compare, COMPARE);
   checkBytes("key", compare.key);
-  const { key: _, relation: __, ...target } = compare;
+  const { key: _, relation: __, end: ___, ...target } = compare;
   if (checkPresent(target, COMPARE) === 1) return;
   throw new TypeError(
-    "A comparison needs one of version, createRevision, modRevision, value and lease",
+    "A comparison needs one of version, createRevision, modRevision, value, lease and count",
   );
 }
 
@@ -630,6 +637,10 @@ export function transactRequest(
     type: "transact",
     compares: (transaction.compares ?? []).map((compare) => ({
       key: FULL_KEY in compare ? compare.key : prefix.key(compare.key),
+      end: compare.end === undefined
+        ? undefined
+        : prefix.range({ range: { end: compare.end } }).end,
+      count: "count" in compare ? compare.count : undefined,
       relation: compare.relation ?? "equal",
       version: "version" in compare ? compare.version : undefined,
       createRevision: "createRevision" in compare
@@ -675,7 +686,7 @@ export interface AtomicResult {
   readonly ok: boolean;
   /** The revision of the changes; the current revision if nothing was changed. */
   readonly revision: number;
-  /** The result of each operation, in order; empty if a check failed. */
+  /** The result of each operation that wasn't replaced, in order; empty if a check failed. */
   readonly results: TransactResult["results"];
 }
 
@@ -696,7 +707,7 @@ type Transact<Options> = (
 
 /**
  * Collects checks and changes, and applies them together with {@linkcode Atomic.commit}.
- * `Client.atomic` creates the builder. A transaction can change each key only once.
+ * `Client.atomic` creates the builder. A put or delete of a key replaces an earlier put or delete.
  *
  * ```ts
  * import { connect } from "@dkv/dkv";
@@ -826,13 +837,13 @@ export class Atomic<CommitOptions> {
    * transaction with the same checks and changes.
    *
    * @throws {OutcomeUnknownError} if the changes may or may not have been applied.
-   * @throws {DkvError} DUPLICATE_KEY if it changes a key twice; TOO_MANY_OPERATIONS above 128 checks or
+   * @throws {DkvError} DUPLICATE_KEY for other changes of one key than puts and deletes; TOO_MANY_OPERATIONS above 128 checks or
    * changes; CROSS_SHARD if the keys have different shard keys; and the errors of each change.
    */
   async commit(options?: CommitOptions): Promise<AtomicResult> {
     const transaction = {
       compares: this.#compares,
-      then: this.#then,
+      then: withoutReplaced(this.#then),
       checked: this.#checked,
     };
     const { succeeded, revision, results } = await this.#transact(
@@ -841,6 +852,25 @@ export class Atomic<CommitOptions> {
     );
     return { ok: succeeded, revision, results };
   }
+}
+
+/** Leaves out each put or delete of a key whose next operation is a put or delete, too. */
+function withoutReplaced(
+  operations: readonly Operation[],
+): readonly Operation[] {
+  if (operations.length < 2) return operations;
+  const written = new Set<string>();
+  return operations.toReversed().filter((one) => {
+    if (!("key" in one)) {
+      if (one.type !== "enqueue") written.clear();
+      return true;
+    }
+    const name = nameOf(one.key);
+    const isReplaced = written.delete(name);
+    if (one.type !== "put" && one.type !== "delete") return true;
+    written.add(name);
+    return !isReplaced;
+  }).reverse();
 }
 
 function compareOf(key: Key, expected: Expected): Compare {

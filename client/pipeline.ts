@@ -101,7 +101,7 @@ const SWEEP_MS = 25;
 const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 500;
 
-type Request = NonNullable<api.PipelineOperation["operation"]>;
+export type Request = NonNullable<api.PipelineOperation["operation"]>;
 
 /** The response to an operation of this type that has succeeded. */
 export type PipelineResponse<Type> = Extract<
@@ -120,8 +120,6 @@ export interface SubmitOptions<Response, Result> {
   /** Undefined for the timeout of the client. */
   readonly timeoutMs: number | undefined;
   readonly signal: AbortSignal | undefined;
-  /** The operation takes its place in the order at once, but is sent only if this resolves. */
-  readonly checked?: Promise<unknown> | undefined;
 }
 
 type PendingFields = Pick<
@@ -165,8 +163,6 @@ class PendingOperation {
   parked: PendingOperation[] | null = null;
   isInFlight = false;
   isSerializable = false;
-  /** True until `SubmitOptions.checked` resolves. Meanwhile, the operation is parked at itself. */
-  isUnchecked = false;
   readonly timeoutMs: number;
   readonly convert: SubmitOptions<unknown, unknown>["convert"];
   readonly resolve: (result: unknown) => void;
@@ -311,7 +307,6 @@ export class Pipeline {
         if (canShare) pending.sharers = [];
       }
       if (options.signal !== undefined) this.#listen(pending, options.signal);
-      if (options.checked !== undefined) this.#hold(pending, options.checked);
       this.#sweeper ??= setInterval(() => this.#sweep(), SWEEP_MS);
       this.#queue.push(pending);
       this.#all.waitingBytes += sizeOf(pending);
@@ -491,11 +486,7 @@ export class Pipeline {
       const isEarly =
         pending.sequence >= this.#session.doneBelow + SEQUENCES_MAX;
       if (isEarly && !pending.settled) break;
-      const blocker = pending.settled
-        ? null
-        : pending.isUnchecked
-        ? pending
-        : blockerOf(pending);
+      const blocker = pending.settled ? null : blockerOf(pending);
       if (full && !pending.settled && blocker === null) break;
       if (this.#unparked.pop() === undefined) this.#head++;
       if (blocker !== null) {
@@ -766,14 +757,6 @@ export class Pipeline {
     };
     signal.addEventListener("abort", abort);
     pending.unlisten = () => signal.removeEventListener("abort", abort);
-  }
-
-  #hold(pending: PendingOperation, checked: Promise<unknown>): void {
-    pending.isUnchecked = true;
-    checked.then(() => {
-      pending.isUnchecked = false;
-      this.#unparkAt(pending);
-    }, (error) => pending.settled || this.#settle(pending).reject(error));
   }
 
   #overloaded(): DkvError {

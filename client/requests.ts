@@ -17,7 +17,8 @@ import {
   KEY_VALUE_LOCK,
   QUEUES_LIST_QUEUES,
 } from "../proto/generated/kvstore_client.ts";
-import { type CallOptions, sharingTimeout } from "./arguments.ts";
+import { type CallOptions, checkBytes, sharingTimeout } from "./arguments.ts";
+import { Deadline } from "./deadline.ts";
 import type { Endpoints } from "./endpoints.ts";
 import {
   compareBytes,
@@ -44,7 +45,7 @@ import {
   type TransactResult,
   transactResult,
 } from "./operation.ts";
-import type { PipelineResponse } from "./pipeline.ts";
+import type { PipelineResponse, Request, SubmitOptions } from "./pipeline.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 import {
@@ -55,6 +56,7 @@ import {
   Shards,
 } from "./sharded.ts";
 import { Store } from "./store.ts";
+import { Turns } from "./turns.ts";
 import { splitToken, type Watch, type WatchOptions } from "./watch.ts";
 
 /** One operation of {@linkcode Client.batch}. */
@@ -63,27 +65,52 @@ export type BatchOperation = Extract<
   { readonly type: "put" | "get" | "delete" }
 >;
 
+/** What the requests of a client share, whatever their prefix. */
+interface Database {
+  readonly stores: Store | Shards;
+  /** The default timeout of the client. */
+  readonly timeoutMs: number;
+  /** The calls that the pipelines don't have yet. */
+  readonly turns: Turns;
+  /** The transactions that run again after a conflict. */
+  readonly retries: Turns;
+}
+
 /** @internal */
 export class Requests {
   readonly prefix: Prefix;
   /** The one store with all keys of this client, or the shards of its database. */
   readonly #stores: Store | Shards;
-  readonly #isSharded: boolean;
+  readonly #database: Database;
+  /** True for the requests of a call that has its turn, and so must not wait for another turn. */
+  readonly #hasTurn: boolean;
 
   private constructor(
-    stores: Store | Shards,
-    { prefix, isSharded }: { prefix: Prefix; isSharded: boolean },
+    database: Database,
+    { stores = database.stores, prefix = new Prefix(""), hasTurn = false }: {
+      stores?: Store | Shards;
+      prefix?: Prefix;
+      hasTurn?: boolean;
+    } = {},
   ) {
+    this.#database = database;
     this.#stores = stores;
     this.prefix = prefix;
-    this.#isSharded = isSharded;
+    this.#hasTurn = hasTurn;
   }
 
   /** The requests for a whole database. */
   static over(endpoints: Endpoints): Requests {
-    const isSharded = endpoints.shards > 0;
-    const stores = isSharded ? new Shards(endpoints) : new Store(endpoints);
-    return new Requests(stores, { prefix: new Prefix(""), isSharded });
+    const stores = endpoints.shards > 0
+      ? new Shards(endpoints)
+      : new Store(endpoints);
+    const { timeoutMs } = endpoints.connections;
+    return new Requests({
+      stores,
+      timeoutMs,
+      turns: new Turns(),
+      retries: new Turns(),
+    });
   }
 
   /** The requests for the keys that start with `start`: in only one shard, if `start` determines the shard. */
@@ -92,10 +119,85 @@ export class Requests {
     prefix: Prefix = new Prefix(this.prefix.add(start)),
   ): Requests {
     const store = this.#storeWith(this.prefix.range({ prefix: start }));
-    return new Requests(store ?? this.#stores, {
+    return new Requests(this.#database, {
+      stores: store ?? this.#stores,
       prefix,
-      isSharded: this.#isSharded,
     });
+  }
+
+  #root: Requests | undefined;
+
+  /** The same requests without the prefix. */
+  get root(): Requests {
+    return this.#root ??= new Requests(this.#database, {
+      hasTurn: this.#hasTurn,
+    });
+  }
+
+  /** See {@linkcode Database}. */
+  get shared(): Pick<Database, "turns" | "retries"> {
+    return this.#database;
+  }
+
+  deadline(
+    { timeoutMs, signal }: Partial<
+      Pick<SubmitOptions<never, never>, keyof CallOptions>
+    >,
+  ): Deadline {
+    return new Deadline(timeoutMs ?? this.#database.timeoutMs, signal);
+  }
+
+  /** @throws {DkvError} CROSS_SHARD in a sharded database, unless all keys have the same shard key. */
+  checkShardKeys(targets: readonly FullTarget[]): void {
+    if (this.#database.stores instanceof Shards) checkShardKeys(targets);
+  }
+
+  /** Runs a call of several steps after the earlier calls on a key. Later calls on the key wait for its end. */
+  async inTurn<Result>(
+    { key, ...options }: CallOptions & { key: Key },
+    call: (requests: Requests, deadline: Deadline) => Promise<Result>,
+  ): Promise<Result> {
+    checkBytes("key", key);
+    const { prefix } = this;
+    const deadline = this.deadline(options);
+    const turn = this.#database.turns.take([prefix.key(key)]);
+    try {
+      await deadline.wait(turn.ready);
+      const requests = new Requests(this.#database, {
+        stores: this.#stores,
+        prefix,
+        hasTurn: true,
+      });
+      return await call(requests, deadline);
+    } finally {
+      turn.end();
+    }
+  }
+
+  /** Hands a request to the pipeline once `checked` has resolved, and after the calls that have turns on its keys. */
+  #submit<Sent extends Request, Result>(
+    { pipeline }: Store,
+    request: Sent,
+    options:
+      & SubmitOptions<PipelineResponse<Sent["type"]>, Result>
+      & Pick<CheckedTransaction, "checked">,
+  ): Promise<Result> {
+    const { turns } = this.#database;
+    const mustWait = options.checked ||
+      !this.#hasTurn && turns.isTaken(options.targets);
+    if (!mustWait) return pipeline.submit(request, options);
+    const deadline = this.deadline(options);
+    const turn = turns.take(options.targets);
+    return deadline.wait(Promise.all([turn.ready, options.checked])).then(
+      () => {
+        const result = pipeline.submit(request, {
+          ...options,
+          ...deadline.left(),
+        });
+        turn.end();
+        return result;
+      },
+    ).finally(turn.end);
   }
 
   /** The requests for the keys of the candidates for a lock or an election. */
@@ -148,7 +250,7 @@ export class Requests {
       signal: operation.signal,
     };
     const store = this.#storeWith(targets[0]);
-    if (store !== null) return store.pipeline.submit(request, options);
+    if (store !== null) return this.#submit(store, request, options);
     // Only a delete can have a range.
     const deletes = this.storesWith(targets[0]).map(({ pipeline }) =>
       pipeline.submit(request, options)
@@ -167,8 +269,8 @@ export class Requests {
   ): Promise<TransactResult> {
     const request = transactRequest(transaction, this.prefix);
     const { targets, write } = footprintOf(request);
-    if (this.#isSharded) checkShardKeys(targets);
-    return this.#storeWith(targets[0] ?? NO_BYTES)!.pipeline.submit(request, {
+    this.checkShardKeys(targets);
+    return this.#submit(this.#storeWith(targets[0] ?? NO_BYTES)!, request, {
       write,
       targets,
       checked: transaction.checked,
@@ -191,10 +293,10 @@ export class Requests {
   ): Promise<TransactResult & api.QueueChangeResponse> {
     const request = transactRequest(transaction, this.prefix);
     const { targets } = footprintOf(request);
-    if (this.#isSharded) checkShardKeys([queue, ...targets]);
+    this.checkShardKeys([queue, ...targets]);
     if (change.type !== "finish") targets.push(queue);
     const then = [change, ...request.then];
-    return this.storeOf(queue).pipeline.submit({ ...request, then }, {
+    return this.#submit(this.storeOf(queue), { ...request, then }, {
       write: true,
       targets,
       checked: transaction.checked,

@@ -11,7 +11,7 @@
  * @module
  */
 
-import { DkvError, OutcomeUnknownError } from "../base/errors.ts";
+import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { toLatin1 } from "../base/latin1.ts";
 import { withTimeout } from "../base/timer.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
@@ -23,9 +23,25 @@ import { attend, keepRequestAlive } from "./worker_requests.ts";
 /** Computes the new value of a key from the current value, which is null if the key doesn't exist. */
 export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
 
+/**
+ * Writes a value if its key still has this `modRevision`, and returns whether it has.
+ *
+ * @internal
+ */
+export type UpdateWriter = (
+  write: { key: Key; modRevision: number; value: Uint8Array },
+  options: CallOptions,
+) => Promise<boolean>;
+
 /** @internal */
 export interface Update {
   readonly change: Updater;
+  /** For a view with indexes. Only updates with the same writer share a write. */
+  readonly writer: UpdateWriter | undefined;
+  /** The key for `writer`, without the prefix of its view. */
+  readonly key: Key;
+  /** True once a shared write has violated a unique index, which only one of its updates may have caused. */
+  isAlone?: boolean;
   readonly result: PromiseWithResolvers<Uint8Array>;
   /** By `performance.now()`; undefined without a timeout of its own. */
   readonly endMs: number | undefined;
@@ -41,12 +57,15 @@ const ROUND_MS = 50;
 export async function update(
   requests: Requests,
   key: Key,
-  { change, timeoutMs, signal }: CallOptions & { change: Updater },
+  { change, writer, timeoutMs, signal }: CallOptions & {
+    change: Updater;
+    writer?: UpdateWriter | undefined;
+  },
 ): Promise<Uint8Array> {
   signal?.throwIfAborted();
   const result = Promise.withResolvers<Uint8Array>();
   const endMs = timeoutMs && performance.now() + timeoutMs;
-  const one: Update = { change, result, endMs, state: "waiting" };
+  const one: Update = { change, writer, key, result, endMs, state: "waiting" };
   // The program may reuse its buffer.
   enqueue(requests, typeof key === "string" ? key : new Uint8Array(key), [one]);
   if (timeoutMs === undefined && !signal) return await attend(result.promise);
@@ -124,7 +143,9 @@ async function attempt(
   }, PATIENCE_MS / 2);
   const { length } = round;
   const endMs = performance.now() + ROUND_MS;
-  for (const { change } of round) {
+  const { writer, isAlone } = round[0]!;
+  for (const { change, writer: own } of round) {
+    if (own !== writer) break;
     try {
       const next = await change(value && new Uint8Array(value));
       checkBytes("The result of change", next);
@@ -133,7 +154,7 @@ async function attempt(
     } catch (error) {
       outcomes.push({ error });
     }
-    if (performance.now() > endMs) break;
+    if (isAlone || performance.now() > endMs) break;
   }
   clearInterval(timer);
   // The value must not include the change of an update that was handed over, or has timed out.
@@ -143,20 +164,36 @@ async function attempt(
   if (!isIntact) return;
   // An error counts only if the value that caused it does, so errors wait for the write, too.
   if (value !== null && value !== entry?.value) {
-    const write: Operation = entry === null
-      ? { type: "put", key, value }
-      : { type: "modify", function: "set", key, operand: value };
-    const compares = [{ key, modRevision: entry?.modRevision ?? 0 }];
+    const write = {
+      key: writer ? round[0]!.key : key,
+      modRevision: entry?.modRevision ?? 0,
+      value,
+    };
     for (const one of changed) one.state = "writing";
-    const succeeded = await requests
-      .transact({ compares, then: [write] }, limitsOf(changed))
-      .then(({ succeeded }) => succeeded, (error) => {
-        changed.forEach((one) => settle(one, { error }));
-      });
+    const succeeded = await (writer ?? writerOf(requests))(
+      write,
+      limitsOf(changed),
+    ).catch((error) => {
+      const isShared = changed.length > 1 && hasCode(error, "UNIQUE_VIOLATION");
+      for (const one of changed) {
+        if (isShared) one.isAlone = true;
+        else settle(one, { error });
+      }
+    });
     for (const one of changed) if (one.state !== "over") one.state = "waiting";
     if (!succeeded) return;
   }
   changed.forEach((one, at) => settle(one, outcomes[at]!));
+}
+
+function writerOf(requests: Requests): UpdateWriter {
+  return async ({ key, modRevision, value }, options) => {
+    const write: Operation = modRevision === 0
+      ? { type: "put", key, value }
+      : { type: "modify", function: "set", key, operand: value };
+    const transaction = { compares: [{ key, modRevision }], then: [write] };
+    return (await requests.transact(transaction, options)).succeeded;
+  };
 }
 
 /** The timeout of a shared call: as long as the most patient update waits, or the default of the client. */

@@ -5,6 +5,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { json } from "../keys.ts";
 import type { Entry } from "../result.ts";
 
 /** The part of a Standard Schema that {@linkcode JsonView} uses. */
@@ -77,4 +78,69 @@ export function parseJson<Output>(
   };
   const result = schema?.["~standard"].validate(value) ?? { value };
   return result instanceof Promise ? result.then(unwrap) : unwrap(result);
+}
+
+/** The JSON that a view stores, and what reading it returns. */
+interface Stored<Output> {
+  readonly text: string;
+  readonly output: Output;
+}
+
+/**
+ * Checks a value, and chooses the JSON for which the schema always returns the same. That is the schema's output,
+ * with its defaults and without unknown fields. If the schema would transform its own output again, or refuse
+ * it, the fields of the input are stored instead. Returns a promise only if the schema is asynchronous.
+ *
+ * @throws {DkvError} VALUE_INVALID, MALFORMED
+ * @internal
+ */
+export function toStored<Output>(
+  { key, value }: { key: string; value: unknown },
+  schema: StandardSchema<unknown, Output> | undefined,
+): Stored<Output> | Promise<Stored<Output>> {
+  const input = json(value);
+  const parse = (text: string) => parseJson({ key, text: () => text }, schema);
+  return andThen(parse(input), (output) => {
+    if (schema === undefined) return { text: input, output };
+    const firstOf = (
+      [next, ...others]: unknown[],
+    ): Stored<Output> | Promise<Stored<Output>> => {
+      if (next === undefined) return { text: input, output };
+      try {
+        const text = json(next);
+        if (text === input) return { text, output };
+        const stored = andThen(
+          parse(text),
+          (again) =>
+            shown(again) === shown(output) ? { text, output } : firstOf(others),
+        );
+        return stored instanceof Promise
+          ? stored.catch(() => firstOf(others))
+          : stored;
+      } catch {
+        return firstOf(others);
+      }
+    };
+    const given = Object(JSON.parse(input));
+    const fields = Object.entries(Object(output)).map((
+      [name, field],
+    ) => [name, given[name] ?? field]);
+    return firstOf([output, Object.fromEntries(fields)]);
+  });
+}
+
+/** Like `then`, but without a pause if the value is there already. */
+function andThen<Value, Result>(
+  value: Value | Promise<Value>,
+  next: (value: Value) => Result | Promise<Result>,
+): Result | Promise<Result> {
+  return value instanceof Promise ? value.then(next) : next(value);
+}
+
+/** JSON that also tells apart the bigints, sets and maps that a schema can make. */
+function shown(value: unknown): string {
+  return JSON.stringify(value, (_, one) => {
+    if (typeof one === "bigint") return `${one}`;
+    return one instanceof Set || one instanceof Map ? [...one] : one;
+  });
 }

@@ -25,8 +25,9 @@ import { emitWarning, holderName, inspect } from "../runtime.ts";
 import type { Key } from "../keys.ts";
 import { type Lease, randomLeaseId } from "../lease.ts";
 import { responseReader, toInt32 } from "../messages.ts";
-import { Atomic } from "../operation.ts";
+import { Atomic, type CheckedTransaction } from "../operation.ts";
 import type { Requests } from "../requests.ts";
+import { transaction, type TxFunction } from "../transaction.ts";
 import { failuresOf, QueueMessage } from "./queue_message.ts";
 
 /** The second argument of a handler. */
@@ -39,6 +40,11 @@ export interface MessageContext {
    * transaction. The commit throws MESSAGE_NOT_HELD if the message is lost, or completed already.
    */
   readonly atomic: () => Atomic<CallOptions>;
+  /** Like `Client.transaction`. If the function writes, the commit also completes the message, and throws like `atomic`. */
+  readonly transaction: <Result>(
+    run: TxFunction<Result>,
+    options?: CallOptions,
+  ) => Promise<Result>;
 }
 
 /**
@@ -341,22 +347,33 @@ export class QueueListener implements AsyncDisposable {
     let isFinished = false;
     /** The commit that the handler has begun. The completion must not overtake it. */
     let committing: Promise<unknown> | null = null;
-    const atomic = () =>
-      new Atomic<CallOptions>(async (transaction, options = {}) => {
+    const commitTo =
+      (requests: Requests) =>
+      async (transaction: CheckedTransaction, options: CallOptions = {}) => {
         checkOptions(options, CALL_OPTIONS);
-        const result = await (committing = this.#requests.changeQueue(queue, {
+        const result = await (committing = requests.changeQueue(queue, {
           ...options,
           change: { ...change, errors: [] },
           transaction,
         })).finally(() => committing = null);
         isFinished ||= result.succeeded;
         return result;
-      });
+      };
+    const requests = this.#requests;
+    const context: MessageContext = {
+      signal,
+      atomic: () => new Atomic(commitTo(requests)),
+      transaction: (run, options) =>
+        transaction(requests, run, {
+          ...options,
+          commit: commitTo(requests.root),
+        }),
+    };
     const message = new QueueMessage(delivered);
     let errors: api.Failure[] = [];
     this.#handlers++;
     try {
-      await handler(message, { signal, atomic });
+      await handler(message, context);
       await committing;
     } catch (error) {
       errors = failuresOf(error);

@@ -75,6 +75,7 @@ const WRONG: readonly (readonly [string, Call])[] = [
   ],
   ["key", (kv) => kv.delete(["a", undefined as never])],
   ["schema", (kv) => kv.json("a/", {} as never)],
+  ["function", (kv) => kv.transaction({} as never)],
   ["name", (kv) => kv.queue("a/b")],
   ["value", (kv) => kv.queue("q").enqueue({} as never)],
   ["delayMs", (kv) => kv.queue("q").enqueue("", { delayMs: -1 })],

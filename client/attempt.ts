@@ -1,0 +1,355 @@
+/**
+ * One run of a transaction's function, with optimistic concurrency control as in FoundationDB. All reads see one
+ * revision, the writes wait in memory, and the commit checks that everything read is still the same:
+ *
+ * ```text
+ *   read      check at the commit
+ *   key       the same modRevision, which is 0 if the key is absent
+ *   range     no key has a later modRevision, and the number of keys is the same
+ * ```
+ *
+ * So a transaction with writes takes effect at its commit, and any other at its revision. All keys here have
+ * their prefix.
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../base/errors.ts";
+import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import type { CallOptions } from "./arguments.ts";
+import type { Deadline } from "./deadline.ts";
+import { type FullTarget, type Key, toBytes, type Value } from "./keys.ts";
+import type { ListOptions } from "./list.ts";
+import {
+  Atomic,
+  type CheckedTransaction,
+  type Compare,
+  type Operation,
+  type PutOptions,
+  type TransactResult,
+} from "./operation.ts";
+import type { Requests } from "./requests.ts";
+import { Entry } from "./result.ts";
+import { nameOf } from "./turns.ts";
+
+/** What ends a key. */
+export type Life = Pick<PutOptions, "lease" | "ttlMs">;
+
+/** @internal */
+export type Commit = (
+  transaction: CheckedTransaction,
+  options: CallOptions,
+) => Promise<TransactResult>;
+
+/** A range of keys by their names. An empty `end` is no bound. */
+interface Span {
+  start: string;
+  end: string;
+}
+
+type Write = { readonly value: Uint8Array; readonly life: Life } | null;
+
+/** @internal */
+export class Attempt {
+  /** The requests for the whole database. */
+  readonly requests: Requests;
+  /** Collects the messages, and at the commit everything else. */
+  readonly atomic: Atomic<CallOptions>;
+  /** Conditions that another attempt can't make true. */
+  readonly guards: Compare[] = [];
+  hasMessages = false;
+  /** True once the attempt can't succeed, even if the function has caught the error that says so. */
+  isOvertaken = false;
+  isOver = false;
+  /** The revision of the commit; 0 without a commit. */
+  committedAt = 0;
+  readonly #deadline: Deadline;
+  /** By the name of the key; null for a delete. */
+  readonly #writes = new Map<string, Write>();
+  /** The ranges that were deleted before the writes of `#writes`. */
+  readonly #cleared: Span[] = [];
+  readonly #reads = new Map<string, Entry | null>();
+  /** The part of each list that the function has seen. */
+  readonly #ranges: (Span & { count: number })[] = [];
+  /** The keys whose TTL the writes depend on. A renewal changes the TTL without a new revision. */
+  readonly #ttls = new Set<string>();
+  /** A key that was read, although its TTL may have ended before the attempt began. */
+  #overdue: Entry | null = null;
+  readonly #startMs = Date.now();
+  #first: FullTarget | null = null;
+  /** The first get needs no revision. So a transaction with one read costs what a get and a commit cost. */
+  #firstGet: Promise<unknown> | null = null;
+  #pinning: Promise<unknown> | null = null;
+  #revision = 0;
+  /** The last of the steps that run one after the other; null if none is running. */
+  #step: Promise<unknown> | null = null;
+
+  constructor(
+    requests: Requests,
+    { deadline, commit }: { deadline: Deadline; commit: Commit },
+  ) {
+    this.requests = requests;
+    this.#deadline = deadline;
+    this.atomic = new Atomic((request) => commit(request, deadline.left()));
+  }
+
+  /** The keys that the attempt has both read and written. Attempts that share such a key always conflict. */
+  get contested(): Key[] {
+    const names = [...this.#writes.keys()];
+    return names.filter((name) => this.#reads.has(name)).map(fromLatin1);
+  }
+
+  /** @throws {DkvError} CROSS_SHARD; CANCELLED once the function has returned. */
+  use(target: FullTarget): void {
+    if (this.isOver) {
+      const text = "The transaction is over: await all calls in its function";
+      throw new DkvError("CANCELLED", text);
+    }
+    this.requests.checkShardKeys([this.#first ??= target, target]);
+  }
+
+  put(key: Key, value: Value, life: Life): void {
+    this.use(key);
+    const bytes = typeof value === "string"
+      ? toBytes(value)
+      : Uint8Array.from(value);
+    this.#writes.set(nameOf(key), { value: bytes, life });
+  }
+
+  delete(key: Key): void {
+    this.use(key);
+    this.#writes.set(nameOf(key), null);
+  }
+
+  clear(range: { start: Uint8Array; end: Uint8Array }): void {
+    this.use(range);
+    const span = spanOf(range);
+    for (const name of this.#writes.keys()) {
+      if (includes(span, name)) this.#writes.delete(name);
+    }
+    this.#cleared.push(span);
+  }
+
+  async get(key: Key): Promise<Entry | null> {
+    this.use(key);
+    const name = nameOf(key);
+    const own = this.#own(name);
+    if (own !== undefined) return own;
+    if (this.#reads.has(name)) return this.#reads.get(name)!;
+    const get = { type: "get", key } as const;
+    const read = async (revision: number) =>
+      await this.requests.run({ ...get, revision, ...this.#deadline.left() });
+    if (this.#firstGet === null && this.#pinning === null) {
+      return await (this.#firstGet = read(0).then(({ entry }) =>
+        this.#note(name, entry)
+      ));
+    }
+    const result = await this.#pin(get);
+    const { entry } = result?.type === "get"
+      ? result
+      : await read(this.#revision).catch((error) => this.#fail(error));
+    return this.#note(name, entry);
+  }
+
+  /** What ends a key now, for a write that keeps it; undefined if the key doesn't exist. */
+  async lifeOf(key: Key): Promise<Life | undefined> {
+    const entry = await this.get(key);
+    const name = nameOf(key);
+    if (this.#own(name) !== undefined) return this.#writes.get(name)?.life;
+    if (entry?.expiresAtMs) this.#ttls.add(name);
+    return entry ? { lease: entry.lease } : undefined;
+  }
+
+  /** Merges the stored entries with the writes that were made before the first entry is requested. */
+  async *list(
+    range: { start: Uint8Array; end: Uint8Array },
+    options: Pick<ListOptions, "limit" | "reverse" | "keysOnly">,
+  ): AsyncGenerator<Entry, void, undefined> {
+    this.use(range);
+    const { limit = Infinity, reverse = false } = options;
+    const span = spanOf(range);
+    const names = [...this.#writes.keys()].filter((one) => includes(span, one));
+    const own = new Map(names.map((name) => [name, this.#own(name)!]));
+    const cleared = [...this.#cleared];
+    // The next name is at the end.
+    if (reverse) names.sort();
+    else names.sort().reverse();
+    const most = cleared.length > 0 ? Infinity : limit + names.length;
+    const stored = this.#scan(range, { ...options, limit: most });
+    for (let left = limit; left > 0;) {
+      const { value: entry } = await stored.next();
+      const name = entry ? toLatin1(entry.keyBytes) : "";
+      const isDue = (one: string) =>
+        !entry || (reverse ? one >= name : one <= name);
+      while (left > 0 && names.length > 0 && isDue(names.at(-1)!)) {
+        const written = own.get(names.pop()!);
+        if (!written) continue;
+        left--;
+        yield written;
+      }
+      if (!entry || left <= 0) return;
+      if (own.has(name) || cleared.some((one) => includes(one, name))) continue;
+      left--;
+      yield entry;
+    }
+  }
+
+  /** Runs a step after the earlier steps, so that it sees all their writes. */
+  inOrder<Result>(step: () => Promise<Result>): Promise<Result> {
+    const result = this.#step?.then(step, step) ?? step();
+    const done = () => this.#step === result && (this.#step = null);
+    this.#step = result;
+    result.then(done, done);
+    return result;
+  }
+
+  /** Waits for the steps that the function hasn't awaited. */
+  async finishSteps(): Promise<void> {
+    while (this.#step !== null) await this.#step;
+  }
+
+  /** Returns false after a conflict. */
+  async commit(): Promise<boolean> {
+    const { atomic } = this;
+    if (this.#writes.size + this.#cleared.length === 0 && !this.hasMessages) {
+      if (this.#overdue === null) return true;
+      // Only the cluster's clock can tell whether the key has expired.
+      const { keyBytes: key, createRevision } = this.#overdue;
+      return await this.#holds([{ key, createRevision }]);
+    }
+    for (const one of [...this.guards, ...this.#checks()]) atomic.guard(one);
+    for (const span of this.#cleared) this.#deleteAroundWrites(span);
+    for (const [name, write] of this.#writes) {
+      if (write === null) atomic.delete(fromLatin1(name));
+      else atomic.put(fromLatin1(name), write.value, write.life);
+    }
+    const { ok, revision } = await atomic.commit();
+    if (ok) this.committedAt = revision;
+    else if (this.guards.length > 0 && !await this.#holds(this.guards)) {
+      const text = "A guard of the transaction doesn't hold: its lock is lost";
+      throw new DkvError("LEASE_NOT_FOUND", text);
+    }
+    return ok;
+  }
+
+  /** The entry that the attempt has written; null if it has deleted the key, and undefined if neither. */
+  #own(name: string): Entry | null | undefined {
+    const write = this.#writes.get(name);
+    if (write === undefined) {
+      return this.#cleared.some((one) => includes(one, name))
+        ? null
+        : undefined;
+    }
+    return write && new Entry({
+      keyBytes: fromLatin1(name),
+      value: write.value.slice(),
+      createRevision: 0,
+      modRevision: 0,
+      version: 0,
+      lease: write.life.lease ?? 0n,
+    });
+  }
+
+  #note(name: string, entry: Entry | null): Entry | null {
+    this.#reads.set(name, entry);
+    if (entry !== null && this.#revision > 0) this.#noteTtl(entry);
+    return entry;
+  }
+
+  /** A read at a revision sees the keys that have expired, but were not deleted by then. */
+  #noteTtl(entry: Entry): void {
+    const endMs = this.#overdue?.expiresAtMs ?? this.#startMs;
+    if ((entry.expiresAtMs ?? Infinity) <= endMs) this.#overdue = entry;
+  }
+
+  /** Chooses the revision of all reads. Returns the result of `read` if it has served for that. */
+  async #pin(read: Operation) {
+    if (this.#pinning !== null) return void await this.#pinning;
+    const pin = async () => {
+      await this.#firstGet?.catch(() => {});
+      const { succeeded, revision, results } = await this.requests.transact(
+        { compares: this.#checks(), then: [read] },
+        this.#deadline.left(),
+      );
+      this.#revision = revision;
+      if (succeeded) return results[0];
+      this.isOvertaken = true;
+      throw new Error("A key has changed, so the transaction runs again");
+    };
+    const pinning = this.#pinning = pin();
+    return await pinning;
+  }
+
+  /** Lists stored entries, and widens the range to check with each of them. */
+  async *#scan(
+    range: { start: Uint8Array; end: Uint8Array },
+    options: Pick<ListOptions, "limit" | "reverse" | "keysOnly">,
+  ): AsyncGenerator<Entry, void, undefined> {
+    await this.#pin({ type: "list", range, limit: 1, keysOnly: true });
+    const span = spanOf(range);
+    const seen = { ...span, count: 0 };
+    const at = { revision: this.#revision, ...this.#deadline.left() };
+    try {
+      for await (
+        const entry of this.requests.list({ ...options, ...at, range })
+      ) {
+        if (seen.count++ === 0) this.#ranges.push(seen);
+        if (options.reverse) seen.start = toLatin1(entry.keyBytes);
+        else seen.end = `${toLatin1(entry.keyBytes)}\0`;
+        this.#noteTtl(entry);
+        yield entry;
+      }
+    } catch (error) {
+      this.#fail(error);
+    }
+    if (seen.count === 0) this.#ranges.push(seen);
+    Object.assign(seen, span);
+  }
+
+  #fail(error: unknown): never {
+    this.isOvertaken ||= hasCode(error, "REVISION_COMPACTED");
+    throw error;
+  }
+
+  /** The comparisons that hold if all reads would have the same results now. */
+  #checks(): Compare[] {
+    const checks: Compare[] = [];
+    for (const [name, entry] of this.#reads) {
+      const key = fromLatin1(name);
+      checks.push({ key, modRevision: entry?.modRevision ?? 0 });
+      if (this.#ttls.has(name)) checks.push({ key, lease: entry!.lease });
+    }
+    for (const { start, end, count } of this.#ranges) {
+      // No key is empty, and a comparison needs a key.
+      const range = { key: fromLatin1(start || "\0"), end: fromLatin1(end) };
+      const modRevision = this.#revision + 1;
+      checks.push({ ...range, count });
+      if (count > 0) checks.push({ ...range, relation: "less", modRevision });
+    }
+    return checks;
+  }
+
+  async #holds(compares: readonly Compare[]): Promise<boolean> {
+    const options = this.#deadline.left();
+    return (await this.requests.transact({ compares }, options)).succeeded;
+  }
+
+  /** The store changes a key only once per revision, so the delete leaves out the keys that are put again. */
+  #deleteAroundWrites(span: Span): void {
+    const kept = [...this.#writes.keys()].filter((one) => includes(span, one));
+    let { start } = span;
+    for (const end of [...kept.sort(), span.end]) {
+      const range = { start: fromLatin1(start), end: fromLatin1(end) };
+      if (start !== end || end === "") this.atomic.delete({ range });
+      start = `${end}\0`;
+    }
+  }
+}
+
+function spanOf({ start, end }: { start: Uint8Array; end: Uint8Array }): Span {
+  return { start: toLatin1(start), end: toLatin1(end) };
+}
+
+function includes({ start, end }: Span, name: string): boolean {
+  return name >= start && (end === "" || name < end);
+}

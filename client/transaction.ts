@@ -1,0 +1,194 @@
+/**
+ * Transactions as functions: what the function can call, and the loop that runs it again after a conflict.
+ *
+ * @module
+ */
+
+import { queuePath } from "../proto/formats/queue_path.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkArgument,
+  checkBytes,
+  checkOptions,
+} from "./arguments.ts";
+import { Attempt, type Commit, type Life } from "./attempt.ts";
+import { delay } from "./endpoints.ts";
+import { checkTarget, isKey, type Key, type Keys, type Value } from "./keys.ts";
+import { listedKeys, type ListOptions } from "./list.ts";
+import type { Compare } from "./operation.ts";
+import type { Prefix } from "./prefix.ts";
+import {
+  checkQueueName,
+  type MessageOptions,
+  type QueueTarget,
+} from "./recipes/queue_message.ts";
+import type { Requests } from "./requests.ts";
+import type { Entry } from "./result.ts";
+import type { Turn } from "./turns.ts";
+
+/** The function of a transaction. It may run several times, so it should have no other effects. */
+export type TxFunction<Result> = (tx: Tx) => Result | Promise<Result>;
+
+/** Options of {@linkcode Tx.list}. */
+export type TxListOptions = Pick<
+  ListOptions,
+  "prefix" | "range" | "limit" | "reverse" | "keysOnly"
+>;
+
+const KEYS = { prefix: "bytes", range: "object" } as const;
+const LIST = {
+  ...KEYS,
+  limit: "number",
+  reverse: "boolean",
+  keysOnly: "boolean",
+} as const;
+const PAUSE_MS_MAX = 100;
+
+/**
+ * Reads and writes in a transaction; the function of `Client.transaction` gets it. Reads see one revision and
+ * the transaction's own writes, whose entries have 0 as their revisions and version. A later write of a key
+ * replaces an earlier write. Each method throws CROSS_SHARD for a key in another shard than the first key.
+ */
+export class Tx {
+  /** @internal */
+  readonly attempt: Attempt;
+  readonly #prefix: Prefix;
+
+  /** @internal */
+  constructor(attempt: Attempt, prefix: Prefix) {
+    this.attempt = attempt;
+    this.#prefix = prefix;
+  }
+
+  /** Reads a key; null if it doesn't exist. */
+  async get(key: Key): Promise<Entry | null> {
+    const entry = await this.attempt.get(this.#full(key));
+    return entry && this.#stripped(entry);
+  }
+
+  /** Iterates like `Client.list`. A change in the part that the loop has seen is a conflict, even a new key. */
+  async *list(
+    options: TxListOptions = {},
+  ): AsyncGenerator<Entry, void, undefined> {
+    checkOptions(options, LIST);
+    checkTarget(options, { optional: true });
+    const range = this.#prefix.range(listedKeys(options));
+    for await (const entry of this.attempt.list(range, options)) {
+      yield this.#stripped(entry);
+    }
+  }
+
+  /** Counts the keys in a `prefix` or `range`, by listing them. */
+  async count(
+    keys: Pick<ListOptions, "prefix" | "range"> = {},
+  ): Promise<number> {
+    let count = 0;
+    for await (const _ of this.list({ ...keys, keysOnly: true })) count++;
+    return count;
+  }
+
+  /** Stores a value. The options mean the same as in `Client.put`. */
+  put(key: Key, value: Value, options: Life = {}): void {
+    checkBytes("value", value);
+    checkOptions(options, { lease: "lease", ttlMs: "number" });
+    this.attempt.put(this.#full(key), value, { ...options });
+  }
+
+  /** Deletes a key, or all keys in a `{ prefix }` or `{ range }`. */
+  delete(target: Key | Keys): void {
+    if (isKey(target)) return this.attempt.delete(this.#full(target));
+    checkOptions(target, KEYS);
+    checkTarget(target);
+    this.attempt.clear(this.#prefix.range(target));
+  }
+
+  /** Reads the TTL or lease of a key, as options for {@linkcode Tx.put}; undefined if the key doesn't exist. */
+  lifeOf(key: Key): Promise<Life | undefined> {
+    return this.attempt.lifeOf(this.#full(key));
+  }
+
+  /** Adds a message to a queue, or to the queue with this name, like {@linkcode Atomic.enqueue}. */
+  enqueue<Input = Value>(
+    queue: string | QueueTarget<Input>,
+    value: NoInfer<Input>,
+    options: MessageOptions = {},
+  ): void {
+    const { attempt } = this;
+    const target = typeof queue === "object" ? queue : this.#queue(queue);
+    attempt.use(target.path);
+    attempt.atomic.enqueue(target, value, options);
+    attempt.hasMessages = true;
+  }
+
+  /** Applies the writes only while a lock or a leadership is held. Otherwise, the transaction throws LEASE_NOT_FOUND. */
+  guard(holding: { readonly guard: Compare }): void {
+    checkArgument("guard", { kind: "object", value: holding?.guard });
+    this.attempt.use(holding.guard.key);
+    this.attempt.guards.push(holding.guard);
+  }
+
+  #queue(name: string): QueueTarget<unknown> {
+    checkQueueName(name);
+    const encode = (stored: unknown) => {
+      checkBytes("value", stored);
+      return { stored };
+    };
+    return { path: this.#prefix.add(queuePath(name)), encode };
+  }
+
+  #full(key: Key): Key {
+    checkBytes("key", key);
+    return this.#prefix.key(key);
+  }
+
+  #stripped(entry: Entry): Entry {
+    return this.#prefix.entry({ ...entry, key: entry.keyBytes });
+  }
+}
+
+/**
+ * Runs a function until its transaction commits. An error of the commit ends the loop, because the commit may
+ * have been applied.
+ *
+ * @internal
+ */
+export async function transaction<Result>(
+  requests: Requests,
+  run: TxFunction<Result>,
+  { commit, ...options }: CallOptions & { commit?: Commit },
+): Promise<Result> {
+  checkArgument("function", { kind: "callback", value: run });
+  checkOptions(options, CALL_OPTIONS);
+  const { root } = requests;
+  const deadline = requests.deadline(options);
+  commit ??= (request, left) => root.transact(request, left);
+  let turn: Turn | undefined;
+  try {
+    for (let conflicts = 0;; conflicts++) {
+      deadline.left();
+      const attempt = new Attempt(root, { deadline, commit });
+      const runAll = async () => {
+        const result = await run(new Tx(attempt, requests.prefix));
+        await attempt.finishSteps();
+        return { result };
+      };
+      const done = await deadline.wait(runAll()).catch((error) => {
+        if (!attempt.isOvertaken) throw error;
+      });
+      attempt.isOver = true;
+      if (done && !attempt.isOvertaken && await attempt.commit()) {
+        return done.result;
+      }
+      // The losers of one client try again one at a time: otherwise n of them would take n² / 2 attempts.
+      const { contested } = attempt;
+      if (contested.length > 0) turn ??= root.shared.retries.take(contested);
+      if (turn) await deadline.wait(turn.ready);
+      if (conflicts === 0) continue;
+      const pauseMs = Math.random() * Math.min(2 ** conflicts, PAUSE_MS_MAX);
+      await deadline.wait(delay(pauseMs, options.signal));
+    }
+  } finally {
+    turn?.end();
+  }
+}

@@ -1,0 +1,56 @@
+/**
+ * Lets calls on the same key go one after the other. A call needs a turn if it can't be handed to the pipeline
+ * at once: it waits for an asynchronous schema, or reads before it writes.
+ *
+ * @module
+ */
+
+import { toLatin1 } from "../base/latin1.ts";
+import { type FullTarget, isKey, type Key, toBytes } from "./keys.ts";
+
+/** @internal */
+export interface Turn {
+  /** Resolves when all earlier turns on the keys have ended. */
+  readonly ready: Promise<unknown>;
+  end(): void;
+}
+
+/** @internal */
+export class Turns {
+  /** By the name of a key: resolves when all its turns have ended. */
+  readonly #last = new Map<string, Promise<unknown>>();
+
+  /** True if one of the keys has a turn. Ranges have no turns. */
+  isTaken(targets: readonly FullTarget[]): boolean {
+    return this.#last.size > 0 &&
+      targets.some((one) => isKey(one) && this.#last.has(nameOf(one)));
+  }
+
+  take(targets: readonly FullTarget[]): Turn {
+    const names = targets.filter(isKey).map(nameOf);
+    const ready = Promise.all(names.map((name) => this.#last.get(name)));
+    const { promise, resolve: end } = Promise.withResolvers<void>();
+    // A call that gives up early must not let later calls overtake the earlier calls.
+    const ended = Promise.all([ready, promise]).then(() => {
+      for (const name of names) {
+        if (this.#last.get(name) === ended) this.#last.delete(name);
+      }
+    });
+    for (const name of names) this.#last.set(name, ended);
+    return { ready, end };
+  }
+
+  /** Resolves when the present turns have ended; null if there are none. */
+  get ended(): Promise<unknown> | null {
+    return this.#last.size === 0 ? null : Promise.all(this.#last.values());
+  }
+}
+
+/**
+ * The bytes of a key as Latin-1, which sorts like the bytes.
+ *
+ * @internal
+ */
+export function nameOf(key: Key): string {
+  return toLatin1(toBytes(key));
+}
