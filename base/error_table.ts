@@ -33,7 +33,6 @@ export const ERROR_TABLE = {
   UNIQUE_VIOLATION: {
     grpc: 6,
     http: 409,
-    means: "another record of a view has the same value in a unique index",
   },
   CROSS_SHARD: { grpc: 3, http: 400 },
   SEQUENCE_STALE: { grpc: 9, http: 409 },

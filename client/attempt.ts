@@ -140,9 +140,9 @@ export class Attempt {
     const read = async (revision: number) =>
       await this.requests.run({ ...get, revision, ...this.#deadline.left() });
     if (this.#firstGet === null && this.#pinning === null) {
-      return await (this.#firstGet = read(0).then(({ entry }) =>
-        this.#note(name, entry)
-      ));
+      const first = read(0).then(({ entry }) => this.#note(name, entry));
+      this.#firstGet = first;
+      return await first;
     }
     const result = await this.#pin(get);
     const { entry } = result?.type === "get"

@@ -50,7 +50,7 @@ import { type Endpoint, Endpoints, type RetryOptions } from "./endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
 import { Requests } from "./requests.ts";
 
-export { type JsonView, Keyspace } from "./keyspace.ts";
+export { Keyspace } from "./keyspace.ts";
 export type {
   CreateDatabaseOptions,
   DatabaseInfo,
@@ -166,7 +166,7 @@ export type {
   JsonChange,
   JsonMirror,
   JsonOptions,
-  JsonValues,
+  JsonView,
 } from "./recipes/json_view.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";

@@ -74,7 +74,7 @@ import {
   TRY_LOCK_OPTIONS,
 } from "./recipes/lock.ts";
 import type { IndexField } from "./recipes/json_index.ts";
-import { type JsonOptions, JsonValues } from "./recipes/json_view.ts";
+import { type JsonOptions, JsonView } from "./recipes/json_view.ts";
 import { Queue } from "./recipes/queue.ts";
 import { checkQueueName } from "./recipes/queue_message.ts";
 import type { BatchOperation, Requests } from "./requests.ts";
@@ -718,10 +718,9 @@ export class Keyspace {
     schema?: StandardSchema<Input, Output>,
     options: JsonOptions<Field> = {},
   ): JsonView<Input, Output, Field> {
-    const keys = this.prefix(prefix);
+    const requests = this.prefix(prefix).#requests;
     const keysOf = (requests: Requests) => new Keyspace(requests);
-    const values = new JsonValues(keys.#requests, { keysOf, schema, options });
-    return Object.assign(values, { keys });
+    return new JsonView(requests, { keysOf, schema, options });
   }
 
   /**
@@ -1033,8 +1032,3 @@ function toNumber<Operand>(
 function isArray(target: unknown): target is readonly Key[] {
   return Array.isArray(target);
 }
-
-/** What {@linkcode Client.json} returns. `keys` has the same keys as text and bytes, without schema and indexes. */
-export type JsonView<Input, Output = Input, Field extends string = never> =
-  & JsonValues<Input, Output, Field>
-  & { readonly keys: Keyspace };

@@ -83,7 +83,7 @@ export class Requests {
   readonly #stores: Store | Shards;
   readonly #database: Database;
   /** True for the requests of a call that has its turn, and so must not wait for another turn. */
-  readonly #hasTurn: boolean;
+  readonly hasTurn: boolean;
 
   private constructor(
     database: Database,
@@ -96,7 +96,7 @@ export class Requests {
     this.#database = database;
     this.#stores = stores;
     this.prefix = prefix;
-    this.#hasTurn = hasTurn;
+    this.hasTurn = hasTurn;
   }
 
   /** The requests for a whole database. */
@@ -130,7 +130,7 @@ export class Requests {
   /** The same requests without the prefix. */
   get root(): Requests {
     return this.#root ??= new Requests(this.#database, {
-      hasTurn: this.#hasTurn,
+      hasTurn: this.hasTurn,
     });
   }
 
@@ -184,7 +184,7 @@ export class Requests {
   ): Promise<Result> {
     const { turns } = this.#database;
     const mustWait = options.checked ||
-      !this.#hasTurn && turns.isTaken(options.targets);
+      !this.hasTurn && turns.isTaken(options.targets);
     if (!mustWait) return pipeline.submit(request, options);
     const deadline = this.deadline(options);
     const turn = turns.take(options.targets);

@@ -175,14 +175,16 @@ export async function transaction<Result>(
       };
       const done = await deadline.wait(runAll()).catch((error) => {
         if (!attempt.isOvertaken) throw error;
-      });
-      attempt.isOver = true;
+      }).finally(() => attempt.isOver = true);
       if (done && !attempt.isOvertaken && await attempt.commit()) {
         return done.result;
       }
       // The losers of one client try again one at a time: otherwise n of them would take n² / 2 attempts.
       const { contested } = attempt;
-      if (contested.length > 0) turn ??= root.shared.retries.take(contested);
+      // A call that has the turn of its key must not wait for them, because their reads wait for that call.
+      if (contested.length > 0 && !root.hasTurn) {
+        turn ??= root.shared.retries.take(contested);
+      }
       if (turn) await deadline.wait(turn.ready);
       if (conflicts === 0) continue;
       const pauseMs = Math.random() * Math.min(2 ** conflicts, PAUSE_MS_MAX);

@@ -52,6 +52,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "passes messages through listeners while they and leaders are killed: --messages 100000 --listeners 8 --kills 20",
       "run tests/torture/queue.ts",
     ],
+    transactions: [
+      "checks serializability and indexes while clients and leaders are killed: --changes 100000 --clients 4 --kills 20 --seed N",
+      "run tests/torture/transactions.ts",
+    ],
     kubernetes: [
       "runs Kubernetes' control plane on dkv and on etcd, and compares its logs: --megabytes 500",
       "run tests/torture/kubernetes.ts",

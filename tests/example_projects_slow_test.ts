@@ -7,9 +7,10 @@ import { ClusterTask as Program } from "./harness/cluster_task.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
 import { packInto } from "./harness/packed.ts";
-import { connect, type Keyspace } from "../client/client.ts";
+import { connect } from "../client/client.ts";
 
 const EXAMPLES = `${ROOT}examples`;
+const BUN = "bun@1.4.5";
 const LINES_MAX = 150;
 
 /** A copy of an example, whose packages are installed. */
@@ -93,8 +94,18 @@ async function testSeats(example: Example): Promise<void> {
 
 /** Places more orders than the limit allows, and kills the leader in between. */
 async function testShop(example: Example, cluster: TestCluster): Promise<void> {
-  await using _server = example.start("start");
-  await using _worker = example.start("worker");
+  await using server = example.start("start");
+  const { path: cwd } = example;
+  const bun = await outcomeOf(["install", "--no-save", BUN], {
+    command: "npm",
+    cwd,
+  });
+  if (!bun.success) {
+    console.log("Bun can't be installed, so Node runs the worker");
+  }
+  await using _worker = bun.success
+    ? new Program(`${cwd}/node_modules/.bin/bun`, { args: ["worker.js"], cwd })
+    : example.start("worker");
   const price = async () => await (await example.fetch("/prices/pear")).text();
   const firstPrice = await price();
   const login = await example.fetch("/login/ann", { method: "POST" });
@@ -113,21 +124,31 @@ async function testShop(example: Example, cluster: TestCluster): Promise<void> {
       const { status, text } = await order({ cookie });
       if (status === 429) return;
       assertEquals(status, 201, text);
-      if (orders.push(JSON.parse(text).key) === 40) await cluster.kill(leader);
+      if (orders.push(JSON.parse(text).id) === 40) await cluster.kill(leader);
     }
   }));
   assertEquals(orders.length, 100);
   assertEquals(await price(), firstPrice);
   await using kv = await connect(cluster.addresses);
-  const keysOf = (keys: Keyspace) =>
-    Array.fromAsync(keys.list({ prefix: "orders/" }), ({ key }) => key);
-  assertEquals(await keysOf(kv), orders.sort());
-  const receipts = () => keysOf(kv.prefix("receipts/"));
+  const receipts = () =>
+    Array.fromAsync(kv.prefix("receipts/").list(), ({ key }) => key);
+  orders.sort();
   await eventually(
     "all receipts",
     async () => (await receipts()).length >= orders.length,
   );
   assertEquals(await receipts(), orders);
+  await server[Symbol.asyncDispose]();
+  const runtimes = [
+    ["deno", "run", "-qA"],
+    ...bun.success ? [[`${cwd}/node_modules/.bin/bun`]] : [],
+  ];
+  for (const [command = "", ...args] of runtimes) {
+    await using _ = new Program(command, { args: [...args, "server.js"], cwd });
+    const own = await example.fetch("/orders", { headers: { cookie } });
+    const { entries }: { entries: { key: string }[] } = await own.json();
+    assertEquals(entries.map(({ key }) => key), orders, command);
+  }
   cluster.launch(leader);
   await cluster.ready(leader);
 }

@@ -18,6 +18,7 @@ const PAGES: readonly string[] = [
   "README.md",
   "docs/guide.md",
   "docs/queues.md",
+  "docs/transactions.md",
   "docs/errors.md",
 ];
 /** A lower bound, in case the search for examples breaks. */
@@ -43,11 +44,6 @@ const METHODS_WITHOUT: readonly string[] = [
   "revoke",
   "keepAlive",
   "timeToLive",
-  // `JsonView`: `json` makes it, and has its example.
-  "constructor",
-  "get",
-  "put",
-  "update",
   // Internal.
   "over",
   "atomicWrite",

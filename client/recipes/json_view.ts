@@ -18,6 +18,7 @@ import {
   type Keys,
   type Target,
 } from "../keys.ts";
+import type { Keyspace } from "../keyspace.ts";
 import type { Mirror, MirrorOptions } from "../mirror.ts";
 import {
   DELETE_OPTIONS,
@@ -38,7 +39,6 @@ import {
   Indexes,
   type IndexOptions,
   type IndexProblem,
-  type Source,
   violation,
 } from "./json_index.ts";
 import {
@@ -79,22 +79,6 @@ export interface JsonMirror<Value>
   list(): JsonRecord<Value>[];
 }
 
-/** The methods of `Keyspace` that a view is built on. `Keyspace` imports this module. */
-interface ViewKeys extends Source {
-  put(key: Key, value: string, options: PutOptions): Promise<PutResult>;
-  delete(
-    target: Key | readonly Key[] | Keys,
-    options: DeleteOptions,
-  ): Promise<DeleteResult>;
-  expire(
-    key: Key,
-    ttlMs: number | null,
-    options: CallOptions,
-  ): Promise<boolean>;
-  watch(options: Target & WatchOptions): Watch;
-  mirror(prefix: Key, options: MirrorOptions): Promise<Mirror>;
-}
-
 /** How many records a check, a repair or a delete handles at the same time. */
 const KEYS_PER_STEP = 64;
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -106,18 +90,19 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
  * Writes throw like the same methods of `Client`, and a {@linkcode DkvError}: VALUE_INVALID if a value doesn't match
  * the schema, MALFORMED if JSON can't represent it, UNIQUE_VIOLATION if another record has its value of a unique index.
  */
-export class JsonValues<Input, Output = Input, Field extends string = never>
+export class JsonView<Input, Output = Input, Field extends string = never>
   extends JsonReader<Output, Field> {
+  /** The same keys as text and bytes, with the entries of the indexes. Writes to them go around the schema and the indexes. */
+  readonly keys: Keyspace;
   readonly #requests: Requests;
-  readonly #keysOf: (requests: Requests) => ViewKeys;
-  readonly #keys: ViewKeys;
+  readonly #keysOf: (requests: Requests) => Keyspace;
   readonly #definition: Definition<Input, Output>;
 
   /** @internal */
   constructor(
     requests: Requests,
     { keysOf, schema, options }: {
-      keysOf: (requests: Requests) => ViewKeys;
+      keysOf: (requests: Requests) => Keyspace;
       schema: StandardSchema<Input, Output> | undefined;
       options: JsonOptions<Field>;
     },
@@ -132,7 +117,7 @@ export class JsonValues<Input, Output = Input, Field extends string = never>
     });
     this.#requests = requests;
     this.#keysOf = keysOf;
-    this.#keys = keys;
+    this.keys = keys;
     this.#definition = definition;
     if (this.#hasIndexes) {
       requests.checkShardKeys([requests.prefix.range({ prefix: "" })]);
@@ -163,7 +148,7 @@ export class JsonValues<Input, Output = Input, Field extends string = never>
     checkOptions(options, PUT_OPTIONS);
     const stored = toStored({ key, value }, this.#definition.schema);
     if (!this.#hasIndexes && !(stored instanceof Promise)) {
-      return await this.#keys.put(key, stored.text, options);
+      return await this.keys.put(key, stored.text, options);
     }
     const { timeoutMs: _, signal: __, keepTtl, returnPrevious, ...life } =
       options;
@@ -240,7 +225,7 @@ export class JsonValues<Input, Output = Input, Field extends string = never>
     const isKeys = !isKey(target) && !("length" in target);
     if (isKeys) checkTarget(target);
     if (!this.#hasIndexes) {
-      return await this.#keys.delete(
+      return await this.keys.delete(
         isKeys ? ofRecords(target) : target,
         options,
       );
@@ -258,12 +243,12 @@ export class JsonValues<Input, Output = Input, Field extends string = never>
       };
     };
     if (typeof target === "string") return await remove(target);
-    if (!isKeys) return await allDeleted(target.map(remove));
+    if ("length" in target) return await allDeleted(target.map(remove));
     const { returnPrevious: _, ...call } = options;
     const results: DeleteResult[] = [];
     for await (
       const step of inSteps(
-        this.#keys.list({ ...ofRecords(target), ...call, keysOnly: true }),
+        this.keys.list({ ...ofRecords(target), ...call, keysOnly: true }),
       )
     ) {
       results.push(await allDeleted(step.map(({ key }) => remove(key))));
@@ -277,7 +262,7 @@ export class JsonValues<Input, Output = Input, Field extends string = never>
     ttlMs: number | null,
     options: CallOptions = {},
   ): Promise<boolean> {
-    if (!this.#hasIndexes) return await this.#keys.expire(key, ttlMs, options);
+    if (!this.#hasIndexes) return await this.keys.expire(key, ttlMs, options);
     checkArgument("ttlMs", { kind: "ttl", value: ttlMs });
     checkOptions(options, CALL_OPTIONS);
     const { old } = await this.#rewrite(key, options, async (tx) => ({
@@ -291,7 +276,7 @@ export class JsonValues<Input, Output = Input, Field extends string = never>
   watch(
     options: WatchOptions | (Target & WatchOptions) = {},
   ): Watch<JsonChange<Output>> {
-    const watch = this.#keys.watch(
+    const watch = this.keys.watch(
       "key" in options
         ? options
         : ofRecords<WatchOptions & Partial<Keys>>(options),
@@ -336,7 +321,7 @@ export class JsonValues<Input, Output = Input, Field extends string = never>
 
   /** Keeps all records in memory, like `Client.mirror`. */
   async mirror(options: MirrorOptions = {}): Promise<JsonMirror<Output>> {
-    const mirror = await this.#keys.mirror("", options);
+    const mirror = await this.keys.mirror("", options);
     const parse = (entry: Entry) => {
       const value = parseJson(entry, this.#definition.schema);
       if (!(value instanceof Promise)) return value;
@@ -397,12 +382,12 @@ export class JsonValues<Input, Output = Input, Field extends string = never>
     checkOptions(options, CALL_OPTIONS);
     const { indexes } = this.#definition;
     const at = await pin(this.#requests, {}, options);
-    const source = { get: (key: Key) => this.#keys.get(key, at) };
+    const source = { get: (key: Key) => this.keys.get(key, at) };
     for (const index of [...indexes.all.keys(), null]) {
       const { range } = index === null
         ? ofRecords({})
         : { range: entryRange(index) };
-      for await (const step of inSteps(this.#keys.list({ ...at, range }))) {
+      for await (const step of inSteps(this.keys.list({ ...at, range }))) {
         yield (await Promise.all(
           step.map((one) => indexes.problemsOf(one, { source, index })),
         )).flat();

@@ -1,10 +1,5 @@
-/**
- * A shop with logins, a cache, a rate limit and jobs. It keeps nothing in memory, so any number of
- * copies can run, and it loses nothing when a node of dkv fails.
- */
+/** A shop that keeps nothing in memory: any number of copies can run, and any node of dkv can fail. */
 
-import { randomUUID } from "node:crypto";
-import { connect, json } from "@dkv/client";
 import { DkvRateLimitStore } from "@dkv/client/express-rate-limit";
 import { DkvSessionStore } from "@dkv/client/express-session";
 import { KeyvDkv } from "@dkv/client/keyv5";
@@ -12,62 +7,56 @@ import express from "express";
 import { rateLimit } from "express-rate-limit";
 import session from "express-session";
 import Keyv from "keyv";
+import { client, orders } from "./data.js";
 
-const MINUTE_MS = 60_000;
-
-const client = await connect();
-const cache = new Keyv({ store: new KeyvDkv({ client }), ttl: 10 * MINUTE_MS });
-
+const cache = new Keyv({ store: new KeyvDkv({ client }), ttl: 600_000 });
+const limit = rateLimit({
+  store: new DkvRateLimitStore({ client }),
+  keyGenerator: (request) => request.session.user,
+  windowMs: 600_000,
+  limit: 100,
+});
 // The first copy of the server chooses the secret that signs the cookies.
-await client.putIfAbsent("shop/secret", randomUUID());
+await client.putIfAbsent("shop/secret", crypto.randomUUID());
 
-const app = express();
-app.use(session({
+const app = express().use(session({
   store: new DkvSessionStore({ client }),
   secret: (await client.get("shop/secret")).text(),
-  cookie: { maxAge: 60 * MINUTE_MS, sameSite: "strict" },
+  cookie: { maxAge: 3_600_000, sameSite: "strict" },
   resave: false,
   saveUninitialized: false,
 }));
 
-// A real shop would check a password here.
-app.post("/login/:user", (request, response) => {
-  request.session.user = request.params.user;
-  response.send(`Hello, ${request.session.user}\n`);
+app.post("/login/:user", ({ session, params }, response) => {
+  session.user = params.user; // A real shop would check a password here.
+  response.send(`Hello, ${session.user}\n`);
 });
 
 app.get("/prices/:item", async ({ params: { item } }, response) => {
   let price = await cache.get(item);
-  if (price === undefined) {
-    price = 100 + Math.floor(900 * Math.random()); // Stands for a slow request to a supplier.
-    await cache.set(item, price);
-  }
+  // The random number stands for a slow request to a supplier.
+  if (!price) await cache.set(item, price = Math.ceil(900 * Math.random()));
   response.json({ item, price });
 });
 
-app.use("/orders", (request, response, next) => {
-  if (request.session.user) next();
+app.use("/orders", ({ session }, response, next) => {
+  if (session.user) next();
   else response.status(401).send("Please log in\n");
 });
 
-const limit = rateLimit({
-  store: new DkvRateLimitStore({ client }),
-  keyGenerator: (request) => request.session.user,
-  windowMs: 10 * MINUTE_MS,
-  limit: 100,
+app.get("/orders", async ({ session: { user }, query }, response) => {
+  const { cursor } = query;
+  response.json(await orders.by("user").page({ equals: user, cursor }));
 });
 
-app.post("/orders/:item", limit, async (request, response) => {
-  const { session: { user }, params: { item } } = request;
-  const key = `orders/${randomUUID()}`;
-  // One transaction: there is no order without its job, and no job without its order.
-  await client.atomic()
-    .put(key, json({ user, item }))
-    .enqueue("receipts", key)
-    .commit();
-  response.status(201).json({ key });
+app.post("/orders/:item", limit, async ({ session, params }, response) => {
+  const id = crypto.randomUUID();
+  // There is no order without its job, and no job without its order.
+  await client.transaction(async (tx) => {
+    await orders.in(tx).put(id, { user: session.user, item: params.item });
+    tx.enqueue("receipts", id);
+  });
+  response.status(201).json({ id });
 });
 
-app.listen(8001, "127.0.0.1", () => {
-  console.log("Listening on http://127.0.0.1:8001/");
-});
+app.listen(8001, "127.0.0.1", () => console.log("http://127.0.0.1:8001/"));

@@ -20,6 +20,7 @@ import { queue } from "./queue.ts";
 import { shards } from "./shards.ts";
 import { stall } from "./stall.ts";
 import { thresholds } from "./thresholds.ts";
+import { transaction } from "./transaction.ts";
 
 const BENCHMARKS = new Map(
   Object.entries({
@@ -35,6 +36,7 @@ const BENCHMARKS = new Map(
     failover,
     backup,
     queue,
+    transaction,
     charts,
   }),
 );

@@ -163,7 +163,7 @@ async function fill(kv: Client, jobs: number): Promise<void> {
 }
 
 /** Measures both in turns, after a round to warm up. Returns the cells of a row. */
-async function compared(
+export async function compared(
   measures: Readonly<Record<string, Measure>>,
   { rounds, ...bounds }: report.Bounds & { rounds: number },
 ): Promise<report.Cells> {

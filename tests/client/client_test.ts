@@ -195,7 +195,7 @@ clientSteps("client", {
   "close completes pending writes": async (kv) => {
     const writes = [1, 2, 3].map(() => kv.increment("closed"));
     await kv.close();
-    assertEquals(await Promise.all(writes), [1n, 2n, 3n]);
+    assertEquals(await Promise.all(writes), [1, 2, 3]);
     await assertRejects(() => kv.put("closed", ""), DkvError);
   },
 

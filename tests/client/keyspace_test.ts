@@ -326,7 +326,7 @@ clientSteps("keyspace", {
   },
 
   "the store computes numbers and appends": async (kv) => {
-    assertEquals(await kv.increment("sold"), 1n);
+    assertEquals(await kv.increment("sold"), 1);
     const each = Array.from(
       { length: 50 },
       () => kv.increment("sold", { by: 2 }),
@@ -338,9 +338,11 @@ clientSteps("keyspace", {
       "every sum is returned once",
     );
     assertEquals((await kv.get("sold"))?.text(), "101");
+    assertEquals(await kv.increment("big", { by: 2n ** 60n }), 2n ** 60n);
+    await assertRejects(() => kv.increment("big"), RangeError);
     assertEquals(await kv.min("low", 2n ** 62n), 2n ** 62n);
-    assertEquals([await kv.min("low", -5), await kv.min("low", 7)], [-5n, -5n]);
-    assertEquals([await kv.max("high", 3), await kv.max("high", 1)], [3n, 3n]);
+    assertEquals([await kv.min("low", -5), await kv.min("low", 7)], [-5, -5]);
+    assertEquals([await kv.max("high", 3), await kv.max("high", 1)], [3, 3]);
     await kv.append("text", "ab");
     const longer = await kv.append("text", "cd");
     assertEquals(new TextDecoder().decode(longer.value), "abcd");
@@ -415,9 +417,9 @@ clientSteps("keyspace", {
         null,
       ]);
 
-      assertEquals(await kv.increment("n", { by: 5, ttlMs: 60_000 }), 5n);
-      assertEquals(await kv.increment("n", { ttlMs: 600_000 }), 6n);
-      assertEquals(await kv.increment("n"), 7n);
+      assertEquals(await kv.increment("n", { by: 5, ttlMs: 60_000 }), 5);
+      assertEquals(await kv.increment("n", { ttlMs: 600_000 }), 6);
+      assertEquals(await kv.increment("n"), 7);
       assertEquals(await left("n"), 1);
 
       await kv.atomic().put("b", "1", { ttlMs: 60_000 })

@@ -34,11 +34,11 @@ async function changes(kv: Client, a: Keyspace): Promise<void> {
   assertEquals((await a.get("k"))?.key, "k");
   assertEquals((await kv.get("a/k"))?.text(), "2");
   assertEquals(await a.get("b"), null);
-  assertEquals(await a.increment("n", { by: 2 }), 2n);
+  assertEquals(await a.increment("n", { by: 2 }), 2);
   assertEquals(await a.expire("n", 60_000), true);
   assert(Number(await a.ttl("n")) > 0 && await a.ttl("none") === null);
-  assertEquals(await a.min("n", 1), 1n);
-  assertEquals(await a.max("n", 5), 5n);
+  assertEquals(await a.min("n", 1), 1);
+  assertEquals(await a.max("n", 5), 5);
   await a.append("k", "3");
   assertEquals((await kv.get("a/k"))?.text(), "23");
   const many = await a.getMany(["k", "none", "n"]);

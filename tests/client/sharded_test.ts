@@ -47,7 +47,7 @@ async function checkKeys(events: Client): Promise<void> {
   await events.put("ann/3", "", { ttlMs: 60_000 });
   assert((await events.ttl("ann/3"))! > 0);
   assertEquals((await events.delete("ann/3")).deleted, 1);
-  assertEquals(await events.increment("ann/count"), 1n);
+  assertEquals(await events.increment("ann/count"), 1);
   assertEquals((await events.delete({ prefix: "ann/c" })).deleted, 1);
 }
 

@@ -8,44 +8,16 @@
  */
 
 import { assertEquals } from "@std/assert";
-import { Subprocess } from "../../cli/launch/launcher.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
-import { ROOT } from "../harness/needs.ts";
 import { optionsOf } from "../harness/options.ts";
+import { Programs } from "./programs.ts";
 
 const SENDERS = 64;
 const KEYS = 500;
 /** This many messages in a row have the same key, so that they would overtake each other if they could. */
 const RUN_MESSAGES = 4;
 const TIMEOUT_MS = 120_000;
-
-/** The processes that run `queue_worker.ts`. */
-class Listeners implements AsyncDisposable {
-  readonly #endpoints: string;
-  readonly #running: Subprocess[] = [];
-
-  constructor(endpoints: string) {
-    this.#endpoints = endpoints;
-  }
-
-  start(): void {
-    const args = ["run", "-q", "--allow-net=127.0.0.1"];
-    args.push("tests/torture/queue_worker.ts", this.#endpoints);
-    this.#running.push(new Subprocess("deno", { args, cwd: ROOT }));
-  }
-
-  async replaceOldest(): Promise<void> {
-    const process = this.#running.shift()!;
-    assertEquals(process.exit, null, process.output);
-    await process[Symbol.asyncDispose]();
-    this.start();
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    for (const one of this.#running) await one[Symbol.asyncDispose]();
-  }
-}
 
 function keyOf(message: number): string {
   return `${Math.floor(message / RUN_MESSAGES) % KEYS}`;
@@ -76,7 +48,9 @@ export async function tortureQueue(
   size: { messages: number; listeners: number; kills: number },
 ): Promise<string> {
   await using kv = await connect(cluster.addresses, { timeoutMs: TIMEOUT_MS });
-  await using listeners = new Listeners(cluster.addresses.join());
+  await using listeners = new Programs("queue_worker.ts", [
+    cluster.addresses.join(),
+  ]);
   for (let at = 0; at < size.listeners; at++) listeners.start();
   const startMs = performance.now();
   const sentAfter = (round: number) =>

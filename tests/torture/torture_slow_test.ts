@@ -8,6 +8,7 @@ import { SEED } from "../harness/seed.ts";
 import { Random } from "../sim/random.ts";
 import { Deck, type FaultKind, FAULTS } from "./nemesis.ts";
 import { tortureQueue } from "./queue.ts";
+import { tortureTransactions } from "./transactions.ts";
 import { runRound } from "./round.ts";
 
 /** Faults that take too long for a short round. */
@@ -46,10 +47,16 @@ needs(
 );
 
 clusterTest(
-  "torture: a queue loses nothing when its leader and listeners are killed",
+  "torture: queues, transactions and indexes stay right when leaders and clients are killed",
   {},
   async (cluster) => {
     await tortureQueue(cluster, { messages: 2000, listeners: 2, kills: 2 });
+    await tortureTransactions(cluster, {
+      changes: 600,
+      clients: 2,
+      kills: 1,
+      seed: 1,
+    });
   },
 );
 

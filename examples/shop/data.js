@@ -1,0 +1,6 @@
+import { connect } from "@dkv/client";
+
+export const client = await connect();
+export const orders = client.json("orders/", undefined, {
+  indexes: { user: {} },
+});

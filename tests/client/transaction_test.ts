@@ -1,0 +1,404 @@
+/** Transactions as functions, and views with indexes. `tests/torture/transactions.ts` adds faults. */
+
+import {
+  assert,
+  assertEquals,
+  assertLess,
+  assertRejects,
+  assertThrows,
+} from "@std/assert";
+import { z } from "zod";
+import type { Client, Tx } from "../../client/client.ts";
+import { eventually } from "../harness/cluster.ts";
+import { clientSteps, create, rejectsWith } from "./helpers.ts";
+
+const HOUR_MS = 3_600_000;
+const User = z.object({
+  email: z.string(),
+  score: z.number().default(0),
+  born: z.coerce.date().optional(),
+});
+const INDEXES = { email: { unique: true }, score: {}, born: {} };
+const usersOf = (kv: Pick<Client, "json">) =>
+  kv.json("user/", User, { indexes: INDEXES });
+const keysOf = (items: AsyncIterable<{ key: string }>) =>
+  Array.fromAsync(items, ({ key }) => key);
+const times = <Result>(length: number, run: (at: number) => Promise<Result>) =>
+  Promise.all(Array.from({ length }, (_, at) => run(at)));
+
+/** The number of attempts of a transaction that writes, if `disturb` runs after its first reads. */
+async function attemptsOf(
+  kv: Client,
+  { read, disturb }: {
+    read: (tx: Tx) => Promise<unknown>;
+    disturb: () => Promise<unknown>;
+  },
+): Promise<number> {
+  let attempts = 0;
+  await kv.transaction(async (tx) => {
+    await read(tx);
+    if (++attempts === 1) await disturb();
+    tx.put("result", "");
+  });
+  return attempts;
+}
+
+clientSteps("transactions", {
+  "a transaction sees its writes, and the last write of a key counts": async (
+    all,
+  ) => {
+    const kv = all.prefix("app/");
+    await times(4, (at) => kv.put(`k/${at}`, "old"));
+    const seen = await kv.transaction(async (tx) => {
+      tx.put("k/9", "gone");
+      tx.delete({ range: { start: "k/1" } });
+      tx.put("k/2", "new");
+      tx.delete("k/5");
+      tx.put("k/5", "new");
+      assertEquals(await tx.get("k/1"), null);
+      assertEquals(await keysOf(tx.list({ reverse: true, limit: 2 })), [
+        "k/5",
+        "k/2",
+      ]);
+      return await keysOf(tx.list());
+    });
+    assertEquals(seen, ["k/0", "k/2", "k/5"]);
+    assertEquals(await keysOf(kv.list()), seen);
+    await kv.atomic().delete("k/0").put("k/0", "again").commit();
+    assertEquals((await kv.get("k/0"))?.text(), "again");
+  },
+
+  "changes in the seen part of a range are conflicts, and no others": async (
+    kv,
+  ) => {
+    const expire = async () => {
+      await kv.expire("r/4", 1);
+      await eventually("the expiry", async () => await kv.get("r/4") === null);
+    };
+    const cases: [() => Promise<unknown>, number][] = [
+      [() => kv.put("r/3", ""), 2],
+      [() => kv.put("r/2", ""), 2],
+      [() => kv.delete("r/2"), 2],
+      [() => kv.rename("r/2", "r/1"), 2],
+      [expire, 2],
+      [() => kv.put("r/5", ""), 1],
+    ];
+    for (const [disturb, attempts] of cases) {
+      await kv.delete({ prefix: "r/" });
+      await times(3, (at) => kv.put(`r/${2 + 2 * at}`, "", { ttlMs: HOUR_MS }));
+      const read = (tx: Tx) => keysOf(tx.list({ prefix: "r/", limit: 2 }));
+      assertEquals(
+        await attemptsOf(kv, { read, disturb }),
+        attempts,
+        `${disturb}`,
+      );
+    }
+    const read = (tx: Tx) => tx.count({ prefix: "empty/" });
+    assertEquals(
+      await attemptsOf(kv, { read, disturb: () => kv.put("empty/a", "") }),
+      2,
+    );
+  },
+
+  "no attempt sees two states, even if it catches errors": async (kv) => {
+    let state = 0;
+    const next = () =>
+      kv.atomic().put("a", `${++state}`).put("b", `${state}`).put(
+        "c",
+        `${state}`,
+      ).commit();
+    await next();
+    const seen = await kv.transaction(async (tx) => {
+      const a = await tx.get("a");
+      if (state === 1) await next();
+      const b = await tx.get("b").catch(() => null);
+      if (b !== null) await next();
+      const c = await tx.get("c").catch(() => null);
+      return [a, b, c].map((one) => one?.text());
+    });
+    assertEquals(seen, ["2", "2", "2"]);
+  },
+
+  "contended transactions take few attempts, and have one deadline": async (
+    kv,
+  ) => {
+    let attempts = 0;
+    await times(50, () =>
+      kv.transaction(async (tx) => {
+        attempts++;
+        tx.put("n", `${Number((await tx.get("n"))?.text() ?? 0) + 1}`);
+      }));
+    assertEquals((await kv.get("n"))?.text(), "50");
+    assertLess(attempts, 101);
+    const busy = kv.transaction(async (tx) => {
+      await tx.get("n");
+      await kv.increment("n");
+      tx.put("never", "");
+    }, { timeoutMs: 100 });
+    await assertRejects(() => busy);
+    await rejectsWith(
+      "DEADLINE_EXCEEDED",
+      kv.transaction(() => new Promise(() => {}), { timeoutMs: 10 }),
+    );
+    assertEquals(await kv.get("never"), null);
+  },
+
+  "a transaction that fails changes nothing": async (kv, cluster) => {
+    await rejectsWith(
+      "TOO_MANY_OPERATIONS",
+      kv.transaction((tx) => {
+        for (let at = 0; at < 200; at++) tx.put(`${at}`, "");
+      }),
+    );
+    const lock = await kv.lock("job");
+    await kv.transaction((tx) => (tx.guard(lock), tx.put("held", "")));
+    await lock[Symbol.asyncDispose]();
+    await rejectsWith(
+      "LEASE_NOT_FOUND",
+      kv.transaction((tx) => (tx.guard(lock), tx.put("lost", ""))),
+    );
+    assertEquals(await keysOf(kv.list()), ["held"]);
+    await using sharded = await create(cluster, "sharded", { shards: 2 });
+    await rejectsWith(
+      "CROSS_SHARD",
+      sharded.transaction(async (tx) => {
+        tx.put("ann/a", "");
+        await tx.get("bob/a");
+      }),
+    );
+    assertEquals(await sharded.count(), 0);
+    assertThrows(() => sharded.json("user", User, { indexes: INDEXES }));
+    const users = usersOf(sharded.prefix("ann/"));
+    await users.put("a", { email: "a" });
+    assertEquals((await users.by("email").get("a"))?.score, 0);
+    const watch = sharded.watch({ withCurrent: true });
+    let handled = 0;
+    const loop = Array.fromAsync(
+      watch,
+      async () => (await kv.get("a"), handled++),
+    );
+    await watch.synced();
+    assertEquals(handled, await sharded.count());
+    await watch.return();
+    await loop;
+  },
+
+  "the transaction of a handler completes its message": async (all) => {
+    const kv = all.prefix("app/");
+    const [users, queue] = [
+      usersOf(kv),
+      kv.queue("welcome", z.object({ id: z.string() })),
+    ];
+    await kv.transaction((tx) => tx.enqueue(queue, { id: "ann" }));
+    const handled = Promise.withResolvers<number>();
+    await using _ = await queue.listen(({ data }, { transaction }) =>
+      transaction((tx) => users.in(tx).put(data.id, { email: "a" }))
+        .then(
+          async () => handled.resolve((await queue.status()).running),
+          handled.reject,
+        )
+    );
+    assertEquals(await handled.promise, 0);
+    assertEquals(await keysOf(users.by("email").list()), ["ann"]);
+    // A range without an end stops before the keys of the queue.
+    const read = (tx: Tx) => tx.count();
+    const disturb = () => all.queue("other").enqueue("");
+    assertEquals(await attemptsOf(all, { read, disturb }), 1);
+  },
+
+  "indexes sort numbers and dates, and stay out of the view": async (kv) => {
+    const users = usersOf(kv);
+    const scores = [-1e9, -2.5, -0.5, 0, 2, 10, 1e21];
+    const born = (at: number) =>
+      new Date(Date.UTC([-200, -100, 1969, 1970, 2000, 9999, 12_000][at]!));
+    await times(
+      7,
+      (at) =>
+        users.put(`${6 - at}`, {
+          email: `${at}`,
+          score: scores[at]!,
+          born: born(at),
+        }),
+    );
+    const sorted = [..."6543210"];
+    assertEquals(await keysOf(users.by("score").list()), sorted);
+    assertEquals(await keysOf(users.by("born").list()), sorted);
+    assertEquals(
+      await keysOf(
+        users.by("born").list({ range: { start: born(1), end: born(3) } }),
+      ),
+      ["5", "4"],
+    );
+    const { cursor } = await users.by("score").page({
+      limit: 5,
+      reverse: true,
+    });
+    const { entries } = await users.by("score").page({ cursor, reverse: true });
+    assertEquals(entries.map(({ key }) => key), ["5", "6"]);
+    using mirror = await users.mirror();
+    assertEquals([
+      await users.count(),
+      (await users.page()).entries.length,
+      mirror.list().length,
+    ], [7, 7, 7]);
+    assertEquals(mirror.get("6")?.born, born(0));
+    await users.delete({ prefix: "" });
+    assertEquals(await kv.count(), 0);
+  },
+
+  "a unique value has one owner": async (kv) => {
+    const users = usersOf(kv);
+    const puts = await times(
+      8,
+      (at) =>
+        users.put(`${at}`, { email: "a" }).then(() => "ok", ({ code }) => code),
+    );
+    assertEquals(puts.sort(), [...Array(7).fill("UNIQUE_VIOLATION"), "ok"]);
+    await rejectsWith(
+      "UNIQUE_VIOLATION",
+      kv.transaction((tx) =>
+        times(2, (at) => users.in(tx).put(`x${at}`, { email: "x" }))
+      ),
+    );
+    await users.put("bob", { email: "b" });
+    const add = () =>
+      users.update("bob", (old) => ({ ...old!, score: old!.score + 1 }));
+    const steal = () =>
+      rejectsWith(
+        "UNIQUE_VIOLATION",
+        users.update("bob", (old) => ({ ...old!, email: "a" })),
+      );
+    await Promise.all([add(), steal(), add()]);
+    // Puts and transactions that conflict must not wait for each other.
+    const eve = { email: "e" };
+    await times(8, async () => {
+      await kv.transaction((tx) => users.in(tx).put("eve", eve));
+      await users.put("eve", eve);
+    });
+    const { revision } = await kv.put("before", "");
+    await times(100, add);
+    assertLess((await kv.put("after", "")).revision, revision + 50);
+    assertEquals(await users.by("score").get(102), { email: "b", score: 102 });
+    assertEquals(await Array.fromAsync(users.checkIndexes()), []);
+  },
+
+  "entries follow the TTL of their record, and a watch sees it expire": async (
+    kv,
+  ) => {
+    const users = usersOf(kv);
+    await users.put("ann", { email: "a" }, { ttlMs: HOUR_MS });
+    await users.expire("ann", 2 * HOUR_MS);
+    let isRenewed = false;
+    await kv.transaction(async (tx) => {
+      await users.in(tx).update("ann", () => ({ email: "b" }));
+      isRenewed ||= await kv.expire("user/ann", 3 * HOUR_MS);
+    });
+    const ends = await Array.fromAsync(
+      kv.list(),
+      ({ expiresAtMs }) => Math.round((expiresAtMs! - Date.now()) / HOUR_MS),
+    );
+    assertEquals(ends, [3, 3, 3]);
+    const { revision: from } = await users.put("bob", { email: "c" });
+    await users.delete("bob");
+    await using live = users.watch({ noPuts: true });
+    await live.synced();
+    await users.expire("ann", 1);
+    assert((await live.next()).value?.isExpired);
+    await using past = users.watch({ from, noPuts: true });
+    const changes = [await past.next(), await past.next()];
+    assertEquals(changes.map(({ value }) => [value?.key, value?.isExpired]), [[
+      "bob",
+      false,
+    ], ["ann", true]]);
+    assertEquals(await kv.count(), 0);
+  },
+
+  "reindex adds an index while programs write, and repairs writes around the view":
+    async (kv) => {
+      const [plain, users] = [kv.json("user/", User), usersOf(kv)];
+      await times(
+        150,
+        (at) => plain.put(`${at}`, { email: `${at}`, score: at }),
+      );
+      await Promise.all([
+        users.reindex(),
+        times(
+          75,
+          (at) => users.update(`${2 * at}`, (old) => ({ ...old!, score: -at })),
+        ),
+      ]);
+      assertEquals([
+        await users.by("score").count(),
+        (await keysOf(users.by("score").list())).length,
+      ], [150, 150]);
+      await plain.delete("1");
+      await plain.put("2", { email: "3", score: -1 });
+      assertEquals(await users.by("email").get("1"), null);
+      await users.put("new", { email: "1" });
+      const problems = await Array.fromAsync(
+        users.checkIndexes(),
+        (one) => Object.values(one).join(),
+      );
+      assertEquals(problems, [
+        "email,2,stale",
+        "score,1,stale",
+        "email,2,duplicate",
+      ]);
+      await rejectsWith("UNIQUE_VIOLATION", users.reindex());
+      await users.delete("2");
+      assertEquals(await Array.fromAsync(users.checkIndexes()), []);
+    },
+
+  "a view stores the output of its schema, in the order of the calls": async (
+    kv,
+  ) => {
+    const id = z.string().default(() => crypto.randomUUID());
+    for (
+      const price of [
+        z.number(),
+        z.number().transform((euros) => 100 * euros),
+      ]
+    ) {
+      const view = kv.json(
+        "item/",
+        z.object({ id, price }).refine(() => Promise.resolve(true)),
+      );
+      const created = await view.update("a", () => ({ price: 2, secret: "" }));
+      assertEquals(await view.get("a"), created);
+      assertEquals((await kv.get("item/a"))?.json(), {
+        id: created.id,
+        price: 2,
+      });
+      const [, read] = await Promise.all([
+        view.put("b", { price: 0 }),
+        view.get("b"),
+        kv.delete("item/b"),
+      ]);
+      assertEquals([read?.price, await view.get("b")], [0, null]);
+    }
+    const users = usersOf(kv);
+    const [, read] = await Promise.all([
+      users.put("a", { email: "a" }),
+      users.get("a"),
+      users.delete("a"),
+    ]);
+    assertEquals([read?.email, await users.count()], ["a", 0]);
+  },
+});
+
+/** Never runs: the type check of the tests fails if one of these mistakes compiles. */
+export async function mistakes(kv: Client, tx: Tx): Promise<unknown> {
+  const users = kv.json("user/", User, { indexes: { score: {} } });
+  // @ts-expect-error: The schema has no such field.
+  kv.json("user/", User, { indexes: { mail: {} } });
+  // @ts-expect-error: The field has no index.
+  users.by("email");
+  // @ts-expect-error: The field is a number.
+  await users.in(tx).by("score").get("7");
+  // @ts-expect-error: The field is misspelled.
+  await users.in(tx).put("ann", { mail: "a" });
+  // @ts-expect-error: The message has another type.
+  tx.enqueue(kv.queue("mail", z.object({ to: z.string() })), { to: 7 });
+  // @ts-expect-error: The records have no such field.
+  return (await users.watch().next()).value?.value?.mail;
+}
