@@ -74,9 +74,9 @@ const REGISTER_KEYS = 3;
 const READS = 40;
 /** The same for clients that use a single node, where stale reads are most likely. */
 const READS_BOUND = 75;
-/** The percentage of local reads among the reads of registers. */
-const LOCAL_READS = 20;
-const STALE_MS_MAX = 400;
+/** The percentage of local reads among the reads of registers, in a client with a cache. */
+const LOCAL_READS = 40;
+const STALE_MS_MAX = 1000;
 const TIMEOUT_MS_MIN = 1000;
 const TIMEOUT_MS_MAX = 5000;
 const CONNECT_PAUSE_MS = 200;
@@ -120,7 +120,7 @@ class Sequence {
   #operations = 0;
   /** The latest value that it has read from each register. */
   readonly #seen = new Map<string, string>();
-  readonly #cache: Cache;
+  readonly #cache: Cache | undefined;
   /** A client with a mirror uses it instead of the cache, unless it is stale. */
   #mirror: Mirror | undefined;
   /** For each local copy and register: the revision of the last own write or local read. */
@@ -138,6 +138,8 @@ class Sequence {
     this.#name = name;
     this.#random = new Random(seed, name);
     const options = { staleMsMax: STALE_MS_MAX };
+    // Only some clients have local copies, whose confirmations load the nodes.
+    if (this.#random.below(2) > 0) return;
     this.#cache = kv.cache(REGISTERS, options);
     if (this.#random.below(3) > 0) return;
     kv.mirror(REGISTERS, options).then((one) => this.#mirror = one, () => {});
@@ -165,7 +167,8 @@ class Sequence {
     const key = `${REGISTERS}${state.epoch}/${number}`;
     const draw = this.#random.below(100);
     if (this.#random.below(100) < this.#reads) {
-      const isLocal = this.#random.below(100) < LOCAL_READS;
+      const isLocal = this.#cache !== undefined &&
+        this.#random.below(100) < LOCAL_READS;
       const response = await this.#do(() => ({ type: "get", key }), isLocal);
       if (response?.type === "got") this.#seen.set(key, response.value);
     } else if (draw < 45) await this.#put(key);
@@ -259,7 +262,7 @@ class Sequence {
     const name = key.slice(REGISTERS.length);
     const mirror = this.#mirror?.isStale === false ? this.#mirror : null;
     const floors = this.#floors[mirror ? "mirror" : "cache"];
-    const entry = mirror ? mirror.get(name) : await this.#cache.get(name);
+    const entry = mirror ? mirror.get(name) : await this.#cache!.get(name);
     const [modRevision, floor] = [
       entry?.modRevision ?? 0,
       floors.get(key) ?? 0,
