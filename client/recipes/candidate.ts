@@ -16,10 +16,17 @@ import {
 } from "../arguments.ts";
 import { isTransient } from "../endpoints.ts";
 import { holderName } from "../runtime.ts";
-import type { Value } from "../keys.ts";
-import type { Lease } from "../lease.ts";
-import { type Compare, withFullKey } from "../operation.ts";
-import type { CandidateStore } from "./store.ts";
+import type { Key, Target, Value } from "../keys.ts";
+import type { Lease, LeaseOptions } from "../lease.ts";
+import type { ListOptions } from "../list.ts";
+import {
+  type Compare,
+  type Transaction,
+  type TransactResult,
+  withFullKey,
+} from "../operation.ts";
+import type { Entry } from "../result.ts";
+import type { Watch, WatchOptions } from "../watch.ts";
 
 /** Options for waiting for a lock or an election. */
 export interface WaitOptions {
@@ -40,6 +47,19 @@ export const WAIT_OPTIONS = {
   waitMs: "number",
   signal: "signal",
 } as const satisfies OptionKinds<WaitOptions>;
+
+/** The methods of `Keyspace` that candidates need. `Keyspace` imports this module, so this module can't import it. */
+export interface CandidateStore {
+  fullKey(key: Key): Key;
+  get(key: Key, options?: CallOptions): Promise<Entry | null>;
+  list(options: ListOptions): AsyncIterable<Entry>;
+  transact(
+    transaction: Transaction,
+    options?: CallOptions,
+  ): Promise<TransactResult>;
+  watch(options: Target & WatchOptions): Watch;
+  lease(options: LeaseOptions): Promise<Lease>;
+}
 
 /** A lock or an election, as its candidates reach it. */
 export interface Contest {

@@ -1,7 +1,10 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
-import { type Contest, win } from "../../client/recipes/candidate.ts";
-import type { CandidateStore } from "../../client/recipes/store.ts";
+import {
+  type CandidateStore,
+  type Contest,
+  win,
+} from "../../client/recipes/candidate.ts";
 import { Lease } from "../../client/lease.ts";
 import { FakeTime } from "./fake_time.ts";
 
