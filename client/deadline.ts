@@ -7,6 +7,12 @@
 import { DkvError } from "../base/errors.ts";
 import { withTimeout } from "../base/timer.ts";
 
+/**
+ * No retry begins in this last part of a timeout. It would end in NO_LEADER or an unknown outcome, which hide that
+ * conflicts have used up the time.
+ */
+const LAST_PART = 0.05;
+
 /** @internal */
 export class Deadline {
   readonly #timeoutMs: number;
@@ -32,6 +38,13 @@ export class Deadline {
     return signal ? { timeoutMs, signal } : { timeoutMs };
   }
 
+  /** @throws {DkvError} DEADLINE_EXCEEDED if too little time is left to try again. */
+  checkRetry(): void {
+    if (this.#endMs - performance.now() < LAST_PART * this.#timeoutMs) {
+      throw this.#late();
+    }
+  }
+
   /** Waits for a step that changes nothing. Throws like `left`. */
   wait<Result>(step: Promise<Result>): Promise<Result> {
     const timeoutMs = this.#endMs - performance.now();
@@ -42,7 +55,7 @@ export class Deadline {
   #late(): DkvError {
     return new DkvError(
       "DEADLINE_EXCEEDED",
-      `Nothing was changed within ${this.#timeoutMs} ms: the keys kept changing, no node responded, or a function of the program took too long`,
+      `The call did not end within ${this.#timeoutMs} ms: the keys kept changing, no node responded, or a function of the program took too long`,
     );
   }
 }

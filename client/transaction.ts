@@ -166,7 +166,8 @@ export async function transaction<Result>(
   let turn: Turn | undefined;
   try {
     for (let conflicts = 0;; conflicts++) {
-      deadline.left();
+      if (conflicts === 0) deadline.left();
+      else deadline.checkRetry();
       const attempt = new Attempt(root, { deadline, commit });
       const runAll = async () => {
         const result = await run(new Tx(attempt, requests.prefix));

@@ -11,10 +11,10 @@
  * @module
  */
 
-import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
+import { hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { toLatin1 } from "../base/latin1.ts";
-import { withTimeout } from "../base/timer.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
+import { Deadline } from "./deadline.ts";
 import { type Key, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
@@ -45,6 +45,7 @@ export interface Update {
   readonly result: PromiseWithResolvers<Uint8Array>;
   /** By `performance.now()`; undefined without a timeout of its own. */
   readonly endMs: number | undefined;
+  readonly deadline: Deadline;
   state: "waiting" | "writing" | "over";
 }
 
@@ -65,18 +66,21 @@ export async function update(
   signal?.throwIfAborted();
   const result = Promise.withResolvers<Uint8Array>();
   const endMs = timeoutMs && performance.now() + timeoutMs;
-  const one: Update = { change, writer, key, result, endMs, state: "waiting" };
+  const deadline = new Deadline(timeoutMs ?? Infinity, signal);
+  const one: Update = {
+    change,
+    writer,
+    key,
+    result,
+    endMs,
+    deadline,
+    state: "waiting",
+  };
   // The program may reuse its buffer.
   enqueue(requests, typeof key === "string" ? key : new Uint8Array(key), [one]);
   if (timeoutMs === undefined && !signal) return await attend(result.promise);
-  const text =
-    `The key kept changing, or no node responded, for ${timeoutMs} ms`;
   try {
-    return await withTimeout(result.promise, {
-      timeoutMs: timeoutMs ?? Infinity,
-      signal,
-      late: () => new DkvError("DEADLINE_EXCEEDED", text),
-    });
+    return await deadline.wait(result.promise);
   } catch (error) {
     throw one.state === "writing" ? new OutcomeUnknownError(error) : error;
   } finally {
@@ -181,9 +185,17 @@ async function attempt(
       }
     });
     for (const one of changed) if (one.state !== "over") one.state = "waiting";
-    if (!succeeded) return;
+    if (!succeeded) return round.forEach(checkRetry);
   }
   changed.forEach((one, at) => settle(one, outcomes[at]!));
+}
+
+function checkRetry(one: Update): void {
+  try {
+    one.deadline.checkRetry();
+  } catch (error) {
+    settle(one, { error });
+  }
 }
 
 function writerOf(requests: Requests): UpdateWriter {
