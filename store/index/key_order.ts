@@ -73,6 +73,8 @@ export class KeyOrder {
   /** The number of the leaf of each id. */
   readonly #leafOf: Int32Array[] = [];
   #size = 0;
+  /** The place after the id that was added last. Other changes may have made it invalid. */
+  readonly #afterAdded = { leaf: 0, at: 0 };
 
   constructor(options: KeyOrderOptions) {
     this.#options = options;
@@ -84,15 +86,23 @@ export class KeyOrder {
 
   /** Adds an id, whose key must not exist yet. */
   add(id: number): void {
-    let { leaf: index, at } = this.#find(this.#options.keys.view(id, sought));
+    const key = this.#options.keys.view(id, sought);
+    // Restores and imports often add keys in ascending order, which needs no search.
+    const guess = this.#afterAdded;
+    let { leaf: index, at } = this.#isPlaceOf(key, guess)
+      ? guess
+      : this.#find(key);
     let leaf = this.#leaves[index]!;
     if (leaf.size === LEAF_IDS_MAX) {
       const next = this.#divide(index);
       if (at > leaf.size) {
         at -= leaf.size;
         leaf = next;
+        index++;
       }
     }
+    guess.leaf = index;
+    guess.at = at + 1;
     leaf.ids.copyWithin(at + 1, at, leaf.size);
     leaf.ids[at] = id;
     leaf.size++;
@@ -219,6 +229,16 @@ export class KeyOrder {
       ? { leaf: last, at: this.#leaves[last]!.size }
       : this.#find(sought.ofString(end));
     return { first: this.#find(sought.ofString(range.start)), end: after };
+  }
+
+  /** True if a new key belongs at a place that follows an id of its leaf. */
+  #isPlaceOf(key: KeyView, { leaf, at }: Place): boolean {
+    const { keys } = this.#options;
+    const own = this.#leaves[leaf];
+    if (own === undefined || at === 0 || at > own.size) return false;
+    if (keys.compare(own.ids[at - 1]!, key) >= 0) return false;
+    const next = at < own.size ? own.ids[at] : this.#leaves[leaf + 1]?.ids[0];
+    return next === undefined || keys.compare(next, key) > 0;
   }
 
   /** Finds the place before the first key that is `key` or a later one. */
