@@ -268,7 +268,7 @@ export class Store {
     return this.#parts.users;
   }
 
-  get sessions(): Pick<Sessions, "isOver"> {
+  get sessions(): Pick<Sessions, "isOver" | "resultOf"> {
     return this.#parts.sessions;
   }
 

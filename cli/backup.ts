@@ -26,6 +26,7 @@ import { copyBackup, saveBackup, type Saved } from "../cluster/backup/save.ts";
 import { CLUSTER_METHODS } from "../proto/generated/kvstore_client.ts";
 import { connect } from "./connection.ts";
 import { CommandError } from "./exit.ts";
+import { isPipe, streamOf } from "./input.ts";
 import type { Invocation } from "./invocation.ts";
 import { note, ProgressBar, StopSignals, table } from "./terminal.ts";
 
@@ -217,14 +218,15 @@ function startCall(
   return started.promise.finally(() => clearTimeout(timer));
 }
 
-/** The path itself, or for `-` the path of a temporary copy of standard input. */
+/** The path itself, or for a pipe the path of a temporary copy. */
 export async function seekable(
   path: string,
 ): Promise<{ path: string } & Disposable> {
   using stack = new DisposableStack();
-  if (path === "-") {
+  if (isPipe(path)) {
+    const input = streamOf(path);
     path = `${stack.use(scratchDirectory({})).path}/standard-input`;
-    await Deno.writeFile(path, Deno.stdin.readable);
+    await Deno.writeFile(path, input);
   }
   return Object.assign(stack.move(), { path });
 }

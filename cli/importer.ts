@@ -8,19 +8,19 @@
  * ```
  *
  * Each batch is imported in one transaction, completely or not at all. Only a sharded database has no
- * transactions for all keys, so each record is written on its own. A file is validated completely
+ * transactions for all keys, so each record is written on its own. The input is validated completely
  * before anything is written.
  *
  * @module
  */
 
-import { readPieces } from "../base/files.ts";
+import { readPieces, writeAll } from "../base/files.ts";
 import { toLatin1 } from "../base/latin1.ts";
 import { KIB, LIMITS } from "../base/limits.ts";
 import { allWrites } from "../base/outcome.ts";
 import type { Client, PutOperation } from "../client/client.ts";
 import { CommandError, UsageError } from "./exit.ts";
-import { openFile } from "./input.ts";
+import { isPipe, openFile, streamOf } from "./input.ts";
 import {
   ExportChecksum,
   type KeyValueRecord,
@@ -56,8 +56,10 @@ interface FileVersion {
 export class Source {
   readonly #path: string;
   readonly #isUnverified: boolean;
-  /** Null for standard input. */
+  /** Null for a pipe. */
   readonly #file: FileVersion | null;
+  /** What the first reading of a pipe has delivered. */
+  #copy: Deno.FsFile | null = null;
   /** The number of lines at the beginning that are not imported. */
   readonly #skipped: number;
   /** All lines up to this line are imported; 0 if none are. */
@@ -82,12 +84,12 @@ export class Source {
     if (skipped !== undefined && isResumed) {
       throw new UsageError("import takes --resume or --skip-lines, not both");
     }
-    if (path === "-" && isResumed) {
-      throw new UsageError("import - takes --skip-lines N, not --resume");
+    this.#file = isPipe(path) ? null : versionOf(path);
+    if (this.#file === null && isResumed) {
+      throw new UsageError(`import ${path} takes --skip-lines N, not --resume`);
     }
     this.#path = path;
     this.#isUnverified = isUnverified;
-    this.#file = path === "-" ? null : versionOf(path);
     this.#skipped = skipped ?? 0;
     if (!isResumed) return;
     const { line, target, bytes, modifiedMs } = readProgress(path);
@@ -109,14 +111,13 @@ export class Source {
     );
   }
 
-  /** The fraction of the file that was read, from 0 to 1; null for standard input. */
+  /** The fraction of the file that was read, from 0 to 1; null for a pipe. */
   get fraction(): number | null {
     return this.#file === null ? null : this.#readBytes / this.#file.bytes;
   }
 
-  /** Validates all lines of a file. Standard input can't be read twice, so it isn't validated. */
+  /** Validates all lines. */
   async check(signal: AbortSignal): Promise<void> {
-    if (this.#file === null) return;
     const progress = new ProgressBar("checking ");
     let records = 0;
     try {
@@ -138,7 +139,7 @@ export class Source {
     take: (record: KeyValueRecord, line: number) => Promise<void> | void,
   ): Promise<void> {
     const bytes = this.#file === null
-      ? Deno.stdin.readable
+      ? this.#copy?.readable ?? this.#readAndCopy()
       : readPieces(this.#path, READ_BYTES);
     this.#readBytes = 0;
     const checksum = this.#isUnverified ? null : new ExportChecksum();
@@ -163,6 +164,18 @@ export class Source {
       if (!(error instanceof CommandError)) throw error;
       const where = this.#file === null ? "line " : `${this.#path}:`;
       throw new CommandError(`${where}${error.message}`);
+    }
+  }
+
+  /** Reads a pipe. The copy has no name, so it disappears with the process, however that ends. */
+  async *#readAndCopy(): AsyncGenerator<Uint8Array> {
+    const path = Deno.makeTempFileSync({ prefix: "dkv-import-" });
+    using sink = Deno.openSync(path, { write: true });
+    this.#copy = Deno.openSync(path);
+    Deno.removeSync(path);
+    for await (const piece of streamOf(this.#path)) {
+      await writeAll(sink, piece);
+      yield piece;
     }
   }
 

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { statSync } from "node:fs";
 import { joinBytes } from "../base/bytes.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
@@ -25,6 +26,13 @@ export function openFile(path: string): Deno.FsFile {
     throw new CommandError(`File not found: ${path}`);
   }
   throw new CommandError(`${path} is a directory`);
+}
+
+/** True for input that can be read only once: `-`, a named pipe, or `<(COMMAND)` of a shell. */
+export function isPipe(path: string): boolean {
+  if (path === "-") return true;
+  const stats = statSync(path, { throwIfNoEntry: false });
+  return stats !== undefined && !stats.isFile() && !stats.isDirectory();
 }
 
 /** The bytes of a file, or of standard input for `-`. */

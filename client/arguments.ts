@@ -178,9 +178,9 @@ export function checkPresent(
 /** For a method that makes several calls: returns the options of the next call, with the time that is left. */
 export function sharingTimeout<Options extends CallOptions>(
   options: Options,
+  client: { readonly timeoutMs: number },
 ): () => Options {
-  if (options.timeoutMs === undefined) return () => options;
-  const endMs = performance.now() + options.timeoutMs;
+  const endMs = performance.now() + (options.timeoutMs ?? client.timeoutMs);
   return () => ({ ...options, timeoutMs: endMs - performance.now() });
 }
 

@@ -108,7 +108,7 @@ export async function getMany(
     throw new DkvError("CROSS_SHARD", text);
   }
   const entries = new Map<Key, Entry | null>();
-  const left = sharingTimeout(options);
+  const left = sharingTimeout(options, requests);
   await Promise.all(groups.map(async (group) => {
     const isFixed = options.serializable || options.revision ||
       group.length === 1;

@@ -161,7 +161,7 @@ export class Databases {
     checkOptions(options, CREATE_OPTIONS);
     checkArgument("name", { kind: "text", value: name });
     const { shards = 0, replicas = 0, quota = {}, ...call } = options;
-    const left = sharingTimeout(call);
+    const left = sharingTimeout(call, this.#endpoints.connections);
     await this.#change({
       type: "create",
       name,

@@ -99,6 +99,11 @@ export class Requests {
     this.hasTurn = hasTurn;
   }
 
+  /** The timeout of calls that don't have their own. */
+  get timeoutMs(): number {
+    return this.#storeWith(NO_BYTES)!.endpoints.connections.timeoutMs;
+  }
+
   /** The requests for a whole database. */
   static over(endpoints: Endpoints): Requests {
     const stores = endpoints.shards > 0
@@ -406,7 +411,7 @@ export class Requests {
 
   async ttl(key: Key, options: CallOptions): Promise<number | null> {
     const range = { start: key, end: keyAfter(toBytes(key)) };
-    const left = sharingTimeout(options);
+    const left = sharingTimeout(options, this);
     // The comparison orders this read with the other calls on the key.
     const { results: [result] } = await this.transact({
       compares: [{ key, version: 0, relation: "greater" }],

@@ -60,7 +60,7 @@ import {
 import type { Settings } from "../base/config.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
 import { LIMITS } from "../base/limits.ts";
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import {
   Admission,
   type AdmissionOptions,
@@ -324,12 +324,32 @@ export class KeyValueService {
     const { caller, timeoutMs } = waiter;
     // In `default`, every replica checks the permissions again.
     if (this.admission.refusalOf(footprint, caller) === null) {
-      return this.#propose(request, { footprint, waiter });
+      try {
+        return this.#propose(request, { footprint, waiter });
+      } catch (error) {
+        return settle(this.#earlierResult(waiter, error));
+      }
     }
     // The state may be stale, and the user new.
     this.admission.checkNow(footprint, { caller, timeoutMs })
       .then(() => this.#propose(request, { footprint, waiter }))
+      .catch((error) => settle(this.#earlierResult(waiter, error)))
       .catch(settle);
+  }
+
+  /**
+   * The result of the first attempt of a write whose retry is refused: that attempt may itself have
+   * filled the quota, or used a permission that has been revoked since.
+   *
+   * @throws the refusal, if there is no such result
+   */
+  #earlierResult({ writeId }: WriteWaiter, refusal: unknown): Result {
+    const mayBeRetry = writeId !== null && this.#group.divergence === null &&
+      (hasCode(refusal, "QUOTA_EXCEEDED") ||
+        hasCode(refusal, "PERMISSION_DENIED"));
+    const result = mayBeRetry && this.#group.store.sessions.resultOf(writeId);
+    if (result) return result;
+    throw refusal;
   }
 
   /**

@@ -141,6 +141,12 @@ export class Sessions {
       session.results.get(sequence) !== undefined;
   }
 
+  /** The result of a write that was applied; null if it isn't known. Changes nothing. */
+  resultOf({ client, sequence }: WriteId): Result | null {
+    const known = this.#sessions.get(client)?.results.get(sequence);
+    return known === undefined ? null : this.#withValues(known);
+  }
+
   /** Returns null if a write must be applied, otherwise its earlier result or an error. */
   admit(writeId: WriteId, at: LogPosition): Result | null {
     const { client, sequence, doneBelow } = writeId;

@@ -198,7 +198,7 @@ const importRecords = command({
   about: "store keys and values from JSON lines",
   details: [
     "Import into a new cluster before anything else uses it: an empty cluster continues after the revisions of the exported one, so that fencing tokens of its locks don't recur.",
-    "The whole file is checked first: if a line is invalid, or an export fails its checksum, nothing is imported. --resume continues an interrupted import; its progress is in FILE.progress. Standard input, -, is imported as it arrives.",
+    "The whole input is checked first: if a line is invalid, or an export fails its checksum, nothing is imported. --resume continues an interrupted import; its progress is in FILE.progress. Standard input, -, is first copied to a temporary file.",
   ],
   permissions: ["write"],
   examples: ["dkv import all.jsonl", "dkv export | dkv import -"],
@@ -224,8 +224,8 @@ const importRecords = command({
     });
     let isFirst = true;
     try {
-      await source.check(stop.abortSignal);
       await using client = await connect(cli, { timeoutMs: TIMEOUT_MS, stop });
+      await source.check(stop.abortSignal);
       const status = await client.status();
       const { database, cluster } = status;
       const name = database || "default";

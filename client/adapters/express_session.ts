@@ -62,9 +62,7 @@ export class DkvSessionStore extends Store {
     return this.#run(callback, async (keys) => {
       const value = JSON.stringify(session);
       const ttlMs = this.#ttlOf(session);
-      // The cookie may have its expiry time from another machine's clock, so the key's TTL decides.
-      const isInDoubt = ttlMs <= 0 && (session.cookie.originalMaxAge ?? 0) > 0;
-      if (!isInDoubt) return await putFor(keys, { key: id, value, ttlMs });
+      if (ttlMs !== null) return await putFor(keys, { key: id, value, ttlMs });
       await keys.put(id, value, { keepTtl: true, ttlMs: 1 });
     });
   }
@@ -77,6 +75,7 @@ export class DkvSessionStore extends Store {
   ): Promise<void> {
     return this.#run(callback, async (keys) => {
       const ttlMs = this.#ttlOf(session);
+      if (ttlMs === null) return;
       await (ttlMs > 0 ? keys.expire(id, ttlMs) : keys.delete(id));
     });
   }
@@ -112,9 +111,11 @@ export class DkvSessionStore extends Store {
     );
   }
 
-  #ttlOf({ cookie }: SessionData): number {
-    const expires = cookie?.expires;
-    return expires ? new Date(expires).getTime() - Date.now() : this.#ttlMs;
+  /** Null if the key's TTL decides: a cookie that seems expired may have its time from another machine's clock. */
+  #ttlOf({ cookie }: SessionData): number | null {
+    if (!cookie?.expires) return this.#ttlMs;
+    const ttlMs = new Date(cookie.expires).getTime() - Date.now();
+    return ttlMs <= 0 && (cookie.originalMaxAge ?? 0) > 0 ? null : ttlMs;
   }
 
   #run<Result>(

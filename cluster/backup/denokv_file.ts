@@ -44,6 +44,8 @@ const MIGRATIONS = [
 ];
 const SCHEMA_VERSION = MIGRATIONS.length + 1;
 const UNDECODABLE = "can't be decoded (--unverified accepts that)";
+const NO_CHECKSUMS =
+  "Files of Deno KV have no checksums: the structure and the keys are intact, but a changed byte inside a value can't be found";
 /** Deno writes this before an object of its own, and then an object with its `type`. */
 const HOST_OBJECT = "\\\\\xff\xff\xff\xff\x0f";
 /** The bytes of a Blob were only in the memory of the process that stored it. */
@@ -99,7 +101,7 @@ export async function openDenoKvFile(
       (await Deno.open(real + suffix)).readable,
     );
   }
-  const warnings: string[] = [];
+  const warnings = [NO_CHECKSUMS];
   let keys = 0;
   let revision = 1;
   try {

@@ -24,8 +24,8 @@ import { Writer } from "../../base/protobuf.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 
-/** Every later format must keep the magic, the header frame and its `format`. */
-export const FORMAT = 1;
+/** Every later format must keep the magic, the header frame and its `format`. dkv 0.2.0 wrote format 1. */
+export const FORMAT = 2;
 export const MAGIC: Uint8Array = new TextEncoder().encode("dkv backup\n");
 export const PREFIX_BYTES = 13;
 /** Offsets in the prefix. It has its own checksum, so that a damaged length never looks like a truncation. */

@@ -116,10 +116,12 @@ async function readHeader(reader: FrameReader) {
   const { type, prefix, body } = await reader.frame();
   if (type !== "header") throw reader.damaged("its header is missing");
   const header = parse<Header>(body, reader);
-  if (header.format === FORMAT) return { header, prefix, body };
+  if (header.format >= 1 && header.format <= FORMAT) {
+    return { header, prefix, body };
+  }
   throw new DkvError(
     "FORMAT_UNSUPPORTED",
-    `${path} has format ${header.format}, and this version of dkv reads format ${FORMAT}: ` +
+    `${path} has format ${header.format}, and this version of dkv reads formats 1 to ${FORMAT}: ` +
       `use dkv ${header.release} or newer`,
   );
 }

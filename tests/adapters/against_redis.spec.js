@@ -96,6 +96,10 @@ describe.each(["default", "sharded"])("the database %s", (database) => {
       all: async (store) => sorted(await call(store, "all")),
       hoursLeft: (store, id) => store.hoursLeft(id),
     });
+    // On a machine whose clock is ahead, a cookie from another machine seems expired.
+    await ours.set("kept", session(1));
+    await ours.touch("kept", { cookie: { expires: 1, originalMaxAge: 1000 } });
+    expect((await ours.get("kept")).n).toBe(1);
     await ours.set("short", session(1 / 3600));
     await gone(() => ours.get("short"));
   });

@@ -35,7 +35,9 @@ export class CommandLine {
   }
 
   run(line: string): Promise<Result> {
-    return run(wordsOf(line), this.#options);
+    // It copies its input to the temporary directory, to which tests may not write.
+    const asProcess = line === "import -" && { inProcess: false };
+    return run(wordsOf(line), { ...this.#options, ...asProcess });
   }
 
   /** Expects success without a note. Returns the output. */

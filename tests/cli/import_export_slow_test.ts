@@ -33,15 +33,21 @@ async function invalidLines(dkv: CommandLine, cluster: TestCluster) {
   const good = '{"key":"a","value":"1"}';
   const file = fileOf(cluster, [good, good, '{"key":"b"}', good]);
   await dkv.exits(`import ${file}`, 4, /^dkv: \S+:3: value is missing\n$/);
+  await dkv.with({ input: `${good}\n`.repeat(200) + "{\n" })
+    .exits("import -", 4, /^dkv: line 201: not JSON/);
   // Nothing was imported, not even the valid lines.
   await dkv.exits("list", 1, "");
-  // From a pipe, the lines before the invalid line are imported. The error shows how to continue.
-  await dkv.with({ input: `${good}\n`.repeat(200) + "{\n" })
-    .exits(
-      "import -",
-      4,
-      /--skip-lines (1?\d?[1-9]|[1-9]0|1\d0|200)\n.*line 201: not JSON/,
-    );
+  const fifo = cluster.path("fifo");
+  const bash = (script: string) =>
+    new Deno.Command("bash", { args: ["-c", script, fifo, good] }).output();
+  await bash('mkfifo "$0"');
+  await Promise.all([
+    dkv.with({ inProcess: false }).prints(
+      `import '${fifo}'`,
+      /^1 record imported/,
+    ),
+    bash('echo "$1" > "$0"'),
+  ]);
 }
 
 async function roundTrip(dkv: CommandLine, cluster: TestCluster) {

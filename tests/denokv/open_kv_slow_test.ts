@@ -72,6 +72,7 @@ clusterTest(
     const { code, out, err } = await runOn(cluster, "restore", path);
     assertEquals(code, 0, out + err);
     assertStringIncludes(out + err, '["picture"]');
+    assertStringIncludes(err, "no checksums");
     assertEquals(files(), before);
 
     await using kv = await openKv(cluster.addresses, { timeoutMs: 60_000 });

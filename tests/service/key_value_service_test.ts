@@ -12,7 +12,7 @@ import { keyAfter } from "../../store/range.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { READ_ALL } from "../store/arbitrary.ts";
 import { newReplica, servicesOf, startSingle } from "./single.ts";
-import { CURRENT } from "../store/requests.ts";
+import { CURRENT, put as putRequest } from "../store/requests.ts";
 
 const NOW = {
   caller: ANONYMOUS,
@@ -392,4 +392,28 @@ Deno.test("service: appends to a large value wait for memory, although their req
   );
   await Promise.all(writes);
   assertEquals(group.store.valueBytesOf("a"), valueBytes + writes.length);
+});
+
+Deno.test("service: a retry gets its result, although the write would now be refused", async () => {
+  const { service, admin } = startSingle();
+  const root = { type: "user", name: "root", credential: 0 } as const;
+  const asRoot = { caller: root, timeoutMs: null };
+  const change = (change: PlainUserChange) => admin.changeUsers(change, asRoot);
+  const [user, role] = ["ann", "root"];
+  await change({ type: "enableAuth", addRoot: true });
+  await change({ type: "addUser", user, password: null });
+  await change({ type: "grantRole", user, role });
+  const write = (sequence: number) =>
+    service.write(putRequest("a"), {
+      caller: { ...root, name: user },
+      timeoutMs: null,
+      writeId: { client: "c", sequence, doneBelow: 1 },
+    });
+  const first = await write(1);
+  await admin.setAlarm({ name: "full", isRaised: true }, asRoot);
+  assertEquals(await write(1), first);
+  await assertRefuses(() => write(2), "QUOTA_EXCEEDED");
+  await change({ type: "revokeRole", user, role });
+  assertEquals(await write(1), first);
+  await assertRefuses(() => write(2), "PERMISSION_DENIED");
 });
