@@ -66,6 +66,9 @@ export function* isTrueForAll(
   mvcc: Mvcc,
   pace: Pace,
 ): Steps<boolean> {
+  if (compare.count !== undefined) {
+    return isTrueOfCount(compare, mvcc.count(comparedRange(compare), 0));
+  }
   let result = isTrueFor(compare);
   yield* mvcc.visitInSteps(comparedRange(compare), pace, (record) => {
     if (compare.value !== undefined) {
@@ -78,6 +81,7 @@ export function* isTrueForAll(
 
 /** Compares one key; `found` is undefined if the key does not exist. */
 export function isTrueFor(compare: Compare, found?: Compared): boolean {
+  if (compare.count !== undefined) return isTrueOfCount(compare, found ? 1 : 0);
   if (compare.value !== undefined && found === undefined) return false;
   return hasRelation(compare, orderOf(compare, found));
 }
