@@ -30,7 +30,7 @@ import {
 } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import { Entry } from "./result.ts";
-import { nameOf } from "./turns.ts";
+import { keyOf, nameOf } from "./turns.ts";
 
 /** What ends a key. */
 export type Life = Pick<PutOptions, "lease" | "ttlMs">;
@@ -47,7 +47,7 @@ interface Span {
   end: string;
 }
 
-type Write = { readonly value: Uint8Array; readonly life: Life } | null;
+type Write = { readonly value: Value; readonly life: Life } | null;
 
 /** @internal */
 export class Attempt {
@@ -110,10 +110,8 @@ export class Attempt {
 
   put(key: Key, value: Value, life: Life): void {
     this.use(key);
-    const bytes = typeof value === "string"
-      ? toBytes(value)
-      : Uint8Array.from(value);
-    this.#writes.set(nameOf(key), { value: bytes, life });
+    const copy = typeof value === "string" ? value : new Uint8Array(value);
+    this.#writes.set(nameOf(key), { value: copy, life });
   }
 
   delete(key: Key): void {
@@ -137,8 +135,16 @@ export class Attempt {
     if (own !== undefined) return own;
     if (this.#reads.has(name)) return this.#reads.get(name)!;
     const get = { type: "get", key } as const;
-    const read = async (revision: number) =>
-      await this.requests.run({ ...get, revision, ...this.#deadline.left() });
+    const read = (revision: number) => {
+      const { timeoutMs, signal } = this.#deadline.left();
+      return this.requests.run({
+        type: "get",
+        key,
+        revision,
+        timeoutMs,
+        ...signal && { signal },
+      });
+    };
     if (this.#firstGet === null && this.#pinning === null) {
       const first = read(0).then(({ entry }) => this.#note(name, entry));
       this.#firstGet = first;
@@ -220,8 +226,8 @@ export class Attempt {
     for (const one of [...this.guards, ...this.#checks()]) atomic.guard(one);
     for (const span of this.#cleared) this.#deleteAroundWrites(span);
     for (const [name, write] of this.#writes) {
-      if (write === null) atomic.delete(fromLatin1(name));
-      else atomic.put(fromLatin1(name), write.value, write.life);
+      if (write === null) atomic.delete(keyOf(name));
+      else atomic.put(keyOf(name), write.value, write.life);
     }
     const { ok, revision } = await atomic.commit();
     if (ok) this.committedAt = revision;
@@ -242,7 +248,7 @@ export class Attempt {
     }
     return write && new Entry({
       keyBytes: fromLatin1(name),
-      value: write.value.slice(),
+      value: new Uint8Array(toBytes(write.value)),
       createRevision: 0,
       modRevision: 0,
       version: 0,
@@ -315,7 +321,7 @@ export class Attempt {
   #checks(): Compare[] {
     const checks: Compare[] = [];
     for (const [name, entry] of this.#reads) {
-      const key = fromLatin1(name);
+      const key = keyOf(name);
       checks.push({ key, modRevision: entry?.modRevision ?? 0 });
       if (this.#ttls.has(name)) checks.push({ key, lease: entry!.lease });
     }

@@ -143,7 +143,22 @@ export class Tx {
   }
 
   #stripped(entry: Entry): Entry {
-    return this.#prefix.entry({ ...entry, key: entry.keyBytes });
+    const {
+      keyBytes: key,
+      value,
+      createRevision,
+      modRevision,
+      version,
+      lease,
+    } = entry;
+    return this.#prefix.entry({
+      key,
+      value,
+      createRevision,
+      modRevision,
+      version,
+      lease,
+    });
   }
 }
 

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { toLatin1 } from "../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { type FullTarget, isKey, type Key, toBytes } from "./keys.ts";
 
 /** @internal */
@@ -52,5 +52,18 @@ export class Turns {
  * @internal
  */
 export function nameOf(key: Key): string {
-  return toLatin1(toBytes(key));
+  return typeof key === "string" && isAscii(key) ? key : toLatin1(toBytes(key));
+}
+
+/**
+ * Reverses {@linkcode nameOf}. Text is much faster to send than bytes.
+ *
+ * @internal
+ */
+export function keyOf(name: string): Key {
+  return isAscii(name) ? name : fromLatin1(name);
+}
+
+function isAscii(text: string): boolean {
+  return !/[^ -~]/.test(text);
 }
