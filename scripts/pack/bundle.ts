@@ -11,6 +11,7 @@ import * as esbuild from "esbuild";
 import typescript from "typescript";
 import { assert } from "../../base/errors.ts";
 import { CLIENT_ENTRIES } from "../client_entries.ts";
+import { webBundle } from "./web_bundle.ts";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
 const { client: CLIENT, kv: KV } = CLIENT_ENTRIES;
@@ -94,7 +95,6 @@ async function bundleClient(dir: string): Promise<void> {
 async function bundleChildNode(dir: string): Promise<void> {
   const roots = {
     esm: `import { fileURLToPath as pathOfUrl } from "node:url";
-import { webBundle } from "./web_bundle.ts";
 const PACKAGE_ROOT = pathOfUrl(new URL(".", import.meta.url));`,
     cjs: `"use strict";\nconst PACKAGE_ROOT = __dirname + "/";`,
   };
