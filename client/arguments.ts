@@ -167,9 +167,12 @@ export function checkPresent(
   kinds: Readonly<Record<string, ArgumentKind>>,
 ): number {
   let count = 0;
-  for (const [name, kind] of Object.entries(kinds)) {
+  for (const name in kinds) {
     if (!(name in options)) continue;
-    checkArgument(name, { kind, value: Reflect.get(options, name) });
+    checkArgument(name, {
+      kind: kinds[name]!,
+      value: Reflect.get(options, name),
+    });
     count++;
   }
   return count;

@@ -5,13 +5,23 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { withTimeout } from "../base/timer.ts";
+import { attend } from "./worker_requests.ts";
 
 /**
  * No retry begins in this last part of a timeout. It would end in NO_LEADER or an unknown outcome, which hide that
  * conflicts have used up the time.
  */
 const LAST_PART = 0.05;
+const SWEEP_MS = 25;
+
+/** All waits share one timer: a timer for each is the largest cost that a short transaction adds. */
+let sweeper: ReturnType<typeof setInterval> | undefined;
+const checks = new Set<(nowMs: number) => void>();
+
+function sweep(): void {
+  const nowMs = performance.now();
+  for (const check of checks) check(nowMs);
+}
 
 /** @internal */
 export class Deadline {
@@ -47,9 +57,24 @@ export class Deadline {
 
   /** Waits for a step that changes nothing. Throws like `left`. */
   wait<Result>(step: Promise<Result>): Promise<Result> {
-    const timeoutMs = this.#endMs - performance.now();
     const signal = this.#signal;
-    return withTimeout(step, { timeoutMs, signal, late: () => this.#late() });
+    return attend(
+      new Promise((resolve, reject) => {
+        const check = (nowMs: number) =>
+          nowMs >= this.#endMs && fail(this.#late());
+        const abort = () => fail(signal?.reason);
+        const fail = (error: unknown) => (end(), reject(error));
+        const end = () => {
+          signal?.removeEventListener("abort", abort);
+          if (checks.delete(check) && checks.size === 0) clearInterval(sweeper);
+        };
+        if (checks.size === 0) sweeper = setInterval(sweep, SWEEP_MS);
+        checks.add(check);
+        signal?.addEventListener("abort", abort);
+        step.then((result) => (end(), resolve(result)), fail);
+        if (signal?.aborted) abort();
+      }),
+    );
   }
 
   #late(): DkvError {

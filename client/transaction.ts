@@ -189,9 +189,14 @@ export async function transaction<Result>(
         await attempt.finishSteps();
         return { result };
       };
-      const done = await deadline.wait(runAll()).catch((error) => {
+      let done: { result: Result } | undefined;
+      try {
+        done = await deadline.wait(runAll());
+      } catch (error) {
         if (!attempt.isOvertaken) throw error;
-      }).finally(() => attempt.isOver = true);
+      } finally {
+        attempt.isOver = true;
+      }
       if (done && !attempt.isOvertaken && await attempt.commit()) {
         return done.result;
       }
