@@ -92,6 +92,11 @@ async function testSeats(example: Example): Promise<void> {
   await events.cancel();
 }
 
+/** The arguments of npx. With `exec`, Bun replaces the shell, and so gets the signal that ends it. */
+function onBun(file: string): string[] {
+  return ["--call", `exec bun ${file}`];
+}
+
 /** Places more orders than the limit allows, and kills the leader in between. */
 async function testShop(example: Example, cluster: TestCluster): Promise<void> {
   await using server = example.start("start");
@@ -104,7 +109,7 @@ async function testShop(example: Example, cluster: TestCluster): Promise<void> {
     console.log("Bun can't be installed, so Node runs the worker");
   }
   await using _worker = bun.success
-    ? new Program(`${cwd}/node_modules/.bin/bun`, { args: ["worker.js"], cwd })
+    ? new Program("npx", { args: onBun("worker.js"), cwd })
     : example.start("worker");
   const price = async () => await (await example.fetch("/prices/pear")).text();
   const firstPrice = await price();
@@ -140,11 +145,11 @@ async function testShop(example: Example, cluster: TestCluster): Promise<void> {
   assertEquals(await receipts(), orders);
   await server[Symbol.asyncDispose]();
   const runtimes = [
-    ["deno", "run", "-qA"],
-    ...bun.success ? [[`${cwd}/node_modules/.bin/bun`]] : [],
+    ["deno", "run", "-qA", "server.js"],
+    ...bun.success ? [["npx", ...onBun("server.js")]] : [],
   ];
   for (const [command = "", ...args] of runtimes) {
-    await using _ = new Program(command, { args: [...args, "server.js"], cwd });
+    await using _ = new Program(command, { args, cwd });
     const own = await example.fetch("/orders", { headers: { cookie } });
     const { entries }: { entries: { key: string }[] } = await own.json();
     assertEquals(entries.map(({ key }) => key), orders, command);
