@@ -26,7 +26,7 @@ import { EtcdServices } from "./service/etcd/services.ts";
 import type { Credentials } from "./service/authentication.ts";
 import { NodeRoutes } from "./service/server/node_routes.ts";
 import { webRoute } from "./service/grpc/web.ts";
-import { consoleApi, consoleFiles } from "./service/console/routes.ts";
+import { consoleFiles } from "./service/console/routes.ts";
 import { Activity } from "./cluster/activity.ts";
 import { type Route, textResponse } from "./service/server/http_routes.ts";
 import type { ProxiedCall } from "./service/server/proxy.ts";
@@ -105,7 +105,6 @@ interface Services {
   readonly etcd: EtcdServices;
   readonly denoKv: KvConnect;
   readonly web: Route;
-  readonly consoleApi: Route;
 }
 
 /** A running node. */
@@ -387,10 +386,7 @@ export class Node {
       gateway: whenServing(({ etcd }) => guarded(etcd.gateway)),
       denoKv: whenServing(({ denoKv }) => (request) => denoKv.route(request)),
       web: whenServing(({ web }) => guarded(web)),
-      console: [
-        consoleFiles(),
-        whenServing(({ consoleApi }) => guarded(consoleApi)),
-      ],
+      console: consoleFiles(),
       readiness,
       alarms: () =>
         this.#state === "running" ? this.#services?.etcd.alarms ?? [] : [],
@@ -593,16 +589,7 @@ export class Node {
     const denoKv = new KvConnect({ ...context, proxy });
     grpc.addTo(this.#server, { reflectAlso: etcd.definition });
     etcd.addTo(this.#server);
-    const api = consoleApi({ dkv: grpc.root, etcd: etcd.root });
-    return {
-      admin,
-      router,
-      grpc,
-      etcd,
-      denoKv,
-      web: webRoute(grpc.services),
-      consoleApi: api,
-    };
+    return { admin, router, grpc, etcd, denoKv, web: webRoute(grpc.services) };
   }
 
   // ---------------------------------------------------------------- end

@@ -49,6 +49,7 @@ import { Databases } from "./databases.ts";
 import { type Endpoint, Endpoints, type RetryOptions } from "./endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
 import { Requests } from "./requests.ts";
+import { Tracing } from "./tracing.ts";
 
 export { Keyspace } from "./keyspace.ts";
 export type {
@@ -221,7 +222,16 @@ export async function connect(
       : httpTarget(endpoints) ?? parseTarget(endpoints),
     options,
   );
-  const { signal, lazy } = options;
+  const { signal, lazy, traceKeys: withKeys = false } = options;
+  if (Tracing.isWanted) {
+    const database = all.shardedDatabase || "default";
+    const { address } = all.all[0]!;
+    all.connections.tracing = await Tracing.load({
+      address,
+      database,
+      withKeys,
+    });
+  }
   try {
     signal?.throwIfAborted();
     // An attempt that does nothing succeeds as soon as a node responds.

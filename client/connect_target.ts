@@ -40,6 +40,8 @@ export interface ConnectOptions extends CallOptions {
   readonly lazy?: boolean;
   /** With `lazy` and a sharded `database`: its number of shards, for which the client can't ask. */
   readonly shards?: number;
+  /** Add keys and the ids of messages to the spans of OpenTelemetry. Values are never added. Default: false. */
+  readonly traceKeys?: boolean;
 }
 
 /** With which certificates to connect. */
@@ -67,6 +69,7 @@ export const CONNECT_OPTIONS = {
   clusterId: "clusterId",
   lazy: "boolean",
   shards: "count",
+  traceKeys: "boolean",
 } as const satisfies OptionKinds<ConnectOptions>;
 
 /** @internal */

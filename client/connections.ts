@@ -18,6 +18,7 @@ import type { TlsOptions } from "./connect_target.ts";
 import { FetchChannel } from "./fetch_channel.ts";
 import { type FullTarget, toBase64Url, toBytes } from "./keys.ts";
 import { DefaultChannel, latestOf, setImmediate } from "./runtime.ts";
+import type { Tracing } from "./tracing.ts";
 
 /** A login that is more recent is not repeated. */
 const LOGIN_MS_MIN = 1000;
@@ -123,6 +124,8 @@ export class Connections {
   inFlightBytes = 0;
   /** The feeds of the client's caches and mirrors, which must know of its writes. */
   readonly feeds: Set<WriteTracker> = new Set();
+  /** Null unless the program uses OpenTelemetry. */
+  tracing: Tracing | null = null;
   /** True once the client takes no more calls. */
   isClosing = false;
   /** The writes of all kinds that are not settled. */

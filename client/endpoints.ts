@@ -370,6 +370,22 @@ export class Endpoints {
     options: RetryOptions,
   ): Promise<Response> {
     const call = callOf(method, request);
+    const name = method.path.replace(
+      /.*\/(.)/,
+      (_, first) => first.toLowerCase(),
+    );
+    return await this.traced(name, () => this.#call(call, options));
+  }
+
+  /** Runs a call, in a span if the program traces. */
+  traced<Result>(name: string, run: () => Promise<Result>): Promise<Result> {
+    return this.connections.tracing?.call(name, run) ?? run();
+  }
+
+  async #call<Response>(
+    call: Call<Response>,
+    options: RetryOptions,
+  ): Promise<Response> {
     if (!options.write) {
       return await this.retry((one, limits) => one.call(call, limits), options);
     }

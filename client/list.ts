@@ -105,10 +105,14 @@ export async function* list(
       reverse,
       serializable,
     });
-    const { pages, isCutOff } = await endpoints.retry(
-      (endpoint, attempt) => fetch(endpoint, { request, ...attempt }),
-      // Serializable reads stay on one node: others may not have reached the first page's revision.
-      { ...options, read: { serializable } },
+    const { pages, isCutOff } = await endpoints.traced(
+      "list",
+      () =>
+        endpoints.retry(
+          (endpoint, attempt) => fetch(endpoint, { request, ...attempt }),
+          // Serializable reads stay on one node: others may not have reached the first page's revision.
+          { ...options, read: { serializable } },
+        ),
     );
     let last: Uint8Array | undefined;
     let more = isCutOff;

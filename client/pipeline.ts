@@ -255,7 +255,12 @@ export class Pipeline {
     operation: Request,
     options: SubmitOptions<unknown, unknown>,
   ): Promise<unknown> {
-    let result = attend(this.#submit(operation, options));
+    const { tracing } = this.#all;
+    let result = attend(
+      tracing
+        ? tracing.submit(operation, (one) => this.#submit(one, options))
+        : this.#submit(operation, options),
+    );
     if (!options.write || this.#all.feeds.size === 0) return result;
     const scope = { endpoints: this.#endpoints, targets: options.targets };
     for (const feeds of this.#all.feeds) result = feeds.track(result, scope);

@@ -7,6 +7,7 @@
 
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { type FullTarget, isKey, type Key, toBytes } from "./keys.ts";
+import { attend, keepRequestAlive } from "./worker_requests.ts";
 
 /** @internal */
 export interface Turn {
@@ -37,7 +38,8 @@ export class Turns {
       }
     });
     for (const name of names) this.#last.set(name, ended);
-    return { ready, end };
+    keepRequestAlive(ended);
+    return { ready: attend(ready), end };
   }
 
   /** Resolves when the present turns have ended; null if there are none. */

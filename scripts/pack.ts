@@ -44,8 +44,9 @@ const SERVER_PACKAGES: readonly string[] = [
   "uplot",
   "zod",
 ];
-/** The libraries whose classes adapters extend. */
+/** The API for tracing, and the libraries whose classes adapters extend. */
 const PEERS = {
+  "@opentelemetry/api": "^1.4.0",
   "express-session": "^1.18.0",
   "rate-limiter-flexible": "^11.0.0",
 };
@@ -166,6 +167,13 @@ function clientManifest({ version, license }: Project): object {
         ...conditionsOf("client"),
       },
       "./web": WEB,
+      "./users": conditionsOf("users"),
+      // Only for the package dkv.
+      "./errors": {
+        "module-sync": "./errors.js",
+        require: "./errors.cjs",
+        default: "./errors.js",
+      },
       "./package.json": "./package.json",
     },
     sideEffects: false,
@@ -215,8 +223,12 @@ function dkvManifest({ version, license }: Project): object {
       },
       "./package.json": "./package.json",
     },
-    files: ["bin", "lib", "config", "deno.json", "index.*"],
-    dependencies: { deno: DENO_VERSION, ...Object.fromEntries(versions) },
+    files: ["bin", "lib", "config", "deno.json", "index.*", "settings.*"],
+    dependencies: {
+      "@dkv/client": version,
+      deno: DENO_VERSION,
+      ...Object.fromEntries(versions),
+    },
   };
 }
 

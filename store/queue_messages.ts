@@ -122,6 +122,7 @@ export class Messages {
       priority: request.priority,
       orderKey,
       backoff: request.backoff,
+      traceParent: request.traceParent,
       keepIdMs: isChosen ? request.keepIdMs ?? KEEP_ID_MS : 0,
       keysIfUndelivered: request.keysIfUndelivered,
       enqueuedAtMs: nowMs,

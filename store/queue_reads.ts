@@ -99,6 +99,7 @@ export function messageAt(
     dueAtMs: message.dueAtMs,
     priority: message.priority,
     orderKey: message.orderKey,
+    traceParent: message.traceParent,
     errors: message.errors,
     delivery: state === "running" ? revision : 0,
     holder: "",

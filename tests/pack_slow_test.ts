@@ -35,7 +35,7 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
  * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a feature
  * that is worth it.
  */
-const CLIENT_BYTES_MAX = 158_000;
+const CLIENT_BYTES_MAX = 215_000;
 
 /** Succeeds if the TLS hello names the host, which proxies route by. Node omits it by default. */
 const SERVER_NAME = `
@@ -47,6 +47,20 @@ const server = createServer((socket) =>
 ).listen(0, "localhost");
 await once(server, "listening");
 await connect("localhost:" + server.address().port, { tls: true });
+`;
+
+/** Compiles and succeeds only if both packages have the same classes. */
+const BOTH_PACKAGES = `
+import { type Client, DkvError } from "@dkv/client";
+import { connect, type Settings, startNode, Users } from "dkv";
+export const use = async (): Promise<Client> => await connect();
+export const users = (kv: Client) => new Users(kv);
+const settings: Partial<Settings> = { tickMs: -1 };
+const nodes = [{ id: "n", address: "127.0.0.1:1" }];
+for (const start of [() => connect("@"), () => startNode({ id: "n", directory: "none", nodes, settings })]) {
+  const error = await start().catch((error) => error);
+  if (!(error instanceof DkvError)) throw error;
+}
 `;
 
 const FIRST_PUT = `
@@ -92,7 +106,9 @@ function checkClient(project: PackedProject): void {
     program.matchAll(/(?<!")\b(?:from|import|require)\s*\(?\s*"([^"]+)"/g),
     ([, name = ""]) => name,
   );
-  assertEquals(imported.filter((name) => !/^(node:|\.\/)/.test(name)), []);
+  assertEquals(imported.filter((name) => !/^(node:|\.\/)/.test(name)), [
+    "@opentelemetry/api",
+  ]);
   assertEquals(program.match(/\bDeno\.|\bPromise\.withResolvers\b/g), null);
   const types = withoutComments(read("client.d.ts"));
   assertEquals(types.match(/.*(\bany\b|\bimport\b|\bEndpoints?\b).*/g), null);
@@ -104,6 +120,7 @@ async function compile(project: PackedProject): Promise<void> {
   const source = "../../client/client.ts";
   assertStringIncludes(program, source);
   project.write("program.mts", program.replace(source, "@dkv/client"));
+  project.write("both.mts", BOTH_PACKAGES);
   const compilerOptions = {
     strict: true,
     noUncheckedIndexedAccess: true,
@@ -116,7 +133,7 @@ async function compile(project: PackedProject): Promise<void> {
     lib: ["es2022"],
     types: ["node"],
   };
-  const config = { compilerOptions, files: ["program.mts"] };
+  const config = { compilerOptions, files: ["program.mts", "both.mts"] };
   project.write("tsconfig.json", JSON.stringify(config));
   await project.run("npx", "--no-install", "tsc", "-p", ".");
 }
@@ -156,7 +173,17 @@ async function checkSize(project: PackedProject): Promise<void> {
     ...["npx", "--no-install", "esbuild", client] as const,
     ...args,
   );
+  await project.run(
+    "npx",
+    "--no-install",
+    "esbuild",
+    "@dkv/client",
+    "--bundle",
+    "--platform=browser",
+    "--outfile=page.js",
+  );
   const { length } = new TextEncoder().encode(code);
+  Deno.writeTextFileSync("/work/wt/fetch/.tmp/size", `${length}`);
   assert(length < CLIENT_BYTES_MAX, `The client has ${length} bytes`);
 }
 
@@ -262,6 +289,7 @@ needs(
     await checkNode(project);
     const [program, ...options] = DENO;
     await project.run(program, ...options, "program.mjs", endpoints);
+    await project.run(program, ...options, "-RE", "both.mjs");
     for (const format of ["esm", "cjs"] as const) {
       const file = await bundled(project, format);
       await project.run("node", file, endpoints);

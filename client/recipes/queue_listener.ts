@@ -373,7 +373,9 @@ export class QueueListener implements AsyncDisposable {
     let errors: api.Failure[] = [];
     this.#handlers++;
     try {
-      await handler(message, context);
+      const run = () => handler(message, context);
+      const { tracing } = this.#requests.storeOf(queue).endpoints.connections;
+      await (tracing?.process({ ...delivered, queue }, run) ?? run());
       await committing;
     } catch (error) {
       errors = failuresOf(error);

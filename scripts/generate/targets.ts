@@ -51,7 +51,7 @@ const KVSTORE: Target = {
     // They become parts of keys.
     [
       "string",
-      /\.(id|orderKey|started)$|^(ScheduleRequest|QueueSchedule)\.name$/,
+      /\.(id|orderKey|started|traceParent)$|^(ScheduleRequest|QueueSchedule)\.name$/,
       "utf8",
     ],
     // The log has this message, and a replica must be able to read whatever a node has written there.
@@ -96,22 +96,17 @@ export const TARGETS: readonly Target[] = [
   {
     // Browsers download it.
     name: "console",
-    files: [
-      "kvstore.proto",
-      "etcd/rpc.proto",
-      "etcd/kv.proto",
-      "etcd/auth.proto",
-    ],
+    files: ["kvstore.proto"],
     side: "client",
     methods:
-      /\.v1\.(History|Users|Databases|Queues\.(?!Listen)|Cluster\.(?!Finalize)|KeyValue\.(Get|Delete|List|Transact|Count|Browse))|\.Watch\.Watch$/,
+      /\.v1\.(History|Users|Databases|Queues\.(?!Listen)|Cluster\.(?!Finalize)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch))/,
     scalars: [["bytes", /./, "latin1"], ["int64", /\.lease$/, "bigint"], [
       "uint64",
       /Id$/,
       "bigint",
     ]],
     required:
-      /^((Status|Watch)Response\.header|Event\.kv|Database\.quota|Permission\.range)$/,
+      /^((Status|Watch)Response\.header|Event\.entry|Database\.quota|Permission\.range)$/,
     optional: /^(\w+Request|Compare|CreateDatabase|AddUser)\./,
   },
   {

@@ -6,6 +6,7 @@
  * @module
  */
 
+import { pathToFileURL } from "node:url";
 import { generateDtsBundle } from "dts-bundle-generator";
 import * as esbuild from "esbuild";
 import typescript from "typescript";
@@ -15,11 +16,19 @@ import { webBundle } from "./web_bundle.ts";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
 const { client: CLIENT, kv: KV } = CLIENT_ENTRIES;
+/** The modules that `dkv` imports from `@dkv/client`, by their entry points. A copy of a class would be another class. */
+const SHARED = {
+  "client": CLIENT,
+  "errors": "base/errors.ts",
+  "users": "client/users.ts",
+} as const;
 const NODE_TARGET = "node20.5";
 const DENO_TARGET = "es2024";
 
 /** What programs on Deno import from `dkv`. */
 const MODULE = "mod.ts";
+/** What programs on Node and Bun import from it. */
+const CHILD_NODE = "scripts/pack/child_node.ts";
 /** The programs of `dkv`, its workers and `startNode`'s node: all that is loaded by its path. */
 const PROGRAMS: readonly string[] = [
   "cli/main.ts",
@@ -53,6 +62,31 @@ const LIBRARY_OPTIONS = {
   inject: ["scripts/pack/with_resolvers.ts"],
 } as const satisfies esbuild.BuildOptions;
 
+/** The command line uses the client's internals, in a process of its own, so it shares only the errors. */
+const IMPORT_SHARED: esbuild.Plugin = {
+  name: "import from @dkv/client",
+  setup: (build) =>
+    build.onResolve(
+      { filter: /\/(client|errors|users)\.ts$/ },
+      ({ path, importer }) => {
+        const { pathname } = new URL(path, pathToFileURL(importer));
+        const file = decodeURIComponent(pathname);
+        const [name] =
+          Object.entries(SHARED).find(([, source]) => ROOT + source === file) ??
+            [];
+        const isModule = [MODULE, CHILD_NODE].some((one) =>
+          ROOT + one === importer
+        );
+        if (name === undefined || !isModule && name !== "errors") return null;
+        return { path: specifierOf(name), external: true };
+      },
+    ),
+};
+
+function specifierOf(entry: string): string {
+  return entry === "client" ? "@dkv/client" : `@dkv/client/${entry}`;
+}
+
 async function main(): Promise<void> {
   const [clientDir, dkvDir] = Deno.args;
   assert(clientDir !== undefined && dkvDir !== undefined, "Missing arguments");
@@ -60,10 +94,25 @@ async function main(): Promise<void> {
   Deno.writeTextFileSync(`${clientDir}/web.js`, await webBundle());
   await bundleDkv(dkvDir);
   await bundleChildNode(dkvDir);
-  const [client = "", kv = "", all = ""] = declarationsOf([CLIENT, KV, MODULE]);
+  const [client = "", kv = "", settings = ""] = declarationsOf([
+    CLIENT,
+    KV,
+    "scripts/pack/settings.ts",
+  ]);
   writeTypes(`${clientDir}/client`, client, "@dkv/client");
   writeTypes(`${clientDir}/kv`, kv, "@dkv/client");
-  writeTypes(`${dkvDir}/index`, all, "dkv");
+  writeTypes(`${dkvDir}/settings`, settings, "dkv");
+  const index = ownTypesOf(MODULE).replaceAll(
+    "./base/config.ts",
+    "./settings.js",
+  )
+    .replace(/\.\/client\/(\w+)\.ts/g, (_, name: string) => specifierOf(name));
+  writeTypes(`${dkvDir}/index`, index, "dkv");
+  const users = ownTypesOf(SHARED.users).replace(
+    /"\.\/\w+\.ts"/g,
+    '"./client.js"',
+  );
+  writeTypes(`${clientDir}/users`, users, "dkv");
   writeAdapterTypes(clientDir);
   await esbuild.stop();
 }
@@ -72,7 +121,7 @@ async function main(): Promise<void> {
 async function bundleClient(dir: string): Promise<void> {
   const { outputFiles } = await esbuild.build({
     ...LIBRARY_OPTIONS,
-    entryPoints: Object.entries(CLIENT_ENTRIES)
+    entryPoints: Object.entries({ ...CLIENT_ENTRIES, ...SHARED })
       .map(([name, path]) => ({ in: path, out: name })),
     outdir: dir,
     splitting: true,
@@ -101,7 +150,8 @@ const PACKAGE_ROOT = pathOfUrl(new URL(".", import.meta.url));`,
   for (const format of ["esm", "cjs"] as const) {
     await esbuild.build({
       ...LIBRARY_OPTIONS,
-      entryPoints: ["scripts/pack/child_node.ts"],
+      entryPoints: [CHILD_NODE],
+      plugins: [IMPORT_SHARED],
       outfile: `${dir}/index.${format === "esm" ? "js" : "cjs"}`,
       format,
       banner: { js: roots[format] },
@@ -127,6 +177,7 @@ async function bundleDkv(dir: string): Promise<void> {
     // The console's libraries are imported as text.
     supported: { "import-attributes": true },
     alias: { ...LINKS },
+    plugins: [IMPORT_SHARED],
     write: false,
   });
   const names = PROGRAMS.map((path) => path.replace(/^.*\/|\.ts$/g, ""));
@@ -153,18 +204,23 @@ function declarationsOf(modules: readonly string[]): string[] {
  */
 function writeAdapterTypes(dir: string): void {
   for (const { name } of Deno.readDirSync(`${ROOT}client/adapters`)) {
-    const { outputText, diagnostics = [] } = typescript.transpileDeclaration(
-      Deno.readTextFileSync(`${ROOT}client/adapters/${name}`),
-      { compilerOptions: { stripInternal: true } },
-    );
-    assert(diagnostics.length === 0, `adapters/${name} lacks a type`);
-    const text = outputText.replace(
+    const text = ownTypesOf(`client/adapters/${name}`).replace(
       /"\.\.?\/(\w+)\.ts"/g,
       (_, file: string) => `"./${file.replaceAll("_", "-")}.js"`,
     );
     const file = name.replaceAll("_", "-").replace(/\.ts$/, "");
     writeTypes(`${dir}/${file}`, text, "@dkv/client");
   }
+}
+
+/** The declarations of one module, with its imports. */
+function ownTypesOf(path: string): string {
+  const { outputText, diagnostics = [] } = typescript.transpileDeclaration(
+    Deno.readTextFileSync(ROOT + path),
+    { compilerOptions: { stripInternal: true } },
+  );
+  assert(diagnostics.length === 0, `${path} lacks a type`);
+  return outputText;
 }
 
 /** Writes the types of both kinds of modules. `path` has no extension. */

@@ -1,5 +1,5 @@
 /**
- * The client for browsers and edge runtimes, as one module without imports.
+ * The client for browsers and edge runtimes, as one module.
  *
  * @module
  */
@@ -19,11 +19,15 @@ export async function webBundle(): Promise<string> {
     target: "es2024",
     logLevel: "error",
     inject: ["client/worker_requests.ts"],
+    external: ["@opentelemetry/api"],
     write: false,
     plugins: [{
       name: "web runtime",
       setup: (build) =>
-        build.onResolve({ filter: /\/runtime\.ts$/ }, () => ({ path: `${ROOT}client/web_runtime.ts` })),
+        build.onResolve(
+          { filter: /\/runtime\.ts$/ },
+          () => ({ path: `${ROOT}client/web_runtime.ts` }),
+        ),
     }],
   });
   return outputFiles[0]!.text;
@@ -31,7 +35,10 @@ export async function webBundle(): Promise<string> {
 
 // For tests: prints the code, minified.
 if (import.meta.main) {
-  const { code } = await esbuild.transform(await webBundle(), { minify: true, format: "esm" });
+  const { code } = await esbuild.transform(await webBundle(), {
+    minify: true,
+    format: "esm",
+  });
   console.log(code);
   await esbuild.stop();
 }

@@ -1,17 +1,17 @@
 /**
- * Calls the methods of `proto/generated/console.ts` on the node that served the page, in gRPC-Web. Messages
- * have their bytes as {@linkcode Bytes}.
+ * Calls the node that served the page, through the client's channel for `fetch`. The whole client would
+ * double the download. Messages have their bytes as {@linkcode Bytes}.
  *
  * @module
  */
 
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
-import { type ClientMethod, encode, Reader } from "../../base/protobuf.ts";
+import { DkvError, type ErrorCode } from "../../base/errors.ts";
+import { fromLatin1 } from "../../base/latin1.ts";
+import { type ClientMethod, encode } from "../../base/protobuf.ts";
+import { FetchChannel } from "../../client/fetch_channel.ts";
+import { responseReader } from "../../client/messages.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
-import {
-  formatWriteId,
-  WRITE_ID_HEADER,
-} from "../../proto/formats/write_id.ts";
+import { formatWriteId } from "../../proto/formats/write_id.ts";
 import {
   type Compare,
   type Database,
@@ -32,18 +32,11 @@ export interface CallOptions {
   readonly signal?: AbortSignal;
 }
 
-/** `code` is one of docs/errors.md. */
-export class ApiError extends Error {
-  readonly code: string;
-
-  constructor(code: string, message: string) {
-    super(message);
-    this.code = code;
-  }
-}
-
-export function hasCode(error: unknown, ...codes: string[]): error is ApiError {
-  return error instanceof ApiError && codes.includes(error.code);
+export function hasCode(
+  error: unknown,
+  ...codes: ErrorCode[]
+): error is DkvError {
+  return error instanceof DkvError && codes.includes(error.code);
 }
 
 /** The login lasts as long as the browser's tab. */
@@ -60,8 +53,14 @@ export const session = {
   },
 };
 
-/** A flag and a length precede each message. */
-const PREFIX_BYTES = 5;
+/** A proxy may serve the console below a path. */
+const channel = new FetchChannel(
+  new URL(".", location.href).href.slice(0, -1),
+  {
+    connecting: { tls: null, token: sessionStorage.getItem("token") ?? "" },
+  },
+);
+
 const WRITE_REGEXP = /\/(Change\w+|Delete|Transact|Revert|TransferLeadership)$/;
 
 /** The console doesn't retry a write, but browsers and proxies do, when a connection breaks. */
@@ -78,7 +77,7 @@ function nextWriteId(): string {
 /**
  * Calls a method with one response.
  *
- * @throws {ApiError} OUTCOME_UNKNOWN if a write may or may not have happened
+ * @throws {DkvError} OUTCOME_UNKNOWN if a write may or may not have happened
  */
 export async function call<Request, Response>(
   method: ClientMethod<Request, Response>,
@@ -86,8 +85,7 @@ export async function call<Request, Response>(
   options: CallOptions = {},
 ): Promise<Response> {
   const [response] = await Array.fromAsync(stream(method, request, options));
-  if (response === undefined) throw lost(method.path);
-  return response;
+  return response!;
 }
 
 /** Calls a method with a stream of responses. */
@@ -96,20 +94,38 @@ export async function* stream<Request, Response>(
   request: NoInfer<Request>,
   options: CallOptions,
 ): AsyncGenerator<Response> {
+  const { database = "", nodeId = "", signal } = options;
+  signal?.throwIfAborted();
+  const writeId = WRITE_REGEXP.test(path) && { writeId: nextWriteId() };
+  const received: (Uint8Array | DkvError | null)[] = [];
+  let wake = () => {};
+  const add = (one: Uint8Array | DkvError | null) => {
+    received.push(one);
+    call.pause();
+    wake();
+  };
+  const call = channel.call({ path }, { onMessage: add, onEnd: add }, {
+    database,
+    nodeId,
+    signal,
+    ...writeId,
+  });
+  call.send(encode(writeRequest, request));
   try {
-    const { body } = await post(path, encode(writeRequest, request), options);
-    for await (const frame of framesOf(body!)) {
-      const message = frame.subarray(PREFIX_BYTES);
-      if (frame[0] !== 0) return checkTrailers(toLatin1(message));
-      yield readResponse(new Reader(message, "The node's response"));
+    while (true) {
+      call.resume();
+      if (received.length === 0) {
+        await new Promise<void>((resolve) => wake = resolve);
+      }
+      for (const one of received.splice(0)) {
+        if (one === null) return;
+        if (one instanceof Uint8Array) yield readResponse(responseReader(one));
+        else throw one.code === "UNREACHABLE" ? lost(path, one) : one;
+      }
     }
-  } catch (error) {
-    // This is how `fetch` reports a failed connection, and the end of a timeout.
-    const isLost = error instanceof TypeError ||
-      (error as Error).name === "TimeoutError";
-    if (!isLost) throw error;
+  } finally {
+    call.cancel();
   }
-  throw lost(path);
 }
 
 /** Makes the same call in each shard. */
@@ -132,73 +148,15 @@ export async function listEntries(
   return (await Array.fromAsync(pages)).flatMap(({ entries }) => entries);
 }
 
-/** The messages of a body, with their prefixes. */
-async function* framesOf(
-  body: ReadableStream<Uint8Array>,
-): AsyncGenerator<Uint8Array> {
-  const reader = body.getReader();
-  let rest = new Uint8Array(0);
-  for (let part; !(part = await reader.read()).done;) {
-    const all = new Uint8Array(rest.length + part.value.length);
-    all.set(rest);
-    all.set(part.value, rest.length);
-    for (rest = all; rest.length >= PREFIX_BYTES;) {
-      const end = PREFIX_BYTES +
-        new DataView(rest.buffer, rest.byteOffset).getUint32(1);
-      if (end > rest.length) break;
-      yield rest.subarray(0, end);
-      rest = rest.subarray(end);
-    }
-  }
-}
-
-function checkTrailers(lines: string): void {
-  const valueOf = (name: string) =>
-    lines.match(new RegExp(`^${name}: (.*)`, "m"))?.[1];
-  if (valueOf("grpc-status") === "0") return;
-  const message = decodeURIComponent(valueOf("grpc-message") ?? "");
-  throw new ApiError(valueOf("dkv-code") ?? "UNREACHABLE", message);
-}
-
-async function post(
-  path: string,
-  request: Uint8Array,
-  { database, nodeId, signal }: CallOptions,
-): Promise<Response> {
-  const token = sessionStorage.getItem("token");
-  const body = new Uint8Array(PREFIX_BYTES + request.length);
-  new DataView(body.buffer).setUint32(1, request.length);
-  body.set(request, PREFIX_BYTES);
-  const response = await fetch(`api/${path.replace(/.*\./, "")}`, {
-    method: "POST",
-    body,
-    headers: {
-      ...token && { token },
-      ...database && { "dkv-database": database },
-      ...nodeId && { "dkv-node": nodeId },
-      ...WRITE_REGEXP.test(path) && { [WRITE_ID_HEADER]: nextWriteId() },
-    },
-    signal: signal ?? null,
-  });
-  if (response.ok) return response;
-  const text = (await response.text()).trim();
-  // Only a proxy in front of the node responds like this.
-  if ([502, 504].includes(response.status)) throw lost(path);
-  throw new ApiError(
-    response.status === 403 ? "PERMISSION_DENIED" : "NO_LEADER",
-    text,
-  );
-}
-
-function lost(path: string): ApiError {
+function lost(path: string, { message }: DkvError): DkvError {
   const text =
-    "This node doesn't respond. Every other node has the same console.";
+    `This node doesn't respond. Every other node has the same console. ${message}`;
   return WRITE_REGEXP.test(path)
-    ? new ApiError(
+    ? new DkvError(
       "OUTCOME_UNKNOWN",
       `The change may or may not have happened. ${text}`,
     )
-    : new ApiError("UNREACHABLE", text);
+    : new DkvError("UNREACHABLE", text);
 }
 
 /** Runs operations if a comparison holds. Otherwise, it throws an error with the text `refusal`. */

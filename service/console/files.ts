@@ -49,6 +49,18 @@ import MESSAGES from "../../proto/generated/console.ts" with { type: "text" };
 import NODE_STATUS from "../../proto/formats/node_status.ts" with {
   type: "text",
 };
+import BYTE_BUFFER from "../../base/http2/byte_buffer.ts" with { type: "text" };
+import HEADERS from "../../base/http2/headers.ts" with { type: "text" };
+import MESSAGE_READER from "../../base/http2/message_reader.ts" with {
+  type: "text",
+};
+import TIMER from "../../base/timer.ts" with { type: "text" };
+import CHANNEL from "../../client/channel.ts" with { type: "text" };
+import FETCH_CHANNEL from "../../client/fetch_channel.ts" with { type: "text" };
+import RESPONSES from "../../client/messages.ts" with { type: "text" };
+import WORKER_REQUESTS from "../../client/worker_requests.ts" with {
+  type: "text",
+};
 import ACTION from "./action.ts" with { type: "text" };
 import ADMIN from "./admin.ts" with { type: "text" };
 import API from "./api.ts" with { type: "text" };
@@ -87,6 +99,14 @@ const MODULES: Readonly<Record<string, string>> = {
   "base/protobuf.ts": PROTOBUF,
   "proto/generated/console.ts": MESSAGES,
   "proto/formats/node_status.ts": NODE_STATUS,
+  "base/http2/byte_buffer.ts": BYTE_BUFFER,
+  "base/http2/headers.ts": HEADERS,
+  "base/http2/message_reader.ts": MESSAGE_READER,
+  "base/timer.ts": TIMER,
+  "client/channel.ts": CHANNEL,
+  "client/fetch_channel.ts": FETCH_CHANNEL,
+  "client/messages.ts": RESPONSES,
+  "client/worker_requests.ts": WORKER_REQUESTS,
   "service/console/action.ts": ACTION,
   "service/console/admin.ts": ADMIN,
   "service/console/api.ts": API,
@@ -146,10 +166,11 @@ export function fileOf(path: string): ConsoleFile | null {
   return prepared.get(path) ?? null;
 }
 
-/** Docstrings would be a third of the download. Their line breaks stay, for the positions in stack traces. */
+/** Comments and indentation would be a third of the download. Line breaks stay, for the lines in stack traces. */
 function scriptOf(module: string): string {
   return linked(stripTypeScriptTypes(module))
-    .replace(/^ *\/\*\*[^]*?\*\//gm, (text) => text.replace(/.+/g, ""));
+    .replace(/^ *\/\*\*[^]*?\*\//gm, (text) => text.replace(/.+/g, ""))
+    .replace(/^ +(\/\/.*)?| +$/gm, "");
 }
 
 /** Replaces the names of packages with paths. An import map would have to be an inline script. */

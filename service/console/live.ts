@@ -6,14 +6,14 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { errorOf } from "../../client/messages.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
 import {
+  type Event as KeyEvent,
   KEY_VALUE_METHODS,
-  type MvccpbEvent,
   type Range,
-  WATCH_METHODS,
 } from "../../proto/generated/console.ts";
-import { ApiError, type Bytes, callShards, shardsOf, stream } from "./api.ts";
+import { type Bytes, callShards, shardsOf, stream } from "./api.ts";
 import { keyOf, keyText, preview } from "./display.ts";
 import { timeText } from "./units.ts";
 import { href, hrefWith } from "./location.ts";
@@ -95,44 +95,39 @@ async function watch(
     signal: AbortSignal;
   },
 ): Promise<void> {
-  // In etcd's API, this key is both the first one and the end of all keys.
-  const bounds = { key: range.start || "\0", rangeEnd: range.end || "\0" };
   let next = 0;
+  /** The changes of the revision `next` that have arrived. */
+  let skipEvents = 0;
   let sampledMs = -Infinity;
   while (!signal.aborted) {
-    const stop = new AbortController();
     const request = {
-      type: "createRequest",
-      ...bounds,
-      startRevision: next,
-      filters: [],
-      fragment: true,
+      type: "create",
+      watchId: 1,
+      range,
+      fromRevision: next,
+      skipEvents,
+      withPrevious: false,
+      noPuts: false,
+      noDeletes: false,
     } as const;
     let budget = { endMs: 0, bytes: 0 };
     try {
       for await (
-        const { header, events, canceled, cancelReason } of stream(
-          WATCH_METHODS.Watch,
-          request,
-          {
-            database,
-            signal: AbortSignal.any([signal, stop.signal]),
-          },
-        )
+        const { response } of stream(KEY_VALUE_METHODS.Watch, request, {
+          database,
+          signal,
+        })
       ) {
-        next = canceled ? 0 : (events.at(-1)?.kv.modRevision ??
-          (next ? next - 1 : header.revision)) + 1;
-        if (canceled) {
-          throw /permission/i.test(cancelReason)
-            ? new ApiError(
-              "PERMISSION_DENIED",
-              "You may not read all of these keys.",
-            )
-            : new ApiError(
-              "CANCELLED",
-              cancelReason || "The history was compacted",
-            );
+        if (response?.type === "cancelled") {
+          next = skipEvents = 0;
+          throw errorOf(response.error!);
         }
+        if (response?.type === "created") next = response.fromRevision;
+        const { events = [], throughRevision = 0 } = response?.type === "events"
+          ? response
+          : {};
+        skipEvents = throughRevision < next ? skipEvents + events.length : 0;
+        next = Math.max(next, throughRevision + 1);
         onState(
           performance.now() < sampledMs + 3 * PAUSE_MS ? "sampling" : null,
         );
@@ -140,27 +135,26 @@ async function watch(
         if (performance.now() > budget.endMs) {
           budget = { endMs: performance.now() + 1000, bytes: 0 };
         }
-        for (const { kv } of events) {
-          budget.bytes += CHANGE_BYTES + kv.value.length;
+        for (const { entry } of events) {
+          budget.bytes += CHANGE_BYTES + entry.value.length;
         }
         if (budget.bytes <= BYTES_PER_SECOND_MAX) continue;
-        [next, sampledMs] = [0, performance.now()];
+        [next, skipEvents, sampledMs] = [0, 0, performance.now()];
         onState("sampling");
         break;
       }
     } catch (error) {
       if (!signal.aborted) onState(error as Error);
     }
-    stop.abort();
     await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
   }
 }
 
-function toChange({ type, kv }: MvccpbEvent): Change {
-  const text = type === "delete" ? null : preview(kv);
+function toChange({ kind, entry }: KeyEvent): Change {
+  const text = kind === "put" ? preview(entry) : null;
   return {
-    key: kv.key,
-    revision: kv.modRevision,
+    key: entry.key,
+    revision: entry.modRevision,
     timeMs: Date.now(),
     preview: text,
   };

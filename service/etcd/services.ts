@@ -7,7 +7,6 @@
 
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
-import type protobuf from "protobufjs";
 import { DkvError } from "../../base/errors.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
 import { addService, type Decode, loadProtos } from "../grpc/proto.ts";
@@ -70,8 +69,6 @@ export class EtcdServices {
   readonly #protos = loadProtos(PROTOS, { keepCase: true });
   /** All message and service definitions; also used for gRPC reflection. */
   readonly definition: PackageDefinition = this.#protos.definitions;
-  /** The parsed `.proto` files. */
-  readonly root: protobuf.Root = this.#protos.root;
   /** The same services with JSON over HTTP. */
   readonly gateway: Route = gatewayRoute(
     Object.keys(SERVICES).map((name) => this.#protos.root.lookupService(name)),

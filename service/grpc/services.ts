@@ -100,11 +100,6 @@ export class GrpcServices {
     return nestedArray.filter((one) => one instanceof protobuf.Service);
   }
 
-  /** The parsed `.proto` file. */
-  get root(): protobuf.Root {
-    return this.#protos.root;
-  }
-
   /** The durations of the operations in pipelines. */
   get durations(): Histogram[] {
     return this.#context.operations.durations;

@@ -242,7 +242,9 @@ export class JsonResponse {
 /** As in gRPC-Web: the lines of HTTP/1.1 headers, in a message whose first flag is set. */
 function trailersFrame(trailers: Headers): Uint8Array {
   const text = Buffer.from(
-    trailers.map((one, at) => one + (at % 2 === 0 ? ": " : "\r\n")).join(""),
+    trailers.map((one, at) => one + (at % 2 === 0 ? ": " : "\r\n")).join("")
+      // An early error of gRPC also has the headers of the response.
+      .replace(/^(:status|content-type): .*\r\n/gm, ""),
   );
   return joinBytes([prefixOf(text.length).with(0, 0x80), text]);
 }

@@ -44,8 +44,8 @@ export interface NodeRoutesOptions extends MonitoringOptions {
   readonly denoKv: Route;
   /** dkv's own API in gRPC-Web. */
   readonly web: Route;
-  /** The console's files and its API. */
-  readonly console: readonly Route[];
+  /** The console's files. */
+  readonly console: Route;
   readonly onFatalError: (error: unknown) => void;
 }
 
@@ -81,7 +81,7 @@ export class NodeRoutes {
     });
     this.httpPort = new HttpRoutes({
       ...shared,
-      routes: [monitoring, ...options.console, web, denoKv],
+      routes: [monitoring, options.console, web, denoKv],
       notFound: "Not found",
     });
   }

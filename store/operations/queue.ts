@@ -76,6 +76,8 @@ export const ENQUEUE: OperationDefinition<api.EnqueueRequest> = {
     }
     checkBetween("bytes of an id", id.length, NAME_BYTES);
     checkBetween("bytes of an order key", orderKey.length, NAME_BYTES);
+    const { traceParent = "" } = request;
+    checkBetween("bytes of a trace parent", traceParent.length, NAME_BYTES);
     checkBetween("delay in ms", delayMs, DURATION_MS);
     checkBetween("time to keep an id in ms", keepIdMs, DURATION_MS);
     checkBetween("priority", priority, [

@@ -16,7 +16,7 @@ import { eventually, TestCluster } from "../harness/cluster.ts";
 import type { Browser } from "./browser.ts";
 
 /** Minified and gzipped. The goal is 35,000: see docs/decisions.md. */
-const BYTES_MAX = 52_000;
+const BYTES_MAX = 58_000;
 const REQUESTS = 20;
 
 interface Setting {

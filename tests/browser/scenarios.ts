@@ -328,10 +328,13 @@ export async function runScenarios(browser: Browser): Promise<void> {
     kvConnect: {},
   });
   const dkv = async (command: string, input?: string) => {
-    const words = command.split(" ").slice(1).concat(
+    const flags = [
       "--certs",
       cluster.path("data/certs/admin"),
       "--timeout=30s",
+    ];
+    const words = command.split(" ").slice(1).concat(
+      command.includes("--verify") ? [] : flags,
     );
     const env = { DKV_ENDPOINTS: cluster.addresses.join() };
     const { code, out, err } = await run(words, { env, ...input && { input } });

@@ -1,57 +1,52 @@
-/** Who gets what from the console's routes. */
+/** Who gets what from the console's files, and from gRPC-Web. */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { Buffer } from "node:buffer";
+import protobuf from "protobufjs";
 import PROTO from "../../proto/kvstore.proto" with { type: "text" };
 import { PREFIX_BYTES, prefixOf } from "../../base/http2/message_reader.ts";
 import { toLatin1 } from "../../base/latin1.ts";
-import { type ClientMethod, encode, Reader } from "../../base/protobuf.ts";
-import * as api from "../../proto/generated/console.ts";
+import { Reader } from "../../base/protobuf.ts";
+import * as api from "../../proto/generated/kvstore_client.ts";
 import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { assertConsoleComplete } from "../harness/console.ts";
 import { endpoints, run } from "../harness/dkv.ts";
 import { openSocket } from "../harness/raw_http2.ts";
 import { bytes } from "../harness/load.ts";
 
-/** All methods of dkv's API, and the watch. */
+/** All methods of dkv's API. */
 const PATHS = [
   ...Array.from(PROTO.matchAll(/^service (\w+) \{[^}]*\}/gm)).flatMap((
     [text, service],
   ) =>
     Array.from(
       text.matchAll(/rpc (\w+)/g),
-      ([, name]) => `/api/${service}/${name}`,
+      ([, name]) => `/kvstore.v1.${service}/${name}`,
     )
   ),
-  "/api/Watch/Watch",
 ];
 
-const METHODS: ClientMethod<never, unknown>[] = [
-  api.KEY_VALUE_METHODS,
-  api.QUEUES_METHODS,
-  api.HISTORY_METHODS,
-  api.CLUSTER_METHODS,
-  api.USERS_METHODS,
-  api.DATABASES_METHODS,
-  api.WATCH_METHODS,
-].flatMap(Object.values);
+const ROOT = protobuf.parse(PROTO).root;
 
-/** The member of the oneof, for the requests that have one. */
-const TYPES: Record<string, string> = {
-  ChangeUsers: "addRole",
-  ChangeDatabases: "delete",
-  Watch: "createRequest",
+/** What only some methods need. */
+const OWN_FIELDS: Record<string, object> = {
+  ChangeUsers: { addRole: "role" },
+  ChangeDatabases: { delete: "default" },
+  Grant: { ttlMs: 60_000 },
+  Listen: { concurrency: 1, ttlMs: 60_000 },
+  TimeToLive: { key: null },
+  Watch: { create: { watchId: 1, key: bytes("a") } },
+  Pipeline: { operations: [{ id: 1, get: { key: bytes("a") } }] },
 };
 
 /** Enough fields to make each request valid. */
 const REQUEST = {
-  key: "a",
-  queue: "queue:a/",
+  key: bytes("a"),
+  queue: bytes("queue:a/"),
   nodeId: "node1",
   remove: true,
-  value: "default",
-  then: [{ type: "get", key: "a" }],
-  ...{ compares: [], else: [], cursors: [], filters: [] },
+  lease: 1,
+  then: [{ get: { key: bytes("a") } }],
 };
 
 /** The status, and the body at least up to the end of its first message. */
@@ -61,13 +56,19 @@ async function post(
   request: object = REQUEST,
 ) {
   const name = url.split("/").at(-1)!;
-  const method = METHODS.find(({ path }) => path.endsWith(`/${name}`));
-  const message = encode(
-    method?.writeRequest ?? (() => {}),
-    { ...request, type: TYPES[name] } as never,
+  const type = ROOT.lookupType(
+    ROOT.lookup(url.split("/").slice(-2).join("."))?.toJSON().requestType,
   );
+  const message = type.encode(
+    type.fromObject({ ...request, ...OWN_FIELDS[name] }),
+  )
+    .finish();
   const body = new Uint8Array([...prefixOf(message.length), ...message]);
-  const response = await fetch(url, { method: "POST", headers, body });
+  const response = await fetch(url, {
+    method: "POST",
+    headers: { "content-type": "application/grpc-web", ...headers },
+    body,
+  });
   let data = Buffer.alloc(0);
   for await (const chunk of response.body!) {
     data = Buffer.concat([data, chunk]);
@@ -81,7 +82,7 @@ async function post(
 
 clusterTest(
   "console: its routes give nothing to other sites, strangers and users without permissions",
-  { ...ONE_NODE, kvConnect: {} },
+  { ...ONE_NODE, kvConnect: {}, httpOrigins: ["https://shop.example"] },
   async (cluster) => {
     const url = cluster.httpUrl("node1");
     await assertConsoleComplete(url);
@@ -102,7 +103,7 @@ clusterTest(
       await response.body?.cancel();
       assertEquals(response.status, 404);
     }
-    const status = `${url}/api/Cluster/Status`;
+    const status = `${url}/kvstore.v1.Cluster/Status`;
     const dkv = async (command: string) => {
       const { code, err } = await run(command.split(" "), {
         env: {
@@ -126,7 +127,16 @@ clusterTest(
       (await post(status, { origin: "http://example.org" })).status,
       403,
     );
-    for (const request of ["GET /", "POST /api/Cluster/Status"]) {
+    const listed = { origin: "https://shop.example" };
+    assertEquals((await post(status, listed)).status, 200);
+    assertEquals(
+      (await post(status, { "content-type": "text/plain" })).status,
+      415,
+    );
+    const metrics = await fetch(`${url}/metrics`, { headers: listed });
+    await metrics.body?.cancel();
+    assertEquals(metrics.status, 403);
+    for (const request of ["GET /", "POST /kvstore.v1.Cluster/Status"]) {
       using socket = await openSocket(new URL(url).host);
       await socket.write(
         bytes(
@@ -154,11 +164,9 @@ clusterTest(
       const served: string[] = [];
       for (const path of PATHS) {
         const { status, text } = await post(url + path, headers);
-        if (
-          status === 404 ||
-          /code: AUTH_|PERMISSION_DENIED|etcdserver: (permission denied|user name is empty|invalid auth token)/
-            .test(text.replaceAll("%20", " "))
-        ) continue;
+        assertEquals(status, 200);
+        assert(!text.includes(":status"), text);
+        if (/AUTH_|PERMISSION_DENIED/.test(text)) continue;
         assert(!/voter/.test(text) || caller === "ann", text);
         served.push(path);
       }
@@ -166,12 +174,20 @@ clusterTest(
         stranger: ["Cluster/Status"],
         forger: [],
         ended: ["Cluster/Status"],
-        // Every user may know the revision of `default`.
-        ann: ["History/Locate", "Cluster/Status", "Databases/ListDatabases"],
+        // Every user may have leases, and know the revision of `default`.
+        ann: [
+          "KeyValue/Grant",
+          "KeyValue/Revoke",
+          "KeyValue/KeepAlive",
+          "KeyValue/TimeToLive",
+          "History/Locate",
+          "Cluster/Status",
+          "Databases/ListDatabases",
+        ],
       };
       assertEquals(
         served,
-        open[caller as "ann"].map((name) => `/api/${name}`),
+        open[caller as "ann"].map((name) => `/kvstore.v1.${name}`),
         caller,
       );
     }

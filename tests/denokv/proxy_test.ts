@@ -57,7 +57,7 @@ async function start(revision: number, proxyTo: () => string | null) {
     config: CONFIG,
     isSecure: false,
     gateway: () => null,
-    console: [],
+    console: () => null,
     web: () => null,
     denoKv: (request) => kv.route(request),
     readiness: () => ({ isReady: true, reason: "" }),

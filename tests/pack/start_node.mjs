@@ -4,7 +4,8 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import process from "node:process";
 import { openKv } from "@dkv/client/kv";
-import { connect, DkvError, startNode } from "dkv";
+import { DkvError } from "@dkv/client";
+import { connect, startNode } from "dkv";
 
 const [address, certs] = process.argv.slice(2);
 const lines = [];

@@ -21,7 +21,7 @@ needs(
     const { clientPort, httpPort } = new NodeRoutes({
       config: parseConfig(JSON.stringify({ cluster: "c", nodes }), "n.json"),
       isSecure: false,
-      console: [],
+      console: () => null,
       web: () => null,
       gateway: () => ({ status: 200, type: "", body: new Uint8Array() }),
       denoKv: () => ({ status: 200, type: "", body: new Uint8Array() }),

@@ -84,10 +84,13 @@ clusterTest(
   async (cluster) => {
     const statuses = () =>
       Array.fromAsync([
-        `${cluster.httpUrl("node1")}/api/Cluster/Status`,
+        `${cluster.httpUrl("node1")}/kvstore.v1.Cluster/Status`,
         `http://${cluster.address("node1")}/v3/auth/authenticate`,
       ], async (url) => {
-        const response = await fetch(url, { method: "POST" });
+        const response = await fetch(url, {
+          method: "POST",
+          headers: { "content-type": "application/grpc-web" },
+        });
         await response.body?.cancel();
         return response.status;
       });

@@ -1,0 +1,170 @@
+/**
+ * Spans for OpenTelemetry, by its semantic conventions 1.37 for databases and for messaging. A client of a
+ * program without OpenTelemetry has no `Tracing`, and loads no package.
+ *
+ * The texts of errors can contain keys, so spans get only the code of an error.
+ *
+ * @module
+ */
+
+import type * as otel from "@opentelemetry/api";
+import { DkvError } from "../base/errors.ts";
+import { queuePartsOf } from "../proto/formats/queue_path.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import type { Key } from "./keys.ts";
+
+type Request = NonNullable<api.PipelineOperation["operation"]>;
+
+/** Where every copy of `@opentelemetry/api` 1.x keeps what the program has registered. */
+const REGISTRY = Symbol.for("opentelemetry.js.api.1");
+/** W3C Trace Context, version 00. */
+const TRACE_PARENT_REGEXP = /^00-(\w{32})-(\w{16})-(\w{2})$/;
+
+interface TracingOptions {
+  readonly address: string;
+  readonly database: string;
+  readonly withKeys: boolean;
+}
+
+/** @internal */
+export class Tracing {
+  readonly #api: typeof otel;
+  readonly #tracer: otel.Tracer;
+  readonly #options: TracingOptions;
+
+  private constructor(loaded: typeof otel, options: TracingOptions) {
+    this.#api = loaded;
+    this.#tracer = loaded.trace.getTracer("@dkv/client");
+    this.#options = options;
+  }
+
+  /** True if the program has set up OpenTelemetry. */
+  static get isWanted(): boolean {
+    return REGISTRY in globalThis;
+  }
+
+  /** Null if the package isn't installed. */
+  static async load(options: TracingOptions): Promise<Tracing | null> {
+    try {
+      return new Tracing(await import("@opentelemetry/api"), options);
+    } catch {
+      return null;
+    }
+  }
+
+  /** Runs a call to the database, with all its retries. */
+  call<T>(name: string, run: () => Promise<T>, key?: Key): Promise<T> {
+    const { database, withKeys } = this.#options;
+    const span = this.#start(`${name} ${database}`, {
+      kind: this.#api.SpanKind.CLIENT,
+      attributes: {
+        "db.system.name": "dkv",
+        "db.namespace": database,
+        "db.operation.name": name,
+        ...withKeys && key && { "db.query.text": `${name} ${textOf(key)}` },
+      },
+    });
+    return this.#within(span, run);
+  }
+
+  /** Runs an operation of the pipeline. Each message that it enqueues gets a span, and carries its id. */
+  submit<T>(
+    request: Request,
+    submit: (request: Request) => Promise<T>,
+  ): Promise<T> {
+    const spans: otel.Span[] = [];
+    const stamped = <Enqueue extends api.EnqueueRequest>(enqueue: Enqueue) => {
+      const span = this.#startMessage("send", enqueue.queue, {
+        kind: this.#api.SpanKind.PRODUCER,
+      });
+      spans.push(span);
+      const { traceId, spanId, traceFlags } = span.spanContext();
+      return {
+        ...enqueue,
+        traceParent: `00-${traceId}-${spanId}-0${traceFlags & 1}`,
+      };
+    };
+    const branch = (all: readonly api.Operation[]) =>
+      all.map((one) => one.type === "enqueue" ? stamped(one) : one);
+    const traced = request.type === "transact"
+      ? { ...request, then: branch(request.then), else: branch(request.else) }
+      : request.type === "atomicWrite"
+      ? { ...request, enqueues: request.enqueues?.map(stamped) }
+      : request;
+    const key = "key" in request ? request.key : undefined;
+    const result = this.call(request.type, () => submit(traced), key);
+    return spans.reduce((sent, span) => this.#within(span, () => sent), result);
+  }
+
+  /** Runs the handler of a message, in a trace of its own that links to the enqueue. */
+  process<T>(
+    { queue, id, traceParent = "" }: api.QueueMessage & { queue: Key },
+    run: () => T | Promise<T>,
+  ): Promise<T> {
+    const [, traceId, spanId, flags = ""] =
+      TRACE_PARENT_REGEXP.exec(traceParent) ?? [];
+    const traceFlags = parseInt(flags, 16);
+    const span = this.#startMessage("process", queue, {
+      kind: this.#api.SpanKind.CONSUMER,
+      root: true,
+      links: traceId && spanId
+        ? [{ context: { traceId, spanId, traceFlags, isRemote: true } }]
+        : [],
+    });
+    // Programs choose ids as they choose keys.
+    if (this.#options.withKeys) span.setAttribute("messaging.message.id", id);
+    return this.#within(span, run);
+  }
+
+  #startMessage(
+    operation: "send" | "process",
+    queue: Key,
+    options: otel.SpanOptions,
+  ): otel.Span {
+    // Without its prefix, which is part of a key.
+    const name = queuePartsOf(textOf(queue))?.name;
+    return this.#start(`${operation} ${name}`, {
+      ...options,
+      attributes: {
+        "messaging.system": "dkv",
+        "messaging.destination.name": name,
+        "messaging.operation.name": operation,
+        "messaging.operation.type": operation,
+      },
+    });
+  }
+
+  #start(name: string, options: otel.SpanOptions): otel.Span {
+    const [, host, port] = /^(?:\w+:\/\/)?\[?(.*?)\]?(?::(\d+))?(?:\/.*)?$/
+      .exec(this.#options.address)!;
+    const server = {
+      "server.address": host,
+      ...port && { "server.port": Number(port) },
+    };
+    return this.#tracer.startSpan(name, {
+      ...options,
+      attributes: { ...options.attributes, ...server },
+    });
+  }
+
+  async #within<T>(span: otel.Span, run: () => T | Promise<T>): Promise<T> {
+    const { context, trace, SpanStatusCode } = this.#api;
+    try {
+      return await context.with(trace.setSpan(context.active(), span), run);
+    } catch (error) {
+      const type = error instanceof Error ? error.name : "_OTHER";
+      span.setAttribute(
+        "error.type",
+        error instanceof DkvError ? error.code : type,
+      );
+      span.setStatus({ code: SpanStatusCode.ERROR });
+      throw error;
+    } finally {
+      span.end();
+    }
+  }
+}
+
+function textOf(key: Key): string {
+  return typeof key === "string" ? key : new TextDecoder().decode(key);
+}
