@@ -183,7 +183,6 @@ async function checkSize(project: PackedProject): Promise<void> {
     "--outfile=page.js",
   );
   const { length } = new TextEncoder().encode(code);
-  Deno.writeTextFileSync("/work/wt/fetch/.tmp/size", `${length}`);
   assert(length < CLIENT_BYTES_MAX, `The client has ${length} bytes`);
 }
 

@@ -3188,6 +3188,8 @@ export interface StoredMessage {
   readonly crashes: number;
   /** Why the last delivery failed. */
   readonly errors: readonly (imported.Failure)[];
+  /** In UTF-8. */
+  readonly traceParent?: string | undefined;
 }
 
 export function readStoredMessage(reader: pb.Reader): StoredMessage {
@@ -3205,6 +3207,7 @@ export function readStoredMessage(reader: pb.Reader): StoredMessage {
   let $failures: StoredMessage["failures"] = 0;
   let $crashes: StoredMessage["crashes"] = 0;
   const $errors: StoredMessage["errors"][number][] = [];
+  let $traceParent: StoredMessage["traceParent"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3269,10 +3272,14 @@ export function readStoredMessage(reader: pb.Reader): StoredMessage {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14]);
+      case 162: {
+        $traceParent = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 20]);
     }
   }
-  return { value: $value, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, sequence: $sequence, place: $place, attempts: $attempts, failures: $failures, crashes: $crashes, errors: $errors };
+  return { value: $value, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, sequence: $sequence, place: $place, attempts: $attempts, failures: $failures, crashes: $crashes, errors: $errors, traceParent: $traceParent };
 }
 
 export function writeStoredMessage(writer: pb.Writer, message: StoredMessage): void {
@@ -3321,6 +3328,9 @@ export function writeStoredMessage(writer: pb.Writer, message: StoredMessage): v
     const opened = writer.open(14);
     imported.writeFailure(writer, one);
     writer.close(opened);
+  }
+  if (message.traceParent !== undefined) {
+    writer.latin1(20, message.traceParent);
   }
 }
 

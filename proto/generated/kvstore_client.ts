@@ -2558,6 +2558,7 @@ function readOperation_enqueue(reader: pb.Reader) {
   let $backoff: EnqueueRequest["backoff"] | null = null;
   let $keepIdMs: EnqueueRequest["keepIdMs"];
   const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
+  let $traceParent: EnqueueRequest["traceParent"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2599,10 +2600,14 @@ function readOperation_enqueue(reader: pb.Reader) {
         $keysIfUndelivered.push(reader.textOrBytes());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      case 122: {
+        $traceParent = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 15]);
     }
   }
-  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered };
+  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, traceParent: $traceParent };
 }
 
 function readOperation_finish(reader: pb.Reader) {
@@ -5975,6 +5980,8 @@ export interface EnqueueRequest {
   readonly keepIdMs?: number | undefined;
   /** Only in the queue of Deno KV, as Deno encodes them. Instead of becoming dead, the message is written to these keys. */
   readonly keysIfUndelivered: readonly (string | Uint8Array)[];
+  /** The span of the enqueue, as the header traceparent of W3C Trace Context. At most 255 bytes. */
+  readonly traceParent?: string | undefined;
 }
 
 export function readEnqueueRequest(reader: pb.Reader): EnqueueRequest {
@@ -5987,6 +5994,7 @@ export function readEnqueueRequest(reader: pb.Reader): EnqueueRequest {
   let $backoff: EnqueueRequest["backoff"] | null = null;
   let $keepIdMs: EnqueueRequest["keepIdMs"];
   const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
+  let $traceParent: EnqueueRequest["traceParent"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6028,10 +6036,14 @@ export function readEnqueueRequest(reader: pb.Reader): EnqueueRequest {
         $keysIfUndelivered.push(reader.textOrBytes());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      case 122: {
+        $traceParent = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 15]);
     }
   }
-  return { queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered };
+  return { queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderKey: $orderKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, traceParent: $traceParent };
 }
 
 export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest): void {
@@ -6063,6 +6075,9 @@ export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest):
   }
   for (const one of message.keysIfUndelivered) {
     writer.textOrBytes(9, one);
+  }
+  if (message.traceParent !== undefined) {
+    writer.string(15, message.traceParent);
   }
 }
 
@@ -6649,6 +6664,8 @@ export interface QueueMessage {
   readonly delivery: number;
   /** Of a running message: as in ListenRequest. Empty in ListenResponse. */
   readonly holder: string;
+  /** As in EnqueueRequest. */
+  readonly traceParent?: string | undefined;
 }
 
 export function readQueueMessage(reader: pb.Reader): QueueMessage {
@@ -6664,6 +6681,7 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
   const $errors: QueueMessage["errors"][number][] = [];
   let $delivery: QueueMessage["delivery"] = 0;
   let $holder: QueueMessage["holder"] = "";
+  let $traceParent: QueueMessage["traceParent"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6717,10 +6735,14 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
         $holder = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
+      case 122: {
+        $traceParent = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 15]);
     }
   }
-  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderKey: $orderKey, errors: $errors, delivery: $delivery, holder: $holder };
+  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderKey: $orderKey, errors: $errors, delivery: $delivery, holder: $holder, traceParent: $traceParent };
 }
 
 export function writeQueueMessage(writer: pb.Writer, message: QueueMessage): void {
@@ -6761,6 +6783,9 @@ export function writeQueueMessage(writer: pb.Writer, message: QueueMessage): voi
   }
   if (message.holder !== "") {
     writer.string(12, message.holder);
+  }
+  if (message.traceParent !== undefined) {
+    writer.string(15, message.traceParent);
   }
 }
 
