@@ -94,7 +94,7 @@ export class GrpcServices {
 
   /** The definitions of the services. */
   get services(): protobuf.Service[] {
-    const { nestedArray } = this.root.lookup(
+    const { nestedArray } = this.#protos.root.lookup(
       "kvstore.v1",
     ) as protobuf.Namespace;
     return nestedArray.filter((one) => one instanceof protobuf.Service);
