@@ -181,9 +181,10 @@ export class JsonReader<Output, Field extends string = never> {
     const at = await this.#pin(range, options);
     while (left > 0) {
       const limit = Math.min(left, RECORDS_PER_STEP);
-      const entries = await Array.fromAsync(
-        source.list({ ...at, range, reverse, limit }),
-      );
+      const entries: Entry[] = [];
+      for await (const one of source.list({ ...at, range, reverse, limit })) {
+        entries.push(one);
+      }
       const records = await Promise.all(
         entries.map((one) =>
           this.#definition.indexes.recordOf(one, { source, at })
