@@ -258,7 +258,8 @@ export const LIMITS = {
   groupRecentBytesMax: 256,
   /**
    * An append of such a group to one follower. When a node returns, all groups read its entries from
-   * disk in the same Ready cycle, and send them over the same connection.
+   * disk in the same Ready cycle, and send them over the same connection. With few groups on a node,
+   * each gets its share of half of `appendBytesMax` instead.
    */
   groupAppendBytesMax: 16 * KIB,
   /** Unacknowledged appends of such a group to one follower. */
@@ -269,6 +270,8 @@ export const LIMITS = {
   peerFrameBytesMax: FRAME_BYTES,
   /** Unacknowledged frames to one peer. */
   peerUnackedBytesMax: FRAME_BYTES + 4 * MIB,
+  /** The HTTP/2 window for a peer. Its half exceeds what a peer has in flight, so it never delays a catch-up. */
+  peerWindowBytes: 32 * MIB,
   /** A piece of a snapshot. */
   snapshotChunkBytes: 256 * KIB,
 } as const;

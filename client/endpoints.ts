@@ -103,6 +103,8 @@ export class Endpoint {
   serving = false;
   /** True if it has no replica of the database, and would pass reads on. */
   proxies = false;
+  /** True if its last response has offered to confirm gets at the leader. */
+  isWitness = false;
   /** When it was last avoided, by `performance.now()`. */
   avoidedMs = -Infinity;
   /** The number of its status queries in flight. */
@@ -241,6 +243,17 @@ export class Endpoints {
     return this.#current;
   }
 
+  /** True if a get is faster at the current node with `reader` as its witness than at `reader` alone. */
+  prefersParallel(reader: Endpoint): boolean {
+    const leader = this.#current;
+    if (!reader.isWitness || leader === reader || !leader?.hasData) {
+      return false;
+    }
+    const isNear = leader.connection.roundTripMs <= NEAR_MS;
+    if (!isNear) this.#measure(leader);
+    return isNear && !leader.isWitness;
+  }
+
   get #nearestMs(): number {
     let ms = Infinity;
     for (const { hasData, connection } of this.all) {
@@ -269,7 +282,9 @@ export class Endpoints {
     if (leader === "" || this.#current?.nodeId === leader) return;
     if (this.connections.mustLogIn) return;
     const endpoint = this.all.find(({ nodeId }) => nodeId === leader);
-    if (endpoint?.serving) this.#current = endpoint;
+    if (!endpoint?.serving) return;
+    this.#current = endpoint;
+    endpoint.isWitness = false;
   }
 
   /** Why no node was found. */
@@ -437,6 +452,7 @@ export class Endpoints {
         if (isAnonymous) continue; // The user may have a database of its own.
         if (found.serving) this.#reason = null;
         this.#current = found;
+        found.isWitness = false;
         return found;
       }
       // Only after several rounds: a load balancer may also have nodes of the client's cluster.

@@ -11,7 +11,8 @@
  * ```
  *
  * All operations issued in one iteration of the event loop form one message. A message that contains a
- * write goes to the leader, whereas reads alone are divided among the followers.
+ * write goes to the leader, whereas reads alone are divided among the followers. The only get of an idle
+ * client goes to the leader, and a follower confirms it (`cluster/group/parallel_read.ts`).
  *
  * An operation that must follow an earlier operation on its key (`call_order.ts`) is parked there, and the others
  * pass it.
@@ -162,6 +163,7 @@ class PendingOperation {
   /** The operations that wait for this operation. */
   parked: PendingOperation[] | null = null;
   isInFlight = false;
+  isGet = false;
   isSerializable = false;
   readonly timeoutMs: number;
   readonly convert: SubmitOptions<unknown, unknown>["convert"];
@@ -193,6 +195,14 @@ class PendingOperation {
     this.resolve = fields.resolve;
     this.reject = fields.reject;
   }
+}
+
+/** A get that needs the responses of two nodes. They arrive in any order. */
+interface ParallelGet {
+  readonly pending: PendingOperation;
+  readonly witness: Endpoint;
+  statement: string | null;
+  response: api.PipelineResult | null;
 }
 
 /** A stream to one node. */
@@ -229,6 +239,7 @@ export class Pipeline {
   /** No operation times out before, by `performance.now()`. */
   #checkAtMs = Infinity;
   #inFlight = 0;
+  #parallel: ParallelGet | null = null;
   #lastId = 0;
   #scheduled = false;
   #searching = false;
@@ -300,6 +311,7 @@ export class Pipeline {
         reject,
       });
       this.#lastId = id;
+      pending.isGet = operation.type === "get";
       pending.isSerializable = "serializable" in operation &&
         operation.serializable;
       this.#order.add(pending);
@@ -417,6 +429,9 @@ export class Pipeline {
       const endpoint = reads
         ? this.#endpoints.nextReader({ serializable })
         : current;
+      if (reads && !serializable && this.#sendParallel(batch, endpoint!)) {
+        continue;
+      }
       this.#send(this.#streamTo(endpoint ?? current), batch);
     }
     if (this.#head < this.#queue.length) return;
@@ -515,7 +530,31 @@ export class Pipeline {
     return batch;
   }
 
-  #send(stream: Stream, batch: readonly PendingOperation[]): void {
+  /** False unless the batch is the first attempt of a single get. Under load, the followers share the work. */
+  #sendParallel(
+    batch: readonly PendingOperation[],
+    witness: Endpoint,
+  ): boolean {
+    const pending = batch[0]!;
+    const isAlone = batch.length === 1 && this.#inFlight === 0 &&
+      pending.isGet && pending.attempts === 0;
+    const isBusy = this.#parallel?.pending.settled === false;
+    if (!isAlone || isBusy || !this.#endpoints.prefersParallel(witness)) {
+      return false;
+    }
+    this.#parallel = { pending, witness, statement: null, response: null };
+    // Until it responds, so that a silent witness delays only one get.
+    witness.isWitness = false;
+    this.#send(this.#streamTo(this.#endpoints.current!), batch, pending.id);
+    this.#send(this.#streamTo(witness), [], pending.id);
+    return true;
+  }
+
+  #send(
+    stream: Stream,
+    batch: readonly PendingOperation[],
+    parallelGet?: number,
+  ): void {
     const now = performance.now();
     let bytes = HEAD_BYTES;
     for (const { encoded } of batch) {
@@ -528,6 +567,7 @@ export class Pipeline {
         doneBelow: this.#session.doneBelow,
         operations: [],
         endsSession: false,
+        parallelGet,
       });
       for (const pending of batch) {
         const { encoded, id } = pending;
@@ -587,7 +627,10 @@ export class Pipeline {
 
   #receive(stream: Stream, bytes: Uint8Array): void {
     try {
-      const { header, results } = readPipelineResponse(responseReader(bytes));
+      const { header, results, isWitness = false } = readPipelineResponse(
+        responseReader(bytes),
+      );
+      stream.endpoint.isWitness = isWitness;
       for (const result of results) this.#onResult(stream, result);
       this.#endpoints.follow(header.leader);
     } catch (error) {
@@ -606,7 +649,14 @@ export class Pipeline {
     if (this.#next !== undefined) this.#schedule();
   }
 
-  #onResult(stream: Stream, { id, result }: api.PipelineResult): void {
+  #onResult(stream: Stream, response: api.PipelineResult): void {
+    const { id, result } = response;
+    const parallel = this.#parallel?.pending.id === id ? this.#parallel : null;
+    if (result.type === "statement") {
+      if (parallel?.witness !== stream.endpoint) return;
+      parallel.statement = result.value;
+      return this.#confirm(parallel);
+    }
     const pending = stream.inFlight.get(id);
     if (pending === undefined) return;
     stream.inFlight.delete(id);
@@ -615,6 +665,27 @@ export class Pipeline {
     if (error?.code === "OUTCOME_UNKNOWN") this.#mayApplyLater(pending);
     if (pending.settled) return;
     if (error !== null) return this.#attemptFailed(stream, { pending, error });
+    if (response.confirmedBy === undefined) {
+      return this.#succeed(pending, result);
+    }
+    if (parallel !== null) this.#confirm(Object.assign(parallel, { response }));
+    // Unless the witness confirms the get soon, it is sent again as an ordinary get.
+    if (!pending.settled) this.#pause(pending, performance.now() + SWEEP_MS);
+  }
+
+  #confirm({ pending, statement, response }: ParallelGet): void {
+    if (statement === null || response === null) return;
+    this.#parallel = null;
+    const isConfirmed = response.confirmedBy!.split(" ").includes(statement);
+    if (isConfirmed && !pending.settled && pending.attempts === 1) {
+      this.#succeed(pending, response.result);
+    }
+  }
+
+  #succeed(
+    pending: PendingOperation,
+    result: api.PipelineResult["result"],
+  ): void {
     pending.follows = pending.earlier = null;
     this.#settle(pending).resolve(pending.convert(result));
     if (result.type !== "get") return;
@@ -638,9 +709,14 @@ export class Pipeline {
       PAUSE_MS_MIN * 2 ** Math.min(pending.attempts, 10),
       PAUSE_MS_MAX,
     );
-    pending.retryAtMs = performance.now() + pauseMs * (0.5 + Math.random());
-    const late = pending.retryAtMs + LAST_ATTEMPT_MS > pending.deadlineMs;
-    if (late) return this.#fail(pending, error);
+    const retryAtMs = performance.now() + pauseMs * (0.5 + Math.random());
+    const late = retryAtMs + LAST_ATTEMPT_MS > pending.deadlineMs;
+    if (late) this.#fail(pending, error);
+    else this.#pause(pending, retryAtMs);
+  }
+
+  #pause(pending: PendingOperation, retryAtMs: number): void {
+    pending.retryAtMs = retryAtMs;
     this.#paused.push(pending);
     this.#all.waitingBytes += sizeOf(pending);
   }

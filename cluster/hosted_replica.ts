@@ -47,7 +47,7 @@ export const FAST: Tuning = {
  * For groups of which a node can have hundreds. Each commit costs syncs of its own, so a quiet group
  * commits after half a minute: it calls `commitSoon` twice a second.
  */
-export const FRUGAL: Tuning = {
+export const frugal = (groups: number): Tuning => ({
   storage: {
     cacheBytes: LIMITS.groupCacheBytes,
     commitBytes: MIB,
@@ -55,12 +55,15 @@ export const FRUGAL: Tuning = {
   },
   raft: {
     recentBytesMax: LIMITS.groupRecentBytesMax,
-    appendBytesMax: LIMITS.groupAppendBytesMax,
+    appendBytesMax: Math.max(
+      LIMITS.groupAppendBytesMax,
+      Math.floor(LIMITS.appendBytesMax / 2 / Math.max(1, groups)),
+    ),
     inflightMessagesMax: LIMITS.groupInflightMessagesMax,
   },
   quiesces: true,
   announcesCommits: false,
-};
+});
 
 /** What the replicas of a node share. */
 export interface ReplicaContext {

@@ -38,7 +38,7 @@ import { KeyLoader } from "../store/index/key_loader.ts";
 import type { UserDirectory } from "../store/users.ts";
 import {
   FAST,
-  FRUGAL,
+  frugal,
   HostedReplica,
   type HostedReplicaOptions,
   type ReplicaContext,
@@ -496,7 +496,7 @@ export class Replicas {
       clusterId: this.main.group.store.state.clusterId,
       tokenSecret: "",
       ifEmpty: isNew ? "new" : "damaged",
-      tuning: FRUGAL,
+      tuning: frugal(this.#placements.length),
       logger: this.#context.logger.with({ database, group: id }),
     });
     try {

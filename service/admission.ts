@@ -23,6 +23,11 @@ import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { Group } from "../cluster/group/group.ts";
+import {
+  confirmingStatements,
+  isWitness,
+  ownStatement,
+} from "../cluster/group/parallel_read.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";
 import type { CallLimits } from "../base/call.ts";
 
@@ -224,6 +229,23 @@ export class Admission {
       await this.#options.users?.ready(this.timeoutOf(options));
       await this.ready({ ...options, serializable: false });
     });
+  }
+
+  /** See {@linkcode isWitness}. */
+  get isWitness(): boolean {
+    return isWitness(this.#group);
+  }
+
+  /** See {@linkcode ownStatement}. */
+  get statement(): string {
+    return ownStatement(this.#group);
+  }
+
+  /** The statements of witnesses with which a key can be read now. Empty if it needs {@linkcode ready}. */
+  statementsFor(key: Key): string[] {
+    const group = this.#group;
+    const hasExpired = group.hasExpired([key]) || group.hasExpiredLease([key]);
+    return hasExpired ? [] : confirmingStatements(group);
   }
 
   /** Even a serializable read waits for a new replica, which would report that the database is empty. */

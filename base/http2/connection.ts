@@ -55,6 +55,8 @@ const OUTPUT_BYTES = 256 * 1024;
 const OUTPUT_BYTES_MAX = 4 * OUTPUT_BYTES;
 
 export class Http2Connection<Owner> {
+  /** See {@linkcode Http2Limits.windowBytes}. It may be raised later. */
+  windowBytes: number;
   readonly #isServer: boolean;
   readonly #limits: Http2Limits;
   readonly #decoder: HpackDecoder;
@@ -94,7 +96,7 @@ export class Http2Connection<Owner> {
     });
     this.#limits = limits;
     this.#decoder = new HpackDecoder(limits.headerBytesMax);
-    this.#receiveWindow = limits.windowBytes;
+    this.#receiveWindow = this.windowBytes = limits.windowBytes;
     this.#initialWindowBytes = limits.initialWindowBytes ?? limits.windowBytes;
     assert(limits.windowBytes >= frame.WINDOW_BYTES_DEFAULT, "small window");
     if (!this.#isServer) this.#output.preface();
@@ -259,7 +261,7 @@ export class Http2Connection<Owner> {
 
   /** Lets the peer send more on a stream. */
   resume(stream: Http2Stream<Owner>): void {
-    const { windowBytes } = this.#limits;
+    const { windowBytes } = this;
     stream.isPaused = false;
     if (stream.isRemoteClosed || stream.receiveWindow >= windowBytes / 2) {
       return;
@@ -321,12 +323,12 @@ export class Http2Connection<Owner> {
     if (payload.length === 0 && !isEnd) this.#countNuisance();
     this.#receiveWindow -= payload.length;
     // This window is enlarged as soon as data arrives, so no frame exceeds it.
-    if (this.#receiveWindow < this.#limits.windowBytes / 2) {
+    if (this.#receiveWindow < this.windowBytes / 2) {
       this.#output.windowUpdate(
         0,
-        this.#limits.windowBytes - this.#receiveWindow,
+        this.windowBytes - this.#receiveWindow,
       );
-      this.#receiveWindow = this.#limits.windowBytes;
+      this.#receiveWindow = this.windowBytes;
     }
     const data = (flags & frame.PADDED) === 0 ? payload : unpadded(payload);
     const stream = this.#streams.get(streamId);

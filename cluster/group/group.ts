@@ -260,6 +260,7 @@ export class Group {
     | "term"
     | "leader"
     | "commit"
+    | "hasCommittedInTerm"
     | "applied"
     | "firstIndex"
     | "lastIndex"

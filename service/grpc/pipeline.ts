@@ -207,7 +207,11 @@ class PipelineStream {
         this.#fail({ id, bytes }, error);
       }
     }
-    if (gets.length > 0) this.#read(gets);
+    const { parallelGet } = request;
+    if (gets.length > 0) this.#read(gets, parallelGet);
+    if (parallelGet !== undefined && request.operations.length === 0) {
+      this.#witness(parallelGet, refusal);
+    }
     if (endsSession && refusal === null) {
       this.#context.service.endSession(sender.session);
     }
@@ -329,8 +333,31 @@ class PipelineStream {
     return null;
   }
 
+  /** A client that doesn't read its results gets no statement, and repeats its get. */
+  #witness(id: OperationId, refusal: DkvError | null): void {
+    const { admission } = this.#context.service;
+    if (refusal !== null || this.#inFlight >= LIMITS.pipelineInFlightMax) {
+      return;
+    }
+    if (!admission.isAllowed({ type: "look" }, this.caller)) return;
+    this.#inFlight++;
+    const result = { type: "statement", value: admission.statement } as const;
+    this.#addResult({ id, result, bytes: OPERATION_OVERHEAD_BYTES });
+  }
+
+  /**
+   * Runs a get at once if a witness can confirm it. Errors have no confirmation, so a get that may fail
+   * because this replica is stale takes the usual way.
+   */
+  #runParallel(read: PendingGet): boolean {
+    if (read.revision !== 0 || !this.#writer.hasRoom) return false;
+    const statements = this.#context.service.admission.statementsFor(read.key);
+    if (statements.length > 0) this.#runGet(read, statements.join(" "));
+    return statements.length > 0;
+  }
+
   /** Reads of one message with the same timeout share one read index request. */
-  #read(gets: readonly PendingGet[]): void {
+  #read(gets: readonly PendingGet[], parallelId?: OperationId): void {
     const { service } = this.#context;
     const { caller } = this;
     const byTimeout = new Map<number | null, PendingGet[]>();
@@ -350,6 +377,7 @@ class PipelineStream {
           });
         this.#runWhen(ready(), [read]);
       } else if (serializable) this.#gets.push(read);
+      else if (read.id === parallelId && this.#runParallel(read)) continue;
       else if (others === undefined) byTimeout.set(timeoutMs, [read]);
       else others.push(read);
     }
@@ -395,7 +423,7 @@ class PipelineStream {
   }
 
   /** Counts each result before the next one is read, because many reads become ready together. */
-  #runGet(read: PendingGet): void {
+  #runGet(read: PendingGet, confirmedBy?: string): void {
     try {
       const refusal = this.#bytesRefusal() ?? this.#nodeRefusal();
       if (refusal !== null) throw refusal;
@@ -407,7 +435,8 @@ class PipelineStream {
       });
       let bytes = OPERATION_OVERHEAD_BYTES;
       if (entry !== null) bytes += entry.key.length + entry.value.length;
-      this.#succeed(read, { id, result: { type: "get", entry }, bytes });
+      const result = { type: "get", entry } as const;
+      this.#succeed(read, { id, result, bytes, confirmedBy });
     } catch (error) {
       this.#fail(read, error);
     }
@@ -491,7 +520,8 @@ class PipelineStream {
     }
     const results = all.slice(start, end);
     this.#release(results);
-    this.#writer.write({ header: this.#context.header(), results });
+    const isWitness = this.#context.service.admission.isWitness || undefined;
+    this.#writer.write({ header: this.#context.header(), results, isWitness });
     return end;
   }
 

@@ -34,6 +34,7 @@ const CLIENT = 1 << 3 | 2;
 const DONE_BELOW = 2 << 3;
 const OPERATIONS = 3 << 3 | 2;
 const ENDS_SESSION = 4 << 3;
+const PARALLEL_GET = 5 << 3;
 const OPERATION_ID = 1 << 3;
 
 /** @throws {DkvError} MALFORMED, TOO_MANY_OPERATIONS */
@@ -45,6 +46,7 @@ export function readReceivedRequest(
   let client = "";
   let doneBelow = 0;
   let endsSession = false;
+  let parallelGet: number | undefined;
   const operations: (PipelineOperation | InvalidOperation)[] = [];
   const sizes: number[] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -56,9 +58,11 @@ export function readReceivedRequest(
     } else if (tag === CLIENT) client = reader.latin1();
     else if (tag === DONE_BELOW) doneBelow = reader.int64();
     else if (tag === ENDS_SESSION) endsSession = reader.bool();
-    else reader.skipUnknown(tag, [1, 2, 3, 4]);
+    else if (tag === PARALLEL_GET) parallelGet = reader.int64();
+    else reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
   }
-  return { client, doneBelow, operations, sizes, endsSession };
+  const request = { client, doneBelow, operations, sizes, endsSession };
+  return parallelGet === undefined ? request : { ...request, parallelGet };
 }
 
 /**

@@ -559,6 +559,9 @@ export class ServerConnection implements CallSender, HttpSender {
     if (responseStream || WAITING_PATHS.includes(path)) {
       this.#addLongLived(call);
     }
+    if (this.#isPeer && this.#http instanceof Http2Connection) {
+      this.#http.windowBytes = LIMITS.peerWindowBytes;
+    }
     if (requestStream) this.#admitUpload(stream, null);
     else if (json !== undefined) {
       this.#admitUpload(stream, this.#contentLengthOf(stream));

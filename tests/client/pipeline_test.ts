@@ -29,6 +29,7 @@ interface Message {
   readonly doneBelow: number;
   readonly operations: readonly Operation[];
   readonly endsSession: boolean;
+  readonly parallelGet?: number;
 }
 
 /** Returns the results to respond with; null for no response. */
@@ -62,6 +63,7 @@ class FakeNode implements Disposable {
   isQueried = false;
   /** Makes the node seem far. */
   statusDelayMs = 0;
+  isWitness = false;
   #server: Disposable | null = null;
   #call: FakeCall<Message> | null = null;
 
@@ -80,7 +82,8 @@ class FakeNode implements Disposable {
       node.#call = call;
       node.messages.push(message);
       const results = node.behave(message);
-      if (results !== null) call.write({ header, results });
+      const { isWitness } = node;
+      if (results !== null) call.write({ header, results, isWitness });
     });
     node.#server = server;
     return Object.assign(node, { behave, address: server.address });
@@ -467,6 +470,41 @@ testThree(
     await Promise.all([kv.get("a"), kv.put("b", "b"), kv.get("c")]);
     assertEquals(counts(nodes), [33, 15, 15]);
     assertEquals(nodes[0].messages.at(-1)?.operations.length, 3);
+  },
+);
+
+testThree(
+  "a single get at the leader counts only if a follower confirms it",
+  async (kv, [leader, ...followers]) => {
+    const got = (id: number, value: string) => {
+      const entry = {
+        key: new Uint8Array([97]),
+        value: new TextEncoder().encode(value),
+      };
+      return { id, get: { entry } };
+    };
+    let statement: string | null = "b";
+    leader.behave = ({ operations }) =>
+      operations.map(({ id }) => ({
+        ...got(id, "leader"),
+        confirmedBy: "a b",
+      }));
+    for (const follower of followers) {
+      follower.isWitness = true;
+      follower.behave = ({ operations, parallelGet: id }) =>
+        operations.length > 0
+          ? operations.map(({ id }) => got(id, "follower"))
+          : statement === null
+          ? null
+          : [{ id, statement: { value: statement } }];
+    }
+    const read = async () => (await kv.get("a"))?.text();
+    await eventually("a parallel get", async () => await read() === "leader");
+    for (statement of ["newer", null]) {
+      leader.messages.length = 0;
+      for (let at = 0; at < 3; at++) assertEquals(await read(), "follower");
+      assert(leader.messages.length > 0);
+    }
   },
 );
 

@@ -17,6 +17,10 @@ import type {
 } from "../../store/command.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { Group } from "../../cluster/group/group.ts";
+import {
+  confirmingStatements,
+  ownStatement,
+} from "../../cluster/group/parallel_read.ts";
 import type { Result } from "../../store/result.ts";
 import type { Watch } from "../../store/watch.ts";
 import { listAll, textOf } from "./checks/states.ts";
@@ -480,6 +484,13 @@ export class Client {
     );
   }
 
+  /** Asks any replica, even one that can't be a witness. A replica that is down has no statement. */
+  #askWitness(done: (statement: string) => void): void {
+    const witness = this.#random.pick(this.#host.clientTargets());
+    if (!witness.isUp) return done("");
+    witness.whenAvailable((group) => done(ownStatement(group)));
+  }
+
   #execute(
     group: Group,
     { operation, respond, fail }: {
@@ -511,6 +522,20 @@ export class Client {
       }
     };
     if (!query!.isLinearizable) return read();
+    const statements = confirmingStatements(group);
+    if (
+      statements.length > 0 && query!.revision === 0 && this.#random.chance(400)
+    ) {
+      const response = readLocally(group, query!);
+      return this.#askWitness((statement) => {
+        const isConfirmed = statements.includes(statement);
+        this.#host.cluster.count(
+          `parallel reads ${isConfirmed ? "confirmed" : "refuted"}`,
+        );
+        if (isConfirmed) respond({ type: "query", response });
+        else fail(new DkvError("NO_LEADER", "not confirmed"));
+      });
+    }
     group.read((error) => error === null ? read() : fail(error), timeoutMs);
   }
 }

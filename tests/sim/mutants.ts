@@ -53,6 +53,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "if (!done) this.#disk.commit();",
   },
   {
+    name: "witness-of-any-term",
+    options: "--groups 1 --only partition,suspend",
+    what: "a follower of a newer leader confirms the read of a deposed leader",
+    file: "cluster/group/parallel_read.ts",
+    find: ",${core.term},${core.leader}`",
+    replace: "`",
+  },
+  {
     name: "vote-before-disk",
     what: "a vote is sent before it is durable",
     file: "replicate.ts",

@@ -121,13 +121,7 @@ export class CatalogueModel {
   }
 
   #apply(change: CatalogueChange): string | null {
-    const {
-      databasesMax,
-      shardsMax,
-      groupsMax,
-      replicasMax,
-      drainingNodesMax,
-    } = this.#limits;
+    const { databasesMax, shardsMax, groupsMax, replicasMax } = this.#limits;
     const next = this.epoch + 1;
     switch (change.type) {
       case "createDatabase": {
@@ -171,25 +165,27 @@ export class CatalogueModel {
         this.#databases.set(name, { ...database, quota });
         return null;
       }
-      case "placeLeaders":
-        return this.#databases.has(change.name) ? null : "DATABASE_NOT_FOUND";
       case "placeGroup":
       case "settleGroup":
         return this.#moveGroup(change, next);
       case "setAlarm":
         return this.#setAlarm(change);
-      case "drainNode": {
-        const { node, isDraining } = change;
-        if (!isDraining) this.#draining.delete(node);
-        else if (!this.#draining.has(node)) {
-          const isRefused = !NAME.test(node) ||
-            this.#draining.size === drainingNodesMax;
-          if (isRefused) return "MEMBERSHIP_REFUSED";
-          this.#draining.add(node);
-        }
-        return null;
-      }
+      case "placeLeaders":
+        return this.#databases.has(change.name) ? null : "DATABASE_NOT_FOUND";
+      case "drainNode":
+        return this.#drain(change);
     }
+  }
+
+  #drain({ node, isDraining }: CatalogueChange & { type: "drainNode" }) {
+    if (!isDraining) this.#draining.delete(node);
+    else if (!this.#draining.has(node)) {
+      const isRefused = !NAME.test(node) ||
+        this.#draining.size === this.#limits.drainingNodesMax;
+      if (isRefused) return "MEMBERSHIP_REFUSED";
+      this.#draining.add(node);
+    }
+    return null;
   }
 
   #setAlarm({ name, isRaised }: CatalogueChange & { type: "setAlarm" }) {
