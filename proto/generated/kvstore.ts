@@ -4134,6 +4134,8 @@ export interface PipelineRequest {
   readonly operations: readonly (PipelineOperation)[];
   /** The client sends no more writes, and none that it has sent is on its way: the store can forget their results. */
   readonly endsSession: boolean;
+  /** The id of a get that the client sends to the leader. At the same time, it sends this id without operations to a follower, whose result is its `statement`. See `confirmed_by`. */
+  readonly parallelGet?: number | undefined;
 }
 
 export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
@@ -4141,6 +4143,7 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
   let $doneBelow: PipelineRequest["doneBelow"] = 0;
   const $operations: PipelineRequest["operations"][number][] = [];
   let $endsSession: PipelineRequest["endsSession"] = false;
+  let $parallelGet: PipelineRequest["parallelGet"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4162,10 +4165,14 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
         $endsSession = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $parallelGet = reader.int64("parallelGet");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { client: $client, doneBelow: $doneBelow, operations: $operations, endsSession: $endsSession };
+  return { client: $client, doneBelow: $doneBelow, operations: $operations, endsSession: $endsSession, parallelGet: $parallelGet };
 }
 
 export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest): void {
@@ -4182,6 +4189,9 @@ export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest
   }
   if (message.endsSession !== false) {
     writer.boolean(4, message.endsSession);
+  }
+  if (message.parallelGet !== undefined) {
+    writer.int64(5, message.parallelGet);
   }
 }
 
@@ -4709,11 +4719,14 @@ export function writeAtomicWriteResponse(writer: pb.Writer, message: AtomicWrite
 export interface PipelineResponse {
   readonly header?: Header | undefined;
   readonly results: readonly (PipelineResult)[];
+  /** The statement of this node can confirm a `parallel_get`. */
+  readonly isWitness?: boolean | undefined;
 }
 
 export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
   let $header: PipelineResponse["header"];
   const $results: PipelineResponse["results"][number][] = [];
+  let $isWitness: PipelineResponse["isWitness"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4729,10 +4742,14 @@ export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      case 24: {
+        $isWitness = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { header: $header, results: $results };
+  return { header: $header, results: $results, isWitness: $isWitness };
 }
 
 export function writePipelineResponse(writer: pb.Writer, message: PipelineResponse): void {
@@ -4746,18 +4763,24 @@ export function writePipelineResponse(writer: pb.Writer, message: PipelineRespon
     writePipelineResult(writer, one);
     writer.close(opened);
   }
+  if (message.isWitness !== undefined) {
+    writer.boolean(3, message.isWitness);
+  }
 }
 
 /** The result of one operation. The responses in it have no headers. */
 export interface PipelineResult {
   /** The id of the operation. */
   readonly id: number | bigint;
-  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | null;
+  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "statement" } & Statement | null;
+  /** Only for a `parallel_get`: statements, separated by spaces. If it is present, the result counts only if the statement of the follower is among them. Otherwise, the client must repeat the get. */
+  readonly confirmedBy?: string | undefined;
 }
 
 export function readPipelineResult(reader: pb.Reader): PipelineResult {
   let $id: PipelineResult["id"] = 0;
   let $result: PipelineResult["result"] | null = null;
+  let $confirmedBy: PipelineResult["confirmedBy"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4800,10 +4823,20 @@ export function readPipelineResult(reader: pb.Reader): PipelineResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 82: {
+        const outer = reader.enter();
+        $result = readPipelineResult_statement(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 90: {
+        $confirmedBy = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 10, 11]);
     }
   }
-  return { id: $id, result: $result };
+  return { id: $id, result: $result, confirmedBy: $confirmedBy };
 }
 
 export function writePipelineResult(writer: pb.Writer, message: PipelineResult): void {
@@ -4847,6 +4880,15 @@ export function writePipelineResult(writer: pb.Writer, message: PipelineResult):
       writer.close(opened);
       break;
     }
+    case "statement": {
+      const opened = writer.open(10);
+      writeStatement(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+  }
+  if (message.confirmedBy !== undefined) {
+    writer.string(11, message.confirmedBy);
   }
 }
 
@@ -5010,6 +5052,46 @@ function readPipelineResult_atomicWrite(reader: pb.Reader) {
     }
   }
   return { type: "atomicWrite" as const, revision: $revision, succeeded: $succeeded };
+}
+
+function readPipelineResult_statement(reader: pb.Reader) {
+  let $value: Statement["value"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $value = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "statement" as const, value: $value };
+}
+
+/** What a follower says about its term and its leader. */
+export interface Statement {
+  /** Opaque text without spaces. */
+  readonly value: string;
+}
+
+export function readStatement(reader: pb.Reader): Statement {
+  let $value: Statement["value"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $value = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { value: $value };
+}
+
+export function writeStatement(writer: pb.Writer, message: Statement): void {
+  if (message.value !== "") {
+    writer.string(1, message.value);
+  }
 }
 
 export interface GrantRequest {
