@@ -8,12 +8,14 @@
 import { hostname } from "node:os";
 import process from "node:process";
 import { createSecureContext } from "node:tls";
-import type { TlsOptions } from "./connect_target.ts";
 
 export { readFileSync } from "node:fs";
 export { setImmediate } from "node:timers";
 export { inspect } from "node:util";
 export { SocketChannel as DefaultChannel } from "./socket_channel.ts";
+
+/** Certificates, as text or bytes. */
+type Pems = Partial<Record<"ca" | "cert" | "key", string | Uint8Array>>;
 
 export function emitWarning(text: string): void {
   process.emitWarning(text);
@@ -46,7 +48,7 @@ export function holderName(): string {
 }
 
 /** Keeps the previous certificates while the new ones are unusable, as they are while files are being copied. */
-export function latestOf(read: () => TlsOptions): () => Record<string, string> {
+export function latestOf(read: () => Pems): () => Record<string, string> {
   const checked = () => {
     const options = withText(read());
     createSecureContext(options); // Node throws if the key doesn't match.
@@ -63,7 +65,7 @@ export function latestOf(read: () => TlsOptions): () => Record<string, string> {
 }
 
 /** Deno's `node:tls` takes certificates only as text. */
-function withText(tls: TlsOptions): Record<string, string> {
+function withText(tls: Pems): Record<string, string> {
   const decoder = new TextDecoder();
   return Object.fromEntries(
     Object.entries(tls).filter(([, pem]) => pem !== undefined).map((

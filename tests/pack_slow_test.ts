@@ -20,7 +20,7 @@ const BUN = "bun@1.4.5";
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 
 /**
- * The size of the client, bundled and minified, which is 154 KB. The goal is 60 KB, but even without
+ * The size of the client, bundled and minified, which is 211 KB. The goal is 60 KB, but even without
  * HTTP/2, the client would be larger:
  *
  * ```text
@@ -30,12 +30,13 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
  *   11  error messages, checks of arguments, URLs
  *   38  all that users call: keyspaces, watches, leases, locks, elections, databases
  *   20  queues, sharded databases, JSON views and the order of calls
+ *   60  transactions, indexes, caches, mirrors, fetch and tracing
  * ```
  *
  * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a feature
  * that is worth it.
  */
-const CLIENT_BYTES_MAX = 215_000;
+const CLIENT_BYTES_MAX = 220_000;
 
 /** Succeeds if the TLS hello names the host, which proxies route by. Node omits it by default. */
 const SERVER_NAME = `
@@ -103,7 +104,7 @@ function checkClient(project: PackedProject): void {
   const program = files.filter((name) => /^(client|kv|chunk.*)\.js$/.test(name))
     .map((name) => withoutComments(read(name))).join("\n");
   const imported = Array.from(
-    program.matchAll(/(?<!")\b(?:from|import|require)\s*\(?\s*"([^"]+)"/g),
+    program.matchAll(/(?<![".])\b(?:from|import|require)\s*\(?\s*"([^"]+)"/g),
     ([, name = ""]) => name,
   );
   assertEquals(imported.filter((name) => !/^(node:|\.\/)/.test(name)), [

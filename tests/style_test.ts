@@ -77,7 +77,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
     "service/server",
     "service/grpc",
   ],
-  "service/console": ["store", "service/server"],
+  "service/console": ["store", "service/server", "base/http2", "client"],
   "node.ts": [
     "store",
     "base/tls",
@@ -501,7 +501,7 @@ needs(
     for (const [name, { env }] of Object.entries(permissions)) {
       if (env === undefined || name === "test-runner") continue;
       const own = name === "test"
-        ? ["REWRITE", "SEED", "TESTS_SHARED_DIR"]
+        ? ["OTEL_*", "REWRITE", "SEED", "TESTS_SHARED_DIR"]
         : ["DKV_*", "TERM", "TMPDIR"];
       const runsNodes = ["test", "dkv", "compile"].includes(name);
       assertEquals(env, [...runsNodes ? READABLE_VARIABLES : [], ...own], name);

@@ -186,6 +186,12 @@ async function bundleDkv(dir: string): Promise<void> {
     // esbuild leaves the paths that the programs themselves load, such as the paths of workers.
     Deno.writeTextFileSync(path, text.replace(loaded, '"./$1.js"'));
   }
+  // esbuild 0.28.2 loses an `export *` of a package if the module ends up in a shared chunk.
+  Deno.writeTextFileSync(
+    `${dir}/lib/mod.js`,
+    'export * from "@dkv/client";\n',
+    { append: true },
+  );
 }
 
 /** For each module, the declarations of its exports and of all that they refer to, except `@internal` ones. */
