@@ -51,7 +51,7 @@ import { Keyspace } from "./keyspace.ts";
 import { Requests } from "./requests.ts";
 import { Tracing } from "./tracing.ts";
 
-export { Keyspace } from "./keyspace.ts";
+export { Keyspace, type NumberLike } from "./keyspace.ts";
 export type {
   CreateDatabaseOptions,
   DatabaseInfo,

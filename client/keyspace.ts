@@ -439,7 +439,7 @@ export class Keyspace {
   async increment<By extends number | bigint = number>(
     key: Key,
     options: IncrementOptions & { readonly by?: By } = {},
-  ): Promise<Like<By>> {
+  ): Promise<NumberLike<By>> {
     checkOptions(options, { ...CALL_OPTIONS, ...INCREMENT });
     const { by = 1, ttlMs, ...call } = options;
     const increment = ttlMs === undefined ? { by } : { by, ttlMs };
@@ -468,7 +468,7 @@ export class Keyspace {
     key: Key,
     limit: Limit,
     options: CallOptions = {},
-  ): Promise<Like<Limit>> {
+  ): Promise<NumberLike<Limit>> {
     return toNumber(
       await this.#modify(this.atomic().min(key, limit), options),
       limit,
@@ -494,7 +494,7 @@ export class Keyspace {
     key: Key,
     limit: Limit,
     options: CallOptions = {},
-  ): Promise<Like<Limit>> {
+  ): Promise<NumberLike<Limit>> {
     return toNumber(
       await this.#modify(this.atomic().max(key, limit), options),
       limit,
@@ -1012,16 +1012,16 @@ export class Keyspace {
 }
 
 /** The result of arithmetic has the type of its operand. */
-type Like<Operand> = Operand extends bigint ? bigint : number;
+export type NumberLike<Operand> = Operand extends bigint ? bigint : number;
 
 function toNumber<Operand>(
   { value }: ModifyResult,
   operand: Operand,
-): Like<Operand> {
+): NumberLike<Operand> {
   const text = new TextDecoder().decode(value);
   const number = typeof operand === "bigint" ? BigInt(text) : Number(text);
   if (typeof number === "bigint" || Number.isSafeInteger(number)) {
-    return number as Like<Operand>;
+    return number as NumberLike<Operand>;
   }
   throw new RangeError(
     `The key is ${text} now, which a number can't hold. Pass a bigint to get a bigint`,
