@@ -54,6 +54,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "witness-of-any-term",
+    seed: 25,
     options: "--groups 1 --only partition,suspend",
     what: "a follower of a newer leader confirms the read of a deposed leader",
     file: "cluster/group/parallel_read.ts",
