@@ -51,20 +51,15 @@ export async function restore(
   cli: Invocation,
   selection: Selection,
 ): Promise<void> {
-  const { database, as = database, at, "at-revision": atRevision } = selection;
+  const { database, as = database } = selection;
   using file = await seekable(cli.expect("FILE")[0]);
   using scratch = isSqlite(file.path) ? scratchDirectory({}) : null;
   checkSelection(selection, { isDenoKv: scratch !== null });
-  const atMs = at && unixMsOf(at, at < 0 ? await clusterMs(cli) : 0);
-  const { unverified: isUnverified, "as-stamped": isAsStamped } = selection;
   const whole = scratch === null
-    ? await openBackup(
-      file.path,
-      defined({ database, atMs, atRevision, isAsStamped, isUnverified }),
-    )
+    ? await openMoment(file.path, { cli, selection })
     : await openDenoKvFile(file.path, {
       scratch: scratch.path,
-      isUnverified,
+      isUnverified: selection.unverified,
       nowMs: await clusterMs(cli),
     });
   const backup = as === undefined
@@ -118,6 +113,18 @@ export async function restore(
     { databases, time, revision, warnings },
     `Restored ${count} as of ${time} in ${seconds} s. Revisions continue from ${revision}.`,
   );
+}
+
+/** Opens a backup or a snapshot of etcd, at the selected moment. */
+async function openMoment(
+  path: string,
+  { cli, selection }: { cli: Invocation; selection: Selection },
+): Promise<Backup> {
+  const { database, at, "at-revision": atRevision } = selection;
+  const atMs = at && unixMsOf(at, at < 0 ? await clusterMs(cli) : 0);
+  const { unverified: isUnverified, "as-stamped": isAsStamped } = selection;
+  const options = { database, atMs, atRevision, isAsStamped, isUnverified };
+  return await openBackup(path, defined(options));
 }
 
 /** Discards the data of unfinished restores. */

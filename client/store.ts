@@ -10,15 +10,12 @@ import type { Endpoints } from "./endpoints.ts";
 import type { FullTarget } from "./keys.ts";
 import { Leases } from "./lease.ts";
 import { Pipeline } from "./pipeline.ts";
-import type { Update } from "./update.ts";
 import { StoreWatch, type StoreWatchOptions } from "./watch.ts";
 
 export class Store {
   readonly endpoints: Endpoints;
   readonly pipeline: Pipeline;
   readonly leases: Leases;
-  /** The updates that wait for their turn, by their key in Latin-1. */
-  readonly updates: Map<string, Update[]> = new Map();
   readonly #watches = new Set<StoreWatch>();
   #isClosed = false;
 

@@ -18,6 +18,7 @@ import { Deadline } from "./deadline.ts";
 import { type Key, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
+import type { Store } from "./store.ts";
 import { attend, keepRequestAlive } from "./worker_requests.ts";
 
 /** Computes the new value of a key from the current value, which is null if the key doesn't exist. */
@@ -33,8 +34,7 @@ export type UpdateWriter = (
   options: CallOptions,
 ) => Promise<boolean>;
 
-/** @internal */
-export interface Update {
+interface Update {
   readonly change: Updater;
   /** For a view with indexes. Only updates with the same writer share a write. */
   readonly writer: UpdateWriter | undefined;
@@ -53,6 +53,9 @@ export interface Update {
 const PATIENCE_MS = 1000;
 /** A round takes no further `change` after this time: the longer it is, the more likely is a conflict. */
 const ROUND_MS = 50;
+
+/** The updates that wait for their turn in each store, by their key in Latin-1. */
+const queues = new WeakMap<Store, Map<string, Update[]>>();
 
 /** @internal */
 export async function update(
@@ -91,7 +94,9 @@ export async function update(
 /** Adds updates to the queue of their key, and serves the queue if it is new. */
 function enqueue(requests: Requests, key: Key, added: Update[]): void {
   const fullKey = requests.prefix.key(key);
-  const { updates } = requests.storeOf(fullKey);
+  const store = requests.storeOf(fullKey);
+  const updates = queues.get(store) ?? new Map<string, Update[]>();
+  queues.set(store, updates);
   const name = toLatin1(toBytes(fullKey));
   const waiting = updates.get(name);
   if (waiting !== undefined) return added.forEach((one) => waiting.push(one));

@@ -29,7 +29,7 @@ import type { Mutation } from "../../proto/generated/entry.ts";
 import { readOf } from "../../store/range.ts";
 import type { Caller } from "../../store/caller.ts";
 import type { KeyValueService } from "../key_value_service.ts";
-import { requestReader } from "../server/call.ts";
+import { requestReader } from "../server/request_reader.ts";
 
 const VERSIONSTAMP_BYTES = 10;
 const U64_BYTES = 8;

@@ -14,12 +14,9 @@ import type * as grpc from "@grpc/grpc-js";
 import protobuf from "protobufjs";
 import { DkvError } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
-import {
-  type EncodedResponse,
-  InvalidRequest,
-  requestReader,
-} from "../server/call.ts";
+import { type EncodedResponse, InvalidRequest } from "../server/call.ts";
 import type { Served } from "../server/handler.ts";
+import { requestReader } from "../server/request_reader.ts";
 
 /** `files`: the text of the files, including the files that they import. */
 export function loadProtos(

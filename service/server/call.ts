@@ -13,8 +13,6 @@ import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import type { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
-import { Reader, type ReaderLimits } from "../../base/protobuf.ts";
 import type { Http2Stream } from "../../base/http2/stream.ts";
 
 /** The memory of a call without its headers and its request, approximately. */
@@ -127,18 +125,6 @@ export interface DuplexStream<Request = unknown, Response = unknown> {
   ): void;
   /** Ends the call with an error. */
   emit(event: "error", status: Partial<grpc.StatusObject>): void;
-}
-
-const REQUEST_LIMITS: ReaderLimits = {
-  fieldsMax: LIMITS.requestFieldsMax,
-  elementsMax: LIMITS.requestElementsMax,
-  listLengthMax: LIMITS.messageFieldsMax,
-  depthMax: 100,
-};
-
-/** A reader with the limits for the request of a client. Its errors begin with "`name` is malformed". */
-export function requestReader(bytes: Uint8Array, name: string): Reader {
-  return new Reader(bytes, name).limit(REQUEST_LIMITS);
 }
 
 /** Passed to handlers in place of a request that is too large or cannot be decoded. */

@@ -12,12 +12,9 @@ import {
   readOperationIds,
   readReceivedRequest,
 } from "../../service/grpc/pipeline_codec.ts";
-import { imported, needs } from "../harness/needs.ts";
+import { requestReader } from "../../service/server/request_reader.ts";
+import { needs } from "../harness/needs.ts";
 import { bytes, put } from "../store/requests.ts";
-
-const { requestReader } = await imported(() =>
-  import("../../service/server/call.ts")
-);
 
 // Numbers of fields: in TransactRequest, PipelineRequest, PipelineOperation and Operation.
 const [COMPARES, THEN, OPERATIONS, TRANSACT] = [1, 2, 3, 7];

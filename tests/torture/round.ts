@@ -13,7 +13,7 @@
 import { connect, type Keyspace } from "../../client/client.ts";
 import type { Settings } from "../../base/config.ts";
 import { TestCluster } from "../harness/cluster.ts";
-import { tempDir } from "../harness/needs.ts";
+import { ROOT as CHECKOUT, tempDir } from "../harness/needs.ts";
 import type { Random } from "../sim/random.ts";
 import { SmallDisks } from "../harness/small_disks.ts";
 import { Administrator } from "./administrator.ts";
@@ -167,7 +167,7 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
   const starting = TestCluster.start({
     nodes,
     proxied: true,
-    program: `${ROOT}tests/events/jumping_clock_node.ts`,
+    program: `${CHECKOUT}tests/events/jumping_clock_node.ts`,
     spares: NEW_NODES_MAX,
     settings,
     ...disks && { dataDir: (id) => disks.dataDir(id) },
