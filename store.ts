@@ -590,9 +590,9 @@ export class Store {
     return this.#leases.ids();
   }
 
-  /** The keys attached to a lease, sorted. It doesn't hide the changes of a paused command. */
-  leaseKeys(lease: bigint): Key[] {
-    return [...this.#leases.keys(lease)].sort();
+  /** The keys attached to a lease, in no order. The set doesn't hide the changes of a paused command. */
+  leaseKeys(lease: bigint): ReadonlySet<Key> {
+    return this.#leases.keys(lease);
   }
 
   /** The log time at which the next lease expires; null if there are no leases. */

@@ -22,9 +22,11 @@ import {
 } from "../store/range.ts";
 import {
   type ExpiredKeys,
+  KEYS_PER_STEP,
   RangeReader,
   withoutExpired,
 } from "../store/range_read.ts";
+import { sortInSteps } from "../store/sort.ts";
 import { query } from "../store/query.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type {
@@ -766,26 +768,54 @@ export class KeyValueService {
 
   // ---------------------------------------------------------------- leases
 
+  /** `keys` lists the keys of the lease in order. It also throws LEASE_NOT_FOUND, and PERMISSION_DENIED. */
   async timeToLive(
     lease: bigint,
     options: CallOptions,
-  ): Promise<LeaseInfo & { keys: () => readonly Key[] }> {
+  ): Promise<LeaseInfo & { keys: () => Steps<Key[]> }> {
     checkLease(lease);
     await this.admission.checkNow({ type: "inspectData" }, options);
-    // The keys of a lease have no older versions, which could hide the changes of a paused command.
-    while (this.store.isPaused) {
-      await this.admission.checkNow({ type: "inspectData" }, options);
-    }
-    const { store } = this.#group;
+    const keys = () => this.#leaseKeys(lease, options.caller);
+    return { ...this.#existingLease(lease), keys };
+  }
+
+  #existingLease(lease: bigint): LeaseInfo {
     const info = this.#leaseInfo(lease);
-    if (info === null) {
-      throw new DkvError("LEASE_NOT_FOUND", `Lease ${lease} does not exist`);
+    if (info !== null) return info;
+    throw new DkvError("LEASE_NOT_FOUND", `Lease ${lease} does not exist`);
+  }
+
+  *#leaseKeys(lease: bigint, caller: Caller): Steps<Key[]> {
+    // The keys of a lease have no older versions, which could hide the changes of a paused command.
+    for (; this.store.isPaused; yield) {
+      this.admission.check({ type: "inspectData" }, caller);
     }
-    const keys = () => {
-      this.admission.check({ type: "readLease", lease }, options.caller);
-      return store.leaseKeys(lease);
-    };
-    return { ...info, keys };
+    this.#existingLease(lease);
+    const keys = [...this.store.leaseKeys(lease)];
+    yield* this.#checkLeased(keys, caller);
+    return yield* sortInSteps(keys, {
+      max: Infinity,
+      isDescending: false,
+      costOf: () => 1 / KEYS_PER_STEP,
+      ranksOf: (some) => some,
+    });
+  }
+
+  /** @throws {DkvError} PERMISSION_DENIED unless the caller may read all these keys of leases */
+  *#checkLeased(rest: Iterable<Key>, caller: Caller): Steps<void> {
+    this.admission.check({ type: "inspectData" }, caller);
+    const range = { start: "", end: null };
+    if (this.admission.isAllowed({ type: "read", range }, caller)) return;
+    const keys: Key[] = [];
+    for (const key of rest) {
+      if (keys.push(key) < KEYS_PER_STEP) continue;
+      this.admission.check(
+        { type: "readLeased", keys: keys.splice(0) },
+        caller,
+      );
+      yield;
+    }
+    this.admission.check({ type: "readLeased", keys }, caller);
   }
 
   /** The state of the lease that a key is attached to; lease 0n if the key doesn't expire. */
@@ -809,12 +839,17 @@ export class KeyValueService {
   }
 
   /** Resolves with a function that lists all leases, the next one to expire first. */
-  async leases(options: CallOptions): Promise<() => readonly bigint[]> {
-    await this.admission.checkNow({ type: "listLeases" }, options);
-    return () => {
-      this.admission.check({ type: "listLeases" }, options.caller);
-      return this.#group.store.leaseIds();
-    };
+  async leases(options: CallOptions): Promise<() => Steps<bigint[]>> {
+    await this.admission.checkNow({ type: "inspectData" }, options);
+    return () => this.#leaseIds(options.caller);
+  }
+
+  *#leaseIds(caller: Caller): Steps<bigint[]> {
+    const { store } = this;
+    const ids = store.leaseIds();
+    const keys = ids.values().flatMap((lease) => store.leaseKeys(lease));
+    yield* this.#checkLeased(keys, caller);
+    return ids;
   }
 
   // ---------------------------------------------------------------- history

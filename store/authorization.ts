@@ -19,10 +19,11 @@ import {
   someOf,
   type StoreAccess,
 } from "./footprint.ts";
-import { covers, type Grant } from "./grant.ts";
+import type { Grant } from "./grant.ts";
+import type { Leases } from "./leases.ts";
 import { rangeWith } from "./queue_keys.ts";
 import { type Key, rangeOf } from "./range.ts";
-import { type ErrorResult, errorResult } from "./result.ts";
+import type { ErrorResult } from "./result.ts";
 
 const WITHOUT_DATA: ReadonlySet<Access["type"]> = new Set([
   "administer",
@@ -37,17 +38,9 @@ export function usesData(footprint: Footprint): boolean {
   return someOf(footprint, ({ type }) => !WITHOUT_DATA.has(type));
 }
 
-/** What the rules need to know about leases. */
-export interface LeaseRules {
-  ids(): readonly bigint[];
-  keys(lease: bigint): ReadonlySet<Key>;
-  /** True if the user may write all keys that are attached to the lease. */
-  isWritable(lease: bigint, grant: Grant): boolean;
-}
-
 export interface Rules {
   readonly grant: Grant;
-  readonly leases: LeaseRules;
+  readonly leases: Pick<Leases, "isWritable">;
   readonly keys: { find(key: Key): { readonly lease: bigint } | undefined };
   /**
    * True if a replica applies the request. As in etcd 3.5.30, it then checks less for leases than the node
@@ -61,17 +54,12 @@ export function refusalOf(
   footprint: Footprint,
   rules: Rules,
 ): ErrorResult | null {
-  if (footprint.type === "revokeLease" && !mayRevoke(footprint, rules)) {
-    const text =
-      `The user has no permission to write all keys of lease ${footprint.lease}`;
-    return errorResult("PERMISSION_DENIED", text);
-  }
   if (rules.grant.isRoot) return null;
   return findIn(footprint, (access) => refusalOfAccess(access, rules));
 }
 
 function refusalOfAccess(access: Access, rules: Rules): ErrorResult | null {
-  const { grant, leases, isApplying } = rules;
+  const { grant, isApplying } = rules;
   switch (access.type) {
     case "store":
       return refusalOfStore(access, rules);
@@ -93,10 +81,8 @@ function refusalOfAccess(access: Access, rules: Rules): ErrorResult | null {
         (isApplying ? null : refusalOfLease(access.lease, rules));
     case "revokeLease":
       return refusalOfLeases(rules) ?? refusalOfLease(access.lease, rules);
-    case "readLease":
-      return refusalOfKeysOf([access.lease], rules);
-    case "listLeases":
-      return refusalOfDatabase(grant) ?? refusalOfKeysOf(leases.ids(), rules);
+    case "readLeased":
+      return refusalOfLeased(access.keys, grant);
     case "readUser":
       return access.user === grant.user
         ? null
@@ -139,12 +125,12 @@ function refusalOfDenoKv(database: string, grant: Grant): ErrorResult | null {
 }
 
 /** The error names neither the forbidden key nor its lease. */
-function refusalOfKeysOf(
-  ids: readonly bigint[],
-  { grant, leases }: Rules,
+function refusalOfLeased(
+  keys: readonly Key[],
+  grant: Grant,
 ): ErrorResult | null {
   const isReadable = (key: Key) => grant.refusal("read", rangeOf(key)) === null;
-  return ids.every((lease) => leases.keys(lease).values().every(isReadable))
+  return keys.every(isReadable)
     ? null
     : grant.denied("read all keys of a lease");
 }
@@ -168,12 +154,4 @@ function refusalOfLease(
   return leases.isWritable(lease, grant)
     ? null
     : grant.denied(`write all keys of lease ${lease}`);
-}
-
-function mayRevoke(
-  { lease, writable }: Access & { type: "revokeLease" },
-  { leases }: Rules,
-): boolean {
-  return writable === undefined ||
-    leases.keys(lease).values().every((key) => covers(writable, rangeOf(key)));
 }

@@ -51,15 +51,9 @@ export type Access =
   }
   | { readonly type: "grantLease" }
   | { readonly type: "renewLease"; readonly lease: bigint }
-  | {
-    readonly type: "revokeLease";
-    readonly lease: bigint;
-    /** If present, all keys of the lease must be in these sorted ranges. */
-    readonly writable: readonly KeyRange[] | undefined;
-  }
-  /** Learn which keys are attached to a lease. */
-  | { readonly type: "readLease"; readonly lease: bigint }
-  | { readonly type: "listLeases" }
+  | { readonly type: "revokeLease"; readonly lease: bigint }
+  /** Learn that these keys are attached to a lease, or that their lease exists. */
+  | { readonly type: "readLeased"; readonly keys: readonly Key[] }
   /** Learn something about the data of a database but its keys, such as when a lease expires. */
   | { readonly type: "inspectData" }
   /** Learn something about a database but its data, such as its revision. */

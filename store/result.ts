@@ -35,8 +35,10 @@ export type Result =
   | Exclude<entry.Result, { type: OperationResult["type"] | "error" }>
   | ErrorResult;
 
-export type ResultOf<Type extends Result["type"]> = Extract<
-  Result,
+type AnyResult = Result | OperationResult;
+
+export type ResultOf<Type extends AnyResult["type"]> = Extract<
+  AnyResult,
   { type: Type }
 >;
 
@@ -44,8 +46,8 @@ export type ResultOf<Type extends Result["type"]> = Extract<
  * Converts the outcome of a write to the result type that its client expects, or to an error. The
  * type can be wrong if a client reuses a sequence number for another kind of write.
  */
-export function expectResult<Type extends Result["type"]>(
-  outcome: Result | Error,
+export function expectResult<Type extends AnyResult["type"]>(
+  outcome: AnyResult | Error,
   expect: Type,
 ): ResultOf<Type> | Error {
   if (outcome instanceof Error) return outcome;

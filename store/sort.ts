@@ -8,8 +8,8 @@
 import type { Steps } from "../base/scheduler.ts";
 import { compareBytes } from "./range.ts";
 
-/** Items are sorted by numbers, or by bytes. */
-type Rank = number | Uint8Array;
+/** Items are sorted by numbers, by keys, or by bytes. */
+type Rank = number | string | Uint8Array;
 
 export interface SortOptions<Item> {
   /** How many items to return at most. */
@@ -32,7 +32,11 @@ export function* sortInSteps<Item>(
   const sign = isDescending ? -1 : 1;
   const compare = (a: Rank, b: Rank) =>
     sign *
-    (typeof a === "number" ? a - Number(b) : compareBytes(a, b as Uint8Array));
+    (typeof a === "object"
+      ? compareBytes(a, b as Uint8Array)
+      : a < b
+      ? -1
+      : Number(a > b));
   const stepFrom = (items: readonly Item[], start: number) => {
     let end = start;
     for (let cost = 0; cost < 1 && end < items.length;) {

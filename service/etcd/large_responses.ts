@@ -293,9 +293,10 @@ export function splitEvents(
 
 /** Encodes a list that can have a million elements. `write` gets one slice of the list per step. */
 export function* encodeList<T>(
-  list: readonly T[],
+  steps: Steps<readonly T[]>,
   write: (writer: Writer, slice: T[]) => void,
 ): Steps<Pieces> {
+  const list = yield* steps;
   const pieces: Uint8Array[] = [];
   for (let at = 0; at < list.length; at += KEYS_PER_STEP) {
     if (at > 0) yield;

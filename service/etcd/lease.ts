@@ -87,13 +87,11 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
       await (ID === 0n
         ? refuseZero(service, options)
         : service.timeToLive(ID, options)).catch(nullIfNotFound);
-    const response = {
-      ID,
-      TTL: lease === null ? -1 : toSeconds(lease.remainingMs),
-      grantedTTL: toSeconds(lease?.ttlMs ?? 0),
-      keys: [],
-    };
-    if (lease === null || !keys) return response;
+    const missing = { ID, TTL: -1, grantedTTL: 0, keys: [] };
+    if (lease === null) return missing;
+    const TTL = toSeconds(lease.remainingMs);
+    const response = { ...missing, TTL, grantedTTL: toSeconds(lease.ttlMs) };
+    if (!keys) return response;
     const write = etcd.writeLeaseTimeToLiveResponse;
     const steps = () =>
       encodeList(
@@ -101,7 +99,9 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
         (writer, keys) =>
           write(writer, { ID: 0n, TTL: 0, grantedTTL: 0, keys }),
       );
-    const list = await service.reads.runSteps(steps, { ...options, ...LIST });
+    const list = await service.reads.runSteps(steps, { ...options, ...LIST })
+      .catch(nullIfNotFound);
+    if (list === null) return missing;
     const header = visibleTo(options.caller, context).header();
     return { encoded: [encode(write, { header, ...response }), ...list] };
   },

@@ -121,12 +121,10 @@ const HANDLERS: HandlersOf<Methods, Context> = {
         lease,
         options,
       );
-      return {
-        lease,
-        grantedTtlMs: ttlMs,
-        remainingMs,
-        keys: withKeys ? keys() : [],
-      };
+      const info = { lease, grantedTtlMs: ttlMs, remainingMs, keys: [] };
+      if (!withKeys) return info;
+      const call = { ...options, kind: "range", bytesOf: () => 0 } as const;
+      return { ...info, keys: await service.reads.runSteps(keys, call) };
     }
     if (withKeys || lease !== 0n) {
       throw new DkvError(

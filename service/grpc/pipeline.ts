@@ -253,13 +253,11 @@ class PipelineStream {
   /** Called once the outcome of a write is known. */
   settle(write: PendingWrite, outcome: Result | Error): void {
     const { id, type } = write;
-    const result = expectResult(outcome, type === "get" ? "transact" : type);
+    // A get in the log is a transaction. A client that reuses a sequence number gets another result.
+    const isGet = type === "get" && "results" in outcome;
+    const result = expectResult(isGet && outcome.results[0] || outcome, type);
     if (result instanceof Error) return this.#fail(write, result);
     const bytes = OPERATION_OVERHEAD_BYTES + resultBytes(result);
-    if (type === "get" && result.type === "transact") {
-      const get = result.results.find((one) => one.type === type)!;
-      return this.#succeed(write, { id, result: get, bytes });
-    }
     const response = result.type === "atomicWrite"
       ? { ...result, succeeded: result.failedChecks.length === 0 }
       : result;

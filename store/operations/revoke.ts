@@ -5,7 +5,10 @@
  */
 
 import type { Revoke } from "../../proto/generated/entry.ts";
+import { covers } from "../grant.ts";
 import { unknownLease } from "../leases.ts";
+import { rangeOf } from "../range.ts";
+import { errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 import { checkLease } from "./validate.ts";
 
@@ -13,14 +16,18 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
   result: "revoked",
   check: ({ lease }) => checkLease(lease),
 
-  footprint: ({ lease, writable }) => ({
-    type: "revokeLease",
-    lease,
-    writable: writable?.ranges,
-  }),
+  footprint: ({ lease }) => ({ type: "revokeLease", lease }),
 
-  *apply({ lease }, { store: { leases, keys, mvcc } }) {
+  *apply({ lease, writable }, { store: { leases, keys, mvcc } }) {
     if (leases.get(lease) === undefined) return unknownLease(lease);
+    // Only `default` has the users, so other groups get the permissions with the request.
+    for (const key of writable ? leases.keys(lease) : []) {
+      while (!keys.pace.take()) yield;
+      if (covers(writable!.ranges, rangeOf(key))) continue;
+      const text =
+        `The user has no permission to write all keys of lease ${lease}`;
+      return errorResult("PERMISSION_DENIED", text);
+    }
     const deleted = yield* keys.endLease(lease);
     return { type: "revoked", revision: mvcc.revision, deleted };
   },

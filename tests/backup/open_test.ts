@@ -32,7 +32,7 @@ import { TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import type { UserChange } from "../../proto/generated/entry.ts";
 import { directoryTest, needs, tempDir } from "../harness/needs.ts";
-import { del, put, transact } from "../store/requests.ts";
+import { del, delRange, put, transact } from "../store/requests.ts";
 import { keysIn, keysOf, savedKeys } from "./contents.ts";
 
 const ENTRY_MS = 10;
@@ -478,3 +478,27 @@ directoryTest(
     );
   },
 );
+
+Deno.test("backup/section: has nothing of a delete that pauses meanwhile", async () => {
+  using replica = new Replica();
+  const { store, rows } = replica;
+  replica.apply(KEYS.map((key) => put(key)));
+  const expected = await encoded(fullSection(replica));
+  const frames = fullSection(replica);
+  const first = frames.next().value as Frame;
+  const request = delRange({ start: "a", end: "z" });
+  const commands = [{
+    origin: 1,
+    id: 0,
+    caller: TRUSTED,
+    writeId: null,
+    request,
+  }];
+  store.beginStep(2);
+  store.applyInSteps({ index: 2, term: 1, batch: { timeMs: 0, commands } })
+    .next();
+  assertEquals(store.isPaused, true);
+  // A scan writes the hidden rows to the table from which the section reads.
+  assertEquals(rows.scanVersions(1, 100).length, KEYS.length + 2);
+  assertEquals(await encoded([first, ...frames]), expected);
+});

@@ -260,3 +260,25 @@ needs(
     assertEquals(ended, 1);
   },
 );
+
+needs(
+  ["env"],
+  "grpc/pipeline: a get in the log with the sequence number of a transaction is refused",
+  async () => {
+    const fixture = new Fixture();
+    const operation = {
+      type: "transact",
+      compares: [],
+      then: [PUT],
+      else: [],
+    } as const;
+    fixture.send([put("b"), { operation }]);
+    await fixture.results(2);
+    fixture.send([
+      { operation: GET, sequence: 2, after: 1 },
+      { operation: GET, after: 2 },
+    ]);
+    const results = await fixture.results(2);
+    assertEquals(results.map(outcome), ["3 SEQUENCE_STALE", "4 get"]);
+  },
+);

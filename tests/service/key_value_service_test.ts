@@ -11,8 +11,16 @@ import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { keyAfter } from "../../store/range.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { READ_ALL } from "../store/arbitrary.ts";
-import { newReplica, servicesOf, startSingle } from "./single.ts";
-import { CURRENT, put as putRequest } from "../store/requests.ts";
+import { newReplica, servicesOf, singleGroup, startSingle } from "./single.ts";
+import {
+  CURRENT,
+  delRange,
+  grant,
+  put as putRequest,
+} from "../store/requests.ts";
+import { allSteps } from "../../base/scheduler.ts";
+import { STEP_LIMITS } from "../../store/pace.ts";
+import { KEYS_PER_STEP } from "../../store/range_read.ts";
 
 const NOW = {
   caller: ANONYMOUS,
@@ -416,4 +424,40 @@ Deno.test("service: a retry gets its result, although the write would now be ref
   await change({ type: "revokeRole", user, role });
   assertEquals(await write(1), first);
   await assertRefuses(() => write(2), "PERMISSION_DENIED");
+});
+
+Deno.test("service: the keys of a lease are listed in steps, and never show a part of a delete", async () => {
+  const group = singleGroup();
+  const { service } = servicesOf(group);
+  const cycled = <T>(result: Promise<T>) => {
+    for (let count = 0; count < 10; count++) group.runCycle();
+    return result;
+  };
+  const keptKeys = Array.from(
+    { length: 3 * KEYS_PER_STEP },
+    (_, at) => `k${at}`,
+  );
+  const deletedKeys = Array.from(
+    { length: 2 * STEP_LIMITS.keysPerStep },
+    (_, at) => `d${at}`,
+  );
+  await cycled(service.write(grant(1n, 60_000), WRITE));
+  await cycled(
+    Promise.all(
+      [...keptKeys, ...deletedKeys].map((key) =>
+        service.write(putRequest(key, "v", 1n), WRITE)
+      ),
+    ),
+  );
+  const { keys } = await cycled(service.timeToLive(1n, NOW));
+  const deleted = service.write(delRange({ start: "d", end: "e" }), WRITE);
+  for (let count = 0; !group.store.isPaused; count++) {
+    assert(count < 10, "the delete doesn't pause");
+    group.runCycle();
+  }
+  const steps = keys();
+  assertEquals(steps.next().done, false);
+  await cycled(deleted);
+  assertEquals(steps.next().done, false);
+  assertEquals(allSteps(steps), keptKeys.sort());
 });

@@ -413,7 +413,7 @@ class Pair {
         entry.lease === lease
       );
       assertEquals(
-        store.leaseKeys(lease),
+        [...store.leaseKeys(lease)].sort(),
         keys.map((entry) => entry.key).sort(),
       );
     }

@@ -143,3 +143,32 @@ for (
     }
   });
 }
+
+Deno.test("store/steps: a revocation checks the permissions in its request in steps", () => {
+  const store = filledStore(false);
+  const { revision } = store;
+  const revoke = (end: string): Request => ({
+    type: "revoke",
+    lease: 1n,
+    writable: { ranges: [{ start: "k", end }] },
+  });
+  const commands = [{
+    origin: 1,
+    id: 0,
+    caller: ANONYMOUS,
+    writeId: null,
+    request: revoke("k9"),
+  }];
+  const steps = store.applyInSteps({
+    index: 2,
+    term: 1,
+    batch: { timeMs: 1, commands },
+  });
+  store.beginStep(1);
+  assertEquals(steps.next().done, false);
+  store.beginStep(Infinity);
+  const refusal = steps.next().value?.[0]?.result;
+  assertEquals(refusal?.type === "error" && refusal.code, "PERMISSION_DENIED");
+  assertEquals(store.revision, revision);
+  assertEquals(applyEntry(store, [revoke("l")], 1).events.length, KEYS.length);
+});
