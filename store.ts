@@ -413,29 +413,15 @@ export class Store {
 
   /**
    * The error if the caller may not do this, otherwise null. For a read, call it right before, in the
-   * same step. `default` has the users of all databases.
+   * same step. `default` has the users of all databases. Only the store sets `isApplying`.
    */
   refusalOf(
     footprint: Footprint,
     caller: Caller,
-    { users, database }: DatabaseUsers = {
-      users: this.users,
-      database: DEFAULT,
-    },
+    { users, database, isApplying = false }: DatabaseUsers & {
+      isApplying?: boolean;
+    } = { users: this.users, database: DEFAULT },
   ): ErrorResult | null {
-    return this.#refusalOf(footprint, {
-      users,
-      database,
-      caller,
-      isApplying: false,
-    });
-  }
-
-  #refusalOf(
-    footprint: Footprint,
-    options: DatabaseUsers & { caller: Caller; isApplying: boolean },
-  ): ErrorResult | null {
-    const { users, database, caller, isApplying } = options;
     const grant = users.grantOf(caller);
     if ("type" in grant) return grant;
     const rules = {
@@ -455,8 +441,8 @@ export class Store {
     const definition = commandOf(request);
     const footprint = definition.footprint(request);
     const { users } = this;
-    const access = { users, database: DEFAULT, caller, isApplying: true };
-    return this.#refusalOf(footprint, access) ??
+    const access = { users, database: DEFAULT, isApplying: true };
+    return this.refusalOf(footprint, caller, access) ??
       definition.apply(request, {
         store: this.#parts,
         at,

@@ -564,17 +564,12 @@ export class Catalogue implements CatalogueReader {
 
   #put(row: CatalogueRow): void {
     this.#rows.putCatalogueRow(row);
-    this.#digest.number(DIGEST_KIND[row.kind]);
-    this.#digest.text(row.name);
-    this.#digest.number(1);
-    this.#digest.bytes(row.data);
+    this.#digest.row(DIGEST_KIND[row.kind], row);
   }
 
   #remove(kind: CatalogueRow["kind"], name: string): void {
     this.#rows.removeCatalogueRow({ kind, name });
-    this.#digest.number(DIGEST_KIND[kind]);
-    this.#digest.text(name);
-    this.#digest.number(0);
+    this.#digest.row(DIGEST_KIND[kind], { name });
   }
 }
 

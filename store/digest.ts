@@ -68,6 +68,14 @@ export class Digest {
     this.#word(value.length === 0 ? 0 : crc32(value));
   }
 
+  /** Adds a change of a user, a role, a database or a group. Without `data`, its row is removed. */
+  row(kind: number, { name, data }: { name: string; data?: Uint8Array }): void {
+    this.number(kind);
+    this.text(name);
+    this.number(data === undefined ? 0 : 1);
+    if (data !== undefined) this.bytes(data);
+  }
+
   #word(word: number): void {
     let mixed = Math.imul(word, 0xcc9e2d51);
     mixed = Math.imul(mixed << 15 | mixed >>> 17, 0x1b873593);

@@ -575,17 +575,12 @@ export class Users implements UserDirectory {
 
   #write(row: UserRow): void {
     this.#rows.putUser(row);
-    this.#digest.number(DIGEST_KIND[row.kind]);
-    this.#digest.text(row.name);
-    this.#digest.number(1);
-    this.#digest.bytes(row.data);
+    this.#digest.row(DIGEST_KIND[row.kind], row);
   }
 
   #remove(kind: "user" | "role", name: string): Result {
     this.#rows.removeUser({ kind, name });
-    this.#digest.number(DIGEST_KIND[kind]);
-    this.#digest.text(name);
-    this.#digest.number(0);
+    this.#digest.row(DIGEST_KIND[kind], { name });
     this.#revision++;
     return DONE;
   }

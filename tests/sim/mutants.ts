@@ -425,7 +425,7 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 2,
     what: "replicas apply requests that their callers have no permission for",
     file: "store.ts",
-    find: "return this.#refusalOf(footprint, access) ??",
+    find: "return this.refusalOf(footprint, caller, access) ??",
     replace: "return (access && null) ??",
   },
   {
