@@ -1,6 +1,6 @@
 /**
  * A connection to one node and the calls on it, whatever carries them: `socket_channel.ts` speaks gRPC,
- * and `fetch_channel.ts` gRPC-Web. The rest of the client knows only the interfaces of this module.
+ * and `fetch_channel.ts` gRPC-Web. The rest of the client knows only this module.
  *
  * @module
  */
@@ -118,70 +118,106 @@ export interface ChannelOptions {
 }
 
 /** A connection. After a failure, create a new connection. */
-export interface Channel {
+export abstract class Channel<Call extends ClientCall = ClientCall> {
   readonly address: string;
   /** True once the node has sent anything, unless the connection has ended. */
-  readonly isEstablished: boolean;
+  abstract readonly isEstablished: boolean;
   /** True if the connection can take another call. */
-  readonly isUsable: boolean;
+  abstract readonly isUsable: boolean;
+  /** The calls that have not ended. */
+  protected readonly calls: Set<Call> = new Set();
+
+  constructor(address: string) {
+    this.address = address;
+  }
+
   /** Starts a call. It fails with UNREACHABLE after `timeoutMs`, or when the signal is aborted. */
-  call(
+  abstract call(
     method: Method,
     handlers: CallHandlers,
     settings: CallSettings,
   ): ClientCall;
+
   /** Sends everything that is ready. */
-  flush(): void;
+  flush(): void {}
+
   /** Closes the connection when its calls have ended. A load balancer can give the next one to another node. */
-  retire(): void;
+  retire(): void {}
+
   /** Closes the connection. Calls fail with UNREACHABLE. */
-  close(): void;
+  close(): void {
+    this.fail(cannotReach(this.address, "the client closed the connection"));
+  }
+
+  protected fail(error: DkvError): void {
+    for (const call of [...this.calls]) call.fail(error);
+  }
 }
 
 /** A call of one method. The node gets its messages in order. */
-export interface ClientCall {
+export abstract class ClientCall {
   readonly channel: Channel;
+  /** False if a further message must wait until the node has ended its response to the earlier messages. */
+  abstract readonly isFullDuplex: boolean;
   /** True once the node has asked for a new connection. The call may go on. */
-  readonly isGoingAway: boolean;
-  /** What a proxy has seen as one request. The bytes include prefixes. */
-  readonly sentMessages: number;
-  readonly sentBytes: number;
-  /** Sends a message in this event-loop iteration. */
-  send(message: Uint8Array): void;
-  /** Sends the message that `write` writes, at the latest when {@linkcode Channel.flush} is called. */
-  queue(write: (writer: Writer) => void, expectedBytes: number): void;
-  /** Sends no more messages. */
-  end(): void;
-  /** The node stops sending when it has used up its window, until `resume`. */
-  pause(): void;
-  resume(): void;
-  /** Ends the call without calling `onEnd`. */
-  cancel(): void;
-  /** Ends the call and passes the error to `onEnd`. */
-  fail(error: DkvError | null): void;
-}
+  isGoingAway = false;
+  /** What a proxy may see as one request. The bytes include prefixes. */
+  sentMessages = 0;
+  sentBytes = 0;
+  protected isClosed = false;
+  protected readonly handlers: CallHandlers;
+  readonly #unlimit: () => void;
 
-/** Makes a call fail at its timeout or its signal. Returns the function to call when it has ended. */
-export function limit(
-  call: ClientCall,
-  { timeoutMs = Infinity, signal }: CallLimits,
-): () => void {
-  const { address } = call.channel;
-  const timer = after(timeoutMs, () => call.fail(noResponse(address)));
-  const abort = () => call.fail(cannotReach(address, "the call was aborted"));
-  signal?.addEventListener("abort", abort);
-  return () => {
-    clearTimeout(timer);
-    signal?.removeEventListener("abort", abort);
-  };
+  constructor(
+    channel: Channel,
+    handlers: CallHandlers,
+    { timeoutMs = Infinity, signal }: CallLimits,
+  ) {
+    this.channel = channel;
+    this.handlers = handlers;
+    const { address } = channel;
+    const timer = after(timeoutMs, () => this.fail(noResponse(address)));
+    const abort = () => this.fail(cannotReach(address, "the call was aborted"));
+    signal?.addEventListener("abort", abort);
+    this.#unlimit = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", abort);
+    };
+  }
+
+  /** Sends a message in this event-loop iteration. */
+  abstract send(message: Uint8Array): void;
+  /** Sends the message that `write` writes, at the latest when {@linkcode Channel.flush} is called. */
+  abstract queue(write: (writer: Writer) => void, expectedBytes: number): void;
+  /** Sends no more messages. */
+  abstract end(): void;
+  /** The node stops sending when it has used up its window, until `resume`. */
+  abstract pause(): void;
+  abstract resume(): void;
+  /** Called once, when the call ends for any reason. */
+  protected abstract abort(): void;
+
+  /** Ends the call without calling `onEnd`. */
+  cancel(): void {
+    if (this.isClosed) return;
+    this.isClosed = true;
+    this.#unlimit();
+    this.abort();
+  }
+
+  /** Ends the call and passes the error to `onEnd`. */
+  fail(error: DkvError | null): void {
+    if (this.isClosed) return;
+    this.cancel();
+    this.handlers.onEnd(error);
+  }
 }
 
 /** The headers of a call: the headers that most calls share, and the others. */
 export function metadataOf(
   { path }: Method,
-  { connecting, timeoutMs = Infinity, database, writeId, nodeId }:
-    & CallSettings
-    & { connecting: Connecting },
+  { timeoutMs = Infinity, database, writeId, nodeId }: CallSettings,
+  connecting: Connecting,
 ): { constant: Headers; variable: Headers } {
   const ms = Math.max(1, Math.ceil(timeoutMs));
   // Nodes refuse every call with an expired token, also the calls that lead to the next login.

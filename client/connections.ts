@@ -59,8 +59,7 @@ export class NodeConnection {
     if (this.#isClosed) throw closedError();
     if (this.#channel?.isUsable) return this.#channel;
     this.reset();
-    const Kind: new (address: string, options: ChannelOptions) => Channel =
-      this.address.includes("://") ? FetchChannel : DefaultChannel;
+    const Kind = kindOf(this.address);
     const channel: Channel = new Kind(this.address, {
       connecting: this.#connecting,
       limits: this.limits,
@@ -146,8 +145,10 @@ export class Connections {
   ) {
     this.timeoutMs = timeoutMs;
     this.cluster = new ClusterChoice(addresses, clusterId);
+    const read = typeof tls === "function" ? tls : tls && (() => tls);
+    if (read) addresses.forEach((address) => checkTls(address, read));
     this.#connecting = {
-      tls: tls && latestOf(typeof tls === "function" ? tls : () => tls),
+      tls: read && latestOf(read),
       cluster: this.cluster,
       token: "",
       mustLogIn: login !== null,
@@ -233,6 +234,21 @@ export class Connections {
 
   close(): void {
     for (const connection of this.all) connection.close();
+  }
+}
+
+function kindOf(
+  address: string,
+): new (address: string, options: ChannelOptions) => Channel {
+  return address.includes("://") ? FetchChannel : DefaultChannel;
+}
+
+/** `fetch` would ignore the options, and send a password in plain text or trust other authorities. */
+function checkTls(address: string, read: () => TlsOptions): void {
+  if (kindOf(address) !== FetchChannel) return;
+  if (address.startsWith("http://") || Object.values(read()).some(Boolean)) {
+    const text = "Over fetch, tls can only be true, and not with http://";
+    throw new DkvError("CONFIG_INVALID", `${text}: ${address}`);
   }
 }
 

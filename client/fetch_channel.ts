@@ -16,10 +16,9 @@ import {
   type CallHandlers,
   type CallSettings,
   cannotReach,
-  type Channel,
-  type ClientCall,
+  Channel,
+  ClientCall,
   type Connecting,
-  limit,
   MESSAGE_BYTES_MAX,
   metadataOf,
   type Method,
@@ -35,26 +34,25 @@ import { keepRequestAlive } from "./worker_requests.ts";
 
 /** nginx refuses a body above 1 MiB by default, so messages share a POST only up to this size. */
 const BODY_BYTES_MAX = 1_000_000;
+const WEB_HEADERS = ["content-type", "application/grpc-web+proto"];
 /** Any response to this method shows that the node is alive, and it needs no login. */
 const PING: Method = { path: "/kvstore.v1.Cluster/Status" };
 
-export class FetchChannel implements Channel {
-  readonly address: string;
+export class FetchChannel extends Channel<FetchCall> {
   /** Without a slash at the end. */
   readonly #url: string;
   readonly #connecting: Connecting;
-  readonly #calls = new Set<FetchCall>();
   /** Runs only while there are calls. */
   #ticker: ReturnType<typeof setInterval> | undefined;
   #silentTicks = 0;
   /** The runtime manages the connections, so one channel serves until the client is closed. */
-  isUsable = true;
+  readonly isUsable = true;
   isEstablished = false;
 
   /** `address` is a URL, or `host:port`. */
   constructor(address: string, { connecting }: { connecting: Connecting }) {
+    super(address);
     const scheme = connecting.tls ? "https://" : "http://";
-    this.address = address;
     this.#url = address.includes("://") ? address : scheme + address;
     this.#connecting = connecting;
   }
@@ -66,65 +64,38 @@ export class FetchChannel implements Channel {
   ): ClientCall {
     const call: FetchCall = new FetchCall(handlers, {
       channel: this,
+      settings,
       isDuplex: method.kind === "duplex",
-      post: (body, signal) => this.#post(method, { ...settings, body, signal }),
+      post: (body, signal) => this.#post(method, settings, { body, signal }),
       onData: () => this.#silentTicks = 0,
       onClose: () => {
-        unlimit();
-        this.#calls.delete(call);
-        if (this.#calls.size > 0) return;
+        this.calls.delete(call);
+        if (this.calls.size > 0) return;
         clearInterval(this.#ticker);
         this.#ticker = undefined;
         this.#silentTicks = 0;
       },
     });
-    const unlimit = limit(call, settings);
-    this.#calls.add(call);
+    this.calls.add(call);
     this.#ticker ??= setInterval(() => this.#tick(), TICK_MS);
     return call;
   }
 
-  flush(): void {}
-
-  retire(): void {}
-
-  close(): void {
-    this.isUsable = false;
-    this.#fail(cannotReach(this.address, "the client closed the connection"));
-  }
-
-  #fail(error: DkvError): void {
-    for (const call of [...this.#calls]) call.fail(error);
-  }
-
   async #post(
     method: Method,
-    { body, signal, ...settings }: CallSettings & {
-      body: Blob;
-      signal: AbortSignal;
-    },
+    settings: CallSettings,
+    request: { body: Blob; signal: AbortSignal },
   ): Promise<Response> {
-    const { constant, variable } = metadataOf(method, {
-      ...settings,
-      connecting: this.#connecting,
-    });
-    const all = [
-      "content-type",
-      "application/grpc-web+proto",
-      ...constant,
-      ...variable,
-    ];
+    const metadata = metadataOf(method, settings, this.#connecting);
+    const all = [...WEB_HEADERS, ...metadata.constant, ...metadata.variable];
     const headers = all.flatMap((name, at): [string, string][] =>
       at % 2 === 0 ? [[name, all[at + 1]!]] : []
     );
-    // A redirect would take the token to another server.
-    const redirect = "manual";
     const response = await fetch(this.#url + method.path, {
+      ...request,
       method: "POST",
       headers,
-      body,
-      signal,
-      redirect,
+      redirect: "manual", // A redirect would take the token to another server.
     });
     this.isEstablished = true;
     return response;
@@ -132,10 +103,10 @@ export class FetchChannel implements Channel {
 
   #tick(): void {
     // An idle pipeline has no request open, and waits for nothing.
-    const isIdle = [...this.#calls].every(({ isReading }) => !isReading);
+    const isIdle = [...this.calls].every(({ isReading }) => !isReading);
     this.#silentTicks = isIdle ? 0 : this.#silentTicks + 1;
     if (this.#silentTicks > SILENT_TICKS_MAX) {
-      this.#fail(noResponse(this.address));
+      this.fail(noResponse(this.address));
     }
     if (this.#silentTicks !== PING_TICKS) return;
     const ignored = { onMessage() {}, onEnd() {} };
@@ -145,6 +116,7 @@ export class FetchChannel implements Channel {
 
 interface CallContext {
   readonly channel: Channel;
+  readonly settings: CallSettings;
   /** True if the call outlasts the response to a POST, until `end`. */
   readonly isDuplex: boolean;
   post(body: Blob, signal: AbortSignal): Promise<Response>;
@@ -152,13 +124,8 @@ interface CallContext {
   onClose(): void;
 }
 
-class FetchCall implements ClientCall {
-  readonly channel: Channel;
-  readonly isGoingAway = false;
-  /** Each POST is a request of its own, so a proxy's limit never requires a new call. */
-  readonly sentBytes = 0;
-  sentMessages = 0;
-  readonly #handlers: CallHandlers;
+class FetchCall extends ClientCall {
+  readonly isFullDuplex = false;
   readonly #context: CallContext;
   /** The messages of the POST that is next to be sent, with their prefixes. */
   #next: { parts: Uint8Array[]; bytes: number } | null = null;
@@ -166,13 +133,11 @@ class FetchCall implements ClientCall {
   readonly #posts: { start(): void; abort(): void }[] = [];
   #paused: PromiseWithResolvers<void> | null = null;
   #isLast: boolean;
-  #isClosed = false;
   #isFarewell = false;
 
   constructor(handlers: CallHandlers, context: CallContext) {
-    this.#handlers = handlers;
+    super(context.channel, handlers, context.settings);
     this.#context = context;
-    this.channel = context.channel;
     this.#isLast = !context.isDuplex;
   }
 
@@ -182,7 +147,7 @@ class FetchCall implements ClientCall {
   }
 
   send(message: Uint8Array): void {
-    if (this.#isClosed) return;
+    if (this.isClosed) return;
     if (
       this.#next === null || this.#next.bytes + message.length > BODY_BYTES_MAX
     ) {
@@ -211,9 +176,7 @@ class FetchCall implements ClientCall {
     this.#paused = null;
   }
 
-  cancel(): void {
-    if (this.#isClosed) return;
-    this.#isClosed = true;
+  protected abort(): void {
     this.resume();
     // As on a socket, the last message still leaves: with it, a closing client ends its session.
     this.#isFarewell = this.#context.isDuplex && this.#isLast &&
@@ -223,12 +186,6 @@ class FetchCall implements ClientCall {
       abort();
     }
     this.#context.onClose();
-  }
-
-  fail(error: DkvError | null): void {
-    if (this.#isClosed) return;
-    this.cancel();
-    this.#handlers.onEnd(error);
   }
 
   /**
@@ -246,7 +203,7 @@ class FetchCall implements ClientCall {
     if (this.#posts.push(post) > 1) await turn.promise;
     else await null; // The caller adds its messages first.
     if (parts === this.#next?.parts) this.#next = null;
-    if (this.#isClosed && !this.#isFarewell) return;
+    if (this.isClosed && !this.#isFarewell) return;
     const signal = this.#isFarewell
       ? AbortSignal.timeout(TICK_MS)
       : controller.signal;
@@ -287,8 +244,8 @@ class FetchCall implements ClientCall {
     for (let part; !(part = await reader.read()).done;) {
       this.#context.onData();
       for (const message of messages.read(part.value)) {
-        if (message !== trailers && !this.#isClosed) {
-          this.#handlers.onMessage(message);
+        if (message !== trailers && !this.isClosed) {
+          this.handlers.onMessage(message);
         }
       }
       await this.#paused?.promise;

@@ -29,20 +29,17 @@ import {
   type CallHandlers,
   type CallSettings,
   cannotReach,
-  type Channel,
+  Channel,
   type ChannelOptions,
-  type ClientCall,
-  type Connecting,
+  ClientCall,
   isTooLarge,
   KIB,
-  limit,
   MESSAGE_BYTES_MAX,
   metadataOf,
   type Method,
   noPermission,
   noResponse,
   PING_TICKS,
-  type ServerLimits,
   SILENT_TICKS_MAX,
   statusError,
   TICK_MS,
@@ -69,15 +66,10 @@ const UNVERIFIED =
 const NO_PREFIX = new Uint8Array(PREFIX_BYTES);
 const writer = new Writer();
 
-export class SocketChannel implements Channel {
-  readonly address: string;
-  readonly #connecting: Connecting;
-  readonly #limits: ServerLimits;
-  readonly #onClose: () => void;
-  readonly #onLate: () => boolean;
+export class SocketChannel extends Channel<SocketCall> {
+  readonly #options: ChannelOptions;
   readonly #socket: Socket;
   readonly #http2 = new Http2Connection<SocketCall>("client", HTTP2_LIMITS);
-  readonly #calls = new Set<SocketCall>();
   readonly #ticker = setInterval(() => this.#tick(), TICK_MS);
   #flush: ReturnType<typeof setImmediate> | undefined;
   /** True until the socket is connected, and while its buffer is full. */
@@ -87,15 +79,11 @@ export class SocketChannel implements Channel {
   #isClosed = false;
   #silentTicks = 0;
 
-  constructor(
-    address: string,
-    { connecting, limits, onClose, onLate }: ChannelOptions,
-  ) {
-    this.address = address;
-    this.#connecting = connecting;
-    this.#limits = limits;
+  constructor(address: string, options: ChannelOptions) {
+    super(address);
+    this.#options = options;
     const target = splitHostPort(address);
-    const { tls } = connecting;
+    const { tls } = options.connecting;
     // Proxies route by this name. Node sends none by itself, and RFC 6066 forbids addresses.
     const name = isIP(target.host) ? {} : { servername: target.host };
     const socket = tls === null ? connect(target) : connectTls({
@@ -105,18 +93,16 @@ export class SocketChannel implements Channel {
       ALPNProtocols: ["h2"],
     });
     this.#socket = socket;
-    this.#onClose = onClose;
-    this.#onLate = onLate;
     socket.on(tls === null ? "connect" : "secureConnect", () => {
       socket.setNoDelay(true);
       this.#unblock();
     });
     socket.on("drain", () => this.#unblock());
     socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
-    socket.on("error", (error) => this.#fail(connectionError(address, error)));
+    socket.on("error", (error) => this.fail(connectionError(address, error)));
     // A write between "end" and "close" would fail with a less helpful error.
     const onClosed = () =>
-      this.#fail(cannotReach(address, "the node closed the connection"));
+      this.fail(cannotReach(address, "the node closed the connection"));
     socket.on("end", onClosed).on("close", onClosed);
   }
 
@@ -128,13 +114,13 @@ export class SocketChannel implements Channel {
     if (this.#isRetired || this.#isClosed) return false;
     return this.#hasReceived
       ? this.#http2.streamsLeft > 0
-      : this.#calls.size < this.#limits.callsMax;
+      : this.calls.size < this.#options.limits.callsMax;
   }
 
   call(
     method: Method,
     handlers: CallHandlers,
-    options: CallSettings,
+    settings: CallSettings,
   ): ClientCall {
     const http2 = this.#http2;
     const stream = http2.open();
@@ -142,20 +128,17 @@ export class SocketChannel implements Channel {
       http2,
       stream,
       channel: this,
+      settings,
       onClose: () => {
-        unlimit();
-        this.#calls.delete(call);
+        this.calls.delete(call);
         if (this.#isRetired) this.retire();
       },
     });
-    const unlimit = limit(call, options);
     stream.owner = call;
-    this.#calls.add(call);
-    const { constant, variable } = metadataOf(method, {
-      ...options,
-      connecting: this.#connecting,
-    });
-    const scheme = this.#connecting.tls ? "https" : "http";
+    this.calls.add(call);
+    const { connecting } = this.#options;
+    const { constant, variable } = metadataOf(method, settings, connecting);
+    const scheme = connecting.tls ? "https" : "http";
     http2.sendHeaders(stream, {
       constant: [
         ...[":method", "POST", ":scheme", scheme],
@@ -169,7 +152,7 @@ export class SocketChannel implements Channel {
     return call;
   }
 
-  flush(): void {
+  override flush(): void {
     while (!this.#isBlocked && !this.#isClosed) {
       const output = this.#http2.takeOutput();
       if (output.length === 0) break;
@@ -177,23 +160,19 @@ export class SocketChannel implements Channel {
     }
   }
 
-  retire(): void {
+  override retire(): void {
     this.#isRetired = true;
-    if (this.#calls.size === 0 && this.#hasReceived) this.close();
+    if (this.calls.size === 0 && this.#hasReceived) this.close();
   }
 
-  close(): void {
-    this.#fail(cannotReach(this.address, "the client closed the connection"));
-  }
-
-  #fail(error: DkvError): void {
+  protected override fail(error: DkvError): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
     clearInterval(this.#ticker);
     clearImmediate(this.#flush);
     this.#socket.destroy();
-    this.#onClose();
-    for (const call of [...this.#calls]) call.fail(error);
+    this.#options.onClose();
+    super.fail(error);
   }
 
   #unblock(): void {
@@ -215,11 +194,11 @@ export class SocketChannel implements Channel {
     this.#silentTicks = 0;
     if (!this.#hasReceived && chunk[0] === TLS_ALERT) {
       const reason = "the node only accepts encrypted connections: use TLS";
-      return this.#fail(cannotReach(this.address, reason));
+      return this.fail(cannotReach(this.address, reason));
     }
     const isLate = this.#isRetired && !this.#hasReceived;
     this.#hasReceived = true;
-    if (isLate && this.#onLate()) this.#isRetired = false;
+    if (isLate && this.#options.onLate()) this.#isRetired = false;
     else if (isLate) this.retire();
     // Not a Buffer, whose views take longer to make.
     const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
@@ -231,8 +210,8 @@ export class SocketChannel implements Channel {
     const { address } = this;
     switch (event.type) {
       case "headers":
-        this.#limits.learnFrom(event.headers);
-        this.#limits.callsMax = this.#http2.peerStreamsMax;
+        this.#options.limits.learnFrom(event.headers);
+        this.#options.limits.callsMax = this.#http2.peerStreamsMax;
         event.stream.owner?.onHeaders(event.headers, event.isEnd);
         return;
       case "data":
@@ -244,7 +223,7 @@ export class SocketChannel implements Channel {
         return;
       }
       case "goaway":
-        for (const call of [...this.#calls]) {
+        for (const call of [...this.calls]) {
           call.isGoingAway = true;
           if (call.streamId <= event.lastStreamId) continue;
           call.fail(cannotReach(address, "the node is shutting down"));
@@ -252,21 +231,21 @@ export class SocketChannel implements Channel {
         return this.retire();
       case "failed": {
         const reason = `the response isn't valid HTTP/2: ${event.reason}`;
-        this.#fail(cannotReach(address, reason));
+        this.fail(cannotReach(address, reason));
       }
     }
   }
 
   #tick(): void {
     this.#http2.tick();
-    const isIdle = this.#calls.size === 0 && this.#hasReceived;
+    const isIdle = this.calls.size === 0 && this.#hasReceived;
     this.#silentTicks = isIdle ? 0 : this.#silentTicks + 1;
-    const { setupMsMax = 0 } = this.#connecting;
+    const { setupMsMax = 0 } = this.#options.connecting;
     const setupTicks = this.#hasReceived
       ? 0
       : Math.min(setupMsMax / TICK_MS, SETUP_TICKS_MAX);
     if (this.#silentTicks > Math.max(SILENT_TICKS_MAX, setupTicks)) {
-      this.#fail(noResponse(this.address));
+      this.fail(noResponse(this.address));
     }
     if (this.#silentTicks !== PING_TICKS) return;
     this.#http2.ping();
@@ -278,23 +257,18 @@ interface CallContext {
   readonly channel: SocketChannel;
   readonly http2: Http2Connection<SocketCall>;
   readonly stream: Http2Stream<SocketCall>;
+  readonly settings: CallSettings;
   readonly onClose: () => void;
 }
 
-class SocketCall implements ClientCall {
-  readonly #handlers: CallHandlers;
+class SocketCall extends ClientCall {
+  readonly isFullDuplex = true;
   readonly #context: CallContext;
-  readonly channel: SocketChannel;
   #reader: MessageReader | null = null;
-  isGoingAway = false;
-  sentMessages = 0;
-  sentBytes = 0;
-  #isClosed = false;
 
   constructor(handlers: CallHandlers, context: CallContext) {
-    this.#handlers = handlers;
+    super(context.channel, handlers, context.settings);
     this.#context = context;
-    this.channel = context.channel;
   }
 
   get streamId(): number {
@@ -303,14 +277,14 @@ class SocketCall implements ClientCall {
 
   send(message: Uint8Array): void {
     this.queue((writer) => writer.raw(message), message.length);
-    this.channel.schedule();
+    this.#context.channel.schedule();
   }
 
   queue(write: (writer: Writer) => void, expectedBytes: number): void {
     writer.reset(PREFIX_BYTES + expectedBytes);
     writer.raw(NO_PREFIX);
     write(writer);
-    if (this.#isClosed) return;
+    if (this.isClosed) return;
     const bytes = writer.finish();
     new DataView(bytes.buffer, bytes.byteOffset).setUint32(
       1,
@@ -325,7 +299,7 @@ class SocketCall implements ClientCall {
   end(): void {
     const { http2, stream } = this.#context;
     http2.end(stream);
-    this.channel.schedule();
+    this.#context.channel.schedule();
   }
 
   pause(): void {
@@ -334,30 +308,20 @@ class SocketCall implements ClientCall {
 
   resume(): void {
     const { http2, stream } = this.#context;
-    if (!this.#isClosed) http2.resume(stream);
-    this.channel.schedule();
+    if (!this.isClosed) http2.resume(stream);
+    this.#context.channel.schedule();
   }
 
-  cancel(): void {
-    if (this.#isClosed) return;
-    this.#isClosed = true;
+  protected abort(): void {
     const { http2, stream, onClose } = this.#context;
     http2.reset(stream, CANCEL);
-    this.channel.schedule();
+    this.#context.channel.schedule();
     onClose();
-  }
-
-  fail(error: DkvError | null): void {
-    if (this.#isClosed) return;
-    this.cancel();
-    this.#handlers.onEnd(error);
   }
 
   onHeaders(headers: Headers, isEnd: boolean): void {
     const { address } = this.channel;
-    if (isTooLarge(headers)) {
-      return this.fail(tooLarge(address));
-    }
+    if (isTooLarge(headers)) return this.fail(tooLarge(address));
     if (isEnd) return this.fail(statusError(address, headers));
     const status = headerOf(headers, ":status");
     const type = headerOf(headers, "content-type") ?? "";
@@ -369,7 +333,7 @@ class SocketCall implements ClientCall {
   }
 
   onData(data: Uint8Array, isEnd: boolean): void {
-    if (this.#isClosed || this.#reader === null) return;
+    if (this.isClosed || this.#reader === null) return;
     const { address } = this.channel;
     let messages: Uint8Array[];
     try {
@@ -381,7 +345,7 @@ class SocketCall implements ClientCall {
     }
     for (const message of messages) {
       // The handler may cancel the call.
-      if (!this.#isClosed) this.#handlers.onMessage(message);
+      if (!this.isClosed) this.handlers.onMessage(message);
     }
     if (isEnd) this.fail(cannotReach(address, "the call ended early"));
   }

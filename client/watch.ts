@@ -31,7 +31,7 @@ import {
   type OptionKinds,
 } from "./arguments.ts";
 import { withCaller } from "./caller.ts";
-import { cannotReach } from "./channel.ts";
+import { type CallHandlers, cannotReach, type ClientCall } from "./channel.ts";
 import { closedError } from "./connections.ts";
 import {
   delay,
@@ -443,10 +443,15 @@ export class StoreWatch implements Watch {
       clearTimeout(timer);
       this.#ask ??= () => {
         timer = expect("confirm");
-        call.send(encode(writeWatchRequest, { type: "confirm", watchId: 1 }));
+        if (call.isFullDuplex) {
+          call.send(encode(writeWatchRequest, { type: "confirm", watchId: 1 }));
+        } else {
+          call.cancel();
+          call = this.#open(endpoint, handlers, { andConfirm: true });
+        }
       };
     };
-    const call = endpoint.open(KEY_VALUE_WATCH, {
+    const handlers: CallHandlers = {
       onMessage: (bytes) => {
         try {
           const end = this.#receive(bytes, answered);
@@ -460,8 +465,24 @@ export class StoreWatch implements Watch {
       },
       onEnd: (error) =>
         failed(error ?? cannotReach(address, "the stream ended")),
-    });
+    };
+    let call = this.#open(endpoint, handlers);
     this.#interrupt = () => resolve("stopped");
+    return promise.finally(() => {
+      clearTimeout(timer);
+      call.cancel();
+      this.#ask = null;
+      this.#onAnswer(null);
+    });
+  }
+
+  /** Starts a stream that continues after the changes that have arrived. */
+  #open(
+    endpoint: Endpoint,
+    handlers: CallHandlers,
+    fields: { andConfirm?: true } = {},
+  ): ClientCall {
+    const call = endpoint.open(KEY_VALUE_WATCH, handlers);
     const target = this.#target;
     call.send(encode(writeWatchRequest, {
       type: "create",
@@ -472,13 +493,9 @@ export class StoreWatch implements Watch {
       withPrevious: this.#options.withPrevious === true,
       noPuts: this.#options.noPuts === true,
       noDeletes: this.#options.noDeletes === true,
+      ...fields,
     }));
-    return promise.finally(() => {
-      clearTimeout(timer);
-      call.cancel();
-      this.#ask = null;
-      this.#onAnswer(null);
-    });
+    return call;
   }
 
   /** Handles one message; returns the reason if the stream must end. */
@@ -488,7 +505,7 @@ export class StoreWatch implements Watch {
     if (response === null || this.#ended !== null) return null;
     switch (response.type) {
       case "created":
-        answered();
+        if (this.#ask === null) answered(); // Otherwise, a confirmation is due.
         this.#openMs = OPEN_MS;
         if (this.#isOtherCluster(response.clusterId, header.revision)) {
           return replaced();

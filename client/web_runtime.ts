@@ -5,7 +5,6 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import type { TlsOptions } from "./connect_target.ts";
 
 export { FetchChannel as DefaultChannel } from "./fetch_channel.ts";
 
@@ -32,10 +31,7 @@ export function readFileSync(): never {
   throw new DkvError("CONFIG_INVALID", "This runtime has no files");
 }
 
-export function latestOf(read: () => TlsOptions): () => Record<string, string> {
-  if (!Object.values(read()).some(Boolean)) return () => ({});
-  throw new DkvError(
-    "CONFIG_INVALID",
-    "fetch takes no certificates: pass tls: true",
-  );
+/** `connections.ts` refuses certificates for `fetch`. */
+export function latestOf(): () => Record<string, string> {
+  return () => ({});
 }

@@ -70,6 +70,8 @@ export interface WatchOptions {
   progressed?(throughRevision: number): void;
   /** Like `progressed`, but after a compaction beyond the last report. */
   checkpoint?(throughRevision: number): void;
+  /** Called when the last page of history has been delivered. */
+  caughtUp?(): void;
   /**
    * Called when the watch ends with an error: REVISION_COMPACTED if the history that it needs is
    * gone, NO_LEADER if the node has had no leader for too long, SHUTTING_DOWN if the node stops,
@@ -439,6 +441,7 @@ export class Watchers {
       watcher.skip = page.skip;
     }
     if (watcher.state !== "ended") this.#place(watcher);
+    if (watcher.state === "live") options.caughtUp?.();
     return { isTaken, rows };
   }
 

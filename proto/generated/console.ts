@@ -1753,6 +1753,8 @@ export interface CreateWatch {
   readonly noDeletes: boolean;
   /** To resume within a revision: how many events of `from_revision` have arrived already. */
   readonly skipEvents: number;
+  /** Answer as for a `ConfirmWatch` once the watch has caught up. gRPC-Web can't send a later request. */
+  readonly andConfirm?: boolean | undefined;
 }
 
 export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void {
@@ -1781,6 +1783,9 @@ export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void 
   }
   if (message.skipEvents !== 0) {
     writer.int64(8, message.skipEvents);
+  }
+  if (message.andConfirm !== undefined) {
+    writer.boolean(9, message.andConfirm);
   }
 }
 

@@ -3471,6 +3471,7 @@ function readWatchRequest_create(reader: pb.Reader) {
   let $noPuts: CreateWatch["noPuts"] = false;
   let $noDeletes: CreateWatch["noDeletes"] = false;
   let $skipEvents: CreateWatch["skipEvents"] = 0;
+  let $andConfirm: CreateWatch["andConfirm"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3509,10 +3510,14 @@ function readWatchRequest_create(reader: pb.Reader) {
         $skipEvents = reader.int64("skipEvents");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 72: {
+        $andConfirm = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   }
-  return { type: "create" as const, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents };
+  return { type: "create" as const, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm };
 }
 
 function readWatchRequest_cancel(reader: pb.Reader) {
@@ -3558,6 +3563,8 @@ export interface CreateWatch {
   readonly noDeletes: boolean;
   /** To resume within a revision: how many events of `from_revision` have arrived already. */
   readonly skipEvents: number;
+  /** Answer as for a `ConfirmWatch` once the watch has caught up. gRPC-Web can't send a later request. */
+  readonly andConfirm?: boolean | undefined;
 }
 
 export function readCreateWatch(reader: pb.Reader): CreateWatch {
@@ -3569,6 +3576,7 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
   let $noPuts: CreateWatch["noPuts"] = false;
   let $noDeletes: CreateWatch["noDeletes"] = false;
   let $skipEvents: CreateWatch["skipEvents"] = 0;
+  let $andConfirm: CreateWatch["andConfirm"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3607,10 +3615,14 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
         $skipEvents = reader.int64("skipEvents");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      case 72: {
+        $andConfirm = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     }
   }
-  return { watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents };
+  return { watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm };
 }
 
 export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void {
@@ -3639,6 +3651,9 @@ export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void 
   }
   if (message.skipEvents !== 0) {
     writer.int64(8, message.skipEvents);
+  }
+  if (message.andConfirm !== undefined) {
+    writer.boolean(9, message.andConfirm);
   }
 }
 

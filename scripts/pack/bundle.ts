@@ -68,7 +68,8 @@ const IMPORT_SHARED: esbuild.Plugin = {
   setup: (build) =>
     build.onResolve(
       { filter: /\/(client|errors|users)\.ts$/ },
-      ({ path, importer }) => {
+      ({ path, importer, with: { type } }) => {
+        if (type === "text") return null; // The console serves the source.
         const { pathname } = new URL(path, pathToFileURL(importer));
         const file = decodeURIComponent(pathname);
         const [name] =

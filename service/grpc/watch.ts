@@ -112,6 +112,9 @@ class WatchStream {
     if (!isOpening()) return;
     const progressed = (throughRevision: number) =>
       this.#write(watchId, { type: "events", events: [], throughRevision });
+    const caughtUp = () => {
+      if (request.andConfirm) queueMicrotask(() => this.confirm(watchId));
+    };
     const watch = service.watch({
       caller,
       range,
@@ -124,6 +127,7 @@ class WatchStream {
       deliver: (events, through) => this.#deliver(watchId, { events, through }),
       progressed,
       checkpoint: progressed,
+      caughtUp,
       cancel: (error, compactRevision) => {
         this.#watches.delete(watchId);
         this.#sendCancelled(watchId, error, compactRevision);
@@ -135,12 +139,15 @@ class WatchStream {
       service.admission.check({ type: "read", range }, caller);
       const isCurrent = (watch.progress() ?? -1) >= service.revision;
       const wallMs = Math.floor(service.wallMs) || Date.now();
+      // The client's next watch then needn't read the same history again.
+      if (isCurrent && request.andConfirm) progressed(service.revision);
       this.#write(watchId, { type: "confirmed", isCurrent, wallMs });
     };
     this.#watches.set(watchId, { stop: watch.stop, confirm });
     const clusterId = historyIdOf(this.#context);
     const created = { fromRevision: watch.fromRevision, clusterId };
     this.#write(watchId, { type: "created", ...created });
+    if (watch.progress() !== null) caughtUp();
   }
 
   confirm(watchId: WatchId): void {

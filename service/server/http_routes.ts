@@ -49,6 +49,8 @@ export interface HttpResponse {
 /** A client of gRPC-Web, or of the console's files. */
 export interface Browser {
   readonly acceptsGzip: boolean;
+  /** True for the node's own page, whose connections stay with this node. */
+  readonly isConsole: boolean;
   /** The headers that let the page read a response. */
   readonly headers: readonly string[];
 }
@@ -61,7 +63,7 @@ export interface AcceptedRequest {
   readonly bytesMax: number;
   /** Set if the request is served even while the node has too many connections. */
   readonly hasPriority?: true;
-  /** Set for the console, whose connections stay with this node. */
+  /** Set for the files of the console. */
   readonly browser?: Browser;
   /** True if the request has a valid token. */
   readonly hasLogin?: boolean;
@@ -236,11 +238,12 @@ export function jsonResponse(status: number, value: object): HttpResponse {
 }
 
 /** Call only for a request whose origin has been checked. */
-export function browserOf({ header }: HttpRequest): Browser {
+export function browserOf({ header, method, authority }: HttpRequest): Browser {
   const encodings = header("accept-encoding") ?? "";
   const origin = header("origin");
   return {
     acceptsGzip: /\bgzip\b(?!;q=0(\.0*)?(,|$))/.test(encodings),
+    isConsole: method === "GET" || !!origin?.endsWith(`//${authority}`),
     headers: origin
       ? ["access-control-allow-origin", origin, "vary", "origin"]
       : [],

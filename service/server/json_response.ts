@@ -22,12 +22,16 @@ import type protobuf from "protobufjs";
 import { joinBytes, lengthOf } from "../../base/bytes.ts";
 import type { Cancel } from "../../base/clock.ts";
 import { headerOf } from "../../base/http2/headers.ts";
-import type { Headers } from "../../base/http2/hpack.ts";
+import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { PREFIX_BYTES, prefixOf } from "../../base/http2/message_reader.ts";
 import type { CallStream } from "./call.ts";
 import { REASONS } from "./http1_connection.ts";
 import { type HttpSender, UNBUFFERED } from "./http_call.ts";
-import type { JsonMethod } from "./http_routes.ts";
+import {
+  type HttpResponse,
+  type JsonMethod,
+  textResponse,
+} from "./http_routes.ts";
 import { JsonPrinter } from "./proto_json.ts";
 
 /** By gRPC status code, as in grpc-gateway 1.16. All others are 500. */
@@ -46,6 +50,8 @@ const HTTP_STATUS: Readonly<Record<number, number>> = {
   14: 503,
   16: 401,
 };
+
+const WEB_TYPE = "application/grpc-web+proto";
 
 /** The protobuf bytes that are printed in one step. */
 const STEP_BYTES = 32 * 1024;
@@ -184,7 +190,7 @@ export class JsonResponse {
 
   #flush(status = 200, headers: Headers = []): void {
     const { sender, stream, browser } = this.#options;
-    const type = browser ? "application/grpc-web+proto" : "application/json";
+    const type = browser ? WEB_TYPE : "application/json";
     if (!this.#hasSentHeaders) {
       this.#hasSentHeaders = true;
       const buffering = this.#isStream ? UNBUFFERED : [];
@@ -237,6 +243,17 @@ export class JsonResponse {
     sender.reset(stream);
     onEnd();
   }
+}
+
+/** The response to a call that the connection refuses, such as a call for another cluster. */
+export function refusalOf(
+  { browser }: JsonMethod,
+  { variable = [] }: HeaderList,
+): HttpResponse {
+  const body = trailersFrame(variable);
+  return browser
+    ? { status: 200, type: WEB_TYPE, body, headers: browser.headers }
+    : textResponse(503, unescape(headerOf(variable, "grpc-message") ?? ""));
 }
 
 /** As in gRPC-Web: the lines of HTTP/1.1 headers, in a message whose first flag is set. */

@@ -29,6 +29,7 @@ import { PREFIX_BYTES, prefixOf } from "../../base/http2/message_reader.ts";
 import { HttpCall, type HttpSender, requestOf } from "./http_call.ts";
 import { callHeadersOf, JsonCall } from "./json_call.ts";
 import type { HttpRoutes, JsonMethod } from "./http_routes.ts";
+import { refusalOf } from "./json_response.ts";
 import type { Credentials } from "../authentication.ts";
 import {
   type CallInfo,
@@ -584,15 +585,16 @@ export class ServerConnection implements CallSender, HttpSender {
     // A spare connection serves one request, so that monitoring tools still get a response.
     this.#isFinishing ||= isSpare;
     const request = requestOf(headers, this.#subject);
-    const accepted = routes.accept(request, { isSpare });
-    this.#isFromConsole ||= "browser" in accepted;
+    let accepted = routes.accept(request, { isSpare });
+    this.#isFromConsole ||= "browser" in accepted && accepted.browser.isConsole;
     if ("method" in accepted) {
       const info = this.#infoOf(callHeadersOf(request, accepted.method));
-      // Routes offer only methods that the server has.
-      if ("constant" in info) return this.reset(stream);
-      // HTTP/1.1 has no pings, and a quiet watch or a waiting lock must notice a dead client.
-      if (this.#http1) this.#socket.setKeepAlive(true, PING_TICKS * 1000);
-      return this.#startCall(stream, info, accepted);
+      if ("constant" in info) accepted = refusalOf(accepted, info);
+      else {
+        // HTTP/1.1 has no pings, and a quiet watch or a waiting lock must notice a dead client.
+        if (this.#http1) this.#socket.setKeepAlive(true, PING_TICKS * 1000);
+        return this.#startCall(stream, info, accepted);
+      }
     }
     const call = new HttpCall(headers, {
       stream,
