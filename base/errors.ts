@@ -268,9 +268,12 @@ export class OutcomeUnknownError extends DkvError {
   }
 }
 
-/** True if this is a {@linkcode DkvError} with the code. */
-export function hasCode(error: unknown, code: ErrorCode): error is DkvError {
-  return error instanceof DkvError && error.code === code;
+/** True if this is a {@linkcode DkvError} with one of the codes. */
+export function hasCode(
+  error: unknown,
+  ...codes: ErrorCode[]
+): error is DkvError {
+  return error instanceof DkvError && codes.includes(error.code);
 }
 
 /** True if the text is an error code that this version of dkv knows. */

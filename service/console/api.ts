@@ -5,7 +5,7 @@
  * @module
  */
 
-import { DkvError, type ErrorCode } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, encode } from "../../base/protobuf.ts";
 import { FetchChannel } from "../../client/fetch_channel.ts";
@@ -15,7 +15,6 @@ import { formatWriteId } from "../../proto/formats/write_id.ts";
 import {
   type Compare,
   type Database,
-  type Entry,
   KEY_VALUE_METHODS,
   type Operation,
   type Range,
@@ -30,13 +29,6 @@ export interface CallOptions {
   /** For `Status` and `Activity`. Default: the node that served the page. */
   readonly nodeId?: string;
   readonly signal?: AbortSignal;
-}
-
-export function hasCode(
-  error: unknown,
-  ...codes: ErrorCode[]
-): error is DkvError {
-  return error instanceof DkvError && codes.includes(error.code);
 }
 
 /** The login lasts as long as the browser's tab. */
@@ -137,15 +129,6 @@ export function callShards<Request, Response>(
   return Promise.all(
     shards.map((database) => call(method, request, { ...options, database })),
   );
-}
-
-/** The entries of all pages of a list. */
-export async function listEntries(
-  request: Parameters<typeof KEY_VALUE_METHODS.List.writeRequest>[1],
-  options: CallOptions,
-): Promise<Entry[]> {
-  const pages = stream(KEY_VALUE_METHODS.List, request, options);
-  return (await Array.fromAsync(pages)).flatMap(({ entries }) => entries);
 }
 
 function lost(path: string, { message }: DkvError): DkvError {

@@ -12,6 +12,7 @@ import {
   type VNode,
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { hasCode } from "../../base/errors.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import {
   type Database,
@@ -19,10 +20,11 @@ import {
   USERS_METHODS,
 } from "../../proto/generated/console.ts";
 import { Dialog } from "./action.ts";
-import { call, hasCode, session } from "./api.ts";
+import { call, session } from "./api.ts";
 import { currentPlace, href, type Place } from "./location.ts";
 import { Overview, soon, statusOf } from "./overview.ts";
 import {
+  choice,
   empty,
   labeled,
   type Loaded,
@@ -34,23 +36,8 @@ import {
   when,
 } from "./view.ts";
 
-const {
-  a,
-  button,
-  div,
-  form,
-  h1,
-  header,
-  img,
-  input,
-  label,
-  main,
-  nav,
-  option,
-  p,
-  select,
-  span,
-} = tags;
+const { a, button, div, form, h1, header, img, input, main, nav, p, span } =
+  tags;
 
 interface Page {
   readonly title: string;
@@ -154,7 +141,11 @@ function Content(
     div(
       { class: "head" },
       h1(null, page.title),
-      page.hasDatabase && databaseChoice(place.page, name, databases),
+      page.hasDatabase && choice("Database", {
+        value: name,
+        all: databases.map(({ name }) => name),
+        hrefOf: (database) => href(place.page, { database }),
+      }),
     ),
     status.data && status.error &&
     p({ class: "banner", role: "alert" }, status.error.message),
@@ -197,25 +188,6 @@ function topBar(current: string | null, nodeId: string): VNode {
       nodeId && span({ class: "note" }, `on ${nodeId}`),
       current !== null && session.user &&
         quietButton(`Sign out ${session.user}`, signOut),
-    ),
-  );
-}
-
-function databaseChoice(
-  page: string,
-  value: string,
-  databases: readonly Database[],
-): VNode {
-  const onChange = ({ target }: Event) =>
-    location.assign(
-      href(page, { database: (target as HTMLSelectElement).value }),
-    );
-  return label(
-    { class: "inline" },
-    span(null, "Database"),
-    select(
-      { value, onChange },
-      databases.map(({ name }) => option({ value: name }, name)),
     ),
   );
 }

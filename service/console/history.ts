@@ -14,6 +14,7 @@ import {
   type Difference,
   type DiffRequest,
   HISTORY_METHODS,
+  KEY_VALUE_METHODS,
   type LocateResponse,
   type Range,
 } from "../../proto/generated/console.ts";
@@ -23,8 +24,8 @@ import {
   call,
   callShards,
   keyRange,
-  listEntries,
   shardsOf,
+  stream,
 } from "./api.ts";
 import {
   commandText,
@@ -502,10 +503,16 @@ function State({ span, selected }: SpanProps): VNode {
     const query = { range, limit: limit + 1, keysOnly: selected === undefined };
     const lists = await Promise.all(
       shards.map(({ database, fromRevision: revision }) =>
-        listEntries({ ...query, revision }, { database, signal })
+        Array.fromAsync(
+          stream(KEY_VALUE_METHODS.List, { ...query, revision }, {
+            database,
+            signal,
+          }),
+          (page) => page.entries,
+        )
       ),
     );
-    return lists.flat().sort((a, b) => a.key < b.key ? -1 : 1);
+    return lists.flat(2).sort((a, b) => a.key < b.key ? -1 : 1);
   }, [span.range, span.shards, limit]);
   return card(
     `As it was at ${span.fromText}`,

@@ -6,6 +6,7 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useState } from "preact/hooks";
+import { hasCode } from "../../base/errors.ts";
 import { prefixEnd } from "../../base/latin1.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
@@ -21,7 +22,6 @@ import {
   type Bytes,
   call,
   callShards,
-  hasCode,
   keyRange,
   session,
   shardsOf,

@@ -21,6 +21,7 @@ import { Messages, Queues } from "./queues.ts";
 import {
   badge,
   card,
+  choice,
   empty,
   entryField,
   failure,
@@ -33,7 +34,7 @@ import {
   when,
 } from "./view.ts";
 
-const { a, button, code, div, label, option, select, span } = tags;
+const { a, button, code, div, span } = tags;
 
 interface Change {
   readonly key: Bytes;
@@ -184,18 +185,9 @@ function Changes({ database, prefix, parameters }: Props): VNode {
     }
     return () => stop.abort();
   }, [shard, isPaused]);
-  const onChange = ({ target }: Event) =>
-    location.assign(hrefWith({ shard: (target as HTMLSelectElement).value }));
+  const hrefOf = (shard: string) => hrefWith({ shard });
   const tools = [
-    shards.length > 1 &&
-    label(
-      { class: "inline" },
-      span(null, "Shard"),
-      select(
-        { value: shard, onChange },
-        shards.map((one) => option(null, one)),
-      ),
-    ),
+    shards.length > 1 && choice("Shard", { value: shard, all: shards, hrefOf }),
     button(
       { onClick: () => setPaused(!isPaused) },
       isPaused ? "Resume" : "Pause",

@@ -7,6 +7,7 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useRef } from "preact/hooks";
+import { hasCode } from "../../base/errors.ts";
 import { formatCount } from "../../base/text.ts";
 import {
   isLimited,
@@ -26,7 +27,7 @@ import {
   CLUSTER_METHODS,
   type Database,
 } from "../../proto/generated/console.ts";
-import { call, type CallOptions, hasCode } from "./api.ts";
+import { call, type CallOptions } from "./api.ts";
 import { Chart } from "./chart.ts";
 import { durationText, sizeText, timeText } from "./units.ts";
 import {

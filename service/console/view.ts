@@ -15,8 +15,8 @@ import {
   type VNode,
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { hasCode } from "../../base/errors.ts";
 import type { Database } from "../../proto/generated/console.ts";
-import { hasCode } from "./api.ts";
 import { currentPlace, type Parameters } from "./location.ts";
 
 type Tag<Name extends keyof JSX.IntrinsicElements> = (
@@ -155,6 +155,22 @@ export function quietButton(text: string, onClick: () => void): VNode {
 
 export function labeled(name: string, control: VNode): VNode {
   return label(null, span(null, name), control);
+}
+
+/** A list to choose from, beside its name. */
+export function choice(
+  name: string,
+  { value, all, hrefOf }: {
+    value: string;
+    all: readonly string[];
+    hrefOf: (chosen: string) => string;
+  },
+): VNode {
+  const onChange = ({ target }: Event) =>
+    location.assign(hrefOf((target as HTMLSelectElement).value));
+  const options = all.map((one) => tags.option({ value: one }, one));
+  const list = tags.select({ value, onChange }, options);
+  return label({ class: "inline" }, span(null, name), list);
 }
 
 /** A part of a page, with buttons or notes beside its title. */
