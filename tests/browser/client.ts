@@ -62,7 +62,8 @@ export async function runClient(browser: Browser): Promise<void> {
 
 async function inWorkerd({ cluster, kv, code }: Setting): Promise<void> {
   const listener = Deno.listen({ hostname: "127.0.0.1", port: 0 });
-  const address = `127.0.0.1:${listener.addr.port}`;
+  const { hostname, port } = listener.addr;
+  const address = `${hostname}:${port}`;
   listener.close();
   Deno.writeTextFileSync(cluster.path("web.js"), code);
   Deno.copyFileSync(
@@ -86,7 +87,8 @@ async function inWorkerd({ cluster, kv, code }: Setting): Promise<void> {
   }).spawn();
   await eventually(
     "workerd listens",
-    () => Deno.connect(listener.addr).then((socket) => (socket.close(), true)),
+    () =>
+      Deno.connect({ hostname, port }).then((socket) => (socket.close(), true)),
   );
   const get = async (page: string) => {
     const response = await fetch(`http://${address}/${page}`);
