@@ -13,34 +13,17 @@ import {
   type CallOptions,
   checkBytes,
   checkOptions,
-  type OptionKinds,
 } from "./arguments.ts";
-import {
-  detached,
-  Feeds,
-  LOCAL_OPTIONS,
-  type LocalOptions,
-  nameOf,
-} from "./feed.ts";
+import { bytesOf, detached, Feeds, type LocalOptions } from "./feed.ts";
 import type { Key } from "./keys.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
+import { nameOf } from "./turns.ts";
 
 /** Options of {@linkcode Client.cache}. */
-export interface CacheOptions extends LocalOptions {
-  /** About how much memory the cache may take. It drops the keys that were not read lately. Default: 32 MiB. */
-  readonly bytesMax?: number;
-}
-
-/** @internal */
-export const CACHE_OPTIONS = {
-  ...LOCAL_OPTIONS,
-  bytesMax: "count",
-} as const satisfies OptionKinds<CacheOptions>;
+export type CacheOptions = LocalOptions;
 
 const BYTES_DEFAULT = 32 * 1024 * 1024;
-/** Approximate memory of a slot, besides its key and value. */
-const SLOT_BYTES = 600;
 /** Each eviction frees many slots, because finding the first one in a `Map` can take long. */
 const EVICTED_TO = 0.98;
 
@@ -165,8 +148,7 @@ export class Cache implements Disposable {
 
   /** Counts the new size of a slot, and evicts slots until all fit. */
   #resize(name: string, slot: Slot): void {
-    const bytes = SLOT_BYTES + 3 * name.length +
-      (slot.entry?.value.length ?? 0);
+    const bytes = bytesOf(name, slot.entry);
     if (bytes > this.#bytesMax) return this.#drop(name);
     this.#bytes += bytes - slot.bytes;
     slot.bytes = bytes;

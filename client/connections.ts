@@ -100,15 +100,17 @@ export class NodeConnection {
   }
 }
 
-/** The keys that a write may change, and the `Endpoints` of their store. */
+/** The limits of a write. With `targets`, it changes only these keys, in the store of `endpoints`. */
 export interface WriteScope {
-  readonly endpoints: object;
-  readonly targets: readonly FullTarget[];
+  readonly endpoints?: object;
+  readonly targets?: readonly FullTarget[];
+  readonly timeoutMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
 }
 
 export interface WriteTracker {
-  /** Call for each write, and return the result to the program. Without `scope`, it may change any key. */
-  track<Result>(write: Promise<Result>, scope?: WriteScope): Promise<Result>;
+  /** Call for each write, and return the result to the program. */
+  track<Result>(write: Promise<Result>, scope: WriteScope): Promise<Result>;
   close(): void;
 }
 

@@ -24,7 +24,7 @@ import {
   OutcomeUnknownError,
 } from "../base/errors.ts";
 import { type ClientMethod, encode } from "../base/protobuf.ts";
-import { withTimeout } from "../base/timer.ts";
+import { after, withTimeout } from "../base/timer.ts";
 import { type NodeStatus, nodeStatusOf } from "../proto/formats/node_status.ts";
 import { formatWriteId } from "../proto/formats/write_id.ts";
 import {
@@ -413,7 +413,9 @@ export class Endpoints {
         const writeId = formatWriteId({ client, sequence, doneBelow });
         return endpoint.call(call, { ...limits, writeId });
       }, options);
-      for (const feeds of connections.feeds) write = feeds.track(write);
+      for (const feeds of connections.feeds) {
+        write = feeds.track(write, options);
+      }
       return await write;
     } finally {
       session.unsettled.delete(sequence);
@@ -658,7 +660,7 @@ export function delay(
       signal?.removeEventListener("abort", done);
       resolve();
     };
-    const timer = setTimeout(done, ms);
+    const timer = after(ms, done);
     signal?.addEventListener("abort", done);
     if (signal?.aborted) done();
   });

@@ -14,17 +14,21 @@
  * @module
  */
 
-import { toLatin1 } from "../base/latin1.ts";
 import { after } from "../base/timer.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import type { OptionKinds } from "./arguments.ts";
-import type { WriteScope, WriteTracker } from "./connections.ts";
+import {
+  closedError,
+  type WriteScope,
+  type WriteTracker,
+} from "./connections.ts";
 import { delay } from "./endpoints.ts";
-import { isKey, type Key, toBytes } from "./keys.ts";
+import { isKey, toBytes } from "./keys.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
-import { type Change, Entry, textOf } from "./result.ts";
+import { type Change, Entry } from "./result.ts";
 import type { Store } from "./store.ts";
+import { nameOf } from "./turns.ts";
 import type { StoreWatch } from "./watch.ts";
 
 /** The options that a cache and a mirror share. */
@@ -34,11 +38,17 @@ export interface LocalOptions {
    * Default: 2000.
    */
   readonly staleMsMax?: number;
+  /**
+   * About how much memory the keys may take. Beyond that, a cache drops the keys that were not read lately, and a
+   * mirror throws QUOTA_EXCEEDED. Default: 32 MiB for a cache, 1 GiB for a mirror.
+   */
+  readonly bytesMax?: number;
 }
 
 /** @internal */
 export const LOCAL_OPTIONS = {
   staleMsMax: "count",
+  bytesMax: "count",
 } as const satisfies OptionKinds<LocalOptions>;
 
 /** What the feeds need of a cache or a mirror. @internal */
@@ -53,7 +63,8 @@ export interface Copy {
   lose(feed: Feed, error: unknown): void;
   /**
    * This client begins a write of the keys with these names, or of any keys if `names` is null. The write
-   * returns when the result settles. `catchUp` resolves when the copy has all earlier writes or is stale.
+   * returns when the result settles. `catchUp` resolves when the copy has all earlier writes or is stale,
+   * at the latest at the timeout or the abort of the write.
    */
   write<Result>(
     write: Promise<Result>,
@@ -93,7 +104,9 @@ export class Feeds implements WriteTracker {
     this.staleMsMax = options.staleMsMax ?? STALE_MS_DEFAULT;
     this.all = requests.storesWith(this.range)
       .map((store) => new Feed(store, this));
-    this.all[0]!.store.endpoints.connections.feeds.add(this);
+    const { connections } = this.all[0]!.store.endpoints;
+    if (connections.isClosing) throw closedError();
+    connections.feeds.add(this);
     queueMicrotask(() => this.all.forEach((feed) => void feed.run()));
   }
 
@@ -117,17 +130,21 @@ export class Feeds implements WriteTracker {
     }
   }
 
-  track<Result>(write: Promise<Result>, scope?: WriteScope): Promise<Result> {
+  track<Result>(write: Promise<Result>, scope: WriteScope): Promise<Result> {
     const feeds = this.all.filter(({ store }) =>
-      scope === undefined || store.endpoints === scope.endpoints
+      !scope.targets || store.endpoints === scope.endpoints
     );
     const { prefix } = this;
-    const names = scope?.targets.every(isKey)
+    const names = scope.targets?.every(isKey)
       ? scope.targets.map(toBytes).filter((key) => prefix.includes(key))
         .map((key) => nameOf(prefix.strip(key)))
       : null;
     if (feeds.length === 0 || names?.length === 0) return write;
-    const catchUp = () => Promise.all(feeds.map((feed) => feed.catchUp()));
+    const { connections } = feeds[0]!.store.endpoints;
+    const endMs = performance.now() +
+      (scope.timeoutMs ?? connections.timeoutMs);
+    const catchUp = () =>
+      Promise.all(feeds.map((feed) => feed.catchUp(endMs, scope.signal)));
     return this.copy.write(write, { names, catchUp });
   }
 
@@ -157,19 +174,22 @@ export class Feed {
   }
 
   /** Resolves when the copy has all writes from before this call, or is stale until it has them. */
-  catchUp(): Promise<void> | void {
+  catchUp(endMs: number, signal?: AbortSignal): Promise<void> | void {
     const untilMs = Math.max(this.freshUntilMs, this.#askedUntilMs);
     if (untilMs <= performance.now()) return;
     this.#endPause();
     return new Promise((resolve) => {
       const done = () => {
         clearTimeout(timer);
+        signal?.removeEventListener("abort", giveUp);
         this.#waiters.delete(done);
         resolve();
       };
-      // Timers may fire a millisecond early.
-      const timer = after(untilMs - performance.now() + 2, done);
+      const giveUp = () => this.#makeStale();
+      const timer = after(Math.min(untilMs, endMs) - performance.now(), giveUp);
       this.#waiters.add(done);
+      signal?.addEventListener("abort", giveUp);
+      if (signal?.aborted) giveUp();
     });
   }
 
@@ -190,6 +210,11 @@ export class Feed {
   /** Ends the current watch, which makes the copy stale. */
   stop(): void {
     void this.#watch?.return();
+    this.#makeStale();
+  }
+
+  /** A confirmation in flight no longer counts: it may be older than a write that waits. */
+  #makeStale(): void {
     this.freshUntilMs = this.#askedUntilMs = -Infinity;
     this.#feeds.update();
     for (const done of this.#waiters) done();
@@ -222,8 +247,9 @@ export class Feed {
     if (wallMs !== null && this.freshUntilMs === -Infinity) {
       await copy.prepare?.();
     }
+    const counts = this.#askedUntilMs === untilMs && !watch.hasEnded;
     this.#askedUntilMs = -Infinity;
-    if (wallMs !== null && !watch.hasEnded) {
+    if (wallMs !== null && counts) {
       this.freshUntilMs = untilMs;
       this.#feeds.update();
       for (const done of waiters) done();
@@ -235,16 +261,17 @@ export class Feed {
     const pause = new AbortController();
     this.#endPause = () => pause.abort();
     await delay(
-      wallMs === null ? RETRY_MS : staleMsMax / CONFIRMATIONS_PER_BOUND,
+      wallMs === null || !counts
+        ? RETRY_MS
+        : staleMsMax / CONFIRMATIONS_PER_BOUND,
       pause.signal,
     );
   }
 }
 
-/** Equal for a key as text and as bytes. No text has half a surrogate pair, so that marks binary keys. @internal */
-export function nameOf(key: Key): string {
-  if (typeof key === "string") return key.toWellFormed();
-  return textOf(key) ?? `\ud800${toLatin1(key)}`;
+/** Approximate memory of a key in a copy. @internal */
+export function bytesOf(name: string, entry: Entry | null | undefined): number {
+  return 600 + 3 * name.length + (entry?.value.length ?? 0);
 }
 
 /** The bytes of a received entry are part of a message, which must not stay in memory with it. @internal */

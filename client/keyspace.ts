@@ -15,7 +15,8 @@ import {
   checkOptions,
 } from "./arguments.ts";
 import { batch, deleteMany, getMany } from "./batch.ts";
-import { Cache, CACHE_OPTIONS, type CacheOptions } from "./cache.ts";
+import { Cache, type CacheOptions } from "./cache.ts";
+import { LOCAL_OPTIONS } from "./feed.ts";
 import {
   checkTarget,
   isKey,
@@ -763,7 +764,7 @@ export class Keyspace {
    */
   cache(prefix: Key, options: CacheOptions = {}): Cache {
     checkBytes("prefix", prefix);
-    checkOptions(options, CACHE_OPTIONS);
+    checkOptions(options, LOCAL_OPTIONS);
     return new Cache(this.#requests.within(prefix), options);
   }
 
@@ -780,7 +781,8 @@ export class Keyspace {
    * console.log(flags.get("dark")?.text(), flags.isStale); // on false
    * ```
    *
-   * @throws {DkvError} PERMISSION_DENIED unless the user may read the whole prefix.
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read the whole prefix; QUOTA_EXCEEDED above
+   * `bytesMax`.
    */
   async mirror(prefix: Key, options: MirrorOptions = {}): Promise<Mirror> {
     checkBytes("prefix", prefix);

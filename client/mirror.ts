@@ -8,7 +8,6 @@
  */
 
 import { DkvError, hasCode } from "../base/errors.ts";
-import { toLatin1 } from "../base/latin1.ts";
 import { after, withTimeout } from "../base/timer.ts";
 import {
   CALL_OPTIONS,
@@ -18,17 +17,18 @@ import {
 } from "./arguments.ts";
 import { isTransient } from "./endpoints.ts";
 import {
+  bytesOf,
   detached,
   type Feed,
   Feeds,
   LOCAL_OPTIONS,
   type LocalOptions,
-  nameOf,
 } from "./feed.ts";
 import type { Key } from "./keys.ts";
 import { list } from "./list.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
+import { nameOf } from "./turns.ts";
 
 /** Options of {@linkcode Client.mirror}. `timeoutMs` and `signal` end only the wait for the first copy. */
 export interface MirrorOptions extends LocalOptions, CallOptions {}
@@ -39,17 +39,22 @@ export const MIRROR_OPTIONS = {
   ...CALL_OPTIONS,
 } as const satisfies OptionKinds<MirrorOptions>;
 
+const BYTES_DEFAULT = 1024 * 1024 * 1024;
 /** How long before the end of its TTL a key is read again. */
 const RENEWAL_LEAD_MS = 200;
 /** The shortest pause between two rounds of such reads. */
 const RENEWAL_PAUSE_MS = 50;
 
+/** Unlike the rate limit of a database, which has the same code, this error ends the reads. */
+class TooLargeError extends DkvError {}
+
 /**
  * All keys with a prefix, in memory. `Client.mirror` returns it. It has a write of its client once that write has
  * returned, unless it is stale. It never goes back, and shows a transaction completely or not at all.
  */
-export class Mirror implements Disposable, AsyncDisposable {
-  readonly #requests: Requests;
+export class Mirror implements Disposable {
+  readonly #bytesMax: number;
+  #bytes = 0;
   readonly #feeds: Feeds;
   /** By the name of the key. */
   readonly #items = new Map<string, { entry: Entry; readonly feed: Feed }>();
@@ -61,7 +66,7 @@ export class Mirror implements Disposable, AsyncDisposable {
   #renewTimer: ReturnType<typeof after>;
 
   private constructor(requests: Requests, options: LocalOptions) {
-    this.#requests = requests;
+    this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
     this.#feeds = new Feeds(requests, {
       load: (feed, revision) => this.#load(feed, revision),
       prepare: () => this.#renew(),
@@ -70,6 +75,7 @@ export class Mirror implements Disposable, AsyncDisposable {
         for (const { keyBytes, entry } of changes) {
           this.#set(nameOf(keyBytes), entry && { entry, feed });
         }
+        this.#checkSize(this.#bytes);
       },
       write: (write, { names, catchUp }) =>
         write.finally(async () => {
@@ -122,15 +128,15 @@ export class Mirror implements Disposable, AsyncDisposable {
   /** Returns all entries, in key order. Throws like {@linkcode Mirror.get}. */
   list(): Entry[] {
     this.#checkAccess();
-    return [...this.#items.values()]
-      .filter(({ entry }) => this.#isAlive(entry))
-      .map(({ entry }) => ({ entry, order: toLatin1(entry.keyBytes) }))
-      .sort((a, b) => a.order < b.order ? -1 : 1).map(({ entry }) => entry);
+    return [...this.#items.keys()].sort()
+      .map((name) => this.#items.get(name)!.entry)
+      .filter((entry) => this.#isAlive(entry));
   }
 
   /** Ends the updates, so the mirror is stale from now on. Closing the client does that, too. */
   close(): void {
     this.#feeds.close();
+    clearTimeout(this.#renewTimer);
   }
 
   /** Calls {@linkcode Mirror.close}, for `using`. */
@@ -138,13 +144,15 @@ export class Mirror implements Disposable, AsyncDisposable {
     this.close();
   }
 
-  /** Calls {@linkcode Mirror.close}, for `await using`. */
-  [Symbol.asyncDispose](): Promise<void> {
-    return Promise.resolve(this.close());
-  }
-
   #checkAccess(): void {
     if (this.#refusals.size > 0) throw this.#refusals.values().next().value;
+  }
+
+  #checkSize(bytes: number): void {
+    if (bytes <= this.#bytesMax) return;
+    const text =
+      `The mirror is too large: ${bytes} bytes, but bytesMax is ${this.#bytesMax}`;
+    throw new TooLargeError("QUOTA_EXCEEDED", text);
   }
 
   #isAlive(entry: Entry): boolean {
@@ -156,10 +164,13 @@ export class Mirror implements Disposable, AsyncDisposable {
     const { prefix, range, closing: { signal } } = this.#feeds;
     const options = { prefix, range, revision, signal };
     const entries: Entry[] = [];
+    let bytes = 0;
     for await (const entry of list(feed.store.endpoints, options)) {
       entries.push(entry);
+      this.#checkSize(bytes += bytesOf(nameOf(entry.keyBytes), entry));
     }
     this.#forget(feed);
+    this.#checkSize(this.#bytes + bytes);
     this.#refusals.delete(feed);
     for (const entry of entries) {
       this.#set(nameOf(entry.keyBytes), { entry, feed });
@@ -176,7 +187,7 @@ export class Mirror implements Disposable, AsyncDisposable {
     const isPassing = !(error instanceof DkvError) || isTransient(error) ||
       ["REVISION_COMPACTED", "DEADLINE_EXCEEDED", "CANCELLED"].includes(
         error.code,
-      );
+      ) || error.code === "QUOTA_EXCEEDED" && !(error instanceof TooLargeError);
     if (isPassing) return;
     this.#refusals.set(feed, error);
     this.#forget(feed);
@@ -189,8 +200,11 @@ export class Mirror implements Disposable, AsyncDisposable {
   }
 
   #set(name: string, item: { entry: Entry; feed: Feed } | null): void {
+    const old = this.#items.get(name);
+    if (old !== undefined) this.#bytes -= bytesOf(name, old.entry);
     this.#expiring.delete(name);
     if (item === null) return void this.#items.delete(name);
+    this.#bytes += bytesOf(name, item.entry);
     this.#items.set(name, { ...item, entry: detached(item.entry) });
     if (item.entry.expiresAtMs === null) return;
     this.#expiring.add(name);
@@ -226,16 +240,22 @@ export class Mirror implements Disposable, AsyncDisposable {
 
   /** Learns the current TTLs of keys. Only the feeds change values, so that transactions stay whole. */
   async #reread(names: readonly string[]): Promise<void> {
-    const timeoutMs = this.#feeds.staleMsMax;
+    const { prefix, staleMsMax: timeoutMs } = this.#feeds;
     const withTtl = names.filter((name) => this.#expiring.has(name));
     await Promise.allSettled(withTtl.map(async (name) => {
-      const { entry: { keyBytes: key, modRevision }, feed } = this.#items
-        .get(name)!;
-      const { entry } = await this.#requests.run({
-        type: "get",
-        key,
-        timeoutMs,
-      });
+      const { entry: { keyBytes, modRevision }, feed } = this.#items.get(name)!;
+      const key = prefix.add(keyBytes);
+      // In no order with other calls: the write that waits for this read may have the turn of the key.
+      const entry = await feed.store.pipeline.submit(
+        { type: "get", key, revision: 0, serializable: false },
+        {
+          write: false,
+          targets: [],
+          convert: ({ entry }) => entry && prefix.entry(entry),
+          timeoutMs,
+          signal: undefined,
+        },
+      );
       const isSame = entry?.modRevision === modRevision &&
         this.#items.get(name)?.entry.modRevision === modRevision;
       if (isSame) this.#set(name, { entry, feed });

@@ -273,7 +273,7 @@ export class Pipeline {
         : this.#submit(operation, options),
     );
     if (!options.write || this.#all.feeds.size === 0) return result;
-    const scope = { endpoints: this.#endpoints, targets: options.targets };
+    const scope = { ...options, endpoints: this.#endpoints };
     for (const feeds of this.#all.feeds) result = feeds.track(result, scope);
     return result;
   }

@@ -101,7 +101,7 @@ export class Requests {
 
   /** The timeout of calls that don't have their own. */
   get timeoutMs(): number {
-    return this.#storeWith(NO_BYTES)!.endpoints.connections.timeoutMs;
+    return this.#database.timeoutMs;
   }
 
   /** The requests for a whole database. */

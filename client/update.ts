@@ -12,13 +12,13 @@
  */
 
 import { hasCode, OutcomeUnknownError } from "../base/errors.ts";
-import { toLatin1 } from "../base/latin1.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
 import { Deadline } from "./deadline.ts";
 import { type Key, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import type { Store } from "./store.ts";
+import { nameOf } from "./turns.ts";
 import { attend, keepRequestAlive } from "./worker_requests.ts";
 
 /** Computes the new value of a key from the current value, which is null if the key doesn't exist. */
@@ -97,7 +97,7 @@ function enqueue(requests: Requests, key: Key, added: Update[]): void {
   const store = requests.storeOf(fullKey);
   const updates = queues.get(store) ?? new Map<string, Update[]>();
   queues.set(store, updates);
-  const name = toLatin1(toBytes(fullKey));
+  const name = nameOf(fullKey);
   const waiting = updates.get(name);
   if (waiting !== undefined) return added.forEach((one) => waiting.push(one));
   updates.set(name, added);

@@ -1,8 +1,16 @@
 /** Caches and mirrors, on one real node. */
 
-import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertLessOrEqual,
+  assertRejects,
+  assertThrows,
+} from "@std/assert";
 import { type Cache, connect, type Mirror } from "../../client/client.ts";
+import { toRange } from "../../client/keys.ts";
 import { Users } from "../../client/users.ts";
+import { HISTORY_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { clientSteps, inEachKind, rejectsWith } from "./helpers.ts";
 
@@ -51,6 +59,50 @@ clientSteps("local reads", {
     assertEquals([entry?.text(), mirror.isStale], ["5", false]);
   }),
 
+  async "they see a revert, also after a compaction"(kv) {
+    using cache = kv.cache("f/", PATIENT);
+    using mirror = await kv.mirror("f/", PATIENT);
+    const { revision: fromRevision } = await kv.put("f/a", "old");
+    await kv.compact(fromRevision);
+    const { revision: toRevision } = await kv.put("f/a", "new");
+    await cached(cache, "a");
+    const range = toRange({ prefix: "f/" });
+    const revert = { range, fromRevision, toRevision };
+    await kv.request(HISTORY_METHODS.Revert, revert, { write: true });
+    assertEquals(mirror.get("a")?.text(), "old");
+    assertEquals((await cache.get("a"))?.text(), "old");
+  },
+
+  async "a mirror reads a TTL while a write has the turn of its key"(kv) {
+    const users = kv.json<{ name: string }, { name: string }, "name">(
+      "u/",
+      undefined,
+      { indexes: { name: {} } },
+    );
+    using mirror = await users.mirror(PATIENT);
+    await users.put("1", { name: "Ann" }, { ttlMs: 600_000 });
+    assertEquals([mirror.get("1"), mirror.isStale], [{ name: "Ann" }, false]);
+  },
+
+  async "a mirror refuses while its keys exceed its size"(kv) {
+    const options = { ...PATIENT, bytesMax: 10_000 };
+    using mirror = await kv.mirror("f/", options);
+    for (let at = 0; at < 5; at++) await kv.put("f/a", new Uint8Array(6000));
+    assertEquals(refusalOf(mirror), undefined);
+    await kv.put("f/b", new Uint8Array(6000));
+    assertEquals(refusalOf(mirror), "QUOTA_EXCEEDED");
+    await rejectsWith("QUOTA_EXCEEDED", kv.mirror("f/", options));
+    await kv.delete("f/a");
+    await eventually("the mirror is fresh", () => !mirror.isStale);
+    assertEquals(mirror.list().map(({ key }) => key), ["b"]);
+  },
+
+  "a closed client opens none": inEachKind(async (kv) => {
+    await kv.close();
+    assertThrows(() => kv.cache("f/"), Error, "closed");
+    await rejectsWith("CANCELLED", kv.mirror("f/"));
+  }),
+
   async "they follow other clients, renewed TTLs and expiry"(kv, cluster) {
     await using other = await connect(cluster.addresses);
     await other.put("f/renewed", "", { ttlMs: 3000 });
@@ -89,9 +141,12 @@ clientSteps("local reads", {
     await kv.put("f/a", "1");
     using cache = kv.cache("f/");
     using mirror = await kv.mirror("f/", { staleMsMax: 2100 });
+    using _patient = await kv.mirror("f/", PATIENT);
     await cached(cache, "a");
     cluster.freeze("node1");
     try {
+      // No mirror holds a write beyond its timeout.
+      await assertRejects(() => kv.put("f/b", "", { timeoutMs: 50 }));
       await eventually("the mirror is stale", () => mirror.isStale);
       assertEquals(mirror.get("a")?.text(), "1");
       await eventually(
