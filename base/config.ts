@@ -49,6 +49,8 @@ export interface Settings {
   readonly historyRevisionsMax: number;
   /** How often an etcd watch with `progress_notify` and without events is told the revision. */
   readonly watchProgressMs: number;
+  /** How long a node that is alone ignores a jump of its clock, so that the jump expires no keys. */
+  readonly clockHoldMs: number;
   /** Applied entries kept in the log, so that followers that were down need no snapshot. */
   readonly catchUpEntries: number;
   /** The memory for the keys and their history on a node. Above it, the node refuses writes that add to them. */
@@ -83,6 +85,7 @@ export const SETTINGS: {
   historyMs: { default: 1 * HOUR_MS, min: 1000, max: 365 * DAY_MS },
   historyRevisionsMax: { default: 1_000_000, min: 100, max: 1_000_000_000 },
   watchProgressMs: { default: 10 * MINUTE_MS, min: 100, max: DAY_MS },
+  clockHoldMs: { default: 15 * MINUTE_MS, min: 0, max: 365 * DAY_MS },
   catchUpEntries: { default: 5000, min: 10, max: 1_000_000 },
   indexBytesMax: { default: 2048 * MIB, min: MIB, max: TIB },
   memoryBytesMax: { default: TIB, min: 256 * MIB, max: TIB },

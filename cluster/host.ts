@@ -411,11 +411,15 @@ export class NodeHost<N extends Network = Network> {
 
   /** One wrong clock does no harm, so only a warning makes an operator correct it before a second one fails. */
   #checkClock(): void {
-    const { wallMs } = this.group;
+    this.#clocks.heldWallMs();
+    const { wallMs, isClockHeld } = this.group;
     const aheadMs = this.#environment.clock.wallMs() - wallMs;
+    const detail = isClockHeld
+      ? "after a jump, which counts after clockHoldMs or a restart"
+      : "compared with the majority";
     const warning = Math.abs(aheadMs) <= CLOCK_ERROR_MS_MAX
       ? ""
-      : `its clock is ${offsetText(aheadMs)}, compared with the majority`;
+      : `its clock is ${offsetText(aheadMs)}, ${detail}`;
     const { logger } = this.#options;
     if (warning && !this.clockWarning) {
       logger.warn(`check this node: ${warning}`);
@@ -442,7 +446,7 @@ export class NodeHost<N extends Network = Network> {
           diskMs: 1000 * (sync.sum + commit.sum),
         }),
         sinceTickMs: () => this.#ticker.sinceTickMs,
-        wallMsOf: (member) => this.#clocks.wallMsOf(member),
+        wallMsOf: (member, isAlone) => this.#clocks.wallMsOf(member, isAlone),
         clusterConfiguration: () => this.group.core.configuration,
         clusterVersion: () => this.version.current,
         writeRefusal: () => this.writeRefusal,

@@ -97,7 +97,9 @@ export class AdminService {
     users: () => this.#group.store.users,
     passwords: this.#passwords,
     catchUp: sharedCatchUp((): Admission => this.#admission),
+    wallMs: () => this.wallMs(),
   });
+  #time = { tick: -1, wallMs: 0 };
 
   /** `group` is this node's replica of `default`. */
   constructor(group: Group, options: AdminServiceOptions) {
@@ -113,6 +115,15 @@ export class AdminService {
       catalogue: () => group.store.catalogue,
     });
     this.#membership = new Membership(group, { ...options, ...settings });
+  }
+
+  /** The cluster's Unix time, by which logins expire. Every request asks, so it is computed once in a tick. */
+  wallMs(): number {
+    const { ticks: tick } = this.#group;
+    if (tick !== this.#time.tick) {
+      this.#time = { tick, wallMs: Math.floor(this.#group.wallMs) };
+    }
+    return this.#time.wallMs || Date.now();
   }
 
   /**

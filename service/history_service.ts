@@ -80,6 +80,11 @@ export function* locateSteps(
     ).after ?? state;
   const oldestMs = first.wallTimeMs && steadyMs(first) + state.shiftMs;
   if (timeMs === 0) return { revision: state.revision, oldestMs, nowMs };
+  if (group.isClockHeld) {
+    const text =
+      "The clock of the node has jumped: correct the clock, or name a revision instead of a time";
+    throw new DkvError("TIME_AMBIGUOUS", text);
+  }
   const wallTimeMs = Math.max(nowMs, state.wallTimeMs);
   const now = { ...state, wallTimeMs, timeMs: logTimeMs };
   const search = findMoment(timeMs, { name: database, first, now });

@@ -70,6 +70,8 @@ export interface ListenOptions {
    * listener tries again. Default: a warning of the process.
    */
   readonly onError?: (error: unknown, message?: QueueMessage) => void;
+  /** Ends the wait for the start, with the signal's reason. A listener that has started ends with `stop`. */
+  readonly signal?: AbortSignal | undefined;
 }
 
 /** @internal */
@@ -77,6 +79,7 @@ export const LISTEN_OPTIONS = {
   concurrency: "count",
   leaseTtlMs: "count",
   onError: "callback",
+  signal: "signal",
 } as const satisfies OptionKinds<ListenOptions>;
 
 type Options = ListenOptions & {
@@ -110,7 +113,7 @@ class Shift {
 /** Receives messages until it is stopped. {@linkcode Queue.listen} starts one. */
 export class QueueListener implements AsyncDisposable {
   readonly #requests: Requests;
-  readonly #options: Required<Options>;
+  readonly #options: Required<Omit<Options, "signal">>;
   /** Null once the first stream is open. Until then, an error ends the listener. */
   #starting: PromiseWithResolvers<void> | null = Promise.withResolvers();
   readonly #stopping = new AbortController();
@@ -139,12 +142,13 @@ export class QueueListener implements AsyncDisposable {
     requests: Requests,
     options: Options,
   ): Promise<QueueListener> {
+    options.signal?.throwIfAborted();
     const listener = new QueueListener(requests, options);
     const timeoutMs = listener.#options.leaseTtlMs;
     const text = `The listener did not start within ${timeoutMs} ms`;
     await withTimeout(listener.#starting!.promise, {
       timeoutMs,
-      signal: undefined,
+      signal: options.signal,
       late: () => new DkvError("DEADLINE_EXCEEDED", text),
     }).catch((error) => {
       void listener.stop();

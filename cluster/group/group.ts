@@ -41,6 +41,7 @@ import {
   refusalError,
 } from "./forwarded_proposals.ts";
 import { placesReplicas, toAppliedEntry } from "../disk/applied_entry.ts";
+import { CLOCK_ERROR_MS_MAX } from "../../store/eras.ts";
 import { FullDisks } from "./full_disks.ts";
 import { CompactionPolicy, hasHistory, RowRemoval } from "./compaction.ts";
 import { EndedSessions } from "./ended_sessions.ts";
@@ -289,6 +290,14 @@ export class Group {
   /** The Unix time by which keys expire. Without readings of a majority, this node's clock decides. */
   get wallMs(): number {
     return this.#majorityWallMs() ?? this.#out.wallMsOf?.(this.member) ?? 0;
+  }
+
+  /** True while the only node of a cluster ignores a jump of its clock. */
+  get isClockHeld(): boolean {
+    const { wallMsOf, clusterConfiguration } = this.#out;
+    if (clusterConfiguration?.().voters.length !== 1) return false;
+    const aheadMs = (wallMsOf?.(this.member) ?? 0) - this.wallMs;
+    return Math.abs(aheadMs) > CLOCK_ERROR_MS_MAX;
   }
 
   /** The Unix time by the clocks of a majority. Null if it is unknown; 0 if the group has no time of day. */

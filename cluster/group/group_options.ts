@@ -36,7 +36,7 @@ export interface GroupOutputs {
   /** Whole milliseconds since the last tick. Absent in tests without a clock. */
   sinceTickMs?(): number;
   /** See `ClockReadings` in `wall_clock.ts`. Absent in tests without a clock. */
-  wallMsOf?(member: MemberId): number | null;
+  wallMsOf?(member: MemberId, isAlone?: boolean): number | null;
   /** The members of `default`. Absent in tests with one group. */
   clusterConfiguration?(): Configuration;
   /** Absent in tests without a clock. */

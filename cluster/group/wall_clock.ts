@@ -17,8 +17,11 @@ import { CLOCK_ERROR_MS_MAX } from "../../store/eras.ts";
 
 export interface ClockReadings {
   readonly own: MemberId;
-  /** Unix time in milliseconds by a member's clock; null if the member hasn't reported it recently. */
-  readonly wallMsOf: (member: MemberId) => number | null;
+  /**
+   * Unix time in milliseconds by a member's clock; null if the member hasn't reported it recently. With
+   * `isAlone`, one clock decides, so this node's reading leaves out a recent jump.
+   */
+  readonly wallMsOf: (member: MemberId, isAlone?: boolean) => number | null;
   /**
    * A lower bound of the current time, used in place of missing readings. Otherwise, one clock that is
    * behind would decide while a node is down.
@@ -32,11 +35,12 @@ export function majorityWallMs(
   { own, wallMsOf, reachedMs }: ClockReadings,
 ): number | null {
   if (!hasQuorum(configuration, (id) => wallMsOf(id) !== null)) return null;
+  const isAlone = configuration.voters.length === 1;
   const wallMs = committedIndex(
     configuration,
-    (id) => wallMsOf(id) ?? reachedMs,
+    (id) => wallMsOf(id, isAlone) ?? reachedMs,
   );
-  const ownMs = wallMsOf(own) ?? wallMs;
+  const ownMs = wallMsOf(own, isAlone) ?? wallMs;
   // Readings of other clocks arrive late, so this node's own clock is more exact if it agrees with them.
   return Math.abs(ownMs - wallMs) <= CLOCK_ERROR_MS_MAX ? ownMs : wallMs;
 }

@@ -119,8 +119,15 @@ export class KvConnect {
       respond: async (body) => {
         try {
           const access = known ?? await this.#logIn(token);
-          const { isSecure } = this.#options;
-          return metadataResponse(access, { body, request, token, isSecure });
+          const { isSecure, admin } = this.#options;
+          const nowMs = admin.wallMs();
+          return metadataResponse(access, {
+            body,
+            request,
+            token,
+            isSecure,
+            nowMs,
+          });
         } catch (error) {
           return this.#errorResponse(error, false);
         }
@@ -265,7 +272,8 @@ function unauthorized(): RequestError {
 
 function metadataResponse(
   { database }: Access,
-  { body, request, token, isSecure }: {
+  { body, request, token, isSecure, nowMs }: {
+    nowMs: number;
     token: string;
     body: Uint8Array;
     request: HttpRequest;
@@ -282,7 +290,7 @@ function metadataResponse(
   // Relative, so that clients keep using their current address. Version 1 needs a full URL.
   const scheme = isSecure ? "https" : "http";
   const url = version === 1 ? `${scheme}://${request.authority}/v2` : "./v2";
-  const expiresAt = new Date(Date.now() + METADATA_TTL_MS).toISOString();
+  const expiresAt = new Date(nowMs + METADATA_TTL_MS).toISOString();
   return jsonResponse(200, {
     version,
     databaseId: database.id,

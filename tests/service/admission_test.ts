@@ -107,3 +107,12 @@ Deno.test("admission: a read doesn't see the keys of a lease that is over", asyn
   for (let tick = 0; tick < 20; tick++) group.tick();
   assertEquals(await service.get("held", options), null);
 });
+
+Deno.test("admission: logins expire by the cluster's time, not by the clock of the node", () => {
+  let wallMs = 1_000_000;
+  const { admin, group } = startSingle({}, undefined, () => wallMs);
+  assertEquals(admin.wallMs(), wallMs);
+  wallMs += 50;
+  group.tick();
+  assertEquals(admin.wallMs(), wallMs);
+});

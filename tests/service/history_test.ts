@@ -265,7 +265,11 @@ clusterTest(
 
 clusterTest(
   "history: a revert respects renewals, and jumps of the clock give no wrong past",
-  { nodes: 1, program: `${ROOT}tests/events/jumping_clock_node.ts` },
+  {
+    nodes: 1,
+    settings: { clockHoldMs: 0 },
+    program: `${ROOT}tests/events/jumping_clock_node.ts`,
+  },
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     const hourMs = 3_600_000;
@@ -531,5 +535,26 @@ clusterTest(
       conflicts: 1,
       skipped: 0,
     }]);
+  },
+);
+
+clusterTest(
+  "history: a jump of a single node's clock expires nothing, and times are refused meanwhile",
+  ONE_NODE,
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await kv.put("session", "", { ttlMs: 3_600_000 });
+    const { now } = Date;
+    Date.now = () => now() + 5 * 3_600_000;
+    try {
+      await kv.put("during", "");
+      const locate = () =>
+        kv.request(HISTORY_METHODS.Locate, { timeMs: now() });
+      assert(await kv.get("session"));
+      const { code } = await assertRejects(locate, DkvError);
+      assertEquals(code, "TIME_AMBIGUOUS");
+    } finally {
+      Date.now = now;
+    }
   },
 );
