@@ -340,6 +340,7 @@ export class Store {
     this.#parts.digest.number(term);
     const { keys, queues, sessions } = this.#parts;
     if (members !== undefined) this.#parts.catalogue.setHosts(members);
+    queues.schedules.isFull = batch?.isFull ?? false;
     if (batch !== null) this.#advance(batch);
     this.#parts.digest.number(this.#timeMs);
     for (let count = 0; count < LEASE_EXPIRIES_PER_ENTRY_MAX; count++) {

@@ -193,6 +193,7 @@ export class KeyValueService {
     this.#audit = options.audit;
     this.admission = new Admission(group, { ...options, requestTimeoutMs });
     this.quota = new QuotaCheck({ ...options, store: () => group.store });
+    group.isQuotaUsedUp = () => this.quota.isUsedUp;
     this.#group = group;
     const { isSharded, groups = [] } = options.catalogue().database(database) ??
       {};
@@ -591,6 +592,14 @@ export class KeyValueService {
     throw new DkvError("NO_LEADER", text);
   }
 
+  /** True if more keys have expired than a serializable read can skip, and a leader can delete them. */
+  #mustAwaitExpiry({ serializable }: { serializable?: boolean }): boolean {
+    const group = this.#group;
+    const max = LIMITS.expiredKeysSkippedMax;
+    return serializable === true && this.leader !== "" && group.hasExpired() &&
+      group.store.expiredKeys(group.wallMs, max + 1).length > max;
+  }
+
   #listNow(
     range: KeyRange,
     options: StoreListOptions & { caller: Caller },
@@ -618,6 +627,9 @@ export class KeyValueService {
       ...operations.map(({ range }): Access => ({ type: "read", range })),
     );
     await this.admission.readyFor(access, options);
+    if (this.#mustAwaitExpiry(options)) {
+      await this.admission.ready({ ...options, serializable: false });
+    }
     this.admission.check(access, caller);
     if (caller.type !== "trusted") this.quota.checkRead();
     const at = this.#group.store.ranges.pointOf(first?.revision ?? 0);
@@ -647,6 +659,9 @@ export class KeyValueService {
     begin: (group: Group) => Steps<T>,
   ): Promise<T> {
     await this.admission.readyFor(access, { serializable: false, ...options });
+    if (this.#mustAwaitExpiry(options)) {
+      await this.admission.ready({ ...options, serializable: false });
+    }
     const check = () => this.admission.check(access, options.caller);
     check();
     this.quota.checkRead();

@@ -71,6 +71,15 @@ export class QuotaCheck {
     return this.#limits.bytes;
   }
 
+  /** True if there is no room for another message. */
+  get isUsedUp(): boolean {
+    this.#update();
+    if (this.#hasAlarm || this.#options.memoryRefusal?.()) return true;
+    const { bytes, keys } = this.#limits;
+    return bytes > 0 && this.#measuredBytes() >= bytes ||
+      keys > 0 && this.#options.store().metrics.keys + KEYS_PER_MESSAGE > keys;
+  }
+
   /** @throws {DkvError} QUOTA_EXCEEDED */
   checkRead(): void {
     this.reads++;
@@ -168,13 +177,17 @@ export class QuotaCheck {
     );
   }
 
-  /** Returns the size of the entries. */
-  #checkBytes(accesses: readonly Access[], limit: number): number {
+  #measuredBytes(): number {
     const nowMs = this.#nowMs();
     if (nowMs - this.#measuredMs >= MEASURE_MS) {
       this.#bytes = this.#options.bytes();
       this.#measuredMs = nowMs;
     }
+    return this.#bytes;
+  }
+
+  /** Returns the size of the entries. */
+  #checkBytes(accesses: readonly Access[], limit: number): number {
     const store = this.#options.store();
     let added = 0;
     for (const access of accesses) {
@@ -184,7 +197,7 @@ export class QuotaCheck {
       const kept = from === undefined ? 0 : store.valueBytesOf(from);
       added += key.length + valueBytes + kept;
     }
-    const bytes = this.#bytes + this.#pendingBytes;
+    const bytes = this.#measuredBytes() + this.#pendingBytes;
     if (bytes + added < limit) return added;
     throw this.#exceeded(`no room for ${added} more bytes, at most ${limit}`);
   }

@@ -41,7 +41,7 @@ export type AtomicWriteRequest = Extract<Request, { type: "atomicWrite" }>;
 /** The fields that a leader adds to its entries. */
 export type BatchStamp = Pick<
   CommandBatch,
-  "clusterVersion" | "wallTimeMs" | "clockStepMs"
+  "clusterVersion" | "wallTimeMs" | "clockStepMs" | "isFull"
 >;
 
 /** The tag and the length of a command in a batch, at most. */
@@ -98,7 +98,8 @@ export function checkCommand(
 export function encodeCommandBatch(
   timeMs: number,
   commands: readonly Uint8Array[],
-  { clusterVersion = 0, wallTimeMs = 0, clockStepMs = 0 }: BatchStamp = {},
+  { clusterVersion = 0, wallTimeMs = 0, clockStepMs = 0, isFull }: BatchStamp =
+    {},
 ): Uint8Array {
   assert(timeMs >= 0, () => `Log time is negative: ${timeMs}`);
   writer.reset(
@@ -109,6 +110,7 @@ export function encodeCommandBatch(
   writer.nonzero(3, clusterVersion);
   writer.nonzero(4, wallTimeMs);
   if (clockStepMs !== 0) writer.int64(5, clockStepMs);
+  if (isFull) writer.nonzero(6, 1);
   return writer.finish();
 }
 

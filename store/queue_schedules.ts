@@ -40,6 +40,9 @@ import { type Messages, readMessage } from "./queue_messages.ts";
 import { compareBytes, type Key } from "./range.ts";
 import { decodeRow } from "./records.ts";
 
+/** An occurrence that finds no room is tried again after this time. */
+const FULL_RETRY_MS = 10_000;
+
 /** A timer that waits for the leader. */
 export interface Unplanned extends CronTiming {
   readonly timer: Key;
@@ -57,6 +60,8 @@ export function readSchedule(
 }
 
 export class Schedules {
+  /** See `is_full` in the log entry that is being applied. */
+  isFull = false;
   readonly #writer: QueueWriter;
   readonly #messages: Messages;
 
@@ -98,11 +103,15 @@ export class Schedules {
     const name = timer.slice(base.length + 1);
     const { message, everyMs, pileUp } = readSchedule(mvcc, base, name)!;
     const { value } = mvcc.read(expired.position);
+    if (this.isFull) {
+      const retry = leaseOfDeadline(this.#writer.nowMs + FULL_RETRY_MS);
+      return this.#writer.put(timer, value, retry);
+    }
     let { lastMs } = decodeRow(readScheduleTimer, value);
     const last = readMessage(mvcc, base, `${name}@${lastMs}`);
     const isWaiting = last?.attempts === 0 &&
       mvcc.find(base + last.place + last.id) !== undefined;
-    // No quota refuses an occurrence, so a pile needs a limit of its own.
+    // A database may have no quota, so a pile needs a limit of its own.
     const pileBytes = (message.value.length + MESSAGE_OVERHEAD_BYTES) *
       mvcc.count(rangeWith(`${base}${KIND.message}${name}@`), 0);
     if (!isWaiting || pileUp && pileBytes < LIMITS.pileBytesMax) {

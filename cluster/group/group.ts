@@ -185,6 +185,8 @@ export class Group {
   // ---- leader only; reset when the role changes
   readonly #forwarded: ForwardedProposals;
   readonly fullDisks = new FullDisks(() => this.#out.writeRefusal() !== null);
+  /** True if the quota has no room for another message. The service of the group replaces it. */
+  isQuotaUsedUp = (): boolean => false;
   readonly #batches: Batches;
   /** True if this leader has proposed the id of the cluster. */
   #hasIdentified = false;
@@ -923,7 +925,11 @@ export class Group {
     const { clusterVersion } = this;
     const clocks = wallTimeMs === 0 ? null : this.#clocksAt(wallTimeMs);
     const clockStepMs = clocks ? stepBetween(this.#clocks, clocks) : 0;
-    const stamp = { clusterVersion, wallTimeMs, clockStepMs };
+    // Only an entry in which a timer expires enqueues occurrences.
+    const isFull = this.#store.nextKeyDeadlineMs <= wallTimeMs &&
+      (this.fullDisks.mustRefuse(this.#core.configuration) ||
+        this.isQuotaUsedUp());
+    const stamp = { clusterVersion, wallTimeMs, clockStepMs, isFull };
     const data = encodeCommandBatch(timeMs, commands, stamp);
     const effects = this.#step({ type: "propose", data });
     if (effects.some(({ type }) => type === "refused")) return false;

@@ -19,6 +19,8 @@ export interface CommandBatch {
   readonly wallTimeMs?: number | undefined;
   /** How far the clocks have jumped since the previous entry, if the leader has seen it. Negative for back. */
   readonly clockStepMs?: number | undefined;
+  /** The leader knows that the disks or the quota have no room, so the occurrences of schedules wait. */
+  readonly isFull?: boolean | undefined;
 }
 
 export function readCommandBatch(reader: pb.Reader): CommandBatch {
@@ -27,6 +29,7 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
   let $clusterVersion: CommandBatch["clusterVersion"];
   let $wallTimeMs: CommandBatch["wallTimeMs"];
   let $clockStepMs: CommandBatch["clockStepMs"];
+  let $isFull: CommandBatch["isFull"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -52,10 +55,14 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
         $clockStepMs = reader.int64("clockStepMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 48: {
+        $isFull = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { timeMs: $timeMs, commands: $commands, clusterVersion: $clusterVersion, wallTimeMs: $wallTimeMs, clockStepMs: $clockStepMs };
+  return { timeMs: $timeMs, commands: $commands, clusterVersion: $clusterVersion, wallTimeMs: $wallTimeMs, clockStepMs: $clockStepMs, isFull: $isFull };
 }
 
 export function writeCommandBatch(writer: pb.Writer, message: CommandBatch): void {
@@ -75,6 +82,9 @@ export function writeCommandBatch(writer: pb.Writer, message: CommandBatch): voi
   }
   if (message.clockStepMs !== undefined) {
     writer.int64(5, message.clockStepMs);
+  }
+  if (message.isFull !== undefined) {
+    writer.boolean(6, message.isFull);
   }
 }
 

@@ -1,11 +1,15 @@
 /** Reads of keys that have expired and aren't deleted yet, on a single replica with a manual clock. */
 
 import { assertEquals } from "@std/assert";
+import { LIMITS } from "../../base/limits.ts";
 import { BROWSING } from "../../service/grpc/inspection.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { rangeOf, readOf } from "../../store/range.ts";
-import { ALL, grant, put, transact } from "../store/requests.ts";
+import { ALL, enqueue, grant, put, transact } from "../store/requests.ts";
+import { baseOf } from "../../store/queue_keys.ts";
+import { queueStatus } from "../../store/queue_reads.ts";
+import { QUEUE } from "../store/queue_model.ts";
 import { startSingle } from "./single.ts";
 
 const CALL = { caller: TRUSTED, timeoutMs: null, revision: 0 };
@@ -115,4 +119,41 @@ Deno.test("admission: logins expire by the cluster's time, not by the clock of t
   wallMs += 50;
   group.tick();
   assertEquals(admin.wallMs(), wallMs);
+});
+
+Deno.test("admission: a serializable count waits for the leader if too many keys have expired", async () => {
+  let wallMs = 1_000_000;
+  const { service } = startSingle({}, undefined, () => wallMs);
+  await service.write(put("kept"), CALL);
+  for (let at = 0; at <= LIMITS.expiredKeysSkippedMax; at += 100) {
+    const puts = Array.from(
+      { length: 100 },
+      (_, i) => ({ ...put(`${at + i}`), ttlMs: 50 }),
+    );
+    await service.write(transact(...puts), CALL);
+  }
+  wallMs += 50;
+  assertEquals(await service.count(ALL, { ...CALL, serializable: true }), 1);
+});
+
+Deno.test("admission: the occurrence of a schedule waits for room in the quota", async () => {
+  let wallMs = 1_000_000;
+  const { service, group } = startSingle({}, undefined, () => wallMs);
+  const timing = { everyMs: 3_600_000, cron: "", timeZone: "", pileUp: true };
+  const message = enqueue(QUEUE);
+  await service.write(
+    transact({ type: "schedule", name: "n", message, ...timing }),
+    CALL,
+  );
+  const messagesAfter = async (passedMs: number, keys: number) => {
+    const quota = { keys, bytes: 0, requestsPerSecond: 0 };
+    const change = { type: "setQuota", name: "default", quota } as const;
+    await service.write({ type: "changeCatalogue", change }, CALL);
+    wallMs += passedMs;
+    group.tick();
+    group.runCycle();
+    return queueStatus(group.store.ranges, baseOf(QUEUE), wallMs).ready;
+  };
+  assertEquals(await messagesAfter(timing.everyMs, 1), 0);
+  assertEquals(await messagesAfter(60_000, 100), 1);
 });
