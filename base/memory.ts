@@ -17,8 +17,18 @@ let containerBytes: number | undefined;
  * the process gives up its permission to run programs.
  */
 export function memoryLimitOf({ memoryBytesMax }: Settings): number {
-  containerBytes ??= process.constrainedMemory() || readV1Limit() || Infinity;
+  containerBytes ??= readLimit() || readV1Limit() || Infinity;
   return Math.min(memoryBytesMax, containerBytes);
+}
+
+/** Deno 2.9.6 needs `--allow-sys=systemMemoryInfo` for this (`findings/deno-memory-permission.sh`). 0 if unknown. */
+function readLimit(): number {
+  try {
+    return process.constrainedMemory();
+  } catch (error) {
+    if (error instanceof Deno.errors.NotCapable) return 0;
+    throw error;
+  }
 }
 
 /**

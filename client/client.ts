@@ -168,6 +168,7 @@ export type {
   JsonMirror,
   JsonOptions,
   JsonView,
+  ViewKeys,
 } from "./recipes/json_view.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";

@@ -107,7 +107,7 @@ needs(
         ...READABLE_VARIABLES,
         ...["DKV_*", "TERM", "TMPDIR"],
       ],
-      sys: ["hostname", "statfs"],
+      sys: ["hostname", "statfs", "systemMemoryInfo"],
     });
     assertEquals(dkv, compile);
   },

@@ -110,7 +110,7 @@ export function nodeFlags(spec: NodeSpec): string[] {
     `--allow-read=${listed(readable)}`,
     `--allow-write=${listed([dataDir])}`,
     `--allow-env=${[...READABLE_VARIABLES, PARENT_VARIABLE].join(",")}`,
-    "--allow-sys=statfs", // To measure free disk space.
+    "--allow-sys=statfs,systemMemoryInfo", // For the free disk space, and the memory limit.
   ];
 }
 

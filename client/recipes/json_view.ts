@@ -17,8 +17,9 @@ import {
   type KeyRange,
   type Keys,
   type Target,
+  type Value,
 } from "../keys.ts";
-import type { Keyspace } from "../keyspace.ts";
+import type { CountOptions, ListOptions } from "../list.ts";
 import type { Mirror, MirrorOptions } from "../mirror.ts";
 import {
   DELETE_OPTIONS,
@@ -79,6 +80,25 @@ export interface JsonMirror<Value>
   list(): JsonRecord<Value>[];
 }
 
+/** The methods of `Client` on which a view builds. */
+export interface ViewKeys {
+  get(key: Key, options?: GetOptions): Promise<Entry | null>;
+  list(options?: ListOptions): AsyncGenerator<Entry, void, undefined>;
+  count(options?: CountOptions): Promise<number>;
+  put(key: Key, value: Value, options?: PutOptions): Promise<PutResult>;
+  delete(
+    target: Key | readonly Key[] | Keys,
+    options?: DeleteOptions,
+  ): Promise<DeleteResult>;
+  expire(
+    key: Key,
+    ttlMs: number | null,
+    options?: CallOptions,
+  ): Promise<boolean>;
+  watch(options?: WatchOptions | (Target & WatchOptions)): Watch;
+  mirror(prefix: Key, options?: MirrorOptions): Promise<Mirror>;
+}
+
 /** How many records a check, a repair or a delete handles at the same time. */
 const KEYS_PER_STEP = 64;
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -93,16 +113,16 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 export class JsonView<Input, Output = Input, Field extends string = never>
   extends JsonReader<Output, Field> {
   /** The same keys as text and bytes, with the entries of the indexes. Writes to them go around the schema and the indexes. */
-  readonly keys: Keyspace;
+  readonly keys: ViewKeys;
   readonly #requests: Requests;
-  readonly #keysOf: (requests: Requests) => Keyspace;
+  readonly #keysOf: (requests: Requests) => ViewKeys;
   readonly #definition: Definition<Input, Output>;
 
   /** @internal */
   constructor(
     requests: Requests,
     { keysOf, schema, options }: {
-      keysOf: (requests: Requests) => Keyspace;
+      keysOf: (requests: Requests) => ViewKeys;
       schema: StandardSchema<Input, Output> | undefined;
       options: JsonOptions<Field>;
     },

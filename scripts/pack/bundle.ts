@@ -98,7 +98,7 @@ async function main(): Promise<void> {
   const [client = "", kv = "", settings = ""] = declarationsOf([
     CLIENT,
     KV,
-    "scripts/pack/settings.ts",
+    "scripts/settings_entry.ts",
   ]);
   writeTypes(`${clientDir}/client`, client, "@dkv/client");
   writeTypes(`${clientDir}/kv`, kv, "@dkv/client");

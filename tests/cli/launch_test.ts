@@ -112,7 +112,7 @@ needs(["run"], "launch: a node gets five permissions, each scoped", () => {
     flags[3],
     `--allow-env=${READABLE_VARIABLES.join(",")},DKV_PARENT_PID`,
   );
-  assertEquals(flags[4], "--allow-sys=statfs");
+  assertEquals(flags[4], "--allow-sys=statfs,systemMemoryInfo");
   const args = nodeArgs({ config, id: "node1", dataDir: "d" });
   const granted = args.filter((arg) =>
     /^(-A|-[RWNES]\b|--allow|-P|--perm)/.test(arg)

@@ -1,6 +1,7 @@
 /** Programs that start before the cluster, or outlive its certificates. */
 
-import { assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
 import { KeyvDkv } from "../../client/adapters/keyv5.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
@@ -49,7 +50,9 @@ clusterTest(
 
     const disturb = async () => (await kv.put("json/a", "0"), 1);
     const update = kv.json("json/").update("a", disturb, { timeoutMs: 1000 });
-    await rejectsWith("DEADLINE_EXCEEDED", update);
+    // The deadline may pass between two attempts, or during the write of an attempt.
+    const { code } = await assertRejects(() => update, DkvError);
+    assert(["DEADLINE_EXCEEDED", "OUTCOME_UNKNOWN"].includes(code), code);
   },
 );
 

@@ -8,6 +8,7 @@ import {
   type Queue,
 } from "../../client/client.ts";
 import { holderName } from "../../client/runtime.ts";
+import { QUEUES_GET_QUEUE } from "../../proto/generated/kvstore_client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
@@ -81,6 +82,12 @@ clientSteps("queue", {
     await gone.queue("restart").listen(() => {}, { leaseTtlMs: 600_000 });
     await gone.close();
     const queue = kv.queue("restart");
+    await eventually("the node has noticed", async () => {
+      const { listeners } = await kv.request(QUEUES_GET_QUEUE, {
+        queue: queue.path,
+      });
+      return listeners[0]?.concurrency === 0;
+    });
     const texts = [..."12345678"];
     for (const text of texts) await queue.enqueue(text);
     assertEquals(await received(queue, 8), texts);

@@ -94,6 +94,7 @@ clusterTest(
         await response.body?.cancel();
         return response.status;
       });
+    await cluster.ready("node1");
     assertEquals(await statuses(), [403, 403]);
     assertEquals(await contentMetrics(cluster), "");
     await using admin = await connect(cluster.addresses);

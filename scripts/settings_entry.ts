@@ -4,4 +4,4 @@
  * @module
  */
 
-export type { Settings } from "../../base/config.ts";
+export type { Settings } from "../base/config.ts";
