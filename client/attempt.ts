@@ -135,16 +135,8 @@ export class Attempt {
     if (own !== undefined) return own;
     if (this.#reads.has(name)) return this.#reads.get(name)!;
     const get = { type: "get", key } as const;
-    const read = (revision: number) => {
-      const { timeoutMs, signal } = this.#deadline.left();
-      return this.requests.run({
-        type: "get",
-        key,
-        revision,
-        timeoutMs,
-        ...signal && { signal },
-      });
-    };
+    const read = (revision: number) =>
+      this.requests.run({ ...get, revision, ...this.#deadline.left() });
     if (this.#firstGet === null && this.#pinning === null) {
       const first = read(0).then(({ entry }) => this.#note(name, entry));
       this.#firstGet = first;

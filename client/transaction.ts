@@ -143,22 +143,7 @@ export class Tx {
   }
 
   #stripped(entry: Entry): Entry {
-    const {
-      keyBytes: key,
-      value,
-      createRevision,
-      modRevision,
-      version,
-      lease,
-    } = entry;
-    return this.#prefix.entry({
-      key,
-      value,
-      createRevision,
-      modRevision,
-      version,
-      lease,
-    });
+    return this.#prefix.entry({ ...entry, key: entry.keyBytes });
   }
 }
 

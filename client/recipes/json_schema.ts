@@ -89,7 +89,7 @@ interface Stored<Output> {
 /**
  * Checks a value, and chooses the JSON for which the schema always returns the same. That is the schema's output,
  * with its defaults and without unknown fields. If the schema would transform its own output again, or refuse
- * it, the fields of the input are stored instead. Returns a promise only if the schema is asynchronous.
+ * it, the fields that cause this are stored as in the input. Returns a promise only if the schema is asynchronous.
  *
  * @throws {DkvError} VALUE_INVALID, MALFORMED
  * @internal
@@ -102,30 +102,52 @@ export function toStored<Output>(
   const parse = (text: string) => parseJson({ key, text: () => text }, schema);
   return andThen(parse(input), (output) => {
     if (schema === undefined) return { text: input, output };
-    const firstOf = (
-      [next, ...others]: unknown[],
-    ): Stored<Output> | Promise<Stored<Output>> => {
-      if (next === undefined) return { text: input, output };
+    const isStable = (candidate: unknown): boolean | Promise<boolean> => {
+      const isSame = (again: Output) => shown(again) === shown(output);
       try {
-        const text = json(next);
-        if (text === input) return { text, output };
-        const stored = andThen(
-          parse(text),
-          (again) =>
-            shown(again) === shown(output) ? { text, output } : firstOf(others),
-        );
-        return stored instanceof Promise
-          ? stored.catch(() => firstOf(others))
-          : stored;
+        const text = json(candidate);
+        const result = text === input || andThen(parse(text), isSame);
+        return result instanceof Promise ? result.catch(() => false) : result;
       } catch {
-        return firstOf(others);
+        return false;
       }
     };
-    const given = Object(JSON.parse(input));
-    const fields = Object.entries(Object(output)).map((
-      [name, field],
-    ) => [name, given[name] ?? field]);
-    return firstOf([output, Object.fromEntries(fields)]);
+    return andThen(isStable(output), (isWhole) => {
+      if (isWhole) return { text: json(output), output };
+      const given = Object(JSON.parse(input));
+      return andThen(stableFields({ given, output }, isStable), (fields) => ({
+        text: fields === null ? input : json(fields),
+        output,
+      }));
+    });
+  });
+}
+
+type Fields = Record<string, unknown>;
+
+/**
+ * Takes each field from the output where that is stable, and otherwise from the input: an index must see a
+ * normalized field, whatever the schema does to other fields. Null if no mixture is stable.
+ */
+function stableFields(
+  { given, output }: { given: Fields; output: unknown },
+  isStable: (candidate: Fields) => boolean | Promise<boolean>,
+): Fields | null | Promise<Fields | null> {
+  const outputs = Object.entries(Object(output));
+  const passed = Object.fromEntries(
+    outputs.map(([name, field]) => [name, given[name] ?? field]),
+  );
+  return andThen(isStable(passed), (isUsable) => {
+    if (!isUsable) return null;
+    let best: Fields | Promise<Fields> = passed;
+    for (const [name, field] of outputs) {
+      if (field === passed[name]) continue;
+      best = andThen<Fields, Fields>(best, (fields) => {
+        const next = { ...fields, [name]: field };
+        return andThen(isStable(next), (isBetter) => isBetter ? next : fields);
+      });
+    }
+    return best;
   });
 }
 

@@ -246,6 +246,23 @@ clientSteps("transactions", {
     assertEquals(await kv.count(), 0);
   },
 
+  "a unique value is normalized, also beside a field that is stored as passed":
+    async (kv) => {
+      const Buyer = z.object({
+        email: z.string().toLowerCase(),
+        price: z.number().transform((euros) => 100 * euros),
+      });
+      for (const schema of [Buyer, Buyer.refine(() => Promise.resolve(true))]) {
+        const buyers = kv.json("buyer/", schema, {
+          indexes: { email: { unique: true } },
+        });
+        await buyers.put("ann", { email: "Ann", price: 2 });
+        const twin = buyers.put("eve", { email: "ANN", price: 3 });
+        await rejectsWith("UNIQUE_VIOLATION", twin);
+        assertEquals((await buyers.by("email").get("ann"))?.price, 200);
+      }
+    },
+
   "a unique value has one owner": async (kv) => {
     const users = usersOf(kv);
     const puts = await times(
