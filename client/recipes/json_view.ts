@@ -4,6 +4,7 @@
  * @module
  */
 
+import { OutcomeUnknownError } from "../../base/errors.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -266,12 +267,14 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     if ("length" in target) return await allDeleted(target.map(remove));
     const { returnPrevious: _, ...call } = options;
     const results: DeleteResult[] = [];
-    for await (
-      const step of inSteps(
-        this.keys.list({ ...ofRecords(target), ...call, keysOnly: true }),
-      )
-    ) {
-      results.push(await allDeleted(step.map(({ key }) => remove(key))));
+    const records = { ...ofRecords(target), ...call, keysOnly: true };
+    try {
+      for await (const step of inSteps(this.keys.list(records))) {
+        results.push(await allDeleted(step.map(({ key }) => remove(key))));
+      }
+    } catch (error) {
+      if (results.length === 0) throw error;
+      throw new OutcomeUnknownError(error, "Some of the records were deleted");
     }
     return sumOf(results);
   }

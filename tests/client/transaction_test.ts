@@ -263,6 +263,22 @@ clientSteps("transactions", {
       }
     },
 
+  "a delete that fails after some records doesn't claim to have no effect":
+    async (kv) => {
+      const fields = Array.from({ length: 130 }, (_, at) => `f${at}`);
+      const all = <Value>(value: Value) =>
+        Object.fromEntries(fields.map((field) => [field, value]));
+      await times(64, (at) => kv.put(`wide/${at}`, "{}"));
+      // The entries of the last record are too many for one commit.
+      await kv.json("wide/").put("last", all(1));
+      const wide = kv.json<unknown, unknown, string>("wide/", undefined, {
+        indexes: all({}),
+      });
+      await rejectsWith("OUTCOME_UNKNOWN", wide.delete({ prefix: "" }));
+      assertEquals(await kv.count(), 1);
+      await rejectsWith("TOO_MANY_OPERATIONS", wide.delete({ prefix: "" }));
+    },
+
   "a unique value has one owner": async (kv) => {
     const users = usersOf(kv);
     const puts = await times(
