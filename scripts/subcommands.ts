@@ -124,7 +124,7 @@ const wantsHelp = args.includes("--help") && !about.includes("--help");
 if (wantsHelp || programs.length === 0) {
   console.log(`Usage: deno task ${task} SUBCOMMAND [OPTIONS]\n`);
   for (const [name, [about]] of subcommands) {
-    console.log(`  ${name.padEnd(12)}${about}`);
+    console.log(`  ${name.padEnd(14)}${about}`);
   }
   Deno.exit(wantsHelp ? 0 : 2);
 }

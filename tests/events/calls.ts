@@ -27,6 +27,8 @@ export interface Scene {
   /** For keys of this call only. They are all in one shard. */
   readonly name: string;
   readonly root: Client;
+  /** Root's client of the one group with the keys. Default: `root`. */
+  readonly shard?: Client;
   readonly kv: Client;
   readonly etcd: GrpcClient;
   /** The address of that node. */
@@ -224,10 +226,10 @@ export async function grant(
 
 /** Waits until the queue of a lock has this length. */
 export function queued(
-  { name, root }: Pick<Scene, "name" | "root">,
+  { name, root, shard = root }: Pick<Scene, "name" | "root" | "shard">,
   length: number,
 ): Promise<void> {
-  return untilCandidates(root, name, length);
+  return untilCandidates(shard, name, length);
 }
 
 /** Takes a free lock of etcd's API as etcd's clients do, with a key of its own. */

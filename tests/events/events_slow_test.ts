@@ -38,7 +38,7 @@ interface World {
   readonly users: Users;
   readonly etcd: GrpcClient;
   readonly databases:
-    readonly (TestDatabase & Pick<Scene, "root" | "kv" | "denoKv">)[];
+    readonly (TestDatabase & Pick<Scene, "root" | "shard" | "kv" | "denoKv">)[];
 }
 
 interface Event {
@@ -217,6 +217,12 @@ async function setUp(
     databases.push({
       ...kind,
       root: stack.use(await kind.connect(login)),
+      shard: stack.use(
+        await connect(cluster.addresses, {
+          ...login,
+          database: kind.partOf(TAG),
+        }),
+      ),
       kv: stack.use(
         await kind.connect({
           ...login,
