@@ -83,20 +83,28 @@ export interface JsonMirror<Value>
 
 /** The methods of `Client` on which a view builds. */
 export interface ViewKeys {
+  /** See `Client.get`. */
   get(key: Key, options?: GetOptions): Promise<Entry | null>;
+  /** See `Client.list`. */
   list(options?: ListOptions): AsyncGenerator<Entry, void, undefined>;
+  /** See `Client.count`. */
   count(options?: CountOptions): Promise<number>;
+  /** See `Client.put`. */
   put(key: Key, value: Value, options?: PutOptions): Promise<PutResult>;
+  /** See `Client.delete`. */
   delete(
     target: Key | readonly Key[] | Keys,
     options?: DeleteOptions,
   ): Promise<DeleteResult>;
+  /** See `Client.expire`. */
   expire(
     key: Key,
     ttlMs: number | null,
     options?: CallOptions,
   ): Promise<boolean>;
+  /** See `Client.watch`. */
   watch(options?: WatchOptions | (Target & WatchOptions)): Watch;
+  /** See `Client.mirror`. */
   mirror(prefix: Key, options?: MirrorOptions): Promise<Mirror>;
 }
 

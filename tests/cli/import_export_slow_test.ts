@@ -176,15 +176,14 @@ async function repeated(dkv: CommandLine, cluster: TestCluster) {
   await dkv.prints(line);
 }
 
-/** The node runs in this process, so only the exporting process keeps the real clock. */
+/** The node runs in this process too, but a single node ignores a jump. So only the export has a wrong clock. */
 async function wrongClock(dkv: CommandLine) {
   const [{ lease }] = await dkv.json("lease grant 60s");
   await dkv.prints(`put leased yes --lease ${lease}`);
   const { now } = Date;
-  const behindMs = 5 * 3_600_000;
-  Date.now = () => now() - behindMs;
-  const { out } = await dkv.with({ inProcess: false }).run("export leased")
+  Date.now = () => now() - 5 * 3_600_000;
+  const { out } = await dkv.with({ inProcess: true }).run("export leased")
     .finally(() => Date.now = now);
   const [, { expiresAt }] = jsonLines(out);
-  assertLess(Math.abs(Date.parse(expiresAt) + behindMs - now()), 120_000);
+  assertLess(Math.abs(Date.parse(expiresAt) - now()), 120_000);
 }
