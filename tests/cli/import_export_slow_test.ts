@@ -182,7 +182,7 @@ async function wrongClock(dkv: CommandLine) {
   await dkv.prints(`put leased yes --lease ${lease}`);
   const { now } = Date;
   Date.now = () => now() - 5 * 3_600_000;
-  const { out } = await dkv.with({ inProcess: true }).run("export leased")
+  const { out } = await dkv.run("export leased")
     .finally(() => Date.now = now);
   const [, { expiresAt }] = jsonLines(out);
   assertLess(Math.abs(Date.parse(expiresAt) - now()), 120_000);
