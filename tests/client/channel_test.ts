@@ -236,7 +236,14 @@ test("errors name the node and the reason", async () => {
 });
 
 test("a call ends at its timeout or with its connection", async () => {
-  await using server = await FakeServer.start({ respond() {} });
+  let calls = 0;
+  await using server = await FakeServer.start({
+    respond(stream, connection) {
+      if (calls++ === 0) succeed(stream, connection);
+    },
+  });
+  // A connection that is established only after the timeout would be used again.
+  await server.call();
   const late = await rejectsWith("UNREACHABLE", server.call(50));
   assertMatch(late.message, /^127\.0\.0\.1:\d+ does not respond$/);
   const lost = rejectsWith("UNREACHABLE", server.call());
