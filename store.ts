@@ -111,14 +111,7 @@ export class Store {
   readonly #mvcc: Mvcc;
   readonly #leases: Leases;
   readonly #renewals: Renewals;
-  #appliedIndex: number;
-  #appliedTerm: number;
-  #timeMs: number;
-  #clusterVersion: number;
-  #wallTimeMs: number;
-  #era: number;
-  #shiftMs: number;
-  #hash: number;
+  readonly #state: StoreParts["state"];
   readonly #recentHashes: RecentHashes;
 
   /** Loads the store from its rows and the state that was committed with them. */
@@ -135,80 +128,39 @@ export class Store {
       loader?: KeyLoader | undefined;
     },
   ) {
-    const { state, limits, loader = new KeyLoader() } = options;
-    const digest = new Digest(state.hash);
+    const { limits, loader = new KeyLoader() } = options;
+    const state = this.#state = { ...options.state };
+    const base = { rows, limits, state, digest: new Digest(state.hash) };
     while (loader.step(rows));
-    const leases = new Leases(rows, { index: loader.leases, digest, limits });
-    const renewals = new Renewals(rows, { index: loader.renewals, digest });
-    const mvcc = new Mvcc(rows, { state, loader, renewals });
-    const parts = {
-      rows,
-      limits,
-      digest,
-      leases,
-      renewals,
-      sessions: new Sessions(rows, { limits, digest, mvcc }),
-      users: new Users(rows, { limits, digest, state }),
-      catalogue: new Catalogue(rows, { limits, digest, state }),
-      mvcc,
-    };
-    const keys = new Keys(parts, this);
+    const leases = this.#leases = new Leases(base, loader.leases);
+    const renewals = this.#renewals = new Renewals(base, loader.renewals);
+    const mvcc = this.#mvcc = new Mvcc(base, { loader, renewals });
+    const users = new Users(base);
+    const catalogue = new Catalogue(base);
+    const parts = { ...base, leases, renewals, mvcc, users, catalogue };
+    const keys = new Keys(parts);
     this.#parts = {
       ...parts,
       keys,
-      queues: new Queues({ mvcc: parts.mvcc, keys }),
-      restore: new Restore(parts, state.restore),
-      clusterId: state.clusterId,
+      sessions: new Sessions(base, mvcc),
+      queues: new Queues({ mvcc, keys }),
+      restore: new Restore(parts),
     };
-    this.#mvcc = parts.mvcc;
-    this.#leases = leases;
-    this.#renewals = renewals;
     assert(
       this.isRestoring || this.#leases.missing === 0,
       "Keys are attached to unknown leases",
     );
-    this.#appliedIndex = state.appliedIndex;
-    this.#appliedTerm = state.appliedTerm;
-    this.#timeMs = state.timeMs;
-    this.#clusterVersion = state.clusterVersion;
-    this.#wallTimeMs = state.wallTimeMs;
-    this.#era = state.era;
-    this.#shiftMs = state.shiftMs;
-    this.#hash = state.hash;
     const { appliedIndex: index, hash } = state;
     this.#recentHashes = new RecentHashes({ index, hash });
   }
 
   /** Must be committed together with the rows, after each `apply` and each `removeCompacted`. */
   get state(): StoreState {
-    // Without spreads, which would cost as much as a put.
-    const mvcc = this.#mvcc.state;
-    const { users, catalogue: { state: catalogue } } = this.#parts;
-    const state = {
-      revision: mvcc.revision,
-      position: mvcc.position,
-      compactRevision: mvcc.compactRevision,
-      watchableRevision: mvcc.watchableRevision,
-      removedDeletes: mvcc.removedDeletes,
-      physicalRevision: mvcc.physicalRevision,
-      physicalPosition: mvcc.physicalPosition,
-      appliedIndex: this.#appliedIndex,
-      appliedTerm: this.#appliedTerm,
-      timeMs: this.#timeMs,
-      clusterVersion: this.#clusterVersion,
-      wallTimeMs: this.#wallTimeMs,
-      era: this.#era,
-      shiftMs: this.#shiftMs,
-      hash: this.#hash,
-      clusterId: this.#parts.clusterId,
-      userRevision: users.revision,
-      tokenSecret: users.tokenSecret,
-      catalogueEpoch: catalogue.catalogueEpoch,
-      lastGroup: catalogue.lastGroup,
-      hosts: catalogue.hosts,
-    };
-    const restore = this.#parts.restore.state;
-    return restore === undefined ? state : Object.assign(state, { restore });
+    // A spread with further properties would cost as much as a put.
+    const state = { ...this.#state };
+    state.revision = this.#mvcc.revision;
+    state.position = this.#mvcc.nextPosition - 1;
+    return state;
   }
 
   /** True while a restore loads keys. Clients can't use them, and leases don't expire. */
@@ -239,21 +191,21 @@ export class Store {
 
   /** See {@linkcode StoreState.clusterVersion}. During `apply`, it includes the current entry. */
   get clusterVersion(): number {
-    return this.#clusterVersion;
+    return this.#state.clusterVersion;
   }
 
   /** See {@linkcode StoreState.wallTimeMs}. During `apply`, it includes the current entry. */
   get wallTimeMs(): number {
-    return this.#wallTimeMs;
+    return this.#state.wallTimeMs;
   }
 
   /** See {@linkcode StoreState.timeMs}. */
   get timeMs(): number {
-    return this.#timeMs;
+    return this.#state.timeMs;
   }
 
   get appliedIndex(): number {
-    return this.#appliedIndex;
+    return this.#state.appliedIndex;
   }
 
   /**
@@ -333,22 +285,22 @@ export class Store {
     { index, term, batch, members }: AppliedEntry,
   ): Steps<AppliedResult[]> {
     assert(
-      index === this.#appliedIndex + 1,
-      () => `Entry ${index} applied after entry ${this.#appliedIndex}`,
+      index === this.#state.appliedIndex + 1,
+      () => `Entry ${index} applied after entry ${this.#state.appliedIndex}`,
     );
     this.#parts.digest.number(index);
     this.#parts.digest.number(term);
     const { keys, queues, sessions } = this.#parts;
-    if (members !== undefined) this.#parts.catalogue.setHosts(members);
+    if (members !== undefined) this.#state.hosts = members;
     queues.schedules.isFull = batch?.isFull ?? false;
     if (batch !== null) this.#advance(batch);
-    this.#parts.digest.number(this.#timeMs);
+    this.#parts.digest.number(this.#state.timeMs);
     for (let count = 0; count < LEASE_EXPIRIES_PER_ENTRY_MAX; count++) {
-      if ((this.nextLeaseDeadlineMs ?? Infinity) > this.#timeMs) break;
+      if ((this.nextLeaseDeadlineMs ?? Infinity) > this.#state.timeMs) break;
       const { lease } = this.#leases.next!;
       yield* this.#expire(keys.endLease(lease, { isExpired: true }));
     }
-    sessions.expire(this.#timeMs);
+    sessions.expire(this.#state.timeMs);
     if (batch?.commands.length === 0 && this.#isExpiryDue) {
       yield* this.#expire(keys.expire());
     }
@@ -364,7 +316,7 @@ export class Store {
       if (this.#isExpiryDue) yield* this.#expire(keys.expire());
       this.#mvcc.markComplete();
       const { origin, id, writeId } = command;
-      const at = { index, offset, timeMs: this.#timeMs };
+      const at = { index, offset, timeMs: this.#state.timeMs };
       // A retry with a write id gets the result of the first attempt.
       const earlier = writeId === null ? null : sessions.admit(writeId, at);
       const work = earlier ?? this.#applyRequest(command, at);
@@ -377,26 +329,29 @@ export class Store {
     }
     queues.listeners.handOut(this);
     sessions.flush();
-    this.#appliedIndex = index;
-    this.#appliedTerm = term;
-    this.#hash = this.#parts.digest.seal();
-    this.#recentHashes.add(this.#hash);
+    this.#state.appliedIndex = index;
+    this.#state.appliedTerm = term;
+    this.#state.hash = this.#parts.digest.seal();
+    this.#recentHashes.add(this.#state.hash);
     return results;
   }
 
   /** Follows the clocks and the cluster version of an entry. */
   #advance(batch: CommandBatch): void {
     const { timeMs, clusterVersion = 0, wallTimeMs = 0 } = batch;
-    const elapsedMs = Math.max(0, timeMs - this.#timeMs);
-    this.#timeMs += elapsedMs;
+    const elapsedMs = Math.max(0, timeMs - this.#state.timeMs);
+    this.#state.timeMs += elapsedMs;
     if (wallTimeMs > 0) {
-      const stepMs = stepBefore(batch, { lastMs: this.#wallTimeMs, elapsedMs });
-      if (stepMs !== 0) this.#era++;
-      this.#shiftMs += stepMs;
-      this.#wallTimeMs = wallTimeMs;
+      const stepMs = stepBefore(batch, {
+        lastMs: this.#state.wallTimeMs,
+        elapsedMs,
+      });
+      if (stepMs !== 0) this.#state.era++;
+      this.#state.shiftMs += stepMs;
+      this.#state.wallTimeMs = wallTimeMs;
     }
-    if (clusterVersion <= this.#clusterVersion) return;
-    this.#clusterVersion = clusterVersion;
+    if (clusterVersion <= this.#state.clusterVersion) return;
+    this.#state.clusterVersion = clusterVersion;
     this.#parts.digest.number(clusterVersion);
   }
 
@@ -517,7 +472,7 @@ export class Store {
   leaseInfo(lease: bigint, timeMs = 0): LeaseInfo | null {
     const row = this.#leases.get(lease);
     if (row === undefined) return null;
-    const nowMs = Math.max(timeMs, this.#timeMs);
+    const nowMs = Math.max(timeMs, this.#state.timeMs);
     const remainingMs = Math.max(0, row.deadlineMs - nowMs);
     return { lease, ttlMs: row.ttlMs, remainingMs };
   }

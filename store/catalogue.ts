@@ -24,6 +24,7 @@
  * @module
  */
 
+import type { StoreBase } from "./parts.ts";
 import { encode, NO_BYTES } from "../base/protobuf.ts";
 import { decodeRow } from "./records.ts";
 import {
@@ -46,7 +47,6 @@ import type {
   Quota,
   SetQuota,
 } from "../proto/generated/kvstore.ts";
-import type { Digest } from "./digest.ts";
 import { isName } from "../base/limits.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 
@@ -74,57 +74,11 @@ export interface CatalogueRow {
   readonly data: Uint8Array;
 }
 
-export interface CatalogueRows {
-  /** Inserts or replaces. */
-  putCatalogueRow(row: CatalogueRow): void;
-  removeCatalogueRow(row: Pick<CatalogueRow, "kind" | "name">): void;
-  catalogueRows(): CatalogueRow[];
-}
-
-export interface CatalogueLimits {
-  readonly databasesMax: number;
-  /** The shards of one database. */
-  readonly shardsMax: number;
-  /** The groups of all databases. */
-  readonly groupsMax: number;
-  /** The replicas of one group. */
-  readonly replicasMax: number;
-  readonly drainingNodesMax: number;
-}
-
-/** The part of the store's state that belongs to the catalogue. */
-export interface CatalogueState {
-  /** Counts the changes of the catalogue. */
-  readonly catalogueEpoch: number;
-  /** The number in the newest group id; 0 if there was never a group. */
-  readonly lastGroup: number;
-  /** The members of `default` that aren't leaving; null until the members first change. */
-  readonly hosts: readonly HostId[] | null;
-}
-
 /** Read access to the catalogue. The objects are replaced when they change, never modified. */
-export interface CatalogueReader {
-  /** Counts the changes. */
-  readonly epoch: number;
-  /** Null if it doesn't exist. `default` always does. */
-  database(name: string): Database | null;
-  /** Sorted by name. */
-  databases(): Database[];
-  /** The names of the databases that an unfinished restore hides, sorted. */
-  restoring(): string[];
-  /** Null if it doesn't exist, and for `default`, which every node belongs to. */
-  group(id: GroupId): GroupPlacement | null;
-  /** All groups except `default`, in the order of their creation. */
-  groups(): GroupPlacement[];
-  /** The groups whose data a host must keep, because of a replica or a former one. */
-  groupsOf(host: HostId): GroupPlacement[];
-  /** True if the node should lose all of its replicas. */
-  isDraining(node: string): boolean;
-  /** Sorted. */
-  drainingNodes(): string[];
-  /** The alarms that administrators have raised, sorted. They stop all writes that need space. */
-  alarms(): string[];
-}
+export type CatalogueReader = Omit<
+  Catalogue,
+  "apply" | "createHidden" | "show"
+>;
 
 /** The database and the group that every node belongs to. */
 export const DEFAULT = "default";
@@ -145,10 +99,8 @@ const SETTLED = { former: [], incoming: "" } as const;
 const ALARMS_MAX = 1000;
 const HOST_REGEXP = /^([^/]+)(?:\/[a-z0-9]{1,64})?$/;
 
-export class Catalogue implements CatalogueReader {
-  readonly #rows: CatalogueRows;
-  readonly #limits: CatalogueLimits;
-  readonly #digest: Digest;
+export class Catalogue {
+  readonly #store: StoreBase;
   readonly #databases = new Map<string, Database>();
   /** In the order of their creation. */
   readonly #groups = new Map<GroupId, GroupPlacement>();
@@ -158,24 +110,9 @@ export class Catalogue implements CatalogueReader {
   readonly #groupsByHost = new Map<HostId, Set<GroupId>>();
   readonly #drainingNodes = new Set<string>();
   readonly #alarms = new Set<string>();
-  #epoch: number;
-  #lastGroup: number;
-  #hosts: readonly HostId[] | null;
 
-  constructor(
-    rows: CatalogueRows,
-    options: {
-      limits: CatalogueLimits;
-      digest: Digest;
-      state: CatalogueState;
-    },
-  ) {
-    this.#rows = rows;
-    this.#limits = options.limits;
-    this.#digest = options.digest;
-    this.#epoch = options.state.catalogueEpoch;
-    this.#lastGroup = options.state.lastGroup;
-    this.#hosts = options.state.hosts;
+  constructor(store: StoreBase) {
+    this.#store = store;
     this.#databases.set(DEFAULT, {
       name: DEFAULT,
       groups: [DEFAULT],
@@ -184,7 +121,7 @@ export class Catalogue implements CatalogueReader {
       quota: UNLIMITED,
     });
     const groups: GroupPlacement[] = [];
-    for (const { kind, name, data } of rows.catalogueRows()) {
+    for (const { kind, name, data } of store.rows.catalogueRows()) {
       if (kind === "database") {
         this.#databases.set(name, { ...decodeRow(readDatabase, data), name });
       } else if (kind === "group") {
@@ -196,45 +133,45 @@ export class Catalogue implements CatalogueReader {
     for (const group of groups) this.#setGroup(group);
   }
 
+  /** Counts the changes. */
   get epoch(): number {
-    return this.#epoch;
+    return this.#store.state.catalogueEpoch;
   }
 
-  get state(): CatalogueState {
-    return {
-      catalogueEpoch: this.#epoch,
-      lastGroup: this.#lastGroup,
-      hosts: this.#hosts,
-    };
-  }
-
+  /** Null if it doesn't exist. `default` always does. */
   database(name: string): Database | null {
     return this.#databases.get(name) ?? null;
   }
 
+  /** Sorted by name. */
   databases(): Database[] {
     return [...this.#databases.values()]
       .sort((a, b) => a.name < b.name ? -1 : 1);
   }
 
+  /** The names of the databases that an unfinished restore hides, sorted. */
   restoring(): string[] {
     return this.#databases.values().filter(({ isRestoring }) => isRestoring)
       .map(({ name }) => name).toArray().sort();
   }
 
+  /** Null if it doesn't exist, and for `default`, which every node belongs to. */
   group(id: GroupId): GroupPlacement | null {
     return this.#groups.get(id) ?? null;
   }
 
+  /** All groups except `default`, in the order of their creation. */
   groups(): GroupPlacement[] {
     return [...this.#groups.values()];
   }
 
+  /** The groups whose data a host must keep, because of a replica or a former one. */
   groupsOf(host: HostId): GroupPlacement[] {
     const ids = this.#groupsByHost.get(host) ?? [];
     return [...ids].sort(compareGroups).map((id) => this.#groups.get(id)!);
   }
 
+  /** True if the node should lose all of its replicas. */
   isDraining(node: string): boolean {
     return this.#drainingNodes.has(node);
   }
@@ -243,13 +180,9 @@ export class Catalogue implements CatalogueReader {
     return [...this.#drainingNodes].sort();
   }
 
+  /** The alarms that administrators have raised, sorted. They stop all writes that need space. */
   alarms(): string[] {
     return [...this.#alarms].sort();
-  }
-
-  /** Call for each configuration in the log, with the members that aren't leaving. */
-  setHosts(hosts: readonly HostId[]): void {
-    this.#hosts = hosts;
   }
 
   /** Makes a change, or returns an error. The epoch increases if the change has an effect. */
@@ -290,7 +223,8 @@ export class Catalogue implements CatalogueReader {
     restore: Pick<Database, "restoreId" | "isRestoring"> = {},
   ): Result {
     const hosts = shards.map(({ hosts }) => hosts);
-    const { databasesMax, groupsMax, replicasMax, shardsMax } = this.#limits;
+    const { databasesMax, groupsMax, replicasMax, shardsMax } =
+      this.#store.limits;
     if (!isName(name)) {
       return errorResult(
         "DATABASE_INVALID",
@@ -335,8 +269,8 @@ export class Catalogue implements CatalogueReader {
   }
 
   #addGroup(database: string, hosts: readonly HostId[]): GroupId {
-    const id = `g${++this.#lastGroup}`;
-    const epoch = this.#epoch + 1;
+    const id = `g${++this.#store.state.lastGroup}`;
+    const epoch = this.epoch + 1;
     const founders = hosts.map((host) => newReplica(host, epoch));
     this.#putGroup({
       id,
@@ -395,7 +329,7 @@ export class Catalogue implements CatalogueReader {
     const error = this.#checkHosts([change.hosts]);
     if (error !== null) return error;
     const known = [...group.replicas, ...group.former];
-    const epoch = this.#epoch + 1;
+    const epoch = this.epoch + 1;
     const replicas = change.hosts.map((host) =>
       known.find((one) => one.host === host) ?? newReplica(host, epoch)
     );
@@ -408,7 +342,7 @@ export class Catalogue implements CatalogueReader {
       this.#checkMembers(added.map(({ host }) => host));
     if (refusal !== null) return refusal;
     const former = known.filter((one) => !replicas.includes(one));
-    const formerMax = 2 * this.#limits.replicasMax;
+    const formerMax = 2 * this.#store.limits.replicasMax;
     if (former.length > formerMax) {
       return refused(
         `Group ${group.id} still has ${former.length} former replicas, at most ${formerMax}`,
@@ -438,7 +372,7 @@ export class Catalogue implements CatalogueReader {
       return refused(`Group ${group.id} does not have the wanted replicas yet`);
     }
     if (!isMoving(group)) return DONE;
-    this.#putGroup({ ...group, ...SETTLED, epoch: this.#epoch + 1 });
+    this.#putGroup({ ...group, ...SETTLED, epoch: this.epoch + 1 });
     return this.#changed();
   }
 
@@ -464,7 +398,7 @@ export class Catalogue implements CatalogueReader {
       return this.#changed();
     }
     if (!isName(node)) return refused("The id of the node is invalid");
-    const { drainingNodesMax } = this.#limits;
+    const { drainingNodesMax } = this.#store.limits;
     if (this.#drainingNodes.size >= drainingNodesMax) {
       return refused(
         `Too many nodes are draining: at most ${drainingNodesMax}`,
@@ -495,7 +429,7 @@ export class Catalogue implements CatalogueReader {
 
   /** Each shard needs a few hosts, which must be different nodes. */
   #checkHosts(shards: readonly (readonly HostId[])[]): ErrorResult | null {
-    const { replicasMax } = this.#limits;
+    const { replicasMax } = this.#store.limits;
     for (const hosts of shards) {
       const nodes = new Set<string>();
       if (hosts.length < 1 || hosts.length > replicasMax) {
@@ -516,7 +450,9 @@ export class Catalogue implements CatalogueReader {
   }
 
   #checkMembers(hosts: readonly HostId[]): ErrorResult | null {
-    const gone = hosts.find((host) => this.#hosts?.includes(host) === false);
+    const gone = hosts.find((host) =>
+      this.#store.state.hosts?.includes(host) === false
+    );
     if (gone === undefined) return null;
     return refused(
       `Host ${gone} can't get a replica: it is leaving the cluster, or is not a member`,
@@ -524,7 +460,7 @@ export class Catalogue implements CatalogueReader {
   }
 
   #changed(): Result {
-    this.#epoch++;
+    this.#store.state.catalogueEpoch++;
     return DONE;
   }
 
@@ -563,13 +499,13 @@ export class Catalogue implements CatalogueReader {
   }
 
   #put(row: CatalogueRow): void {
-    this.#rows.putCatalogueRow(row);
-    this.#digest.row(DIGEST_KIND[row.kind], row);
+    this.#store.rows.putSetting(row);
+    this.#store.digest.row(DIGEST_KIND[row.kind], row);
   }
 
   #remove(kind: CatalogueRow["kind"], name: string): void {
-    this.#rows.removeCatalogueRow({ kind, name });
-    this.#digest.row(DIGEST_KIND[kind], { name });
+    this.#store.rows.removeSetting({ kind, name });
+    this.#store.digest.row(DIGEST_KIND[kind], { name });
   }
 }
 

@@ -25,6 +25,7 @@ import {
 } from "./footprint.ts";
 import type { Keys, KeyWrite } from "./keys.ts";
 import type { Mvcc } from "./mvcc.ts";
+import type { StoreLimits, StoreParts } from "./parts.ts";
 import type { Queues } from "./queues.ts";
 import {
   isOneKey,
@@ -47,17 +48,6 @@ import {
   type OperationResult,
   sumBytes,
 } from "./result.ts";
-
-export interface ExecutionLimits {
-  /** For values that operations compute; the service checks the values that clients send. */
-  readonly valueBytesMax: number;
-  /** Maximum size of the entries in the result of one command. */
-  readonly responseBytesMax: number;
-  /** Keys and values in the ranges that one transaction compares. */
-  readonly comparedKeysMax: number;
-  readonly comparedValuesMax: number;
-  readonly comparedValueBytesMax: number;
-}
 
 /** The entries of a {@linkcode Selection}. */
 export interface Selected {
@@ -82,7 +72,7 @@ export class Execution {
   readonly mvcc: Mvcc;
   readonly keys: Keys;
   readonly queues: Queues;
-  readonly limits: ExecutionLimits;
+  readonly limits: StoreLimits;
   /** The revision of the changes. */
   readonly revision: number;
   readonly #deferReads: boolean;
@@ -95,10 +85,7 @@ export class Execution {
   #bytesLeft: number;
   #queueChanges: (() => void)[] | undefined;
 
-  constructor(
-    store: { mvcc: Mvcc; keys: Keys; queues: Queues; limits: ExecutionLimits },
-    deferReads: boolean,
-  ) {
+  constructor(store: StoreParts, deferReads: boolean) {
     this.mvcc = store.mvcc;
     this.keys = store.keys;
     this.queues = store.queues;
@@ -328,7 +315,7 @@ export class Execution {
 }
 
 export function responseTooLarge(
-  { responseBytesMax }: Pick<ExecutionLimits, "responseBytesMax">,
+  { responseBytesMax }: Pick<StoreLimits, "responseBytesMax">,
 ): ErrorResult {
   return errorResult(
     "REQUEST_TOO_LARGE",

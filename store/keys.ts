@@ -5,6 +5,7 @@
  * @module
  */
 
+import type { StoreBase } from "./parts.ts";
 import { LIMITS } from "../base/limits.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
@@ -14,7 +15,6 @@ import {
   isLease,
   leaseOfDeadline,
 } from "../proto/formats/deadline.ts";
-import type { Digest } from "./digest.ts";
 import type { KeyRecord } from "./index/key_index.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
@@ -33,14 +33,6 @@ export interface KeyWrite {
   readonly ttlMs?: number | undefined;
 }
 
-/** The clocks of the log entry that is being applied. */
-export interface EntryClocks {
-  /** Log time, by which leases expire. */
-  readonly timeMs: number;
-  /** Unix time, by which keys expire. */
-  readonly wallTimeMs: number;
-}
-
 export class Keys {
   /** The changes made by the log entry that is being applied, until the store takes them. */
   events: WatchEvent[] = [];
@@ -52,30 +44,27 @@ export class Keys {
   readonly #mvcc: Mvcc;
   readonly #leases: Leases;
   readonly #renewals: Renewals;
-  readonly #digest: Digest;
-  readonly #clocks: EntryClocks;
+  readonly #store: StoreBase;
 
   constructor(
-    parts: { mvcc: Mvcc; leases: Leases; renewals: Renewals; digest: Digest },
-    clocks: EntryClocks,
+    parts: StoreBase & { mvcc: Mvcc; leases: Leases; renewals: Renewals },
   ) {
     this.#mvcc = parts.mvcc;
     this.#leases = parts.leases;
     this.#renewals = parts.renewals;
-    this.#digest = parts.digest;
-    this.#clocks = clocks;
+    this.#store = parts;
   }
 
-  /** See {@linkcode EntryClocks.wallTimeMs}. */
+  /** The Unix time of the log entry that is being applied. */
   get wallTimeMs(): number {
-    return this.#clocks.wallTimeMs;
+    return this.#store.state.wallTimeMs;
   }
 
   /** The error if {@linkcode Keys.put} must not be called with this write, otherwise null. */
   checkPut(write: KeyWrite): ErrorResult | null {
     if (write.key === "") return errorResult("KEY_EMPTY", "Key is empty");
     if (isDeadline(write.lease)) return null;
-    return this.#leases.checkPut(write, this.#clocks.timeMs);
+    return this.#leases.checkPut(write, this.#store.state.timeMs);
   }
 
   /** Returns the new version number of the key. */
@@ -146,7 +135,7 @@ export class Keys {
   }
 
   get isExpiryDue(): boolean {
-    return this.#mvcc.deadlines.firstDeadlineMs <= this.#clocks.wallTimeMs;
+    return this.#mvcc.deadlines.firstDeadlineMs <= this.wallTimeMs;
   }
 
   /** Deletes all expired keys in the order of their deadlines, in one revision. */
@@ -167,7 +156,7 @@ export class Keys {
   #leaseAfter({ lease, ttlMs }: KeyWrite): bigint {
     return ttlMs === undefined
       ? lease
-      : leaseOfDeadline(this.#clocks.wallTimeMs + ttlMs);
+      : leaseOfDeadline(this.wallTimeMs + ttlMs);
   }
 
   /** Separates the newest version of a key from its lease. */
@@ -192,7 +181,7 @@ export class Keys {
 
   /** Adds a change to the digest and to the entry's events. Every change must go through it. */
   #recordEvent(event: WatchEvent): void {
-    const digest = this.#digest;
+    const { digest } = this.#store;
     digest.number(event.modRevision);
     digest.text(event.key);
     digest.number(event.version);

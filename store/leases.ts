@@ -6,12 +6,12 @@
  *
  * @module
  */
+import type { StoreBase } from "./parts.ts";
 import sortedBtree from "sorted-btree";
 import { isLease } from "../proto/formats/deadline.ts";
 import { assert } from "../base/errors.ts";
 import type { KeyWrite } from "./keys.ts";
 import type { Key } from "./range.ts";
-import type { Digest } from "./digest.ts";
 import type { Grant } from "./grant.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { RestoredLease } from "../proto/generated/entry.ts";
@@ -26,14 +26,6 @@ export interface LeaseRow {
   readonly ttlMs: number;
   /** The log time at which the lease expires. */
   readonly deadlineMs: number;
-}
-
-export interface LeaseRows {
-  /** Inserts or replaces. */
-  putLease(row: LeaseRow): void;
-  removeLease(lease: bigint): void;
-  /** Up to `limit` leases after the given one, or from the first, in an order that the rows choose. */
-  leases(after: bigint | null, limit: number): LeaseRow[];
 }
 
 interface Lease extends LeaseRow {
@@ -101,22 +93,11 @@ export class LeaseIndex {
 }
 
 export class Leases {
-  readonly #rows: LeaseRows;
-  readonly #digest: Digest;
-  readonly #limits: { readonly leasesMax: number };
+  readonly #store: StoreBase;
   #index: LeaseIndex;
 
-  constructor(
-    rows: LeaseRows,
-    { index, digest, limits }: {
-      index: LeaseIndex;
-      digest: Digest;
-      limits: { readonly leasesMax: number };
-    },
-  ) {
-    this.#rows = rows;
-    this.#digest = digest;
-    this.#limits = limits;
+  constructor(store: StoreBase, index: LeaseIndex) {
+    this.#store = store;
     this.#index = index;
   }
 
@@ -176,10 +157,10 @@ export class Leases {
         `Lease already exists: ${request.lease}`,
       );
     }
-    if (this.size >= this.#limits.leasesMax) {
+    if (this.size >= this.#store.limits.leasesMax) {
       return errorResult(
         "OVERLOADED",
-        `Too many leases: at most ${this.#limits.leasesMax}`,
+        `Too many leases: at most ${this.#store.limits.leasesMax}`,
       );
     }
     const lease = request.lease || this.#choose(at);
@@ -235,8 +216,8 @@ export class Leases {
     if (old === undefined) return unknownLease(lease);
     const { ttlMs } = old;
     this.#renew(old, timeMs + ttlMs);
-    this.#digest.number(DIGEST_KIND.renew);
-    this.#digest.bigint(lease);
+    this.#store.digest.number(DIGEST_KIND.renew);
+    this.#store.digest.bigint(lease);
     return { type: "lease", lease, ttlMs };
   }
 
@@ -246,9 +227,9 @@ export class Leases {
     assert(old !== undefined, `Unknown lease ended: ${lease}`);
     this.#index.byId.delete(lease);
     this.#index.byDeadline.delete(old);
-    this.#rows.removeLease(lease);
-    this.#digest.number(DIGEST_KIND.end);
-    this.#digest.bigint(lease);
+    this.#store.rows.removeLease(lease);
+    this.#store.digest.number(DIGEST_KIND.end);
+    this.#store.digest.bigint(lease);
   }
 
   attach(key: Key, lease: bigint): void {
@@ -277,10 +258,10 @@ export class Leases {
 
   #add(row: LeaseRow): void {
     this.#index.insert(row);
-    this.#rows.putLease(row);
-    this.#digest.number(DIGEST_KIND.grant);
-    this.#digest.bigint(row.lease);
-    this.#digest.number(row.ttlMs);
+    this.#store.rows.putLease(row);
+    this.#store.digest.number(DIGEST_KIND.grant);
+    this.#store.digest.bigint(row.lease);
+    this.#store.digest.number(row.ttlMs);
   }
 
   #renew(old: Lease, deadlineMs: number): void {
@@ -290,7 +271,7 @@ export class Leases {
     this.#index.byId.set(old.lease, renewed);
     this.#index.byDeadline.set(renewed, undefined);
     const { lease, ttlMs } = old;
-    this.#rows.putLease({ lease, ttlMs, deadlineMs });
+    this.#store.rows.putLease({ lease, ttlMs, deadlineMs });
   }
 }
 

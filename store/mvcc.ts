@@ -7,6 +7,7 @@
  *
  * @module
  */
+import type { StoreBase } from "./parts.ts";
 import { assert, DkvError } from "../base/errors.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
@@ -41,10 +42,9 @@ import type { Renewals } from "./renewals.ts";
 import { entryBytes } from "./result.ts";
 import {
   EXPIRED,
-  type StoreState,
+  type Rows,
   type VersionMeta,
   type VersionRow,
-  type VersionRows,
 } from "./rows.ts";
 
 /** How many rows of history to read at a time. Most pages are short. */
@@ -170,64 +170,47 @@ export class Mvcc {
   /** While it is true, nothing changes, and reads don't see the changes since {@linkcode markComplete}. */
   isPaused = false;
   readonly #complete = { revision: 0, position: 0, size: 0 };
-  readonly #rows: VersionRows;
+  readonly #rows: Rows;
+  readonly #state: StoreBase["state"];
   readonly #renewals: Renewals;
   #keys: KeyIndex;
-  #revision: number;
-  #position: number;
-  #compactRevision: number;
-  #watchableRevision: number;
-  #removedDeletes: readonly DeletedSpan[];
-  #physicalRevision: number;
-  #physicalPosition: number;
   /** The rows that the index has dropped, and the disk still has. */
   #dropped = new PositionQueue();
-  /** A restore has replaced the rows of all earlier revisions. */
-  #restoredRevision: number;
 
   /** `loader` must have completed its steps. */
-  constructor(rows: VersionRows, options: {
-    state: StoreState;
-    loader: KeyLoader;
-    renewals: Renewals;
-  }) {
-    const { state, loader } = options;
+  constructor(
+    { rows, state }: StoreBase,
+    { loader, renewals }: { loader: KeyLoader; renewals: Renewals },
+  ) {
     this.#rows = rows;
-    this.#renewals = options.renewals;
-    this.#revision = state.revision;
-    this.#position = state.position;
-    this.#compactRevision = state.compactRevision;
-    this.#watchableRevision = state.watchableRevision;
-    this.#removedDeletes = state.removedDeletes;
-    this.#physicalRevision = state.physicalRevision;
-    this.#physicalPosition = state.physicalPosition;
-    this.#restoredRevision = state.restore?.revision ?? 0;
+    this.#state = state;
+    this.#renewals = renewals;
     assert(
-      loader.position <= this.#position,
-      `Row ${loader.position} is after the last position ${this.#position}`,
+      loader.position <= this.#state.position,
+      `Row ${loader.position} is after the last position ${this.#state.position}`,
     );
     this.#keys = loader.keys;
   }
 
   /** The revision of the last change. */
   get revision(): number {
-    return this.isPaused ? this.#complete.revision : this.#revision;
+    return this.isPaused ? this.#complete.revision : this.#state.revision;
   }
 
   /** Call when all changes so far may be seen. */
   markComplete(): void {
-    this.#complete.revision = this.#revision;
-    this.#complete.position = this.#position;
+    this.#complete.revision = this.#state.revision;
+    this.#complete.position = this.#state.position;
     this.#complete.size = this.#keys.live;
   }
 
   get compactRevision(): number {
-    return this.#compactRevision;
+    return this.#state.compactRevision;
   }
 
   /** The position of the row that the next change will append. */
   get nextPosition(): number {
-    return (this.isPaused ? this.#complete.position : this.#position) + 1;
+    return (this.isPaused ? this.#complete.position : this.#state.position) + 1;
   }
 
   /** The number of keys that exist now. */
@@ -238,19 +221,6 @@ export class Mvcc {
   /** See {@linkcode KeyIndex.bytes}. */
   get indexBytes(): number {
     return this.#keys.bytes + DROPPED_BYTES * this.#dropped.size;
-  }
-
-  /** This module's part of {@linkcode StoreState}. */
-  get state() {
-    return {
-      revision: this.revision,
-      position: this.nextPosition - 1,
-      compactRevision: this.#compactRevision,
-      watchableRevision: this.#watchableRevision,
-      removedDeletes: this.#removedDeletes,
-      physicalRevision: this.#physicalRevision,
-      physicalPosition: this.#physicalPosition,
-    };
   }
 
   /** See {@linkcode KeyIndex.prefetch}. */
@@ -409,9 +379,10 @@ export class Mvcc {
   change(change: Change): WatchEvent {
     const { type, key, value, revision } = change;
     assert(
-      revision === this.#revision || revision === this.#revision + 1,
+      revision === this.#state.revision ||
+        revision === this.#state.revision + 1,
       () =>
-        `Change at revision ${revision}, but the store is at revision ${this.#revision}`,
+        `Change at revision ${revision}, but the store is at revision ${this.#state.revision}`,
     );
     const { record } = change;
     const old = record?.version === 0 ? undefined : record;
@@ -421,7 +392,7 @@ export class Mvcc {
     const version = put ? (old?.version ?? 0) + 1 : 0;
     const lease = put ? change.lease : 0n;
     const previousPosition = old?.position ?? 0;
-    const position = this.#position + 1;
+    const position = this.#state.position + 1;
     const row = {
       position,
       revision,
@@ -434,8 +405,8 @@ export class Mvcc {
     };
     this.#rows.appendVersion(row);
     this.#keys.append(row, record);
-    this.#position = position;
-    this.#revision = revision;
+    this.#state.position = position;
+    this.#state.revision = revision;
     const event = {
       type,
       key,
@@ -454,8 +425,9 @@ export class Mvcc {
   clear(revision: number): void {
     this.#keys = new KeyIndex();
     this.#dropped = new PositionQueue();
-    this.#revision = this.#restoredRevision = revision;
-    this.#compactRevision = this.#physicalRevision = this.#physicalPosition = 0;
+    const state = this.#state;
+    state.revision = revision;
+    state.compactRevision = state.physicalRevision = state.physicalPosition = 0;
   }
 
   /**
@@ -465,7 +437,7 @@ export class Mvcc {
   load(row: VersionRow, record: KeyRecord | undefined): void {
     this.#rows.appendVersion(row);
     this.#keys.append(row, record);
-    this.#position = row.position;
+    this.#state.position = row.position;
   }
 
   /** Resolves 0 to the current revision. Throws if the revision can't be read. */
@@ -483,7 +455,7 @@ export class Mvcc {
         `Cannot read at revision ${revision}: the store is at revision ${this.revision}`,
       );
     }
-    if (revision < this.#compactRevision) {
+    if (revision < this.compactRevision) {
       throw this.#compacted(revision);
     }
     return revision;
@@ -498,7 +470,7 @@ export class Mvcc {
   #compacted(revision: number): DkvError {
     return new DkvError(
       "REVISION_COMPACTED",
-      `Cannot read at revision ${revision}: compacted up to revision ${this.#compactRevision}`,
+      `Cannot read at revision ${revision}: compacted up to revision ${this.compactRevision}`,
     );
   }
 
@@ -520,7 +492,7 @@ export class Mvcc {
   count(range: KeyRange, revision: number): number {
     const at = this.#readable(revision);
     let count = this.#keys.count(range);
-    if (at === this.#revision) return count;
+    if (at === this.#state.revision) return count;
     this.#keys.visit(range, (id) => {
       const existed = this.#keys.positionAt(id, at) !== 0;
       count += Number(existed) - Number(this.#keys.isLive(id));
@@ -558,7 +530,7 @@ export class Mvcc {
       entries.push(entry);
       return true;
     };
-    const onlyLive = revision === this.#revision;
+    const onlyLive = revision === this.#state.revision;
     if (reverse) this.#keys.visitReverse(range, visit, { onlyLive });
     else this.#keys.visit(range, visit, { onlyLive });
     const values = this.#rows.readValues(unread.map((one) => one.position));
@@ -674,14 +646,15 @@ export class Mvcc {
   }
 
   #isCurrent({ revision, position }: ReadPoint): boolean {
-    return revision === this.#revision || position === this.#position;
+    return revision === this.#state.revision ||
+      position === this.#state.position;
   }
 
   /** The client's request was valid when it began, so the error is one after which clients retry. */
   #checkKept({ revision }: ReadPoint): void {
-    if (revision >= Math.max(this.#physicalRevision, this.#restoredRevision)) {
-      return;
-    }
+    const { physicalRevision, restore } = this.#state;
+    // A restore has replaced the rows of all earlier revisions.
+    if (revision >= Math.max(physicalRevision, restore?.revision ?? 0)) return;
     throw new DkvError(
       "UNREACHABLE",
       `Revision ${revision} was compacted and removed while the node read it. Read again`,
@@ -719,20 +692,20 @@ export class Mvcc {
    * revision itself is kept then, too: etcd's client for Go resumes a watch without events from there.
    */
   hasChangesFrom(range: KeyRange, fromRevision: number): boolean {
-    if (fromRevision >= this.#compactRevision) return true;
-    if (fromRevision < this.#watchableRevision) return false;
+    if (fromRevision >= this.compactRevision) return true;
+    if (fromRevision < this.#state.watchableRevision) return false;
     const { revision, rest } = this.lastChange(range, {
       after: fromRevision,
-      through: this.#compactRevision,
+      through: this.compactRevision,
       keysMax: QUIET_KEYS_SEARCHED_MAX,
     });
     if (revision > fromRevision || rest !== null) return false;
     // A key that still had its old version at the compaction wasn't deleted, whatever its neighbors were.
     const only = isOneKey(range) ? this.#keys.get(range.start) : undefined;
-    if (only && this.#keys.positionAt(only.id, this.#compactRevision) > 0) {
+    if (only && this.#keys.positionAt(only.id, this.compactRevision) > 0) {
       return true;
     }
-    return !mayHaveDelete(this.#removedDeletes, { range, fromRevision });
+    return !mayHaveDelete(this.#state.removedDeletes, { range, fromRevision });
   }
 
   /** Reads changes from the history, for watchers that are behind. */
@@ -842,7 +815,7 @@ export class Mvcc {
     // the compacted rows this replica has already removed.
     const record = this.#keys.get(key);
     const previousPosition =
-      record === undefined || modRevision - 1 < this.#compactRevision
+      record === undefined || modRevision - 1 < this.compactRevision
         ? 0
         : this.#keys.positionAt(record.id, modRevision - 1);
     const event = {
@@ -868,15 +841,15 @@ export class Mvcc {
    */
   compact(revision: number, { isAutomatic = false } = {}): void {
     assert(
-      revision > this.#compactRevision,
-      `Cannot compact to ${revision}: compacted to ${this.#compactRevision}`,
+      revision > this.compactRevision,
+      `Cannot compact to ${revision}: compacted to ${this.compactRevision}`,
     );
-    this.#compactRevision = revision;
+    this.#state.compactRevision = revision;
     if (!isAutomatic) {
-      this.#watchableRevision = revision;
-      this.#removedDeletes = [];
+      this.#state.watchableRevision = revision;
+      this.#state.removedDeletes = [];
     }
-    this.#revision = Math.max(this.#revision, revision);
+    this.#state.revision = Math.max(this.#state.revision, revision);
   }
 
   /**
@@ -899,20 +872,21 @@ export class Mvcc {
    * The rows that reads from `pinnedRevision` on need are kept.
    */
   removeCompacted(rowsMax: number, pinnedRevision = Infinity): boolean {
-    const wanted = Math.min(this.#compactRevision, pinnedRevision);
-    if (this.#physicalPosition === 0) {
-      if (this.#physicalRevision >= wanted) return false;
-      this.#physicalPosition = 1;
-      this.#physicalRevision = wanted;
+    const state = this.#state;
+    const wanted = Math.min(state.compactRevision, pinnedRevision);
+    if (state.physicalPosition === 0) {
+      if (state.physicalRevision >= wanted) return false;
+      state.physicalPosition = 1;
+      state.physicalRevision = wanted;
     }
-    const target = this.#physicalRevision;
+    const target = state.physicalRevision;
     if (this.#dropVersions(target, DROPS_PER_ROW * rowsMax)) return true;
     const dropped = this.#dropped;
     const positions = dropped.first(rowsMax);
     const count = this.#rows.removeVersions(positions);
     for (const one of positions.slice(0, count)) this.#renewals.remove(one);
     dropped.removeFirst(count);
-    this.#physicalPosition = dropped.size === 0 ? 0 : positions[count - 1]! + 1;
+    state.physicalPosition = dropped.size === 0 ? 0 : positions[count - 1]! + 1;
     return dropped.size > 0 || target < wanted;
   }
 
@@ -925,13 +899,17 @@ export class Mvcc {
       (position, deleted) => {
         this.#dropped.add(position);
         if (
-          deleted === undefined || deleted.revision < this.#watchableRevision
+          deleted === undefined ||
+          deleted.revision < this.#state.watchableRevision
         ) return;
         spans.push(spanOf(this.#keys.key(deleted.id), deleted.revision));
       },
     );
     if (spans.length > 0) {
-      this.#removedDeletes = summarize([...this.#removedDeletes, ...spans]);
+      this.#state.removedDeletes = summarize([
+        ...this.#state.removedDeletes,
+        ...spans,
+      ]);
     }
     return hasMore;
   }

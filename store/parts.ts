@@ -4,25 +4,32 @@
  * @module
  */
 
-import type { Catalogue, CatalogueLimits } from "./catalogue.ts";
+import type { LIMITS } from "../base/limits.ts";
+import type { Mutable } from "../base/protobuf.ts";
+import type { Catalogue } from "./catalogue.ts";
 import type { Digest } from "./digest.ts";
-import type { ExecutionLimits } from "./execution.ts";
 import type { Keys } from "./keys.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { Queues } from "./queues.ts";
 import type { Restore } from "./restore.ts";
-import type { SessionLimits, Sessions } from "./sessions.ts";
-import type { UserLimits, Users } from "./users.ts";
+import type { Rows, StoreState } from "./rows.ts";
+import type { Sessions } from "./sessions.ts";
+import type { Users } from "./users.ts";
 
 /** The results of commands depend on these limits, so all replicas must have the same limits. */
-export interface StoreLimits
-  extends SessionLimits, UserLimits, CatalogueLimits, ExecutionLimits {
-  readonly leasesMax: number;
+export type StoreLimits = Readonly<Record<keyof typeof LIMITS, number>>;
+
+/** What all parts of a store share. */
+export interface StoreBase {
+  readonly rows: Rows;
+  readonly limits: StoreLimits;
+  readonly digest: Digest;
+  /** Each part changes its own fields. Between two steps of an entry, it includes the hidden changes. */
+  readonly state: Mutable<StoreState>;
 }
 
-export interface StoreParts {
-  readonly limits: StoreLimits;
+export interface StoreParts extends StoreBase {
   /** Reads keys. */
   readonly mvcc: Mvcc;
   /** Changes keys. */
@@ -33,7 +40,4 @@ export interface StoreParts {
   readonly users: Users;
   readonly catalogue: Catalogue;
   readonly restore: Restore;
-  readonly digest: Digest;
-  /** Empty until the first leader has chosen it. */
-  clusterId: string;
 }

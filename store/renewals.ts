@@ -7,11 +7,11 @@
  * @module
  */
 
+import type { StoreBase } from "./parts.ts";
 import sortedBtree from "sorted-btree";
 import { deadlineOf, renewalId } from "../proto/formats/deadline.ts";
-import type { Digest } from "./digest.ts";
 import type { KeyRecord } from "./index/key_index.ts";
-import type { LeaseRow, LeaseRows } from "./leases.ts";
+import type { LeaseRow } from "./leases.ts";
 
 /** The package is CommonJS, so its default export is nested in another one. */
 const BTree = sortedBtree.default;
@@ -27,16 +27,11 @@ export function newRenewalIndex(): RenewalIndex {
 }
 
 export class Renewals {
-  readonly #rows: LeaseRows;
-  readonly #digest: Digest;
+  readonly #store: StoreBase;
   readonly #index: RenewalIndex;
 
-  constructor(
-    rows: LeaseRows,
-    { index, digest }: { index: RenewalIndex; digest: Digest },
-  ) {
-    this.#rows = rows;
-    this.#digest = digest;
+  constructor(store: StoreBase, index: RenewalIndex) {
+    this.#store = store;
     this.#index = index;
   }
 
@@ -44,10 +39,10 @@ export class Renewals {
   add({ position }: KeyRecord, lease: bigint): void {
     const deadlineMs = deadlineOf(lease);
     this.#index.set(position, deadlineMs);
-    this.#rows.putLease(rowOf([position, deadlineMs]));
-    this.#digest.number(DIGEST_KIND);
-    this.#digest.number(position);
-    this.#digest.number(deadlineMs);
+    this.#store.rows.putLease(rowOf([position, deadlineMs]));
+    this.#store.digest.number(DIGEST_KIND);
+    this.#store.digest.number(position);
+    this.#store.digest.number(deadlineMs);
   }
 
   /** The last deadline of the version at a position; undefined if it wasn't renewed. */
@@ -58,7 +53,7 @@ export class Renewals {
   /** Call when the row of a version is removed. */
   remove(position: number): void {
     if (this.#index.delete(position)) {
-      this.#rows.removeLease(renewalId(position));
+      this.#store.rows.removeLease(renewalId(position));
     }
   }
 

@@ -14,30 +14,21 @@
  * @module
  */
 
+import type { StoreParts } from "./parts.ts";
 import { DkvError } from "../base/errors.ts";
-import { type Catalogue, DEFAULT } from "./catalogue.ts";
-import type { Digest } from "./digest.ts";
-import type { Leases } from "./leases.ts";
-import type { Mvcc } from "./mvcc.ts";
+import { DEFAULT } from "./catalogue.ts";
 import type { Renewals } from "./renewals.ts";
 import { decodeVersions } from "./restore_block.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
-import type { RestoreState, Rows, VersionRow } from "./rows.ts";
-import type { Users } from "./users.ts";
+import type { RestoreState, VersionRow } from "./rows.ts";
 
 export type StepOf<Type> = Extract<RestoreStep, { type: Type }>;
 
 /** The parts of the store that a restore changes. */
-export interface RestoreTarget {
-  readonly rows: Pick<Rows, "clearKeys">;
-  readonly mvcc: Mvcc;
-  readonly leases: Leases;
-  readonly renewals: Renewals;
-  readonly catalogue: Catalogue;
-  readonly users: Users;
-  readonly digest: Digest;
-}
+type RestoreTarget =
+  & Omit<StoreParts, "keys" | "queues" | "sessions" | "restore">
+  & { readonly renewals: Renewals };
 
 /** Some encodings double revisions, so the store can't go beyond 2^52. This leaves half for later changes. */
 const REVISION_MAX = 2 ** 51;
@@ -70,19 +61,17 @@ export function changesCluster(step: RestoreStep): boolean {
 
 export class Restore {
   readonly #target: RestoreTarget;
-  #state: RestoreState | undefined;
 
-  constructor(target: RestoreTarget, state: RestoreState | undefined) {
+  constructor(target: RestoreTarget) {
     this.#target = target;
-    this.#state = state;
   }
 
   get state(): RestoreState | undefined {
-    return this.#state;
+    return this.#target.state.restore;
   }
 
   get isLoading(): boolean {
-    return this.#state?.isLoading ?? false;
+    return this.state?.isLoading ?? false;
   }
 
   /** Runs a step at a log time. A step that fails changes no data that clients can see. */
@@ -112,7 +101,7 @@ export class Restore {
     const existing = databases.flatMap(({ name }) =>
       catalogue.database(name) ?? []
     );
-    if (this.#state?.id === id || existing[0]?.restoreId === id) return DONE;
+    if (this.state?.id === id || existing[0]?.restoreId === id) return DONE;
     const used = existing.filter(({ isRestoring }) => !isRestoring)
       .map(({ name }) => `${name} exists`);
     const earlier = new Set(existing.map(({ restoreId }) => restoreId));
@@ -120,7 +109,7 @@ export class Restore {
       if (revision > REVISION_MAX) {
         return malformed(`revision ${revision} is above ${REVISION_MAX}`);
       }
-      if (this.isLoading) earlier.add(this.#state?.id);
+      if (this.isLoading) earlier.add(this.state?.id);
       else if (mvcc.size > 0) used.unshift(`${DEFAULT} has keys`);
     }
     if (used.length > 0) return wouldOverwrite(used);
@@ -149,7 +138,7 @@ export class Restore {
       catalogue.apply({ type: "deleteDatabase", name });
       if (!repeated.includes(name)) users.databaseDeleted(name);
     }
-    if (this.isLoading && matches(this.#state?.id)) {
+    if (this.isLoading && matches(this.state?.id)) {
       this.#finish(this.#clear("", 0));
     }
   }
@@ -164,7 +153,7 @@ export class Restore {
     renewals.clear();
     digest.number(DIGEST_KIND.clear);
     digest.number(revision);
-    return this.#state = {
+    return this.#target.state.restore = {
       id,
       isLoading: true,
       revision,
@@ -177,7 +166,7 @@ export class Restore {
 
   #load(step: StepOf<"load">, timeMs: number): Result {
     const { mvcc, leases, digest } = this.#target;
-    const state = this.#state;
+    const state = this.state;
     if (state?.id !== step.id) return SUPERSEDED;
     if (step.block < state.blocks) return DONE;
     if (!state.isLoading) return SUPERSEDED;
@@ -199,7 +188,7 @@ export class Restore {
     let error = this.#loadVersions(rows, state);
     for (const lease of step.leases) error ??= leases.restore(lease, timeMs);
     if (error !== null) return error;
-    this.#state = { ...this.#state!, blocks: state.blocks + 1 };
+    this.#target.state.restore = { ...this.state!, blocks: state.blocks + 1 };
     return DONE;
   }
 
@@ -234,14 +223,19 @@ export class Restore {
       mvcc.compact(lastRevision);
       obsoleteRows = 0;
     }
-    this.#state = { ...state, lastRevision, lastPosition, obsoleteRows };
+    this.#target.state.restore = {
+      ...state,
+      lastRevision,
+      lastPosition,
+      obsoleteRows,
+    };
     return error;
   }
 
   #commit(step: StepOf<"commit">): Result {
     const { catalogue, users, leases } = this.#target;
     const { id, blocks, secret, quota } = step;
-    const state = blocks === undefined ? null : this.#state;
+    const state = blocks === undefined ? null : this.state;
     const databases = step.databases.map((name) => catalogue.database(name));
     if (state !== null && state?.id !== id) return SUPERSEDED;
     if (databases.some((one) => one?.restoreId !== id)) return SUPERSEDED;
@@ -269,7 +263,7 @@ export class Restore {
   #finish(state: RestoreState): void {
     this.#target.mvcc.compact(state.revision);
     this.#target.digest.number(DIGEST_KIND.finish);
-    this.#state = { ...state, isLoading: false };
+    this.#target.state.restore = { ...state, isLoading: false };
   }
 }
 

@@ -4,14 +4,14 @@
  *
  * @module
  */
-import type { CatalogueRows, CatalogueState } from "./catalogue.ts";
+import type { UserRow } from "../proto/generated/entry.ts";
+import type { CatalogueRow, HostId } from "./catalogue.ts";
 import type { Key } from "./command.ts";
 import type { KeyView } from "./index/key_arena.ts";
 import type { TimeOfDay } from "./eras.ts";
-import type { LeaseRows } from "./leases.ts";
+import type { LeaseRow } from "./leases.ts";
 import type { DeletedSpan } from "./removed_deletes.ts";
-import type { SessionRows } from "./sessions.ts";
-import type { UserRows, UserState } from "./users.ts";
+import type { SessionRow } from "./sessions.ts";
 
 /** The `createRevision` of a delete because a TTL or a lease ran out. In other deletes, it is 0. */
 export const EXPIRED = 1;
@@ -44,7 +44,15 @@ export interface VersionView extends Omit<ScannedVersion, "key" | "type"> {
   readonly key: KeyView;
 }
 
-export interface VersionRows {
+/** A user, a role or a part of the catalogue. */
+export type SettingRow = UserRow | CatalogueRow;
+
+/**
+ * All rows of the store. Writes belong to the open transaction of the disk, which also contains the
+ * {@linkcode StoreState}. An exception in any method is fatal to the node. It must not become the
+ * result of a command, because it doesn't happen on the other replicas.
+ */
+export interface Rows {
   appendVersion(row: VersionRow): void;
   /** Throws `DkvError` DATA_CORRUPT if the checksum is wrong. */
   readVersion(position: number): VersionRow;
@@ -60,21 +68,28 @@ export interface VersionRows {
     limit: number,
     visit: (row: VersionView) => boolean,
   ): void;
-}
-
-/**
- * All rows of the store. Writes belong to the open transaction of the disk, which also contains the
- * {@linkcode StoreState}. An exception in any method is fatal to the node. It must not become the
- * result of a command, because it doesn't happen on the other replicas.
- */
-export interface Rows
-  extends VersionRows, LeaseRows, SessionRows, UserRows, CatalogueRows {
   /** Removes all versions and leases. */
   clearKeys(): void;
+
+  /** Inserts or replaces, like the other methods whose names begin with `put`. */
+  putLease(row: LeaseRow): void;
+  removeLease(lease: bigint): void;
+  /** Up to `limit` leases after the given one, or from the first, in an order that the rows choose. */
+  leases(after: bigint | null, limit: number): LeaseRow[];
+
+  /** `data` is only called when the row is written, with the next commit. */
+  putSession(client: string, data: () => Uint8Array): void;
+  removeSession(client: string): void;
+  sessions(): SessionRow[];
+
+  putSetting(row: SettingRow): void;
+  removeSetting(row: Omit<SettingRow, "data">): void;
+  users(): UserRow[];
+  catalogueRows(): CatalogueRow[];
 }
 
 /** State of the store that is committed together with the rows. */
-export interface StoreState extends TimeOfDay, UserState, CatalogueState {
+export interface StoreState extends TimeOfDay {
   readonly appliedIndex: number;
   readonly appliedTerm: number;
   /** The revision of the last change. As in etcd, 1 in an empty store. */
@@ -105,6 +120,16 @@ export interface StoreState extends TimeOfDay, UserState, CatalogueState {
   readonly hash: number;
   /** Empty until the `identify` command of a new cluster is applied. */
   readonly clusterId: string;
+  /** Counts the changes of users and roles. As in etcd, 1 before the first one. */
+  readonly userRevision: number;
+  /** Signs the tokens of users. Empty while authentication is disabled. */
+  readonly tokenSecret: string;
+  /** Counts the changes of the catalogue. */
+  readonly catalogueEpoch: number;
+  /** The number in the newest group id; 0 if there was never a group. */
+  readonly lastGroup: number;
+  /** The members of `default` that aren't leaving; null until the members first change. */
+  readonly hosts: readonly HostId[] | null;
   /** Absent unless a restore has loaded keys into this group. */
   readonly restore?: RestoreState;
 }

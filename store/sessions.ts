@@ -14,6 +14,7 @@
  *
  * @module
  */
+import type { StoreBase } from "./parts.ts";
 import {
   readSession,
   type StoredResult,
@@ -35,31 +36,11 @@ function memoryBytes(result: Result): number {
 
 /** A session on disk. */
 export interface SessionRow {
+  readonly kind: "session";
   /** The id of the client: 1 to 32 bytes as latin1. */
-  readonly client: string;
+  readonly name: string;
   /** Message Session of `proto/entry.proto`. */
   readonly data: Uint8Array;
-}
-
-export interface SessionRows {
-  /**
-   * Inserts or replaces a row. `data` is only called when the row is written, with the next commit.
-   */
-  putSession(client: string, data: () => Uint8Array): void;
-  removeSession(client: string): void;
-  sessions(): SessionRow[];
-}
-
-export interface SessionLimits {
-  readonly sessionsMax: number;
-  /** The maximum number of results per client. */
-  readonly sessionResultsMax: number;
-  /** The results of all clients. Above it, each client has one write at a time. */
-  readonly sessionBytesMax: number;
-  /** In log time. */
-  readonly sessionTtlMs: number;
-  /** A new client can't replace a session that was active within this log time. */
-  readonly sessionIdleMsMin: number;
 }
 
 /** The position of a command in the log. */
@@ -94,13 +75,9 @@ interface Session {
   readonly results: SlidingMap<Result>;
 }
 
-type History = Pick<Mvcc, "get" | "revision" | "compactRevision">;
-
 export class Sessions {
-  readonly #rows: SessionRows;
-  readonly #limits: SessionLimits;
-  readonly #digest: Digest;
-  readonly #history: History;
+  readonly #store: StoreBase;
+  readonly #history: Mvcc;
   /** In the order of their last writes. */
   readonly #sessions = new Map<string, Session>();
   /** Sessions whose rows must be written. */
@@ -110,15 +87,10 @@ export class Sessions {
   /** The estimated memory of all results. */
   #bytes = 0;
 
-  constructor(
-    rows: SessionRows,
-    options: { limits: SessionLimits; digest: Digest; mvcc: History },
-  ) {
-    this.#rows = rows;
-    this.#limits = options.limits;
-    this.#digest = options.digest;
-    this.#history = options.mvcc;
-    const sessions = rows.sessions().map(decodeSession);
+  constructor(store: StoreBase, history: Mvcc) {
+    this.#store = store;
+    this.#history = history;
+    const sessions = store.rows.sessions().map(decodeSession);
     sessions.sort((a, b) =>
       a.active.index - b.active.index || a.active.offset - b.active.offset
     );
@@ -183,7 +155,7 @@ export class Sessions {
         `Write ${sequence} of the client arrived before write ${after}, which it must follow`,
       );
     }
-    const { sessionBytesMax } = this.#limits;
+    const { sessionBytesMax } = this.#store.limits;
     // The oldest write of a client is never refused: only then can it confirm the later ones.
     while (this.#bytes >= sessionBytesMax && sequence > floor) {
       if (this.#removeIdle(at)) continue;
@@ -193,7 +165,7 @@ export class Sessions {
       );
     }
     if (session !== undefined) {
-      const { sessionResultsMax } = this.#limits;
+      const { sessionResultsMax } = this.#store.limits;
       const hasRoom = session.results.size < sessionResultsMax;
       if (hasRoom || sequence === floor) return null;
       return errorResult(
@@ -207,7 +179,7 @@ export class Sessions {
 
   /** Removes the longest-idle session if there are too many. Returns an error if it is too young. */
   #makeRoom(at: LogPosition): Result | null {
-    const { sessionsMax, sessionIdleMsMin } = this.#limits;
+    const { sessionsMax, sessionIdleMsMin } = this.#store.limits;
     if (this.#sessions.size < sessionsMax || this.#removeIdle(at)) return null;
     return errorResult(
       "OVERLOADED",
@@ -219,7 +191,7 @@ export class Sessions {
   #removeIdle({ timeMs }: LogPosition): boolean {
     const [oldest] = this.#sessions.values();
     const isIdle = oldest !== undefined &&
-      timeMs - oldest.active.timeMs >= this.#limits.sessionIdleMsMin;
+      timeMs - oldest.active.timeMs >= this.#store.limits.sessionIdleMsMin;
     if (isIdle) this.#remove(oldest);
     return isIdle;
   }
@@ -250,8 +222,8 @@ export class Sessions {
       this.#dirty.add(session);
       this.#dropConfirmed(session, doneBelow);
     }
-    this.#digest.number(session.clientHash);
-    this.#digest.number(sequence);
+    this.#store.digest.number(session.clientHash);
+    this.#store.digest.number(sequence);
     const kept = this.#toKeep(result);
     session.results.set(sequence, kept);
     this.#bytes += memoryBytes(kept);
@@ -263,7 +235,7 @@ export class Sessions {
     if (bytes === 0) return result;
     if (bytes <= REMEMBERED_BYTES_MAX) return copyResult(result);
     const kept = copyResult(result, withoutValue);
-    const roomBytes = this.#limits.sessionBytesMax / 2 - this.#bytes;
+    const roomBytes = this.#store.limits.sessionBytesMax / 2 - this.#bytes;
     const fits = resultBytes(kept) <= REMEMBERED_BYTES_MAX ||
       memoryBytes(kept) <= roomBytes;
     return fits ? kept : RESULT_GONE;
@@ -297,7 +269,8 @@ export class Sessions {
     for (const session of this.#sessions.values()) {
       const idleMs = timeMs - session.active.timeMs;
       if (
-        idleMs < this.#limits.sessionTtlMs || count === EXPIRIES_PER_ENTRY_MAX
+        idleMs < this.#store.limits.sessionTtlMs ||
+        count === EXPIRIES_PER_ENTRY_MAX
       ) return;
       count++;
       this.#remove(session);
@@ -309,15 +282,15 @@ export class Sessions {
     this.#dirty.delete(session);
     this.#dropResults(session, Infinity);
     if (this.#latest === session) this.#latest = null;
-    this.#rows.removeSession(session.client);
-    this.#digest.number(session.clientHash);
-    this.#digest.number(session.doneBelow);
+    this.#store.rows.removeSession(session.client);
+    this.#store.digest.number(session.clientHash);
+    this.#store.digest.number(session.doneBelow);
   }
 
   /** Writes the rows of changed sessions. Called once per log entry, not per command. */
   flush(): void {
     for (const session of this.#dirty) {
-      this.#rows.putSession(session.client, () => encodeSession(session));
+      this.#store.rows.putSession(session.client, () => encodeSession(session));
     }
     this.#dirty.clear();
   }
@@ -340,8 +313,8 @@ export class Sessions {
     if (doneBelow <= session.doneBelow) return;
     this.#dropResults(session, doneBelow);
     session.doneBelow = doneBelow;
-    this.#digest.number(session.clientHash);
-    this.#digest.number(doneBelow);
+    this.#store.digest.number(session.clientHash);
+    this.#store.digest.number(doneBelow);
   }
 }
 
@@ -365,7 +338,7 @@ function encodeSession(session: Session): Uint8Array {
   return encode(writeSession, { doneBelow, ...active, results });
 }
 
-function decodeSession({ client, data }: SessionRow): Session {
+function decodeSession({ name: client, data }: SessionRow): Session {
   const reader = new Reader(data, "Session row", "DATA_CORRUPT").strict();
   const { doneBelow, results: stored, ...active } = readSession(reader);
   const results = new SlidingMap<Result>();

@@ -7,11 +7,11 @@
  *
  * @module
  */
+import type { StoreBase } from "./parts.ts";
 import { encode } from "../base/protobuf.ts";
 import { type Caller, isUnverified } from "./caller.ts";
 
 import { entryRange } from "../proto/formats/denokv_keys.ts";
-import type { Digest } from "./digest.ts";
 import { DkvError, unreachable } from "../base/errors.ts";
 import { Grant } from "./grant.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
@@ -30,45 +30,13 @@ import { decodeRow } from "./records.ts";
 
 type ChangeOf<Type> = Extract<UserChange, { type: Type }>;
 
-export interface UserRows {
-  /** Inserts or replaces. */
-  putUser(row: UserRow): void;
-  removeUser(row: Pick<UserRow, "kind" | "name">): void;
-  users(): UserRow[];
-}
-
-export interface UserLimits {
-  /** The maximum number of users, and also of roles. */
-  readonly usersMax: number;
-  /** For names of users and roles. */
-  readonly userNameBytesMax: number;
-  /** The maximum size of a user with its roles, or of a role with its permissions. */
-  readonly userBytesMax: number;
-}
-
 /**
  * Read access to users and roles. Lists are sorted; null means that the user or role doesn't exist.
  */
-export interface UserDirectory {
-  /** Counts the changes. As in etcd, 1 before the first one. */
-  readonly revision: number;
-  /** Signs the tokens of users. Empty while authentication is disabled. */
-  readonly tokenSecret: string;
-  userNames(): string[];
-  rolesOf(user: string): readonly string[] | null;
-  roleNames(): string[];
-  permissionsOf(role: string): readonly Permission[] | null;
-  /** Null if the user doesn't exist or has no password. */
-  passwordOf(user: string): Password | null;
-  /** False for users who were added without a password. True if there is no such user. */
-  mayGetPassword(user: string): boolean;
-  /** The database for calls of a user that don't name one; undefined for `default`. */
-  databaseOf(user: string): string | undefined;
-  /** Null if the user doesn't exist or has no access token. */
-  tokenOf(user: string): AccessToken | null;
-  /** What a caller may do, or the error if it must log in first. */
-  grantOf(caller: Caller): Grant | ErrorResult;
-}
+export type UserDirectory = Omit<
+  Users,
+  "apply" | "restore" | "databaseDeleted"
+>;
 
 export interface Password {
   readonly hash: string;
@@ -88,14 +56,6 @@ export interface DatabaseUsers {
   readonly database: string;
 }
 
-/** The part of the store's state that belongs to the users. */
-export interface UserState {
-  /** Counts the changes of users and roles. As in etcd, 1 before the first one. */
-  readonly userRevision: number;
-  /** Signs the tokens of users. Empty while authentication is disabled. */
-  readonly tokenSecret: string;
-}
-
 /** Has all permissions. As in etcd, it can be granted without having been added. */
 const ROOT_ROLE = "root";
 /** While authentication is enabled, this user exists and has that role. */
@@ -113,42 +73,33 @@ const UNLIMITED = new Grant("", { roles: [], permissions: null });
 /** Marks changes of users and roles in the digest. `store.ts` uses the lower numbers. */
 const DIGEST_KIND = { user: 6, role: 7, secret: 8 } as const;
 
-export class Users implements UserDirectory {
-  readonly #rows: UserRows;
-  readonly #limits: UserLimits;
-  readonly #digest: Digest;
+export class Users {
+  readonly #store: StoreBase;
   readonly #users = new Map<string, User>();
   readonly #roles = new Map<string, readonly Permission[]>();
   /** By user, since the last change. */
   readonly #grants = new Map<string, Grant>();
-  #revision: number;
-  #tokenSecret: string;
 
-  constructor(
-    rows: UserRows,
-    options: { limits: UserLimits; digest: Digest; state: UserState },
-  ) {
-    this.#rows = rows;
-    this.#limits = options.limits;
-    this.#digest = options.digest;
-    this.#revision = options.state.userRevision;
-    this.#tokenSecret = options.state.tokenSecret;
-    for (const { kind, name, data } of rows.users()) {
+  constructor(store: StoreBase) {
+    this.#store = store;
+    for (const { kind, name, data } of store.rows.users()) {
       if (kind === "user") this.#users.set(name, decodeRow(readUser, data));
       else this.#roles.set(name, decodeRow(readRole, data).permissions);
     }
   }
 
+  /** See {@linkcode StoreState.userRevision}. */
   get revision(): number {
-    return this.#revision;
+    return this.#store.state.userRevision;
   }
 
+  /** See {@linkcode StoreState.tokenSecret}. */
   get tokenSecret(): string {
-    return this.#tokenSecret;
+    return this.#store.state.tokenSecret;
   }
 
   get isEnabled(): boolean {
-    return this.#tokenSecret !== "";
+    return this.tokenSecret !== "";
   }
 
   /** Sorted, because a replica that has restarted has them in another order, but not another digest. */
@@ -168,27 +119,32 @@ export class Users implements UserDirectory {
     return this.#roles.get(role) ?? null;
   }
 
+  /** Null if the user doesn't exist or has no password. */
   passwordOf(name: string): Password | null {
     const user = this.#users.get(name);
     if (user === undefined || user.password === "") return null;
     return { hash: user.password, credential: user.credential };
   }
 
+  /** False for users who were added without a password. True if there is no such user. */
   mayGetPassword(name: string): boolean {
     // As in etcd, except for root: a cluster that starts with certificates adds it without a password.
     return name === ROOT_USER || this.#users.get(name)?.password !== "";
   }
 
+  /** The database for calls of a user that don't name one; undefined for `default`. */
   databaseOf(name: string): string | undefined {
     return this.#users.get(name)?.database;
   }
 
+  /** Null if the user doesn't exist or has no access token. */
   tokenOf(name: string): AccessToken | null {
     const { databaseAccess, credential } = this.#users.get(name) ?? {};
     if (databaseAccess === undefined || credential === undefined) return null;
     return { ...databaseAccess, credential };
   }
 
+  /** What a caller may do, or the error if it must log in first. */
   grantOf(caller: Caller): Grant | ErrorResult {
     if (!this.isEnabled || caller.type === "trusted") return UNLIMITED;
     if (caller.type === "anonymous") {
@@ -285,7 +241,7 @@ export class Users implements UserDirectory {
       // Credentials are revisions of this cluster's users.
       const hasSecret = user.password !== "" ||
         user.databaseAccess !== undefined;
-      const credential = hasSecret ? this.#revision + 1 : 0;
+      const credential = hasSecret ? this.revision + 1 : 0;
       if (known === undefined) this.#putUser(name, { ...user, credential });
       else if (name === ROOT_USER && known.password === "" && hasSecret) {
         this.#putUser(name, { ...known, password: user.password, credential });
@@ -296,7 +252,7 @@ export class Users implements UserDirectory {
   }
 
   #checkRestored(rows: readonly UserRow[]): ErrorResult | null {
-    const { usersMax, userNameBytesMax } = this.#limits;
+    const { usersMax, userNameBytesMax } = this.#store.limits;
     const counts = { user: this.#users.size, role: this.#roles.size };
     for (const { kind, name, data } of rows) {
       const known = kind === "user" ? this.#users : this.#roles;
@@ -326,9 +282,9 @@ export class Users implements UserDirectory {
 
   /** Makes a change or returns an error. Errors are checked in the same order as in etcd. */
   apply(change: UserChange): Result {
-    const before = this.#revision;
+    const before = this.revision;
     const result = this.#apply(change);
-    if (this.#revision !== before) this.#grants.clear();
+    if (this.revision !== before) this.#grants.clear();
     return result;
   }
 
@@ -397,10 +353,10 @@ export class Users implements UserDirectory {
   }
 
   #setSecret(secret: string): void {
-    this.#tokenSecret = secret;
-    this.#digest.number(DIGEST_KIND.secret);
-    this.#digest.text(secret);
-    this.#revision++;
+    this.#store.state.tokenSecret = secret;
+    this.#store.digest.number(DIGEST_KIND.secret);
+    this.#store.digest.text(secret);
+    this.#store.state.userRevision++;
   }
 
   #add(
@@ -409,7 +365,7 @@ export class Users implements UserDirectory {
     const [kind, name, known] = change.type === "addRole"
       ? ["Role", change.role, this.#roles] as const
       : ["User", change.user, this.#users] as const;
-    const { usersMax, userNameBytesMax } = this.#limits;
+    const { usersMax, userNameBytesMax } = this.#store.limits;
     if (name === "") {
       return errorResult(ADD_ERRORS[kind].empty, `${kind} name is empty`);
     }
@@ -433,7 +389,7 @@ export class Users implements UserDirectory {
         return this.#putRole(name, []);
       case "addUser": {
         const { password, database } = change;
-        const credential = password === "" ? 0 : this.#revision + 1;
+        const credential = password === "" ? 0 : this.revision + 1;
         return this.#putUser(name, {
           password,
           credential,
@@ -446,7 +402,7 @@ export class Users implements UserDirectory {
 
         return this.#putUser(name, {
           password: "",
-          credential: this.#revision + 1,
+          credential: this.revision + 1,
           roles: [],
           databaseAccess: change.access,
         });
@@ -467,7 +423,7 @@ export class Users implements UserDirectory {
             ? {
               ...user,
               password: change.password,
-              credential: this.#revision + 1,
+              credential: this.revision + 1,
             }
             : user,
         );
@@ -550,7 +506,7 @@ export class Users implements UserDirectory {
     if (error !== null) return error;
     this.#users.set(name, user);
     this.#write({ kind: "user", name, data });
-    this.#revision++;
+    this.#store.state.userRevision++;
     return DONE;
   }
 
@@ -560,12 +516,12 @@ export class Users implements UserDirectory {
     if (error !== null) return error;
     this.#roles.set(name, permissions);
     this.#write({ kind: "role", name, data });
-    this.#revision++;
+    this.#store.state.userRevision++;
     return DONE;
   }
 
   #tooLarge(data: Uint8Array): ErrorResult | null {
-    const { userBytesMax } = this.#limits;
+    const { userBytesMax } = this.#store.limits;
     if (data.length <= userBytesMax) return null;
     return errorResult(
       "USER_LIMIT",
@@ -574,14 +530,14 @@ export class Users implements UserDirectory {
   }
 
   #write(row: UserRow): void {
-    this.#rows.putUser(row);
-    this.#digest.row(DIGEST_KIND[row.kind], row);
+    this.#store.rows.putSetting(row);
+    this.#store.digest.row(DIGEST_KIND[row.kind], row);
   }
 
   #remove(kind: "user" | "role", name: string): Result {
-    this.#rows.removeUser({ kind, name });
-    this.#digest.row(DIGEST_KIND[kind], { name });
-    this.#revision++;
+    this.#store.rows.removeSetting({ kind, name });
+    this.#store.digest.row(DIGEST_KIND[kind], { name });
+    this.#store.state.userRevision++;
     return DONE;
   }
 }

@@ -17,7 +17,7 @@ import {
   type TimelineEvent,
 } from "../disk/timeline_block.ts";
 import type { Store } from "../../store.ts";
-import type { UserState } from "../../store/users.ts";
+import type { StoreState } from "../../store/rows.ts";
 import { describe, type Frame, frameOf, type GroupName } from "./frame.ts";
 
 /** A replica to read from. */
@@ -105,7 +105,7 @@ export function* incrementalSection(
 /** Users, roles and the catalogue, for a full section. */
 export function* settingsFrames(
   rows: readonly SettingRow[],
-  state: UserState,
+  state: StoreState,
 ): Generator<Frame> {
   const page: TimelineEvent[] = [];
   let bytes = 0;

@@ -99,10 +99,15 @@ export class StoppedNode implements Disposable {
       () => new ReplicaStorage({ ...options, journal }),
       { isQuiet: !isIntact },
     );
+    const withoutLog = () => {
+      // The files of this empty journal are removed together with the copy.
+      const segments = new SegmentFiles(options.path);
+      const journal = new Journal({ path: options.path, segments });
+      cleanup.defer(() => journal.close());
+      return new ReplicaStorage({ ...options, journal, isCopy: true });
+    };
     const storage = withLog ??
-      this.#unlessDamaged(() =>
-        new ReplicaStorage({ ...options, isCopy: true })
-      );
+      (isIntact ? this.#unlessDamaged(withoutLog) : null);
     if (storage === null) return null;
     cleanup.defer(() => storage.abandon());
     if (storage.lastIndex + storage.storeState.appliedIndex === 0) return null;

@@ -45,7 +45,7 @@ const VERIFY_AT_ONCE_BYTES = 2 * 1024 * 1024;
 const REPLICA_REGEXP = /^(default|g\d+)\.db$/;
 
 /** How to open the file of a replica. */
-export type OpenOptions = Omit<ReplicaStorageOptions, "path"> & {
+export type OpenOptions = Omit<ReplicaStorageOptions, "path" | "journal"> & {
   /** Called with an error that work in the background has found. */
   readonly onFailure: (error: DkvError) => void;
 };

@@ -19,7 +19,7 @@
 import { assert, DkvError } from "../../base/errors.ts";
 import type { Histogram } from "../../base/metrics.ts";
 import type { GroupLog, JournalMark } from "./group_log.ts";
-import { Journal, type OnDurable } from "./journal.ts";
+import type { Journal, OnDurable } from "./journal.ts";
 import { entryBytes, type LogStorage } from "../../replicate/log.ts";
 import type {
   Configuration,
@@ -29,8 +29,12 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../replicate/message.ts";
-import { SqliteRows, type SqliteRowsOptions } from "./sqlite.ts";
-import { SegmentsInMemory } from "./journal_segments.ts";
+import {
+  metaOf,
+  type SqliteFile,
+  SqliteRows,
+  type SqliteRowsOptions,
+} from "./sqlite.ts";
 import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
 import { corruptError, translateError, translateErrors } from "./errors.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
@@ -64,8 +68,8 @@ export interface ReplicaStorageOptions extends SqliteRowsOptions {
   readonly bootstrap: Configuration;
   /** The group of the replica. Default: `default`. */
   readonly group?: string;
-  /** The journal of the node. Default: an empty one in memory. */
-  readonly journal?: Journal;
+  /** The journal of the node. */
+  readonly journal: Journal;
   /**
    * What an empty file means:
    *
@@ -74,7 +78,7 @@ export interface ReplicaStorageOptions extends SqliteRowsOptions {
    * - `damaged`: the replica has run before, so it has lost its votes and entries.
    */
   readonly ifEmpty?: "uncommitted" | "new" | "damaged";
-  /** True for a copy of another replica's rows, which has no journal. */
+  /** True for a copy of a replica's rows without its journal. `journal` must then be empty. */
   readonly isCopy?: boolean;
   /** A commit is due after this many bytes of the log. */
   readonly commitBytes?: number;
@@ -137,8 +141,7 @@ export class ReplicaStorage implements LogStorage {
     this.#commitBytes = options.commitBytes ?? COMMIT_BYTES;
     this.#configuration = { index: 0, configuration: options.bootstrap };
     this.#group = options.group ?? DEFAULT;
-    this.#journal = options.journal ??
-      new Journal({ path, segments: new SegmentsInMemory() });
+    this.#journal = options.journal;
     this.rows = new SqliteRows(options);
     try {
       this.#log = this.#load();
@@ -403,35 +406,28 @@ export class ReplicaStorage implements LogStorage {
    * one rename, so a crash leaves either the old state or the new one. The new rows mark the frames of
    * the old journal as void. The file must have passed `verifyDatabase` and `metaOf` of `sqlite.ts`.
    */
-  installSnapshot(file: string, meta: SnapshotMeta): void {
-    assert(this.path !== ":memory:", "Only a disk on files can install a file");
-    const incoming = this.#openCopy({ path: file });
+  installSnapshot(file: SqliteFile, { index, term }: SnapshotMeta): void {
+    const incoming = new SqliteRows(file);
     try {
-      incoming.#becomeSnapshot(meta, this);
+      const found = metaOf(incoming, this.#options.bootstrap);
+      if (found.index !== index || found.term !== term) {
+        throw new DkvError(
+          "DATA_CORRUPT",
+          `The snapshot holds the state at index ${found.index} of term ${found.term}, ` +
+            `but index ${index} of term ${term} was announced`,
+        );
+      }
+      this.sync(); // Every frame with the old log must be void, and a void frame must exist.
+      const { frame } = this.#journal;
+      incoming.save("start", { index, term, frame, voidFrame: frame });
+      incoming.save("hard", { ...this.#hardState, commit: index });
+      this.rows.replaceWith(incoming);
     } finally {
       incoming.abandon();
     }
-    this.#run(() => syncFile(file));
-    this.rows.replaceWith(file);
-    this.#loadInstalled();
-  }
-
-  /** The committed rows as bytes: the snapshot of a disk in memory. */
-  copy(): Uint8Array {
-    return this.rows.image();
-  }
-
-  /** As {@linkcode installSnapshot}, for a disk in memory. */
-  installCopy(image: Uint8Array, meta: SnapshotMeta): void {
-    assert(
-      this.path === ":memory:",
-      "Only a disk in memory can install a copy",
-    );
-    const incoming = this.#openCopy({ path: this.path, image });
-    incoming.rows.verify();
-    incoming.#becomeSnapshot(meta, this);
-    this.rows.adopt(incoming.rows);
-    this.#loadInstalled();
+    this.#loadRows();
+    this.#committedMark = null;
+    this.#log.reset(this.#mark);
   }
 
   // ---------------------------------------------------------------- private
@@ -478,39 +474,6 @@ export class ReplicaStorage implements LogStorage {
   get #mark(): JournalMark {
     const { index: start, frame, voidFrame } = this.#start;
     return { start, frame, voidFrame };
-  }
-
-  #openCopy(
-    { path, image }: { path: string; image?: Uint8Array },
-  ): ReplicaStorage {
-    const { bootstrap } = this.#options;
-    return new ReplicaStorage({ path, bootstrap, image, isCopy: true });
-  }
-
-  /** Turns a copy of another replica's rows into the next state of this replica's disk. */
-  #becomeSnapshot(meta: SnapshotMeta, own: ReplicaStorage): void {
-    const { appliedIndex, appliedTerm } = this.#storeState;
-    const { index, term } = meta;
-    if (appliedIndex !== index || appliedTerm !== term) {
-      throw new DkvError(
-        "DATA_CORRUPT",
-        `The snapshot holds the state at index ${appliedIndex} of term ${appliedTerm}, ` +
-          `but index ${index} of term ${term} was announced`,
-      );
-    }
-    own.sync(); // Every frame with the old log must be void, and a void frame must exist.
-    const { frame } = own.#journal;
-    this.rows.save("start", { index, term, frame, voidFrame: frame });
-    this.rows.save("hard", { ...own.#hardState, commit: index });
-    this.rows.save("configuration", this.#configuration);
-    this.rows.toSingleFile();
-  }
-
-  /** Loads the new rows after a snapshot, and discards the old log. */
-  #loadInstalled(): void {
-    this.#loadRows();
-    this.#committedMark = null;
-    this.#log.reset(this.#mark);
   }
 
   /** Loads everything from the files. */
@@ -565,10 +528,4 @@ function isSameState(a: StoreState, b: StoreState): boolean {
   if (a.appliedIndex !== b.appliedIndex) return false;
   const names = Object.keys(a) as (keyof StoreState)[];
   return names.every((name) => a[name] === b[name]);
-}
-
-/** Makes the contents of a file durable. */
-function syncFile(path: string): void {
-  using file = Deno.openSync(path, { read: true, write: true });
-  file.syncSync();
 }

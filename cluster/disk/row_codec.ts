@@ -21,25 +21,29 @@ export type LeaseColumns = [
   crc: number,
 ];
 
-/** The columns of table `session`. */
-export type SessionColumns = [
-  client: Uint8Array,
-  crc: number,
-  data: Uint8Array,
-];
+/** The rows of the tables with a kind, a name and data. In separate tables, damage to one spares the others. */
+interface Records {
+  session: SessionRow;
+  user: UserRow;
+  catalogue: CatalogueRow;
+}
+export type RecordTable = keyof Records;
+export type RecordRow = Records[RecordTable];
+export const RECORD_TABLES = ["session", "user", "catalogue"] as const;
 
-/** The columns of table `user`. */
-export type UserColumns = [
-  kind: string,
+export const TABLE_OF_KIND: Readonly<Record<RecordRow["kind"], RecordTable>> = {
+  session: "session",
+  user: "user",
+  role: "user",
+  database: "catalogue",
+  group: "catalogue",
+  drainingNode: "catalogue",
+  alarm: "catalogue",
+};
+
+export type RecordColumns = [
+  kind: RecordRow["kind"],
   name: Uint8Array,
-  crc: number,
-  data: Uint8Array,
-];
-
-/** The columns of table `catalogue`. */
-export type CatalogueColumns = [
-  kind: string,
-  name: string,
   crc: number,
   data: Uint8Array,
 ];
@@ -76,51 +80,19 @@ export function leaseOf(row: LeaseColumns, path: string): LeaseRow {
   return { lease: BigInt(id), ttlMs, deadlineMs };
 }
 
-export function sessionColumns(row: SessionRow): SessionColumns {
-  const client = fromLatin1(row.client);
-  return [client, crc32(row.data, crc32(client)), row.data];
-}
-
-/** @throws {DkvError} DATA_CORRUPT, naming `path` */
-export function sessionOf(row: SessionColumns, path: string): SessionRow {
-  const [client, crc, data] = row;
-  if (![client, data].every(isBlob) || crc32(data, crc32(client)) !== crc) {
-    throw corruptError(path, "a session row fails its checksum");
-  }
-  return { client: toLatin1(client), data };
-}
-
-export function userColumns({ kind, name, data }: UserRow): UserColumns {
+export function recordColumns({ kind, name, data }: RecordRow): RecordColumns {
   const bytes = fromLatin1(name);
   return [kind, bytes, crc32(data, crc32(bytes, crc32(kind))), data];
 }
 
 /** @throws {DkvError} DATA_CORRUPT, naming `path` */
-export function userOf(row: UserColumns, path: string): UserRow {
-  const [kind, name, crc, data] = row;
-  const isSealed = [name, data].every(isBlob) &&
-    crc32(data, crc32(name, crc32(String(kind)))) === crc;
-  if (!isSealed || (kind !== "user" && kind !== "role")) {
-    throw corruptError(path, "the row of a user or role fails its checksum");
-  }
-  return { kind, name: toLatin1(name), data };
-}
-
-export function catalogueColumns(
-  { kind, name, data }: CatalogueRow,
-): CatalogueColumns {
-  return [kind, name, crc32(data, crc32(`${kind} ${name}`)), data];
-}
-
-/** @throws {DkvError} DATA_CORRUPT, naming `path` */
-export function catalogueOf(row: CatalogueColumns, path: string): CatalogueRow {
-  const [kind, name, crc, data] = row;
-  const isKnown = kind === "database" || kind === "group" ||
-    kind === "drainingNode" || kind === "alarm";
-  if (
-    !isKnown || !isBlob(data) || crc32(data, crc32(`${kind} ${name}`)) !== crc
-  ) {
-    throw corruptError(path, "a row of the catalogue fails its checksum");
-  }
-  return { kind, name, data };
+export function recordOf<Table extends RecordTable>(
+  [kind, name, crc, data]: RecordColumns,
+  { table, path }: { table: Table; path: string },
+): Records[Table] {
+  const isIntact = TABLE_OF_KIND[kind] === table && isBlob(name) &&
+    isBlob(data) &&
+    crc32(data, crc32(name, crc32(kind))) === crc;
+  if (isIntact) return { kind, name: toLatin1(name), data } as Records[Table];
+  throw corruptError(path, `a row of table ${table} fails its checksum`);
 }

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { RECORD_TABLES } from "./row_codec.ts";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../base/errors.ts";
 import {
@@ -31,6 +32,12 @@ const FORMAT_MAX = 200;
 /** How a SQLite file begins, and where it has its `user_version` (https://sqlite.org/fileformat2.html). */
 const HEADER = { magic: "SQLite format 3", versionOffset: 60 } as const;
 
+const recordSchema = (table: string) => `
+  CREATE TABLE ${table} (
+    kind TEXT NOT NULL, name BLOB NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL,
+    PRIMARY KEY (kind, name)
+  ) STRICT, WITHOUT ROWID;`;
+
 const SCHEMA = `
 CREATE TABLE state (
   name TEXT PRIMARY KEY, data TEXT NOT NULL, crc INTEGER NOT NULL
@@ -43,18 +50,8 @@ CREATE TABLE lease (
   id TEXT PRIMARY KEY, ttl_ms INTEGER NOT NULL, deadline_ms INTEGER NOT NULL,
   crc INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
-CREATE TABLE session (
-  client BLOB PRIMARY KEY, crc INTEGER NOT NULL, data BLOB NOT NULL
-) STRICT, WITHOUT ROWID;
-CREATE TABLE user (
-  kind TEXT NOT NULL, name BLOB NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL,
-  PRIMARY KEY (kind, name)
-) STRICT, WITHOUT ROWID;
-CREATE TABLE catalogue (
-  kind TEXT NOT NULL, name TEXT NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL,
-  PRIMARY KEY (kind, name)
-) STRICT, WITHOUT ROWID;
-CREATE TABLE timeline (
+${RECORD_TABLES.map(recordSchema).join("")}
+  CREATE TABLE timeline (
   crc INTEGER NOT NULL, data BLOB NOT NULL, last_index INTEGER PRIMARY KEY,
   after_index INTEGER NOT NULL, revision INTEGER NOT NULL, time_ms INTEGER NOT NULL,
   offset_bytes INTEGER NOT NULL
@@ -239,6 +236,11 @@ function rowStatements({ write, rows }: {
   write(text: string): WriteStatement;
   rows<Columns>(text: string): Query<Columns>;
 }) {
+  const records = (table: row.RecordTable) => ({
+    put: write(`INSERT OR REPLACE INTO ${table} VALUES (?, ?, ?, ?)`),
+    remove: write(`DELETE FROM ${table} WHERE kind = ? AND name = ?`),
+    all: rows<row.RecordColumns>(`SELECT kind, name, crc, data FROM ${table}`),
+  });
   return {
     eventInsert: write("INSERT INTO event VALUES (?, ?, ?, ?, ?)"),
     eventPut: write("INSERT OR REPLACE INTO event VALUES (?, ?, ?, ?, ?)"),
@@ -275,19 +277,9 @@ function rowStatements({ write, rows }: {
     leasePage: rows<row.LeaseColumns>(
       "SELECT id, ttl_ms, deadline_ms, crc FROM lease WHERE id > ? ORDER BY id LIMIT ?",
     ),
-    sessionPut: write("INSERT OR REPLACE INTO session VALUES (?, ?, ?)"),
-    sessionRemove: write("DELETE FROM session WHERE client = ?"),
-    sessionAll: rows<row.SessionColumns>(
-      "SELECT client, crc, data FROM session",
-    ),
-    userPut: write("INSERT OR REPLACE INTO user VALUES (?, ?, ?, ?)"),
-    userRemove: write("DELETE FROM user WHERE kind = ? AND name = ?"),
-    userAll: rows<row.UserColumns>("SELECT kind, name, crc, data FROM user"),
-    cataloguePut: write("INSERT OR REPLACE INTO catalogue VALUES (?, ?, ?, ?)"),
-    catalogueRemove: write("DELETE FROM catalogue WHERE kind = ? AND name = ?"),
-    catalogueAll: rows<row.CatalogueColumns>(
-      "SELECT kind, name, crc, data FROM catalogue",
-    ),
+    session: records("session"),
+    user: records("user"),
+    catalogue: records("catalogue"),
     timelinePut: write("INSERT INTO timeline VALUES (?, ?, ?, ?, ?, ?, ?)"),
     timelineRemove: write("DELETE FROM timeline WHERE last_index <= ?"),
     timelineAfter: rows<row.TimelineColumns>(

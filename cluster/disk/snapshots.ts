@@ -174,7 +174,7 @@ export class Snapshots {
       `No snapshot arrived for index ${meta.index}`,
     );
     this.#arrived.delete(nameOf(meta));
-    disk.installSnapshot(arrived.path, meta);
+    disk.installSnapshot({ path: arrived.path }, meta);
     // Older files are obsolete. A newer one may be installed later in the same cycle.
     for (const [name, { path, index }] of this.#arrived) {
       if (index > meta.index) continue;

@@ -10,14 +10,14 @@
 import type { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
 import {
-  catalogueColumns,
-  catalogueOf,
   leaseColumns,
   leaseOf,
-  sessionColumns,
-  sessionOf,
-  userColumns,
-  userOf,
+  RECORD_TABLES,
+  recordColumns,
+  recordOf,
+  type RecordRow,
+  type RecordTable,
+  TABLE_OF_KIND,
 } from "./row_codec.ts";
 import { assert, type DkvError, hasCode } from "../../base/errors.ts";
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
@@ -28,7 +28,7 @@ import {
   TimelineTable,
 } from "./timeline_table.ts";
 import { isLease } from "../../proto/formats/deadline.ts";
-import type { Point } from "./timeline_block.ts";
+import type { Point, SettingRow } from "./timeline_block.ts";
 import {
   type BlockPage,
   type BlockRange,
@@ -60,18 +60,20 @@ import {
   openDatabase,
   pragmaOf,
   prepareStatements,
-  type Query,
   type Statements,
 } from "./schema.ts";
 import type { ValueCache } from "./value_cache.ts";
 import { type Checkpointer, WriteAheadLog } from "./wal.ts";
 
-/** How to open a {@linkcode SqliteRows}. */
-export interface SqliteRowsOptions {
+export interface SqliteFile {
   /** The file, or ":memory:". */
   readonly path: string;
   /** What a database in memory starts with: the result of {@linkcode SqliteRows.image}. */
   readonly image?: Uint8Array | undefined;
+}
+
+/** How to open a {@linkcode SqliteRows}. */
+export interface SqliteRowsOptions extends SqliteFile {
   /** Space for commits on a full disk. Once it is used up, commits are postponed. */
   readonly reserve?: DiskReserve | undefined;
   /** At this size, SQLite's write-ahead log starts over. Default: 2 MiB. */
@@ -97,11 +99,11 @@ const VERIFIED_LEASES = 4096;
 export class SqliteRows implements Rows {
   readonly #options: SqliteRowsOptions;
   readonly #path: string;
-  #db: DatabaseSync;
-  #sql: Statements;
-  #wal: WriteAheadLog;
-  #versions: VersionTable;
-  #timeline: TimelineTable;
+  #db!: DatabaseSync;
+  #sql!: Statements;
+  #wal!: WriteAheadLog;
+  #versions!: VersionTable;
+  #timeline!: TimelineTable;
   /** Sessions to write before the next commit: each changes with every write of its client. */
   readonly #sessions = new Map<string, () => Uint8Array>();
   /** Values to write before the next commit. */
@@ -121,12 +123,7 @@ export class SqliteRows implements Rows {
   constructor(options: SqliteRowsOptions) {
     this.#options = options;
     this.#path = options.path;
-    const { db, sql, wal } = this.#open();
-    this.#db = db;
-    this.#sql = sql;
-    this.#wal = wal;
-    this.#versions = new VersionTable(sql, options);
-    this.#timeline = new TimelineTable(sql, this.#path);
+    this.#open(options.image);
   }
 
   // ---------------------------------------------------------------- rows
@@ -205,40 +202,30 @@ export class SqliteRows implements Rows {
 
   removeSession(client: string): void {
     this.#sessions.delete(client);
-    this.#write(() => this.#sql.sessionRemove.run(fromLatin1(client)));
+    this.#removeRecord({ kind: "session", name: client });
   }
 
   sessions(): SessionRow[] {
     this.#run(() => this.#writeSessions());
-    return this.#all(this.#sql.sessionAll, sessionOf);
+    return this.#records("session");
   }
 
-  putUser(row: UserRow): void {
-    this.#write(() => this.#sql.userPut.run(...userColumns(row)));
+  putSetting(row: SettingRow): void {
+    this.#putRecord(row);
     this.#timeline.add({ type: "putRow", row });
   }
 
-  removeUser({ kind, name }: Pick<UserRow, "kind" | "name">): void {
-    this.#write(() => this.#sql.userRemove.run(kind, fromLatin1(name)));
-    this.#timeline.add({ type: "removeRow", row: { kind, name } });
+  removeSetting(row: Omit<SettingRow, "data">): void {
+    this.#removeRecord(row);
+    this.#timeline.add({ type: "removeRow", row });
   }
 
   users(): UserRow[] {
-    return this.#all(this.#sql.userAll, userOf);
-  }
-
-  putCatalogueRow(row: CatalogueRow): void {
-    this.#write(() => this.#sql.cataloguePut.run(...catalogueColumns(row)));
-    this.#timeline.add({ type: "putRow", row });
-  }
-
-  removeCatalogueRow({ kind, name }: Pick<CatalogueRow, "kind" | "name">) {
-    this.#write(() => this.#sql.catalogueRemove.run(kind, name));
-    this.#timeline.add({ type: "removeRow", row: { kind, name } });
+    return this.#records("user");
   }
 
   catalogueRows(): CatalogueRow[] {
-    return this.#all(this.#sql.catalogueAll, catalogueOf);
+    return this.#records("catalogue");
   }
 
   // ---------------------------------------------------------------- backups
@@ -444,44 +431,42 @@ export class SqliteRows implements Rows {
     });
   }
 
-  /** Atomically replaces the file with one that was closed after {@linkcode toSingleFile}. */
-  replaceWith(path: string): void {
+  /** Commits and closes another file, and atomically puts it in the place of this file. */
+  replaceWith(other: SqliteRows): void {
+    other.toSingleFile();
+    const image = this.#path === ":memory:" ? imageOf(other.#db) : undefined;
+    other.abandon();
     this.#run(() => {
       this.#options.checkpointer?.settle(); // It must not keep the old file open.
+      if (image === undefined) syncFile(other.#path);
       this.#sql.rollback.run();
       this.#wal.close();
       this.#db.close();
+      if (image !== undefined) return;
       removeIfPresent(`${this.#path}-wal`);
       removeIfPresent(`${this.#path}-shm`);
-      Deno.renameSync(path, this.#path);
+      Deno.renameSync(other.#path, this.#path);
       syncDirectory(parentDirectory(this.#path));
     });
-    ({ db: this.#db, sql: this.#sql, wal: this.#wal } = this.#open());
-    this.#forget();
-  }
-
-  /** Takes over another database in memory. The other object must not be used afterwards. */
-  adopt(other: SqliteRows): void {
-    this.#db.close();
-    this.#db = other.#db;
-    this.#sql = other.#sql;
-    this.#wal = other.#wal;
-    this.#run(() => this.#sql.begin.run());
-    this.#forget();
+    this.#open(image);
   }
 
   // ---------------------------------------------------------------- private
 
-  #open() {
+  #open(image: Uint8Array | undefined): void {
     const { walBytes: limitBytes, checkpointer = null } = this.#options;
-    const db = this.#run(() => openDatabase(this.#path, this.#options));
-    const sql = this.#run(() => prepareStatements(db, this.#redo));
-    const wal = this.#run(() =>
-      new WriteAheadLog(this.#path, { sql, limitBytes, checkpointer })
-    );
-    // A killed process may have left its last commit in the cache of the operating system.
-    this.#run(() => wal.sync());
-    return { db, sql, wal };
+    this.#run(() => {
+      this.#db = openDatabase(this.#path, { ...this.#options, image });
+      const sql = this.#sql = prepareStatements(this.#db, this.#redo);
+      this.#wal = new WriteAheadLog(this.#path, {
+        sql,
+        limitBytes,
+        checkpointer,
+      });
+      // A killed process may have left its last commit in the cache of the operating system.
+      this.#wal.sync();
+    });
+    this.#forget();
   }
 
   #forget(): void {
@@ -541,8 +526,7 @@ export class SqliteRows implements Rows {
 
   #writeSessions(): void {
     for (const [client, data] of this.#sessions) {
-      const row = { client, data: data() };
-      this.#sql.sessionPut.run(...sessionColumns(row));
+      this.#putRecord({ kind: "session", name: client, data: data() });
     }
     this.#sessions.clear();
   }
@@ -563,11 +547,19 @@ export class SqliteRows implements Rows {
     this.#dirty = true;
   }
 
-  #all<Columns, Row>(
-    query: Query<Columns>,
-    decode: (row: Columns, path: string) => Row,
-  ): Row[] {
-    return this.#run(() => query.all()).map((row) => decode(row, this.#path));
+  #putRecord(row: RecordRow): void {
+    const { put } = this.#sql[TABLE_OF_KIND[row.kind]];
+    this.#write(() => put.run(...recordColumns(row)));
+  }
+
+  #removeRecord({ kind, name }: Omit<RecordRow, "data">): void {
+    const { remove } = this.#sql[TABLE_OF_KIND[kind]];
+    this.#write(() => remove.run(kind, fromLatin1(name)));
+  }
+
+  #records<Table extends RecordTable>(table: Table) {
+    return this.#run(() => this.#sql[table].all.all())
+      .map((row) => recordOf(row, { table, path: this.#path }));
   }
 }
 
@@ -581,9 +573,9 @@ export function verifyDatabase(db: DatabaseSync, path: string): void {
   if (problem !== null) throw corruptError(path, problem);
   const sql = prepareStatements(db, new RedoLog());
   new VersionTable(sql, { path }).verify();
-  for (const row of sql.sessionAll.all()) sessionOf(row, path);
-  for (const row of sql.userAll.all()) userOf(row, path);
-  for (const row of sql.catalogueAll.all()) catalogueOf(row, path);
+  for (const table of RECORD_TABLES) {
+    for (const row of sql[table].all.all()) recordOf(row, { table, path });
+  }
   // The other two tables may not fit into memory.
   for (let after: string | undefined = ""; after !== undefined;) {
     const page = sql.leasePage.all(after, VERIFIED_LEASES);
@@ -612,4 +604,10 @@ export function metaOf(
   const { configuration = bootstrap } =
     rows.saved<Pick<SnapshotMeta, "configuration">>("configuration") ?? {};
   return { index, term, configuration };
+}
+
+/** Makes the contents of a file durable. */
+function syncFile(path: string): void {
+  using file = Deno.openSync(path, { read: true, write: true });
+  file.syncSync();
 }

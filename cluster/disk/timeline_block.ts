@@ -13,11 +13,9 @@
  */
 
 import { type Reader, Writer } from "../../base/protobuf.ts";
-import type { CatalogueRow } from "../../store/catalogue.ts";
 import type { TimeOfDay } from "../../store/eras.ts";
 import type { LeaseRow } from "../../store/leases.ts";
-import type { StoreState } from "../../store/rows.ts";
-import type { UserRow } from "../../proto/generated/entry.ts";
+import type { SettingRow, StoreState } from "../../store/rows.ts";
 
 /** Each field is encoded as the difference to the previous entry of the block. */
 const POINT_FIELDS = [
@@ -42,7 +40,7 @@ export const ORIGIN: Point = {
   shiftMs: 0,
 };
 
-export type SettingRow = UserRow | CatalogueRow;
+export type { SettingRow };
 
 export type TimelineEvent =
   | { readonly type: "entry"; readonly point: Point }

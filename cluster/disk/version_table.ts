@@ -189,7 +189,7 @@ export class VersionTable {
     }
   }
 
-  /** See {@linkcode VersionRows.removeVersions}. */
+  /** See {@linkcode Rows.removeVersions}. */
   remove(positions: readonly number[]): number {
     this.flush();
     let at = 0;

@@ -16,19 +16,19 @@ export const IDENTIFY: CommandDefinition<Identify, "done"> = {
   check() {},
   footprint: () => ({ type: "administer", action: "send identify" }),
 
-  apply({ clusterId }, { store }) {
+  apply({ clusterId }, { store: { state, digest } }) {
     if (clusterId === "") {
       return errorResult("IDENTITY_MISMATCH", "Cluster id is empty");
     }
-    if (store.clusterId !== "" && store.clusterId !== clusterId) {
+    if (state.clusterId !== "" && state.clusterId !== clusterId) {
       return errorResult(
         "IDENTITY_MISMATCH",
-        `Cluster id is ${store.clusterId} and cannot change to ${clusterId}`,
+        `Cluster id is ${state.clusterId} and cannot change to ${clusterId}`,
       );
     }
-    store.clusterId = clusterId;
-    store.digest.number(DIGEST_KIND);
-    store.digest.text(clusterId);
+    state.clusterId = clusterId;
+    digest.number(DIGEST_KIND);
+    digest.text(clusterId);
     return { type: "done" };
   },
 };

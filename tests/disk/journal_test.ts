@@ -19,8 +19,8 @@ import {
   type Segment,
   SegmentFiles,
   type Segments,
-  SegmentsInMemory,
 } from "../../cluster/disk/journal_segments.ts";
+import { SegmentsInMemory } from "./segments_in_memory.ts";
 import { plain } from "../harness/bytes.ts";
 import { directoryTest } from "../harness/needs.ts";
 

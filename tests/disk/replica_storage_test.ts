@@ -157,16 +157,20 @@ Deno.test("ReplicaStorage: returns leases, sessions, users and the catalogue unc
   disk.rows.putSession("gone", () => data);
   disk.rows.removeSession("gone");
   data = new Uint8Array([1, 2]);
-  assertEquals(disk.rows.sessions(), [{ client: "\x00\xff", data }]);
+  assertEquals(disk.rows.sessions(), [{
+    kind: "session",
+    name: "\x00\xff",
+    data,
+  }]);
   disk.rows.putSession("\x00\xff", () => new Uint8Array([9]));
   disk = disk.restart();
   assertEquals(disk.rows.sessions(), []);
   data = new Uint8Array([3, 4]);
-  disk.rows.putUser({ kind: "user", name: "\x00\xff", data });
-  disk.rows.putUser({ kind: "role", name: "\x00\xff", data: NO_BYTES });
-  disk.rows.putUser({ kind: "role", name: "other", data });
-  disk.rows.putUser({ kind: "role", name: "\x00\xff", data });
-  disk.rows.removeUser({ kind: "role", name: "other" });
+  disk.rows.putSetting({ kind: "user", name: "\x00\xff", data });
+  disk.rows.putSetting({ kind: "role", name: "\x00\xff", data: NO_BYTES });
+  disk.rows.putSetting({ kind: "role", name: "other", data });
+  disk.rows.putSetting({ kind: "role", name: "\x00\xff", data });
+  disk.rows.removeSetting({ kind: "role", name: "other" });
   assertEquals(
     plain(disk.rows.users()),
     [
@@ -174,12 +178,12 @@ Deno.test("ReplicaStorage: returns leases, sessions, users and the catalogue unc
       { kind: "user", name: "\x00\xff", data: [3, 4] },
     ],
   );
-  disk.rows.putCatalogueRow({ kind: "group", name: "g1", data });
-  disk.rows.putCatalogueRow({ kind: "database", name: "g1", data });
-  disk.rows.putCatalogueRow({ kind: "group", name: "g2", data });
-  disk.rows.removeCatalogueRow({ kind: "group", name: "g1" });
+  disk.rows.putSetting({ kind: "group", name: "g1", data });
+  disk.rows.putSetting({ kind: "database", name: "g1", data });
+  disk.rows.putSetting({ kind: "group", name: "g2", data });
+  disk.rows.removeSetting({ kind: "group", name: "g1" });
   data = new Uint8Array([5]);
-  disk.rows.putCatalogueRow({ kind: "group", name: "g2", data });
+  disk.rows.putSetting({ kind: "group", name: "g2", data });
   assertEquals(
     plain(disk.rows.catalogueRows()),
     [
@@ -314,8 +318,8 @@ function filled(path: string): TestStorage {
   disk.rows.appendVersion(versionRow(1));
   disk.rows.putLease({ lease: 5n, ttlMs: 1000, deadlineMs: 2000 });
   disk.rows.putSession("c", () => data);
-  disk.rows.putUser({ kind: "user", name: "u", data });
-  disk.rows.putCatalogueRow({ kind: "group", name: "g1", data });
+  disk.rows.putSetting({ kind: "user", name: "u", data });
+  disk.rows.putSetting({ kind: "group", name: "g1", data });
   const applied = { appliedIndex: 2, appliedTerm: 1, position: 1 };
   disk.saveStoreState({ ...EMPTY_STATE, ...applied });
   disk.saveConfiguration({ ...BOOTSTRAP, learners: ["d"] }, 2);
@@ -337,7 +341,7 @@ directoryTest("ReplicaStorage: detects every damaged row", (directory) => {
     "UPDATE user SET name = x'6b'",
     "UPDATE user SET kind = 'role'",
     "UPDATE catalogue SET data = x'00'",
-    "UPDATE catalogue SET name = 'g2'",
+    "UPDATE catalogue SET name = x'6732'",
     "UPDATE catalogue SET kind = 'database'",
   ];
   for (const [at, damage] of damages.entries()) {
@@ -373,11 +377,14 @@ directoryTest(
     follower.commit();
     assertThrows(
       () =>
-        follower.installSnapshot(`${directory}/copy.db`, { ...meta, index: 3 }),
+        follower.installSnapshot({ path: `${directory}/copy.db` }, {
+          ...meta,
+          index: 3,
+        }),
       DkvError,
       "but index 3 of term 1 was announced",
     );
-    follower.installSnapshot(`${directory}/copy.db`, meta);
+    follower.installSnapshot({ path: `${directory}/copy.db` }, meta);
     assertEquals(follower.hardState, { term: 10, vote: "c", commit: 2 });
     assertEquals(
       [follower.firstIndex, follower.lastIndex, follower.term(2)],
@@ -401,8 +408,8 @@ Deno.test("ReplicaStorage: a flipped bit in the name or type of a value is repor
   rows.save("hard", { term: 3 });
   rows.appendVersion(versionRow(1));
   rows.putSession("client", () => Uint8Array.of(1));
-  rows.putUser({ kind: "user", name: "ada", data: Uint8Array.of(1) });
-  rows.putCatalogueRow({ kind: "group", name: "g1", data: Uint8Array.of(1) });
+  rows.putSetting({ kind: "user", name: "ada", data: Uint8Array.of(1) });
+  rows.putSetting({ kind: "group", name: "g1", data: Uint8Array.of(1) });
   rows.commit();
   const intact = rows.image();
   rows.close();

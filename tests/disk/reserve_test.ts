@@ -4,7 +4,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { SYSTEM_CLOCK } from "../../base/clock.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { Journal } from "../../cluster/disk/journal.ts";
-import { SegmentsInMemory } from "../../cluster/disk/journal_segments.ts";
+import { journalInMemory, SegmentsInMemory } from "./segments_in_memory.ts";
 import { MIB } from "../../base/limits.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { fileBytes } from "../../cluster/disk/free_space.ts";
@@ -126,7 +126,12 @@ smallDiskTest(
 smallDiskTest(
   "full disk: waiting for space doesn't use up the reserve",
   ({ path, reserve, disks }) => {
-    const disk = new ReplicaStorage({ path, bootstrap, reserve });
+    const disk = new ReplicaStorage({
+      path,
+      bootstrap,
+      reserve,
+      journal: journalInMemory(),
+    });
     disks.addBallast("a", 0);
     commitRow(disk.rows, ROW_BYTES);
     for (let attempts = 0; attempts < 1000; attempts++) disk.makeSpace();
@@ -156,7 +161,7 @@ smallDiskTest(
 smallDiskTest(
   "full disk: a snapshot that would fill the disk isn't started",
   async ({ path }) => {
-    new ReplicaStorage({ path, bootstrap }).close();
+    new ReplicaStorage({ path, bootstrap, journal: journalInMemory() }).close();
     const snapshots = new Snapshots(path.replace(/\/data$/, ""), {
       bootstrap,
       workers: new SnapshotWorkers(),

@@ -5,20 +5,21 @@
  */
 
 import { Journal } from "../../cluster/disk/journal.ts";
-import {
-  SegmentFiles,
-  SegmentsInMemory,
-} from "../../cluster/disk/journal_segments.ts";
+import { SegmentFiles } from "../../cluster/disk/journal_segments.ts";
+import { SegmentsInMemory } from "./segments_in_memory.ts";
 import {
   ReplicaStorage,
   type ReplicaStorageOptions,
 } from "../../cluster/disk/replica_storage.ts";
 
 export class TestStorage extends ReplicaStorage {
-  readonly #options: ReplicaStorageOptions & { journal: Journal };
+  readonly #options: ReplicaStorageOptions;
   readonly #memory: SegmentsInMemory;
 
-  constructor(options: ReplicaStorageOptions, memory = new SegmentsInMemory()) {
+  constructor(
+    options: Omit<ReplicaStorageOptions, "journal">,
+    memory = new SegmentsInMemory(),
+  ) {
     const { path } = options;
     const segments = path === ":memory:" ? memory : new SegmentFiles(path);
     const all = { ...options, journal: new Journal({ path, segments }) };
@@ -34,7 +35,7 @@ export class TestStorage extends ReplicaStorage {
   /** For a storage in memory: opens what a crash leaves of it. */
   restart(): TestStorage {
     this.rows.rollback();
-    const options = { ...this.#options, image: this.copy() };
+    const options = { ...this.#options, image: this.rows.image() };
     this.abandon();
     return new TestStorage(options, this.#memory.copy());
   }

@@ -186,10 +186,8 @@ directoryTest(
       new FakeCheckpointer("idle"),
     );
     other.commit();
-    other.rows.toSingleFile();
-    other.rows.abandon();
     settled = begin();
-    rows.replaceWith(other.path);
+    rows.replaceWith(other.rows);
     assertEquals(checkpointer.settled, settled + 1);
     assertEquals(countOf(rows), 1);
 

@@ -1,5 +1,6 @@
 /** Three replicas of a group, with a network in which messages can be lost. */
 
+import { TestStorage } from "../disk/storage.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 import {
   assert,
@@ -12,7 +13,7 @@ import type { Request, WriteId } from "../../store/command.ts";
 import { defaultSettings, type Settings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { KeyLoader } from "../../store/index/key_loader.ts";
-import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
+import type { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { DkvError } from "../../base/errors.ts";
 import { Group } from "../../cluster/group/group.ts";
 import { Membership } from "../../service/membership.ts";
@@ -263,7 +264,7 @@ class World {
 /** An empty disk, or one with the write of a key as its only entry, which is committed. */
 function diskWith(key: string | undefined): ReplicaStorage {
   const bootstrap = simpleConfiguration([...MEMBERS]);
-  const disk = new ReplicaStorage({ path: ":memory:", bootstrap });
+  const disk = new TestStorage({ path: ":memory:", bootstrap });
   if (key === undefined) return disk;
   disk.appendEntries([putEntry(key, { index: 1, term: 1 })], null);
   disk.saveHardState({ term: 1, vote: null, commit: 1 });

@@ -1,22 +1,15 @@
 /** How many nodes the groups can lose, with a real catalogue. */
 
+import { emptyBase } from "../store/fake_rows.ts";
 import { assertEquals } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
 import { Redundancy } from "../../cluster/placement/redundancy.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { Catalogue, UNLIMITED } from "../../store/catalogue.ts";
-import { Digest } from "../../store/digest.ts";
 
 /** A cluster with the group g1 on `hosts`, as the last of its `members` sees it. */
 function clusterOf(hosts: string, members = "a b c d e f") {
-  const catalogue = new Catalogue(
-    { putCatalogueRow() {}, removeCatalogueRow() {}, catalogueRows: () => [] },
-    {
-      limits: LIMITS,
-      digest: new Digest(0),
-      state: { catalogueEpoch: 0, lastGroup: 0, hosts: null },
-    },
-  );
+  const catalogue = new Catalogue(emptyBase(LIMITS));
   const placed = hosts.split(" ");
   catalogue.apply({
     type: "createDatabase",

@@ -1,3 +1,4 @@
+import { emptyBase } from "../store/fake_rows.ts";
 import {
   assertEquals,
   assertLess,
@@ -12,20 +13,12 @@ import {
   createAccessToken,
 } from "../../service/authentication.ts";
 import { PasswordHasher } from "../../service/passwords.ts";
-import { Digest } from "../../store/digest.ts";
 import { Users } from "../../store/users.ts";
 import { NOBODY } from "../../base/tls/subject.ts";
 
 /** With the user ann, whose password is "right". */
 async function start() {
-  const users = new Users(
-    { putUser: () => {}, removeUser: () => {}, users: () => [] },
-    {
-      limits: LIMITS,
-      digest: new Digest(0),
-      state: { userRevision: 1, tokenSecret: "" },
-    },
-  );
+  const users = new Users(emptyBase(LIMITS));
   const passwords = new PasswordHasher();
   const password = await passwords.hash("right");
   users.apply({ type: "addUser", user: "ann", password });

@@ -4,12 +4,12 @@
  * @module
  */
 
+import { TestStorage } from "../disk/storage.ts";
 import { assert } from "@std/assert";
 import { ReadQueue } from "../../service/read_queue.ts";
 import { GroupBudgets, NodeResources } from "../../base/resources.ts";
 import { defaultSettings } from "../../base/config.ts";
 import { KeyLoader } from "../../store/index/key_loader.ts";
-import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { Group } from "../../cluster/group/group.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { KeyValueService } from "../../service/key_value_service.ts";
@@ -80,7 +80,7 @@ export function newReplica(
   return new Group({
     id: "default",
     member: "n1",
-    disk: new ReplicaStorage({
+    disk: new TestStorage({
       path: ":memory:",
       bootstrap: simpleConfiguration(voters),
     }),

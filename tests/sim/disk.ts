@@ -9,11 +9,11 @@
 import { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
 import type { OpenOptions } from "../../cluster/disk/data_directory.ts";
-import { SqliteRows } from "../../cluster/disk/sqlite.ts";
+import { type SqliteFile, SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { assert } from "../../base/errors.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { decodeFrame } from "../../cluster/disk/journal_frame.ts";
-import type { SegmentsInMemory } from "../../cluster/disk/journal_segments.ts";
+import type { SegmentsInMemory } from "../disk/segments_in_memory.ts";
 import type { Position } from "../../replicate/log.ts";
 import type {
   Entry,
@@ -181,7 +181,7 @@ export class SimDisk extends ReplicaStorage {
     if (!disks.delete(this.#id)) return;
     this.rows.rollback();
     directory.files.set(this.#id, {
-      rows: this.copy(),
+      rows: this.rows.image(),
       held: () => this.durable,
     });
     super.abandon();
@@ -204,9 +204,9 @@ export class SimDisk extends ReplicaStorage {
     );
   }
 
-  override installCopy(image: Uint8Array, meta: SnapshotMeta): void {
+  override installSnapshot(file: SqliteFile, meta: SnapshotMeta): void {
     this.#files.write(() => {
-      super.installCopy(image, meta);
+      super.installSnapshot(file, meta);
       this.written = this.#read();
       this.#becomeDurable(this.written);
     });

@@ -42,8 +42,8 @@ export const MUTANTS: readonly Mutant[] = [
     name: "steps-visible",
     what: "reads see a part of a revision between two steps",
     file: "store/mvcc.ts",
-    find: "this.isPaused ? this.#complete.revision : this.#revision",
-    replace: "this.#revision",
+    find: "this.isPaused ? this.#complete.revision : this.#state.revision",
+    replace: "this.#state.revision",
   },
   {
     name: "commit-between-steps",
@@ -240,8 +240,9 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 3,
     what: "a snapshot replaces the term and vote by the leader's",
     file: "cluster/disk/replica_storage.ts",
-    find: '"hard", { ...own.#hardState, commit: index }',
-    replace: '"hard", { ...own.#hardState, ...this.#hardState, commit: index }',
+    find: '"hard", { ...this.#hardState, commit: index }',
+    replace:
+      '"hard", { ...this.#hardState, ...this.#hardState, commit: index }',
   },
   {
     name: "forward-twice",
@@ -284,7 +285,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 27,
     what: "a new client replaces the session of one that may still retry",
     file: "store/sessions.ts",
-    find: "timeMs - oldest.active.timeMs >= this.#limits.sessionIdleMsMin;",
+    find:
+      "timeMs - oldest.active.timeMs >= this.#store.limits.sessionIdleMsMin;",
     replace: "timeMs >= 0;",
   },
   {
@@ -334,7 +336,7 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 6,
     what: "a time is searched among the stamps of clocks that have jumped",
     file: "store.ts",
-    find: "this.#shiftMs += stepMs;",
+    find: "this.#state.shiftMs += stepMs;",
     replace: "",
   },
   {

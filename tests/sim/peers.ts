@@ -187,7 +187,8 @@ export class SimPeers implements Network {
         abort: () => Promise.resolve(),
       }),
       install: (meta) => {
-        replica.disk.installCopy(arrived.get(meta.index)!, meta);
+        const image = arrived.get(meta.index)!;
+        replica.disk.installSnapshot({ path: ":memory:", image }, meta);
         return new KeyLoader();
       },
     };
@@ -198,7 +199,7 @@ export class SimPeers implements Network {
     const name = `${group.id} ${group.member}>${to}`;
     if (this.#shipping.has(name)) return;
     this.#shipping.add(name);
-    const image = disk.copy();
+    const image = disk.rows.image();
     const { appliedIndex: index, appliedTerm } = disk.storeState;
     const meta = {
       index,

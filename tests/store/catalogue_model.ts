@@ -4,10 +4,8 @@
  * @module
  */
 
-import type {
-  CatalogueLimits,
-  CatalogueReader,
-} from "../../store/catalogue.ts";
+import type { StoreLimits } from "../../store.ts";
+import type { CatalogueReader } from "../../store/catalogue.ts";
 import type { CatalogueChange } from "../../store/command.ts";
 
 interface ModelGroup {
@@ -49,7 +47,7 @@ export function shownCatalogue(catalogue: CatalogueReader) {
 }
 
 export class CatalogueModel {
-  readonly #limits: CatalogueLimits;
+  readonly #limits: StoreLimits;
   epoch = 0;
   /** The hosts that may get replicas; null for any. */
   hosts: readonly string[] | null = null;
@@ -63,7 +61,7 @@ export class CatalogueModel {
   readonly #alarms = new Set<string>();
   readonly #draining = new Set<string>();
 
-  constructor(limits: CatalogueLimits) {
+  constructor(limits: StoreLimits) {
     this.#limits = limits;
   }
 

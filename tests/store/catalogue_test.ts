@@ -1,10 +1,7 @@
+import type { StoreLimits } from "../../store.ts";
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
-import {
-  Catalogue,
-  type CatalogueLimits,
-  type CatalogueState,
-} from "../../store/catalogue.ts";
+import { Catalogue } from "../../store/catalogue.ts";
 import type { CatalogueChange } from "../../store/command.ts";
 import { Digest } from "../../store/digest.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
@@ -18,12 +15,13 @@ const UNLIMITED = { bytes: 0, keys: 0, requestsPerSecond: 0 };
 class Fixture {
   readonly rows = new FakeRows();
   readonly digest = new Digest(0);
-  readonly limits: CatalogueLimits;
+  readonly state = { ...EMPTY_STATE };
+  readonly limits: StoreLimits;
   catalogue: Catalogue;
 
-  constructor(limits: Partial<CatalogueLimits> = {}) {
+  constructor(limits: Partial<StoreLimits> = {}) {
     this.limits = { ...TEST_LIMITS, ...limits };
-    this.catalogue = this.#load(EMPTY_STATE);
+    this.catalogue = new Catalogue(this);
   }
 
   /** Returns "ok" or the error code. */
@@ -36,12 +34,7 @@ class Fixture {
   }
 
   reload(): void {
-    this.catalogue = this.#load(this.catalogue.state);
-  }
-
-  #load(state: CatalogueState): Catalogue {
-    const { limits, digest } = this;
-    return new Catalogue(this.rows, { limits, digest, state });
+    this.catalogue = new Catalogue(this);
   }
 }
 
@@ -107,7 +100,7 @@ Deno.test("catalogue: a group changes one replica at a time", () => {
 Deno.test("catalogue: only members get replicas, but a host that has left keeps its own until they move", () => {
   const fixture = new Fixture();
   fixture.do(create("d", ["n1", "n2", "n3"]));
-  fixture.catalogue.setHosts(["n1", "n2", "n4/7f"]);
+  fixture.state.hosts = ["n1", "n2", "n4/7f"];
   fixture.reload();
   assertEquals(fixture.do(create("e", ["n1"], ["n3"])), "MEMBERSHIP_REFUSED");
   assertEquals(

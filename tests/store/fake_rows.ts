@@ -4,6 +4,9 @@
  *
  * @module
  */
+import { Digest } from "../../store/digest.ts";
+import type { StoreBase } from "../../store/parts.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { assert } from "../../base/errors.ts";
 import {
   EMPTY_STATE,
@@ -18,12 +21,14 @@ import type { CatalogueRow } from "../../store/catalogue.ts";
 import { KeyView } from "../../store/index/key_arena.ts";
 import type {
   ScannedVersion,
+  SettingRow,
   VersionRow,
   VersionView,
 } from "../../store/rows.ts";
 
 /** The defaults for tests. */
 export const TEST_LIMITS: StoreLimits = {
+  ...LIMITS,
   leasesMax: 1000,
   sessionsMax: 10_000,
   sessionResultsMax: 4096,
@@ -54,8 +59,7 @@ export class FakeRows implements Rows {
   readonly #versions: (VersionRow | undefined)[] = [];
   readonly #leases = new Map<bigint, LeaseRow>();
   readonly #sessions = new Map<string, SessionRow>();
-  readonly #users = new Map<string, UserRow>();
-  readonly #catalogue = new Map<string, CatalogueRow>();
+  readonly #settings = new Map<string, SettingRow>();
   /** Counts the values read: listing only keys must not read any. */
   valuesRead = 0;
   /** Counts the rows that were read, with or without their values. */
@@ -143,7 +147,7 @@ export class FakeRows implements Rows {
   }
 
   putSession(client: string, data: () => Uint8Array): void {
-    this.#sessions.set(client, { client, data: data() });
+    this.#sessions.set(client, { kind: "session", name: client, data: data() });
   }
 
   removeSession(client: string): void {
@@ -154,32 +158,23 @@ export class FakeRows implements Rows {
     return [...this.#sessions.values()].reverse();
   }
 
-  putUser(row: UserRow): void {
-    this.#users.set(`${row.kind} ${row.name}`, {
-      ...row,
-      data: row.data.slice(),
-    });
+  putSetting(row: SettingRow): void {
+    const data = row.data.slice();
+    this.#settings.set(`${row.kind} ${row.name}`, { ...row, data });
   }
 
-  removeUser({ kind, name }: Pick<UserRow, "kind" | "name">): void {
-    assert(this.#users.delete(`${kind} ${name}`), `No ${kind} ${name}`);
+  removeSetting({ kind, name }: Omit<SettingRow, "data">): void {
+    assert(this.#settings.delete(`${kind} ${name}`), `No ${kind} ${name}`);
   }
 
   users(): UserRow[] {
-    return [...this.#users.values()].reverse();
-  }
-
-  putCatalogueRow(row: CatalogueRow): void {
-    const data = row.data.slice();
-    this.#catalogue.set(`${row.kind} ${row.name}`, { ...row, data });
-  }
-
-  removeCatalogueRow({ kind, name }: Pick<CatalogueRow, "kind" | "name">) {
-    assert(this.#catalogue.delete(`${kind} ${name}`), `No ${kind} ${name}`);
+    return [...this.#settings.values()].filter(isUserRow).reverse();
   }
 
   catalogueRows(): CatalogueRow[] {
-    return [...this.#catalogue.values()].reverse();
+    return [...this.#settings.values()].flatMap((row) =>
+      isUserRow(row) ? [] : row
+    ).reverse();
   }
 }
 
@@ -191,4 +186,14 @@ export function emptyStore(
     rows,
     store: Store.load(rows, EMPTY_STATE, { ...TEST_LIMITS, ...limits }),
   };
+}
+
+function isUserRow(row: SettingRow): row is UserRow {
+  return row.kind === "user" || row.kind === "role";
+}
+
+/** What a part of an empty store needs. */
+export function emptyBase(limits: StoreLimits): StoreBase {
+  const state = { ...EMPTY_STATE };
+  return { rows: new FakeRows(), limits, digest: new Digest(0), state };
 }

@@ -4,6 +4,7 @@
  *
  * @module
  */
+import type { StoreLimits } from "../../store.ts";
 import type {
   AtomicWriteRequest,
   Compare,
@@ -19,7 +20,6 @@ import type {
 } from "../../store/command.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import { CatalogueModel } from "./catalogue_model.ts";
-import type { CatalogueLimits } from "../../store/catalogue.ts";
 import { PermissionModel } from "./permission_model.ts";
 import {
   deadlineOf,
@@ -83,7 +83,7 @@ export class Model {
   readonly catalogue: CatalogueModel;
 
   constructor(
-    options: Partial<CatalogueLimits> & {
+    options: Partial<StoreLimits> & {
       readonly valueBytesMax?: number;
       readonly revision?: number;
     } = {},

@@ -579,8 +579,7 @@ for (const reloads of [false, true]) {
   });
   Deno.test(`store: a new client replaces the session that has been idle for longest${name}`, () => {
     const test = new TestStore({ sessionsMax: 2, sessionIdleMsMin: 100 });
-    const clients = () =>
-      test.rows.sessions().map(({ client }) => client).sort();
+    const clients = () => test.rows.sessions().map(({ name }) => name).sort();
     const first = test.do([write("a", 1), put("k")]);
     test.do([write("b", 1), put("k")]);
     test.timeMs = 50;
@@ -609,7 +608,7 @@ for (const reloads of [false, true]) {
     test.timeMs = 150;
     if (reloads) test.reload();
     test.apply();
-    assertEquals(test.rows.sessions().map(({ client }) => client), ["a"]);
+    assertEquals(test.rows.sessions().map(({ name }) => name), ["a"]);
   });
 }
 

@@ -1,13 +1,9 @@
+import type { StoreLimits } from "../../store.ts";
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
 import fc from "fast-check";
 import type { Permission, UserChange } from "../../store/command.ts";
 import { Digest } from "../../store/digest.ts";
-import {
-  type UserDirectory,
-  type UserLimits,
-  Users,
-  type UserState,
-} from "../../store/users.ts";
+import { type UserDirectory, Users } from "../../store/users.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
 import { runs, userChanges } from "./arbitrary.ts";
 import { plain } from "../harness/bytes.ts";
@@ -16,12 +12,13 @@ import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 class Fixture {
   readonly rows = new FakeRows();
   readonly digest = new Digest(0);
-  readonly limits: UserLimits;
+  readonly state = { ...EMPTY_STATE };
+  readonly limits: StoreLimits;
   users: Users;
 
-  constructor(limits: Partial<UserLimits> = {}) {
+  constructor(limits: Partial<StoreLimits> = {}) {
     this.limits = { ...TEST_LIMITS, ...limits };
-    this.users = this.#load(EMPTY_STATE);
+    this.users = new Users(this);
   }
 
   /** Returns "ok" or the error code. */
@@ -31,13 +28,7 @@ class Fixture {
   }
 
   reload(): void {
-    const { revision: userRevision, tokenSecret } = this.users;
-    this.users = this.#load({ userRevision, tokenSecret });
-  }
-
-  #load(state: UserState): Users {
-    const { limits, digest } = this;
-    return new Users(this.rows, { limits, digest, state });
+    this.users = new Users(this);
   }
 }
 
