@@ -30,10 +30,7 @@ export const ERROR_TABLE = {
   LEASE_INVALID: { grpc: 3, http: 400 },
   TOO_MANY_OPERATIONS: { grpc: 3, http: 400 },
   DUPLICATE_KEY: { grpc: 3, http: 400 },
-  UNIQUE_VIOLATION: {
-    grpc: 6,
-    http: 409,
-  },
+  UNIQUE_VIOLATION: { grpc: 6, http: 409 },
   CROSS_SHARD: { grpc: 3, http: 400 },
   SEQUENCE_STALE: { grpc: 9, http: 409 },
   OUT_OF_ORDER: { grpc: 10, http: 409 },

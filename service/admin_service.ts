@@ -434,53 +434,42 @@ export class AdminService {
     request: ChangeDatabasesRequest,
     options: CallOptions,
   ): Promise<void> {
-    const change = (
-      action: string,
-      name: string,
-      plan: () => CatalogueChange,
-    ) => this.#changeCatalogue(`${action} ${printable(name)}`, options, plan);
+    const change = (action: string, plan: () => CatalogueChange) => {
+      const name = request.type === "delete"
+        ? request.value
+        : request.type === "drain"
+        ? request.node
+        : request.name;
+      return this.#changeCatalogue(
+        `${action} ${printable(name)}`,
+        options,
+        plan,
+      );
+    };
     switch (request.type) {
       case "create":
         this.#checkLayout({ ...request, shards: request.shards || 1 });
-        return await change(
-          "create database",
-          request.name,
-          () => this.#creation(request),
-        );
-      case "delete": {
-        const { value: name } = request;
-        return await change(
-          "delete database",
-          name,
-          () => ({ type: "deleteDatabase", name }),
-        );
-      }
+        return await change("create database", () => this.#creation(request));
+      case "delete":
+        return await change("delete database", () => ({
+          type: "deleteDatabase",
+          name: request.value,
+        }));
       case "setQuota":
-        return await change(
-          "change the quota of database",
-          request.name,
-          () => request,
-        );
+        return await change("change the quota of database", () => request);
       case "placeLeaders":
+        return await change("place the leaders of database", () => {
+          if (request.place !== "") this.#checkPlace(request.place);
+          return request;
+        });
+      case "drain":
         return await change(
-          "place the leaders of database",
-          request.name,
+          request.isDraining ? "drain node" : "use node",
           () => {
-            if (request.place !== "") this.#checkPlace(request.place);
-            return request;
-          },
-        );
-      case "drain": {
-        const { node, isDraining } = request;
-        return await change(
-          isDraining ? "drain node" : "use node",
-          node,
-          () => {
-            if (isDraining) this.#checkMember(node);
+            if (request.isDraining) this.#checkMember(request.node);
             return { ...request, type: "drainNode" };
           },
         );
-      }
     }
   }
 

@@ -7,10 +7,7 @@
 import { gunzipSync, inflateSync } from "node:zlib";
 import { DkvError } from "../../base/errors.ts";
 import { ByteBuffer } from "../../base/http2/byte_buffer.ts";
-import type {
-  Decompressor,
-  MessageReader,
-} from "../../base/http2/message_reader.ts";
+import type { MessageReader } from "../../base/http2/message_reader.ts";
 
 /** Data is split into messages in pieces of this size, which may decompress to 1000 times their size. */
 const PIECE_BYTES = 16 * 1024;
@@ -105,42 +102,30 @@ export class RequestQueue {
   }
 }
 
-/** Decompresses the messages of requests. Responses are never compressed. */
-export class RequestDecompressor implements Decompressor {
-  readonly #bytesMax: number;
-  readonly #encoding: string;
-  /** The size of all decompressed messages. */
-  inflatedBytes = 0;
-
-  /** `encoding` is the header `grpc-encoding`. */
-  constructor(bytesMax: number, encoding: string) {
-    this.#bytesMax = bytesMax;
-    this.#encoding = encoding;
+/**
+ * Decompresses a message of a request. Responses are never compressed. `encoding` is the header `grpc-encoding`.
+ *
+ * @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED
+ */
+export function decompress(
+  message: Uint8Array,
+  { encoding, bytesMax }: { encoding: string; bytesMax: number },
+): Uint8Array {
+  const inflate = INFLATERS.get(encoding);
+  if (inflate === undefined) {
+    const text =
+      `The message is compressed with ${encoding}, which is not supported`;
+    throw new DkvError("MALFORMED", text);
   }
-
-  decompress(message: Uint8Array): Uint8Array {
-    const inflate = INFLATERS.get(this.#encoding);
-    if (inflate === undefined) {
-      throw new DkvError(
-        "MALFORMED",
-        `The message is compressed with ${this.#encoding}, which is not supported`,
-      );
+  try {
+    return inflate(message, { maxOutputLength: bytesMax });
+  } catch (cause) {
+    if ((cause as { code?: string }).code === "ERR_BUFFER_TOO_LARGE") {
+      const text =
+        `The decompressed message is too large: at most ${bytesMax} bytes`;
+      throw new DkvError("REQUEST_TOO_LARGE", text, { cause });
     }
-    try {
-      const inflated = inflate(message, { maxOutputLength: this.#bytesMax });
-      this.inflatedBytes += inflated.length;
-      return inflated;
-    } catch (cause) {
-      if ((cause as { code?: string }).code === "ERR_BUFFER_TOO_LARGE") {
-        throw new DkvError(
-          "REQUEST_TOO_LARGE",
-          `The decompressed message is too large: at most ${this.#bytesMax} bytes`,
-          { cause },
-        );
-      }
-      throw new DkvError("MALFORMED", "The message can't be decompressed", {
-        cause,
-      });
-    }
+    const text = "The message can't be decompressed";
+    throw new DkvError("MALFORMED", text, { cause });
   }
 }

@@ -17,12 +17,16 @@ import * as grpc from "@grpc/grpc-js";
 import { EventEmitter } from "node:events";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
-import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
+import {
+  type Decompressor,
+  MessageReader,
+  prefixOf,
+} from "../../base/http2/message_reader.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Credentials } from "../authentication.ts";
 import type { BatchClock, CallStatistics } from "./call_statistics.ts";
-import { RequestDecompressor, RequestQueue } from "./request_input.ts";
+import { decompress, RequestQueue } from "./request_input.ts";
 import {
   CALL_BYTES,
   type CallStream,
@@ -107,7 +111,6 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   readonly #stream: CallStream;
   readonly #sender: CallSender;
   readonly #reader: MessageReader;
-  readonly #decompressor: RequestDecompressor | null;
   readonly #deadline: number;
   readonly #startedMs: number;
   /** Null while the input is too small to need time slices. */
@@ -142,10 +145,10 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     this.info = info;
     this.#stream = stream;
     this.#sender = sender;
-    this.#decompressor = info.encoding === undefined
+    const decompressor = info.encoding === undefined
       ? null
-      : new RequestDecompressor(bytesMax, info.encoding);
-    this.#reader = new MessageReader(bytesMax, this.#decompressor);
+      : this.#decompressor(info.encoding, bytesMax);
+    this.#reader = new MessageReader(bytesMax, decompressor);
     this.#deadline = info.timeout === undefined
       ? Infinity
       : deadlineOf(info.timeout);
@@ -223,9 +226,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   #receiveNow(data: Uint8Array): void {
     try {
       if (data.length > 0) {
-        const messages = this.#reader.read(data);
-        this.#limitInflated();
-        for (const message of messages) this.#onMessage(message);
+        for (const message of this.#reader.read(data)) this.#onMessage(message);
       }
       if (this.#hasEnd) this.#onEnd();
     } catch (error) {
@@ -239,7 +240,6 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     const hasWaited = this.#cancelJob !== null;
     try {
       const message = queue.shift();
-      this.#limitInflated();
       if (message !== undefined) this.#onMessage(message);
       if (this.#hasEnd && queue.isEmpty) {
         this.#queue = null;
@@ -264,14 +264,16 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   }
 
   /** A few compressed bytes can take long to decompress. */
-  #limitInflated(): void {
-    const bytes = this.#decompressor?.inflatedBytes ?? 0;
-    if (this.#decompressor === null || bytes === 0) return;
-    this.#decompressor.inflatedBytes = 0;
-    if (this.#sender.mayInflate(bytes)) return;
-    const text = "Too many compressed requests per second: at most " +
-      `${LIMITS.inflatedBytesPerSecond} bytes after decompression`;
-    throw new DkvError("OVERLOADED", text);
+  #decompressor(encoding: string, bytesMax: number): Decompressor {
+    return {
+      decompress: (message) => {
+        const inflated = decompress(message, { encoding, bytesMax });
+        if (this.#sender.mayInflate(inflated.length)) return inflated;
+        const text = "Too many compressed requests per second: at most " +
+          `${LIMITS.inflatedBytesPerSecond} bytes after decompression`;
+        throw new DkvError("OVERLOADED", text);
+      },
+    };
   }
 
   /** The client has cancelled the call, or is gone. */
