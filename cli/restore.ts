@@ -84,7 +84,10 @@ export async function restore(
     connect: (name) => connectGroup(cli, name),
     revision,
     enablesAuthentication,
-    onCommit: () => isCommitting = true,
+    async onCommit() {
+      await placeLeaders(cli, backup);
+      isCommitting = true;
+    },
     onProgress(more) {
       versions = (versions ?? 0) + more;
       bar.update(versions, versions < keys ? versions / keys : null);
@@ -113,6 +116,17 @@ export async function restore(
     { databases, time, revision, warnings },
     `Restored ${count} as of ${time} in ${seconds} s. Revisions continue from ${revision}.`,
   );
+}
+
+/** Runs before the commit, which may turn authentication on. This cluster may lack a node or zone. */
+async function placeLeaders(cli: Invocation, backup: Backup): Promise<void> {
+  for (const { name, leaderPlace } of backup.databases) {
+    if (leaderPlace === undefined) continue;
+    await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
+    await client.databases.placeLeaders(name, leaderPlace).catch((error) =>
+      note(`warning: The leaders of ${name} are not placed: ${error.message}`)
+    );
+  }
 }
 
 /** Opens a backup or a snapshot of etcd, at the selected moment. */

@@ -43,7 +43,7 @@ export interface RestoreOptions {
   /** Called once the databases are hidden, with 0, and then with the number of versions in each block. */
   readonly onProgress: (versions: number) => void;
   /** Called before the last step, which shows the databases. */
-  readonly onCommit?: () => void;
+  readonly onCommit?: () => Promise<void>;
 }
 
 const BLOCKS_IN_FLIGHT = 4;
@@ -168,7 +168,7 @@ export async function restoreBackup(
   for (const some of users.slice(0, -1)) {
     await cluster.send({ type: "addUsers", users: some });
   }
-  options.onCommit?.();
+  await options.onCommit?.();
   await cluster.send({
     type: "commit",
     id,

@@ -78,11 +78,7 @@ export async function sendSnapshot(
   options: SendOptions,
 ): Promise<void> {
   const transfer = new SnapshotSender(snapshot, options);
-  try {
-    await transfer.run();
-  } finally {
-    await transfer.close();
-  }
+  await transfer.run().finally(() => transfer.close());
 }
 
 /** The sender of one snapshot. */
@@ -123,15 +119,12 @@ class SnapshotSender {
     const { group, message, bytes, source } = this.#snapshot;
     const { limits, hello } = this.#options;
     this.#write({ type: "header", hello, group, message, bytes });
-    await this.#until(() => this.#welcomed, limits.snapshotStallMsMax);
+    await this.#until(() => this.#welcomed);
     const hash = createHash("sha256");
     const iterator = source[Symbol.asyncIterator]();
     try {
       while (true) {
-        const next = await this.#within(
-          iterator.next(),
-          limits.snapshotStallMsMax,
-        );
+        const next = await this.#within(iterator.next());
         if (next.done) break;
         hash.update(next.value);
         await this.#sendPiece(next.value);
@@ -147,8 +140,7 @@ class SnapshotSender {
       );
     }
     this.#write({ type: "end", sha256: hash.digest() });
-    const all = () => this.#writtenBytes === bytes || this.#done;
-    await this.#until(all, limits.snapshotStallMsMax);
+    await this.#until(() => this.#writtenBytes === bytes || this.#done);
     await this.#until(() => this.#done, limits.snapshotFinishMsMax);
   }
 
@@ -166,7 +158,6 @@ class SnapshotSender {
         () =>
           this.#sentBytes - this.#writtenBytes + data.length <=
             limits.snapshotUnackedBytesMax,
-        limits.snapshotStallMsMax,
       );
       this.#write({ type: "data", offset: this.#sentBytes, data });
       this.#sentBytes += data.length;
@@ -200,33 +191,28 @@ class SnapshotSender {
       this.#writtenBytes = reply.bytes;
       this.#done ||= reply.done;
     }
-    const woken = this.#reply;
+    this.#reply.resolve();
     this.#reply = Promise.withResolvers();
-    woken.resolve();
   }
 
   /** Waits for replies until the condition holds. The time limit applies to each reply. */
-  async #until(condition: () => boolean, msMax: number): Promise<void> {
+  async #until(condition: () => boolean, msMax?: number): Promise<void> {
     // Throws if the transfer has failed, even if the condition already holds.
     await this.#within(Promise.resolve(), msMax);
     while (!condition()) await this.#within(this.#reply.promise, msMax);
   }
 
-  async #within<Value>(promise: Promise<Value>, msMax: number): Promise<Value> {
-    let timer: ReturnType<typeof setTimeout> | undefined;
-    const late = new Promise<never>((_, reject) => {
-      timer = setTimeout(() => {
-        reject(
-          new DkvError(
-            "DEADLINE_EXCEEDED",
-            `The snapshot made no progress for ${msMax} ms: ` +
-              `${this.#writtenBytes} of ${this.#snapshot.bytes} bytes are written`,
-          ),
-        );
-      }, msMax);
-    });
+  async #within<Value>(
+    promise: Promise<Value>,
+    msMax = this.#options.limits.snapshotStallMsMax,
+  ): Promise<Value> {
+    const timer = setTimeout(() => {
+      const text = `The snapshot made no progress for ${msMax} ms: ` +
+        `${this.#writtenBytes} of ${this.#snapshot.bytes} bytes are written`;
+      this.#failure.reject(new DkvError("DEADLINE_EXCEEDED", text));
+    }, msMax);
     try {
-      return await Promise.race([this.#failure.promise, promise, late]);
+      return await Promise.race([this.#failure.promise, promise]);
     } finally {
       clearTimeout(timer);
     }

@@ -228,6 +228,30 @@ clusterTest(
 );
 
 clusterTest(
+  "backup/restore: leaders keep their place if the cluster has the node",
+  { nodes: 1 },
+  async (cluster) => {
+    const path = cluster.path("placed.backup");
+    await using kv = await open(cluster);
+    await kv.databases.create("shop");
+    for (const name of ["default", "shop"]) {
+      await kv.databases.placeLeaders(name, "node1");
+    }
+    await runOn(cluster, "backup", path);
+    await kv.databases.delete("shop");
+    await kv.databases.placeLeaders("default", null);
+    const { code, err } = await runOn(cluster, "restore", path);
+    assertEquals(code, 0, err);
+    const { databases } = await kv.databases.list();
+    assertEquals(
+      databases.map((one) => one.leaderPlace),
+      ["node1", "node1"],
+      err,
+    );
+  },
+);
+
+clusterTest(
   "restore: status, backup and drain don't overlook a database whose restore is unfinished",
   { nodes: 1 },
   async (cluster) => {
