@@ -63,7 +63,7 @@ clientSteps("queue", {
       assertEquals([...seen.keys()], ["a", "c", "d"]);
     },
 
-  "older messages come before those that were delayed, and priorities before both":
+  "older messages come before delayed messages, and priorities before both":
     async (kv) => {
       const queue = kv.queue("priority");
       await queue.enqueue("low", { priority: -1 });
@@ -304,7 +304,9 @@ clientSteps("queue", {
       assertEquals(await counts(queue), [0, 0, 0, 0]);
     },
 
-  "cancelling all messages gets past those that come meanwhile": async (kv) => {
+  "cancelling all messages gets past the messages that come meanwhile": async (
+    kv,
+  ) => {
     const queue = kv.queue("behind");
     const fill = (priority: number) =>
       Promise.all(
