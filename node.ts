@@ -5,6 +5,7 @@
  * @module
  */
 
+import { RequestSampler } from "./service/top.ts";
 import { ReadQueue } from "./service/read_queue.ts";
 import { NodeResources } from "./base/resources.ts";
 import { memoryLimitOf } from "./base/memory.ts";
@@ -112,6 +113,7 @@ export class Node {
   readonly #options: NodeOptions;
   readonly #scheduler = new Scheduler(SYSTEM_CLOCK);
   readonly #activity = new Activity();
+  readonly #sampler = new RequestSampler();
   readonly #known: KnownMembers;
   readonly #server: GrpcServer;
   readonly #http: NodeRoutes;
@@ -278,6 +280,7 @@ export class Node {
   }
 
   #sampleActivity(): void {
+    this.#sampler.tick();
     this.#activity.addSample(Date.now(), [
       ...this.#server.durations,
       ...this.#services?.grpc.durations ?? [],
@@ -522,12 +525,13 @@ export class Node {
         memoryRefusal: () => host.memory.refusal,
         isDiskExhausted: () => storage.exhausted,
         reads,
+        sample: this.#sampler.of(database),
       });
       router.add(group.id, service);
     };
     host.replicas.observe({
       opened,
-      closed: ({ id }) => router.remove(id),
+      closed: ({ id }) => this.#sampler.forget(router.remove(id)),
       readsOf: ({ id }) => router.readsOf(id),
     });
     return { admin, router };
@@ -567,6 +571,8 @@ export class Node {
     const grpc = new GrpcServices({
       ...context,
       settings: config.settings,
+      sampler: this.#sampler,
+      proxy,
       activity: (sinceMs) => this.#activity.since(sinceMs),
       status: async (database = DEFAULT) => ({
         ...statusOf(host, config),

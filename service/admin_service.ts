@@ -42,6 +42,7 @@ import type {
 import type { GroupHealth } from "../cluster/placement/redundancy.ts";
 import { printable } from "../store/operations/validate.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
+import type { KeyRange } from "../store/range.ts";
 import type { Grant } from "../store/grant.ts";
 import type { Request } from "../store/command.ts";
 import type { Settings } from "../base/config.ts";
@@ -150,8 +151,19 @@ export class AdminService {
 
   /** True if the caller may read all keys of a database or shard. Nobody else learns their number or size. */
   mayCount(caller: Caller | null, name: string): boolean {
-    const grant = this.#grantOf(caller)?.in(name.split("#", 1)[0]!);
-    return grant?.refusal("read", { start: "\0", end: null }) === null;
+    const database = name.split("#", 1)[0]!;
+    return this.mayRead(caller, { database, range: { start: "", end: null } });
+  }
+
+  /** True if the caller may read all keys of a range, as far as this node knows. */
+  mayRead(
+    caller: Caller | null,
+    { database, range }: { database: string; range: KeyRange },
+  ): boolean {
+    const grant = this.#grantOf(caller)?.in(database);
+    // A permission for all keys begins at the first possible key.
+    const start = range.start || "\0";
+    return grant?.refusal("read", { start, end: range.end }) === null;
   }
 
   /** Null if the caller may do nothing on this node. */

@@ -73,9 +73,11 @@ export class DatabaseRouter {
     this.#services.set(group, service);
   }
 
-  /** Call when it has closed the replica. */
-  remove(group: GroupId): void {
+  /** Call when it has closed the replica. Returns the name of its database. */
+  remove(group: GroupId): string {
+    const { database = "" } = this.#services.get(group) ?? {};
     this.#services.delete(group);
+    return database;
   }
 
   /** How many reads of clients a replica has served. */

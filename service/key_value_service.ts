@@ -69,6 +69,7 @@ import {
   type CallOptions,
 } from "./admission.ts";
 import type { Audit } from "./audit.ts";
+import type { Sample } from "./top.ts";
 import type { Group } from "../cluster/group/group.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import { QuotaCheck, type QuotaCheckOptions } from "./quota.ts";
@@ -116,6 +117,7 @@ export interface KeyValueServiceOptions
   /** Shared by all groups of the node. */
   readonly reads: ReadQueue;
   readonly audit: Audit;
+  readonly sample: Sample;
 }
 
 export interface WriteOptions extends CallOptions {
@@ -181,6 +183,7 @@ export class KeyValueService {
   readonly admission: Admission;
   readonly quota: QuotaCheck;
   readonly #audit: Audit;
+  readonly #sample: Sample;
   readonly #shard: Shard | null;
   /** The last write of each client that waits for memory. A write that overtook it would be OUT_OF_ORDER. */
   readonly #waitingWrites = new Map<string, Promise<void>>();
@@ -191,6 +194,7 @@ export class KeyValueService {
     this.database = database;
     this.isDiskExhausted = options.isDiskExhausted;
     this.#audit = options.audit;
+    this.#sample = options.sample;
     this.admission = new Admission(group, { ...options, requestTimeoutMs });
     this.quota = new QuotaCheck({ ...options, store: () => group.store });
     group.isQuotaUsedUp = () => this.quota.isUsedUp;
@@ -324,6 +328,8 @@ export class KeyValueService {
     }
     this.admission.timeoutOf(waiter);
     checkWrite(footprint, this.settings.requestBytesMax);
+    const end = this.#sample(request.type, footprint);
+    if (end !== null) waiter = endingWith(waiter, end);
     const { caller, timeoutMs } = waiter;
     // In `default`, every replica checks the permissions again.
     if (this.admission.refusalOf(footprint, caller) === null) {
@@ -530,14 +536,14 @@ export class KeyValueService {
     convert: (entry: StoredEntry | null) => T,
   ): Promise<T> {
     this.checkGet(key, options.revision);
-    await this.admission.readyFor(
-      { type: "read", range: rangeOf(key) },
-      options,
-    );
+    const access = { type: "read", range: rangeOf(key) } as const;
+    const end = this.#sample("get", access);
+    await this.admission.readyFor(access, options);
     let bytes = 0;
     const read = () => {
       const entry = this.getNow(key, options);
       if (entry !== null) bytes = entryBytes(entry);
+      end?.();
       return convert(entry);
     };
     const { reader, timeoutMs } = options;
@@ -558,10 +564,16 @@ export class KeyValueService {
   /** Reads a key. Await {@linkcode Admission.ready} first. */
   getNow(
     key: Key,
-    options: { revision: number; caller: Caller; serializable?: boolean },
+    options: Pick<ReadOptions, "revision" | "caller"> & {
+      serializable?: boolean;
+      /** When the request arrived, by `performance.now()`. Without it, the read isn't sampled. */
+      arrivedMs?: number;
+    },
   ): StoredEntry | null {
-    const { revision, caller } = options;
-    this.admission.check({ type: "read", range: rangeOf(key) }, caller);
+    const { revision, caller, arrivedMs } = options;
+    const access = { type: "read", range: rangeOf(key) } as const;
+    this.admission.check(access, caller);
+    if (arrivedMs !== undefined) this.#sample("get", access)?.(arrivedMs);
     this.quota.checkRead();
     const entry = this.#group.store.get(key, revision);
     return entry !== null && this.#isHidden(entry, options) ? null : entry;
@@ -626,6 +638,7 @@ export class KeyValueService {
       { type: "look" },
       ...operations.map(({ range }): Access => ({ type: "read", range })),
     );
+    const end = this.#sample("range", access);
     await this.admission.readyFor(access, options);
     if (this.#mustAwaitExpiry(options)) {
       await this.admission.ready({ ...options, serializable: false });
@@ -639,12 +652,16 @@ export class KeyValueService {
     const isSmall = operations.every(({ range, limit }) =>
       limit === 1 || isOneKey(range)
     );
+    const unpin = this.#pin();
     return await this.reads.respond(options.layout(at, ranges), {
       reader,
       timeoutMs,
       kind: isSmall ? "key" : "range",
       ranges,
-      onEnd: this.#pin(),
+      onEnd() {
+        unpin();
+        end?.();
+      },
     });
   }
 
@@ -658,6 +675,7 @@ export class KeyValueService {
     },
     begin: (group: Group) => Steps<T>,
   ): Promise<T> {
+    const end = this.#sample("read", access);
     await this.admission.readyFor(access, { serializable: false, ...options });
     if (this.#mustAwaitExpiry(options)) {
       await this.admission.ready({ ...options, serializable: false });
@@ -668,7 +686,7 @@ export class KeyValueService {
     return await this.reads.runSteps(
       () => begin(this.#group),
       { bytesOf: () => 0, ...options, kind: "range", check },
-    ).finally(this.#pin());
+    ).finally(this.#pin()).finally(end);
   }
 
   /** Counts the keys of a range. Rejects like {@linkcode read}. */
@@ -707,7 +725,9 @@ export class KeyValueService {
     checkRevision(options.revision);
     checkCount("limit", options.limit);
     const { range, caller } = options;
-    await this.admission.readyFor({ type: "read", range }, options);
+    const access = { type: "read", range } as const;
+    const end = this.#sample("list", access);
+    await this.admission.readyFor(access, options);
     using _pin = { [Symbol.dispose]: this.#pin() };
     let rest = range;
     let revision = options.revision;
@@ -736,6 +756,7 @@ export class KeyValueService {
       );
       left -= entries.length;
       const done = !page.more || left === 0 || page.entries.length === 0;
+      if (done) end?.();
       yield { entries, revision, more: done && page.more };
       if (done) return;
       rest = rangeAfter(rest, { ...page, reverse: options.reverse });
@@ -954,6 +975,17 @@ export class KeyValueService {
       "Leadership was not transferred before the deadline, but may still be",
     );
   }
+}
+
+/** The same waiter, which also calls `end` when its write has an outcome. */
+function endingWith(waiter: WriteWaiter, end: () => void): WriteWaiter {
+  return {
+    ...waiter,
+    settle(outcome) {
+      end();
+      waiter.settle(outcome);
+    },
+  };
 }
 
 function checkShardOf(key: Key, { number, count }: Shard): void {

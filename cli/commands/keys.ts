@@ -362,7 +362,7 @@ const browse = command({
   usage: ["[PREFIX]"],
   about: "print the keys and folders directly below a prefix",
   details: [
-    "A folder is a prefix that ends in /. Each line has the number of keys and the size of their values; ~ marks an estimate. This is fast with any number of keys.",
+    "A folder is a prefix that ends in / or :. Each line has the number of keys and the size of their values; ~ marks an estimate. This is fast with any number of keys.",
   ],
   examples: ["dkv browse", "dkv browse --search eet"],
   flags: {

@@ -49,6 +49,7 @@ import {
   yellow,
 } from "../terminal.ts";
 import { leaderlessOf, overviewOf } from "./databases.ts";
+import { top } from "./top.ts";
 
 const INTERVAL_MS = 1000;
 const WAIT_INTERVAL_MS = 250;
@@ -367,6 +368,7 @@ async function pollVersions(cli: Invocation): Promise<Row[]> {
 /** In the order of the help. */
 export const STATUS_COMMANDS: Commands = {
   status,
+  top,
   events,
   "transfer-leader": transferLeader,
   upgrade,

@@ -1,6 +1,6 @@
 /**
- * The folders in which people browse keys. A folder is a prefix that ends in `/`, or with a part of a Deno KV
- * key. This module also runs in the console.
+ * The folders in which people browse keys. A folder is a prefix that ends in `/` or `:`, or with a part of a
+ * Deno KV key. This module also runs in the console.
  *
  * @module
  */
@@ -34,13 +34,13 @@ export function folderRange(prefix: Key): { start: Key; end: Key } {
 export function folderOf(key: Key, prefix: Key): Key | null {
   const parts = parseEntryKey(prefix) ? denoKvParts(key, prefix.length) : [];
   if (parts.length === 1) return null;
+  const separator = key.slice(prefix.length).search(/[/:]/);
+  if (parts.length === 0 && separator < 0) return null;
   const end = parts.length > 1
     ? prefix.length + encodeKey(parts.slice(0, 1)).length
-    : key.indexOf("/", prefix.length) + 1;
+    : prefix.length + separator + 1;
   const folder = key.slice(0, end);
   // Browsing goes on after the folder, so bytes that only look like a part must not make it go back.
   const { start, end: after } = folderRange(folder);
-  return end > 0 && key >= start && (after === "" || key < after)
-    ? folder
-    : null;
+  return key >= start && (after === "" || key < after) ? folder : null;
 }

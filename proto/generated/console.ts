@@ -215,6 +215,14 @@ export const CLUSTER_ACTIVITY: pb.ClientMethod<ActivityRequest, ActivityResponse
   readResponse: readActivityResponse,
 };
 
+/** Returns the busiest keys and the slowest requests of all nodes and databases in the last 20 seconds, from samples. It leaves out requests for keys that the user may not read. */
+export const CLUSTER_TOP: pb.ClientMethod<TopRequest, TopResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Top",
+  kind: "unary",
+  writeRequest: writeTopRequest,
+  readResponse: readTopResponse,
+};
+
 /** Adds, moves or removes a node. Only for the role root. Repeating a change has no effect. */
 export const CLUSTER_CHANGE_MEMBERS: pb.ClientMethod<ChangeMembersRequest, ChangeMembersResponse, "unary"> = {
   path: "/kvstore.v1.Cluster/ChangeMembers",
@@ -236,12 +244,14 @@ export const CLUSTER_METHODS: {
   readonly Backup: typeof CLUSTER_BACKUP;
   readonly Status: typeof CLUSTER_STATUS;
   readonly Activity: typeof CLUSTER_ACTIVITY;
+  readonly Top: typeof CLUSTER_TOP;
   readonly ChangeMembers: typeof CLUSTER_CHANGE_MEMBERS;
   readonly TransferLeadership: typeof CLUSTER_TRANSFER_LEADERSHIP;
 } = {
   Backup: CLUSTER_BACKUP,
   Status: CLUSTER_STATUS,
   Activity: CLUSTER_ACTIVITY,
+  Top: CLUSTER_TOP,
   ChangeMembers: CLUSTER_CHANGE_MEMBERS,
   TransferLeadership: CLUSTER_TRANSFER_LEADERSHIP,
 };
@@ -3460,6 +3470,164 @@ export function readRevertResponse(reader: pb.Reader): RevertResponse {
     }
   }
   return { header: $header, reverted: $reverted, conflicts: $conflicts, skipped: $skipped, next: $next };
+}
+
+export interface TopRequest {
+  /** Return longer lists, of only the node that receives the request. */
+  readonly onlyThisNode?: boolean | undefined;
+}
+
+export function writeTopRequest(writer: pb.Writer, message: TopRequest): void {
+  if (message.onlyThisNode !== undefined) {
+    writer.boolean(1, message.onlyThisNode);
+  }
+}
+
+/** Each list has up to ten rows, the busiest or slowest first. */
+export interface TopResponse {
+  readonly header: Header | null;
+  /** Single keys. */
+  readonly keys: readonly (BusyKey)[];
+  /** Folders, as in `Browse`, up to the fourth level. */
+  readonly prefixes: readonly (BusyKey)[];
+  /** Of the sampled requests, and of all requests with a range or a large value. */
+  readonly slowest: readonly (SlowOperation)[];
+  /** The nodes that didn't respond, whose requests are missing. */
+  readonly missingNodes: readonly (string)[];
+}
+
+export function readTopResponse(reader: pb.Reader): TopResponse {
+  let $header: TopResponse["header"] | null = null;
+  const $keys: TopResponse["keys"][number][] = [];
+  const $prefixes: TopResponse["prefixes"][number][] = [];
+  const $slowest: TopResponse["slowest"][number][] = [];
+  const $missingNodes: TopResponse["missingNodes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($keys);
+        $keys.push(readBusyKey(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($prefixes);
+        $prefixes.push(readBusyKey(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($slowest);
+        $slowest.push(readSlowOperation(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        reader.countElement($missingNodes);
+        $missingNodes.push(reader.string());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes };
+}
+
+/** The estimated number of requests for a key or prefix. */
+export interface BusyKey {
+  /** Without the number of a shard. */
+  readonly database: string;
+  /** The key or prefix. */
+  readonly key: string;
+  /** Requests that only read or compare it. */
+  readonly reads: number;
+  /** Requests that may change it. */
+  readonly writes: number;
+}
+
+export function readBusyKey(reader: pb.Reader): BusyKey {
+  let $database: BusyKey["database"] = "";
+  let $key: BusyKey["key"] = "";
+  let $reads: BusyKey["reads"] = 0;
+  let $writes: BusyKey["writes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        break;
+      }
+      case 24: {
+        $reads = reader.int64("reads");
+        break;
+      }
+      case 32: {
+        $writes = reader.int64("writes");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { database: $database, key: $key, reads: $reads, writes: $writes };
+}
+
+export interface SlowOperation {
+  /** Without the number of a shard. */
+  readonly database: string;
+  /** Its first key, or the start of its range; at most 512 bytes. Empty if it has no key. */
+  readonly key: string;
+  /** Such as get, put, range or transact. */
+  readonly operation: string;
+  /** How long the node took, in microseconds. */
+  readonly durationUs: number;
+  /** The Unix time of its end. */
+  readonly timeMs: number;
+}
+
+export function readSlowOperation(reader: pb.Reader): SlowOperation {
+  let $database: SlowOperation["database"] = "";
+  let $key: SlowOperation["key"] = "";
+  let $operation: SlowOperation["operation"] = "";
+  let $durationUs: SlowOperation["durationUs"] = 0;
+  let $timeMs: SlowOperation["timeMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        break;
+      }
+      case 26: {
+        $operation = reader.string();
+        break;
+      }
+      case 32: {
+        $durationUs = reader.int64("durationUs");
+        break;
+      }
+      case 40: {
+        $timeMs = reader.int64("timeMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { database: $database, key: $key, operation: $operation, durationUs: $durationUs, timeMs: $timeMs };
 }
 
 export interface ActivityRequest {

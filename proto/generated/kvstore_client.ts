@@ -315,6 +315,14 @@ export const CLUSTER_ACTIVITY: pb.ClientMethod<ActivityRequest, ActivityResponse
   readResponse: readActivityResponse,
 };
 
+/** Returns the busiest keys and the slowest requests of all nodes and databases in the last 20 seconds, from samples. It leaves out requests for keys that the user may not read. */
+export const CLUSTER_TOP: pb.ClientMethod<TopRequest, TopResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Top",
+  kind: "unary",
+  writeRequest: writeTopRequest,
+  readResponse: readTopResponse,
+};
+
 /** Adds, moves or removes a node. Only for the role root. Repeating a change has no effect. */
 export const CLUSTER_CHANGE_MEMBERS: pb.ClientMethod<ChangeMembersRequest, ChangeMembersResponse, "unary"> = {
   path: "/kvstore.v1.Cluster/ChangeMembers",
@@ -344,6 +352,7 @@ export const CLUSTER_METHODS: {
   readonly Backup: typeof CLUSTER_BACKUP;
   readonly Status: typeof CLUSTER_STATUS;
   readonly Activity: typeof CLUSTER_ACTIVITY;
+  readonly Top: typeof CLUSTER_TOP;
   readonly ChangeMembers: typeof CLUSTER_CHANGE_MEMBERS;
   readonly FinalizeUpgrade: typeof CLUSTER_FINALIZE_UPGRADE;
   readonly TransferLeadership: typeof CLUSTER_TRANSFER_LEADERSHIP;
@@ -351,6 +360,7 @@ export const CLUSTER_METHODS: {
   Backup: CLUSTER_BACKUP,
   Status: CLUSTER_STATUS,
   Activity: CLUSTER_ACTIVITY,
+  Top: CLUSTER_TOP,
   ChangeMembers: CLUSTER_CHANGE_MEMBERS,
   FinalizeUpgrade: CLUSTER_FINALIZE_UPGRADE,
   TransferLeadership: CLUSTER_TRANSFER_LEADERSHIP,
@@ -8115,6 +8125,237 @@ export function writeRevertResponse(writer: pb.Writer, message: RevertResponse):
   }
   if (message.next.length !== 0) {
     writer.bytes(5, message.next);
+  }
+}
+
+export interface TopRequest {
+  /** Return longer lists, of only the node that receives the request. */
+  readonly onlyThisNode: boolean;
+}
+
+export function readTopRequest(reader: pb.Reader): TopRequest {
+  let $onlyThisNode: TopRequest["onlyThisNode"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $onlyThisNode = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { onlyThisNode: $onlyThisNode };
+}
+
+export function writeTopRequest(writer: pb.Writer, message: TopRequest): void {
+  if (message.onlyThisNode !== false) {
+    writer.boolean(1, message.onlyThisNode);
+  }
+}
+
+/** Each list has up to ten rows, the busiest or slowest first. */
+export interface TopResponse {
+  readonly header: Header | null;
+  /** Single keys. */
+  readonly keys: readonly (BusyKey)[];
+  /** Folders, as in `Browse`, up to the fourth level. */
+  readonly prefixes: readonly (BusyKey)[];
+  /** Of the sampled requests, and of all requests with a range or a large value. */
+  readonly slowest: readonly (SlowOperation)[];
+  /** The nodes that didn't respond, whose requests are missing. */
+  readonly missingNodes: readonly (string)[];
+}
+
+export function readTopResponse(reader: pb.Reader): TopResponse {
+  let $header: TopResponse["header"] | null = null;
+  const $keys: TopResponse["keys"][number][] = [];
+  const $prefixes: TopResponse["prefixes"][number][] = [];
+  const $slowest: TopResponse["slowest"][number][] = [];
+  const $missingNodes: TopResponse["missingNodes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($keys);
+        $keys.push(readBusyKey(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($prefixes);
+        $prefixes.push(readBusyKey(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($slowest);
+        $slowest.push(readSlowOperation(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        reader.countElement($missingNodes);
+        $missingNodes.push(reader.string());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes };
+}
+
+export function writeTopResponse(writer: pb.Writer, message: TopResponse): void {
+  if (message.header !== null) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const one of message.keys) {
+    const opened = writer.open(2, one.key.length + 2);
+    writeBusyKey(writer, one);
+    writer.close(opened);
+  }
+  for (const one of message.prefixes) {
+    const opened = writer.open(3, one.key.length + 2);
+    writeBusyKey(writer, one);
+    writer.close(opened);
+  }
+  for (const one of message.slowest) {
+    const opened = writer.open(4, one.key.length + 2);
+    writeSlowOperation(writer, one);
+    writer.close(opened);
+  }
+  for (const one of message.missingNodes) {
+    writer.string(5, one);
+  }
+}
+
+/** The estimated number of requests for a key or prefix. */
+export interface BusyKey {
+  /** Without the number of a shard. */
+  readonly database: string;
+  /** The key or prefix. */
+  readonly key: Uint8Array;
+  /** Requests that only read or compare it. */
+  readonly reads: number;
+  /** Requests that may change it. */
+  readonly writes: number;
+}
+
+export function readBusyKey(reader: pb.Reader): BusyKey {
+  let $database: BusyKey["database"] = "";
+  let $key: BusyKey["key"] = pb.NO_BYTES;
+  let $reads: BusyKey["reads"] = 0;
+  let $writes: BusyKey["writes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $key = reader.copy();
+        break;
+      }
+      case 24: {
+        $reads = reader.int64("reads");
+        break;
+      }
+      case 32: {
+        $writes = reader.int64("writes");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { database: $database, key: $key, reads: $reads, writes: $writes };
+}
+
+export function writeBusyKey(writer: pb.Writer, message: BusyKey): void {
+  if (message.database !== "") {
+    writer.string(1, message.database);
+  }
+  if (message.key.length !== 0) {
+    writer.bytes(2, message.key);
+  }
+  if (message.reads !== 0) {
+    writer.int64(3, message.reads);
+  }
+  if (message.writes !== 0) {
+    writer.int64(4, message.writes);
+  }
+}
+
+export interface SlowOperation {
+  /** Without the number of a shard. */
+  readonly database: string;
+  /** Its first key, or the start of its range; at most 512 bytes. Empty if it has no key. */
+  readonly key: Uint8Array;
+  /** Such as get, put, range or transact. */
+  readonly operation: string;
+  /** How long the node took, in microseconds. */
+  readonly durationUs: number;
+  /** The Unix time of its end. */
+  readonly timeMs: number;
+}
+
+export function readSlowOperation(reader: pb.Reader): SlowOperation {
+  let $database: SlowOperation["database"] = "";
+  let $key: SlowOperation["key"] = pb.NO_BYTES;
+  let $operation: SlowOperation["operation"] = "";
+  let $durationUs: SlowOperation["durationUs"] = 0;
+  let $timeMs: SlowOperation["timeMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $key = reader.copy();
+        break;
+      }
+      case 26: {
+        $operation = reader.string();
+        break;
+      }
+      case 32: {
+        $durationUs = reader.int64("durationUs");
+        break;
+      }
+      case 40: {
+        $timeMs = reader.int64("timeMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { database: $database, key: $key, operation: $operation, durationUs: $durationUs, timeMs: $timeMs };
+}
+
+export function writeSlowOperation(writer: pb.Writer, message: SlowOperation): void {
+  if (message.database !== "") {
+    writer.string(1, message.database);
+  }
+  if (message.key.length !== 0) {
+    writer.bytes(2, message.key);
+  }
+  if (message.operation !== "") {
+    writer.string(3, message.operation);
+  }
+  if (message.durationUs !== 0) {
+    writer.int64(4, message.durationUs);
+  }
+  if (message.timeMs !== 0) {
+    writer.int64(5, message.timeMs);
   }
 }
 

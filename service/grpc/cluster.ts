@@ -15,7 +15,7 @@ import { isName, LIMITS } from "../../base/limits.ts";
 import { afterChange } from "../../base/outcome.ts";
 import { printable } from "../../store/operations/validate.ts";
 import type { CallOptions } from "../admission.ts";
-import { NO_BYTES, Reader } from "../../base/protobuf.ts";
+import { encode, NO_BYTES, Reader } from "../../base/protobuf.ts";
 import {
   type BackupRequest,
   decodeBackupResponse,
@@ -28,12 +28,19 @@ import {
   CLUSTER_METHODS,
   type DATABASES_METHODS,
   readStatusResponse,
+  readTopResponse,
+  writeTopRequest,
 } from "../../proto/generated/kvstore.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
+import type { MemberInfo } from "../membership.ts";
+import { joinTops, type Top } from "../top.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
 import type { CallProxy, OwnCall } from "../server/proxy.ts";
 
 type Handlers = HandlersOf<typeof CLUSTER_METHODS, Context>;
+
+/** A node that takes longer is reported as missing. */
+const TOP_TIMEOUT_MS = 1500;
 
 const { header: _, ...EMPTY_STATUS } = readStatusResponse(new Reader(NO_BYTES));
 
@@ -82,6 +89,27 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
     return activity(sinceMs);
   },
 
+  async Top({ onlyThisNode }, context, options) {
+    const { admin, service, sampler, nodeId } = context;
+    const { caller } = options;
+    const members = await admin.members({ ...options, serializable: true });
+    const own = await service.reads.runSteps(
+      () => sampler.top((use) => admin.mayRead(caller, use)),
+      { ...options, kind: "range", bytesOf: () => 0 },
+    );
+    if (onlyThisNode) return { ...own, missingNodes: [] };
+    const others = members.filter((one) =>
+      one.isStarted && one.nodeId !== nodeId
+    );
+    const tops = await Promise.all(
+      others.map((member) => topOf(member, { ...context, caller })),
+    );
+    return {
+      ...joinTops([own, ...tops.filter((top) => top !== null)]),
+      missingNodes: others.flatMap((one, at) => tops[at] ? [] : one.nodeId),
+    };
+  },
+
   async *Backup(request, { backups }, call) {
     const cursors = new Map(request.cursors.map((one) => [one.group, one]));
     for await (const data of backups.read({ ...request, cursors }, call)) {
@@ -127,6 +155,27 @@ export async function* relayBackup(
   for await (const response of proxy.stream(path, { ...call, message })) {
     yield decodeBackupResponse(response);
   }
+}
+
+/** Asks another node for its samples, with the permissions of the caller. Null if that fails. */
+async function topOf(
+  { nodeId, address }: MemberInfo,
+  { admin, proxy, caller }: Context & Pick<CallOptions, "caller">,
+): Promise<Top | null> {
+  if (address === null) return null;
+  const responses = proxy.stream(CLUSTER_METHODS.Top.path, {
+    ...admin.authentication.credentialsOf(caller),
+    nodeId,
+    address,
+    message: encode(writeTopRequest, { onlyThisNode: true }),
+  });
+  let top: Top | null = null;
+  const write = (data: Uint8Array) => {
+    top = readTopResponse(new Reader(data));
+  };
+  const signal = AbortSignal.timeout(TOP_TIMEOUT_MS);
+  return await responses.pipeTo(new WritableStream({ write }), { signal })
+    .then(() => top, () => null);
 }
 
 /** Changes one member, and responds with the configuration that a new node needs. */

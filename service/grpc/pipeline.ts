@@ -430,6 +430,7 @@ class PipelineStream {
         revision,
         serializable,
         caller: this.caller,
+        arrivedMs: read.startedMs,
       });
       let bytes = OPERATION_OVERHEAD_BYTES;
       if (entry !== null) bytes += entry.key.length + entry.value.length;

@@ -43,6 +43,8 @@ import type { AdminService } from "../admin_service.ts";
 import type { BackupService } from "../backup_service.ts";
 import type { DatabaseRouter } from "../database_router.ts";
 import type { OperationStatistics } from "./call_statistics.ts";
+import type { RequestSampler } from "../top.ts";
+import type { CallProxy } from "./proxy.ts";
 import type { ServerCall } from "./server_call.ts";
 
 /** The node gives up this long before the client's deadline, so that its error still arrives. */
@@ -70,6 +72,8 @@ export interface GrpcOptions extends ApiOptions {
     database?: string,
   ): Promise<Omit<StatusResponse, "header"> & { revision: number }>;
   activity(sinceMs: number): ActivityResponse;
+  readonly sampler: RequestSampler;
+  readonly proxy: Pick<CallProxy, "stream">;
 }
 
 /** The context of a unary handler of any API. */

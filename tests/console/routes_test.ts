@@ -182,6 +182,7 @@ clusterTest(
           "KeyValue/TimeToLive",
           "History/Locate",
           "Cluster/Status",
+          "Cluster/Top",
           "Databases/ListDatabases",
         ],
       };

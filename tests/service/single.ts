@@ -41,6 +41,7 @@ export function servicesOf(
     users: null,
     bytes: () => 0,
     isDiskExhausted: () => false,
+    sample: () => null,
     reads: new ReadQueue(new NodeResources()),
   });
   const admin = new AdminService(group, {

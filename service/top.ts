@@ -1,0 +1,233 @@
+/**
+ * Finds the busiest keys and the slowest requests, from samples. The requests of all APIs and databases of a
+ * node pass one {@linkcode RequestSampler}.
+ *
+ * Each second begins with sampling every request. After every 32 sampled keys, the distance between samples
+ * doubles, and a sample counts for all requests that it stands for. So the numbers of a quiet node are exact,
+ * and a node with 100,000 requests per second takes fewer than 400 samples.
+ *
+ * @module
+ */
+
+import { fromLatin1, prefixEnd, toLatin1 } from "../base/latin1.ts";
+import type { Steps } from "../base/scheduler.ts";
+import { folderOf } from "../proto/formats/folder.ts";
+import type {
+  BusyKey,
+  SlowOperation,
+  TopResponse,
+} from "../proto/generated/kvstore.ts";
+import {
+  type Access,
+  findIn,
+  type Footprint,
+  rangeOfAccess,
+} from "../store/footprint.ts";
+import {
+  isOneKey,
+  type Key,
+  type KeyRange,
+  pathsOf,
+  rangeOf,
+} from "../store/range.ts";
+
+export type Top = Pick<TopResponse, "keys" | "prefixes" | "slowest">;
+
+/**
+ * Call when a request begins. If the request is timed, call the result at its end; with the time of its
+ * arrival by `performance.now()`, if the request has waited before.
+ */
+export type Sample = (
+  operation: string,
+  footprint: Footprint,
+) => ((arrivedMs?: number) => void) | null;
+
+/** Keys that a request has used. */
+interface Use {
+  readonly database: string;
+  readonly range: KeyRange;
+}
+
+/** The samples of about one second. */
+interface Second {
+  busy: (Use & Pick<BusyKey, "reads" | "writes">)[];
+  slow: (Use & Omit<SlowOperation, "key">)[];
+}
+
+const SECONDS = 20;
+/** The length of each list of a response, and the slow requests that are kept of each second. */
+const ROWS = 10;
+/** A node keeps this many rows for the node that adds up all lists. */
+const NODE_ROWS = 100;
+const KEYS_PER_DOUBLING = 32;
+const KEYS_PER_REQUEST_MAX = 16;
+/** A longer key counts only for its prefixes. */
+const KEY_BYTES_MAX = 512;
+const PREFIX_DEPTH_MAX = 4;
+const LARGE_VALUE_BYTES = 64 * 1024;
+const ALL_KEYS = { start: "", end: null };
+
+export class RequestSampler {
+  /** The newest first. */
+  readonly #seconds: Second[] = [{ busy: [], slow: [] }];
+  /** The number of requests until the next sample, and the mean of the distribution that it is from. */
+  #countdown = 1;
+  #distance = 1;
+
+  /** Call about once per second. */
+  tick(): void {
+    this.#seconds.unshift({ busy: [], slow: [] });
+    this.#seconds.splice(SECONDS);
+    this.#countdown = this.#distance = 1;
+  }
+
+  /** Samples the requests of a database. Requests that are likely to be slow are all timed. */
+  of(database: string): Sample {
+    return (operation, footprint) => {
+      const isDue = --this.#countdown === 0;
+      const isTimed = isDue ||
+        operation !== "get" && findIn(footprint, ifLarge) !== null;
+      if (!isTimed) return null;
+      if (isDue) this.#count(database, footprint);
+      return this.#time({ database, operation }, footprint);
+    };
+  }
+
+  /** Call when a replica closes: a new database with the same name has other users. */
+  forget(database: string): void {
+    for (const second of this.#seconds) {
+      second.busy = second.busy.filter((one) => one.database !== database);
+      second.slow = second.slow.filter((one) => one.database !== database);
+    }
+  }
+
+  #count(database: string, footprint: Footprint): void {
+    const { busy } = this.#seconds[0]!;
+    const writesByKey = new Map<Key, [KeyRange, number]>();
+    findIn(footprint, (access) => {
+      const range = rangeUsedBy(access);
+      const isWrite = ["store", "delete", "useQueue"].includes(access.type);
+      if (range !== null && (isWrite || !writesByKey.has(range.start))) {
+        writesByKey.set(range.start, [range, isWrite ? this.#distance : 0]);
+      }
+      return writesByKey.size >= KEYS_PER_REQUEST_MAX || null;
+    });
+    if (writesByKey.size === 0) writesByKey.set("", [ALL_KEYS, 0]);
+    for (const [range, writes] of writesByKey.values()) {
+      const reads = this.#distance - writes;
+      busy.push({ database, range: bounded(range), reads, writes });
+    }
+    this.#distance = 2 ** Math.floor(busy.length / KEYS_PER_DOUBLING);
+    // With a fixed distance, a client that takes turns between two keys would seem to use only one.
+    this.#countdown = 1 + Math.floor(Math.random() * (2 * this.#distance - 1));
+  }
+
+  #time(
+    request: Pick<SlowOperation, "database" | "operation">,
+    footprint: Footprint,
+  ): ReturnType<Sample> {
+    const startMs = performance.now();
+    return (arrivedMs = startMs) => {
+      const durationUs = Math.round(1000 * (performance.now() - arrivedMs));
+      const { slow } = this.#seconds[0]!;
+      if (durationUs <= (slow[ROWS - 1]?.durationUs ?? -1)) return;
+      const range = bounded(findIn(footprint, rangeUsedBy) ?? ALL_KEYS);
+      slow.push({ ...request, range, durationUs, timeMs: Date.now() });
+      slow.sort((a, b) => b.durationUs - a.durationUs).splice(ROWS);
+    };
+  }
+
+  /** Adds up the samples whose keys a user may read. */
+  *top(mayRead: (use: Use) => boolean): Steps<Top> {
+    const [keys, prefixes] = [new Sums(), new Sums()];
+    const slowest: SlowOperation[] = [];
+    for (const { busy, slow } of [...this.#seconds]) {
+      for (const { range, ...counts } of busy.filter(mayRead)) {
+        if (isOneKey(range)) keys.add({ ...counts, key: range.start });
+        let key: Key | null = "";
+        for (let depth = 0; depth < PREFIX_DEPTH_MAX; depth++) {
+          if ((key = folderOf(range.start, key)) === null) break;
+          prefixes.add({ ...counts, key });
+        }
+      }
+      for (const { range, ...request } of slow.filter(mayRead)) {
+        slowest.push({ ...request, key: range.start });
+      }
+      yield;
+    }
+    return {
+      keys: keys.ranked().slice(0, NODE_ROWS),
+      prefixes: prefixes.ranked().slice(0, NODE_ROWS),
+      slowest,
+    };
+  }
+}
+
+/** Joins the lists of all nodes. */
+export function joinTops(tops: readonly Top[]): Top {
+  const ranked = (list: "keys" | "prefixes") => {
+    const sums = new Sums();
+    for (const row of tops.flatMap((top) => top[list])) sums.add(row);
+    return sums.ranked();
+  };
+  // `users/` says nothing if all its requests are for `users/ann/`.
+  const prefixes = ranked("prefixes").filter((one, _, all) =>
+    !all.some((other) =>
+      other !== one && total(other) === total(one) &&
+      other.database === one.database && other.key.startsWith(one.key)
+    )
+  );
+  return {
+    keys: ranked("keys").slice(0, ROWS),
+    prefixes: prefixes.slice(0, ROWS),
+    slowest: tops.flatMap(({ slowest }) => slowest)
+      .sort((a, b) => b.durationUs - a.durationUs).slice(0, ROWS),
+  };
+}
+
+/** The reads and writes of each key. */
+class Sums {
+  readonly #rows = new Map<string, BusyKey>();
+
+  add(row: BusyKey): void {
+    const id = `${row.database} ${row.key}`;
+    const { reads = 0, writes = 0 } = this.#rows.get(id) ?? {};
+    const sum = { reads: reads + row.reads, writes: writes + row.writes };
+    this.#rows.set(id, { ...row, ...sum });
+  }
+
+  /** The busiest first. */
+  ranked(): BusyKey[] {
+    return [...this.#rows.values()].sort((a, b) => total(b) - total(a));
+  }
+}
+
+function total({ reads, writes }: BusyKey): number {
+  return reads + writes;
+}
+
+function ifLarge(access: Access): true | null {
+  if (access.type === "store") {
+    return access.valueBytes >= LARGE_VALUE_BYTES || null;
+  }
+  const range = rangeOfAccess(access);
+  return range !== null && !isOneKey(range) || null;
+}
+
+function rangeUsedBy(access: Access): KeyRange | null {
+  if (access.type === "store") return rangeOf(access.key);
+  if (access.type !== "useQueue") return rangeOfAccess(access);
+  return { start: access.queue, end: prefixEnd(access.queue) || null };
+}
+
+/** A range with short bounds that contains the range, so that it never takes fewer permissions to read. */
+function bounded(range: KeyRange): KeyRange {
+  // A slice of a string would keep the whole string in memory.
+  const cut = (key: Key) => toLatin1(fromLatin1(key.slice(0, KEY_BYTES_MAX)));
+  const { start, end } = pathsOf(range);
+  const isLong = end !== null && end.length > KEY_BYTES_MAX;
+  return {
+    start: cut(start),
+    end: end && (isLong ? prefixEnd(cut(end)) : cut(end)) || null,
+  };
+}

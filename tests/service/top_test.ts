@@ -1,0 +1,102 @@
+/** The samples behind `dkv top`. */
+
+import { assert, assertEquals } from "@std/assert";
+import { allSteps } from "../../base/scheduler.ts";
+import { connect } from "../../client/client.ts";
+import { joinTops, RequestSampler } from "../../service/top.ts";
+import { rangeOf } from "../../store/range.ts";
+import { clusterTest } from "../harness/cluster.ts";
+import { endpoints, run } from "../harness/dkv.ts";
+
+const read = (key: string) => ({ type: "read", range: rangeOf(key) } as const);
+const topOf = (sampler: RequestSampler) =>
+  joinTops([allSteps(sampler.top(() => true))]);
+
+Deno.test("top: few samples of many requests find the busy keys, until they are old", () => {
+  const sampler = new RequestSampler();
+  const sample = sampler.of("shop");
+  let timed = 0;
+  for (let second = 0; second < 20; second++) {
+    sampler.tick();
+    for (let at = 0; at < 20_000; at++) {
+      if (sample("get", read(at % 2 ? "cart/hot" : `sess:${at}`))) timed++;
+    }
+  }
+  assert(timed < 20 * 400, `${timed} samples`);
+  const { keys, prefixes } = topOf(sampler);
+  assertEquals(keys[0]?.key, "cart/hot");
+  assertEquals(prefixes.map(({ key }) => key).sort(), ["cart/", "sess:"]);
+  // The standard deviation is below 5,000.
+  for (const { reads } of prefixes) {
+    assert(Math.abs(reads - 2e5) < 4e4, `${reads}`);
+  }
+  for (let second = 0; second < 20; second++) sampler.tick();
+  assertEquals(topOf(sampler), { keys: [], prefixes: [], slowest: [] });
+});
+
+Deno.test("top: under load, it times every range, and keeps only the start of a long key", () => {
+  const sampler = new RequestSampler();
+  const sample = sampler.of("shop");
+  for (let at = 0; at < 20_000; at++) sample("get", read("a"));
+  const start = "x".repeat(100_000);
+  sample("list", { type: "read", range: { start, end: null } })!();
+  assertEquals(topOf(sampler).slowest[0]?.key, start.slice(0, 512));
+  sampler.forget("shop");
+  assertEquals(topOf(sampler), { keys: [], prefixes: [], slowest: [] });
+});
+
+clusterTest(
+  "top: it adds up all nodes, APIs and databases, as far as the user may read",
+  { inProcess: true },
+  async (cluster) => {
+    const dkv = async (command: string) => {
+      const password = command.includes("--user") && { DKV_PASSWORD: "secret" };
+      const { code, out, err } = await run(command.split(" "), {
+        env: { ...endpoints(cluster), ...password },
+        input: "secret\n",
+      });
+      assertEquals(code, 0, err);
+      return out;
+    };
+    for (
+      const command of [
+        "database create shop --shards 2",
+        "user add root --role root",
+        "role add clerk",
+        "role grant clerk read --prefix cart: --database shop",
+        "user add ann --role clerk",
+      ]
+    ) await dkv(command);
+    await using shop = await connect(cluster.addresses, { database: "shop" });
+    for (const address of cluster.addresses) {
+      const response = await fetch(`http://${address}/v3/kv/put`, {
+        method: "POST",
+        body: JSON.stringify({ key: btoa("cart:etcd") }),
+      });
+      assertEquals(response.status, 200, await response.text());
+    }
+    await shop.put("cart:1", "pear");
+    await shop.get("cart:1");
+    await shop.put("secret/1", "plum");
+    await dkv("auth enable");
+    const rowsOf = (rows: Record<string, string>[]) =>
+      rows.map(({ database, key, writes = "" }) =>
+        `${database} ${key} ${writes}`.trim()
+      ).sort();
+    const [all, own] = await Promise.all(
+      ["root", "ann"].map(async (user) =>
+        JSON.parse(await dkv(`top --json --user ${user}`))
+      ),
+    );
+    assertEquals(rowsOf(all.keys), [
+      "default cart:etcd 3",
+      "shop cart:1 1",
+      "shop secret/1 1",
+    ]);
+    assertEquals(rowsOf(own.keys), ["shop cart:1 1"]);
+    assert(own.keys[0].reads > 0);
+    assertEquals(rowsOf(own.prefixes), ["shop cart: 1"]);
+    assertEquals(new Set(rowsOf(own.slowest)), new Set(["shop cart:1"]));
+    assertEquals(own.missingNodes, []);
+  },
+);
