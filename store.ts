@@ -18,18 +18,10 @@ import type { Footprint } from "./store/footprint.ts";
 import { KeyLoader } from "./store/index/key_loader.ts";
 import { Keys } from "./store/keys.ts";
 import { type LeaseRow, Leases } from "./store/leases.ts";
-import {
-  type HistoryOptions,
-  type HistoryPage,
-  type ListOptions,
-  type ListPage,
-  Mvcc,
-  type WatchEvent,
-} from "./store/mvcc.ts";
+import { Mvcc, type MvccReader, type WatchEvent } from "./store/mvcc.ts";
 import { commandOf } from "./store/operations/table.ts";
 import { isSteps, type Work } from "./store/pace.ts";
 import type { StoreLimits, StoreParts } from "./store/parts.ts";
-import type { QueueSource } from "./store/queue_reads.ts";
 import type { Unplanned } from "./store/queue_schedules.ts";
 import { Queues } from "./store/queues.ts";
 import {
@@ -38,7 +30,6 @@ import {
   type KeyRange,
   type StoredEntry,
 } from "./store/range.ts";
-import type { RangeSource } from "./store/range_read.ts";
 import { Renewals } from "./store/renewals.ts";
 import { Restore, restoringError } from "./store/restore.ts";
 import type { ErrorResult, Result } from "./store/result.ts";
@@ -50,14 +41,8 @@ import {
   Users,
 } from "./store/users.ts";
 
-export type {
-  HistoryOptions,
-  HistoryPage,
-  ListOptions,
-  ListPage,
-  StoreLimits,
-  WatchEvent,
-};
+export type { StoreLimits, WatchEvent };
+export type { HistoryOptions, ListOptions, ListPage } from "./store/mvcc.ts";
 export type { OperationResult, Result } from "./store/result.ts";
 export { EMPTY_STATE } from "./store/rows.ts";
 export type { Rows, StoreState } from "./store/rows.ts";
@@ -65,8 +50,6 @@ export type { Rows, StoreState } from "./store/rows.ts";
 /** How many leases can expire with one log entry; the others expire with the next entries. */
 const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
-/** The records of more keys would push each other out of the processor's first caches. */
-const PREFETCH_COMMANDS = 32;
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
 export interface AppliedEntry {
@@ -305,18 +288,12 @@ export class Store {
       yield* this.#expire(keys.expire());
     }
     const results: AppliedResult[] = [];
-    const commands = batch?.commands ?? [];
-    for (const command of commands) {
-      const offset = results.length;
-      if (offset % PREFETCH_COMMANDS === 0 && offset + 1 < commands.length) {
-        const next = commands.slice(offset, offset + PREFETCH_COMMANDS);
-        this.#mvcc.prefetch(keysToPut(next));
-      }
+    for (const command of batch?.commands ?? []) {
       // No command may see an expired key.
       if (this.#isExpiryDue) yield* this.#expire(keys.expire());
       this.#mvcc.markComplete();
       const { origin, id, writeId } = command;
-      const at = { index, offset, timeMs: this.#state.timeMs };
+      const at = { index, offset: results.length, timeMs: this.#state.timeMs };
       // A retry with a write id gets the result of the first attempt.
       const earlier = writeId === null ? null : sessions.admit(writeId, at);
       const work = earlier ?? this.#applyRequest(command, at);
@@ -425,40 +402,9 @@ export class Store {
     return this.#mvcc.valueBytesOf(key);
   }
 
-  /** Reads one page of a range. Throws like {@linkcode Store.get}. */
-  list(range: KeyRange, options: ListOptions): ListPage {
-    return this.#mvcc.list(range, options);
-  }
-
-  /** For a `RangeReader`, `store/browse.ts`, `store/history.ts` and `store/queue_reads.ts`. */
-  get ranges():
-    & RangeSource
-    & QueueSource
-    & Pick<
-      Mvcc,
-      | "find"
-      | "lastDeadlineMs"
-      | "revisionAt"
-      | "changedKeys"
-      | "lastChange"
-      | "visitLeased"
-    > {
+  /** For all other reads of keys and their history. */
+  get ranges(): MvccReader {
     return this.#mvcc;
-  }
-
-  /** Counts the keys in a range at a revision. Throws like {@linkcode Store.get}. */
-  count(range: KeyRange, revision: number): number {
-    return this.#mvcc.count(range, revision);
-  }
-
-  /** See {@linkcode Mvcc.hasChangesFrom}. */
-  hasChangesFrom(range: KeyRange, fromRevision: number): boolean {
-    return this.#mvcc.hasChangesFrom(range, fromRevision);
-  }
-
-  /** Reads changes from the history. Throws like {@linkcode Store.get}. */
-  history(options: HistoryOptions): HistoryPage {
-    return this.#mvcc.history(options);
   }
 
   /** The entry that a change replaced or deleted. Valid until the next `removeCompacted`. */
@@ -532,9 +478,9 @@ export class Store {
     return this.#leases.ids();
   }
 
-  /** The keys attached to a lease, in no order. The set doesn't hide the changes of a paused command. */
-  leaseKeys(lease: bigint): ReadonlySet<Key> {
-    return this.#leases.keys(lease);
+  /** The keys attached to a lease, sorted. They include the changes of a paused command. */
+  leaseKeys(lease: bigint): Key[] {
+    return this.#leases.keys(lease).keysArray();
   }
 
   /** The log time at which the next lease expires; null if there are no leases. */
@@ -551,13 +497,4 @@ export class Store {
   assertInvariants(): void {
     this.#mvcc.assertInvariants();
   }
-}
-
-/** The keys of all puts outside of transactions. */
-function keysToPut(commands: readonly Command[]): Key[] {
-  const keys: Key[] = [];
-  for (const { request } of commands) {
-    if (request.type === "put") keys.push(request.key);
-  }
-  return keys;
 }

@@ -618,7 +618,7 @@ export class KeyValueService {
   ): ListPage {
     this.admission.check({ type: "read", range }, options.caller);
     if (options.caller.type !== "trusted") this.quota.checkRead();
-    return this.#group.store.list(range, options);
+    return this.#group.store.ranges.list(range, options);
   }
 
   /**
@@ -793,7 +793,7 @@ export class KeyValueService {
   /** True if a watch can't start at a revision only because of automatic compactions. */
   isLostToAutomaticCompaction(range: KeyRange, fromRevision: number): boolean {
     const { store } = this.#group;
-    return !store.hasChangesFrom(range, fromRevision) &&
+    return !store.ranges.hasChangesFrom(range, fromRevision) &&
       fromRevision >= store.state.watchableRevision;
   }
 

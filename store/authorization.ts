@@ -40,7 +40,7 @@ export function usesData(footprint: Footprint): boolean {
 
 export interface Rules {
   readonly grant: Grant;
-  readonly leases: Pick<Leases, "isWritable">;
+  readonly leases: Pick<Leases, "isWithin">;
   readonly keys: { find(key: Key): { readonly lease: bigint } | undefined };
   /**
    * True if a replica applies the request. As in etcd 3.5.30, it then checks less for leases than the node
@@ -151,7 +151,7 @@ function refusalOfLease(
   lease: bigint,
   { grant, leases }: Rules,
 ): ErrorResult | null {
-  return leases.isWritable(lease, grant)
+  return grant.writable === null || leases.isWithin(lease, grant.writable)
     ? null
     : grant.denied(`write all keys of lease ${lease}`);
 }

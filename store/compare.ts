@@ -13,19 +13,18 @@ import type { KeyRecord } from "./index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { checkKey } from "./operations/validate.ts";
 import type { Pace } from "./pace.ts";
-import { compareBytes, keyAfter, type KeyRange } from "./range.ts";
+import {
+  compareBytes,
+  keyAfter,
+  type KeyRange,
+  type StoredEntry,
+} from "./range.ts";
 
 /** Reading this much of a value takes as long as the work on one key. */
 const VALUE_BYTES_PER_KEY = 1024;
 
-/** An existing key. Its value is read only if it is compared. */
-export interface Compared {
-  readonly record: Pick<
-    KeyRecord,
-    "version" | "createRevision" | "revision" | "lease"
-  >;
-  value(): Uint8Array;
-}
+/** An existing key, without its value, which is read only if it is compared. */
+type Compared = Omit<StoredEntry, "value">;
 
 /** @throws {DkvError} KEY_EMPTY, MALFORMED */
 export function checkCompare(compare: Compare): void {
@@ -54,10 +53,7 @@ export function isTrue(
   mvcc: Mvcc,
   record?: KeyRecord,
 ): boolean {
-  return isTrueFor(
-    compare,
-    record && { record, value: () => mvcc.read(record.position).value },
-  );
+  return isTrueFor(compare, record, () => mvcc.read(record!.position).value);
 }
 
 /** Compares the current versions of a range. */
@@ -72,7 +68,7 @@ export function* isTrueForAll(
   let result = isTrueFor(compare);
   yield* mvcc.visitInSteps(comparedRange(compare), pace, (record) => {
     if (compare.value !== undefined) {
-      pace.keysLeft -= 1 + mvcc.valueBytesOf(record.key) / VALUE_BYTES_PER_KEY;
+      pace.keysLeft -= 1 + record.valueBytes / VALUE_BYTES_PER_KEY;
     }
     return result = isTrue(compare, mvcc, record);
   });
@@ -80,10 +76,16 @@ export function* isTrueForAll(
 }
 
 /** Compares one key; `found` is undefined if the key does not exist. */
-export function isTrueFor(compare: Compare, found?: Compared): boolean {
-  if (compare.count !== undefined) return isTrueOfCount(compare, found ? 1 : 0);
-  if (compare.value !== undefined && found === undefined) return false;
-  return hasRelation(compare, orderOf(compare, found));
+export function isTrueFor(
+  compare: Compare,
+  found?: Compared,
+  readValue?: () => Uint8Array,
+): boolean {
+  const { count, value } = compare;
+  if (count !== undefined) return isTrueOfCount(compare, found ? 1 : 0);
+  if (value === undefined) return hasRelation(compare, orderOf(compare, found));
+  return found !== undefined &&
+    hasRelation(compare, compareBytes(readValue!(), value));
 }
 
 /** Evaluates a comparison with the target `count`, for a range with this many keys. */
@@ -105,13 +107,11 @@ function hasRelation({ relation }: Compare, order: number): boolean {
 }
 
 /** Negative if the key is less than the target of the comparison, and positive if it is greater. */
-function orderOf(compare: Compare, found?: Compared): number {
-  const { version, createRevision, modRevision = 0, value, lease } = compare;
-  const record = found?.record;
-  if (value !== undefined) return compareBytes(found!.value(), value);
+function orderOf(compare: Compare, record?: Compared): number {
+  const { version, createRevision, modRevision = 0, lease } = compare;
   if (lease !== undefined) return Number((record?.lease ?? 0n) - lease);
   if (version !== undefined) return (record?.version ?? 0) - version;
   return createRevision !== undefined
     ? (record?.createRevision ?? 0) - createRevision
-    : (record?.revision ?? 0) - modRevision;
+    : (record?.modRevision ?? 0) - modRevision;
 }

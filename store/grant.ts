@@ -6,7 +6,7 @@
  */
 
 import { DEFAULT } from "./catalogue.ts";
-import { type Key, type KeyRange, pathsOf, rangeOf } from "./range.ts";
+import { type Key, type KeyRange, pathsOf } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Permission } from "../proto/generated/entry.ts";
 
@@ -93,13 +93,9 @@ export class Grant {
     return this.#ranges?.write ?? null;
   }
 
-  mayWriteKey(key: Key): boolean {
-    return this.#ranges === null || covers(this.#ranges.write, rangeOf(key));
-  }
-
   /** The error if the user may not read or write all keys of a range, otherwise null. */
   refusal(access: "read" | "write", range: KeyRange): ErrorResult | null {
-    if (this.#ranges === null || covers(this.#ranges[access], range)) {
+    if (this.#ranges === null || covering(this.#ranges[access], range)) {
       return null;
     }
     return this.denied(`${access} ${rangeText(pathsOf(range))}`);
@@ -141,8 +137,11 @@ function isBefore(end: Key | null, other: Key | null): boolean {
   return end !== null && (other === null || end < other);
 }
 
-/** True if one of the sorted `ranges` contains `range`. For bookkeeping, its paths count. */
-export function covers(ranges: readonly KeyRange[], range: KeyRange): boolean {
+/** The one of the sorted `ranges` that contains `range`, if any. For bookkeeping, its paths count. */
+export function covering(
+  ranges: readonly KeyRange[],
+  range: KeyRange,
+): KeyRange | undefined {
   const { start, end } = pathsOf(range);
   let low = 0;
   let high = ranges.length;
@@ -152,7 +151,7 @@ export function covers(ranges: readonly KeyRange[], range: KeyRange): boolean {
     else high = middle;
   }
   const found = ranges[low - 1];
-  return found !== undefined && !isBefore(found.end, end);
+  return found && !isBefore(found.end, end) ? found : undefined;
 }
 
 /** True if the range has exactly the keys that start with `start`. */

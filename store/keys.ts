@@ -126,10 +126,12 @@ export class Keys {
   *endLease(lease: bigint, { isExpired = false } = {}): Steps<number> {
     const keys = this.#leases.keys(lease);
     const revision = this.#mvcc.revision + 1;
-    yield* this.#mvcc.visitSorted(keys, this.pace, (record) => {
+    for (const key of keys.keys()) {
+      while (!this.pace.take()) yield;
+      const record = this.#mvcc.find(key)!;
       this.#deleteDetached(record, { revision, isExpired });
-      if (isBookkeeping(record.key)) this.endedBookkeeping.push(record);
-    });
+      if (isBookkeeping(key)) this.endedBookkeeping.push(record);
+    }
     this.#leases.end(lease);
     return keys.size;
   }

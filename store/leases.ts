@@ -6,19 +6,24 @@
  *
  * @module
  */
-import type { StoreBase } from "./parts.ts";
 import sortedBtree from "sorted-btree";
+import { pathOf } from "../proto/formats/bookkeeping.ts";
+import type { StoreBase } from "./parts.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import { assert } from "../base/errors.ts";
 import type { KeyWrite } from "./keys.ts";
-import type { Key } from "./range.ts";
-import type { Grant } from "./grant.ts";
+import { endOf, type Key, type KeyRange, rangeOf } from "./range.ts";
+import { covering } from "./grant.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { RestoredLease } from "../proto/generated/entry.ts";
 import type { LogPosition } from "./sessions.ts";
 
 /** The package is CommonJS, so its default export is nested in another one. */
 const BTree = sortedBtree.default;
+
+const compareKeys = (a: Key, b: Key) => a < b ? -1 : a > b ? 1 : 0;
+const newKeySet = () => new BTree<Key, undefined>(undefined, compareKeys);
+type KeySet = ReturnType<typeof newKeySet>;
 
 /** A lease on disk. The attached keys are recorded in their own rows. */
 export interface LeaseRow {
@@ -29,9 +34,7 @@ export interface LeaseRow {
 }
 
 interface Lease extends LeaseRow {
-  readonly keys: Set<Key>;
-  /** Users who may write all of the keys, by name. Some may be missing. */
-  writers?: Map<string, Grant>;
+  readonly keys: KeySet;
 }
 
 /**
@@ -77,7 +80,7 @@ export class LeaseIndex {
   }
 
   insert({ lease, ttlMs, deadlineMs }: LeaseRow): void {
-    const added: Lease = { lease, ttlMs, deadlineMs, keys: new Set() };
+    const added: Lease = { lease, ttlMs, deadlineMs, keys: newKeySet() };
     this.byId.set(lease, added);
     this.byDeadline.set(added, undefined);
   }
@@ -85,10 +88,7 @@ export class LeaseIndex {
   attach(key: Key, lease: bigint): void {
     const found = this.byId.get(lease);
     assert(found !== undefined, `Key attached to an unknown lease: ${lease}`);
-    for (const [user, writer] of found.writers ?? []) {
-      if (!writer.mayWriteKey(key)) found.writers?.delete(user);
-    }
-    found.keys.add(key);
+    found.keys.set(key, undefined);
   }
 }
 
@@ -110,19 +110,20 @@ export class Leases {
   }
 
   /**
-   * True if the user may write all attached keys. Remembers it, so that attaching many keys one by one
-   * doesn't take quadratic time.
+   * True if these sorted ranges contain all attached keys. It skips the keys that share a range, so its time
+   * depends on the number of ranges, and not on the number of keys.
    */
-  isWritable(lease: bigint, grant: Grant): boolean {
-    const found = this.#index.byId.get(lease);
-    if (found === undefined || found.writers?.get(grant.user) === grant) {
-      return true;
+  isWithin(lease: bigint, ranges: readonly KeyRange[]): boolean {
+    const keys = this.#index.byId.get(lease)?.keys;
+    for (let from: Key | null = ""; from !== null;) {
+      const key: Key | undefined = keys?.getPairOrNextHigher(from)?.[0];
+      if (key === undefined) break;
+      const range = covering(ranges, rangeOf(key));
+      if (range === undefined) return false;
+      // The range has the paths of bookkeeping, which follow the head of its kind.
+      const head = key.slice(0, key.length - pathOf(key).length);
+      from = endOf({ start: key, end: range.end && head + range.end });
     }
-    for (const key of found.keys) if (!grant.mayWriteKey(key)) return false;
-    found.writers ??= new Map();
-    // With more writers than keys, checking the keys costs less than `attach` would for the writers.
-    if (found.writers.size > found.keys.size) found.writers.clear();
-    found.writers.set(grant.user, grant);
     return true;
   }
 
@@ -141,9 +142,9 @@ export class Leases {
     return this.#index.byDeadline.keysArray().map(({ lease }) => lease);
   }
 
-  /** The attached keys. Their order differs between replicas. */
-  keys(lease: bigint): ReadonlySet<Key> {
-    return this.#index.byId.get(lease)?.keys ?? new Set();
+  /** The attached keys, sorted. */
+  keys(lease: bigint): KeySet {
+    return this.#index.byId.get(lease)?.keys ?? newKeySet();
   }
 
   grant(request: { lease: bigint; ttlMs: number }, at: LogPosition): Result {

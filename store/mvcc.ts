@@ -166,6 +166,19 @@ export interface Change {
   readonly isExpired?: boolean;
 }
 
+/** The methods that change nothing. */
+export type MvccReader = Omit<
+  Mvcc,
+  | "change"
+  | "renew"
+  | "load"
+  | "clear"
+  | "compact"
+  | "removeCompacted"
+  | "markComplete"
+  | "isPaused"
+>;
+
 export class Mvcc {
   /** While it is true, nothing changes, and reads don't see the changes since {@linkcode markComplete}. */
   isPaused = false;
@@ -223,11 +236,6 @@ export class Mvcc {
     return this.#keys.bytes + DROPPED_BYTES * this.#dropped.size;
   }
 
-  /** See {@linkcode KeyIndex.prefetch}. */
-  prefetch(keys: readonly Key[]): void {
-    this.#keys.prefetch(keys);
-  }
-
   /** Returns the record of a key that has any version. `version` is 0 if the key was deleted. */
   record(key: Key): KeyRecord | undefined {
     const record = this.#keys.get(key);
@@ -236,13 +244,9 @@ export class Mvcc {
 
   /** The record of a key before the changes that a pause hides; undefined if it didn't exist. */
   #completeOf(newest: KeyRecord): KeyRecord | undefined {
-    if (newest.revision <= this.revision) return newest;
-    const { id, key } = newest;
-    const position = this.#keys.positionAt(id, this.revision);
-    if (position === 0) return undefined;
-    const { modRevision: revision, createRevision, version, lease } = this
-      .#metaOf(id, position);
-    return { id, key, position, revision, createRevision, version, lease };
+    if (newest.modRevision <= this.revision) return newest;
+    const position = this.#keys.positionAt(newest.id, this.revision);
+    return position === 0 ? undefined : this.#metaOf(newest.id, position);
   }
 
   /** Returns the record of a key that exists now. */
@@ -253,10 +257,7 @@ export class Mvcc {
 
   /** The size of a key's current value; 0 if the key doesn't exist. */
   valueBytesOf(key: Key): number {
-    const record = this.find(key);
-    return record === undefined
-      ? 0
-      : this.#metaOf(record.id, record.position).valueBytes;
+    return this.find(key)?.valueBytes ?? 0;
   }
 
   /** Reads the entry of a row, which must be a put. */
@@ -307,12 +308,12 @@ export class Mvcc {
   /** At most `countMax` of the keys whose deadline is up to a Unix time. */
   keysDue(wallMs: number, countMax: number): Key[] {
     const ids = this.#keys.deadlines.due(wallMs, countMax);
-    return ids.map((id) => this.#keys.record(id).key);
+    return ids.map((id) => this.#keys.records.get(id).key);
   }
 
   /** The key that expires next. There must be one. */
   get nextToExpire(): KeyRecord {
-    return this.#keys.record(this.#keys.deadlines.firstId);
+    return this.#keys.records.get(this.#keys.deadlines.firstId);
   }
 
   /** Changes the deadline of a key in memory. `store/renewals.ts` stores it. */
@@ -326,9 +327,9 @@ export class Mvcc {
    */
   visit(range: KeyRange, visit: (record: KeyRecord) => boolean): void {
     const { isPaused } = this;
-    this.#keys.visit(range, (id) => {
+    this.#keys.order.visit(range, (id) => {
       if (!isPaused && !this.#keys.isLive(id)) return true;
-      const newest = this.#keys.record(id);
+      const newest = this.#keys.records.get(id);
       const record = isPaused ? this.#completeOf(newest) : newest;
       return !record?.version || visit(record);
     }, { onlyLive: !isPaused });
@@ -353,25 +354,6 @@ export class Mvcc {
       else if (!isWanted || endOf(rest) === end) return;
       // The rest of a range with several kinds of bookkeeping has only one kind.
       rest = { start: next ?? endOf(rest)!, end };
-    }
-  }
-
-  /** Like {@linkcode visitInSteps}, for existing keys in any order. It visits them in key order. */
-  *visitSorted(
-    keys: ReadonlySet<Key>,
-    pace: Pace,
-    visit: (record: KeyRecord) => void,
-  ): Steps<void> {
-    const ids = new Int32Array(keys.size);
-    let count = 0;
-    for (const key of keys) {
-      while (!pace.take()) yield;
-      ids[count++] = this.#keys.get(key)!.id;
-    }
-    if (count > 1) yield* this.#keys.sortIds(ids);
-    for (const id of ids) {
-      while (!pace.take()) yield;
-      visit(this.#keys.record(id));
     }
   }
 
@@ -483,17 +465,15 @@ export class Mvcc {
     if (position === 0) return null;
     if (position !== record.position) return this.read(position);
     // The index knows all but the value of the newest version.
-    const value = this.#rows.readValues([position])[0]!;
-    const { createRevision, revision: modRevision, version, lease } = record;
-    return { key, value, createRevision, modRevision, version, lease };
+    return entryWith(record, this.#rows.readValues([position])[0]!);
   }
 
   /** Counts the keys in a range at a revision, 0 for the current one. */
   count(range: KeyRange, revision: number): number {
     const at = this.#readable(revision);
-    let count = this.#keys.count(range);
+    let count = this.#keys.order.count(range);
     if (at === this.#state.revision) return count;
-    this.#keys.visit(range, (id) => {
+    this.#keys.order.visit(range, (id) => {
       const existed = this.#keys.positionAt(id, at) !== 0;
       count += Number(existed) - Number(this.#keys.isLive(id));
       return true;
@@ -531,8 +511,8 @@ export class Mvcc {
       return true;
     };
     const onlyLive = revision === this.#state.revision;
-    if (reverse) this.#keys.visitReverse(range, visit, { onlyLive });
-    else this.#keys.visit(range, visit, { onlyLive });
+    if (reverse) this.#keys.order.visitReverse(range, visit, { onlyLive });
+    else this.#keys.order.visit(range, visit, { onlyLive });
     const values = this.#rows.readValues(unread.map((one) => one.position));
     unread.forEach(({ at }, i) =>
       entries[at] = entryWith(entries[at]!, values[i]!)
@@ -545,7 +525,7 @@ export class Mvcc {
     if (!this.#isCurrent(at)) return null;
     return isOneKey(range)
       ? this.find(range.start) === undefined ? 0 : 1
-      : this.#keys.count(range);
+      : this.#keys.order.count(range);
   }
 
   /** Finds the first keys of a range. Like `metaAt` and `values`, it may read a compacted state. */
@@ -558,7 +538,7 @@ export class Mvcc {
     let rest: KeyRange | null = null;
     const visit = (id: number): boolean => {
       if (visited === keysMax) {
-        const key = this.#keys.key(id);
+        const key = this.#keys.records.keys.key(id);
         rest = reverse
           ? { start: range.start, end: keyAfter(key) }
           : { start: key, end: range.end };
@@ -575,15 +555,16 @@ export class Mvcc {
     if (isOneKey(range)) {
       const record = this.#keys.get(range.start);
       if (record !== undefined) visit(record.id);
-    } else if (reverse) this.#keys.visitReverse(range, visit, { onlyLive });
-    else this.#keys.visit(range, visit, { onlyLive });
+    } else if (reverse) {
+      this.#keys.order.visitReverse(range, visit, { onlyLive });
+    } else this.#keys.order.visit(range, visit, { onlyLive });
     return { metas, count, visited, rest };
   }
 
-  /** See {@linkcode KeyIndex.revisionAt}. */
+  /** See {@linkcode Records.revisionAt}. */
   revisionAt(key: Key, revision: number): number {
     const record = this.#keys.get(key);
-    return record ? this.#keys.revisionAt(record.id, revision) : 0;
+    return record ? this.#keys.records.revisionAt(record.id, revision) : 0;
   }
 
   /** Of the first `keysMax` candidates in a range, the last change up to `through`; at least `after`. */
@@ -598,17 +579,21 @@ export class Mvcc {
     let revision = after;
     let rest: KeyRange | null = null;
     let visited = 0;
-    index.visit(range, (id) => {
-      if (visited++ === keysMax) rest = { ...range, start: index.key(id) };
-      else revision = Math.max(revision, index.revisionAt(id, through));
+    index.order.visit(range, (id) => {
+      if (visited++ === keysMax) {
+        rest = { ...range, start: index.records.keys.key(id) };
+      } else {revision = Math.max(
+          revision,
+          index.records.revisionAt(id, through),
+        );}
       return rest === null;
     }, { changedFrom: after + 1 });
     return { revision, rest };
   }
 
-  /** See {@linkcode KeyIndex.visitLeased}. */
+  /** See {@linkcode Records.visitLeased}. */
   visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
-    return this.#keys.visitLeased(visit);
+    return this.#keys.records.visitLeased(visit);
   }
 
   /** Of the first `keysMax` candidates in a range, the keys that have different versions at two revisions. */
@@ -622,10 +607,11 @@ export class Mvcc {
     const keys: Key[] = [];
     let rest: KeyRange | null = null;
     let visited = 0;
-    index.visit(range, (id) => {
-      if (visited++ === keysMax) rest = { ...range, start: index.key(id) };
-      else if (index.positionAt(id, a) !== index.positionAt(id, b)) {
-        keys.push(index.key(id));
+    index.order.visit(range, (id) => {
+      if (visited++ === keysMax) {
+        rest = { ...range, start: index.records.keys.key(id) };
+      } else if (index.positionAt(id, a) !== index.positionAt(id, b)) {
+        keys.push(index.records.keys.key(id));
       }
       return rest === null;
     }, { changedFrom: first + 1 });
@@ -661,8 +647,8 @@ export class Mvcc {
     );
   }
 
-  #metaOf(id: number, position: number): EntryMeta {
-    const newest = this.#keys.meta(id);
+  #metaOf(id: number, position: number): KeyRecord {
+    const newest = this.#keys.records.get(id);
     if (newest.position === position) return newest;
     const [row] = this.#rows.scanVersions(position, 1);
     assert(row?.position === position, () => `Row ${position} is missing`);
@@ -674,16 +660,8 @@ export class Mvcc {
       ? this.#renewals.deadlineMsOf(position)
       : undefined;
     const lease = renewedMs ? leaseOfDeadline(renewedMs) : row.lease;
-    const { key } = newest;
-    return {
-      key,
-      createRevision,
-      modRevision,
-      version,
-      lease,
-      position,
-      valueBytes,
-    };
+    const older = { createRevision, modRevision, version, valueBytes };
+    return { ...newest, ...older, lease, position };
   }
 
   /**
@@ -780,7 +758,7 @@ export class Mvcc {
       HistoryOptions,
   ): Generator<VersionMeta> {
     let spareRows = position &&
-      this.#keys.countChanged(range, revision) / KEYS_PER_ROW;
+      this.#keys.order.countChanged(range, revision) / KEYS_PER_ROW;
     for (let limit = Math.ceil(spareRows); spareRows > 0; limit *= 2) {
       const rows = this.#rows.scanVersions(
         position,
@@ -902,7 +880,9 @@ export class Mvcc {
           deleted === undefined ||
           deleted.revision < this.#state.watchableRevision
         ) return;
-        spans.push(spanOf(this.#keys.key(deleted.id), deleted.revision));
+        spans.push(
+          spanOf(this.#keys.records.keys.key(deleted.id), deleted.revision),
+        );
       },
     );
     if (spans.length > 0) {

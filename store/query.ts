@@ -8,11 +8,11 @@
 import { DkvError, hasCode } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Compare } from "../proto/generated/kvstore.ts";
+import type { Store } from "../store.ts";
 import type { TransactRequest } from "./command.ts";
 import { comparedRange, isTrueFor, isTrueOfCount } from "./compare.ts";
 import { responseTooLarge, type Selected } from "./execution.ts";
 import { type Scan, scanOf, type Selection } from "./footprint.ts";
-import type { Mvcc } from "./mvcc.ts";
 import { operationOf } from "./operations/table.ts";
 import {
   type Key,
@@ -20,16 +20,14 @@ import {
   type RangeOperation,
   type StoredEntry,
 } from "./range.ts";
-import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
+import { KEYS_PER_STEP, RangeReader } from "./range_read.ts";
 import { type ResultOf, sumBytes } from "./result.ts";
 
 const BYTES_PER_STEP = 1024 * 1024;
 
 export interface QueryOptions {
   /** Returns the current store: a snapshot may replace it between two steps. */
-  readonly store: () => Pick<Mvcc, "revision" | "compactRevision" | "list"> & {
-    readonly ranges: RangeSource;
-  };
+  readonly store: () => Store;
   readonly responseBytesMax: number;
   /** See `defer_reads` in `proto/entry.proto`. It applies only to range operations here. */
   readonly deferReads?: boolean;
@@ -72,10 +70,7 @@ export class Query {
   *isTrue(compare: Compare): Steps<boolean> {
     let isTrue = isTrueFor(compare);
     const holds = (entry: StoredEntry) =>
-      isTrue = isTrueFor(compare, {
-        record: { ...entry, revision: entry.modRevision },
-        value: () => entry.value,
-      });
+      isTrue = isTrueFor(compare, entry, () => entry.value);
     const keysOnly = compare.value === undefined;
     const scan = { ...scanOf(comparedRange(compare)), keysOnly };
     const isExpired = ({ key }: StoredEntry) => this.#options.expired?.has(key);
@@ -113,7 +108,7 @@ export class Query {
     let left = limit || Infinity;
     while (true) {
       yield* this.#pace();
-      const { entries, more } = this.#options.store().list(range, {
+      const { entries, more } = this.#options.store().ranges.list(range, {
         revision: this.revision,
         limit: Math.min(left, KEYS_PER_STEP),
         bytesMax: BYTES_PER_STEP,

@@ -190,7 +190,7 @@ export class QueueWriter {
   }
 
   put(key: Key, value: Uint8Array = NO_BYTES, lease = 0n): void {
-    if (this.mvcc.record(key)?.revision === this.#revision) this.begin();
+    if (this.mvcc.record(key)?.modRevision === this.#revision) this.begin();
     this.#keys.put({ key, value, lease }, this.#revision);
   }
 
@@ -202,7 +202,7 @@ export class QueueWriter {
   }
 
   deleteRecord(record: KeyRecord): void {
-    if (record.revision === this.#revision) this.begin();
+    if (record.modRevision === this.#revision) this.begin();
     this.#keys.deleteRecord(record, this.#revision);
   }
 }

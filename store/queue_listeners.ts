@@ -111,9 +111,9 @@ export class Listeners {
     const stored = readListener(mvcc, base, name);
     if (stored?.stream !== stream) return;
     // An earlier stream may have sent the messages from before this stream.
-    const { revision: begun } = mvcc.find(base + KIND.listener + name)!;
+    const { modRevision: begun } = mvcc.find(base + KIND.listener + name)!;
     const sent = Math.max(begun, sentThrough);
-    this.#release(base, name, (one) => one.revision > sent && "unstarted");
+    this.#release(base, name, (one) => one.modRevision > sent && "unstarted");
     this.#put(base, lease, { ...stored, concurrency: 0 });
   }
 
@@ -152,7 +152,7 @@ export class Listeners {
   held({ queue, lease, id, delivery }: FinishRequest): KeyRecord | undefined {
     const key = baseOf(queue) + KIND.running + listenerOf(lease) + id;
     const record = this.#writer.mvcc.find(key);
-    return record?.revision === delivery ? record : undefined;
+    return record?.modRevision === delivery ? record : undefined;
   }
 
   /** Completes or fails a message. False if the listener doesn't hold it. */

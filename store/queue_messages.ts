@@ -301,7 +301,7 @@ export class Messages {
         const since = kind === KIND.dead
           ? one
           : mvcc.find(base + KIND.message + id)!;
-        if (since.revision > allThroughRevision) continue;
+        if (since.modRevision > allThroughRevision) continue;
         count += Number(this.#changeOne(base, id, action));
       }
     }

@@ -84,7 +84,7 @@ export function queueSchedules(
 export function messageAt(
   mvcc: QueueSource,
   base: Key,
-  { key, revision }: KeyRecord,
+  { key, modRevision }: KeyRecord,
 ): api.QueueMessage {
   const message = readMessage(mvcc, base, idOf(base, key))!;
   const value = readValue(mvcc, message);
@@ -101,7 +101,7 @@ export function messageAt(
     orderKey: message.orderKey,
     traceParent: message.traceParent,
     errors: message.errors,
-    delivery: state === "running" ? revision : 0,
+    delivery: state === "running" ? modRevision : 0,
     holder: "",
   };
 }

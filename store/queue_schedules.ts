@@ -149,14 +149,14 @@ export class Schedules {
       const { cron = "", timeZone = "" } =
         readSchedule(mvcc, base, timer.slice(base.length + 1)) ?? {};
       const { afterMs = 0 } = readStored(mvcc, timer, readScheduleTimer) ?? {};
-      return { timer, revision: marker.revision, cron, timeZone, afterMs };
+      return { timer, revision: marker.modRevision, cron, timeZone, afterMs };
     });
   }
 
   /** Gives a timer its deadline, unless it has been planned or set again since the leader saw it. */
   plan({ timer, revision, atMs }: PlannedOccurrence): void {
     const writer = this.#writer;
-    if (writer.mvcc.find(NO_QUEUE + timer)?.revision !== revision) return;
+    if (writer.mvcc.find(NO_QUEUE + timer)?.modRevision !== revision) return;
     writer.delete(NO_QUEUE + timer);
     const entry = writer.mvcc.get(timer, 0);
     if (entry === null || atMs === 0) return;

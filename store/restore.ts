@@ -205,7 +205,7 @@ export class Restore {
       const record = mvcc.record(key);
       if (
         revision < lastRevision || revision >= state.revision ||
-        revision === record?.revision
+        revision === record?.modRevision
       ) {
         error = malformed(`a version of revision ${revision} is out of order`);
         break;

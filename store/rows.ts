@@ -39,7 +39,7 @@ export interface ScannedVersion extends VersionMeta {
   readonly valueBytes: number;
 }
 
-/** A version during a scan, which reuses the object and its key for the next one, but not the key's bytes. */
+/** A version during a scan, which reuses the object and its key for the next one. */
 export interface VersionView extends Omit<ScannedVersion, "key" | "type"> {
   readonly key: KeyView;
 }

@@ -24,6 +24,7 @@
  * @module
  */
 import type { Budget } from "../base/budget.ts";
+import type { Settings } from "../base/config.ts";
 import type { Caller } from "./caller.ts";
 import type { Key, KeyRange } from "./command.ts";
 import { eventBytes } from "./mvcc.ts";
@@ -31,13 +32,7 @@ import { endOf } from "./range.ts";
 import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
 import { assert, DkvError } from "../base/errors.ts";
-import type {
-  HistoryOptions,
-  HistoryPage,
-  Store,
-  StoreState,
-  WatchEvent,
-} from "../store.ts";
+import type { Store, StoreLimits, StoreState, WatchEvent } from "../store.ts";
 
 export interface WatchOptions {
   /** The watch ends when this caller may no longer read the range. */
@@ -95,28 +90,12 @@ export interface Watch {
   readonly repeatRevision: () => void;
 }
 
-export interface WatchLimits {
-  /** The maximum size of a page of history for a late watcher. */
-  readonly watchSliceBytes: number;
-  /** The minimum election timeout. */
-  readonly electionTicksMin: number;
-  readonly tickMs: number;
-  /** How long history is kept. */
-  readonly historyMs: number;
-  readonly historyRevisionsMax: number;
-}
-
-/** The part of the store that watchers need. */
-export interface WatchStore {
-  readonly revision: number;
-  readonly compactRevision: number;
-  readonly isRestoring: boolean;
-  readonly state: Pick<StoreState, "removedDeletes" | "position">;
-  hasChangesFrom: Store["hasChangesFrom"];
-  history(options: HistoryOptions): HistoryPage;
-  previousOf(event: WatchEvent): ReturnType<Store["previousOf"]>;
-  refusalOf: Store["refusalOf"];
-}
+export type WatchLimits =
+  & Pick<StoreLimits, "watchSliceBytes">
+  & Pick<
+    Settings,
+    "electionTicksMin" | "tickMs" | "historyMs" | "historyRevisionsMax"
+  >;
 
 /**
  * `publish` delivers at most this many events to all watchers together. Beyond it, they read the entry
@@ -175,7 +154,7 @@ interface Dropped {
 }
 
 export class Watchers {
-  #store: WatchStore;
+  #store: Store;
   readonly #limits: WatchLimits;
   readonly #budget: Budget;
   /** All changes up to this revision have been published. */
@@ -198,7 +177,7 @@ export class Watchers {
   /** The revision at the last checkpoint of all watchers. */
   #checkpointed = 0;
 
-  constructor(store: WatchStore, limits: WatchLimits, budget: Budget) {
+  constructor(store: Store, limits: WatchLimits, budget: Budget) {
     this.#budget = budget;
     this.#store = store;
     this.#limits = limits;
@@ -393,7 +372,10 @@ export class Watchers {
       if (turns-- === 0) break;
       const { compactRevision } = this.#store;
       if (
-        !this.#store.hasChangesFrom(watcher.options.range, watcher.nextRevision)
+        !this.#store.ranges.hasChangesFrom(
+          watcher.options.range,
+          watcher.nextRevision,
+        )
       ) {
         this.#cancelCompacted(watcher, compactRevision);
         continue;
@@ -413,7 +395,7 @@ export class Watchers {
   /** Delivers a page of history, unless the consumer has no room for it. */
   #deliverPage(watcher: Watcher): { isTaken: boolean; rows: number } {
     const { options } = watcher;
-    const page = this.#store.history({
+    const page = this.#store.ranges.history({
       range: options.range,
       withPrevious: options.withPrevious,
       noPuts: options.noPuts,
@@ -466,7 +448,7 @@ export class Watchers {
    * Continues with another store after a snapshot was installed. The changes that the snapshot
    * skipped were never published, so all watchers read them from history.
    */
-  replaceStore(store: WatchStore): void {
+  replaceStore(store: Store): void {
     assert(
       store.revision >= this.#published,
       `Store is at revision ${store.revision}, but revision ${this.#published} was published`,

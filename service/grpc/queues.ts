@@ -194,8 +194,8 @@ class ListenerStream implements Disposable {
       else this.#unsent.delete(key);
     });
     const held = firstKeys(this.#mvcc, running)
-      .sort((a, b) => a.revision - b.revision);
-    for (const { key, revision } of held) this.#unsent.set(key, revision);
+      .sort((a, b) => a.modRevision - b.modRevision);
+    for (const { key, modRevision } of held) this.#unsent.set(key, modRevision);
     const listener = rangeOf(this.#base + KIND.listener + name);
     this.#watch(listener, () => this.#checkListener());
     this.#checkListener();
@@ -253,7 +253,7 @@ class ListenerStream implements Disposable {
       this.#unsent.delete(key);
       const record = this.#mvcc.find(key);
       // After a snapshot, the events are behind the state for a while.
-      if (record?.revision !== revision) continue;
+      if (record?.modRevision !== revision) continue;
       const message = reads.messageAt(this.#mvcc, this.#base, record);
       bytes += reads.messageBytes(message);
       messages.push(message);

@@ -76,21 +76,6 @@ export class HashIndex {
     return at < 0 ? 0 : partOf(this.#parts, hash).slots[at + ID]!;
   }
 
-  /**
-   * Reads the home slot of a hash into the processor's cache. The result only keeps the compiler from
-   * removing the read.
-   */
-  touch(hash: number): number {
-    const { slots } = partOf(this.#parts, hash);
-    return slots[hash << SLOT_BITS & slots.length - SLOT_NUMBERS]!;
-  }
-
-  /** The id of the first key with this hash, or 0. */
-  probableId(hash: number): number {
-    const at = this.#find(null, hash);
-    return at < 0 ? 0 : partOf(this.#parts, hash).slots[at + ID]!;
-  }
-
   /** Adds a key that must not exist yet. Its id must be positive. */
   add(key: KeyView, id: number, hash = hashOf(key)): void {
     const part = partOf(this.#parts, hash);
@@ -123,8 +108,8 @@ export class HashIndex {
     part.size--;
   }
 
-  /** Returns the offset of a key's slot in its part, or -1. If `key` is null, only the hash must match. */
-  #find(key: KeyView | null, hash: number): number {
+  /** Returns the offset of a key's slot in its part, or -1. */
+  #find(key: KeyView, hash: number): number {
     const { slots } = partOf(this.#parts, hash);
     const last = slots.length - SLOT_NUMBERS;
     let at = hash << SLOT_BITS & last;
@@ -132,7 +117,7 @@ export class HashIndex {
       const id = slots[at + ID]!;
       if (id === 0) return -1;
       if (slots[at + HASH] === hash) {
-        if (key === null || this.#keys.compare(id, key) === 0) return at;
+        if (this.#keys.compare(id, key) === 0) return at;
       } else if (distanceOf(slots, at) < distance) return -1;
       at = at + SLOT_NUMBERS & last;
     }

@@ -57,16 +57,6 @@ export class KeyView {
     return this;
   }
 
-  /** Another view of the same bytes. */
-  clone(): KeyView {
-    const view = new KeyView();
-    view.bytes = this.bytes;
-    view.start = this.start;
-    view.headBytes = this.headBytes;
-    view.long = this.long;
-    return view;
-  }
-
   get length(): number {
     return this.long === null ? this.headBytes : this.long.length;
   }
@@ -153,12 +143,6 @@ export class KeyArena {
     view.headBytes = span & HEAD_BYTES_MAX;
     view.long = view.headBytes === HEAD_BYTES_MAX ? long!.get(id)! : null;
     return view;
-  }
-
-  /** Reads a key into the processor's cache. The result only keeps the compiler from removing the read. */
-  touch(id: number): number {
-    const { bytes, spans } = this.#chunks[id >>> CHUNK_BITS]!;
-    return bytes[spans[id % CHUNK_KEYS]! >> LENGTH_BITS] ?? 0;
   }
 
   key(id: number): Key {

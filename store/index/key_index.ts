@@ -21,7 +21,7 @@ import { DeadlineHeap } from "./deadline_heap.ts";
 import { inSteps, sortByKey } from "./key_sort.ts";
 import { HashIndex, hashOf } from "./hash_index.ts";
 import { KeyArena, KeyView } from "./key_arena.ts";
-import { KeyOrder, type VisitId, type VisitOptions } from "./key_order.ts";
+import { KeyOrder } from "./key_order.ts";
 import { NumberTable } from "./number_table.ts";
 import { type Link, OlderVersions } from "./older_versions.ts";
 import type { Key, KeyRange } from "../command.ts";
@@ -34,20 +34,13 @@ type Version = Omit<VersionView, "key">;
 /** The first `count` versions from a revision and a position on. */
 type FirstVersions = Record<"revision" | "position" | "count", number>;
 
-/** A copy of the newest version of a key. It doesn't reflect later changes. */
-export interface KeyRecord {
+/**
+ * A copy of a version of a key, usually the newest. After a delete, `createRevision`, `version` and `lease`
+ * are 0. `lease` may be the current deadline: see `proto/formats/deadline.ts`.
+ */
+export interface KeyRecord extends EntryMeta {
   /** The id of the key in this index. It is reused after the key is removed. */
   readonly id: number;
-  readonly key: Key;
-  /** The revision of the newest version, which may be a delete. */
-  readonly revision: number;
-  /** The position of its row. */
-  readonly position: number;
-  /** 0 after a delete, like `version` and `lease`. */
-  readonly createRevision: number;
-  readonly version: number;
-  /** The id of a lease, or the current deadline: see `proto/formats/deadline.ts`. */
-  readonly lease: bigint;
 }
 
 /** Leases are allocated for `CHUNK_RECORDS` records at a time, once one of them has a lease. */
@@ -72,8 +65,6 @@ const KEY_BYTES = 60;
 const DEADLINE_BYTES = 24;
 
 const sought = new KeyView();
-/** The compiler would remove reads whose result isn't stored. */
-const prefetched = new Float64Array(1);
 
 interface LeaseChunk {
   /** Holds deadlines as well as the ids of leases. */
@@ -197,37 +188,13 @@ class Records {
     return {
       id,
       key,
-      revision: table.get(id, REVISION),
-      position: table.get(id, POSITION),
-      createRevision: table.get(id, CREATE_REVISION),
-      version: table.get(id, VERSION),
-      lease: this.#lease(id),
-    };
-  }
-
-  meta(id: number): EntryMeta {
-    const table = this.#table;
-    return {
-      key: this.keys.key(id),
-      createRevision: table.get(id, CREATE_REVISION),
       modRevision: table.get(id, REVISION),
-      version: table.get(id, VERSION),
-      lease: this.#lease(id),
       position: table.get(id, POSITION),
       valueBytes: table.get(id, VALUE_BYTES),
+      createRevision: table.get(id, CREATE_REVISION),
+      version: table.get(id, VERSION),
+      lease: this.#lease(id),
     };
-  }
-
-  /**
-   * Reads all parts of these records into the processor's cache. The result only keeps the compiler
-   * from removing the reads.
-   */
-  touch(ids: readonly number[]): number {
-    let sum = 0;
-    for (const id of ids) sum += this.revision(id) + this.#link(id);
-    for (const id of ids) sum += this.keys.touch(id);
-    for (const id of ids) sum += this.#older.depth(this.#link(id));
-    return sum;
   }
 
   revision(id: number): number {
@@ -258,7 +225,7 @@ class Records {
     return this.#older.place(this.#older.at(this.#link(id), revision));
   }
 
-  /** See {@linkcode KeyIndex.revisionAt}. */
+  /** The revision of the version, put or delete, that was current at `revision`; 0 if none was. */
   revisionAt(id: number, revision: number): number {
     const newest = this.revision(id);
     if (newest <= revision) return newest;
@@ -272,6 +239,7 @@ class Records {
     lowest.offer(this.position(id));
   }
 
+  /** Visits the keys that are attached to a lease, in steps and in no particular order. */
   *visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
     for (const [index, chunk] of this.#leases.entries()) {
       if (!chunk?.hasLeases) continue;
@@ -376,6 +344,16 @@ export class KeyIndex {
     keys: this.#records.keys,
     isLive: (id) => this.isLive(id),
   });
+  /** For reads by id. */
+  readonly records: Pick<
+    Records,
+    "get" | "keys" | "revisionAt" | "visitLeased"
+  > = this.#records;
+  /** For reads of ranges. Visits include deleted keys; with `onlyLive`, only some of them. */
+  readonly order: Pick<
+    KeyOrder,
+    "visit" | "visitReverse" | "count" | "countChanged"
+  > = this.#order;
   readonly deadlines = new DeadlineHeap((id) => this.#records.position(id));
   /** The number of keys whose newest version is a put. */
   #live = 0;
@@ -415,11 +393,6 @@ export class KeyIndex {
     this.#isSorted = true;
   }
 
-  /** Sorts ids in place by their keys. */
-  sortIds(ids: Int32Array): Steps<void> {
-    return sortByKey(ids, this.#records.keys);
-  }
-
   /** The number of keys that exist now. */
   get live(): number {
     return this.#live;
@@ -438,39 +411,6 @@ export class KeyIndex {
   get(key: Key): KeyRecord | undefined {
     const id = this.#find(sought.ofString(key));
     return id === 0 ? undefined : this.#records.get(id, key);
-  }
-
-  /**
-   * Loads the records of keys that are about to change into the processor's cache. Each change
-   * would otherwise wait for about six cache misses, one after the other; here the cache misses of
-   * several keys overlap, which they do only in short loops.
-   */
-  prefetch(keys: readonly Key[]): void {
-    this.#prefetch(keys.map((key) => hashOf(sought.ofString(key))));
-  }
-
-  #prefetch(hashes: readonly number[]): void {
-    const ids: number[] = [];
-    let touched = 0;
-    for (const hash of hashes) touched ^= this.#hashIndex.touch(hash);
-    for (const hash of hashes) {
-      const id = this.#hashIndex.probableId(hash);
-      if (id !== 0) ids.push(id);
-    }
-    touched += this.#records.touch(ids);
-    if (this.#isSorted) {
-      for (const id of ids) touched += this.#order.touch(id);
-    }
-    prefetched[0] = touched;
-  }
-
-  /** Returns the record of an id, as passed by `visit`. */
-  record(id: number): KeyRecord {
-    return this.#records.get(id);
-  }
-
-  key(id: number): Key {
-    return this.#records.keys.key(id);
   }
 
   /** True if the newest version of the key is a put. */
@@ -494,31 +434,24 @@ export class KeyIndex {
     else this.#append(found.id, next);
   }
 
-  /**
-   * Like {@linkcode append}, for versions from the disk. Returns how many it has added: all, or the
-   * versions before {@linkcode mustSort}.
-   */
-  load(rows: readonly VersionView[]): number {
-    const hashes = rows.map(({ key }) => hashOf(key));
-    this.#prefetch(hashes);
-    let at = 0;
-    for (; at < rows.length && !this.mustSort; at++) {
-      const row = rows[at]!;
-      const id = this.#find(row.key, hashes[at]);
-      if (id === 0) this.#add(row.key, row, hashes[at]);
-      else this.#append(id, row);
-    }
-    return at;
+  /** Like {@linkcode append}, for a version from the disk. Returns the id of its key. Check {@linkcode mustSort} first. */
+  load(row: VersionView): number {
+    const hash = hashOf(row.key);
+    const id = this.#find(row.key, hash);
+    if (id === 0) return this.#add(row.key, row, hash);
+    this.#append(id, row);
+    return id;
   }
 
-  #add(key: KeyView, row: Version, hash = hashOf(key)): void {
+  #add(key: KeyView, row: Version, hash = hashOf(key)): number {
     const id = this.#records.add(key, row);
     this.#hashIndex.add(key, id, hash);
     if (row.lease !== 0n) this.deadlines.set(id, deadlineOf(row.lease));
     if (row.version > 0) this.#live++;
-    if (!this.#isSorted) return;
+    if (!this.#isSorted) return id;
     this.#order.add(id);
     this.#order.markChanged(id, row.revision);
+    return id;
   }
 
   #append(id: number, row: Version): void {
@@ -553,52 +486,14 @@ export class KeyIndex {
     return this.positionAt(id, revision);
   }
 
-  /** The newest version of a key. */
-  meta(id: number): EntryMeta {
-    return this.#records.meta(id);
-  }
-
-  /**
-   * Visits the ids of the keys of a range in order, until `visit` returns false. It must not add or
-   * remove keys. Deleted keys are included; with `onlyLive`, only some of them.
-   */
-  visit(range: KeyRange, visit: VisitId, options?: VisitOptions): void {
-    this.#order.visit(range, visit, options);
-  }
-
-  /** Like {@linkcode KeyIndex.visit}, in descending order. */
-  visitReverse(range: KeyRange, visit: VisitId, options?: VisitOptions): void {
-    this.#order.visitReverse(range, visit, options);
-  }
-
-  /** Counts the keys of a range that exist now, without visiting each. */
-  count(range: KeyRange): number {
-    return this.#order.count(range);
-  }
-
   /** The positions of the first versions in a range. */
   positionsFrom(range: KeyRange, first: FirstVersions): Float64Array {
     const lowest = new LowestPositions(first);
-    this.visit(range, (id) => {
+    this.#order.visit(range, (id) => {
       this.#records.offerPositions(id, lowest);
       return true;
     }, { changedFrom: first.revision });
     return lowest.sorted();
-  }
-
-  /** How many keys {@linkcode positionsFrom} visits at most. */
-  countChanged(range: KeyRange, revision: number): number {
-    return this.#order.countChanged(range, revision);
-  }
-
-  /** Visits the keys that are attached to a lease, in steps and in no particular order. */
-  visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
-    return this.#records.visitLeased(visit);
-  }
-
-  /** The revision of the version, put or delete, that was current at `revision`; 0 if none was. */
-  revisionAt(id: number, revision: number): number {
-    return this.#records.revisionAt(id, revision);
   }
 
   /**
@@ -648,7 +543,7 @@ export class KeyIndex {
     this.#hashIndex.assertInvariants();
     this.deadlines.assertInvariants();
     const check = (id: number) => {
-      const key = this.key(id);
+      const key = records.keys.key(id);
       assert(
         this.#find(sought.ofString(key)) === id,
         `Cannot be found: ${key}`,
@@ -656,8 +551,8 @@ export class KeyIndex {
       if (this.isLive(id)) live++;
       return ids.push(id) > 0;
     };
-    this.visit({ start: "", end: null }, check);
-    this.visit({ start: BOOKKEEPING, end: null }, check);
+    this.#order.visit({ start: "", end: null }, check);
+    this.#order.visit({ start: BOOKKEEPING, end: null }, check);
     records.assertInvariants(ids);
     assert(
       live === this.#live,

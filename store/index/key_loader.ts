@@ -12,13 +12,11 @@ import {
 import { KeyIndex } from "./key_index.ts";
 import { LeaseIndex } from "../leases.ts";
 import { newRenewalIndex } from "../renewals.ts";
-import type { Rows, VersionView } from "../rows.ts";
+import type { Rows } from "../rows.ts";
 
 /** The versions of one step, which takes about a millisecond. */
 const STEP_VERSIONS = 2048;
 const STEP_LEASES = 512;
-/** The cache misses of this many versions overlap. */
-const BATCH_VERSIONS = 128;
 
 export class KeyLoader {
   readonly keys = new KeyIndex({ isLoading: true });
@@ -45,7 +43,7 @@ export class KeyLoader {
       if (this.keys.mustSort) yield* this.keys.sort();
     }
     yield* this.keys.sort();
-    yield* this.keys.visitLeased((key, lease) =>
+    yield* this.keys.records.visitLeased((key, lease) =>
       this.leases.byId.has(lease)
         ? this.leases.attach(key, lease)
         : this.leases.addOrphan(key, lease)
@@ -55,41 +53,14 @@ export class KeyLoader {
   /** Returns false if no row was left. */
   #loadVersions(): boolean {
     const before = this.#position;
-    const batch: VersionView[] = [];
-    const flush = () => {
-      const count = this.keys.load(batch);
-      if (count > 0) this.#position = batch[count - 1]!.position;
-      batch.length = 0;
+    this.#rows.visitVersions(before + 1, STEP_VERSIONS, (row) => {
+      const id = this.keys.load(row);
+      const renewedMs = row.lease !== 0n && this.renewals.get(row.position);
+      if (renewedMs) this.keys.renew(id, leaseOfDeadline(renewedMs));
+      this.#position = row.position;
       return !this.keys.mustSort;
-    };
-    this.#rows.visitVersions(
-      before + 1,
-      STEP_VERSIONS,
-      (row) => batch.push(this.#copyOf(row)) < BATCH_VERSIONS || flush(),
-    );
-    flush();
+    });
     return this.#position > before;
-  }
-
-  /** A version that outlives its visit, with the deadline of its last renewal. */
-  #copyOf(row: VersionView): VersionView {
-    const { position, revision, createRevision, version, valueBytes } = row;
-    const renewedMs = row.lease === 0n
-      ? undefined
-      : this.renewals.get(position);
-    const lease = renewedMs === undefined
-      ? row.lease
-      : leaseOfDeadline(renewedMs);
-    const key = row.key.clone();
-    return {
-      position,
-      revision,
-      createRevision,
-      version,
-      valueBytes,
-      lease,
-      key,
-    };
   }
 
   *#loadLeases(): Generator<void> {

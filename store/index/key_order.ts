@@ -140,14 +140,6 @@ export class KeyOrder {
     this.#leaf(id).live += change;
   }
 
-  /**
-   * Reads what {@linkcode markChanged} needs into the processor's cache. The result only keeps the
-   * compiler from removing the read.
-   */
-  touch(id: number): number {
-    return this.#leaf(id).revision;
-  }
-
   /** Call for each version of a key. */
   markChanged(id: number, revision: number): void {
     const leaf = this.#leaf(id);

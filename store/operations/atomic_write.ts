@@ -132,7 +132,7 @@ class Overlay {
     if (known !== undefined) return known;
     const record = this.#store.mvcc.find(entryKey(this.#database, key));
     const slot = {
-      versionstamp: record ? toVersionstamp(record.revision) : "",
+      versionstamp: record ? toVersionstamp(record.modRevision) : "",
       current: null,
       expireAtMs: 0,
       isChanged: false,

@@ -5,9 +5,7 @@
  */
 
 import type { Revoke } from "../../proto/generated/entry.ts";
-import { covers } from "../grant.ts";
 import { unknownLease } from "../leases.ts";
-import { rangeOf } from "../range.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 import { checkLease } from "./validate.ts";
@@ -21,9 +19,7 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
   *apply({ lease, writable }, { store: { leases, keys, mvcc } }) {
     if (leases.get(lease) === undefined) return unknownLease(lease);
     // Only `default` has the users, so other groups get the permissions with the request.
-    for (const key of writable ? leases.keys(lease) : []) {
-      while (!keys.pace.take()) yield;
-      if (covers(writable!.ranges, rangeOf(key))) continue;
+    if (writable && !leases.isWithin(lease, writable.ranges)) {
       const text =
         `The user has no permission to write all keys of lease ${lease}`;
       return errorResult("PERMISSION_DENIED", text);

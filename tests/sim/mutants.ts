@@ -568,7 +568,7 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 15,
     what: "an earlier delivery of a message can complete a later one",
     file: "store/queue_listeners.ts",
-    find: "record?.revision === delivery ? record : undefined",
+    find: "record?.modRevision === delivery ? record : undefined",
     replace: "delivery ? record : undefined",
   },
   {

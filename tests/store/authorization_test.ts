@@ -1,3 +1,5 @@
+import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
+import { LeaseIndex, Leases } from "../../store/leases.ts";
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
@@ -26,7 +28,7 @@ import {
   secure,
   transact,
 } from "./requests.ts";
-import { emptyStore } from "./fake_rows.ts";
+import { emptyBase, emptyStore, TEST_LIMITS } from "./fake_rows.ts";
 
 const ANN: Caller = { type: "user", name: "ann", credential: 0 };
 
@@ -312,22 +314,33 @@ Deno.test("authorization: the user of a Deno KV database can only use that datab
   assertEquals(outcomeOf("main", web), "AUTH_TOKEN_INVALID");
 });
 
-Deno.test("authorization: attaching many keys to a lease takes linear time", () => {
-  const world = new World();
-  world.do(grant(1n, 60_000));
-  world.secure([{ access: "write", key: "a", rangeEnd: "b" }]);
-  let checks = 0;
-  const { mayWriteKey } = Grant.prototype;
-  Grant.prototype.mayWriteKey = function (key) {
-    checks++;
-    return mayWriteKey.call(this, key);
-  };
-  try {
-    for (let at = 0; at < 1000; at++) {
-      assertEquals(world.try(put(`a${at}`, "v", 1n), ANN), "ok");
+Deno.test("authorization: the check of a lease looks at one key per permitted range", () => {
+  const leases = new Leases(emptyBase(TEST_LIMITS), new LeaseIndex());
+  leases.grant({ lease: 1n, ttlMs: 1000 }, { index: 1, offset: 0, timeMs: 0 });
+  for (let at = 0; at < 1000; at++) {
+    for (const key of [`a${at}`, `c${at}`, bookkeepingKey("lock", `a${at}`)]) {
+      leases.attach(key, 1n);
     }
-  } finally {
-    Grant.prototype.mayWriteKey = mayWriteKey;
   }
-  assert(checks < 5000, `${checks} checks for 1000 keys`);
+  let looks = 0;
+  const ranges = new Proxy([{ start: "a", end: "b" }, {
+    start: "c",
+    end: null,
+  }], {
+    get: (target, name) => (looks++, Reflect.get(target, name)),
+  });
+  assert(leases.isWithin(1n, ranges));
+  assert(looks < 50, `${looks} looks for 3000 keys`);
+  for (
+    const key of [
+      "0",
+      "b",
+      bookkeepingKey("lock", "b"),
+      bookkeepingKey("queue", "0"),
+    ]
+  ) {
+    leases.attach(key, 1n);
+    assertEquals(leases.isWithin(1n, ranges), false, key);
+    leases.detach(key, 1n);
+  }
 });

@@ -92,7 +92,9 @@ class Pair {
     assertEquals([keys.size, keys.live], [order.length, live.size]);
     for (const key of asked) this.#compareKey(key);
     const leased: [string, bigint][] = [];
-    Array.from(keys.visitLeased((key, lease) => leased.push([key, lease])));
+    Array.from(
+      keys.records.visitLeased((key, lease) => leased.push([key, lease])),
+    );
     assertEquals(
       new Map(leased),
       new Map(
@@ -107,7 +109,7 @@ class Pair {
         );
         assertEquals(this.#visited("visit", { start, end }), inside);
         const count = inside.filter((key) => live.has(key)).length;
-        assertEquals(keys.count({ start, end }), count);
+        assertEquals(keys.order.count({ start, end }), count);
         this.#comparePositions({ start, end }, inside);
         inside.reverse();
         assertEquals(this.#visited("visitReverse", { start, end }), inside);
@@ -139,7 +141,15 @@ class Pair {
     if (record === undefined || versions === undefined) return;
     const { revision, position, createRevision, version, lease } = versions
       .at(-1)!;
-    const newest = { revision, position, createRevision, version, lease };
+    const valueBytes = versions.at(-1)!.valueBytes;
+    const newest = {
+      modRevision: revision,
+      position,
+      createRevision,
+      version,
+      lease,
+      valueBytes,
+    };
     assertEquals(record, { id: record.id, key, ...newest });
     const bounds = versions.flatMap((row) => [row.revision - 1, row.revision]);
     for (const at of bounds) {
@@ -148,7 +158,10 @@ class Pair {
       assertEquals(this.keys.positionAt(record.id, at), expected);
       // The index may still know a delete that is compacted.
       if (current === undefined && this.compactRevision > 0) continue;
-      assertEquals(this.keys.revisionAt(record.id, at), current?.revision ?? 0);
+      assertEquals(
+        this.keys.records.revisionAt(record.id, at),
+        current?.revision ?? 0,
+      );
     }
   }
 
@@ -158,10 +171,10 @@ class Pair {
   ): string[] {
     const { keys } = this;
     const visited: string[] = [];
-    keys[way](range, (id) => {
-      const key = keys.key(id);
+    keys.order[way](range, (id) => {
+      const key = keys.records.keys.key(id);
       const record = keys.get(key)!;
-      assertEquals(keys.record(id), record);
+      assertEquals(keys.records.get(id), record);
       assertEquals(keys.isLive(id), record.version > 0);
       return visited.push(key) > 0;
     });
@@ -250,9 +263,9 @@ Deno.test("key index: loading gives the same index as adding the versions one by
   const contentsOf = (keys: KeyIndex, changedFrom: number) => {
     keys.assertInvariants();
     const records: unknown[] = [];
-    keys.visit(ALL, (id) => records.push(keys.record(id)) > 0);
+    keys.order.visit(ALL, (id) => records.push(keys.records.get(id)) > 0);
     const from = { revision: changedFrom, position: 0, count: 10_000 };
-    return [records, keys.count(ALL), keys.positionsFrom(ALL, from)];
+    return [records, keys.order.count(ALL), keys.positionsFrom(ALL, from)];
   };
   fc.assert(
     fc.property(

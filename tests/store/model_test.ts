@@ -451,7 +451,7 @@ class Pair {
     for (const limit of [0, 2]) {
       for (const part of [{}, { keysOnly: true }, { reverse: true }]) {
         const options = { ...LIST, revision, limit, ...part };
-        const { entries, more } = store.list(range, options);
+        const { entries, more } = store.ranges.list(range, options);
         assertEquals(
           plain({ entries, more }),
           plain(model.list(range, options)),
@@ -459,7 +459,7 @@ class Pair {
       }
     }
     const count = model.list(range, { ...LIST, revision }).entries.length;
-    assertEquals(store.count(range, revision), count);
+    assertEquals(store.ranges.count(range, revision), count);
   }
 
   /** Checks that history is complete from the compact revision on, with small pages. */
@@ -468,7 +468,7 @@ class Pair {
     const first = Math.max(1, model.compactRevision);
     const found: unknown[] = [];
     for (let next = first, position = 0; next <= store.revision;) {
-      const page = store.history({
+      const page = store.ranges.history({
         fromRevision: next,
         fromPosition: position,
         range: ALL,

@@ -37,9 +37,9 @@ function readAll(store: Store) {
   ranges.visit(ALL, ({ key }) => visited.push(key) > 0);
   const expired = store.expiredKeys(LATE_MS, 100).sort();
   return {
-    page: store.list(ALL, LIST),
+    page: store.ranges.list(ALL, LIST),
     scan: ranges.scan(ALL, { at: ranges.pointOf(0), keysMax: 100 }).metas,
-    counts: [store.count(ALL, 0), store.metrics.keys],
+    counts: [store.ranges.count(ALL, 0), store.metrics.keys],
     single: [...KEYS, "a"].map((
       key,
     ) => [store.get(key, 0), store.has(key), store.leaseOfKey(key)]),
@@ -144,7 +144,7 @@ for (
   });
 }
 
-Deno.test("store/steps: a revocation checks the permissions in its request in steps", () => {
+Deno.test("store/steps: a revocation checks the permissions in its request before it deletes a key", () => {
   const store = filledStore(false);
   const { revision } = store;
   const revoke = (end: string): Request => ({
@@ -165,8 +165,6 @@ Deno.test("store/steps: a revocation checks the permissions in its request in st
     batch: { timeMs: 1, commands },
   });
   store.beginStep(1);
-  assertEquals(steps.next().done, false);
-  store.beginStep(Infinity);
   const refusal = steps.next().value?.[0]?.result;
   assertEquals(refusal?.type === "error" && refusal.code, "PERMISSION_DENIED");
   assertEquals(store.revision, revision);

@@ -112,8 +112,8 @@ Deno.test("store: reads at invalid, future and compacted revisions fail with dif
   for (const [revision, code] of expected) {
     const reads = [
       () => test.store.get("a", revision),
-      () => test.store.count(ALL, revision),
-      () => test.store.list(ALL, { ...LIST, revision }),
+      () => test.store.ranges.count(ALL, revision),
+      () => test.store.ranges.list(ALL, { ...LIST, revision }),
     ];
     assertEquals(reads.map(codeOf), [code, code, code], `at ${revision}`);
   }
@@ -141,7 +141,7 @@ Deno.test("store: listing only keys reads no values", () => {
   const test = new TestStore();
   test.apply(put("a"), put("b"), put("a"));
   for (const revision of [0, 2]) {
-    const { entries } = test.store.list(ALL, {
+    const { entries } = test.store.ranges.list(ALL, {
       ...LIST,
       revision,
       keysOnly: true,
@@ -161,7 +161,11 @@ Deno.test("store: pages of a list respect the maximum size and are complete toge
     const keys: string[] = [];
     let range = ALL;
     for (let more = true; more;) {
-      const page = test.store.list(range, { ...LIST, reverse, bytesMax: 600 });
+      const page = test.store.ranges.list(range, {
+        ...LIST,
+        reverse,
+        bytesMax: 600,
+      });
       const size = page.entries.reduce(
         (sum, one) => sum + one.key.length + one.value.length,
         0,
@@ -180,7 +184,11 @@ Deno.test("store: pages of a list respect the maximum size and are complete toge
       keys.toSorted((a, b) => (a < b ? -1 : 1) * (reverse ? -1 : 1)),
     );
   }
-  const page = test.store.list(ALL, { ...LIST, reverse: true, bytesMax: 1 });
+  const page = test.store.ranges.list(ALL, {
+    ...LIST,
+    reverse: true,
+    bytesMax: 1,
+  });
   assertEquals([page.entries.length, page.more], [1, true]);
 });
 

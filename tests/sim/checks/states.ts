@@ -161,7 +161,8 @@ export function listAll(
   { range, revision }: { range: KeyRange; revision: number },
 ) {
   const options = { limit: 0, keysOnly: false, reverse: false };
-  return store.list(range, { ...options, revision, bytesMax: 2 ** 30 }).entries;
+  return store.ranges.list(range, { ...options, revision, bytesMax: 2 ** 30 })
+    .entries;
 }
 
 /** True if all fields of two entries are equal. */
