@@ -1,9 +1,11 @@
 /**
  * Follows README.md in an empty project, command by command, and compares the output. The nodes
- * listen on free ports instead of the default ports.
+ * listen on free ports instead of the default ports. Also installs the packages for systemd, as
+ * docs/deployment.md says.
  */
 
 import { assertEquals, assertMatch } from "@std/assert";
+import { Subprocess } from "../cli/launch/launcher.ts";
 import { assertConsoleComplete } from "./harness/console.ts";
 import { blocksOf, commandsOf } from "./harness/markdown.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
@@ -55,5 +57,37 @@ needs(
         assertEquals(printed.trimEnd(), output.trimEnd(), line);
       }
     }
+  },
+);
+
+needs(
+  [...CLUSTER_NEEDS, "node", "npm"],
+  "systemd: the command of the unit runs a node of the npm package",
+  async (t) => {
+    await using dir = await tempDir();
+    const project = await PackedProject.create(t, dir);
+    if (project === null) return;
+    const read = (path: string) =>
+      Deno.readTextFileSync(ROOT + path)
+        .replace(/\/opt\/dkv|\/usr\/local\/bin/g, (to) => dir.path + to);
+    const install = blocksOf(read("docs/deployment.md"), "sh")
+      .find((block) => block.startsWith("npm install"));
+    Deno.mkdirSync(`${dir.path}/usr/local/bin`, { recursive: true });
+    await project.run("bash", "-ec", install!);
+    const [, command] = read("config/deploy/dkv.service").match(
+      /^ExecStart=(.*)$/m,
+    )!;
+    await using node = new Subprocess("bash", {
+      args: ["-c", `exec ${command}`],
+      cwd: dir.path,
+      env: {
+        DKV_ID: "node1",
+        DKV_NODES: `node1=${project.nodes[0]!.address}`,
+        DKV_DATA: `${dir.path}/data`,
+      },
+    });
+    await node.waitForLine("node1 ready");
+    // Otherwise, systemd would report the unit as failed.
+    assertEquals((await node.stop()).code, 0, node.output);
   },
 );
