@@ -70,7 +70,7 @@ export function actionButton(
 
 export function commandLine(command: string): VNode {
   return p(
-    { class: "command" },
+    { class: "command", tabIndex: 0 },
     span({ "aria-hidden": true }, "$ "),
     code(null, command),
   );

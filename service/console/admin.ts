@@ -45,7 +45,7 @@ import {
   when,
 } from "./view.ts";
 
-const { a, code, div, p, span } = tags;
+const { a, code, div, p } = tags;
 
 export function Administration(
   { databases, drainingNodes }: PageProps,
@@ -388,7 +388,7 @@ function userTable(
     const access = denoKvDatabase
       ? `token for ${denoKvDatabase}`
       : own.join(", ") || "none";
-    return [user, span({ class: "wraps" }, access), [
+    return [user, access, [
       ...actions,
       actionButton("Delete", removal("user", user)),
     ]];

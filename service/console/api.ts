@@ -120,6 +120,16 @@ export async function* stream<Request, Response>(
   }
 }
 
+/** A browser opens only six HTTP/1.1 connections to a server, and the status must get through. */
+const lanes: Promise<unknown>[] = Array(4).fill(Promise.resolve());
+
+/** Runs a call of one shard, with at most three other such calls. */
+export function inTurn<T>(work: () => Promise<T>): Promise<T> {
+  const done = lanes.shift()!.then(work);
+  lanes.push(done.catch(() => {}));
+  return done;
+}
+
 /** Makes the same call in each shard. */
 export function callShards<Request, Response>(
   method: ClientMethod<Request, Response>,
@@ -127,7 +137,9 @@ export function callShards<Request, Response>(
   { shards, ...options }: { shards: readonly string[]; signal?: AbortSignal },
 ): Promise<Response[]> {
   return Promise.all(
-    shards.map((database) => call(method, request, { ...options, database })),
+    shards.map((database) =>
+      inTurn(() => call(method, request, { ...options, database }))
+    ),
   );
 }
 

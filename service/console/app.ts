@@ -23,6 +23,7 @@ import { Dialog } from "./action.ts";
 import { call, session } from "./api.ts";
 import { currentPlace, href, type Place } from "./location.ts";
 import { Overview, soon, statusOf } from "./overview.ts";
+import { timeText } from "./units.ts";
 import {
   choice,
   empty,
@@ -123,11 +124,14 @@ function Content(
   { page, place, status, list }: ContentProps,
 ): ComponentChildren {
   const view = useLoad(page.load, []);
-  const { nodeId, notReady = "", database: own } = status.data ?? {};
+  const { notReady = "", database: own } = status.data ?? {};
   const { parameters } = place;
   const name = parameters["database"] ?? (own || DEFAULT.name);
   // A node lists the databases only while it reaches a majority.
-  const { databases = [DEFAULT], drainingNodes = [] } = list.data ?? {};
+  const { databases: listed = [DEFAULT], drainingNodes = [] } = list.data ?? {};
+  const doubt = doubtOf(status, list);
+  const databases = doubt ? listed.map(withoutLeaders) : listed;
+  const banner = doubt && p({ class: "banner doubt", role: "alert" }, doubt);
   const database = databases.find((one) => one.name === name);
   const props = {
     parameters,
@@ -136,8 +140,9 @@ function Content(
     database: database ?? DEFAULT,
     isStale: notReady !== "",
   };
-  if (place.page === "") return h(Overview, props);
+  if (place.page === "") return [banner, h(Overview, props)];
   return [
+    banner,
     div(
       { class: "head" },
       h1(null, page.title),
@@ -147,19 +152,35 @@ function Content(
         hrefOf: (database) => href(place.page, { database }),
       }),
     ),
-    status.data && status.error &&
-    p({ class: "banner", role: "alert" }, status.error.message),
-    notReady &&
-    p(
-      { class: "banner" },
-      `${nodeId} is not ready: ${notReady}. What it shows may be outdated.`,
-    ),
     status.data === undefined
       ? when(status, () => null)
       : page.hasDatabase && database === undefined
       ? when(list, () => empty(`There is no database ${name}.`))
       : when(view, (view) => h(view, { ...props, key: name })),
   ];
+}
+
+/** Why the page may not show the present state of the cluster; empty if it does. */
+function doubtOf(
+  status: Loaded<NodeStatus>,
+  list: Loaded<DatabaseList>,
+): string {
+  if (status.data === undefined) return "";
+  const { nodeId, notReady } = status.data;
+  const cause = status.error
+    ? `${nodeId} has sent no status since ${timeText(status.atMs!)}`
+    : notReady
+    ? `${nodeId} is not ready: ${notReady}`
+    : list.error && `${nodeId} can't list the databases`;
+  const databases = list.data
+    ? `The list of databases is from ${timeText(list.atMs!)}.`
+    : "Databases other than default are unknown.";
+  return cause ? `${cause}. What it shows may be outdated. ${databases}` : "";
+}
+
+function withoutLeaders(database: Database): Database {
+  const shards = database.shards.map((shard) => ({ ...shard, leader: "" }));
+  return { ...database, shards };
 }
 
 function topBar(current: string | null, nodeId: string): VNode {

@@ -7,7 +7,7 @@
 import type { VNode } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
-import { timeText } from "./units.ts";
+import { clockText, timeText } from "./units.ts";
 import { tags } from "./view.ts";
 
 export interface ChartProps {
@@ -81,6 +81,8 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
   return {
     width: 300,
     height: HEIGHT,
+    // Labels are centered on their lines, so the outermost labels reach over the plot.
+    padding: [10, 32, 0, 0],
     cursor: { y: false, drag: { x: false } },
     scales: { y: isLogarithmic ? LOGARITHMIC : LINEAR },
     axes: [
@@ -89,12 +91,12 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
         grid: { show: false },
         size: 26,
         space: 80,
-        values: (_, times) => times.map((s) => timeText(1000 * s)),
+        values: (_, times) => times.map((s) => clockText(1000 * s)),
       },
       {
         ...axis,
         grid: { stroke: color("line"), width: 1 },
-        size: 56,
+        size: 64,
         values: (_, values) => values.map(format),
         ...isLogarithmic &&
           { splits: powersOfTen, filter: (_: uPlot, all: number[]) => all },
@@ -109,9 +111,8 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
         label,
         stroke: color(at === 0 ? "accent" : "second"),
         ...names.length === 1 && { fill: color("accent-soft") },
-        spanGaps: isLogarithmic ?? false,
         width: 1.5,
-        points: { show: false },
+        points: { show: false, size: 4, width: 0, filter: loneValues },
         value: (chart, value, series, index) => {
           const shown = index === null ? latest(chart, series) : value;
           return shown === null || shown === undefined ? "–" : format(shown);
@@ -120,6 +121,14 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
     ],
     hooks: { draw: [(chart) => drawMarks(chart, current().marks)] },
   };
+}
+
+/** The indexes of the values between two gaps, which no line would show. */
+function loneValues({ data }: uPlot, series: number): number[] {
+  const has = (at: number) => typeof data[series]![at] === "number";
+  return [...data[0].keys()].filter((at) =>
+    has(at) && !has(at - 1) && !has(at + 1)
+  );
 }
 
 function powersOfTen(

@@ -5,7 +5,7 @@
  */
 
 import { type ComponentChildren, h, type VNode } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { errorOf } from "../../client/messages.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
 import {
@@ -13,20 +13,20 @@ import {
   KEY_VALUE_METHODS,
   type Range,
 } from "../../proto/generated/console.ts";
-import { type Bytes, callShards, shardsOf, stream } from "./api.ts";
+import { type Bytes, callShards, inTurn, shardsOf, stream } from "./api.ts";
 import { keyOf, keyText, preview } from "./display.ts";
 import { timeText } from "./units.ts";
-import { href, hrefWith } from "./location.ts";
+import { href } from "./location.ts";
 import { Messages, Queues } from "./queues.ts";
 import {
   badge,
   card,
-  choice,
   empty,
   entryField,
   failure,
   grid,
   gridOr,
+  isPassing,
   note,
   type PageProps,
   tags,
@@ -34,7 +34,7 @@ import {
   when,
 } from "./view.ts";
 
-const { a, button, code, div, span } = tags;
+const { a, button, code, div } = tags;
 
 interface Change {
   readonly key: Bytes;
@@ -45,10 +45,12 @@ interface Change {
 }
 
 const CHANGES_MAX = 100;
-/** Above this rate, the page shows samples: a full stream would slow down the node. */
-const BYTES_PER_SECOND_MAX = 64 * 1024;
+/** After more bytes from one shard in one round, the page skips changes: reading all would slow down the node. */
+const ROUND_BYTES_MAX = 64 * 1024;
 const CHANGE_BYTES = 200;
-const PAUSE_MS = 3000;
+/** Between two rounds. With many shards, the pause grows with their number. */
+const PAUSE_MS_MIN = 1000;
+const SHARD_PAUSE_MS = 50;
 const POLL = { everyMs: 3000 };
 
 export function Live(props: PageProps): ComponentChildren {
@@ -70,11 +72,7 @@ export function Live(props: PageProps): ComponentChildren {
       h(Queues, { ...props, prefix }),
     ),
     queue !== undefined && h(Messages, { ...props, queue }),
-    h(Changes, {
-      ...props,
-      prefix,
-      key: `${prefix} ${props.parameters["shard"]}`,
-    }),
+    h(Changes, { ...props, prefix, key: prefix }),
   ];
 }
 
@@ -82,72 +80,67 @@ type Props = PageProps & { readonly prefix: Bytes };
 
 // ------------------------------------------------------------------ changes
 
-interface WatchHandlers {
-  onChanges(changes: Change[]): void;
-  /** Called with null once the watch is open. */
-  onState(problem: Error | "sampling" | null): void;
+/** What has arrived from all shards. */
+interface Feed {
+  /** The newest first. */
+  changes: readonly Change[];
+  hasSkipped: boolean;
+  /** By shard: where its next watch begins. Without a cursor, the watch begins at the present. */
+  readonly cursors: Map<string, { fromRevision: number; skipEvents: number }>;
 }
 
-/** Watches until the signal is aborted. After a failure, it continues with the first change that it has missed. */
-async function watch(
-  range: Range,
-  { database, signal, onChanges, onState }: WatchHandlers & {
+/**
+ * Adds the new changes of one shard to the feed. The watch ends once a majority has confirmed it: an open
+ * watch would hold one of the browser's few connections, and look merely quiet when the majority is lost.
+ */
+async function catchUp(
+  feed: Feed,
+  { range, ...options }: {
+    range: Range;
     database: string;
     signal: AbortSignal;
   },
 ): Promise<void> {
-  let next = 0;
-  /** The changes of the revision `next` that have arrived. */
-  let skipEvents = 0;
-  let sampledMs = -Infinity;
-  while (!signal.aborted) {
-    const request = {
-      type: "create",
-      watchId: 1,
-      range,
-      fromRevision: next,
-      skipEvents,
-      withPrevious: false,
-      noPuts: false,
-      noDeletes: false,
-    } as const;
-    let budget = { endMs: 0, bytes: 0 };
-    try {
-      for await (
-        const { response } of stream(KEY_VALUE_METHODS.Watch, request, {
-          database,
-          signal,
-        })
-      ) {
-        if (response?.type === "cancelled") {
-          next = skipEvents = 0;
-          throw errorOf(response.error!);
-        }
-        if (response?.type === "created") next = response.fromRevision;
-        const { events = [], throughRevision = 0 } = response?.type === "events"
-          ? response
-          : {};
-        skipEvents = throughRevision < next ? skipEvents + events.length : 0;
-        next = Math.max(next, throughRevision + 1);
-        onState(
-          performance.now() < sampledMs + 3 * PAUSE_MS ? "sampling" : null,
-        );
-        onChanges(events.slice(-CHANGES_MAX).map(toChange).reverse());
-        if (performance.now() > budget.endMs) {
-          budget = { endMs: performance.now() + 1000, bytes: 0 };
-        }
-        for (const { entry } of events) {
-          budget.bytes += CHANGE_BYTES + entry.value.length;
-        }
-        if (budget.bytes <= BYTES_PER_SECOND_MAX) continue;
-        [next, skipEvents, sampledMs] = [0, 0, performance.now()];
-        onState("sampling");
-        break;
-      }
-    } catch (error) {
-      if (!signal.aborted) onState(error as Error);
+  const { database } = options;
+  const cursor = feed.cursors.get(database) ??
+    { fromRevision: 0, skipEvents: 0 };
+  const request = {
+    type: "create",
+    watchId: 1,
+    range,
+    ...cursor,
+    andConfirm: true,
+    withPrevious: false,
+    noPuts: false,
+    noDeletes: false,
+  } as const;
+  const skip = () =>
+    feed.hasSkipped = feed.cursors.delete(database) || feed.hasSkipped;
+  let bytes = 0;
+  for await (
+    const { response } of stream(KEY_VALUE_METHODS.Watch, request, options)
+  ) {
+    if (response?.type === "confirmed") return;
+    if (response?.type === "cancelled") {
+      const error = errorOf(response.error!);
+      if (!isPassing(error)) skip();
+      throw error;
     }
-    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+    if (response?.type === "created") {
+      cursor.fromRevision = response.fromRevision;
+      feed.cursors.set(database, cursor);
+    }
+    if (response?.type !== "events") continue;
+    const { events, throughRevision } = response;
+    // The changes of a large revision come in parts.
+    cursor.skipEvents = throughRevision < cursor.fromRevision
+      ? cursor.skipEvents + events.length
+      : 0;
+    cursor.fromRevision = Math.max(cursor.fromRevision, throughRevision + 1);
+    const added = events.slice(-CHANGES_MAX).map(toChange).reverse();
+    feed.changes = [...added, ...feed.changes].slice(0, CHANGES_MAX);
+    for (const { entry } of events) bytes += CHANGE_BYTES + entry.value.length;
+    if (bytes > ROUND_BYTES_MAX) return void skip();
   }
 }
 
@@ -161,39 +154,32 @@ function toChange({ kind, entry }: KeyEvent): Change {
   };
 }
 
-function Changes({ database, prefix, parameters }: Props): VNode {
-  const [changes, setChanges] = useState<Change[]>([]);
-  const [state, onState] = useState<Error | "sampling" | "connecting" | null>(
-    "connecting",
-  );
+function Changes({ database, prefix }: Props): VNode {
+  const [feed] = useState<Feed>({
+    changes: [],
+    hasSkipped: false,
+    cursors: new Map(),
+  });
   const [isPaused, setPaused] = useState(false);
   const range = folderRange(prefix);
   const shards = shardsOf(database, range);
-  // A browser opens only six connections to a server.
-  const shard = shards.find((one) => one === parameters["shard"]) ?? shards[0]!;
-  useEffect(() => {
-    const stop = new AbortController();
-    const onChanges = (added: Change[]) =>
-      setChanges((old) => [...added, ...old].slice(0, CHANGES_MAX));
-    if (!isPaused) {
-      void watch(range, {
-        database: shard,
-        signal: stop.signal,
-        onChanges,
-        onState,
-      });
-    }
-    return () => stop.abort();
-  }, [shard, isPaused]);
-  const hrefOf = (shard: string) => hrefWith({ shard });
-  const tools = [
-    shards.length > 1 && choice("Shard", { value: shard, all: shards, hrefOf }),
-    button(
-      { onClick: () => setPaused(!isPaused) },
-      isPaused ? "Resume" : "Pause",
-    ),
-  ];
-  const rows = changes.map(({ key, revision, timeMs, preview }) => [
+  const { data, error } = useLoad(
+    async (signal) => {
+      // A shard that fails must not hold up the others.
+      const outcomes = await Promise.allSettled(
+        (isPaused ? [] : shards).map((database) =>
+          inTurn(() => catchUp(feed, { range, database, signal }))
+        ),
+      );
+      for (const one of outcomes) {
+        if (one.status === "rejected") throw one.reason;
+      }
+      return isPaused ? "Paused." : "Waiting for changes.";
+    },
+    [isPaused],
+    { everyMs: Math.max(PAUSE_MS_MIN, SHARD_PAUSE_MS * shards.length) },
+  );
+  const rows = feed.changes.map(({ key, revision, timeMs, preview }) => [
     timeText(timeMs),
     revision,
     a(
@@ -206,16 +192,18 @@ function Changes({ database, prefix, parameters }: Props): VNode {
   ]);
   return card(
     "Changes",
-    tools,
-    state instanceof Error && failure(state),
-    state === "sampling" &&
+    button(
+      { onClick: () => setPaused(!isPaused) },
+      isPaused ? "Resume" : "Pause",
+    ),
+    error && failure(error),
+    feed.hasSkipped &&
       note(
-        "There are too many changes to show all. Choose a longer prefix, or use dkv watch.",
+        "Some changes may be missing. To see all, choose a longer prefix, or use dkv watch.",
       ),
     rows.length > 0
-      ? grid(["Time", "Revision", "Key", "Value"], rows)
-      : !(state instanceof Error) &&
-        empty(state === "connecting" ? "Connecting…" : "Waiting for changes."),
+      ? grid(["Seen", "Revision", "Key", "Value"], rows)
+      : !error && empty(data ?? "Connecting…"),
   );
 }
 
@@ -237,9 +225,7 @@ function Locks({ database, prefix }: Props): VNode {
         { name, candidates },
       ) =>
         candidates.map(({ lease, revision, holder }, at) => [
-          at === 0
-            ? code(null, keyText(name))
-            : span({ class: "unseen" }, keyText(name)),
+          code(null, keyText(name)),
           at === 0 ? badge("holds", "good") : badge("waits"),
           holder === "" ? code(null, `lease ${lease}`) : keyText(holder),
           revision,

@@ -26,6 +26,7 @@ import {
   type ActivitySample,
   CLUSTER_METHODS,
   type Database,
+  type Shard,
 } from "../../proto/generated/console.ts";
 import { call, type CallOptions } from "./api.ts";
 import { Chart } from "./chart.ts";
@@ -227,6 +228,8 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
 }
 
 function nodeTable(rows: readonly Row[]): VNode {
+  // Only a leader knows what is committed.
+  const isLed = rows.some(({ status }) => status?.role === "leader");
   const newest = Math.max(
     ...rows.map(({ status }) => status?.commitIndex ?? 0),
   );
@@ -250,8 +253,10 @@ function nodeTable(rows: readonly Row[]): VNode {
           strong(null, nodeId),
           div({ class: "note" }, address, status && ` · ${status.version}`),
         ],
-        [state, detail && div({ class: "note wraps" }, detail)],
-        status ? formatCount(Math.max(0, newest - status.appliedIndex)) : "–",
+        [state, detail && div({ class: "note" }, detail)],
+        status && isLed
+          ? formatCount(Math.max(0, newest - status.appliedIndex))
+          : "–",
         status ? sizeText(status.diskBytes) : "–",
         status ? durationText(status.uptimeMs) : "–",
       ];
@@ -260,37 +265,45 @@ function nodeTable(rows: readonly Row[]): VNode {
 }
 
 function legend(): ComponentChildren {
-  return ["leader", "follower", "missing"].map((kind) =>
+  return ["leader", "follower", "missing", "unknown"].map((kind) =>
     span({ class: "note" }, span({ class: `replica ${kind}` }), ` ${kind}`)
   );
 }
 
-/** A square for each replica, by database and node. */
+/** A square for each replica, by database and node. Without a leader that has a majority, its role is unknown. */
 function replicaMap(
   rows: readonly Row[],
   databases: readonly Database[],
 ): VNode {
   const nodes = membersOf(rows).map(({ nodeId }) => nodeId);
   const down = downOf(rows);
-  const leader = leaderOf(rows);
-  const main = { replicas: nodes, unavailable: down, leader, isMoving: false };
-  const cell = (
-    shards: readonly typeof main[] | Database["shards"],
-    node: string,
-  ) => {
-    const kinds = shards.filter(({ replicas }) => replicas.includes(node)).map((
-      shard,
-    ) =>
-      down.includes(node) || shard.unavailable.includes(node)
-        ? "missing"
-        : shard.leader === node
-        ? "leader"
-        : "follower"
+  const voters = membersOf(rows).flatMap((one) =>
+    one.isVoter ? one.nodeId : []
+  );
+  const main = {
+    replicas: voters,
+    unavailable: down,
+    leader: leaderOf(rows) ?? "",
+  };
+  type Group = Pick<Shard, keyof typeof main>;
+  const kindOf = ({ replicas, unavailable, leader }: Group, node: string) => {
+    const up = replicas.filter((one) =>
+      ![...down, ...unavailable].includes(one)
     );
-    const count = (kind: string) => kinds.filter((one) => one === kind).length;
-    const title = `${kinds.length} replicas: ${count("leader")} leading, ${
-      count("missing")
-    } missing`;
+    if (!up.includes(node)) return "missing";
+    if (!up.includes(leader) || 2 * up.length <= replicas.length) {
+      return "unknown";
+    }
+    return node === leader ? "leader" : "follower";
+  };
+  const cell = (groups: readonly Group[], node: string) => {
+    const kinds = groups.filter(({ replicas }) => replicas.includes(node))
+      .map((group) => kindOf(group, node));
+    const counts = Array.from(
+      Map.groupBy(kinds, (kind) => kind),
+      ([kind, all]) => `${kind}: ${all.length}`,
+    );
+    const title = counts.join(", ") || "no replicas";
     return div(
       { class: "replicas", role: "img", title },
       kinds.map((kind) => span({ class: `replica ${kind}` })),
@@ -315,8 +328,7 @@ function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
   )
     .map(({ timeMs }) => timeMs / 1000);
   const { times, rates, medians, slow } = curvesOf([...known.values()]);
-  const milliseconds = (us: number) =>
-    `${Number((us / 1000).toPrecision(3))} ms`;
+  const median = medians.at(-1);
   const lines = events.map(({ timeMs, nodeId, level, text }) =>
     li(
       { class: level },
@@ -343,13 +355,13 @@ function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
         "Latency",
         null,
         h(Chart, {
-          description: `Half of the requests take at most ${
-            milliseconds(medians.at(-1) ?? 0)
-          }`,
+          description: median
+            ? `Half of the requests take at most ${latencyText(median)}`
+            : "No requests",
           names: ["Median", "99th percentile"],
           data: [times, medians, slow],
           marks,
-          format: milliseconds,
+          format: latencyText,
           isLogarithmic: true,
         }),
       ),
@@ -365,6 +377,11 @@ function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
         : ol({ class: "events", tabIndex: 0 }, lines),
     ),
   ];
+}
+
+function latencyText(us: number): string {
+  const [unitUs, unit] = us < 1e6 ? [1e3, "ms"] : [1e6, "s"];
+  return `${Number((us / unitUs).toPrecision(3))} ${unit}`;
 }
 
 /** For each second: the sum of the nodes' rates, the weighted mean of their medians, and their worst percentile. */

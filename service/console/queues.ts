@@ -43,7 +43,7 @@ import {
   when,
 } from "./view.ts";
 
-const { a, code, pre, span } = tags;
+const { a, code, pre } = tags;
 
 const POLL = { everyMs: 3000 };
 const QUEUES_MAX = 50;
@@ -126,10 +126,7 @@ export function Messages(props: PageProps & { queue: Bytes }) {
       { class: "preview" },
       shortened(valueText(queue, message), PREVIEW_CHARACTERS),
     ),
-    span(
-      { class: "wraps" },
-      message.holder || shortened(message.errors[0]?.message ?? "", 200),
-    ),
+    message.holder || shortened(message.errors[0]?.message ?? "", 200),
     VERBS[state].map((verb) => changeButton(verb, place, message.id)),
   ];
   const time = state === "dead" ? "Died" : "Due";

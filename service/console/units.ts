@@ -22,10 +22,15 @@ export function durationText(ms: number): string {
   return `${Math.max(0, Math.round(ms / unitMs))} ${name}`;
 }
 
+/** The local time of day. */
+export function clockText(timeMs: number): string {
+  return new Date(timeMs).toLocaleTimeString([], { hourCycle: "h23" });
+}
+
 /** The local time of day, with the date unless that is today. */
 export function timeText(timeMs: number): string {
   const date = new Date(timeMs);
-  const time = date.toLocaleTimeString([], { hourCycle: "h23" });
+  const time = clockText(timeMs);
   return date.toDateString() === new Date().toDateString()
     ? time
     : `${date.toLocaleDateString()} ${time}`;

@@ -39,7 +39,7 @@ export interface PageProps {
   readonly parameters: Parameters;
   /** The selected database. */
   readonly database: Database;
-  /** The last list that the node has sent. */
+  /** The last list that the node has sent. Its shards have no `leader` while the list may be outdated. */
   readonly databases: readonly Database[];
   readonly drainingNodes: readonly string[];
   /** True while the node can only show its own copy of the data, which may be outdated. */
@@ -50,12 +50,14 @@ export interface PageProps {
 export interface Loaded<T> {
   readonly data?: T | undefined;
   readonly error?: Error | undefined;
+  /** When `data` has arrived, as Unix time in milliseconds. */
+  readonly atMs?: number;
 }
 
 const RETRY_MS = 3000;
 
 /** True for the errors of an outage. A TypeError means that a module could not be fetched. */
-function isPassing(error: unknown): boolean {
+export function isPassing(error: unknown): boolean {
   return error instanceof TypeError ||
     hasCode(error, "NO_LEADER", "UNREACHABLE", "DEADLINE_EXCEEDED");
 }
@@ -86,12 +88,16 @@ export function useLoad<T>(
         ? document.addEventListener("visibilitychange", again, { signal })
         : again();
     changes.addEventListener("change", again, { signal });
-    load(signal).then((data) => ({ data }), (error) => ({ error })).then(
+    load(signal).then(
+      (data) => ({ data, atMs: Date.now() }),
+      (error) => ({ error }),
+    ).then(
       (outcome) => {
         if (signal.aborted) return;
         setState((old) => ({
+          ...old.id === id && old,
           id,
-          data: old.id === id ? old.data : undefined,
+          error: undefined,
           ...outcome,
         }));
         const waitMs = everyMs ??
@@ -186,37 +192,26 @@ export function card(
   );
 }
 
-/** A heading that begins with `#` is for numbers, and a heading that begins with `_` only for screen readers. */
+/**
+ * A heading that begins with `#` is for numbers, and a heading that begins with `_` only for screen readers.
+ * Where the table is too narrow for columns, each cell shows its heading.
+ */
 export function grid(
   headings: readonly string[],
   rows: readonly ComponentChildren[][],
 ): VNode {
   const { table, tbody, td, th, thead, tr } = tags;
-  const classOf = (at: number) =>
-    ({ "#": "number", _: "actions" })[headings[at]![0]!];
-  const heading = (text: string) =>
-    span(
-      { class: text[0] === "_" ? "unseen" : undefined },
-      text.replace(/^[#_]/, ""),
-    );
+  const columns = headings.map((text) => ({
+    class: { "#": "number", _: "actions" }[text[0]!],
+    "data-heading": text.replace(/^[#_]/, ""),
+  }));
+  const head = columns.map((one) => th(one, span(null, one["data-heading"])));
+  const body = rows.map((row) =>
+    tr(null, row.map((cell, at) => td(columns[at]!, cell)))
+  );
   return div(
     { class: "scrolls", tabIndex: 0 },
-    table(
-      null,
-      thead(
-        null,
-        tr(
-          null,
-          headings.map((text, at) => th({ class: classOf(at) }, heading(text))),
-        ),
-      ),
-      tbody(
-        null,
-        rows.map((row) =>
-          tr(null, row.map((cell, at) => td({ class: classOf(at) }, cell)))
-        ),
-      ),
-    ),
+    table(null, thead(null, tr(null, head)), tbody(null, body)),
   );
 }
 

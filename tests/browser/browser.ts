@@ -16,6 +16,53 @@ import {
 
 export type { Browser };
 
+const NARROW = { width: 390, height: 760 };
+
+/** Runs in the page. Records the labels that reach over the edge of a canvas. */
+const WATCH_CANVASES = `{
+  globalThis.clippedLabels = new Set();
+  const { fillText } = CanvasRenderingContext2D.prototype;
+  CanvasRenderingContext2D.prototype.fillText = function (text, x, y) {
+    const box = this.measureText(text);
+    if (
+      x < box.actualBoundingBoxLeft || x + box.actualBoundingBoxRight > this.canvas.width ||
+      y < box.actualBoundingBoxAscent || y + box.actualBoundingBoxDescent > this.canvas.height
+    ) this.canvas.isConnected && clippedLabels.add(text);
+    fillText.call(this, text, x, y);
+  };
+}`;
+
+/**
+ * Runs in the page. Returns the texts that the window or a box cuts off. A box may scroll down, or end its
+ * line with an ellipsis. Only editors and dumps of bytes may scroll sideways.
+ */
+const CLIPPED_TEXTS = `{
+  const clipped = [...clippedLabels];
+  const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+  for (let text; text = texts.nextNode();) {
+    const parent = text.parentElement;
+    if (!text.data.trim() || !parent.checkVisibility()) continue;
+    if (parent.closest(".unseen, th.actions, .dump, .cm-editor, textarea")) continue;
+    const range = new Range();
+    range.selectNode(text);
+    const { left, right, top, bottom } = range.getBoundingClientRect();
+    let mayScrollDown = false;
+    for (let box = parent; box; box = box.parentElement) {
+      const { overflowX, overflowY, textOverflow } = getComputedStyle(box);
+      if (overflowX === "visible" && box !== document.documentElement) continue;
+      if (textOverflow === "ellipsis") break;
+      const edge = box.getBoundingClientRect();
+      mayScrollDown ||= overflowY !== "hidden";
+      if (
+        left < edge.left - 1 || right > edge.right + 1 ||
+        !mayScrollDown && (top < edge.top - 1 || bottom > edge.bottom + 1)
+      ) clipped.push(text.data);
+      if (box.matches("dialog")) break;
+    }
+  }
+  clipped;
+}`;
+
 /** Two busy cores can take this long. */
 const WAIT_MS = 60_000;
 
@@ -36,7 +83,7 @@ export async function launch(): Promise<Browser> {
 /** One tab with its own storage. */
 export class Tab implements AsyncDisposable {
   readonly page: Page;
-  /** Errors in the browser's console, dialogs that a script has opened, and requests to other servers. */
+  /** Errors in the browser's console, clipped text, dialogs that a script has opened, and requests to other servers. */
   readonly problems: string[] = [];
   readonly #url: string;
 
@@ -75,6 +122,7 @@ export class Tab implements AsyncDisposable {
       locale: "en-US",
       ...options,
     });
+    await context.addInitScript(WATCH_CANVASES);
     return new Tab(await context.newPage(), url);
   }
 
@@ -138,8 +186,23 @@ export class Tab implements AsyncDisposable {
     await this.see(`Sign out ${user}`);
   }
 
-  /** Fails on serious findings of axe-core, in both color schemes. */
+  /** Records clipped text as a problem, in a narrow and a wide window. */
+  async checkClipping(): Promise<void> {
+    for (const viewport of [NARROW, this.page.viewportSize()!]) {
+      await this.page.setViewportSize(viewport);
+      // Charts take their new size in the next frame.
+      await this.page.evaluate(
+        "new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))",
+      );
+      for (const text of await this.page.evaluate<string[]>(CLIPPED_TEXTS)) {
+        this.problems.push(`clipped at ${viewport.width} px: ${text}`);
+      }
+    }
+  }
+
+  /** Checks for clipped text, and fails on serious findings of axe-core in both color schemes. */
   async assertAccessible(): Promise<void> {
+    await this.checkClipping();
     await this.page.evaluate(axe.source);
     for (const colorScheme of ["dark", "light"] as const) {
       await this.page.emulateMedia({ colorScheme });

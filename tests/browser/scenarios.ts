@@ -26,6 +26,28 @@ interface Setting {
 
 const MARKUP = "<b id=stored>bold";
 
+/** Runs in the page. Draws a chart with two gaps, and tells for each ninth of its width whether it has a curve. */
+const CURVE_BY_NINTH = `(async () => {
+  const { h, render } = await import("/static/service/lib/preact.js");
+  const { Chart } = await import("/static/service/console/chart.ts");
+  const values = Array.from({ length: 19 }, (_, at) => at < 2 || at === 9 || at > 16 ? 1e6 : null);
+  const data = [[...values.keys()], values, values];
+  const box = document.body.appendChild(document.createElement("div"));
+  render(h(Chart, { names: ["a", "b"], data, marks: [], isLogarithmic: true, format: String }), box);
+  while (!box.querySelector("canvas")) await new Promise(requestAnimationFrame);
+  for (const _ of [1, 2]) await new Promise(requestAnimationFrame);
+  const { offsetLeft, offsetWidth } = box.querySelector(".u-over");
+  const canvas = box.querySelector("canvas");
+  const ninths = Array.from({ length: 9 }, (_, at) => {
+    const { data } = canvas.getContext("2d").getImageData(offsetLeft + (at + 0.5) * offsetWidth / 9 - 2, 0, 4, canvas.height);
+    // The grid is gray.
+    return data.some((red, at) => at % 4 === 0 && data[at + 3] > 100 && data[at + 2] > red + 40) ? "x" : " ";
+  });
+  render(null, box);
+  box.remove();
+  return ninths.join("");
+})()`;
+
 const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
   async "sign in over TLS"({ tab }) {
     await tab.go("");
@@ -39,6 +61,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see(/^(Healthy\. )?Survives the loss of 1 node\.$/);
     await tab.see(/became leader/);
     assertLess(await tab.transferredBytes(), 100_000);
+    assertEquals(await tab.page.evaluate(CURVE_BY_NINTH), "x   x   x");
     await tab.assertAccessible();
   },
 
@@ -242,6 +265,17 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.follow(/^1 /);
     await tab.see("h", tab.page.locator("pre"));
     assertEquals(await tab.page.locator(".tree > ul > li").count(), 8);
+    await tab.follow("Live");
+    await tab.see("Waiting for changes.");
+    const long = "y".repeat(200);
+    await Promise.all(
+      Array.from("abcdefgh", (name) => events.put(`${name}/${long}`, long)),
+    );
+    for (const name of "abcdefgh") await tab.see(`${name}/${long}`);
+    await events.put("a/large", "z".repeat(100_000));
+    await tab.see("Some changes may be missing.");
+    assertEquals(await tab.page.locator(".preview").count(), 9);
+    await tab.checkClipping();
     await tab.go("admin");
     await tab.press("Delete the database events");
     assert(
@@ -293,7 +327,10 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see("Your login has ended.");
   },
 
-  async "a killed leader, then a lost majority"({ cluster, open }) {
+  async "a killed leader, then a lost majority, then a lost node"(
+    { cluster, kv, open },
+  ) {
+    await kv.databases.create("orders", { shards: 3 });
     const leader = await cluster.leader();
     const [survivor = "", other = ""] = cluster.ids.filter((id) =>
       id !== leader
@@ -302,11 +339,17 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.go("");
     await tab.signIn("root", "secret");
     await tab.see(/became leader/);
+    const squares = (kinds: string) =>
+      tab.page.locator(`.replicas :is(${kinds})`);
+    await squares(".leader").nth(3).waitFor();
     await cluster.kill(leader);
     await tab.see(`Cannot lose another node: ${leader} is unreachable.`);
     await tab.see(`dkv member replace ${leader}`);
     await cluster.kill(other);
     await tab.see(/^No majority: node. and node. are unreachable\.$/);
+    assertEquals(await squares(".leader, .follower").count(), 0);
+    assertEquals(await squares(".unknown").count(), 4);
+    await tab.see("The list of databases is from");
     await tab.assertAccessible();
     // People open the console only now.
     await using late = await open(survivor);
@@ -315,9 +358,34 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await late.see("This node can't reach");
     await late.go("keys?key=news");
     await late.see("What it shows may be outdated.");
+    await late.see("Databases other than default are unknown.");
     await late.see("fresh");
+    await late.go("live");
+    await late.see(
+      "This has failed.",
+      late.page.locator(".card", { hasText: "Pause" }),
+    );
+    await late.page.goto("about:blank");
     await cluster.restart(other);
     await tab.see(`Cannot lose another node: ${leader} is unreachable.`);
+    await tab.page.locator(".doubt").waitFor({ state: "hidden" });
+    await tab.follow("Keys");
+    await tab.see("news");
+    await cluster.kill(survivor);
+    for (
+      const page of ["Keys", "History", "Live", "Administration", "Overview"]
+    ) {
+      await tab.follow(page);
+      await tab.see(`${survivor} has sent no status since`);
+      await tab.checkClipping();
+    }
+    await tab.see("No response from this node.");
+    // The browser logs each request that fails.
+    await tab.page.goto("about:blank");
+    const others = tab.problems.splice(0).filter((one) =>
+      !one.includes("net::ERR_")
+    );
+    assertEquals(others, []);
   },
 };
 
