@@ -267,12 +267,11 @@ export class Node {
     const host = this.#host;
     if (host === null) this.#metrics.writeWaiting(text);
     else {
-      const { directory } = this.#options;
       const { connections } = this.#server;
       const admin = this.#isHttpUnprotected ? null : this.#services?.admin;
       const caller = admin?.authentication.validCallerOf(reader) ?? null;
       const mayCount = (name: string) => admin?.mayCount(caller, name) ?? false;
-      this.#metrics.write(text, { host, directory, connections, mayCount });
+      this.#metrics.write(text, { host, connections, mayCount });
     }
     this.#metrics.writeCertificate(text, this.#certificate);
     this.#server.writeMetrics(text);

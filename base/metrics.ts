@@ -61,32 +61,14 @@ export const REQUEST_BOUNDS_S: readonly number[] = [
 
 export type Labels = Readonly<Record<string, string>>;
 
-/** A metric with one value, or with one for each combination of labels. */
-export type MetricOptions =
-  & {
-    /** Describes the metric in one sentence. */
-    readonly help: string;
-  }
-  & (
-    | { readonly value: number }
-    | {
-      readonly samples: readonly {
-        readonly labels: Labels;
-        readonly value: number;
-      }[];
-    }
-  );
+/** The value of a metric for one combination of labels. */
+export type Series = readonly [labels: Labels, value: number | Histogram];
 
-export interface HistogramOptions {
-  readonly help: string;
-  readonly samples: readonly {
-    readonly labels: Labels;
-    readonly histogram: Histogram;
-  }[];
-}
-
-/** A metric without labels: its name, its description and its value. */
-export type MetricRow = readonly [name: string, help: string, value: number];
+/** A description in one sentence, and one value without labels or any number of series. */
+export type Metric = readonly [
+  help: string,
+  value: number | Histogram | Series[],
+];
 
 /** Collects the metrics of a node as text, in version 0.0.4 of the format. */
 export class MetricsText {
@@ -97,49 +79,28 @@ export class MetricsText {
     return this.#text;
   }
 
-  /** A number that only grows. */
-  counter(name: string, options: MetricOptions): void {
-    this.#metric(name, "counter", options);
-  }
-
-  gauge(name: string, options: MetricOptions): void {
-    this.#metric(name, "gauge", options);
-  }
-
-  counters(rows: readonly MetricRow[]): void {
-    for (const [name, help, value] of rows) this.counter(name, { help, value });
-  }
-
-  gauges(rows: readonly MetricRow[]): void {
-    for (const [name, help, value] of rows) this.gauge(name, { help, value });
-  }
-
-  histogram(name: string, { help, samples }: HistogramOptions): void {
-    if (samples.length === 0) return;
-    this.#head(name, "histogram", help);
-    for (const { labels, histogram } of samples) {
-      const cumulative = histogram.cumulative();
-      for (const [at, count] of cumulative.entries()) {
-        const le = numberText(histogram.bounds[at] ?? Infinity);
-        this.#sample(`${name}_bucket`, { ...labels, le }, count);
-      }
-      this.#sample(`${name}_sum`, labels, histogram.sum);
-      this.#sample(`${name}_count`, labels, cumulative.at(-1) ?? 0);
+  /** Adds metrics by name. As usual in Prometheus, the names of counters end in `_total`. */
+  add(metrics: Readonly<Record<string, Metric>>): void {
+    for (const [name, [help, value]] of Object.entries(metrics)) {
+      const all: Series[] = Array.isArray(value) ? value : [[{}, value]];
+      if (all.length === 0) continue;
+      const numberType = name.endsWith("_total") ? "counter" : "gauge";
+      const type = all[0]![1] instanceof Histogram ? "histogram" : numberType;
+      const escaped = help.replaceAll("\\", "\\\\").replaceAll("\n", "\\n");
+      this.#text += `# HELP ${name} ${escaped}\n# TYPE ${name} ${type}\n`;
+      for (const series of all) this.#series(name, series);
     }
   }
 
-  #metric(name: string, type: string, options: MetricOptions): void {
-    const samples = "value" in options
-      ? [{ labels: {}, value: options.value }]
-      : options.samples;
-    if (samples.length === 0) return;
-    this.#head(name, type, options.help);
-    for (const { labels, value } of samples) this.#sample(name, labels, value);
-  }
-
-  #head(name: string, type: string, help: string): void {
-    const escaped = help.replaceAll("\\", "\\\\").replaceAll("\n", "\\n");
-    this.#text += `# HELP ${name} ${escaped}\n# TYPE ${name} ${type}\n`;
+  #series(name: string, [labels, value]: Series): void {
+    if (typeof value === "number") return this.#sample(name, labels, value);
+    const cumulative = value.cumulative();
+    for (const [at, count] of cumulative.entries()) {
+      const le = numberText(value.bounds[at] ?? Infinity);
+      this.#sample(`${name}_bucket`, { ...labels, le }, count);
+    }
+    this.#sample(`${name}_sum`, labels, value.sum);
+    this.#sample(`${name}_count`, labels, cumulative.at(-1) ?? 0);
   }
 
   #sample(name: string, labels: Labels, value: number): void {

@@ -92,7 +92,7 @@ export class NodeHost<N extends Network = Network> {
   readonly version: ClusterVersion;
   /** The users, for all databases except `default`. */
   readonly users: KnownUsers;
-  readonly #options: NodeHostOptions;
+  readonly options: NodeHostOptions;
   readonly #environment: Environment<N>;
   readonly #cycles: ReadyCycles<HostedReplica>;
   readonly #maintenance: DiskMaintenance;
@@ -112,7 +112,7 @@ export class NodeHost<N extends Network = Network> {
   constructor(options: NodeHostOptions, environment: Environment<N>) {
     const { config, directory, identity, logger } = options;
     const { clock, mayReach } = environment;
-    this.#options = options;
+    this.options = options;
     this.#environment = environment;
     this.#ticker = new Ticker({
       clock,
@@ -171,7 +171,7 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makeVersion(): ClusterVersion {
-    const { identity, logger, saveIdentity } = this.#options;
+    const { identity, logger, saveIdentity } = this.options;
     const { journal } = this.#environment.files;
     journal.format = identity.format;
     return new ClusterVersion({
@@ -187,7 +187,7 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makeHealth(): NodeHealth {
-    const { config, identity, logger, onReady } = this.#options;
+    const { config, identity, logger, onReady } = this.options;
     return new NodeHealth({
       clock: this.#environment.clock,
       redundancy: this.redundancy,
@@ -244,12 +244,12 @@ export class NodeHost<N extends Network = Network> {
   isUp(host: MemberId): boolean {
     const { voters, learners } = this.group.configuration;
     if (!voters.includes(host) && !learners.includes(host)) return false;
-    return host === this.#options.identity.memberId ||
+    return host === this.options.identity.memberId ||
       this.#addresses.isRunning(host);
   }
 
   get #locations(): NodeLocation[] {
-    const { config, identity: { nodeId: own } } = this.#options;
+    const { config, identity: { nodeId: own } } = this.options;
     const members = futureMembersOf(this.group.configuration);
     return members.filter((host) => !isInvited(host)).map((host) => {
       const nodeId = nodeOfMember(host);
@@ -284,7 +284,7 @@ export class NodeHost<N extends Network = Network> {
   async transferLeadership(): Promise<void> {
     this.#isStopping = true;
     const { clock } = this.#environment;
-    const { tickMs } = this.#options.config.settings;
+    const { tickMs } = this.options.config.settings;
     const endMs = clock.nowMs() + TRANSFER_MS_MAX;
     while (this.#resign() && clock.nowMs() < endMs) {
       await new Promise<void>((resolve) => clock.after(tickMs, resolve));
@@ -320,7 +320,7 @@ export class NodeHost<N extends Network = Network> {
    */
   close(): void {
     if (this.#failure !== null) throw this.#failure.error;
-    this.#options.known.save();
+    this.options.known.save();
     this.replicas.close();
   }
 
@@ -341,7 +341,7 @@ export class NodeHost<N extends Network = Network> {
   #fail(error: unknown): void {
     this.#failure ??= { error };
     this.#halt();
-    this.#options.onFailure(error);
+    this.options.onFailure(error);
   }
 
   // ---------------------------------------------------------------- time
@@ -360,7 +360,7 @@ export class NodeHost<N extends Network = Network> {
    * first receives old configurations that don't include it.
    */
   #endIfRemoved(): void {
-    const { memberId } = this.#options.identity;
+    const { memberId } = this.options.identity;
     const { configuration, leader } = this.group.core;
     const isMember = futureMembersOf(configuration).includes(memberId);
     if (isMember || this.#outsideTicks !== null && leader !== null) {
@@ -394,13 +394,13 @@ export class NodeHost<N extends Network = Network> {
     if (this.group.ticks % CHECK_TICKS === 0) {
       this.#addresses.joinConnected(this.peers);
       this.memory.measure(this.replicas.all);
-      this.health.obstacle = this.#options.problem();
+      this.health.obstacle = this.options.problem();
     }
     if (this.group.ticks % SAVE_TICKS === 0 && this.writeRefusal === null) {
-      this.#options.known.save();
+      this.options.known.save();
       this.version.save();
     }
-    this.#options.metrics.tick(this.group.core);
+    this.options.metrics.tick(this.group.core);
     if (this.#isStopping) this.#resign();
     this.slowDisk.tick();
     this.#checkClock();
@@ -420,7 +420,7 @@ export class NodeHost<N extends Network = Network> {
     const warning = Math.abs(aheadMs) <= CLOCK_ERROR_MS_MAX
       ? ""
       : `its clock is ${offsetText(aheadMs)}, ${detail}`;
-    const { logger } = this.#options;
+    const { logger } = this.options;
     if (warning && !this.clockWarning) {
       logger.warn(`check this node: ${warning}`);
     }
@@ -432,13 +432,13 @@ export class NodeHost<N extends Network = Network> {
 
   #replicaContext(): ReplicaContext {
     const { clock } = this.#environment;
-    const { sync, commit } = this.#options.metrics.diskTimes;
+    const { sync, commit } = this.options.metrics.diskTimes;
     return {
       environment: this.#environment,
-      settings: this.#options.config.settings,
+      settings: this.options.config.settings,
       cycles: this.#cycles,
       network: () => this.peers,
-      logger: this.#options.logger,
+      logger: this.options.logger,
       slowLines: new TokenBucket(clock, { perSecond: 1, burst: 10 }),
       outputs: {
         now: () => ({
@@ -463,7 +463,7 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makeBalancing(): Balancing {
-    const { config, identity, balancer = {} } = this.#options;
+    const { config, identity, balancer = {} } = this.options;
     return new Balancing({
       balancer,
       host: identity.memberId,
@@ -482,7 +482,7 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makePeers({ id: nodeId, address, zone }: NodeConfig): N {
-    const { config, identity, known, logger } = this.#options;
+    const { config, identity, known, logger } = this.options;
     return this.#environment.connect({
       identity: {
         clusterName: config.cluster,
@@ -497,7 +497,7 @@ export class NodeHost<N extends Network = Network> {
         ...zone !== null && { zone },
         position: () => this.position,
       },
-      credentials: this.#options.credentials,
+      credentials: this.options.credentials,
       addresses: this.#addresses.current(),
       invites: (hello) => this.#addresses.mayJoin(hello),
       mayReach: this.#environment.mayReach,

@@ -17,7 +17,6 @@ import type { DiskTimes } from "./disk/data_directory.ts";
 import type { Peers } from "./peer/peers.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
-import type { Group } from "./group/group.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { NodeHost } from "./host.ts";
 import { writeQueueMetrics } from "./queue_metrics.ts";
@@ -58,18 +57,20 @@ export class NodeMetrics {
     text: MetricsText,
     certificate: { readonly remainingSeconds: number } | null,
   ): void {
-    text.gauge("dkv_certificate_expires_seconds", {
-      help: "The time until the certificate of the node expires.",
-      value: certificate?.remainingSeconds ?? Infinity,
+    text.add({
+      dkv_certificate_expires_seconds: [
+        "The time until the certificate of the node expires.",
+        certificate?.remainingSeconds ?? Infinity,
+      ],
     });
   }
 
   /** For a node that waits until it can take part in the cluster. */
   writeWaiting(text: MetricsText): void {
-    text.gauges([
-      ["dkv_ready", READY_HELP, 0],
-      ["etcd_server_has_leader", LEADER_HELP, 0],
-    ]);
+    text.add({
+      dkv_ready: [READY_HELP, 0],
+      etcd_server_has_leader: [LEADER_HELP, 0],
+    });
   }
 
   /**
@@ -78,263 +79,208 @@ export class NodeMetrics {
    */
   write(
     text: MetricsText,
-    { host, directory, connections, mayCount }: {
+    { host, connections, mayCount }: {
       host: NodeHost<Peers>;
-      directory: string;
       connections: number;
       mayCount(database: string): boolean;
     },
   ): void {
     this.#writeRaft(text, host);
-    this.#writeDisk(text, { host, directory });
+    this.#writeDisk(text, host);
     writePeers(text, host);
-    writeStore(text, host);
     writeGroups(text, host);
-    if (mayCount(DEFAULT)) writeContents(text, host.group);
-    writeQueueMetrics(
-      text,
-      host.replicas.all.filter(({ database }) => mayCount(database)),
-    );
+    writeStore(text, host, mayCount(DEFAULT));
+    const counted = host.replicas.all.filter((one) => mayCount(one.database));
+    writeQueueMetrics(text, counted);
     this.#writeProcess(text, connections);
-    writeVersions(text, host);
   }
 
   #writeRaft(text: MetricsText, { group, health }: NodeHost): void {
     const { core, member, configuration } = group;
-    text.gauges([
-      ["dkv_ready", READY_HELP, Number(health.readiness.isReady)],
-      [
-        "dkv_clock_offset_seconds",
+    text.add({
+      dkv_ready: [READY_HELP, Number(health.readiness.isReady)],
+      dkv_cluster_version: [
+        "The version of the formats and features that the cluster uses.",
+        group.clusterVersion,
+      ],
+      dkv_clock_offset_seconds: [
         "How far the clock of this node is ahead of the clocks of a majority; 0 within two seconds.",
         Math.round((Date.now() - group.wallMs) / 1000) || 0,
       ],
-      ["etcd_server_has_leader", LEADER_HELP, Number(core.leader !== null)],
-      [
-        "etcd_server_is_leader",
+      etcd_server_has_leader: [LEADER_HELP, Number(core.leader !== null)],
+      etcd_server_is_leader: [
         "Whether the node is the leader.",
         Number(core.role === "leader"),
       ],
-      [
-        "etcd_server_is_learner",
+      etcd_server_is_learner: [
         "Whether the node is a learner.",
         Number(configuration.learners.includes(member)),
       ],
-      [
-        "etcd_server_proposals_pending",
+      etcd_server_proposals_pending: [
         "Writes without a result.",
         group.pending.proposals,
       ],
-    ]);
-    text.counters([
-      [
-        "etcd_server_leader_changes_seen_total",
+      etcd_server_leader_changes_seen_total: [
         "Changes of the leader.",
         this.#leaderChanges,
       ],
-      [
-        "etcd_server_proposals_committed_total",
+      etcd_server_proposals_committed_total: [
         "Committed log entries.",
         core.commit,
       ],
-      [
-        "etcd_server_proposals_applied_total",
+      etcd_server_proposals_applied_total: [
         "Applied log entries.",
         group.store.state.appliedIndex,
       ],
-      [
-        "etcd_server_proposals_failed_total",
+      etcd_server_proposals_failed_total: [
         "Writes that failed for other reasons than their content.",
         group.failedProposals,
       ],
-    ]);
+    });
   }
 
-  #writeDisk(
-    text: MetricsText,
-    { host, directory }: { host: NodeHost; directory: string },
-  ): void {
-    const { group, storage: disk, slowDisk } = host;
+  #writeDisk(text: MetricsText, host: NodeHost): void {
+    const { group: { core }, storage: disk, slowDisk } = host;
     const isDiskFull = host.writeRefusal !== null;
-    const { sync, commit } = this.diskTimes;
-    text.histogram("etcd_disk_wal_fsync_duration_seconds", {
-      help: "The time to write log entries and sync them.",
-      samples: [{ labels: {}, histogram: sync }],
-    });
-    text.histogram("etcd_disk_backend_commit_duration_seconds", {
-      help: "The time to commit changes of the database.",
-      samples: [{ labels: {}, histogram: commit }],
-    });
     const { bytes, freeBytes } = disk.rows;
-    const spaceBytes = isDiskFull ? 0 : availableBytes(directory);
-    text.gauges([
-      ["etcd_mvcc_db_total_size_in_bytes", "The size of the database.", bytes],
-      [
-        "etcd_mvcc_db_total_size_in_use_in_bytes",
+    const spaceBytes = isDiskFull ? 0 : availableBytes(host.options.directory);
+    text.add({
+      etcd_disk_wal_fsync_duration_seconds: [
+        "The time to write log entries and sync them.",
+        this.diskTimes.sync,
+      ],
+      etcd_disk_backend_commit_duration_seconds: [
+        "The time to commit changes of the database.",
+        this.diskTimes.commit,
+      ],
+      etcd_mvcc_db_total_size_in_bytes: ["The size of the database.", bytes],
+      etcd_mvcc_db_total_size_in_use_in_bytes: [
         "The size of the database without its free pages.",
         bytes - freeBytes,
       ],
-      [
-        "etcd_server_quota_backend_bytes",
+      etcd_server_quota_backend_bytes: [
         "The size that the database can reach before the disk is full.",
         bytes + spaceBytes,
       ],
-      [
-        "dkv_disk_full",
+      dkv_disk_full: [
         "Whether the node refuses writes for lack of space.",
         Number(isDiskFull),
       ],
-      [
-        "dkv_disk_slow",
+      dkv_disk_slow: [
         "Whether syncs are too slow for a leader.",
         Number(slowDisk.isSlow),
       ],
-      ["dkv_log_size_bytes", "The size of the log entries.", disk.logBytes],
-      [
-        "dkv_log_entries",
+      dkv_log_size_bytes: ["The size of the log entries.", disk.logBytes],
+      dkv_log_entries: [
         "The number of log entries.",
-        group.core.lastIndex - group.core.firstIndex + 1,
+        core.lastIndex - core.firstIndex + 1,
       ],
-    ]);
-    if (spaceBytes === Infinity) return;
-    text.gauge("dkv_disk_available_bytes", {
-      help: "Free space on the disk of the data directory.",
-      value: spaceBytes,
+      dkv_disk_available_bytes: [
+        "Free space on the disk of the data directory.",
+        spaceBytes === Infinity ? [] : spaceBytes,
+      ],
     });
   }
 
   #writeProcess(text: MetricsText, connections: number): void {
     const { user, system } = process.cpuUsage();
-    text.counter("process_cpu_seconds_total", {
-      help: "CPU time.",
-      value: (user + system) / 1e6,
-    });
     const { rss, heapUsed } = Deno.memoryUsage();
-    text.gauges([
-      ["process_resident_memory_bytes", "Memory.", rss],
-      [
-        "process_start_time_seconds",
+    text.add({
+      process_cpu_seconds_total: ["CPU time.", (user + system) / 1e6],
+      process_resident_memory_bytes: ["Memory.", rss],
+      process_start_time_seconds: [
         "When the node started, in Unix time.",
         this.#startedS,
       ],
-      ["dkv_heap_used_bytes", "Memory of JavaScript objects.", heapUsed],
-      [
-        "dkv_connections",
+      dkv_heap_used_bytes: ["Memory of JavaScript objects.", heapUsed],
+      dkv_connections: [
         "Open connections of clients and other nodes.",
         connections,
       ],
-    ]);
-    text.histogram("dkv_event_loop_delay_seconds", {
-      help: "How late timers run. Requests have to wait just as long.",
-      samples: [{ labels: {}, histogram: this.#loopDelays }],
+      dkv_event_loop_delay_seconds: [
+        "How late timers run. Requests have to wait just as long.",
+        this.#loopDelays,
+      ],
+      dkv_cluster_version_max: [
+        "The newest cluster version that the node supports.",
+        CLUSTER_VERSION_MAX,
+      ],
+      dkv_info: ["The version of dkv. The value is always 1.", [[{
+        version: RELEASE,
+      }, 1]]],
     });
   }
 }
 
-function writeVersions(text: MetricsText, { group }: NodeHost): void {
-  text.gauge("dkv_cluster_version", {
-    help: "The version of the formats and features that the cluster uses.",
-    value: group.clusterVersion,
-  });
-  text.gauge("dkv_cluster_version_max", {
-    help: "The newest cluster version that the node supports.",
-    value: CLUSTER_VERSION_MAX,
-  });
-  text.gauge("dkv_info", {
-    help: "The version of dkv. The value is always 1.",
-    samples: [{ labels: { version: RELEASE }, value: 1 }],
-  });
-}
-
-function writePeers(
-  text: MetricsText,
-  { peers, group }: NodeHost<Peers>,
-): void {
-  const others = [...peers.outbound];
-  text.histogram("etcd_network_peer_round_trip_time_seconds", {
-    help: "The time until another node has confirmed a message.",
-    samples: others.map(([To, { roundTrips }]) => ({
-      labels: { To },
-      histogram: roundTrips,
-    })),
-  });
-  text.counter("etcd_network_peer_sent_failures_total", {
-    help: "Messages that could not be sent to another node.",
-    samples: others.map(([To, { dropped }]) => ({
-      labels: { To },
-      value: dropped,
-    })),
-  });
-  const { core } = group;
-  text.gauge("dkv_member_lag_entries", {
-    help: "On the leader: how many log entries a member is behind.",
-    samples: [...core.progress()].map(([id, { match }]) => ({
-      labels: { member: nodeOfMember(id) },
-      value: core.lastIndex - match,
-    })),
+function writePeers(text: MetricsText, host: NodeHost<Peers>): void {
+  const others = [...host.peers.outbound];
+  const { core } = host.group;
+  text.add({
+    etcd_network_peer_round_trip_time_seconds: [
+      "The time until another node has confirmed a message.",
+      others.map(([To, { roundTrips }]) => [{ To }, roundTrips]),
+    ],
+    etcd_network_peer_sent_failures_total: [
+      "Messages that could not be sent to another node.",
+      others.map(([To, { dropped }]) => [{ To }, dropped]),
+    ],
+    dkv_member_lag_entries: [
+      "On the leader: how many log entries a member is behind.",
+      [...core.progress()].map((
+        [id, { match }],
+      ) => [{ member: nodeOfMember(id) }, core.lastIndex - match]),
+    ],
   });
 }
 
-function writeGroups(
-  text: MetricsText,
-  { replicas, redundancy }: NodeHost,
-): void {
-  const groups = replicas.all.map(({ group }) => group);
-  const all = groups.filter(({ id }) => id !== DEFAULT);
-  const count = (isCounted: (core: Group["core"]) => boolean) =>
-    all.filter(({ core }) => isCounted(core)).length;
-  text.gauges([
-    [
-      "dkv_failures_tolerated",
+function writeGroups(text: MetricsText, host: NodeHost): void {
+  const groups = host.replicas.all.map(({ group }) => group);
+  const cores = groups.filter(({ id }) => id !== DEFAULT).map(({ core }) =>
+    core
+  );
+  text.add({
+    dkv_failures_tolerated: [
       "How many more nodes may fail before a database or shard loses its majority.",
-      redundancy.failuresTolerated,
+      host.redundancy.failuresTolerated,
     ],
-    [
-      "dkv_replicas_not_voting",
+    dkv_replicas_not_voting: [
       "Replicas on this node that are opening, damaged, being copied, or have wrong data.",
-      redundancy.ownReport.notVoting.difference(new Set([DEFAULT])).size,
+      host.redundancy.ownReport.notVoting.difference(new Set([DEFAULT])).size,
     ],
-    [
-      "dkv_data_differs",
+    dkv_data_differs: [
       "Whether a replica on this node has other data than others, and no majority has the same.",
       Number(groups.some(({ stateCheck }) => stateCheck.verdict !== "same")),
     ],
-    ["dkv_groups", "Databases and shards on this node.", all.length],
-    [
-      "dkv_groups_led",
+    dkv_groups: ["Databases and shards on this node.", cores.length],
+    dkv_groups_led: [
       "The groups that the node leads.",
-      count(({ role }) => role === "leader"),
+      cores.filter(({ role }) => role === "leader").length,
     ],
-    [
-      "dkv_groups_without_leader",
+    dkv_groups_without_leader: [
       "The groups without a leader, which serve no writes.",
-      count(({ leader }) => leader === null),
+      cores.filter(({ leader }) => leader === null).length,
     ],
-  ]);
+  });
 }
 
-function writeContents(text: MetricsText, { store }: Group): void {
-  text.gauges([
-    ["dkv_keys", "Keys.", store.metrics.keys],
-    ["dkv_revision", "The current revision.", store.revision],
-    ["dkv_leases", "Leases.", store.metrics.leases],
-  ]);
-}
-
-function writeStore(text: MetricsText, { group, memory }: NodeHost): void {
-  const { store, watchers } = group;
-  const { sessions } = store.metrics;
-  text.gauges([
-    [
-      "dkv_index_bytes",
+function writeStore(text: MetricsText, host: NodeHost, mayCount: boolean) {
+  const { group: { store, watchers }, memory } = host;
+  const { sessions, keys, leases } = store.metrics;
+  text.add({
+    dkv_index_bytes: [
       "Memory for the keys of all databases and their history.",
       memory.indexBytes,
     ],
-    [
-      "dkv_index_limit_bytes",
+    dkv_index_limit_bytes: [
       "At this size, the node refuses writes.",
       memory.indexBytesMax,
     ],
-    ["dkv_sessions", "Clients whose writes are recognized.", sessions],
-    ["dkv_watchers", "Watches on this node.", watchers.size],
-  ]);
+    dkv_sessions: ["Clients whose writes are recognized.", sessions],
+    dkv_watchers: ["Watches on this node.", watchers.size],
+    ...mayCount && {
+      dkv_keys: ["Keys.", keys],
+      dkv_revision: ["The current revision.", store.revision],
+      dkv_leases: ["Leases.", leases],
+    },
+  });
 }

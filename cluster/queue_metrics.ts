@@ -5,7 +5,7 @@
  */
 
 import { Buffer } from "node:buffer";
-import type { Labels, MetricsText } from "../base/metrics.ts";
+import type { MetricsText, Series } from "../base/metrics.ts";
 import { MESSAGE_STATES, queuePartsOf } from "../proto/formats/queue_path.ts";
 import { basesIn } from "../store/queue_keys.ts";
 import { queueStatus } from "../store/queue_reads.ts";
@@ -18,8 +18,8 @@ export function writeQueueMetrics(
   text: MetricsText,
   replicas: Iterable<{ readonly group: Group; readonly database: string }>,
 ): void {
-  const messages: { labels: Labels; value: number }[] = [];
-  const ages: { labels: Labels; value: number }[] = [];
+  const messages: Series[] = [];
+  const ages: Series[] = [];
   for (const { group: { store, core, wallMs }, database } of replicas) {
     if (core.role !== "leader" || store.isRestoring) continue;
     const bases = basesIn(() => store.ranges).take(QUEUES_MAX - ages.length);
@@ -27,20 +27,20 @@ export function writeQueueMetrics(
       const status = queueStatus(store.ranges, base, wallMs);
       const labels = { database, queue: labelOf(status.queue) };
       for (const state of MESSAGE_STATES) {
-        messages.push({ labels: { ...labels, state }, value: status[state] });
+        messages.push([{ ...labels, state }, status[state]]);
       }
-      ages.push({ labels, value: status.ageMs / 1000 });
+      ages.push([labels, status.ageMs / 1000]);
     }
   }
-  text.gauge("dkv_queue_messages", {
-    help:
+  text.add({
+    dkv_queue_messages: [
       "On the leader: the messages of a queue that are ready, blocked, delayed, running or dead.",
-    samples: messages,
-  });
-  text.gauge("dkv_queue_age_seconds", {
-    help:
+      messages,
+    ],
+    dkv_queue_age_seconds: [
       "On the leader: how long the oldest due message of a queue has waited for a listener.",
-    samples: ages,
+      ages,
+    ],
   });
 }
 

@@ -79,13 +79,13 @@ export class BackupService {
   }
 
   writeMetrics(text: MetricsText): void {
-    text.gauge("dkv_backup_age_seconds", {
-      help:
+    text.add({
+      dkv_backup_age_seconds: [
         "The time since this node sent a complete backup; +Inf if it hasn't since its start.",
-      samples: Object.entries(this.#sentMs).map(([kind, sentMs]) => ({
-        labels: { kind },
-        value: Math.floor((performance.now() - sentMs) / 1000),
-      })),
+        Object.entries(this.#sentMs).map((
+          [kind, sentMs],
+        ) => [{ kind }, Math.floor((performance.now() - sentMs) / 1000)]),
+      ],
     });
   }
 

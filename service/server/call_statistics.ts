@@ -9,6 +9,7 @@ import {
   Histogram,
   type MetricsText,
   REQUEST_BOUNDS_S,
+  type Series,
 } from "../../base/metrics.ts";
 
 /** The names of gRPC's status codes, by their numbers. */
@@ -32,13 +33,6 @@ const CODES = [
   "Unauthenticated",
 ] as const;
 const UNKNOWN = 2;
-
-/** The name of each counter, its field and its description. */
-const COUNTERS = [
-  ["started", "started", "Calls that have begun."],
-  ["msg_received", "received", "Messages received from clients."],
-  ["msg_sent", "sent", "Messages sent to clients."],
-] as const;
 
 type Definition = Pick<
   grpc.MethodDefinition<unknown, unknown>,
@@ -75,33 +69,34 @@ export class CallStatistics {
     return { grpc_type: type, grpc_service: service, grpc_method: method };
   }
 
+  get #handledSeries(): Series[] {
+    return CODES.flatMap((grpc_code, code): Series[] => {
+      const count = this.#handled[code]!;
+      if (code !== 0 && count === 0) return [];
+      return [[{ ...this.labels, grpc_code }, count]];
+    });
+  }
+
   /** Writes the metrics of all methods that have been called. */
   static write(text: MetricsText, all: Iterable<CallStatistics>): void {
     const called = [...all].filter(({ started }) => started > 0);
-    for (const [name, field, help] of COUNTERS) {
-      text.counter(`grpc_server_${name}_total`, {
-        help,
-        samples: called.map((one) => ({
-          labels: one.labels,
-          value: one[field],
-        })),
-      });
-    }
-    text.counter("grpc_server_handled_total", {
-      help: "Calls that have ended, by status.",
-      samples: called.flatMap((one) =>
-        CODES.map((grpc_code, code) => ({
-          labels: { ...one.labels, grpc_code },
-          value: one.#handled[code]!,
-        })).filter(({ value }, code) => code === 0 || value > 0)
-      ),
-    });
-    text.histogram("grpc_server_handling_seconds", {
-      help: "The duration of calls.",
-      samples: called.map((one) => ({
-        labels: one.labels,
-        histogram: one.durations,
-      })),
+    const each = (field: "started" | "received" | "sent" | "durations") =>
+      called.map((one): Series => [one.labels, one[field]]);
+    text.add({
+      grpc_server_started_total: ["Calls that have begun.", each("started")],
+      grpc_server_msg_received_total: [
+        "Messages received from clients.",
+        each("received"),
+      ],
+      grpc_server_msg_sent_total: ["Messages sent to clients.", each("sent")],
+      grpc_server_handled_total: [
+        "Calls that have ended, by status.",
+        called.flatMap((one) => one.#handledSeries),
+      ],
+      grpc_server_handling_seconds: [
+        "The duration of calls.",
+        each("durations"),
+      ],
     });
   }
 }
@@ -151,11 +146,12 @@ export class OperationStatistics {
   }
 
   write(text: MetricsText): void {
-    text.histogram("dkv_pipeline_operation_seconds", {
-      help: "The duration of successful operations of dkv's own client.",
-      samples: Object.entries(this.#durations).map((
-        [operation, histogram],
-      ) => ({ labels: { operation }, histogram })),
+    const all = Object.entries(this.#durations);
+    text.add({
+      dkv_pipeline_operation_seconds: [
+        "The duration of successful operations of dkv's own client.",
+        all.map(([operation, histogram]) => [{ operation }, histogram]),
+      ],
     });
   }
 }

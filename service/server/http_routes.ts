@@ -157,22 +157,19 @@ export class HttpRoutes {
 
   writeMetrics(text: MetricsText): void {
     const all = [...this.#statistics];
-    text.counter("dkv_http_requests_total", {
-      help: "HTTP requests, by route and status.",
-      samples: all.flatMap(([route, { responses }]) =>
-        [...responses].map(([code, value]) => ({
-          labels: { route, code: String(code) },
-          value,
-        }))
-      ),
-    });
-    text.histogram("dkv_http_request_duration_seconds", {
-      help:
+    text.add({
+      dkv_http_requests_total: [
+        "HTTP requests, by route and status.",
+        all.flatMap(([route, { responses }]) =>
+          [...responses].map(([code, n]) =>
+            [{ route, code: `${code}` }, n] as const
+          )
+        ),
+      ],
+      dkv_http_request_duration_seconds: [
         "The time from a complete HTTP request to the start of its response.",
-      samples: all.map(([route, { durations }]) => ({
-        labels: { route },
-        histogram: durations,
-      })),
+        all.map(([route, { durations }]) => [{ route }, durations]),
+      ],
     });
   }
 

@@ -12,19 +12,19 @@ Deno.test("metrics: a histogram counts each value in the first bucket whose boun
 
 Deno.test("metrics: the Prometheus text format", () => {
   const text = new MetricsText();
-  text.counter("dkv_operations_total", {
-    help: "Operations.",
-    samples: [{ labels: { kind: "put" }, value: 3 }],
-  });
-  text.gauges([["dkv_keys", "Keys.", 42], ["dkv_max", "Most.", Infinity]]);
   const histogram = new Histogram([0.5, 2]);
   for (const value of [0.25, 1, 8]) histogram.observe(value);
-  text.histogram("dkv_turn_seconds", {
-    help: "Duration of a turn.",
-    samples: [{ labels: { group: "default" }, histogram }],
+  text.add({
+    dkv_operations_total: ["Operations.", [[{ kind: "put" }, 3]]],
+    dkv_keys: ["Keys.", 42],
+    dkv_max: ["Most.", Infinity],
+    dkv_turn_seconds: ["Duration of a turn.", [[
+      { group: "default" },
+      histogram,
+    ]]],
+    // Without a sample, the type would be all there is.
+    dkv_nothing: ["Nothing.", []],
   });
-  // Without a sample, the type would be all there is.
-  text.gauge("dkv_nothing", { help: "Nothing.", samples: [] });
   assertEquals(text.toString().split("\n"), [
     "# HELP dkv_operations_total Operations.",
     "# TYPE dkv_operations_total counter",
@@ -48,10 +48,8 @@ Deno.test("metrics: the Prometheus text format", () => {
 
 Deno.test("metrics: labels and help texts are escaped", () => {
   const text = new MetricsText();
-  text.gauge("a", {
-    help: 'C:\\dir\n"x"',
-    samples: [{ labels: { path: 'C:\\dir\n"x"' }, value: 1 }],
-  });
+  const path = 'C:\\dir\n"x"';
+  text.add({ a: [path, [[{ path }, 1]]] });
   assertEquals(text.toString().split("\n"), [
     String.raw`# HELP a C:\\dir\n"x"`,
     "# TYPE a gauge",
