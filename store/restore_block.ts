@@ -14,6 +14,8 @@ export type RestoredVersion = Omit<VersionRow, "position">;
 const LEASE = 1;
 const KEY = 2;
 const VALUE = 3;
+/** The usual maximum size of a version, besides its key and value. */
+const VERSION_OVERHEAD_BYTES = 24;
 
 const writer = new Writer();
 
@@ -21,7 +23,9 @@ const writer = new Writer();
 export function encodeVersions(
   versions: readonly RestoredVersion[],
 ): Uint8Array {
-  writer.reset();
+  let bytes = 0;
+  for (const { key, value } of versions) bytes += key.length + value.length;
+  writer.reset(bytes + VERSION_OVERHEAD_BYTES * versions.length);
   let previous = 0;
   for (const one of versions) {
     // Differences are short, even between the high revisions of a restored database.

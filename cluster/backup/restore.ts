@@ -23,6 +23,7 @@ import {
   type Backup,
   type BackupDatabase,
   type BackupGroup,
+  type BackupVersion,
   divide,
   PAGE_BYTES,
   versionBytes,
@@ -210,28 +211,45 @@ async function load(
     & { to: GroupConnection; id: string; contents(group: BackupGroup): Blocks }
     & Pick<RestoreOptions, "onProgress">,
 ): Promise<void> {
-  const inFlight: Promise<void>[] = [];
+  const inFlight: { loaded: Promise<void>; send(): Promise<void> }[] = [];
+  const awaitOldest = async () => {
+    try {
+      await inFlight[0]!.loaded;
+      inFlight.shift();
+    } catch (error) {
+      if (!hasCode(error, "SEQUENCE_STALE")) throw error;
+      // A new block would overtake the repeated ones, and so would every block after it.
+      for (const { loaded, send } of inFlight.splice(0)) {
+        await loaded.catch(send);
+      }
+    }
+  };
   for await (const { versions, ...content } of contents(target.group)) {
     const block = target.blocks++;
     const step = { type: "load", id, block, ...content } as const;
-    const previous = inFlight.at(-1);
-    const loaded = to.send(step).catch(async (error) => {
-      if (!hasCode(error, "SEQUENCE_STALE")) throw error;
-      await previous; // This block has overtaken it.
-      await to.send(step);
-    }).then(() => onProgress(versions));
-    loaded.catch(() => {}); // It is awaited below, in the order of the blocks.
-    if (inFlight.push(loaded) === BLOCKS_IN_FLIGHT) await inFlight.shift();
+    const send = () => to.send(step).then(() => onProgress(versions));
+    const loaded = send();
+    loaded.catch(() => {}); // It is awaited in the order of the blocks.
+    inFlight.push({ loaded, send });
+    if (inFlight.length === BLOCKS_IN_FLIGHT) await awaitOldest();
   }
-  for (const loaded of inFlight) await loaded;
+  while (inFlight.length > 0) await awaitOldest();
 }
 
+/** Fills each block, whatever the size of the pages: calls share a connection, so a short block overtakes. */
 async function* versionBlocks(group: BackupGroup): Blocks {
+  const blockOf = (some: readonly BackupVersion[]) => ({
+    value: encodeVersions(some),
+    leases: [],
+    versions: some.length,
+  });
+  let rest: BackupVersion[] = [];
   for await (const page of group.versions()) {
-    for (const some of divide(page, PAGE_BYTES, versionBytes)) {
-      yield { value: encodeVersions(some), leases: [], versions: some.length };
-    }
+    const parts = [...divide(rest.concat(page), PAGE_BYTES, versionBytes)];
+    rest = parts.pop() ?? [];
+    for (const some of parts) yield blockOf(some);
   }
+  if (rest.length > 0) yield blockOf(rest);
 }
 
 async function* leaseBlocks(group: BackupGroup): Blocks {
