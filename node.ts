@@ -502,7 +502,7 @@ export class Node {
       nodes: config.nodes,
       mayReach,
       healthOf: (group) => host.redundancy.healthOf(group),
-      state: () => host.clusterState,
+      state: () => host.balancing.state,
       finalize: () => host.version.finalize(),
     });
     const reads = new ReadQueue(this.#server.resources);
@@ -511,7 +511,7 @@ export class Node {
       requestTimeoutMs: config.settings.requestTimeoutMs,
       catalogue,
       isConnected: (hostId) => host.isUp(hostId),
-      addressOf: (nodeId) => host.addressOf(nodeId),
+      addressOf: (nodeId) => host.addresses.of(nodeId),
       readiness: () => host.health.readiness,
     });
     const opened = ({ group, disk: storage, database }: HostedReplica) => {
@@ -547,7 +547,7 @@ export class Node {
       reader: new ReplicaReader({ replicas, scheduler, requestTimeoutMs }),
       isUp: (hostId) => host.isUp(hostId),
       relay: (nodeId, call) => {
-        const address = host.addressOf(nodeId) ?? "";
+        const address = host.addresses.of(nodeId) ?? "";
         return relayBackup(this.#server.proxy, { ...call, nodeId, address });
       },
     });
@@ -586,7 +586,7 @@ export class Node {
       disk: {
         sizeOf: (group) =>
           host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
-        defragment: () => host.defragment(),
+        defragment: () => host.maintenance.defragment(),
         writeRefusal: () => host.writeRefusal ?? host.memory.refusal,
       },
       proxy,

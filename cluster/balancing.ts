@@ -11,7 +11,9 @@
  * @module
  */
 
-import { nodeOfMember } from "./peer/identity.ts";
+import { nodeOf } from "../base/config.ts";
+import { parseHostPort } from "../base/host_port.ts";
+import { isInvited, nodeOfMember } from "./peer/identity.ts";
 import type { MemberId, Message } from "../replicate/message.ts";
 import {
   DEFAULT,
@@ -19,20 +21,15 @@ import {
   type HostId,
 } from "../store/catalogue.ts";
 import { hostsAt } from "./placement/placement.ts";
-import type { CatalogueChange } from "../proto/generated/entry.ts";
-import {
-  Balancer,
-  type BalancerOptions,
-  type Decision,
-} from "./placement/balancer.ts";
+import type { NodeHost } from "./host.ts";
+import { changeCatalogue } from "./moves.ts";
+import { Balancer, type Decision } from "./placement/balancer.ts";
 import type { Group } from "./group/group.ts";
 import type {
   BalancerGroup,
-  BalancerNode,
   ClusterState,
   NodeLocation,
 } from "./placement/planned_cluster.ts";
-import { Redundancy, type RedundancyOptions } from "./placement/redundancy.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 
 const REPORT_TICKS = 40;
@@ -51,31 +48,13 @@ const REPORTS_AVERAGED = 5;
 /** What a node reports about a group that it leads. */
 type GroupLoad = (Message & { type: "load" })["groups"][number];
 
-export interface BalancingOptions extends RedundancyOptions {
-  /** The group `default`. */
-  readonly main: Group;
-  readonly groups: () => Iterable<{
-    group: Group;
-    disk: { rows: { usedBytes: number } };
-  }>;
-  /** How many reads of clients the replica on this node has served. */
-  readonly readsOf: (group: Group) => number;
-  readonly tickMs: number;
-  /** All members of `default`, even if they are down. */
-  readonly locations: () => readonly NodeLocation[];
-  readonly isDiskFull: () => boolean;
-  readonly send: (message: Message) => void;
-  readonly change: (change: CatalogueChange) => void;
-  /** Overrides the balancer's times, for tests. */
-  readonly balancer?: Partial<BalancerOptions>;
-}
-
 /** The load of a group, averaged over the last reports, and the sender and time of the newest report. */
 type Report = GroupLoad & { readonly host: HostId; readonly tick: number };
 
 export class Balancing {
-  readonly redundancy: Redundancy;
-  readonly #options: BalancingOptions;
+  readonly #host: NodeHost;
+  /** The group `default`. */
+  readonly #main: Group;
   #ticks = 0;
   /** Null while this node doesn't lead `default`. */
   #balancer: Balancer | null = null;
@@ -87,21 +66,20 @@ export class Balancing {
   /** How much each replica had done at the time of the last report. A new replica of a group counts from 0. */
   readonly #done = new WeakMap<Group, { writes: number; reads: number }>();
 
-  constructor(options: BalancingOptions) {
-    this.#options = options;
-    this.redundancy = new Redundancy(options);
+  constructor(host: NodeHost) {
+    this.#host = host;
+    this.#main = host.group;
   }
 
   /** Call on every tick. */
   tick(): void {
-    const { main } = this.#options;
     this.#ticks++;
-    const hasNewPeer = this.redundancy.tick();
+    const hasNewPeer = this.#host.redundancy.tick();
     // Followers also learn each other's clocks from the reports (`peer_clocks.ts`).
     if (hasNewPeer || this.#ticks % NEWS_TICKS === 0) {
       this.#report({ hasNewPeer });
     }
-    if (main.core.role !== "leader") {
+    if (this.#main.core.role !== "leader") {
       this.#balancer = null;
       this.#downSinceMs.clear();
       this.#reports.clear();
@@ -115,34 +93,36 @@ export class Balancing {
 
   /** `default` has a replica on every node, and no placement in the catalogue. */
   #placeOwnLeader(): void {
-    const { main, host, locations } = this.#options;
-    const place = main.store.catalogue.database(DEFAULT)!.leaderPlace;
-    const hosts = hostsAt(place, locations());
-    if (hosts.includes(host)) return;
-    for (const target of hosts) main.leadership.prefer(target);
+    const { store, member, leadership } = this.#main;
+    const place = store.catalogue.database(DEFAULT)!.leaderPlace;
+    const hosts = hostsAt(place, this.#locations);
+    if (hosts.includes(member)) return;
+    for (const target of hosts) leadership.prefer(target);
   }
 
   #report({ hasNewPeer }: { hasNewPeer: boolean }): void {
-    const { main, host, send, isUp, isDiskFull } = this.#options;
-    const own = this.redundancy.ownReport;
-    const isNews = this.redundancy.receive(host, own);
+    const { redundancy, peers, writeRefusal } = this.#host;
+    const { member: host, core } = this.#main;
+    const own = redundancy.ownReport;
+    const isNews = redundancy.receive(host, own);
     const isDue = this.#ticks % REPORT_TICKS === 0;
     if (!isDue && !isNews && !hasNewPeer) return;
-    const { leader, term, configuration } = main.core;
+    const { leader, term, configuration } = core;
     const loads = isDue ? this.#measure() : [];
-    for (const to of futureMembersOf(configuration).filter(isUp)) {
+    for (const to of futureMembersOf(configuration)) {
+      if (!this.#host.isUp(to)) continue;
       const report = {
         type: "load",
         from: host,
         to,
         term,
-        isDiskFull: isDiskFull(),
+        isDiskFull: writeRefusal !== null,
         epoch: own.epoch,
         notVoting: [...own.notVoting],
         groups: to === leader ? loads : [],
       } as const;
       if (to === host) this.receive(report);
-      else send(report);
+      else peers.send(nodeOfMember(to), DEFAULT, report);
     }
   }
 
@@ -150,8 +130,8 @@ export class Balancing {
   receive(
     { from, groups, isDiskFull, epoch, notVoting }: Message & { type: "load" },
   ): void {
-    const { main } = this.#options;
-    this.redundancy.receive(from, { epoch, notVoting: new Set(notVoting) });
+    const { group: main, redundancy } = this.#host;
+    redundancy.receive(from, { epoch, notVoting: new Set(notVoting) });
     if (isDiskFull) this.#fullDisks.add(from);
     else this.#fullDisks.delete(from);
     for (const load of groups) {
@@ -170,12 +150,12 @@ export class Balancing {
   }
 
   #measure(): GroupLoad[] {
-    const { groups, readsOf, tickMs } = this.#options;
+    const { replicas, settings: { tickMs } } = this.#host;
     const seconds = REPORT_TICKS * tickMs / 1000;
     const loads: GroupLoad[] = [];
-    for (const { group, disk } of groups()) {
+    for (const { group, disk } of replicas.all) {
       const { id, commandsApplied: writes } = group;
-      const now = { writes, reads: readsOf(group) };
+      const now = { writes, reads: replicas.readsOf(group) };
       const before = this.#done.get(group) ?? now;
       this.#done.set(group, now);
       if (group.core.role !== "leader") continue;
@@ -192,42 +172,63 @@ export class Balancing {
   }
 
   #noteDown(): void {
-    const { main, locations, isUp } = this.#options;
-    const down = locations().filter(({ host }) => !isUp(host));
+    const down = this.#locations.filter(({ host }) => !this.#host.isUp(host));
     this.#downSinceMs = new Map(
-      down.map((
-        { host },
-      ) => [host, this.#downSinceMs.get(host) ?? main.logTimeMs]),
+      down.map(({ host }) => [host, this.#downSince(host)]),
     );
+  }
+
+  #downSince(host: HostId): number {
+    return this.#downSinceMs.get(host) ?? this.#main.logTimeMs;
+  }
+
+  /** All members of `default`, even if they are down. */
+  get #locations(): NodeLocation[] {
+    const { addresses, options: { config, identity } } = this.#host;
+    const members = futureMembersOf(this.#main.configuration);
+    return members.filter((host) => !isInvited(host)).map((host) => {
+      const nodeId = nodeOfMember(host);
+      // The list includes members whose address is unknown: the balancer drops the replicas of a missing node.
+      const address = nodeId === identity.nodeId
+        ? nodeOf(config, nodeId).address
+        : addresses.of(nodeId) ?? nodeId;
+      const parsed = parseHostPort(address);
+      const machine = typeof parsed === "string" ? address : parsed.host;
+      return { host, machine, zone: addresses.zoneOf(nodeId) };
+    });
   }
 
   /** The state of the cluster. Only the leader of `default` knows the loads. */
   get state(): ClusterState {
-    const { main, locations } = this.#options;
-    const groups = main.store.catalogue.groups();
+    const { logTimeMs: timeMs, store: { catalogue } } = this.#main;
     return {
-      timeMs: main.logTimeMs,
-      nodes: locations().map((location) => this.#nodeAt(location)),
-      groups: groups.map((group) => this.#groupAt(group)),
+      timeMs,
+      nodes: this.#locations.map(({ host, ...place }) => ({
+        host,
+        ...place,
+        downSinceMs: this.#host.isUp(host) ? null : this.#downSince(host),
+        isDraining: catalogue.isDraining(nodeOfMember(host)),
+        isDiskFull: this.#fullDisks.has(host),
+      })),
+      groups: catalogue.groups().map((group) => this.#groupAt(group)),
     };
   }
 
   #decide(): void {
-    const { main, change } = this.#options;
-    const { catalogue } = main.store;
+    const { catalogue } = this.#main.store;
     for (const group of this.#reports.keys()) {
       if (catalogue.group(group) === null) this.#reports.delete(group);
     }
     const { state } = this;
     if (state.groups.length === 0) return;
-    this.#balancer ??= new Balancer(this.#options.balancer);
+    this.#balancer ??= new Balancer(this.#host.options.balancer);
     const groups = state.groups.map((group) => this.#afterTransfer(group));
     const decisions = this.#balancer.decide({ ...state, groups });
     const { epoch } = catalogue;
     for (const decision of decisions) {
       const { group } = decision;
       const hosts = hostsAfter(decision, catalogue.group(group)!);
-      change({ type: "placeGroup", group, hosts, epoch });
+      changeCatalogue(this.#main, { type: "placeGroup", group, hosts, epoch });
     }
   }
 
@@ -237,29 +238,17 @@ export class Balancing {
    */
   #afterTransfer(group: BalancerGroup): BalancerGroup {
     const { hosts: [first = ""], leader } = group;
-    const willLead = leader !== null && this.#options.isUp(first) &&
+    const willLead = leader !== null && this.#host.isUp(first) &&
       !this.#fullDisks.has(first);
     return willLead ? { ...group, leader: first } : group;
   }
 
-  #nodeAt(location: NodeLocation): BalancerNode {
-    const { host } = location;
-    const { isUp, main: { logTimeMs: timeMs, store: { catalogue } } } =
-      this.#options;
-    return {
-      ...location,
-      downSinceMs: isUp(host) ? null : this.#downSinceMs.get(host) ?? timeMs,
-      isDraining: catalogue.isDraining(nodeOfMember(host)),
-      isDiskFull: this.#fullDisks.has(host),
-    };
-  }
-
   #groupAt(placement: GroupPlacement): BalancerGroup {
     const { id, database, replicas, former, incoming, vacated } = placement;
-    const { catalogue } = this.#options.main.store;
+    const { catalogue } = this.#main.store;
     const report = this.#reports.get(id);
     const isCurrent = report !== undefined &&
-      this.#options.main.ticks - report.tick <= REPORT_TICKS_MAX;
+      this.#main.ticks - report.tick <= REPORT_TICKS_MAX;
     const { writes, reads } = isCurrent ? report : { writes: 0, reads: 0 };
     const hosts = replicas.map(({ host }) => host);
     // A new replica gets the data before it votes, and its node may have died since. If the group has

@@ -222,7 +222,7 @@ export class Bootstrap {
   #addresses(): ReadonlyMap<string, string> {
     const { config, identity, host } = this.#options;
     const { nodeId } = identity();
-    return host()?.addresses ?? new Map(
+    return host()?.addresses.current() ?? new Map(
       config.nodes.filter(({ id }) => id !== nodeId)
         .map(({ id, address }) => [id, address]),
     );

@@ -14,26 +14,18 @@ import { DkvError } from "../base/errors.ts";
 import { isNoSpace } from "../base/files.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import { clusterVersionsOf } from "./peer/frame.ts";
-import type { Hello } from "../proto/generated/peer.ts";
-
-export interface ClusterVersionOptions {
-  /** The version in the data directory. */
-  readonly saved: number;
-  /** Writes a version to the data directory, durably. */
-  readonly save: (version: number) => void;
-  /** The other members and the nodes that are about to join, by id; null for a node that is down. */
-  readonly others: () => ReadonlyMap<string, Hello | null>;
-  readonly onRaised: (version: number) => void;
-}
+import type { NodeHost } from "./host.ts";
 
 export class ClusterVersion {
-  readonly #options: ClusterVersionOptions;
+  readonly #host: NodeHost;
   #current: number;
+  /** The version in the data directory. */
   #saved: number;
 
-  constructor(options: ClusterVersionOptions) {
-    this.#options = options;
-    this.#current = this.#saved = options.saved;
+  constructor(host: NodeHost) {
+    this.#host = host;
+    this.#current = this.#saved = host.options.identity.format;
+    host.environment.files.journal.format = this.#current;
   }
 
   get current(): number {
@@ -45,14 +37,18 @@ export class ClusterVersion {
     if (version <= this.#current) return;
     this.#current = version;
     this.save();
-    this.#options.onRaised(version);
+    const { environment, options, replicas } = this.#host;
+    environment.files.journal.format = version;
+    options.logger.info(`the cluster version is now ${version}`);
+    for (const { group } of replicas.all) group.quiescence.disturb();
   }
 
   /** Saves a new version, unless the disk is full: then a later call does it. */
   save(): void {
     if (this.#saved === this.#current) return;
+    const { identity, saveIdentity } = this.#host.options;
     try {
-      this.#options.save(this.#current);
+      saveIdentity({ ...identity, format: this.#current });
       this.#saved = this.#current;
     } catch (error) {
       if (!isNoSpace(error)) throw error;
@@ -66,7 +62,8 @@ export class ClusterVersion {
    */
   finalize(): void {
     if (this.#current === CLUSTER_VERSION_MAX) return;
-    const obstacles = [...this.#options.others()].flatMap(([nodeId, hello]) => {
+    const { hellos } = this.#host.addresses;
+    const obstacles = [...hellos].flatMap(([nodeId, hello]) => {
       if (hello === null) return `${nodeId} is unreachable`;
       const isOld = clusterVersionsOf(hello).max < CLUSTER_VERSION_MAX;
       return isOld ? `${nodeId} runs dkv ${hello.softwareVersion}` : [];

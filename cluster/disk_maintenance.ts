@@ -8,13 +8,11 @@
  * @module
  */
 
-import type { Logger } from "../base/log.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { translateErrors } from "./disk/errors.ts";
 import { journalBytesMax } from "./group/log_retention.ts";
-import type { Environment } from "./environment.ts";
 import type { HostedReplica } from "./hosted_replica.ts";
-import type { Replicas } from "./replicas.ts";
+import type { NodeHost } from "./host.ts";
 
 /** How often groups are made to release old parts of the journal. */
 const RELEASE_TICKS = 100;
@@ -25,15 +23,8 @@ const FILLING_TICKS = 600;
 /** Room for the writes in flight. A full disk needs twice as much, so that it does not flap. */
 const SPARE_BYTES_MIN = 4 * 1024 * 1024;
 
-export interface DiskMaintenanceOptions {
-  readonly environment: Environment;
-  readonly directory: string;
-  readonly logger: Logger;
-}
-
 export class DiskMaintenance {
-  readonly #replicas: Replicas;
-  readonly #options: DiskMaintenanceOptions;
+  readonly #host: NodeHost;
   /** The replicas that have a job in the scheduler. */
   readonly #scheduled = new WeakSet<HostedReplica>();
   #ticks = 0;
@@ -41,15 +32,14 @@ export class DiskMaintenance {
   /** When the disk last became full. */
   #filledTick = -Infinity;
 
-  constructor(replicas: Replicas, options: DiskMaintenanceOptions) {
-    this.#replicas = replicas;
-    this.#options = options;
+  constructor(host: NodeHost) {
+    this.#host = host;
   }
 
   /** Why this node refuses writes; null if it accepts them. */
   get writeRefusal(): string | null {
     return this.#isFull
-      ? `no space left on the disk of ${this.#options.directory}`
+      ? `no space left on the disk of ${this.#host.options.directory}`
       : null;
   }
 
@@ -60,7 +50,7 @@ export class DiskMaintenance {
 
   /** Call on every tick. */
   tick(): void {
-    const { all } = this.#replicas;
+    const { all } = this.#host.replicas;
     this.#ticks++;
     const isCheckDue = this.#ticks % SPACE_RETRY_TICKS === 0;
     if (isCheckDue || this.#isFull || all.some(({ disk }) => disk.dirty)) {
@@ -68,8 +58,8 @@ export class DiskMaintenance {
     }
     if (this.#ticks % RELEASE_TICKS === 0) {
       // Idle groups must not keep the log entries of all others on the disk.
-      const { journal } = this.#options.environment.files;
-      this.#replicas.releaseJournal(
+      const { journal } = this.#host.environment.files;
+      this.#host.replicas.releaseJournal(
         journal.holders(journalBytesMax(this.#isFull)),
       );
     }
@@ -80,13 +70,14 @@ export class DiskMaintenance {
   }
 
   hasIdleWork(replicas: readonly HostedReplica[]): boolean {
-    return this.#options.environment.files.journal.lacksReserve ||
+    return this.#host.environment.files.journal.lacksReserve ||
       replicas.some(({ disk }) => disk.rows.needsMaintenance);
   }
 
   /** Call while no client is waiting, with the replicas that have just worked. */
   onIdle(replicas: readonly HostedReplica[]): void {
-    const { environment: { files: { journal } }, directory } = this.#options;
+    const { journal } = this.#host.environment.files;
+    const { directory } = this.#host.options;
     // On a full disk, only `makeSpace` retries this, because it costs more than a sync.
     if (!journal.full) translateErrors(directory, () => journal.reserve());
     for (const replica of replicas) {
@@ -96,8 +87,8 @@ export class DiskMaintenance {
 
   /** Deletes the compacted rows of all replicas, and returns their free pages to the file system. */
   async defragment(): Promise<void> {
-    const { scheduler } = this.#options.environment;
-    for (const replica of [...this.#replicas.all]) {
+    const { scheduler } = this.#host.environment;
+    for (const replica of [...this.#host.replicas.all]) {
       await scheduler.complete(defragment(replica), { priority: "bulk" });
     }
   }
@@ -106,7 +97,7 @@ export class DiskMaintenance {
     if (this.#scheduled.has(replica)) return;
     this.#scheduled.add(replica);
     const { disk } = replica;
-    this.#options.environment.scheduler.schedule(() => {
+    this.#host.environment.scheduler.schedule(() => {
       this.#scheduled.delete(replica);
       replica.guard(() =>
         this.#isFull ? disk.makeSpace() : disk.commit({ inBackground: true })
@@ -116,14 +107,14 @@ export class DiskMaintenance {
   }
 
   #checkSpace(all: readonly HostedReplica[]): void {
-    const { environment: { files }, logger } = this.#options;
+    const { environment: { files }, options: { logger } } = this.#host;
     // With many groups, the pending commits exceed the reserve, so they need free space, too. Without
     // these commits, the journal could release nothing, and deleting keys would free no space.
     const pendingBytes = all.reduce(
       (sum, { disk }) => sum + disk.rows.pendingBytes,
       0,
     );
-    const isFull = this.#replicas.lacksSpace ||
+    const isFull = this.#host.replicas.lacksSpace ||
       all.some(({ disk }) => disk.full) ||
       pendingBytes + SPARE_BYTES_MIN * (this.#isFull ? 2 : 1) >
         files.spareBytes;

@@ -9,37 +9,15 @@
  * @module
  */
 
-import type { Group } from "./group/group.ts";
-import type { Settings } from "../base/config.ts";
+import type { NodeHost } from "./host.ts";
+import { nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import { votersAmong } from "./group/join.ts";
-import type { Clock } from "../base/clock.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { StateVerdict } from "./group/state_check.ts";
-import type { Redundancy } from "./placement/redundancy.ts";
-import type { Network } from "./environment.ts";
-import type { Replicas } from "./replicas.ts";
 import { listed } from "../base/text.ts";
 import { isJoint } from "../replicate/members.ts";
-
-export interface NodeHealthOptions {
-  readonly group: Group;
-  readonly replicas: Pick<Replicas, "all" | "get" | "unavailable">;
-  readonly redundancy: Redundancy;
-  readonly clock: Pick<Clock, "nowMs">;
-  readonly peers: Network;
-  /** Where this node tries to reach the node `nodeId`; undefined if it doesn't know. */
-  addressOf(nodeId: string): string | undefined;
-  /** The address of this node in its configuration file. */
-  readonly address: string;
-  /** Why the node refuses writes; null if it accepts them. */
-  writeRefusal(): string | null;
-  readonly settings: Pick<Settings, "electionTicksMin" | "tickMs">;
-  /** Called when the node becomes ready or unready. */
-  onChange(isReady: boolean): void;
-  log(text: string): void;
-}
 
 /**
  * A successful read counts for at least this time, and for several election timeouts: a node must not
@@ -51,12 +29,16 @@ const LOG_AFTER_MS = 2000;
 /** A ready node makes this many reads while one read counts. A node that isn't ready tries all the time. */
 const READS = 4;
 
+const OTHER_DATA =
+  "the node has other data than the majority, and serves no reads. Stop it, move its data directory " +
+  "aside, which may have writes that the others lack, and start it again: it copies their data";
+const UNDECIDED =
+  "the nodes have different data, and no majority has the same. Keep all data directories, and start " +
+  "the nodes that are down. If all are running, see docs/operations.md";
+
 export class NodeHealth {
-  readonly #options: NodeHealthOptions;
-  /**
-   * What keeps the node out of its cluster; null if nothing does. Parts of the node that find out
-   * why it can't take part set this, and clear it again.
-   */
+  readonly #host: NodeHost;
+  /** What keeps the node out of its cluster, such as the loss of a majority; null if nothing does. */
   obstacle: string | null = null;
   /** How messages of other nodes have contradicted this node's log since the last read. */
   conflict: string | null = null;
@@ -66,8 +48,9 @@ export class NodeHealth {
   #isReading = false;
   /** True once all replicas of the node have voted. */
   #isComplete = false;
-  /** See {@linkcode NodeCondition}. Both visit all groups, so they aren't computed for each request. */
+  /** The databases and shards whose replicas the node has waited for since its start; or null. */
   #awaited: string | null = "default";
+  /** A fault of a database that leaves the node ready. Finding it visits all groups, so only reads do that. */
   #warning = "";
   /** True if a restore was unfinished at the last successful read. */
   #wasRestoring = false;
@@ -81,55 +64,90 @@ export class NodeHealth {
   #textMs = 0;
   #logged = "";
 
-  constructor(options: NodeHealthOptions) {
-    this.#options = options;
-    this.#progressMs = options.clock.nowMs();
-    const { electionTicksMin, tickMs } = options.settings;
+  constructor(host: NodeHost) {
+    this.#host = host;
+    this.#progressMs = this.#nowMs;
+    const { electionTicksMin, tickMs } = host.settings;
     const electionMs = ELECTIONS * electionTicksMin * tickMs;
     this.#readValidMs = Math.max(READ_VALID_MS_MIN, electionMs);
   }
 
   /** Whether the node is ready at this moment. */
   get readiness(): Readiness {
-    const { group, peers, addressOf } = this.#options;
-    const { core, store, member, configuration } = group;
-    const { voters, learners } = configuration;
-    const isLearner = learners.includes(member);
-    const others = voters.filter((id) => id !== member).map(nodeOfMember);
-    const unreachable = others.filter((nodeId) => !peers.isResponsive(nodeId));
+    const reason = this.#unreadyReason();
+    if (reason !== "") return { isReady: false, reason };
+    const { core, store, stateCheck } = this.#host.group;
+    // The node stays ready: perhaps only one other node disagrees, and is itself wrong or hostile. That
+    // node must not be able to take this node down.
+    if (stateCheck.verdict === "undecided") {
+      return { isReady: true, reason: UNDECIDED };
+    }
     // A lagging follower may not know that a restore has finished, so it waits for a read to confirm it.
     const isRestoring = core.role === "leader" || this.#wasRestoring;
-    return readinessOf({
-      obstacle: this.obstacle,
-      isStopping: this.#isStopping,
-      writeRefusal: this.#options.writeRefusal(),
-      isMember: isLearner || voters.includes(member),
-      awaitsVote: !this.#isComplete && this.#awaitsVote,
-      awaited: this.#awaited,
-      warning: [this.#warning, isRestoring && restoreWarning(store.restoring)]
-        .filter(Boolean).join("; "),
-      isDiverged: group.stateCheck.isDiverged,
-      hasLeader: core.leader !== null,
-      voters: voters.length,
-      unreachableVoters: unreachable.map((nodeId) => {
-        const address = addressOf(nodeId);
-        return address === undefined ? nodeId : `${nodeId} at ${address}`;
-      }),
-      refusal: unreachable.map((nodeId) =>
-        peers.refusalOf(nodeId)
-      ).find((text) => text !== null) ?? null,
-      silentVoters: others.filter((nodeId) =>
-        peers.isResponsive(nodeId) && !peers.isReachedBy(nodeId)
-      ),
-      address: this.#options.address,
-      hasRead: !this.isCutOff,
-      conflict: this.conflict,
-      isStalled:
-        this.#options.clock.nowMs() - this.#progressMs > this.#readValidMs,
-      stateVerdict: group.stateCheck.verdict,
-      appliedIndex: store.state.appliedIndex,
-      commitIndex: core.commit,
-    });
+    const restore = isRestoring && restoreWarning(store.restoring);
+    const warnings = [this.#warning, restore].filter(Boolean);
+    return { isReady: true, reason: warnings.join("; ") };
+  }
+
+  /** Empty if the node is ready. */
+  #unreadyReason(): string {
+    const { group: { stateCheck }, writeRefusal } = this.#host;
+    if (this.#isStopping) return "the node is stopping";
+    if (this.obstacle !== null) return this.obstacle;
+    if (stateCheck.verdict === "minority") return OTHER_DATA;
+    if (stateCheck.isDiverged) return UNDECIDED;
+    // During an election, reads only take longer, so the node stays ready.
+    if (this.isCutOff) return this.conflict ?? this.#cutOffReason();
+    if (!this.#isComplete && this.#awaitsVote || !this.#isMember) {
+      return "the node has the data, and becomes a voter within seconds";
+    }
+    if (this.#nowMs - this.#progressMs > this.#readValidMs) {
+      return "writes are not committed: too few nodes acknowledge them";
+    }
+    if (writeRefusal !== null) return writeRefusal;
+    if (this.#awaited === null) return "";
+    return `the node is still opening or copying ${this.#awaited}. Stop no other node yet`;
+  }
+
+  /** Why reads don't succeed. */
+  #cutOffReason(): string {
+    const { group, peers, addresses, options: { config } } = this.#host;
+    const { core, member, configuration: { voters } } = group;
+    const others = voters.filter((id) => id !== member).map(nodeOfMember);
+    const unreachable = others.filter((id) => !peers.isResponsive(id));
+    const withAddress = (id: string) =>
+      addresses.of(id) === undefined ? id : `${id} at ${addresses.of(id)}`;
+    const refusal = unreachable.map((id) => peers.refusalOf(id)).find(Boolean);
+    const missing = refusal ??
+      `cannot reach ${listed(unreachable.map(withAddress))}`;
+    if (2 * unreachable.length >= voters.length) {
+      return `no majority: ${missing}`;
+    }
+    if (core.leader !== null) {
+      return behindReason(group.store.state.appliedIndex, core.commit);
+    }
+    const silent = others.filter((id) =>
+      peers.isResponsive(id) && !peers.isReachedBy(id)
+    );
+    if (silent.length > 0) {
+      const { address } = nodeOf(config, nodeOfMember(member));
+      const subject = listed(silent) + (silent.length === 1 ? " has" : " have");
+      return `no leader: ${subject} not connected to this node at ${address}. Compare this address with the ` +
+        "configuration files of the other nodes";
+    }
+    if (!this.#isMember) {
+      return "the cluster has not accepted this node yet. If it was removed or is new, add it with: dkv member add";
+    }
+    // An election would have ended by now. So the other nodes probably have a leader.
+    return unreachable.length === 0
+      ? "no leader: an election is in progress"
+      : `no leader: ${missing}. If the leader is there, the network between the two is broken`;
+  }
+
+  /** True if the node is a member in the last configuration that it has applied. */
+  get #isMember(): boolean {
+    const { member, configuration: { voters, learners } } = this.#host.group;
+    return voters.includes(member) || learners.includes(member);
   }
 
   /** True if no linearizable read has succeeded for longer than an election takes. */
@@ -139,9 +157,9 @@ export class NodeHealth {
 
   /** Call on each tick of the node. */
   tick(): void {
-    const { core, pending } = this.#options.group;
+    const { core, pending } = this.#host.group;
     if (pending.proposals === 0 || core.commit !== this.#commit) {
-      this.#progressMs = this.#options.clock.nowMs();
+      this.#progressMs = this.#nowMs;
       this.#commit = core.commit;
     }
     const isDue = !this.#last.isReady ||
@@ -158,7 +176,7 @@ export class NodeHealth {
 
   /** True unless the node votes in `default`, or stays a learner. */
   get #awaitsVote(): boolean {
-    const { group: { member, configuration, isVoting }, peers } = this.#options;
+    const { group: { member, configuration, isVoting }, peers } = this.#host;
     if (isVoting) return false;
     if (isJoint(configuration) || !configuration.learners.includes(member)) {
       return true;
@@ -173,7 +191,7 @@ export class NodeHealth {
 
   /** Call after a linearizable read: an older catalogue may lack groups. */
   #checkReplicas(): void {
-    const { group, redundancy, replicas } = this.#options;
+    const { group, redundancy, replicas } = this.#host;
     this.#warning = this.#findWarning();
     this.#wasRestoring = group.store.restoring.length > 0;
     if (this.#isComplete) return;
@@ -188,7 +206,7 @@ export class NodeHealth {
   }
 
   #findWarning(): string {
-    const { redundancy, replicas } = this.#options;
+    const { redundancy, replicas } = this.#host;
     const groups = replicas.all.map(({ group }) => group);
     const having = (verdict: StateVerdict) =>
       groups.filter((one) => one.stateCheck.verdict === verdict).map((one) =>
@@ -218,8 +236,12 @@ export class NodeHealth {
     ].filter(Boolean).join("; ");
   }
 
+  get #nowMs(): number {
+    return this.#host.environment.clock.nowMs();
+  }
+
   get #readAgeMs(): number {
-    return this.#options.clock.nowMs() - this.#readMs;
+    return this.#nowMs - this.#readMs;
   }
 
   #report(): void {
@@ -227,7 +249,7 @@ export class NodeHealth {
     const wasReady = this.#last.isReady;
     this.#last = readiness;
     if (readiness.isReady !== wasReady) {
-      this.#options.onChange(readiness.isReady);
+      this.#host.options.onReady(readiness.isReady);
     }
     this.#log(readiness);
   }
@@ -236,19 +258,19 @@ export class NodeHealth {
   #log({ isReady, reason }: Readiness): void {
     const state = isReady ? "ready" : "not ready";
     const text = reason === "" ? state : `${state}: ${reason}`;
-    const nowMs = this.#options.clock.nowMs();
+    const nowMs = this.#nowMs;
     if (!isSameText(text, this.#text)) this.#textMs = nowMs;
     this.#text = text;
     const isLasting = isReady || nowMs - this.#textMs >= LOG_AFTER_MS;
     if (!isLasting || isSameText(text, this.#logged)) return;
     this.#logged = text;
-    this.#options.log(text);
+    this.#host.options.logger.info(text);
   }
 
   #read(): void {
-    const beganMs = this.#options.clock.nowMs();
+    const beganMs = this.#nowMs;
     try {
-      this.#options.group.read(
+      this.#host.group.read(
         (error) => {
           this.#isReading = false;
           if (error !== null) return;
@@ -274,64 +296,6 @@ function isSameText(one: string, other: string): boolean {
   return one.replace(progress, "") === other.replace(progress, "");
 }
 
-/** What a node knows about itself. */
-export interface NodeCondition {
-  /**
-   * What keeps the node out of its cluster, such as "waiting for the initial members node2 and node3" or
-   * "the cluster has rejected this node: …"; null if nothing does.
-   */
-  readonly obstacle: string | null;
-  readonly isStopping: boolean;
-  /** Why the node refuses writes, such as a full disk; null if it accepts them. */
-  readonly writeRefusal: string | null;
-  /** True if the node is a member in the last configuration that it has applied. */
-  readonly isMember: boolean;
-  /** True if the node is a learner that the leader soon promotes. */
-  readonly awaitsVote: boolean;
-  /** True if the node knows a leader. */
-  readonly hasLeader: boolean;
-  /** The number of nodes that vote, including this node if it does. */
-  readonly voters: number;
-  /** Voters that this node can't send to, with their addresses: `node3 at 10.0.0.3:50051`. */
-  readonly unreachableVoters: readonly string[];
-  /** Why an unreachable voter refuses this node, or this node refuses the voter; null without a refusal. */
-  readonly refusal: string | null;
-  /** Voters that this node can send to, but that haven't connected to it. */
-  readonly silentVoters: readonly string[];
-  /** Where the other nodes should connect to this node. */
-  readonly address: string;
-  /**
-   * True if a linearizable read has succeeded recently. During an election, reads only take longer,
-   * so the node stays ready.
-   */
-  readonly hasRead: boolean;
-  /** How messages of other nodes have contradicted this node's log since the last read; or null. */
-  readonly conflict: string | null;
-  /** True if writes are waiting, and none has been committed for a while. */
-  readonly isStalled: boolean;
-  /** Whether the node has the same data as the others. */
-  readonly stateVerdict: StateVerdict;
-  /** True if the node doesn't serve `default` because its data differs. */
-  readonly isDiverged: boolean;
-  /** The databases and shards whose replicas the node has waited for since its start; or null. */
-  readonly awaited: string | null;
-  /**
-   * Describes a problem that leaves the node ready: a database other than `default` has a fault, or a
-   * restore hasn't finished. Usually empty.
-   */
-  readonly warning: string;
-  readonly appliedIndex: number;
-  /** The highest index that this node knows to be committed. */
-  readonly commitIndex: number;
-}
-
-const OTHER_DATA =
-  "the node has other data than the majority, and serves no reads. Stop it, move its data directory " +
-  "aside, which may have writes that the others lack, and start it again: it copies their data";
-const UNDECIDED =
-  "the nodes have different data, and no majority has the same. Keep all data directories, and start " +
-  "the nodes that are down. If all are running, see docs/operations.md";
-
 /**
  * Names the databases that a restore still hides; returns "" if there are none. The node stays ready, so that
  * a load balancer still sends `dkv restore` to it.
@@ -344,66 +308,7 @@ function restoreWarning([first, ...others]: readonly string[]): string {
   return `${names} unavailable until dkv restore has finished. If it was interrupted, repeat or cancel it`;
 }
 
-/** Decides whether a node in this condition is ready. */
-export function readinessOf(condition: NodeCondition): Readiness {
-  const reason = reasonOf(condition);
-  if (reason !== "") return { isReady: false, reason };
-  // The node stays ready: perhaps only one other node disagrees, and is itself wrong or hostile. That
-  // node must not be able to take this node down.
-  const isUndecided = condition.stateVerdict === "undecided";
-  return { isReady: true, reason: isUndecided ? UNDECIDED : condition.warning };
-}
-
-function reasonOf(condition: NodeCondition): string {
-  const { obstacle, isStopping, writeRefusal } = condition;
-  if (isStopping) return "the node is stopping";
-  if (obstacle !== null) return obstacle;
-  if (condition.stateVerdict === "minority") return OTHER_DATA;
-  if (condition.isDiverged) return UNDECIDED;
-  if (!condition.hasRead) {
-    if (condition.conflict !== null) return condition.conflict;
-    const hasMajority =
-      2 * condition.unreachableVoters.length < condition.voters;
-    return condition.hasLeader && hasMajority
-      ? behindReason(condition)
-      : noLeaderReason(condition);
-  }
-  if (condition.awaitsVote || !condition.isMember) {
-    return "the node has the data, and becomes a voter within seconds";
-  }
-  if (condition.isStalled) {
-    return "writes are not committed: too few nodes acknowledge them";
-  }
-  if (writeRefusal !== null || condition.awaited === null) {
-    return writeRefusal ?? "";
-  }
-  return `the node is still opening or copying ${condition.awaited}. Stop no other node yet`;
-}
-
-function noLeaderReason(condition: NodeCondition): string {
-  const { voters, unreachableVoters, silentVoters, isMember } = condition;
-  const missing = condition.refusal ??
-    `cannot reach ${listed(unreachableVoters)}`;
-  const reached = voters - unreachableVoters.length;
-  if (2 * reached <= voters) return `no majority: ${missing}`;
-  if (silentVoters.length > 0) {
-    const have = silentVoters.length === 1 ? "has" : "have";
-    const silence = `${
-      listed(silentVoters)
-    } ${have} not connected to this node`;
-    return `no leader: ${silence} at ${condition.address}. Compare this address with the ` +
-      "configuration files of the other nodes";
-  }
-  if (!isMember) {
-    return "the cluster has not accepted this node yet. If it was removed or is new, add it with: dkv member add";
-  }
-  // An election would have ended by now. So the other nodes probably have a leader.
-  return unreachableVoters.length === 0
-    ? "no leader: an election is in progress"
-    : `no leader: ${missing}. If the leader is there, the network between the two is broken`;
-}
-
-function behindReason({ appliedIndex, commitIndex }: NodeCondition): string {
+function behindReason(appliedIndex: number, commitIndex: number): string {
   // Until a snapshot has arrived, an empty node knows of no committed entry.
   if (commitIndex === 0) {
     return "the node is catching up: it waits for the leader's data";

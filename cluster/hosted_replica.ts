@@ -5,10 +5,8 @@
  */
 
 import type { Cancel } from "../base/clock.ts";
-import type { Settings } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS, MIB } from "../base/limits.ts";
-import type { TokenBucket } from "../base/token_bucket.ts";
 import type { Logger } from "../base/log.ts";
 import type {
   ReplicaStorage,
@@ -19,8 +17,8 @@ import type { GroupOptions, GroupOutputs } from "./group/group_options.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
-import type { Environment, Network, SnapshotTransfers } from "./environment.ts";
-import type { ReadyCycles } from "./ready_cycles.ts";
+import type { SnapshotTransfers } from "./environment.ts";
+import type { NodeHost } from "./host.ts";
 
 /** Trades the speed of one group for the cost of many. No guarantee depends on it. */
 export interface Tuning {
@@ -65,21 +63,6 @@ export const frugal = (groups: number): Tuning => ({
   announcesCommits: false,
 });
 
-/** What the replicas of a node share. */
-export interface ReplicaContext {
-  readonly environment: Environment;
-  readonly settings: Settings;
-  readonly cycles: ReadyCycles<HostedReplica>;
-  readonly network: () => Network;
-  readonly logger: Logger;
-  /** Limits the log lines about slow requests. */
-  readonly slowLines: TokenBucket;
-  /** The outputs that are the same for all groups. */
-  readonly outputs: Pick<GroupOutputs, "writeRefusal"> & Partial<GroupOutputs>;
-  /** Called for a message that no correct replica sends. */
-  readonly onImpossible: (reason: string) => void;
-}
-
 export interface HostedReplicaOptions
   extends
     Omit<GroupOptions, "settings" | "seed" | "origin" | "outputs" | "raft"> {
@@ -101,12 +84,12 @@ export class HostedReplica {
   readonly fail: (error: unknown) => void;
   /** True once nothing more may be written or sent. */
   isHalted = false;
-  readonly #context: ReplicaContext;
+  readonly #host: NodeHost;
   #cancelTimer: Cancel = () => {};
 
-  constructor(options: HostedReplicaOptions, context: ReplicaContext) {
-    const { environment, settings } = context;
-    this.#context = context;
+  constructor(options: HostedReplicaOptions, host: NodeHost) {
+    const { environment, settings } = host;
+    this.#host = host;
     this.disk = options.disk;
     this.database = options.database;
     this.fail = options.onFailure;
@@ -144,11 +127,25 @@ export class HostedReplica {
     }
   }
 
-  #outputs({ disk, tuning, logger }: HostedReplicaOptions): GroupOutputs {
-    const { cycles, network, outputs, onImpossible, environment } =
-      this.#context;
+  #outputs(options: HostedReplicaOptions): GroupOutputs {
+    const { disk, database, tuning, logger } = options;
+    const host = this.#host;
+    const { cycles, environment, settings } = host;
+    const { sync, commit } = host.options.metrics.diskTimes;
     return {
-      ...outputs,
+      now: () => ({
+        nowMs: environment.clock.nowMs(),
+        diskMs: 1000 * (sync.sum + commit.sum),
+      }),
+      sinceTickMs: () => host.ticker.sinceTickMs,
+      wallMsOf: (member, isAlone) => host.clocks.wallMsOf(member, isAlone),
+      clusterConfiguration: () => host.group.core.configuration,
+      clusterVersion: () => host.version.current,
+      writeRefusal: () => host.writeRefusal,
+      isUnfit: () =>
+        host.slowDisk.isSlow || host.maintenance.isFilling || host.isStopping,
+      refusalToRemove: (hosts) => host.redundancy.refusalToRemove(hosts),
+      usersChanged: () => host.replicas.checkPermissions(),
       send: (message) => this.#send(message),
       runJob: (step, priority) =>
         environment.scheduler.run(() => !this.isHalted && step(), {
@@ -158,7 +155,7 @@ export class HostedReplica {
       wake: () => cycles.wake(this),
       ...tuning.quiesces && {
         isReachable: (member: MemberId) =>
-          network().connected(nodeOfMember(member)),
+          host.peers.connected(nodeOfMember(member)),
       },
       after: (delayMs, run) => {
         this.#cancelTimer = environment.clock.after(delayMs, run);
@@ -166,23 +163,14 @@ export class HostedReplica {
       sendSnapshot: (to, term) => this.snapshots.send(to, term),
       installSnapshot: (meta) => this.snapshots.install(meta),
       refused: ({ from }, reason) => {
-        onImpossible(reason);
-        const error = new DkvError(
-          "MALFORMED",
-          `Impossible message: ${reason}`,
-        );
-        network().refuse(nodeOfMember(from), error);
+        host.health.conflict = reason;
+        const text = `Impossible message: ${reason}`;
+        host.peers.refuse(nodeOfMember(from), new DkvError("MALFORMED", text));
       },
       timed: (request, times) => {
-        const { settings, slowLines } = this.#context;
-        if (times.totalMs < settings.slowRequestMs || !slowLines.tryTake(1)) {
-          return;
-        }
-        logger.warn("slow request", {
-          request,
-          database: this.database,
-          ...times,
-        });
+        if (times.totalMs < settings.slowRequestMs) return;
+        if (!host.slowLines.tryTake(1)) return;
+        logger.warn("slow request", { request, database, ...times });
       },
       diskExhausted: () => disk.exhausted,
       log: (level, text, fields) => logger[level](text, fields),
@@ -191,9 +179,9 @@ export class HostedReplica {
 
   #send(message: Message): void {
     const nodeId = nodeOfMember(message.to);
-    const network = this.#context.network();
+    const { peers } = this.#host;
     // Some members have no connection: members with an unknown address, and this node's former member,
     // which stays in the configuration until the new member has replaced it.
-    if (network.has(nodeId)) network.send(nodeId, this.group.id, message);
+    if (peers.has(nodeId)) peers.send(nodeId, this.group.id, message);
   }
 }

@@ -18,25 +18,19 @@ import { DEFAULT } from "../store/catalogue.ts";
 import type { Grant } from "../store/grant.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { UserDirectory } from "../store/users.ts";
-import type { ReadCallback } from "./group/pending_reads.ts";
+import type { Group } from "./group/group.ts";
 
 /** How often the leader is asked. */
 const RENEW_MS = 1000;
 
-/** The part of the group `default` that has the users. */
-export interface UserGroup {
-  readonly store: { readonly users: UserDirectory };
-  read(done: ReadCallback, timeoutMs: number): void;
-}
-
 export class KnownUsers {
-  readonly #group: UserGroup;
+  readonly #group: Group;
   readonly #nowMs: () => number;
   /** This node knows all changes that were acknowledged before this time. */
   #knownMs = -Infinity;
   #askedMs = -Infinity;
 
-  constructor(group: UserGroup, nowMs = () => performance.now()) {
+  constructor(group: Group, nowMs: () => number) {
     this.#group = group;
     this.#nowMs = nowMs;
   }

@@ -35,33 +35,22 @@ import {
   type PlacedReplica,
 } from "../store/catalogue.ts";
 import { KeyLoader } from "../store/index/key_loader.ts";
-import type { UserDirectory } from "../store/users.ts";
+import type { NodeHost } from "./host.ts";
+import {
+  isRejoined,
+  type MemberIdentity,
+  nodeOfMember,
+} from "./peer/identity.ts";
 import {
   FAST,
   frugal,
   HostedReplica,
   type HostedReplicaOptions,
-  type ReplicaContext,
 } from "./hosted_replica.ts";
 import { changeCatalogue, Moves } from "./moves.ts";
 
 /** How often a damaged replica asks to leave its group. */
 const LEAVE_TICKS = 10;
-
-interface ReplicasOptions {
-  /** This node's member id in `default`. */
-  readonly host: MemberId;
-  /** The members with which `default` began. */
-  readonly bootstrap: Configuration;
-  /** See {@linkcode GroupOptions}. */
-  readonly tokenSecret: string;
-  /** For messages. */
-  readonly directory: string;
-  /** See {@linkcode Redundancy.mayLeave}. */
-  readonly mayLeave: (group: GroupPlacement) => boolean;
-  /** Called when the node must stop. */
-  readonly onFailure: (error: unknown) => void;
-}
 
 /** Gets notified of the replicas that run on this node. */
 export interface ReplicaObserver {
@@ -94,8 +83,9 @@ interface Slot {
 export class Replicas {
   /** The replica of `default`. */
   readonly main: HostedReplica;
-  readonly #options: ReplicasOptions;
-  readonly #context: ReplicaContext;
+  readonly #host: NodeHost;
+  /** This node's member id in `default`. */
+  readonly #hostId: MemberId;
   readonly #files: ReplicaFiles;
   readonly #slots = new Map<GroupId, Slot>();
   /** The replicas that have been created for the catalogue, by group. */
@@ -117,18 +107,18 @@ export class Replicas {
    *
    * @throws {DkvError} DATA_CORRUPT, DISK_FULL, DISK_FAILED
    */
-  constructor(options: ReplicasOptions, context: ReplicaContext) {
-    const { environment, logger } = context;
-    this.#options = options;
-    this.#context = context;
+  constructor(host: NodeHost) {
+    const { environment, options: { identity, credentials, logger } } = host;
+    this.#host = host;
+    this.#hostId = identity.memberId;
     this.#files = environment.files;
     const slot = this.#addSlot({
       id: DEFAULT,
       database: DEFAULT,
-      member: options.host,
-      bootstrap: options.bootstrap,
+      member: identity.memberId,
+      bootstrap: bootstrapOf(identity),
+      tokenSecret: credentials?.isSecure ? environment.randomHex(32) : "",
       clusterId: environment.randomHex(16),
-      tokenSecret: options.tokenSecret,
       ifEmpty: "uncommitted",
       tuning: FAST,
       logger,
@@ -237,7 +227,8 @@ export class Replicas {
   }
 
   /** Ends the watches of users that have lost their permissions. Call when users have changed. */
-  checkPermissions(users: Pick<UserDirectory, "grantOf">): void {
+  checkPermissions(): void {
+    const { users } = this.#host;
     for (const { group, database } of this.all) {
       // The group that holds the users checks its watches as it applies each change.
       if (group.id !== DEFAULT) {
@@ -294,7 +285,7 @@ export class Replicas {
   }
 
   get #placements(): GroupPlacement[] {
-    return this.#catalogue.groupsOf(this.#options.host);
+    return this.#catalogue.groupsOf(this.#hostId);
   }
 
   // ---------------------------------------------------------------- one replica
@@ -315,7 +306,7 @@ export class Replicas {
     const { id, bootstrap, ifEmpty, tuning } = slot.spec;
     if (ifEmpty === "damaged" && !this.#files.exists(id)) {
       throw corruptError(
-        `${this.#options.directory}/${id}.db`,
+        `${this.#host.options.directory}/${id}.db`,
         "it is missing or empty",
       );
     }
@@ -352,7 +343,7 @@ export class Replicas {
       loader,
       budgets,
       onFailure,
-    }, this.#context);
+    }, this.#host);
     this.#observer?.opened(slot.replica);
   }
 
@@ -360,7 +351,7 @@ export class Replicas {
   #schedule(steps: Generator<void>, slot: Slot): void {
     const step = () =>
       this.#state !== "halted" && slot.disk !== null && !steps.next().done;
-    this.#context.environment.scheduler.schedule(step, {
+    this.#host.environment.scheduler.schedule(step, {
       priority: "bulk",
       onError: (error) => this.#fail(slot, error),
     });
@@ -394,7 +385,7 @@ export class Replicas {
     if (isStopped || this.#state === "halted") return;
     const isLocal = hasCode(error, "DATA_CORRUPT") &&
       !(error instanceof NodeDamageError) && id !== DEFAULT;
-    if (!isLocal) return this.#options.onFailure(NodeDamageError.from(error));
+    if (!isLocal) return this.#host.fail(NodeDamageError.from(error));
     slot.damage = error as Error;
     this.#stop(slot);
     logger.error(
@@ -409,10 +400,12 @@ export class Replicas {
    */
   #leave(id: GroupId): void {
     const placement = this.#catalogue.group(id);
-    if (placement === null || !this.#options.mayLeave(placement)) return;
+    if (placement === null || !this.#host.redundancy.mayLeave(placement)) {
+      return;
+    }
     const { replicas, epoch } = placement;
     const hosts = replicas.map(({ host }) => host).filter((host) =>
-      host !== this.#options.host
+      host !== this.#hostId
     );
     if (hosts.length === replicas.length) return;
     changeCatalogue(this.main.group, {
@@ -430,7 +423,7 @@ export class Replicas {
    * the memory of their votes.
    */
   #createList(): Map<GroupId, MemberId> {
-    const path = `${this.#options.directory}/groups.json`;
+    const path = `${this.#host.options.directory}/groups.json`;
     if (this.#placements.length > 0) throw corruptError(path, "it is missing");
     if (this.#files.saveList(new Map())) return new Map();
     throw new DkvError("DISK_FULL", `No space left to create ${path}`);
@@ -475,9 +468,7 @@ export class Replicas {
 
   #ownReplica(id: GroupId): PlacedReplica | undefined {
     const { replicas = [], former = [] } = this.#catalogue.group(id) ?? {};
-    return [...replicas, ...former].find(({ host }) =>
-      host === this.#options.host
-    );
+    return [...replicas, ...former].find(({ host }) => host === this.#hostId);
   }
 
   /** False if the disk is full. The other replicas of the group serve it until there is space. */
@@ -497,7 +488,7 @@ export class Replicas {
       tokenSecret: "",
       ifEmpty: isNew ? "new" : "damaged",
       tuning: frugal(this.#placements.length),
-      logger: this.#context.logger.with({ database, group: id }),
+      logger: this.#host.options.logger.with({ database, group: id }),
     });
     try {
       this.#openFile(slot);
@@ -559,4 +550,15 @@ export class Replicas {
     this.#files.saveList(this.#created);
     return true;
   }
+}
+
+/** The configuration to start with: the initial members. A joining node isn't one of the voters. */
+function bootstrapOf({ founders, memberId }: MemberIdentity): Configuration {
+  if (!isRejoined(memberId)) return simpleConfiguration(founders, []);
+  const others = founders.filter((id) => id !== nodeOfMember(memberId));
+  if (others.length === 0) {
+    const text = "A node cannot join a cluster that has no other nodes";
+    throw new DkvError("CONFIG_INVALID", text);
+  }
+  return simpleConfiguration(others, []);
 }

@@ -5,9 +5,7 @@
  * @module
  */
 
-import type { Settings } from "../base/config.ts";
-import type { Logger } from "../base/log.ts";
-import type { Histogram } from "../base/metrics.ts";
+import type { NodeHost } from "./host.ts";
 
 /** A sync is slow if it takes this share of the shortest election timeout. */
 const SLOW_SHARE = 0.25;
@@ -21,16 +19,8 @@ const STALL_ELECTIONS = 4;
 /** The disk has recovered after this many ticks without a slow sync. */
 const RECOVERY_TICKS = 600;
 
-export interface SlowDiskOptions {
-  /** The durations of the journal's syncs, in seconds. */
-  readonly syncs: Histogram;
-  readonly settings: Pick<Settings, "electionTicksMin" | "tickMs">;
-  readonly directory: string;
-  readonly logger: Pick<Logger, "info" | "warn">;
-}
-
 export class SlowDisk {
-  readonly #options: SlowDiskOptions;
+  readonly #host: NodeHost;
   #isSlow = false;
   /** The totals of the histogram at the last tick. */
   #before = { count: 0, sum: 0 };
@@ -39,8 +29,8 @@ export class SlowDisk {
   /** The duration of the last stall; 0 once the disk has recovered. */
   #stallMs = 0;
 
-  constructor(options: SlowDiskOptions) {
-    this.#options = options;
+  constructor(host: NodeHost) {
+    this.#host = host;
   }
 
   get isSlow(): boolean {
@@ -57,7 +47,8 @@ export class SlowDisk {
 
   /** Call on each tick of the node. */
   tick(): void {
-    const { syncs, settings, directory, logger } = this.#options;
+    const { settings, options: { metrics, directory, logger } } = this.#host;
+    const syncs = metrics.diskTimes.sync;
     const before = this.#before;
     if (++this.#ticksSinceSlow >= RECOVERY_TICKS) this.#stallMs = 0;
     if (syncs.sum === before.sum) return;

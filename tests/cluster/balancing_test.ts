@@ -1,5 +1,8 @@
 import { assertEquals } from "@std/assert";
 import { Balancing } from "../../cluster/balancing.ts";
+import type { NodeHost } from "../../cluster/host.ts";
+import { Redundancy } from "../../cluster/placement/redundancy.ts";
+import type { Message } from "../../replicate/message.ts";
 import { newReplica, singleGroup } from "../service/single.ts";
 
 Deno.test("balancing: the load of a replaced replica counts from zero", () => {
@@ -9,22 +12,27 @@ Deno.test("balancing: the load of a replaced replica counts from zero", () => {
   main.runCycle();
   let group = singleGroup();
   const writes: number[] = [];
-  const balancing = new Balancing({
-    host: "n1",
-    main,
-    groups: () => [{ group, disk: { rows: { usedBytes: 0 } } }],
-    readsOf: () => 0,
-    tickMs: 25,
-    locations: () => [],
-    isUp: () => true,
-    votesIn: () => true,
-    isDiskFull: () => false,
-    send(message) {
-      if (message.type !== "load") return;
-      writes.push(...message.groups.map((one) => one.writes));
+  const isUp = () => true;
+  const host = {
+    group: main,
+    settings: { tickMs: 25 },
+    writeRefusal: null,
+    isUp,
+    redundancy: new Redundancy({ host: "n1", main, isUp, votesIn: () => true }),
+    replicas: {
+      get all() {
+        return [{ group, disk: { rows: { usedBytes: 0 } } }];
+      },
+      readsOf: () => 0,
     },
-    change() {},
-  });
+    peers: {
+      send(_to: string, _group: string, message: Message) {
+        if (message.type !== "load") return;
+        writes.push(...message.groups.map((one) => one.writes));
+      },
+    },
+  };
+  const balancing = new Balancing(host as unknown as NodeHost);
   for (
     const step of [
       () => {},

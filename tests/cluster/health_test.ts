@@ -1,36 +1,91 @@
 /** When a node is ready, and what it says otherwise. */
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import { type NodeCondition, readinessOf } from "../../cluster/health.ts";
+import type { ReadCallback } from "../../cluster/group/pending_reads.ts";
+import { NodeHealth } from "../../cluster/health.ts";
+import type { NodeHost } from "../../cluster/host.ts";
 
-const READY: NodeCondition = {
-  obstacle: null,
+/** The condition of node1, in a cluster of three. */
+const READY = {
+  obstacle: null as string | null,
   isStopping: false,
-  writeRefusal: null,
+  writeRefusal: null as string | null,
   isMember: true,
   awaitsVote: false,
   hasLeader: true,
-  voters: 3,
-  unreachableVoters: [],
-  refusal: null,
-  silentVoters: [],
-  address: "a:1",
+  unreachableVoters: [] as string[],
+  refusal: null as string | null,
+  silentVoters: [] as string[],
   hasRead: true,
-  conflict: null,
+  conflict: null as string | null,
   isStalled: false,
   stateVerdict: "same",
-  isDiverged: false,
-  awaited: null,
-  warning: "",
   appliedIndex: 100,
   commitIndex: 100,
 };
+type NodeCondition = typeof READY;
+
+function groupIn(condition: NodeCondition) {
+  const { isMember, awaitsVote, appliedIndex, commitIndex } = condition;
+  const isVoting = isMember && !awaitsVote;
+  return {
+    member: "node1",
+    isVoting,
+    configuration: {
+      voters: [...isVoting ? ["node1"] : [], "node2", "node3"],
+      votersOutgoing: awaitsVote ? ["node2", "node3"] : [],
+      learners: awaitsVote ? ["node1"] : [],
+    },
+    core: { leader: condition.hasLeader ? "node2" : null, commit: commitIndex },
+    store: { state: { appliedIndex }, restoring: [] },
+    stateCheck: { verdict: condition.stateVerdict },
+    pending: { proposals: Number(condition.isStalled) },
+  };
+}
+
+/** The readiness of a node that has been in a condition for a minute. */
+function readinessOf(condition: NodeCondition) {
+  const { unreachableVoters, silentVoters, refusal, writeRefusal } = condition;
+  const reads: ReadCallback[] = [];
+  let nowMs = 0;
+  const host = {
+    group: {
+      ...groupIn(condition),
+      read: (done: ReadCallback) => reads.push(done),
+    },
+    writeRefusal,
+    settings: { electionTicksMin: 10, tickMs: 50 },
+    environment: { clock: { nowMs: () => nowMs } },
+    options: {
+      config: { nodes: [{ id: "node1", address: "a:1" }] },
+      logger: { info() {} },
+      onReady() {},
+    },
+    addresses: { of: (id: string) => id === "node2" ? "b:1" : "c:1" },
+    peers: {
+      isResponsive: (id: string) => !unreachableVoters.includes(id),
+      isReachedBy: (id: string) => !silentVoters.includes(id),
+      refusalOf: () => refusal,
+    },
+    replicas: { all: [], unavailable: new Map() },
+    redundancy: { weakest: null, awaitedGroups: () => [] },
+  };
+  const health = new NodeHealth(host as unknown as NodeHost);
+  for (nowMs of [0, 60_000]) {
+    health.tick();
+    if (condition.hasRead) reads.pop()!(null);
+  }
+  health.obstacle = condition.obstacle;
+  health.conflict = condition.conflict;
+  if (condition.isStopping) health.stop();
+  return health.readiness;
+}
 
 const CASES: readonly [string, Partial<NodeCondition>][] = [
   ["", {}],
   // Requests outlast an election.
   ["", { hasLeader: false }],
-  ["", { unreachableVoters: ["node2 at b:1", "node3 at c:1"] }],
+  ["", { unreachableVoters: ["node2", "node3"] }],
   ["the node is stopping", { isStopping: true }],
   ["waiting for node2", { obstacle: "waiting for node2" }],
   [
@@ -48,7 +103,7 @@ const CASES: readonly [string, Partial<NodeCondition>][] = [
   ],
   [
     "no leader: cannot reach node2 at b:1. If the leader is there, the network between the two is broken",
-    { hasRead: false, hasLeader: false, unreachableVoters: ["node2 at b:1"] },
+    { hasRead: false, hasLeader: false, unreachableVoters: ["node2"] },
   ],
   [
     "no leader: node2 has not connected to this node at a:1. Compare this address with the " +
@@ -60,7 +115,7 @@ const CASES: readonly [string, Partial<NodeCondition>][] = [
     {
       hasRead: false,
       hasLeader: false,
-      unreachableVoters: ["node2 at b:1", "node3 at c:1"],
+      unreachableVoters: ["node2", "node3"],
     },
   ],
   [
@@ -68,7 +123,7 @@ const CASES: readonly [string, Partial<NodeCondition>][] = [
     {
       hasRead: false,
       hasLeader: false,
-      unreachableVoters: ["node2 at b:1", "node3 at c:1"],
+      unreachableVoters: ["node2", "node3"],
       refusal: 'node2 refuses "node1": its cluster is "a", not "b"',
     },
   ],
