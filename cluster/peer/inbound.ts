@@ -1,5 +1,5 @@
 /**
- * One stream that another node has opened to this node: checks the handshake, delivers the messages and
+ * The calls that other nodes open to this node. A stream checks the handshake, delivers the messages and
  * acknowledges them. {@linkcode Outbound} is the other end.
  *
  * @module
@@ -7,7 +7,7 @@
 
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
-import { assert, DkvError, unreachable } from "../../base/errors.ts";
+import { DkvError, unreachable } from "../../base/errors.ts";
 import {
   type Frame,
   type FrameReply,
@@ -16,97 +16,106 @@ import {
   writeFrameReply,
 } from "../../proto/generated/peer.ts";
 import { decodeFrame, encodeForPeer } from "./frame.ts";
-import type { NodeId } from "./handshake.ts";
 import { type PeerLimits, refuse } from "./rpc.ts";
 
 /** The accepting end of a call from another node. */
 export type ServerCall = grpc.ServerDuplexStream<Buffer, Buffer>;
 
-/** What the accepting end of a call needs for the handshake. */
+/** What the accepting end of a call needs from its node. */
 export interface AcceptOptions {
   readonly limits: PeerLimits;
   /** How this node introduces itself. */
   readonly hello: () => Hello;
   /** A reason to refuse the other node, or null. */
   readonly refusalOf: (hello: Hello) => string | null;
-}
-
-/** How to make an {@linkcode Inbound}. */
-export interface InboundOptions extends AcceptOptions {
   /** Called when both nodes have accepted each other. */
-  readonly onOpen: (inbound: Inbound, hello: Hello) => void;
+  readonly onOpen: (accepted: AcceptedCall, dialer: Hello) => void;
   readonly onMessages: (from: Hello, messages: Messages) => void;
-  /** Called once. The error is null if the other node ended the stream. */
-  readonly onEnd: (inbound: Inbound, error: DkvError | null) => void;
+  /** Called once. The error is null if the call is complete, or if the other node has ended it. */
+  readonly onEnd: (accepted: AcceptedCall, error: DkvError | null) => void;
 }
 
-/** One accepted stream. The dialer is the node that opened it. */
-export class Inbound {
-  readonly #call: ServerCall;
-  readonly #options: InboundOptions;
-  /** Null until the dialer has been accepted. */
-  #hello: Hello | null = null;
-  #isOpen = false;
-  /** The node id that the dialer claims to have. Only for the log. */
-  #claimedId = "";
-  #ended = false;
+/** What streams and snapshots have in common. The dialer is the node that opened the call. */
+export abstract class AcceptedCall {
+  /** The node id that the dialer claims to have; empty before its hello. Only for the log. */
+  claimedId = "";
+  /** Null until this node has accepted the dialer. */
+  dialer: Hello | null = null;
+  /** True after the handshake. */
+  isOpen = false;
+  /** When the call last made progress, as `performance.now()`. */
+  movedMs = performance.now();
+  protected isEnded = false;
+  protected readonly call: ServerCall;
+  protected readonly options: AcceptOptions;
+
+  constructor(call: ServerCall, options: AcceptOptions) {
+    this.call = call;
+    this.options = options;
+    call.on("data", (bytes: Buffer) => {
+      if (this.isEnded) return;
+      this.movedMs = performance.now();
+      this.receive(bytes);
+    });
+    call.on("end", () => this.onInputEnd());
+    call.on("cancelled", () => this.close(null));
+    call.on("error", () => this.close(null));
+  }
+
+  /** How long the call may make no progress. */
+  abstract get silenceMsMax(): number;
+  protected abstract receive(bytes: Buffer): void;
+  /** Called when the dialer has ended its side of the call. */
+  protected abstract onInputEnd(): void;
+
+  /** Ends the call and sends the error to the dialer. */
+  end(error: DkvError): void {
+    if (this.close(error)) refuse(this.call, error);
+  }
+
+  /** Accepts the dialer, or ends the call and returns false. */
+  protected admit(hello: Hello): boolean {
+    this.claimedId = hello.nodeId;
+    const refusal = this.options.refusalOf(hello);
+    if (refusal === null) this.dialer = hello;
+    else this.end(new DkvError("IDENTITY_MISMATCH", refusal));
+    return refusal === null;
+  }
+
+  protected open(): void {
+    if (this.isOpen) return;
+    this.isOpen = true;
+    this.options.onOpen(this, this.dialer!);
+  }
+
+  /** Returns false if the call had already ended. */
+  protected close(error: DkvError | null): boolean {
+    if (this.isEnded) return false;
+    this.isEnded = true;
+    this.options.onEnd(this, error);
+    return true;
+  }
+}
+
+/** A stream of messages. It opens once the dialer accepts this node, too: the address may be wrong. */
+export class Inbound extends AcceptedCall {
   /** Size of all delivered frames after the hello. */
   #bytes = 0;
   /** The value of `#bytes` in the last acknowledgement. */
   #acknowledgedBytes = 0;
-
   #unacknowledgedFrames = 0;
-  /** When the last frame was received, as `performance.now()`. */
-  #receivedMs = performance.now();
 
-  constructor(call: ServerCall, options: InboundOptions) {
-    this.#call = call;
-    this.#options = options;
-    call.on("data", (bytes: Buffer) => this.#receive(bytes));
-    call.on("end", () => {
-      this.#close(null);
-      call.end();
-    });
-    call.on("cancelled", () => this.#close(null));
-    call.on("error", () => this.#close(null));
+  get silenceMsMax(): number {
+    const { peerSilenceMsMax, peerHandshakeMsMax } = this.options.limits;
+    return this.isOpen ? 2 * peerSilenceMsMax : peerHandshakeMsMax;
   }
 
-  /** The id of the dialer; null until it has been accepted. */
-  get nodeId(): NodeId | null {
-    return this.#hello?.nodeId ?? null;
+  protected onInputEnd(): void {
+    this.close(null);
+    this.call.end();
   }
 
-  /**
-   * True once the dialer has accepted this node, too. It doesn't if it has dialed a wrong address.
-   */
-  get isOpen(): boolean {
-    return this.#isOpen;
-  }
-
-  /** The id that the dialer claims to have; empty before its hello. */
-  get claimedId(): string {
-    return this.#claimedId;
-  }
-
-  /** The time since the last frame was received. */
-  silentMs(nowMs: number): number {
-    return nowMs - this.#receivedMs;
-  }
-
-  /** Resets the time without frames, because this process was paused. */
-  resetSilence(nowMs: number): void {
-    this.#receivedMs = nowMs;
-  }
-
-  /** Ends the stream and sends the error to the dialer. */
-  end(error: DkvError): void {
-    if (!this.#close(error)) return;
-    refuse(this.#call, error);
-  }
-
-  #receive(bytes: Buffer): void {
-    if (this.#ended) return;
-    this.#receivedMs = performance.now();
+  protected receive(bytes: Buffer): void {
     let frame: Frame;
     try {
       frame = decodeFrame(bytes);
@@ -123,7 +132,7 @@ export class Inbound {
   }
 
   #checkFrame(frame: Frame): void {
-    if ((frame.type === "hello") === (this.#hello === null)) return;
+    if ((frame.type === "hello") === (this.dialer === null)) return;
     throw new DkvError(
       "MALFORMED",
       frame.type === "hello"
@@ -135,13 +144,13 @@ export class Inbound {
   #handle(frame: Frame): void {
     switch (frame.type) {
       case "hello":
-        return this.#welcome(frame);
+        if (!this.admit(frame)) return;
+        return this.#write({ ...this.options.hello(), type: "welcome" });
       case "messages":
-        this.#open();
-        assert(this.#hello !== null, "Messages are accepted after the hello");
-        return this.#options.onMessages(this.#hello, frame);
+        this.open();
+        return this.options.onMessages(this.dialer!, frame);
       case "ping":
-        return this.#open();
+        return this.open();
       case "goodbye":
         return this.end(new DkvError("IDENTITY_MISMATCH", frame.reason));
       default:
@@ -149,32 +158,15 @@ export class Inbound {
     }
   }
 
-  #welcome(hello: Hello): void {
-    this.#claimedId = hello.nodeId;
-    const refusal = this.#options.refusalOf(hello);
-    if (refusal !== null) {
-      return this.end(new DkvError("IDENTITY_MISMATCH", refusal));
-    }
-    this.#hello = hello;
-    this.#write({ ...this.#options.hello(), type: "welcome" });
-  }
-
-  #open(): void {
-    if (this.#isOpen || this.#hello === null) return;
-    this.#isOpen = true;
-    this.#options.onOpen(this, this.#hello);
-  }
-
   /**
    * Acknowledges pings immediately, and other frames only from time to time: two nodes exchange a
    * small frame for each log entry, and acknowledging each one would double the number of packets.
    */
   #acknowledge(isPing: boolean): void {
-    if (this.#ended) return;
+    if (this.isEnded) return;
     this.#unacknowledgedFrames += 1;
     const unackedBytes = this.#bytes - this.#acknowledgedBytes;
-    const { peerAcknowledgeBytes, peerAcknowledgeFrames } =
-      this.#options.limits;
+    const { peerAcknowledgeBytes, peerAcknowledgeFrames } = this.options.limits;
     if (
       !isPing && unackedBytes < peerAcknowledgeBytes &&
       this.#unacknowledgedFrames < peerAcknowledgeFrames
@@ -185,14 +177,6 @@ export class Inbound {
   }
 
   #write(reply: FrameReply): void {
-    this.#call.write(encodeForPeer(writeFrameReply, reply));
-  }
-
-  /** Returns false if the stream was already closed. */
-  #close(error: DkvError | null): boolean {
-    if (this.#ended) return false;
-    this.#ended = true;
-    this.#options.onEnd(this, error);
-    return true;
+    this.call.write(encodeForPeer(writeFrameReply, reply));
   }
 }

@@ -86,6 +86,10 @@ export class Outbound {
   readonly roundTrips = new Histogram(NETWORK_BOUNDS_S);
   /** The number of messages that were not sent. */
   dropped = 0;
+  /** Why the last attempt ended, if one of the nodes refused the other; otherwise null. */
+  refusal: string | null = null;
+  /** The address that was dialed last, as `host:port`. */
+  dialed: string;
   readonly #options: OutboundOptions;
   /** The configured address. */
   #address: string;
@@ -99,8 +103,6 @@ export class Outbound {
    * permanently, so the same report is ignored from then on.
    */
   #knownReport = "";
-  /** The address that was dialed last. */
-  #dialed: string;
   #state: "waiting" | "dialing" | "open" | "stopped" = "waiting";
   /** Null while waiting or stopped. */
   #attempt: Attempt | null = null;
@@ -111,8 +113,6 @@ export class Outbound {
   #disconnectedMs = 0;
   /** The last failure that was logged. The same failure is not logged again. */
   #reason = "";
-  /** Why the last attempt ended, if one of the nodes refused the other; otherwise null. */
-  #refusal: string | null = null;
 
   /** Messages for the next {@linkcode flush}. Empty unless open. */
   #queue: Envelope[] = [];
@@ -128,19 +128,12 @@ export class Outbound {
 
   /** When the other node last responded, as `performance.now()`. */
   #receivedMs = 0;
-  /** When {@linkcode tick} last ran. A long gap means that this process was paused. */
-  #tickedMs = 0;
 
   constructor(options: OutboundOptions) {
     this.#options = options;
     this.#address = options.address;
     this.#reported = options.address;
-    this.#dialed = options.address;
-  }
-
-  /** The address that was dialed last, as `host:port`. */
-  get address(): string {
-    return this.#dialed;
+    this.dialed = options.address;
   }
 
   /** True while messages can be sent. */
@@ -154,11 +147,6 @@ export class Outbound {
     return this.open && silentMs < 1.5 * this.#options.limits.peerPingMs;
   }
 
-  /** Why one of the nodes refuses the other; null if none does, as far as this node knows. */
-  get refusal(): string | null {
-    return this.#refusal;
-  }
-
   /** Bytes that are sent or queued, and not acknowledged. */
   get unackedBytes(): number {
     return this.#sentBytes - this.#acknowledgedBytes + this.#queueBytes;
@@ -166,8 +154,7 @@ export class Outbound {
 
   /** Starts to connect. */
   start(): void {
-    this.#tickedMs = performance.now();
-    this.#disconnectedMs = this.#tickedMs;
+    this.#disconnectedMs = performance.now();
     this.#dial();
   }
 
@@ -242,11 +229,9 @@ export class Outbound {
   }
 
   /** Sends a ping, and ends the connection after a timeout. Called every `peerPingMs`. */
-  tick(): void {
+  tick({ wasPaused }: { wasPaused: boolean }): void {
     const now = performance.now();
     const { limits } = this.#options;
-    const wasPaused = now - this.#tickedMs > 2 * limits.peerPingMs;
-    this.#tickedMs = now;
     // If this process was paused, responses may be waiting in the socket.
     if (wasPaused) this.#receivedMs = now;
     const attempt = this.#attempt;
@@ -317,10 +302,10 @@ export class Outbound {
     this.#state = "dialing";
     const { nodeId, limits, hello } = this.#options;
     const credentials = this.#options.credentials.to(nodeId);
-    this.#dialed = this.#isReportedNext ? this.#reported : this.#address;
+    this.dialed = this.#isReportedNext ? this.#reported : this.#address;
     this.#isReportedNext = !this.#isReportedNext;
     const attempt: Attempt = {
-      dial: dial(this.#dialed, { method: "Exchange", limits, credentials }),
+      dial: dial(this.dialed, { method: "Exchange", limits, credentials }),
       startedMs: performance.now(),
       leaving: null,
       ended: Promise.withResolvers(),
@@ -367,15 +352,15 @@ export class Outbound {
       return;
     }
     this.#state = "open";
-    if (this.#dialed === this.#address) this.#knownReport = welcome.address;
+    if (this.dialed === this.#address) this.#knownReport = welcome.address;
     this.#failures = 0;
     this.#reason = "";
-    this.#refusal = null;
+    this.refusal = null;
     this.#receivedMs = performance.now();
     // Tells the other node that this node has accepted it.
     this.#write(attempt, { type: "ping" });
     log("info", `connected to ${nodeId}`, {
-      address: this.#dialed,
+      address: this.dialed,
       version: welcome.softwareVersion,
     });
   }
@@ -412,7 +397,7 @@ export class Outbound {
     this.#discard();
     attempt.dial.close();
     const isRefusal = error.code === "IDENTITY_MISMATCH";
-    this.#refusal = isRefusal ? error.message : null;
+    this.refusal = isRefusal ? error.message : null;
     this.#report(error, wasOpen);
     const { limits, onUnreachable } = this.#options;
     const ceiling = Math.min(
@@ -438,7 +423,7 @@ export class Outbound {
 
   #report(error: DkvError, wasOpen: boolean): void {
     const { nodeId, limits, log } = this.#options;
-    const fields = { address: this.#dialed, code: error.code };
+    const fields = { address: this.dialed, code: error.code };
     const isRefusal = error.code === "IDENTITY_MISMATCH";
     const now = performance.now();
     if (wasOpen) {

@@ -19,8 +19,7 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type { Message, SnapshotMeta } from "../../replicate/message.ts";
-import type { IncomingSnapshot } from "../../base/files.ts";
+import type { Message } from "../../replicate/message.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import type { Hello, Messages } from "../../proto/generated/peer.ts";
 import {
@@ -38,12 +37,18 @@ import {
   PEER_SERVICE,
   type PeerLimits,
 } from "./rpc.ts";
-import { type AcceptOptions, Inbound, type ServerCall } from "./inbound.ts";
+import {
+  type AcceptedCall,
+  type AcceptOptions,
+  Inbound,
+  type ServerCall,
+} from "./inbound.ts";
 import { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import { Outbound } from "./outbound.ts";
 import {
-  sendSnapshot,
   SnapshotReceiver,
+  SnapshotSender,
+  type SnapshotSink,
   type SnapshotSource,
 } from "./snapshot_transfer.ts";
 
@@ -83,11 +88,7 @@ export interface PeersOptions {
    * The last check of a handshake: a reason to refuse the node, for example a new disk, or null.
    */
   readonly admit: (hello: Hello) => string | null;
-  /** Opens the destination of an incoming snapshot. Throws a {@linkcode DkvError} to refuse it. */
-  readonly snapshotSink: (
-    group: string,
-    meta: SnapshotMeta,
-  ) => IncomingSnapshot;
+  readonly snapshotSink: SnapshotSink;
 }
 
 /** All connections of one node. */
@@ -96,18 +97,14 @@ export class Peers {
   readonly #limits: PeerLimits;
   readonly #credentials: PeerCredentials;
   /** To each other node. */
-  readonly #outbound: Map<NodeId, Outbound>;
-  /** Connections to removed nodes that gRPC has not closed yet. */
-  readonly #closing = new Set<Promise<void>>();
-  /** All accepted streams that are open. After the handshake, there is one for each node. */
-  readonly #inbound = new Set<Inbound>();
-  readonly #receivers = new Set<SnapshotReceiver>();
-  /** The current incoming snapshot of each node. */
-  readonly #receiverOf = new Map<NodeId, SnapshotReceiver>();
-  /** Cancel the outgoing snapshots: at most one to each node. */
-  readonly #transfers = new Map<NodeId, AbortController>();
-  /** Resolve when the outgoing snapshots have ended. */
-  readonly #transferEnds = new Set<Promise<void>>();
+  readonly #outbound = new Map<NodeId, Outbound>();
+  /** The accepted calls. After the handshake, each node has at most one call in each set. */
+  readonly #streams = new Set<AcceptedCall>();
+  readonly #receivers = new Set<AcceptedCall>();
+  /** At most one snapshot is sent to each node. */
+  readonly #senders = new Map<NodeId, SnapshotSender>();
+  /** Snapshots and closed connections whose end gRPC has not reported yet. */
+  readonly #ending = new Set<Promise<void>>();
   /** Why connections were closed, by the node id that was claimed. It may be false. */
   readonly #closed = new Map<string, Set<string>>();
   #loggedReasons = 0;
@@ -121,18 +118,15 @@ export class Peers {
     this.#options = options;
     this.#limits = { ...PEER_LIMITS, ...options.limits };
     this.#credentials = options.credentials ?? new PeerCredentials(null);
-    this.#outbound = new Map(
-      [...options.addresses].map((
-        [nodeId, address],
-      ) => [nodeId, this.#newOutbound(nodeId, address)]),
-    );
+    this.setAddresses(options.addresses);
   }
 
   /** Adds the service that the other nodes connect to. */
   addTo(server: Pick<grpc.Server, "addService">): void {
     server.addService(PEER_SERVICE, {
-      Exchange: (call: ServerCall) => this.#acceptStream(call),
-      InstallSnapshot: (call: ServerCall) => this.#acceptSnapshot(call),
+      Exchange: (call: ServerCall) => this.#accept(call, this.#streams),
+      InstallSnapshot: (call: ServerCall) =>
+        this.#accept(call, this.#receivers),
     });
   }
 
@@ -165,19 +159,24 @@ export class Peers {
   }
 
   #remove(nodeId: NodeId): void {
-    const outbound = this.#outboundTo(nodeId);
+    this.#track(this.#outboundTo(nodeId).stop());
     this.#outbound.delete(nodeId);
-    const closed: Promise<void> = outbound.stop().then(() => {
-      this.#closing.delete(closed);
-    });
-    this.#closing.add(closed);
-    this.#transfers.get(nodeId)?.abort();
-    const removed = new DkvError(
-      "UNREACHABLE",
-      `${nodeId} is no longer a node of this cluster`,
-    );
-    this.refuse(nodeId, removed);
-    this.#receiverOf.get(nodeId)?.end(removed);
+    const text = `${nodeId} is no longer a node of this cluster`;
+    const removed = new DkvError("UNREACHABLE", text);
+    this.#senders.get(nodeId)?.cancel(removed);
+    for (const call of callsOf(nodeId, this.#accepted)) call.end(removed);
+  }
+
+  /** Makes {@linkcode stop} wait for the end of a call. */
+  #track(end: Promise<void>): Promise<void> {
+    const forget = () => void this.#ending.delete(settled);
+    const settled: Promise<void> = end.then(forget, forget);
+    this.#ending.add(settled);
+    return end;
+  }
+
+  get #accepted(): AcceptedCall[] {
+    return [...this.#streams, ...this.#receivers];
   }
 
   /** True if the node has an address. Only then can messages be sent to it. */
@@ -208,11 +207,10 @@ export class Peers {
    * its message.
    *
    * @throws {DkvError} `OVERLOADED` if that node is already receiving one; `SHUTTING_DOWN`;
-   * `UNREACHABLE` if the node has no address; otherwise as {@linkcode sendSnapshot} of
-   * `snapshot_transfer.ts`.
+   * `UNREACHABLE` if the node has no address; otherwise as {@linkcode SnapshotSender.run}.
    */
   async sendSnapshot(nodeId: NodeId, snapshot: SnapshotSource): Promise<void> {
-    const address = this.#outbound.get(nodeId)?.address;
+    const address = this.#outbound.get(nodeId)?.dialed;
     if (address === undefined) {
       throw new DkvError(
         "UNREACHABLE",
@@ -220,39 +218,26 @@ export class Peers {
       );
     }
     if (this.#stopped) throw shuttingDown();
-    if (this.#transfers.has(nodeId)) {
+    if (this.#senders.has(nodeId)) {
       throw new DkvError(
         "OVERLOADED",
         `A snapshot is already being sent to ${nodeId}, at most 1`,
       );
     }
-    const stop = new AbortController();
-    this.#transfers.set(nodeId, stop);
-    const sending = sendSnapshot(snapshot, {
-      signal: stop.signal,
+    const sender = new SnapshotSender(snapshot, {
       address,
       limits: this.#limits,
       credentials: this.#credentials.to(nodeId),
       hello: helloOf(this.#options.identity),
       refusalOf: (welcome) => this.#refusalOf(welcome, new Set([nodeId])),
     });
-    const settled = sending.catch(() => {});
-    this.#transferEnds.add(settled);
-    try {
-      await sending;
-    } catch (error) {
-      throw this.#stopped ? shuttingDown() : error;
-    } finally {
-      this.#transfers.delete(nodeId);
-      this.#transferEnds.delete(settled);
-    }
+    this.#senders.set(nodeId, sender);
+    await this.#track(sender.run()).finally(() => this.#senders.delete(nodeId));
   }
 
   /** Closes all connections from a node that has sent invalid messages. */
   refuse(nodeId: NodeId, error: DkvError): void {
-    for (const inbound of [...this.#inbound]) {
-      if (inbound.nodeId === nodeId) inbound.end(error);
-    }
+    for (const stream of callsOf(nodeId, this.#streams)) stream.end(error);
   }
 
   /** True if this node can send to the other one. False for ids without an address. */
@@ -272,9 +257,7 @@ export class Peers {
 
   /** True if the other node can send to this node. */
   isReachedBy(nodeId: NodeId): boolean {
-    return [...this.#inbound].some((inbound) =>
-      inbound.isOpen && inbound.nodeId === nodeId
-    );
+    return callsOf(nodeId, this.#streams).some(({ isOpen }) => isOpen);
   }
 
   /** The connections to the other nodes, for metrics. */
@@ -288,14 +271,12 @@ export class Peers {
     this.#stopped = true;
     clearInterval(this.#ticking);
     clearImmediate(this.#flushing);
-    for (const transfer of this.#transfers.values()) transfer.abort();
-    for (const inbound of [...this.#inbound]) inbound.end(shuttingDown());
-    for (const receiver of [...this.#receivers]) receiver.end(shuttingDown());
-    await Promise.all([
-      ...this.#transferEnds,
-      ...this.#closing,
-      ...[...this.#outbound.values()].map((outbound) => outbound.stop()),
-    ]);
+    for (const sender of this.#senders.values()) sender.cancel(shuttingDown());
+    for (const call of this.#accepted) call.end(shuttingDown());
+    for (const outbound of this.#outbound.values()) {
+      this.#track(outbound.stop());
+    }
+    await Promise.all(this.#ending);
   }
 
   #newOutbound(nodeId: NodeId, address: string): Outbound {
@@ -342,115 +323,69 @@ export class Peers {
     });
   }
 
-  #acceptOptions(call: ServerCall): AcceptOptions {
+  /** `calls` are the other calls of the same kind. */
+  #acceptOptions(call: ServerCall, calls: Set<AcceptedCall>): AcceptOptions {
+    const isStream = calls === this.#streams;
     return {
       limits: this.#limits,
       hello: () => withDigest(helloOf(this.#options.identity)),
       refusalOf: (hello) =>
         certificateRefusal(call, hello.nodeId) ?? this.#refusalOfDialer(hello),
-    };
-  }
-
-  #acceptStream(call: ServerCall): void {
-    const inbound = new Inbound(call, {
-      ...this.#acceptOptions(call),
-      onOpen: (opened, hello) => this.#replaceInbound(opened, hello),
+      onOpen: (opened, { nodeId, address }) => {
+        // A node that calls again has lost its old call, even if this node hasn't noticed yet.
+        const error = isStream
+          ? new DkvError("UNREACHABLE", `${nodeId} has opened a newer stream`)
+          : new DkvError("CANCELLED", `${nodeId} has started a newer snapshot`);
+        for (const other of callsOf(nodeId, calls)) {
+          if (other !== opened && other.isOpen) other.end(error);
+        }
+        if (!isStream) return;
+        const mayReach = this.#options.mayReach?.(address) ?? true;
+        this.#outbound.get(nodeId)?.retryNow(mayReach ? address : undefined);
+      },
       onMessages: (from, messages) => {
         // Not before this point: after the welcome, the other node may still refuse this node.
         this.#closed.delete(from.nodeId);
         if (!this.#stopped) this.#options.onMessages(from, messages);
       },
       onEnd: (ended, error) => {
-        this.#inbound.delete(ended);
-        this.#reportClosed(ended.nodeId);
-        if (error !== null) this.#logEnd(ended.claimedId, error);
-      },
-    });
-    this.#inbound.add(inbound);
-    this.#limitHandshakes(inbound);
-  }
-
-  /** A node that connects again has lost its old stream, even if this node hasn't noticed yet. */
-  #replaceInbound(opened: Inbound, { nodeId, address }: Hello): void {
-    for (const other of [...this.#inbound]) {
-      if (other !== opened && other.isOpen && other.nodeId === nodeId) {
-        other.end(
-          new DkvError("UNREACHABLE", `${nodeId} has opened a newer stream`),
-        );
-      }
-    }
-    const mayReach = this.#options.mayReach?.(address) ?? true;
-    this.#outbound.get(nodeId)?.retryNow(mayReach ? address : undefined);
-  }
-
-  #reportClosed(nodeId: NodeId | null): void {
-    if (nodeId === null) return;
-    const isOpen = [...this.#inbound].some((other) => other.nodeId === nodeId);
-    if (!isOpen) this.#options.onInboundClosed?.(nodeId);
-  }
-
-  #acceptSnapshot(call: ServerCall): void {
-    const receiver = new SnapshotReceiver(call, {
-      ...this.#acceptOptions(call),
-      onOpen: (opened, nodeId) => {
-        this.#receiverOf.get(nodeId)?.end(
-          new DkvError("CANCELLED", `${nodeId} has started a newer snapshot`),
-        );
-        this.#receiverOf.set(nodeId, opened);
-      },
-      sink: this.#options.snapshotSink,
-      onDelivered: (from, envelope) => {
-        const messages = { envelopes: [envelope], position: 0 };
-        if (!this.#stopped) this.#options.onMessages(from, messages);
-      },
-      onEnd: (ended, error) => {
-        this.#receivers.delete(ended);
-        if (this.#receiverOf.get(ended.claimedId) === ended) {
-          this.#receiverOf.delete(ended.claimedId);
+        calls.delete(ended);
+        const nodeId = isStream ? ended.dialer?.nodeId : undefined;
+        if (nodeId !== undefined && callsOf(nodeId, calls).length === 0) {
+          this.#options.onInboundClosed?.(nodeId);
         }
         if (error !== null) this.#logEnd(ended.claimedId, error);
       },
-    });
-    this.#receivers.add(receiver);
-    this.#limitHandshakes(receiver);
+    };
   }
 
-  /**
-   * Refuses a new call if this node is stopping, or if too many calls are still in their handshake.
-   */
-  #limitHandshakes(accepted: Inbound | SnapshotReceiver): void {
+  /** Refuses the call if this node is stopping, or if too many calls are still in their handshake. */
+  #accept(call: ServerCall, calls: Set<AcceptedCall>): void {
+    const options = this.#acceptOptions(call, calls);
+    const accepted = calls === this.#streams
+      ? new Inbound(call, options)
+      : new SnapshotReceiver(call, options, this.#options.snapshotSink);
+    calls.add(accepted);
+    if (this.#stopped) return accepted.end(shuttingDown());
     const max = this.#limits.peerHandshakesMax;
-    const count = [...this.#inbound].filter(({ isOpen }) => !isOpen).length +
-      [...this.#receivers].filter(({ claimedId }) => claimedId === "").length;
-    if (this.#stopped) accepted.end(shuttingDown());
-    else if (count > max) {
-      accepted.end(
-        new DkvError(
-          "OVERLOADED",
-          `Too many connections without a handshake: ${count}, at most ${max}`,
-        ),
-      );
-    }
+    const count = this.#accepted.filter(({ isOpen }) => !isOpen).length;
+    if (count <= max) return;
+    const text =
+      `Too many connections without a handshake: ${count}, at most ${max}`;
+    accepted.end(new DkvError("OVERLOADED", text));
   }
 
   #tick(): void {
     const now = performance.now();
     const wasPaused = now - this.#tickedMs > 2 * this.#limits.peerPingMs;
     this.#tickedMs = now;
-    for (const outbound of this.#outbound.values()) outbound.tick();
-    for (const inbound of [...this.#inbound]) {
-      if (wasPaused) inbound.resetSilence(now);
-      const silentMs = inbound.silentMs(now);
-      const max = inbound.isOpen
-        ? 2 * this.#limits.peerSilenceMsMax
-        : this.#limits.peerHandshakeMsMax;
-      if (silentMs > max) inbound.end(silent(silentMs));
-    }
-    for (const receiver of [...this.#receivers]) {
-      const stalledMs = receiver.stalledMs(now);
-      if (stalledMs > this.#limits.snapshotStallMsMax && !wasPaused) {
-        receiver.end(silent(stalledMs));
-      }
+    for (const one of this.#outbound.values()) one.tick({ wasPaused });
+    for (const call of this.#accepted) {
+      if (wasPaused) call.movedMs = now;
+      const silentMs = Math.round(now - call.movedMs);
+      if (silentMs <= call.silenceMsMax) continue;
+      const text = `Nothing was received for ${silentMs} ms`;
+      call.end(new DkvError("UNREACHABLE", text));
     }
   }
 
@@ -486,9 +421,6 @@ function shuttingDown(): DkvError {
   return new DkvError("SHUTTING_DOWN", "This node is shutting down");
 }
 
-function silent(ms: number): DkvError {
-  return new DkvError(
-    "UNREACHABLE",
-    `Nothing was received for ${Math.round(ms)} ms`,
-  );
+function callsOf(nodeId: NodeId, calls: Iterable<AcceptedCall>) {
+  return [...calls].filter(({ dialer }) => dialer?.nodeId === nodeId);
 }

@@ -1,6 +1,6 @@
 /**
  * Transfers a snapshot from one node to another, in an `InstallSnapshot` call:
- * {@linkcode sendSnapshot} is the sender, {@linkcode SnapshotReceiver} the receiver.
+ * {@linkcode SnapshotSender} is the sender, {@linkcode SnapshotReceiver} the receiver.
  *
  * ```text
  * header: hello, group, message, size ──►
@@ -25,7 +25,6 @@ import type { IncomingSnapshot } from "../../base/files.ts";
 import { assert, AssertionError, DkvError } from "../../base/errors.ts";
 import { Reader } from "../../base/protobuf.ts";
 import {
-  type Envelope,
   type Hello,
   readSnapshotChunk,
   readSnapshotReply,
@@ -37,9 +36,12 @@ import {
   writeSnapshotReply,
 } from "../../proto/generated/peer.ts";
 import { encodeForPeer, type SnapshotMessage } from "./frame.ts";
-import type { NodeId } from "./handshake.ts";
-import { dial, errorOf, type PeerLimits, refuse, toDkvError } from "./rpc.ts";
-import type { AcceptOptions, ServerCall } from "./inbound.ts";
+import { dial, errorOf, type PeerLimits, toDkvError } from "./rpc.ts";
+import {
+  AcceptedCall,
+  type AcceptOptions,
+  type ServerCall,
+} from "./inbound.ts";
 
 /** How much larger the encoded chunks in flight can be than their data. */
 const HEADERS_BYTES_MAX = 64 * 1024;
@@ -61,33 +63,18 @@ export interface SendOptions {
   readonly limits: PeerLimits;
   readonly credentials: grpc.ChannelCredentials;
   readonly hello: Hello;
-  /** Cancels the transfer. */
-  readonly signal: AbortSignal;
   /** A reason to refuse the node that responded, or null. */
   readonly refusalOf: (welcome: Hello) => string | null;
 }
 
-/**
- * Sends a snapshot. Resolves when the receiver has stored it and delivered its message.
- *
- * @throws {DkvError} `CANCELLED` after the signal; `DEADLINE_EXCEEDED` without progress for
- * `snapshotStallMsMax`; `UNREACHABLE`; `IDENTITY_MISMATCH`; or the receiver's error.
- */
-export async function sendSnapshot(
-  snapshot: SnapshotSource,
-  options: SendOptions,
-): Promise<void> {
-  const transfer = new SnapshotSender(snapshot, options);
-  await transfer.run().finally(() => transfer.close());
-}
-
 /** The sender of one snapshot. */
-class SnapshotSender {
+export class SnapshotSender {
   readonly #snapshot: SnapshotSource;
   readonly #options: SendOptions;
   readonly #dial: ReturnType<typeof dial>;
   /** Rejects when the transfer fails; never resolves. */
   readonly #failure = Promise.withResolvers<never>();
+  /** Resolves when gRPC reports the end of the call. */
   readonly #ended = Promise.withResolvers<void>();
   /** Resolves with the next reply, and is then replaced. */
   #reply = Promise.withResolvers<void>();
@@ -109,13 +96,29 @@ class SnapshotSender {
       this.#ended.resolve();
       this.#failure.reject(errorOf(status));
     });
-    options.signal.onabort = () =>
-      this.#failure.reject(
-        new DkvError("CANCELLED", "Sending the snapshot was canceled"),
-      );
   }
 
+  /** Makes {@linkcode run} fail. */
+  cancel(error: DkvError): void {
+    this.#failure.reject(error);
+  }
+
+  /**
+   * Resolves when the receiver has stored the snapshot and delivered its message.
+   *
+   * @throws {DkvError} `DEADLINE_EXCEEDED` without progress for `snapshotStallMsMax`; `UNREACHABLE`;
+   * `IDENTITY_MISMATCH`; or the receiver's error.
+   */
   async run(): Promise<void> {
+    try {
+      await this.#send();
+    } finally {
+      this.#dial.close();
+      await this.#ended.promise;
+    }
+  }
+
+  async #send(): Promise<void> {
     const { group, message, bytes, source } = this.#snapshot;
     const { limits, hello } = this.#options;
     this.#write({ type: "header", hello, group, message, bytes });
@@ -142,12 +145,6 @@ class SnapshotSender {
     this.#write({ type: "end", sha256: hash.digest() });
     await this.#until(() => this.#writtenBytes === bytes || this.#done);
     await this.#until(() => this.#done, limits.snapshotFinishMsMax);
-  }
-
-  /** Ends the call. Resolves when gRPC reports its end. */
-  async close(): Promise<void> {
-    this.#dial.close();
-    await this.#ended.promise;
   }
 
   async #sendPiece(piece: Uint8Array): Promise<void> {
@@ -219,26 +216,15 @@ class SnapshotSender {
   }
 }
 
-/** How to make a {@linkcode SnapshotReceiver}. */
-export interface SnapshotReceiverOptions extends AcceptOptions {
-  /**
-   * Called when the sender has been accepted. An earlier transfer from the same node must end now.
-   */
-  readonly onOpen: (receiver: SnapshotReceiver, nodeId: NodeId) => void;
-  /** Opens the destination. Throws to refuse the snapshot. */
-  readonly sink: (group: string, meta: SnapshotMeta) => IncomingSnapshot;
-  /** Delivers the snapshot's message. Called once the snapshot is stored. */
-  readonly onDelivered: (from: Hello, envelope: Envelope) => void;
-  /**
-   * Called once. The error is null if the snapshot was delivered, or if the sender ended the call.
-   */
-  readonly onEnd: (receiver: SnapshotReceiver, error: DkvError | null) => void;
-}
+/** Opens the destination of an incoming snapshot. Throws a {@linkcode DkvError} to refuse it. */
+export type SnapshotSink = (
+  group: string,
+  meta: SnapshotMeta,
+) => IncomingSnapshot;
 
-/** The receiver of one snapshot. */
-export class SnapshotReceiver {
-  readonly #call: ServerCall;
-  readonly #options: SnapshotReceiverOptions;
+/** The receiver of one snapshot. It delivers the snapshot's message once the snapshot is stored. */
+export class SnapshotReceiver extends AcceptedCall {
+  readonly #openSink: SnapshotSink;
   readonly #hash = createHash("sha256");
   /** Chunks that are not handled yet. */
   readonly #queue: { chunk: SnapshotChunk; bytes: number }[] = [];
@@ -253,44 +239,25 @@ export class SnapshotReceiver {
   #finishing = false;
   /** True if the sender has ended its side of the call. */
   #inputEnded = false;
-  #ended = false;
-  #claimedId = "";
-  #movedMs = performance.now();
 
-  constructor(call: ServerCall, options: SnapshotReceiverOptions) {
-    this.#call = call;
-    this.#options = options;
-    call.on("data", (bytes: Buffer) => this.#receive(bytes));
-    call.on("end", () => {
-      this.#inputEnded = true;
-      if (!this.#draining) this.#drain();
-    });
-    call.on("cancelled", () => this.#close(null));
-    call.on("error", () => this.#close(null));
+  constructor(call: ServerCall, options: AcceptOptions, sink: SnapshotSink) {
+    super(call, options);
+    this.#openSink = sink;
   }
 
-  /** The node id that the sender claims to have; empty before the header. */
-  get claimedId(): string {
-    return this.#claimedId;
+  get silenceMsMax(): number {
+    return this.#finishing ? Infinity : this.options.limits.snapshotStallMsMax;
   }
 
-  /** The time since the last progress; 0 while the sink finishes. */
-  stalledMs(nowMs: number): number {
-    return this.#finishing ? 0 : nowMs - this.#movedMs;
+  protected onInputEnd(): void {
+    this.#inputEnded = true;
+    if (!this.#draining) this.#drain();
   }
 
-  /** Ends the transfer, sends the error to the sender and aborts the sink. */
-  end(error: DkvError): void {
-    if (!this.#close(error)) return;
-    refuse(this.#call, error);
-  }
-
-  #receive(bytes: Buffer): void {
-    if (this.#ended) return;
-    this.#movedMs = performance.now();
+  protected receive(bytes: Buffer): void {
     try {
       const chunk = readSnapshotChunk(new Reader(bytes, "SnapshotChunk"));
-      const { limits } = this.#options;
+      const { limits } = this.options;
       this.#queueBytes += bytes.length;
       // A correct sender stays below this limit, because it waits for the written bytes.
       const max = limits.snapshotUnackedBytesMax + HEADERS_BYTES_MAX;
@@ -314,7 +281,7 @@ export class SnapshotReceiver {
   async #drain(): Promise<void> {
     this.#draining = true;
     try {
-      while (!this.#ended) {
+      while (!this.isEnded) {
         const next = this.#queue.shift();
         if (next === undefined) {
           if (!this.#inputEnded) break;
@@ -325,14 +292,14 @@ export class SnapshotReceiver {
         }
         await this.#handle(next.chunk);
         this.#queueBytes -= next.bytes;
-        this.#movedMs = performance.now();
+        this.movedMs = performance.now();
       }
     } catch (error) {
       if (error instanceof AssertionError) throw error;
       this.end(toDkvError(error));
     } finally {
       this.#draining = false;
-      if (this.#ended) await this.#abortSink();
+      if (this.isEnded) await this.#abortSink();
     }
   }
 
@@ -349,7 +316,6 @@ export class SnapshotReceiver {
   }
 
   #open(header: SnapshotHeader): void {
-    const { hello, refusalOf, onOpen, sink } = this.#options;
     const { group, message } = header;
     if (message.type !== "snapshot") {
       throw new DkvError(
@@ -357,14 +323,11 @@ export class SnapshotReceiver {
         `The header of a snapshot has the message ${message.type}`,
       );
     }
-    const { nodeId } = header.hello;
-    this.#claimedId = nodeId;
-    const refusal = refusalOf(header.hello);
-    if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
-    onOpen(this, nodeId);
-    this.#sink = sink(group, message.meta);
+    if (!this.admit(header.hello)) return;
+    this.open();
+    this.#sink = this.#openSink(group, message.meta);
     this.#header = header;
-    this.#write({ ...hello(), type: "welcome" });
+    this.#write({ ...this.options.hello(), type: "welcome" });
   }
 
   async #take({ offset, data }: SnapshotData): Promise<void> {
@@ -401,23 +364,21 @@ export class SnapshotReceiver {
     await this.#sink?.finish();
     this.#sink = null;
     const { hello, group, message } = header;
-    this.#options.onDelivered(hello, { group, message });
+    const envelopes = [{ group, message }];
+    this.options.onMessages(hello, { envelopes, position: 0 });
     this.#write({ type: "written", bytes: this.#receivedBytes, done: true });
-    if (this.#close(null)) this.#call.end();
+    if (this.close(null)) this.call.end();
   }
 
   #write(reply: SnapshotReply): void {
-    if (!this.#ended) {
-      this.#call.write(encodeForPeer(writeSnapshotReply, reply));
+    if (!this.isEnded) {
+      this.call.write(encodeForPeer(writeSnapshotReply, reply));
     }
   }
 
-  /** Returns false if the transfer had already ended. */
-  #close(error: DkvError | null): boolean {
-    if (this.#ended) return false;
-    this.#ended = true;
+  protected override close(error: DkvError | null): boolean {
+    if (!super.close(error)) return false;
     this.#queue.length = 0;
-    this.#options.onEnd(this, error);
     // Otherwise `#drain` aborts the sink, after the chunk that is being written.
     if (!this.#draining) this.#abortSink();
     return true;
