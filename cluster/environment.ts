@@ -29,7 +29,6 @@ import {
 import { nodeOfMember } from "./peer/identity.ts";
 import { Peers, type PeersOptions } from "./peer/peers.ts";
 import type {
-  Configuration,
   Index,
   MemberId,
   SnapshotMeta,
@@ -39,8 +38,7 @@ import type { IncomingSnapshot } from "../base/files.ts";
 import type { KeyLoader } from "../store/index/key_loader.ts";
 import type { StepLimits } from "../store/pace.ts";
 import type { Logger } from "../base/log.ts";
-import type { ReplicaStorage } from "./disk/replica_storage.ts";
-import type { Group } from "./group/group.ts";
+import type { HostedReplica, HostedReplicaOptions } from "./hosted_replica.ts";
 import { mayReach } from "./peer_addresses.ts";
 
 /** The pause after a snapshot that had no space. */
@@ -48,14 +46,6 @@ const SPACE_RETRY_MS = 5000;
 
 /** The connections to the other nodes. */
 export type Network = Omit<Peers, "addTo" | "outbound" | "sendSnapshot">;
-
-/** What its snapshots need from a `HostedReplica`. */
-export interface SnapshotOwner {
-  readonly group: Group;
-  readonly disk: ReplicaStorage;
-  readonly isHalted: boolean;
-  fail(error: unknown): void;
-}
 
 /** The snapshots of one replica, for members that need entries which the leader has dropped. */
 export interface SnapshotTransfers {
@@ -81,8 +71,8 @@ export interface Environment<N extends Network = Network> {
   /** Called once. */
   connect(options: PeersOptions): N;
   snapshotsOf(
-    replica: SnapshotOwner,
-    options: { readonly bootstrap: Configuration; readonly logger: Logger },
+    replica: HostedReplica,
+    options: HostedReplicaOptions,
   ): SnapshotTransfers;
 }
 
@@ -149,12 +139,12 @@ interface FileTransfersOptions {
 }
 
 class FileTransfers implements SnapshotTransfers {
-  readonly #replica: SnapshotOwner;
+  readonly #replica: HostedReplica;
   readonly #options: FileTransfersOptions;
   /** Members whose snapshot waits for its slot, or is being sent. */
   readonly #sending = new Set<MemberId>();
 
-  constructor(replica: SnapshotOwner, options: FileTransfersOptions) {
+  constructor(replica: HostedReplica, options: FileTransfersOptions) {
     this.#replica = replica;
     this.#options = options;
   }

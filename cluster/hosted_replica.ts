@@ -21,24 +21,20 @@ import type { SnapshotTransfers } from "./environment.ts";
 import type { NodeHost } from "./host.ts";
 
 /** Trades the speed of one group for the cost of many. No guarantee depends on it. */
-export interface Tuning {
+export interface Tuning
+  extends Pick<GroupOptions, "raft" | "announcesCommits"> {
   readonly storage: Pick<
     ReplicaStorageOptions,
     "cacheBytes" | "walBytes" | "commitBytes" | "commitCalls"
   >;
-  readonly raft: GroupOptions["raft"];
   /** See {@linkcode GroupOutputs.isReachable}. */
   readonly quiesces: boolean;
-  /** See {@linkcode GroupOptions.announcesCommits}. */
-  readonly announcesCommits: boolean;
 }
 
 /** For `default`, of which a node has only one replica. */
 export const FAST: Tuning = {
   storage: { walBytes: 16 * MIB },
-  raft: {},
   quiesces: false,
-  announcesCommits: true,
 };
 
 /**
@@ -95,10 +91,9 @@ export class HostedReplica {
     this.fail = options.onFailure;
     this.group = new Group({
       ...options,
+      ...options.tuning,
       settings,
-      raft: options.tuning.raft,
       stepLimits: environment.stepLimits,
-      announcesCommits: options.tuning.announcesCommits,
       seed: Number.parseInt(environment.randomHex(4), 16),
       origin: Number.parseInt(environment.randomHex(6), 16),
       outputs: this.#outputs(options),

@@ -9,7 +9,6 @@ import type { Group } from "./group/group.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { ConfigurationChange, Term } from "../replicate/message.ts";
 import { placementChange } from "./placement/placement.ts";
-import { TRUSTED } from "../store/caller.ts";
 import { isMoving } from "../store/catalogue.ts";
 import type { CatalogueChange } from "../proto/generated/entry.ts";
 
@@ -108,14 +107,5 @@ export function changeCatalogue(
   change: CatalogueChange,
   onEnd: () => void = () => {},
 ): void {
-  const options = { caller: TRUSTED, writeId: null, timeoutMs: null };
-  try {
-    main.propose({ type: "changeCatalogue", change }, {
-      ...options,
-      settle: onEnd,
-    });
-  } catch (error) {
-    if (!(error instanceof DkvError)) throw error;
-    onEnd();
-  }
+  main.proposeOwn({ type: "changeCatalogue", change }, onEnd);
 }

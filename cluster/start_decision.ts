@@ -102,9 +102,7 @@ export function decideStart(
   inquiry: Inquiry,
 ): StartDecision {
   const { asked, answers } = inquiry;
-  const reports = [...answers.values()].filter((answer) =>
-    typeof answer !== "string" && isCurrent(answer, self)
-  ) as NodeReport[];
+  const reports = reportsIn(answers).filter((one) => isCurrent(one, self));
   const position = Math.max(0, ...reports.map((report) => report.position));
   if (position > (self.member?.position ?? 0)) {
     return { type: "stop", error: outdated(self) };
@@ -145,27 +143,25 @@ function hasMemberOn({ members }: NodeReport, nodeId: string): boolean {
   );
 }
 
+function reportsIn(answers: Inquiry["answers"]): NodeReport[] {
+  return [...answers.values()].filter((answer) => typeof answer !== "string");
+}
+
 /** True if another node has data of the cluster. */
-export function hasData(answers: ReadonlyMap<string, Answer>): boolean {
-  return [...answers.values()].some((answer) =>
-    typeof answer !== "string" && answer.memberId !== ""
-  );
+export function hasData(answers: Inquiry["answers"]): boolean {
+  return reportsIn(answers).some(({ memberId }) => memberId !== "");
 }
 
 /**
  * The cluster version with which an empty node starts: the lowest version that was reported. If that is
  * too low, the first message of another member corrects it.
  */
-export function initialClusterVersion(
-  answers: ReadonlyMap<string, Answer>,
-): number {
-  const versions = [...answers.values()].flatMap((answer) =>
-    typeof answer === "string" ? [] : answer.clusterVersion ?? []
+export function initialClusterVersion(answers: Inquiry["answers"]): number {
+  const versions = reportsIn(answers).flatMap((one) =>
+    one.clusterVersion ?? []
   );
-  return Math.max(
-    CLUSTER_VERSION_MIN,
-    Math.min(CLUSTER_VERSION_MAX, ...versions),
-  );
+  const lowest = Math.min(CLUSTER_VERSION_MAX, ...versions);
+  return Math.max(CLUSTER_VERSION_MIN, lowest);
 }
 
 function bootstrapOrJoin(

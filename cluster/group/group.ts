@@ -55,10 +55,7 @@ import {
   type ChangeRefusal,
   joinChange,
   type JoinRequest,
-  MembershipChanges,
   promotableLearners,
-  refusalMessage,
-  reportRefusal,
 } from "./join.ts";
 import { LogClock, newestTimeMs } from "./log_clock.ts";
 import { LogRetention } from "./log_retention.ts";
@@ -145,7 +142,8 @@ export class Group {
   readonly #readTimer = new RequestTimer(this.#now);
   readonly watchers: Watchers;
   readonly #endedSessions = new EndedSessions();
-  readonly #changes: MembershipChanges;
+  /** The last membership change that this replica has sent to the leader. Only it can get a refusal. */
+  #lastChange: { id: number; refused?: (refusal: ChangeRefusal) => void };
   #store: Store;
 
   /** The number of commands since the start. */
@@ -232,7 +230,7 @@ export class Group {
     // Responses to an earlier process must not confirm reads of this process, or refuse its changes.
     const firstId = (origin % 2 ** 20) * 2 ** 32;
     this.#reads = new PendingReads({ budget: budgets.reads, firstId });
-    this.#changes = new MembershipChanges({ firstId });
+    this.#lastChange = { id: firstId };
     this.#store = new Store(disk.rows, {
       state: disk.storeState,
       limits: LIMITS,
@@ -424,13 +422,18 @@ export class Group {
         if (message.origin !== this.#options.origin) return;
         return this.#proposals.refused(message, refusalError(message.code));
       case "configure": {
-        const { type, change } = message;
-        const refused = (refusal: ChangeRefusal) =>
-          this.#out.send(refusalMessage(message, refusal));
+        const { type, change, from: to, to: from, term, id } = message;
+        const head = { type: "configureRefused", from, to, term, id } as const;
+        const refused = (why: ChangeRefusal) =>
+          this.#out.send({ ...head, ...why });
         return this.#input({ type, change, refused });
       }
       case "configureRefused":
-        return this.#changes.refused(message);
+        if (message.id !== this.#lastChange.id) return;
+        return this.#lastChange.refused?.({
+          reason: message.reason,
+          isBusy: message.isBusy,
+        });
       case "sleep":
         return this.quiescence.requested(message);
       case "stateHash":
@@ -499,7 +502,8 @@ export class Group {
       return this.#input({ type: "configure", change, refused });
     }
     if (leader === null) return;
-    const id = this.#changes.add(refused);
+    const id = this.#lastChange.id + 1;
+    this.#lastChange = { id, refused };
     const from = this.member;
     this.#out.send({ type: "configure", from, to: leader, term, change, id });
   }
@@ -595,12 +599,10 @@ export class Group {
     this.#inbox = [];
     for (const input of inbox) {
       if (input.type === "forward") this.#onForward(input.message);
+      else if (input.type === "configure") this.#onConfigure(input);
       else {
         if (input.type === "tick") this.#onTick();
-        if (!this.#isPossible(input)) continue;
-        if (input.type === "configure" && this.#isVetoed(input)) continue;
-        const effects = this.#step(input);
-        if (input.type === "configure") reportRefusal(effects, input.refused);
+        if (this.#isPossible(input)) this.#step(input);
       }
     }
     this.#submit();
@@ -652,35 +654,34 @@ export class Group {
     this.#out.wake();
   }
 
-  /** True if other groups need a member that the change removes. Tells the requester why. */
-  #isVetoed(
-    { change: { remove = [] }, refused }: GroupInput & { type: "configure" },
-  ): boolean {
+  /** Gives a membership change to the core, or tells the requester why it is refused. */
+  #onConfigure(input: GroupInput & { type: "configure" }): void {
+    const veto = this.#vetoOf(input.change);
+    if (veto !== null) return input.refused(veto);
+    for (const effect of this.#step(input)) {
+      if (effect.type !== "configureRefused") continue;
+      const { code, message: reason } = effect;
+      input.refused({ reason, isBusy: code !== "MEMBERSHIP_REFUSED" });
+    }
+  }
+
+  /** Null unless other groups need a member that the change removes. */
+  #vetoOf({ remove = [] }: ConfigurationChange): ChangeRefusal | null {
     const { role, term } = this.#core;
-    if (
-      this.id !== DEFAULT || role !== "leader" || remove.length === 0
-    ) return false;
-    const refusal = this.#appliedTerm < term
+    if (this.id !== DEFAULT || role !== "leader") return null;
+    if (remove.length === 0) return null;
+    return this.#appliedTerm < term
       ? { reason: "the new leader is still applying its log", isBusy: true }
       : this.#out.refusalToRemove?.(remove) ?? this.#pendingPlacement();
-    if (refusal !== null) refused(refusal);
-    return refusal !== null;
   }
 
   /** A removal follows every entry in the log, so the catalogue that permits it must include them all. */
   #pendingPlacement(): ChangeRefusal | null {
-    const { lastIndex } = this.#core;
-    for (
-      let index = this.#store.appliedIndex + 1;
-      index <= lastIndex;
-      index++
-    ) {
-      if (this.#disk.entries(index, index + 1, Infinity).some(placesReplicas)) {
-        return {
-          reason: "a change of the databases is in progress",
-          isBusy: true,
-        };
-      }
+    const reason = "a change of the databases is in progress";
+    const first = this.#store.appliedIndex + 1;
+    for (let index = first; index <= this.#core.lastIndex; index++) {
+      const entries = this.#disk.entries(index, index + 1, Infinity);
+      if (entries.some(placesReplicas)) return { reason, isBusy: true };
     }
     return null;
   }
@@ -691,16 +692,12 @@ export class Group {
     this.quiescence.disturb();
     this.#disk.saveOutvoted(verdict === "minority");
     if (verdict === "same") {
-      return this.#out.log(
-        "info",
-        "the replica has the same data as the majority",
-      );
+      const text = "the replica has the same data as the majority";
+      return this.#out.log("info", text);
     }
     const others = verdict === "minority" ? "the majority" : "another one";
-    this.#out.log(
-      "warn",
-      `the data differs: this replica has other data than ${others}`,
-    );
+    const text = `the data differs: this replica has other data than ${others}`;
+    this.#out.log("warn", text);
     const { divergence } = this;
     if (divergence === null) return;
     this.#proposals.close(divergence);
@@ -873,7 +870,7 @@ export class Group {
   #endSessions(): void {
     const hasWrites = this.#proposals.queued + this.#forwarded.size > 0;
     const clients = this.#endedSessions.take({ tick: this.#ticks, hasWrites });
-    if (clients.length > 0) this.#proposeOwn({ type: "endSessions", clients });
+    if (clients.length > 0) this.proposeOwn({ type: "endSessions", clients });
   }
 
   #forward(
@@ -1213,10 +1210,10 @@ export class Group {
     if (!this.#hasIdentified && this.#store.state.clusterId === "") {
       this.#hasIdentified = true;
       const { clusterId, tokenSecret: secret } = this.#options;
-      this.#proposeOwn({ type: "identify", clusterId });
+      this.proposeOwn({ type: "identify", clusterId });
       // A cluster with TLS begins with authentication.
       const change = { type: "enableAuth", secret, addRoot: true } as const;
-      if (secret !== "") this.#proposeOwn({ type: "changeUsers", change });
+      if (secret !== "") this.proposeOwn({ type: "changeUsers", change });
     }
     if (this.#isTimeEntryDue || this.#hasClockStep()) this.#proposeBatch([]);
     if (this.hasExpired()) this.#proposeExpiry();
@@ -1239,16 +1236,18 @@ export class Group {
         }
       });
     if (occurrences.length === 0) return;
-    this.#proposeOwn({ type: "planSchedules", occurrences });
+    this.proposeOwn({ type: "planSchedules", occurrences });
   }
 
-  /** Proposes a command of this node itself. A failure is only logged. */
-  #proposeOwn(request: Request): void {
-    const settle = (outcome: Result | Error) => {
+  /** Proposes a command of this node itself. `settle` also gets refusals. By default, it logs a failure. */
+  proposeOwn(
+    request: Request,
+    settle = (outcome: Result | Error): void => {
       if (!(outcome instanceof Error) && outcome.type !== "error") return;
       const reason = outcome.message;
       this.#out.log("warn", `${request.type} failed`, { reason });
-    };
+    },
+  ): void {
     try {
       const options = { caller: TRUSTED, writeId: null, timeoutMs: null };
       this.propose(request, { ...options, settle });
@@ -1265,7 +1264,7 @@ export class Group {
     const { timeMs } = this.#clock;
     const next = this.#compaction.next({ timeMs, revision, compactRevision });
     if (next === null) return;
-    this.#proposeOwn({
+    this.proposeOwn({
       type: "compact",
       revision: next,
       raise: false,

@@ -99,14 +99,7 @@ export interface GroupOptions {
   /** Default: `STEP_LIMITS`. */
   stepLimits?: StepLimits | undefined;
   /** Overrides the limits of the Raft core. */
-  raft?:
-    | Partial<
-      Pick<
-        ReplicaOptions,
-        "recentBytesMax" | "appendBytesMax" | "inflightMessagesMax"
-      >
-    >
-    | undefined;
+  raft?: Partial<ReplicaOptions>;
   /** Shared with the other shards of its database. */
   budgets?: GroupBudgets | undefined;
 }

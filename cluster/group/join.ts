@@ -1,7 +1,7 @@
 /**
  * How a node joins the cluster: the leader adds it as a learner when it connects, and promotes it
  * to a voter when it has caught up, if the cluster needs one more. These functions compute the
- * changes that the leader then proposes, and report the changes that it refuses.
+ * changes that the leader then proposes.
  *
  * @module
  */
@@ -19,11 +19,9 @@ import type {
   Configuration,
   ConfigurationChange,
   MemberId,
-  Message,
   Place,
 } from "../../replicate/message.ts";
 import type { Replica } from "../../replicate.ts";
-import type { Effect } from "../../replicate/effect.ts";
 
 /** A node that had no data when it started, and is connected to the leader. */
 export interface JoinRequest {
@@ -131,61 +129,9 @@ export function votersAmong(
   return [...added, ...others];
 }
 
-// ------------------------------------------------------------------ refused changes
-// How a replica learns that the leader has refused its membership change. Accepted changes have no
-// response: they appear in the configuration.
-
-/** Why the leader refused a membership change. */
+/** Why the leader refused a membership change. Accepted changes have no response: they appear in the configuration. */
 export interface ChangeRefusal {
   readonly reason: string;
   /** True if the same change may be accepted soon. */
   readonly isBusy: boolean;
-}
-
-/** The changes that this replica has sent to the leader. Only the last one can get a refusal. */
-export class MembershipChanges {
-  #lastId: number;
-  #refused: (refusal: ChangeRefusal) => void = () => {};
-
-  constructor({ firstId }: { firstId: number }) {
-    this.#lastId = firstId;
-  }
-
-  /** Returns the id to send the change with. */
-  add(refused: (refusal: ChangeRefusal) => void): number {
-    this.#refused = refused;
-    return ++this.#lastId;
-  }
-
-  refused({ id, reason, isBusy }: ChangeRefusal & { id: number }): void {
-    if (id === this.#lastId) this.#refused({ reason, isBusy });
-  }
-}
-
-/** The response to a change that another replica has sent. */
-export function refusalMessage(
-  { from, to, term, id }: Message & { type: "configure" },
-  { reason, isBusy }: ChangeRefusal,
-): Message {
-  return {
-    type: "configureRefused",
-    from: to,
-    to: from,
-    term,
-    id,
-    reason,
-    isBusy,
-  };
-}
-
-/** Calls `refused` if the core has refused the change of a step with these effects. */
-export function reportRefusal(
-  effects: readonly Effect[],
-  refused: (refusal: ChangeRefusal) => void,
-): void {
-  for (const effect of effects) {
-    if (effect.type !== "configureRefused") continue;
-    const { code, message: reason } = effect;
-    refused({ reason, isBusy: code !== "MEMBERSHIP_REFUSED" });
-  }
 }

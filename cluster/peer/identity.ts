@@ -130,7 +130,7 @@ export function openIdentity(options: IdentityOptions): Identity {
   const { directory } = options;
   Deno.mkdirSync(directory, { recursive: true, mode: DIRECTORY_MODE });
   refuseRetired(directory);
-  const path = pathIn(directory);
+  const path = `${directory}/identity.json`;
   const known = readJson(path);
   const isEmpty = isRecord(known) && known["memberId"] === null;
   // Checked first, because another format may have other fields.
@@ -181,7 +181,7 @@ export function newIdentity(
 
 /** Replaces `identity.json` durably. */
 export function saveIdentity(directory: string, identity: Identity): void {
-  writeJson(pathIn(directory), identity);
+  writeJson(`${directory}/identity.json`, identity);
 }
 
 interface MemberOptions {
@@ -212,10 +212,6 @@ export function asMember(
   return { ...identity, memberId, format: clusterVersion };
 }
 
-function pathIn(directory: string): string {
-  return `${directory}/identity.json`;
-}
-
 const IDENTITY_TEXTS = [
   "cluster",
   "fingerprint",
@@ -232,12 +228,11 @@ function checkIdentity(
   if (!isRecord(json) || !Number.isInteger(json["format"])) {
     throw damaged(path, "it has no format");
   }
-  const refuse = (reason: string) => {
-    throw new DkvError(
+  const refusal = (reason: string) =>
+    new DkvError(
       "IDENTITY_MISMATCH",
       `Cannot use data directory ${directory}: ${reason}`,
     );
-  };
   for (const name of IDENTITY_TEXTS) {
     if (isText(json[name])) continue;
     throw damaged(path, `it has no ${name}`);
@@ -255,13 +250,13 @@ function checkIdentity(
     );
   }
   if (known.nodeId !== nodeId) {
-    refuse(
+    throw refusal(
       `it belongs to node ${known.nodeId}, and this is node ${nodeId}. Each node needs a directory ` +
         "of its own",
     );
   }
   if (known.cluster !== cluster) {
-    refuse(
+    throw refusal(
       `it belongs to cluster ${known.cluster}, but the configuration file names cluster ${cluster}`,
     );
   }

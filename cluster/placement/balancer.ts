@@ -388,14 +388,14 @@ function needsOf(cluster: PlannedCluster): Need[] {
     const conflicts = conflictsAmong(replicas);
     if (conflicts === 0) return false;
     const count = replicas.length;
-    let least = unavoidable.get(count);
-    if (least === undefined) {
-      least = conflictsAmong(
-        chooseNodes(cluster.available, { count, cost: () => 0 }),
+    return conflicts >
+      unavoidable.getOrInsertComputed(
+        count,
+        () =>
+          conflictsAmong(
+            chooseNodes(cluster.available, { count, cost: () => 0 }),
+          ),
       );
-      unavoidable.set(count, least);
-    }
-    return conflicts > least;
   };
   const needs: Need[] = [];
   for (const planned of cluster.groups) {

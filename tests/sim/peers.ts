@@ -8,7 +8,7 @@
 
 import { type DkvError, hasCode } from "../../base/errors.ts";
 import type { Network, SnapshotTransfers } from "../../cluster/environment.ts";
-import type { SnapshotOwner } from "../../cluster/environment.ts";
+import type { HostedReplica } from "../../cluster/hosted_replica.ts";
 import { decodeFrame, encodeFrame } from "../../cluster/peer/frame.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
 import {
@@ -175,7 +175,7 @@ export class SimPeers implements Network {
   // ---------------------------------------------------------------- snapshots
 
   static snapshotsOf(
-    replica: SnapshotOwner,
+    replica: HostedReplica,
     peers: () => SimPeers,
   ): SnapshotTransfers {
     const arrived = new Map<number, Uint8Array>();
@@ -194,7 +194,7 @@ export class SimPeers implements Network {
     };
   }
 
-  #ship(replica: SnapshotOwner, { to, term }: { to: MemberId; term: Term }) {
+  #ship(replica: HostedReplica, { to, term }: { to: MemberId; term: Term }) {
     const { group, disk } = replica;
     const name = `${group.id} ${group.member}>${to}`;
     if (this.#shipping.has(name)) return;
