@@ -100,18 +100,18 @@ function databaseOf(cli: Invocation): string | undefined {
  */
 export async function mapShards<T>(
   cli: Invocation,
-  run: (shard: Client) => Promise<T>,
+  run: (shard: Client, isSharded: boolean) => Promise<T>,
   { client, ...options }: { client?: Client } & Connecting = {},
 ): Promise<T[]> {
   await using own = client ? null : await connect(cli, options);
   client ??= own!;
   const { shards, database } = await client.status();
-  if (shards === 0) return [await run(client)];
+  if (shards === 0) return [await run(client, false)];
   const results: T[] = [];
   for (let at = 0; at < shards; at++) {
     const shard = `${database}#${at}`;
     await using one = await connect(cli, { ...options, shard });
-    results.push(await run(one));
+    results.push(await run(one, true));
   }
   return results;
 }

@@ -22,6 +22,7 @@
  * @module
  */
 
+import { generateConsoleFiles } from "./generate/console_files.ts";
 import { generate } from "./generate/module.ts";
 import { TARGETS } from "./generate/targets.ts";
 
@@ -29,3 +30,7 @@ for (const target of TARGETS) {
   const url = new URL(`../proto/generated/${target.name}.ts`, import.meta.url);
   Deno.writeTextFileSync(url, generate(target));
 }
+Deno.writeTextFileSync(
+  new URL("../proto/generated/console_files.ts", import.meta.url),
+  generateConsoleFiles(),
+);

@@ -15,6 +15,7 @@
 import { parseArgs } from "@std/cli/parse-args";
 import { taskArgs } from "../cli/arguments.ts";
 import { CLIENT_ENTRIES } from "./client_entries.ts";
+import { BROWSER_PACKAGES } from "./generate/console_files.ts";
 
 const USAGE = `Usage: deno task pack [-- --out DIR]
 
@@ -30,6 +31,7 @@ const NODE_VERSION_MIN = "20.5.0";
 const DENO_VERSION = "2.9.3";
 /** What the server imports; `imports.json` pins the versions. */
 const SERVER_PACKAGES: readonly string[] = [
+  ...BROWSER_PACKAGES,
   "@grpc/grpc-js",
   "@grpc/proto-loader",
   "@grpc/reflection",
@@ -37,7 +39,6 @@ const SERVER_PACKAGES: readonly string[] = [
   "bcryptjs",
   "croner",
   "ipaddr.js",
-  "preact",
   "protobufjs",
   "reflect-metadata",
   "sorted-btree",

@@ -4,6 +4,8 @@
  * @module
  */
 
+import { toLatin1 } from "../../base/latin1.ts";
+import { joinFolders } from "../../proto/formats/folder.ts";
 import { format } from "@std/fmt/bytes";
 import { assert, DkvError, hasCode } from "../../base/errors.ts";
 import { formatCount, printable, shortened } from "../../base/text.ts";
@@ -377,7 +379,9 @@ const browse = command({
       serializable: cli.flags.serializable,
     };
     let count = 0;
-    await mapShards(cli, async (shard) => {
+    // A folder such as `sess:` has keys in every shard.
+    const shared = new Map<string, TreeNode>();
+    await mapShards(cli, async (shard, isSharded) => {
       let start: Uint8Array = new Uint8Array(0);
       do {
         const page = await shard.request(KEY_VALUE_METHODS.Browse, {
@@ -385,10 +389,17 @@ const browse = command({
           start,
         });
         count += page.nodes.length;
-        for (const node of page.nodes) await printNode(cli, node);
+        for (const node of page.nodes) {
+          const key = toLatin1(node.key);
+          if (isSharded && node.isFolder && !key.includes("/")) {
+            const known = shared.get(key);
+            shared.set(key, known ? joinFolders(known, node) : node);
+          } else await printNode(cli, node);
+        }
         start = page.next;
       } while (start.length > 0);
     });
+    for (const node of shared.values()) await printNode(cli, node);
     return count > 0 ? EXIT.done : EXIT.notFound;
   },
 });

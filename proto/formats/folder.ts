@@ -30,6 +30,14 @@ export function folderRange(prefix: Key): { start: Key; end: Key } {
     : { start: prefix, end: prefixEnd(prefix) };
 }
 
+/** Adds up the parts of a folder that two shards have. */
+export function joinFolders<
+  Folder extends { keys: number; bytes: number; isEstimate: boolean },
+>(a: Folder, b: Folder): Folder {
+  const isEstimate = a.isEstimate || b.isEstimate;
+  return { ...a, keys: a.keys + b.keys, bytes: a.bytes + b.bytes, isEstimate };
+}
+
 /** The folder directly below a prefix that contains the key; null if the key is there itself. */
 export function folderOf(key: Key, prefix: Key): Key | null {
   const parts = parseEntryKey(prefix) ? denoKvParts(key, prefix.length) : [];

@@ -154,13 +154,13 @@ function lost(path: string, { message }: DkvError): DkvError {
     : new DkvError("UNREACHABLE", text);
 }
 
-/** Runs operations if a comparison holds. Otherwise, it throws an error with the text `refusal`. */
+/** Runs operations if all comparisons hold. Otherwise, it throws an error with the text `refusal`. */
 export async function writeIf(
-  compare: Compare,
+  compares: readonly Compare[],
   then: readonly Operation[],
   { database, refusal }: { database: string; refusal: string },
 ): Promise<void> {
-  const request = { compares: [compare], then, else: [] };
+  const request = { compares, then, else: [] };
   const { succeeded } = await call(KEY_VALUE_METHODS.Transact, request, {
     database,
   });

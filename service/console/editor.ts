@@ -72,14 +72,19 @@ export function hexDump(value: string): string {
 
 const JSON_INDENT_MAX = 32;
 
+/** Why a text isn't JSON; null if it is. */
+export function jsonProblem(text: string): string | null {
+  try {
+    JSON.parse(text);
+    return null;
+  } catch (error) {
+    return (error as SyntaxError).message;
+  }
+}
+
 /** Indents an object or array; null for any other text. Numbers keep their digits, unlike with `JSON.stringify`. */
 export function indentedJson(text: string): string | null {
-  try {
-    if (!/^\s*[[{]/.test(text)) return null;
-    JSON.parse(text);
-  } catch {
-    return null;
-  }
+  if (!/^\s*[[{]/.test(text) || jsonProblem(text) !== null) return null;
   let depth = 0;
   const newLine = () => `\n${"  ".repeat(Math.min(depth, JSON_INDENT_MAX))}`;
   return text.replace(

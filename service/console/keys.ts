@@ -5,11 +5,15 @@
  */
 
 import { type ComponentChildren, h, type VNode } from "preact";
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { hasCode } from "../../base/errors.ts";
 import { prefixEnd } from "../../base/latin1.ts";
 import { counted, formatCount } from "../../base/text.ts";
-import { folderRange } from "../../proto/formats/folder.ts";
+import {
+  denoKvParts,
+  folderRange,
+  joinFolders,
+} from "../../proto/formats/folder.ts";
 import {
   type Database,
   type Entry,
@@ -17,7 +21,7 @@ import {
   type TreeNode,
   USERS_METHODS,
 } from "../../proto/generated/console.ts";
-import { type Action, actionButton } from "./action.ts";
+import { type Action, actionButton, type Question } from "./action.ts";
 import {
   type Bytes,
   call,
@@ -65,6 +69,13 @@ interface Query {
 }
 
 const PAGE_NODES = 200;
+/** How often the page looks for changes. A search reads through all keys, so it is repeated less often. */
+const POLL = { everyMs: 2000 };
+const SEARCH_POLL = { everyMs: 20_000 };
+
+function idOf({ isFolder, key }: TreeNode): string {
+  return `${isFolder}${key}`;
+}
 
 /** One page of a level of the tree, from all shards. `next` is empty after the last page. */
 export async function browse(
@@ -85,9 +96,10 @@ export async function browse(
       return page;
     }),
   );
-  const nodes = pages.flatMap(({ nodes }) => nodes).sort((a, b) =>
-    a.key < b.key ? -1 : 1
-  );
+  // A folder such as `sess:` has keys in every shard.
+  const parts = Map.groupBy(pages.flatMap(({ nodes }) => nodes), idOf);
+  const nodes = Array.from(parts.values(), (all) => all.reduce(joinFolders))
+    .sort((a, b) => a.key < b.key ? -1 : 1);
   // Beyond the end of any shard's page, keys may be missing.
   const [next = ""] = [
     ...pages.map(({ next }) => next),
@@ -167,19 +179,23 @@ function Level(props: LevelProps): ComponentChildren {
     props;
   const id = JSON.stringify([prefix, search]);
   const [extended, extend] = useState("");
-  const page = useLoad(async (signal) => {
-    try {
-      return await browse(props, { prefix, search, start }, signal);
-    } catch (error) {
-      if (
-        !hasCode(error, "PERMISSION_DENIED") || prefix + search !== "" ||
-        session.user === ""
-      ) throw error;
-      const nodes = await permitted(database, signal);
-      if (nodes.length === 0) throw error;
-      return { nodes, next: "" };
-    }
-  }, [id, start, isStale]);
+  const page = useLoad(
+    async (signal) => {
+      try {
+        return await browse(props, { prefix, search, start }, signal);
+      } catch (error) {
+        if (
+          !hasCode(error, "PERMISSION_DENIED") || prefix + search !== "" ||
+          session.user === ""
+        ) throw error;
+        const nodes = await permitted(database, signal);
+        if (nodes.length === 0) throw error;
+        return { nodes, next: "" };
+      }
+    },
+    [id, start, isStale],
+    search === "" ? POLL : SEARCH_POLL,
+  );
   if (page.error || !page.data) return li(null, when(page, () => null));
   const { nodes, next } = page.data;
   if (nodes.length === 0 && next === "") {
@@ -194,7 +210,7 @@ function Level(props: LevelProps): ComponentChildren {
     nodes.map((node) =>
       h(Branch, {
         ...props,
-        key: `${node.isFolder}${node.key}`,
+        key: idOf(node),
         node,
         parent: isTop ? "" : prefix,
       })
@@ -251,41 +267,56 @@ function Branch(
 function KeyPanel(
   { database, isStale, selected: key }: PageProps & { selected: Bytes },
 ): VNode {
-  /** Null until the first edit. */
-  const [isEditing, setEditing] = useState<boolean | null>(null);
+  /** Null until the first edit, and false after an edit. */
+  const [edited, edit] = useState<Entry | false | null>(null);
   const [shard = ""] = shardsOf(database, keyRange(key));
+  const last = useRef<Entry | null>(null);
   const loaded = useLoad(
-    (signal) =>
-      call(KEY_VALUE_METHODS.Get, {
-        key,
-        serializable: isStale,
-      }, { database: shard, signal }),
-    [key, shard],
+    async (signal) => {
+      const options = { database: shard, signal };
+      const serializable = isStale;
+      // A value may have megabytes, so it is loaded again only after a change.
+      if (last.current !== null) {
+        const { value, modRevision } = last.current;
+        const list = { range: keyRange(key), keysOnly: true, serializable };
+        const [now] =
+          (await call(KEY_VALUE_METHODS.List, list, options)).entries;
+        if (now?.modRevision === modRevision) return { ...now, value };
+      }
+      const get = { key, serializable };
+      return last.current =
+        (await call(KEY_VALUE_METHODS.Get, get, options)).entry;
+    },
+    [shard],
+    POLL,
   );
-  const entry = loaded.data?.entry;
+  const entry = loaded.data;
   const isLarge = (entry?.value.length ?? 0) > EDITED_BYTES_MAX;
-  const tools = !isEditing && [
+  const tools = [
     entry && !isLarge &&
     button({
-      onClick: () => setEditing(true),
-      ref: isEditing === false ? focus : null,
+      onClick: () => edit(entry),
+      ref: edited === false ? focus : null,
     }, "Edit"),
     a({ class: "button", href: href("history", { key }) }, "History"),
-    entry &&
-    actionButton("Delete", deleteKeyAction(entry, { database, shard }), ""),
+    entry && [
+      actionButton("TTL", expireAction(entry, shard), ""),
+      actionButton("Rename", renameAction(entry, shard), ""),
+      actionButton("Delete", deleteKeyAction(entry, shard), ""),
+    ],
   ];
   const title = code(null, keyText(key));
-  if (isEditing && entry) {
+  if (edited) {
     return card(
       title,
       null,
-      h(ValueEditor, { entry, shard, onClose: () => setEditing(false) }),
+      h(ValueEditor, { entry: edited, shard, onClose: () => edit(false) }),
     );
   }
   return card(
     title,
     tools,
-    when(loaded, ({ entry }) => {
+    when(loaded, (entry) => {
       if (entry === null) {
         return empty("This key doesn't exist. Its history may still have it.");
       }
@@ -330,7 +361,8 @@ function FolderPanel(
 ): VNode {
   const loaded = useLoad(
     (signal) => countKeys(prefix, { database, isStale, signal }),
-    [prefix],
+    [prefix, isStale],
+    POLL,
   );
   const tools = [
     a({ class: "button", href: href("history", { prefix }) }, "History"),
@@ -349,6 +381,16 @@ function FolderPanel(
   );
 }
 
+const TTL: Question = {
+  name: "TTL in seconds",
+  kind: "number",
+  isOptional: true,
+};
+
+function ttlMsOf(seconds: string): number | undefined {
+  return Math.ceil(1000 * Number(seconds)) || undefined;
+}
+
 function createAction(database: Database, prefix: Bytes): Action {
   const shown = lineOf(prefix);
   return {
@@ -357,10 +399,10 @@ function createAction(database: Database, prefix: Bytes): Action {
     questions: [
       { name: "Key", value: bytesOf(shown) === prefix ? shown : "" },
       { name: "Value", kind: "lines", isOptional: true },
-      { name: "TTL in seconds", kind: "number", isOptional: true },
+      TTL,
     ],
     command: (answer) => {
-      const seconds = answer("TTL in seconds");
+      const seconds = answer(TTL.name);
       const options = [
         ...seconds ? ["--ttl", `${seconds}s`] : [],
         ...databaseOption(database.name),
@@ -372,43 +414,89 @@ function createAction(database: Database, prefix: Bytes): Action {
     },
     async run(answer) {
       const key = bytesOf(answer("Key"));
-      const ttlMs = Math.ceil(1000 * Number(answer("TTL in seconds"))) ||
-        undefined;
+      const ttlMs = ttlMsOf(answer(TTL.name));
       const value = bytesOf(answer("Value"));
-      await writeIf({ key, version: 0 }, [{ type: "put", key, value, ttlMs }], {
-        database: shardsOf(database, keyRange(key))[0]!,
-        refusal: "This key already exists. Select it to edit its value.",
-      });
+      await writeIf(
+        [{ key, version: 0 }],
+        [{ type: "put", key, value, ttlMs }],
+        {
+          database: shardsOf(database, keyRange(key))[0]!,
+          refusal: "This key already exists. Select it to edit its value.",
+        },
+      );
       location.assign(hrefWith({ key, folder: undefined }));
+    },
+  };
+}
+
+const CHANGED = "Somebody has changed this key since you opened this dialog.";
+
+function expireAction({ key, modRevision }: Entry, database: string): Action {
+  return {
+    title: "Change the TTL",
+    verb: "Change",
+    about:
+      "This replaces the TTL or the lease of the key. Without a TTL, the key never expires.",
+    questions: [TTL],
+    command(answer) {
+      const time = answer(TTL.name) ? `${answer(TTL.name)}s` : "never";
+      return keyCommand("expire", [keyWord(key), time], database);
+    },
+    run(answer) {
+      const ttlMs = ttlMsOf(answer(TTL.name));
+      return writeIf([{ key, modRevision }], [
+        { type: "modify", function: "touch", key, lease: 0n, ttlMs },
+      ], { database, refusal: CHANGED });
+    },
+  };
+}
+
+function renameAction({ key, modRevision }: Entry, database: string): Action {
+  const name = "New name";
+  return {
+    title: "Rename this key",
+    verb: "Rename",
+    about: "The value keeps its TTL or lease.",
+    questions: [{ name, value: keyWord(key) }],
+    command: (answer) =>
+      keyCommand("rename", [keyWord(key), answer(name)], database),
+    async run(answer) {
+      const isDenoKv = denoKvParts(key).length > 0;
+      const to = isDenoKv && keyOf(answer(name)) || bytesOf(answer(name));
+      await writeIf([{ key, modRevision }, { key: to, version: 0 }], [
+        { type: "rename", from: key, to },
+      ], {
+        database,
+        refusal: "The new name is taken, or somebody has changed this key.",
+      });
+      location.assign(hrefWith({ key: to }));
     },
   };
 }
 
 function deleteKeyAction(
   { key, modRevision }: Entry,
-  { database, shard }: { database: Database; shard: string },
+  database: string,
 ): Action {
   return {
     title: "Delete this key",
     verb: "Delete",
-    about: `This removes ${keyText(key)} from the database ${database.name}.`,
+    about: `This removes ${keyText(key)} from the database ${
+      database.split("#")[0]
+    }.`,
     isDestructive: true,
-    command: () =>
-      commandText(
-        "del",
-        withOptions([keyWord(key)], databaseOption(database.name)),
-      ),
+    command: () => keyCommand("del", [keyWord(key)], database),
     run: () =>
-      writeIf({ key, modRevision }, [{ type: "delete", key }], {
-        database: shard,
-        refusal:
-          "Not deleted: somebody has changed this key since you opened it.",
+      writeIf([{ key, modRevision }], [{ type: "delete", key }], {
+        database,
+        refusal: CHANGED,
       }),
   };
 }
 
-/** One delete of many more keys would stop the nodes for seconds. */
-const DELETED_KEYS_MAX = 50_000;
+function keyCommand(name: string, operands: string[], shard: string): string {
+  return commandText(name, withOptions(operands, databaseOption(shard)));
+}
 
 function deleteFolderAction(
   prefix: Bytes,
@@ -435,12 +523,6 @@ function deleteFolderAction(
         throw new Error(
           `Not deleted: the folder has grown to ${counted(now, "key")}.`,
         );
-      }
-      if (now > DELETED_KEYS_MAX) {
-        const text = `Deleting more than ${
-          formatCount(DELETED_KEYS_MAX)
-        } keys at once can cause elections. Delete smaller folders.`;
-        throw new Error(text);
       }
       const results = await callShards(KEY_VALUE_METHODS.Delete, { range }, {
         shards,

@@ -30,6 +30,7 @@ import {
 } from "../../proto/generated/console.ts";
 import { call, type CallOptions } from "./api.ts";
 import { Chart } from "./chart.ts";
+import { Top } from "./top.ts";
 import { durationText, sizeText, timeText } from "./units.ts";
 import {
   badge,
@@ -141,6 +142,7 @@ export function Overview({ databases }: PageProps): ComponentChildren {
       ),
       mayLook && card("Replicas", legend(), replicaMap(rows, databases)),
     ),
+    h(Top, null),
     activity.error
       ? card("Activity", null, when(activity, () => null))
       : when(activity, activityView),

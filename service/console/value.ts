@@ -29,20 +29,21 @@ import {
   editable,
   hexDump,
   indentedJson,
+  jsonProblem,
 } from "./editor.ts";
 import {
   download,
   empty,
-  focus,
-  labeled,
   note,
   problemLine,
   quietButton,
   reload,
   tags,
+  useLoad,
+  when,
 } from "./view.ts";
 
-const { button, div, form, p, pre, span, strong, textarea } = tags;
+const { button, div, form, p, pre, span, strong } = tags;
 
 type Value = Pick<Entry, "key" | "value">;
 
@@ -147,7 +148,14 @@ export function ValueDiff(
   );
 }
 
+interface Conflict {
+  /** Null if the key was deleted. */
+  readonly current: Entry | null;
+  readonly mine: Value;
+}
+
 interface EditorProps {
+  /** The entry as the user saw it when the edit began. */
   readonly entry: Entry;
   /** The database or shard with the key. */
   readonly shard: string;
@@ -178,65 +186,76 @@ async function save(
 }
 
 export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
-  // The page may load the key again, but the edit stays based on what the user has seen.
-  const [original] = useState(() => ({ entry, ...editable(entry.value) }));
+  const library = useLoad(() => import("./code_editor.ts"), []);
+  const [original] = useState(() => editable(entry.value));
   const [text, setText] = useState(original.text);
-  const [conflict, setConflict] = useState<
-    { current: Entry | null; mine: Value } | null
-  >(null);
+  const [conflict, setConflict] = useState<Conflict | null>(null);
   const [problem, setProblem] = useState("");
+  /** The invalid JSON that the user has been warned of. */
+  const [warned, setWarned] = useState<string | null>(null);
   const [disabled, setSaving] = useState(false);
-  const seen = conflict ? conflict.current : original.entry;
+  const seen = conflict ? conflict.current : entry;
+  const isText = original.form === "text";
+  const isJson = isText && jsonProblem(original.text) === null;
+  const isWarned = warned === text;
+  const close = () => (reload(), onClose());
   const onSubmit = async (event: Event) => {
     event.preventDefault();
+    setProblem("");
+    if (isJson && !isWarned && jsonProblem(text)) return setWarned(text);
     try {
-      setProblem("");
       setSaving(true);
       const mine = { key: entry.key, value: original.decode(text) };
-      const isDamaged = denoKvText(mine) === null ||
-        mine.value[0] !== entry.value[0];
-      if (denoKvText(entry) !== null && isDamaged) {
-        throw new Error(
-          "Not saved: programs that use Deno KV could not read these bytes as the same kind of value.",
-        );
-      }
+      checkDenoKv(entry, mine);
       const refusal = await save(mine, { seen, shard });
-      if (refusal !== null) return setConflict({ ...refusal, mine });
-      reload();
-      onClose();
+      if (refusal === null) close();
+      else setConflict({ ...refusal, mine });
     } catch (error) {
       setProblem((error as Error).message);
     } finally {
       setSaving(false);
     }
   };
-  const value = original.form === "text" && text.length < 60 ? text : "VALUE";
+  const format = () => {
+    setProblem(jsonProblem(text) ?? "");
+    setText(indentedJson(text) ?? text);
+  };
+  const label = isText ? "Value" : "Value, as hexadecimal bytes";
+  const value = isText && text.length < 60 ? text : "VALUE";
+  const warning =
+    "The value was valid JSON, and programs may be unable to read it now: ";
   return form(
     { class: "editor", onSubmit },
-    labeled(
-      original.form === "hex" ? "Value, as hexadecimal bytes" : "Value",
-      textarea({
-        value: text,
-        ref: focus,
-        rows: 10,
-        spellcheck: false,
-        onInput: (event) => setText(event.currentTarget.value),
-      }),
+    note(label),
+    when(
+      library,
+      ({ CodeEditor }) =>
+        h(CodeEditor, { label, text, isJson, onText: setText }),
     ),
+    isWarned &&
+      p({ class: "banner", role: "alert" }, warning, jsonProblem(text)),
     conflict && conflictView(conflict),
     problem && problemLine(problem),
     commandLine(saveCommand(entry.key, { value, seen, shard })),
     div(
       { class: "buttons" },
+      /^\s*[[{]/.test(text) &&
+        button({ type: "button", onClick: format }, "Format"),
+      button({ type: "button", onClick: close }, "Cancel"),
       button(
-        { type: "button", onClick: () => (reload(), onClose()) },
-        "Cancel",
-      ),
-      button(
-        { class: conflict ? "danger" : "primary", disabled },
-        conflict ? "Overwrite" : "Save",
+        { class: conflict || isWarned ? "danger" : "primary", disabled },
+        conflict ? "Overwrite" : isWarned ? "Save anyway" : "Save",
       ),
     ),
+  );
+}
+
+/** Throws if an edit damages a value of Deno KV. */
+function checkDenoKv(before: Value, after: Value): void {
+  if (denoKvText(before) === null) return;
+  if (denoKvText(after) !== null && after.value[0] === before.value[0]) return;
+  throw new Error(
+    "Not saved: programs that use Deno KV could not read these bytes as the same kind of value.",
   );
 }
 
@@ -260,9 +279,7 @@ function saveCommand(
   );
 }
 
-function conflictView(
-  { current, mine }: { current: Entry | null; mine: Value },
-): VNode {
+function conflictView({ current, mine }: Conflict): VNode {
   return div(
     { class: "conflict", role: "alert" },
     p(

@@ -16,11 +16,12 @@ export function resolved(path: string, specifier: string): string {
 }
 
 /**
- * Returns the modules that the module at `path` imports or re-exports, relative to the checkout.
+ * Returns the modules that the module at `path` imports or re-exports, relative to the checkout. An import
+ * of text runs no code, and doesn't count.
  */
 export function importsOf(path: string, text: string): string[] {
   const specifiers = withoutComments(text).matchAll(
-    /(?:from|import)\s*\(?\s*"(\.[\w./]+\.ts)"/g,
+    /(?:from|import)\s*\(?\s*"(\.[\w./]+\.ts)"(?! with)/g,
   );
   const paths = Array.from(
     specifiers,

@@ -1,0 +1,135 @@
+/**
+ * The scripts of the console, as text. Written by `deno task generate`: don't edit it.
+ *
+ * @module
+ */
+
+// @ts-nocheck: outside Deno, TypeScript takes an import of text for an import of the module.
+
+import _codemirror_commands from "@codemirror/commands" with { type: "text" };
+import _codemirror_lang_json from "@codemirror/lang-json" with { type: "text" };
+import _codemirror_language from "@codemirror/language" with { type: "text" };
+import _codemirror_state from "@codemirror/state" with { type: "text" };
+import _codemirror_streamparser from "@codemirror/streamparser" with { type: "text" };
+import _codemirror_view from "@codemirror/view" with { type: "text" };
+import _lezer_common from "@lezer/common" with { type: "text" };
+import _lezer_highlight from "@lezer/highlight" with { type: "text" };
+import _lezer_json from "@lezer/json" with { type: "text" };
+import _lezer_lr from "@lezer/lr" with { type: "text" };
+import _marijn_find_cluster_break from "@marijn/find-cluster-break" with { type: "text" };
+import crelt from "crelt" with { type: "text" };
+import preact from "preact" with { type: "text" };
+import style_mod from "style-mod" with { type: "text" };
+import w3c_keyname from "w3c-keyname" with { type: "text" };
+import preact_hooks from "preact/hooks" with { type: "text" };
+export const PACKAGES: Readonly<Record<string, string>> = {
+  "@codemirror/commands": _codemirror_commands,
+  "@codemirror/lang-json": _codemirror_lang_json,
+  "@codemirror/language": _codemirror_language,
+  "@codemirror/state": _codemirror_state,
+  "@codemirror/streamparser": _codemirror_streamparser,
+  "@codemirror/view": _codemirror_view,
+  "@lezer/common": _lezer_common,
+  "@lezer/highlight": _lezer_highlight,
+  "@lezer/json": _lezer_json,
+  "@lezer/lr": _lezer_lr,
+  "@marijn/find-cluster-break": _marijn_find_cluster_break,
+  "crelt": crelt,
+  "preact": preact,
+  "style-mod": style_mod,
+  "w3c-keyname": w3c_keyname,
+  "preact/hooks": preact_hooks,
+};
+
+import base_buffer_pool_ts from "../../base/buffer_pool.ts" with { type: "text" };
+import base_errors_ts from "../../base/errors.ts" with { type: "text" };
+import base_http2_byte_buffer_ts from "../../base/http2/byte_buffer.ts" with { type: "text" };
+import base_http2_headers_ts from "../../base/http2/headers.ts" with { type: "text" };
+import base_http2_message_reader_ts from "../../base/http2/message_reader.ts" with { type: "text" };
+import base_latin1_ts from "../../base/latin1.ts" with { type: "text" };
+import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
+import base_text_ts from "../../base/text.ts" with { type: "text" };
+import base_timer_ts from "../../base/timer.ts" with { type: "text" };
+import client_channel_ts from "../../client/channel.ts" with { type: "text" };
+import client_fetch_channel_ts from "../../client/fetch_channel.ts" with { type: "text" };
+import client_messages_ts from "../../client/messages.ts" with { type: "text" };
+import client_worker_requests_ts from "../../client/worker_requests.ts" with { type: "text" };
+import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" with { type: "text" };
+import proto_formats_cluster_summary_ts from "../../proto/formats/cluster_summary.ts" with { type: "text" };
+import proto_formats_deadline_ts from "../../proto/formats/deadline.ts" with { type: "text" };
+import proto_formats_denokv_key_ts from "../../proto/formats/denokv_key.ts" with { type: "text" };
+import proto_formats_denokv_key_text_ts from "../../proto/formats/denokv_key_text.ts" with { type: "text" };
+import proto_formats_denokv_keys_ts from "../../proto/formats/denokv_keys.ts" with { type: "text" };
+import proto_formats_denokv_value_ts from "../../proto/formats/denokv_value.ts" with { type: "text" };
+import proto_formats_folder_ts from "../../proto/formats/folder.ts" with { type: "text" };
+import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
+import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
+import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
+import proto_formats_write_id_ts from "../../proto/formats/write_id.ts" with { type: "text" };
+import proto_generated_console_ts from "../../proto/generated/console.ts" with { type: "text" };
+import service_console_action_ts from "../../service/console/action.ts" with { type: "text" };
+import service_console_admin_ts from "../../service/console/admin.ts" with { type: "text" };
+import service_console_api_ts from "../../service/console/api.ts" with { type: "text" };
+import service_console_app_ts from "../../service/console/app.ts" with { type: "text" };
+import service_console_chart_ts from "../../service/console/chart.ts" with { type: "text" };
+import service_console_code_editor_ts from "../../service/console/code_editor.ts" with { type: "text" };
+import service_console_display_ts from "../../service/console/display.ts" with { type: "text" };
+import service_console_editor_ts from "../../service/console/editor.ts" with { type: "text" };
+import service_console_history_ts from "../../service/console/history.ts" with { type: "text" };
+import service_console_keys_ts from "../../service/console/keys.ts" with { type: "text" };
+import service_console_live_ts from "../../service/console/live.ts" with { type: "text" };
+import service_console_location_ts from "../../service/console/location.ts" with { type: "text" };
+import service_console_overview_ts from "../../service/console/overview.ts" with { type: "text" };
+import service_console_queues_ts from "../../service/console/queues.ts" with { type: "text" };
+import service_console_top_ts from "../../service/console/top.ts" with { type: "text" };
+import service_console_units_ts from "../../service/console/units.ts" with { type: "text" };
+import service_console_v8_text_ts from "../../service/console/v8_text.ts" with { type: "text" };
+import service_console_value_ts from "../../service/console/value.ts" with { type: "text" };
+import service_console_view_ts from "../../service/console/view.ts" with { type: "text" };
+export const MODULES: Readonly<Record<string, string>> = {
+  "base/buffer_pool.ts": base_buffer_pool_ts,
+  "base/errors.ts": base_errors_ts,
+  "base/http2/byte_buffer.ts": base_http2_byte_buffer_ts,
+  "base/http2/headers.ts": base_http2_headers_ts,
+  "base/http2/message_reader.ts": base_http2_message_reader_ts,
+  "base/latin1.ts": base_latin1_ts,
+  "base/protobuf.ts": base_protobuf_ts,
+  "base/text.ts": base_text_ts,
+  "base/timer.ts": base_timer_ts,
+  "client/channel.ts": client_channel_ts,
+  "client/fetch_channel.ts": client_fetch_channel_ts,
+  "client/messages.ts": client_messages_ts,
+  "client/worker_requests.ts": client_worker_requests_ts,
+  "proto/formats/bookkeeping.ts": proto_formats_bookkeeping_ts,
+  "proto/formats/cluster_summary.ts": proto_formats_cluster_summary_ts,
+  "proto/formats/deadline.ts": proto_formats_deadline_ts,
+  "proto/formats/denokv_key.ts": proto_formats_denokv_key_ts,
+  "proto/formats/denokv_key_text.ts": proto_formats_denokv_key_text_ts,
+  "proto/formats/denokv_keys.ts": proto_formats_denokv_keys_ts,
+  "proto/formats/denokv_value.ts": proto_formats_denokv_value_ts,
+  "proto/formats/folder.ts": proto_formats_folder_ts,
+  "proto/formats/node_status.ts": proto_formats_node_status_ts,
+  "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
+  "proto/formats/shard_key.ts": proto_formats_shard_key_ts,
+  "proto/formats/write_id.ts": proto_formats_write_id_ts,
+  "proto/generated/console.ts": proto_generated_console_ts,
+  "service/console/action.ts": service_console_action_ts,
+  "service/console/admin.ts": service_console_admin_ts,
+  "service/console/api.ts": service_console_api_ts,
+  "service/console/app.ts": service_console_app_ts,
+  "service/console/chart.ts": service_console_chart_ts,
+  "service/console/code_editor.ts": service_console_code_editor_ts,
+  "service/console/display.ts": service_console_display_ts,
+  "service/console/editor.ts": service_console_editor_ts,
+  "service/console/history.ts": service_console_history_ts,
+  "service/console/keys.ts": service_console_keys_ts,
+  "service/console/live.ts": service_console_live_ts,
+  "service/console/location.ts": service_console_location_ts,
+  "service/console/overview.ts": service_console_overview_ts,
+  "service/console/queues.ts": service_console_queues_ts,
+  "service/console/top.ts": service_console_top_ts,
+  "service/console/units.ts": service_console_units_ts,
+  "service/console/v8_text.ts": service_console_v8_text_ts,
+  "service/console/value.ts": service_console_value_ts,
+  "service/console/view.ts": service_console_view_ts,
+};

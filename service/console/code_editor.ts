@@ -1,0 +1,79 @@
+/**
+ * A text field with CodeMirror: line numbers, undo, and the syntax of JSON. CodeMirror is larger than the rest
+ * of the console, so import this module dynamically.
+ *
+ * @module
+ */
+
+import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
+import { json } from "@codemirror/lang-json";
+import {
+  bracketMatching,
+  HighlightStyle,
+  syntaxHighlighting,
+} from "@codemirror/language";
+import { EditorView, keymap, lineNumbers } from "@codemirror/view";
+import { tags } from "@lezer/highlight";
+import { h, type VNode } from "preact";
+import { useLayoutEffect, useRef } from "preact/hooks";
+
+interface CodeEditorProps {
+  readonly label: string;
+  readonly text: string;
+  readonly isJson: boolean;
+  readonly onText: (text: string) => void;
+}
+
+const COLORS = HighlightStyle.define([
+  { tag: tags.propertyName, color: "var(--accent)" },
+  { tag: tags.string, color: "var(--good)" },
+  { tag: [tags.number, tags.bool, tags.null], color: "var(--second)" },
+]);
+
+const THEME = EditorView.theme({
+  "&": { border: "1px solid var(--edge)", maxHeight: "440px" },
+  "&.cm-focused": { outline: "2px solid var(--accent)" },
+  ".cm-scroller": { font: "12.5px/1.6 var(--mono)" },
+  ".cm-content": { minHeight: "200px", caretColor: "var(--text)" },
+  ".cm-gutters": {
+    border: "none",
+    background: "var(--inset)",
+    color: "var(--muted)",
+  },
+});
+
+/** Only `text` may change while the editor is shown. */
+export function CodeEditor(
+  { label, text, isJson, onText }: CodeEditorProps,
+): VNode {
+  const host = useRef<HTMLDivElement>(null);
+  const editor = useRef<EditorView>();
+  useLayoutEffect(() => {
+    const view = editor.current = new EditorView({
+      doc: text,
+      // Outside a shadow root, CodeMirror adds a <style>, which the content security policy forbids.
+      parent: host.current!.attachShadow({ mode: "open" }),
+      extensions: [
+        isJson ? [json(), bracketMatching(), syntaxHighlighting(COLORS)] : [],
+        THEME,
+        history(),
+        keymap.of([...defaultKeymap, ...historyKeymap]),
+        lineNumbers(),
+        EditorView.lineWrapping,
+        EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
+        EditorView.updateListener.of(({ docChanged, state }) => {
+          if (docChanged) onText(state.doc.toString());
+        }),
+      ],
+    });
+    view.focus();
+    return () => view.destroy();
+  }, []);
+  useLayoutEffect(() => {
+    const { doc } = editor.current!.state;
+    if (doc.toString() === text) return;
+    const changes = { from: 0, to: doc.length, insert: text };
+    editor.current!.dispatch({ changes });
+  }, [text]);
+  return h("div", { ref: host });
+}
