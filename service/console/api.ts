@@ -29,6 +29,8 @@ export interface CallOptions {
   /** For `Status` and `Activity`. Default: the node that served the page. */
   readonly nodeId?: string;
   readonly signal?: AbortSignal;
+  /** Default: the node's `requestTimeoutMs`. */
+  readonly timeoutMs?: number;
 }
 
 /** The login lasts as long as the browser's tab. */
@@ -86,7 +88,7 @@ export async function* stream<Request, Response>(
   request: NoInfer<Request>,
   options: CallOptions,
 ): AsyncGenerator<Response> {
-  const { database = "", nodeId = "", signal } = options;
+  const { database = "", nodeId = "", signal, timeoutMs = Infinity } = options;
   signal?.throwIfAborted();
   const writeId = WRITE_REGEXP.test(path) && { writeId: nextWriteId() };
   const received: (Uint8Array | DkvError | null)[] = [];
@@ -100,6 +102,7 @@ export async function* stream<Request, Response>(
     database,
     nodeId,
     signal,
+    timeoutMs,
     ...writeId,
   });
   call.send(encode(writeRequest, request));
@@ -134,7 +137,7 @@ export function inTurn<T>(work: () => Promise<T>): Promise<T> {
 export function callShards<Request, Response>(
   method: ClientMethod<Request, Response>,
   request: NoInfer<Request>,
-  { shards, ...options }: { shards: readonly string[]; signal?: AbortSignal },
+  { shards, ...options }: CallOptions & { shards: readonly string[] },
 ): Promise<Response[]> {
   return Promise.all(
     shards.map((database) =>

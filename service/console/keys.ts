@@ -26,6 +26,7 @@ import {
   type Bytes,
   call,
   callShards,
+  inTurn,
   keyRange,
   session,
   shardsOf,
@@ -88,10 +89,9 @@ export async function browse(
       let page = { nodes: [] as readonly TreeNode[], next: query.start ?? "" };
       do {
         const request = { ...query, start: page.next, serializable: isStale };
-        page = await call(KEY_VALUE_METHODS.Browse, request, {
-          database,
-          signal,
-        });
+        page = await inTurn(() =>
+          call(KEY_VALUE_METHODS.Browse, request, { database, signal })
+        );
       } while (page.nodes.length === 0 && page.next !== "");
       return page;
     }),
@@ -498,6 +498,9 @@ function keyCommand(name: string, operands: string[], shard: string): string {
   return commandText(name, withOptions(operands, databaseOption(shard)));
 }
 
+/** The nodes delete a large range in steps, which can take longer than their default timeout. */
+const DELETE_TIMEOUT_MS = 600_000;
+
 function deleteFolderAction(
   prefix: Bytes,
   { database, keys }: { database: Database; keys: number },
@@ -526,6 +529,7 @@ function deleteFolderAction(
       }
       const results = await callShards(KEY_VALUE_METHODS.Delete, { range }, {
         shards,
+        timeoutMs: DELETE_TIMEOUT_MS,
       });
       const deleted = results.reduce((sum, { deleted }) => sum + deleted, 0);
       const revision = shards.length === 1

@@ -150,6 +150,77 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     assertEquals((await kv.get("it's"))?.text(), "ü");
   },
 
+  async "format JSON, change a TTL, rename, and see what others do"(
+    { kv, tab },
+  ) {
+    const stored = async (key: string) => (await kv.get(key))?.text();
+    await kv.put("cfg:a", '{"id":12345678901234567890}');
+    await kv.put("cfg:taken", "x");
+    await tab.go("keys?key=cfg:a");
+    await tab.press("Edit");
+    await tab.see("12345678901234567890", tab.page.locator(".cm-editor"));
+    await tab.press("Format");
+    await tab.page.locator(".cm-line").nth(2).waitFor();
+    await tab.page.getByRole("textbox", { name: "Value" }).press("Control+End");
+    await tab.page.keyboard.type(",");
+    await tab.press("Save");
+    await tab.see("The value was valid JSON");
+    await tab.assertAccessible();
+    assertEquals((await kv.get("cfg:a"))?.version, 1);
+    await tab.press("Save anyway");
+    await tab.see("Version");
+    const edited = '{\n  "id": 12345678901234567890\n},';
+    assertEquals(await stored("cfg:a"), edited);
+    assertEquals(
+      await tab.act("TTL", "Change", { TTL: "7200" }),
+      "dkv expire cfg:a 7200s --database default",
+    );
+    await tab.press("Rename this key");
+    await tab.fill("New name", "cfg:taken", tab.dialog);
+    await tab.press("Rename", tab.dialog);
+    await tab.see("The new name is taken", tab.dialog);
+    await tab.press("Cancel", tab.dialog);
+    await tab.act("Rename this key", "Rename", { "New name": "cfg:b" });
+    await tab.see("cfg:b", tab.page.locator("h2"));
+    await tab.see(/^TTL /, tab.page.locator(".facts"));
+    assertEquals([await stored("cfg:a"), await stored("cfg:b")], [
+      undefined,
+      edited,
+    ]);
+    await tab.act("TTL", "Change");
+    await tab.see("never", tab.page.locator(".facts"));
+    await kv.put("cfg:b", "changed elsewhere");
+    await tab.see("changed elsewhere");
+    await tab.assertAccessible();
+    await kv.delete({ prefix: "cfg:" });
+    await tab.see("This key doesn't exist.");
+    await tab.page.locator(".tree").getByText("cfg:").waitFor({
+      state: "hidden",
+    });
+  },
+
+  async "find a busy prefix, and delete its many keys"({ kv, tab }) {
+    for (let batch = 0; batch < 51; batch++) {
+      await Promise.all(
+        Array.from(
+          { length: 1000 },
+          (_, at) => kv.put(`sess:${batch}-${at}`, ""),
+        ),
+      );
+    }
+    await tab.go("");
+    await tab.see("sess:", tab.page.locator(".card", { hasText: "Slowest" }));
+    await tab.follow(/^sess:$/);
+    await tab.see("This folder has 51,000 keys.");
+    await tab.act("Delete this folder", "Delete 51,000 keys");
+    await tab.see("51,000 keys deleted.");
+    await tab.press("Close");
+    assertEquals(await kv.count({ prefix: "sess:" }), 0);
+    await tab.go("");
+    await tab.see("Busiest prefixes");
+    await tab.assertAccessible();
+  },
+
   async "revert a deleted prefix"({ kv, tab, dkv }) {
     await tab.go("keys?folder=many/");
     await tab.act("Delete this folder", "Delete 450 keys");
@@ -252,6 +323,10 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await Promise.all(
       Array.from("abcdefgh", (name) => events.put(`${name}/1`, name)),
     );
+    await Promise.all(
+      Array.from("abcdefgh", (name) => events.put(`sess:${name}`, name)),
+    );
+    assertMatch(await dkv("dkv browse --database events"), /^ +8 .* sess:$/m);
     const saved = tab.page.waitForEvent("download");
     await tab.act("Download a backup", "Download");
     await (await saved).saveAs(cluster.path("all.backup"));
@@ -264,7 +339,8 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.follow(/^h\/ 1 key/);
     await tab.follow(/^1 /);
     await tab.see("h", tab.page.locator("pre"));
-    assertEquals(await tab.page.locator(".tree > ul > li").count(), 8);
+    await tab.page.getByRole("link", { name: /^sess: 8 keys/ }).waitFor();
+    assertEquals(await tab.page.locator(".tree > ul > li").count(), 9);
     await tab.follow("Live");
     await tab.see("Waiting for changes.");
     const long = "y".repeat(200);
