@@ -14,8 +14,9 @@ import {
 } from "@codemirror/language";
 import { EditorView, keymap, lineNumbers } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
-import { h, type VNode } from "preact";
+import type { VNode } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
+import { tags as elements } from "./view.ts";
 
 interface CodeEditorProps {
   readonly label: string;
@@ -75,5 +76,5 @@ export function CodeEditor(
     const changes = { from: 0, to: doc.length, insert: text };
     editor.current!.dispatch({ changes });
   }, [text]);
-  return h("div", { ref: host });
+  return elements.div({ ref: host });
 }

@@ -53,7 +53,7 @@ export function fileOf(path: string): ConsoleFile | null {
     prepared.set(path, {
       type: `${type}; charset=utf-8`,
       plain,
-      gzipped: gzipSync(plain),
+      gzipped: gzipSync(plain, { level: 9 }),
     });
   }
   return prepared.get(path) ?? null;
