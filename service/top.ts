@@ -143,11 +143,11 @@ export class RequestSampler {
     const slowest: SlowOperation[] = [];
     for (const { busy, slow } of [...this.#seconds]) {
       for (const { range, ...counts } of busy.filter(mayRead)) {
-        if (isOneKey(range)) keys.add({ ...counts, key: range.start });
+        if (isOneKey(range)) keys.addSample({ ...counts, key: range.start });
         let key: Key | null = "";
         for (let depth = 0; depth < PREFIX_DEPTH_MAX; depth++) {
           if ((key = folderOf(range.start, key)) === null) break;
-          prefixes.add({ ...counts, key });
+          prefixes.addSample({ ...counts, key });
         }
       }
       for (const { range, ...request } of slow.filter(mayRead)) {
@@ -190,16 +190,26 @@ class Sums {
   readonly #rows = new Map<string, BusyKey>();
 
   add(row: BusyKey): void {
-    const id = `${row.database} ${row.key}`;
+    const id = idOf(row);
     const { reads = 0, writes = 0 } = this.#rows.get(id) ?? {};
     const sum = { reads: reads + row.reads, writes: writes + row.writes };
     this.#rows.set(id, { ...row, ...sum });
+  }
+
+  /** The first sample of a key counts as one request. Otherwise, a key that was used once could seem busy. */
+  addSample(row: BusyKey): void {
+    const once = { reads: Math.sign(row.reads), writes: Math.sign(row.writes) };
+    this.add(this.#rows.has(idOf(row)) ? row : { ...row, ...once });
   }
 
   /** The busiest first. */
   ranked(): BusyKey[] {
     return [...this.#rows.values()].sort((a, b) => total(b) - total(a));
   }
+}
+
+function idOf({ database, key }: BusyKey): string {
+  return `${database} ${key}`;
 }
 
 function total({ reads, writes }: BusyKey): number {

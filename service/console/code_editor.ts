@@ -35,7 +35,8 @@ const THEME = EditorView.theme({
   "&": { border: "1px solid var(--edge)", maxHeight: "440px" },
   "&.cm-focused": { outline: "2px solid var(--accent)" },
   ".cm-scroller": { font: "12.5px/1.6 var(--mono)" },
-  ".cm-content": { minHeight: "200px", caretColor: "var(--text)" },
+  ".cm-content": { caretColor: "var(--text)" },
+  ".cm-content, .cm-gutter": { minHeight: "200px" },
   ".cm-gutters": {
     border: "none",
     background: "var(--inset)",

@@ -52,6 +52,7 @@ import {
   empty,
   entryField,
   focus,
+  type Loaded,
   note,
   type PageProps,
   quietButton,
@@ -264,32 +265,34 @@ function Branch(
   );
 }
 
+/** Follows a key; null while it doesn't exist. A value may have megabytes, so it is loaded only after a change. */
+function useEntry(
+  key: Bytes,
+  { database, serializable }: { database: string; serializable: boolean },
+): Loaded<Entry | null> {
+  const last = useRef<Entry | null>(null);
+  const load = async (signal: AbortSignal) => {
+    const options = { database, signal };
+    if (last.current !== null) {
+      const { value, modRevision } = last.current;
+      const list = { range: keyRange(key), keysOnly: true, serializable };
+      const [now] = (await call(KEY_VALUE_METHODS.List, list, options)).entries;
+      if (now?.modRevision === modRevision) return { ...now, value };
+    }
+    const get = { key, serializable };
+    const { entry } = await call(KEY_VALUE_METHODS.Get, get, options);
+    return last.current = entry;
+  };
+  return useLoad(load, [database], POLL);
+}
+
 function KeyPanel(
   { database, isStale, selected: key }: PageProps & { selected: Bytes },
 ): VNode {
   /** Null until the first edit, and false after an edit. */
   const [edited, edit] = useState<Entry | false | null>(null);
   const [shard = ""] = shardsOf(database, keyRange(key));
-  const last = useRef<Entry | null>(null);
-  const loaded = useLoad(
-    async (signal) => {
-      const options = { database: shard, signal };
-      const serializable = isStale;
-      // A value may have megabytes, so it is loaded again only after a change.
-      if (last.current !== null) {
-        const { value, modRevision } = last.current;
-        const list = { range: keyRange(key), keysOnly: true, serializable };
-        const [now] =
-          (await call(KEY_VALUE_METHODS.List, list, options)).entries;
-        if (now?.modRevision === modRevision) return { ...now, value };
-      }
-      const get = { key, serializable };
-      return last.current =
-        (await call(KEY_VALUE_METHODS.Get, get, options)).entry;
-    },
-    [shard],
-    POLL,
-  );
+  const loaded = useEntry(key, { database: shard, serializable: isStale });
   const entry = loaded.data;
   const isLarge = (entry?.value.length ?? 0) > EDITED_BYTES_MAX;
   const tools = [

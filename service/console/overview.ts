@@ -142,10 +142,10 @@ export function Overview({ databases }: PageProps): ComponentChildren {
       ),
       mayLook && card("Replicas", legend(), replicaMap(rows, databases)),
     ),
-    h(Top, null),
     activity.error
       ? card("Activity", null, when(activity, () => null))
       : when(activity, activityView),
+    h(Top, null),
   ];
 }
 

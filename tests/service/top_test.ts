@@ -19,12 +19,15 @@ Deno.test("top: few samples of many requests find the busy keys, until they are 
   for (let second = 0; second < 20; second++) {
     sampler.tick();
     for (let at = 0; at < 20_000; at++) {
-      if (sample("get", read(at % 2 ? "cart/hot" : `sess:${at}`))) timed++;
+      if (sample("get", read(at % 2 ? "cart/hot" : `sess:${second}-${at}`))) {
+        timed++;
+      }
     }
   }
   assert(timed < 20 * 400, `${timed} samples`);
   const { keys, prefixes } = topOf(sampler);
   assertEquals(keys[0]?.key, "cart/hot");
+  assertEquals(keys[1]?.reads, 1);
   assertEquals(prefixes.map(({ key }) => key).sort(), ["cart/", "sess:"]);
   // The standard deviation is below 5,000.
   for (const { reads } of prefixes) {
