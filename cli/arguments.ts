@@ -11,7 +11,7 @@
  */
 
 import { parseArgs } from "@std/cli/parse-args";
-import { type Commands, HELP_FLAGS } from "./command.ts";
+import type { Commands } from "./command.ts";
 import { UsageError } from "./exit.ts";
 import { type Flags, invalid, type ValuesOf, variableOf } from "./flags.ts";
 import { readVariable } from "./terminal.ts";
@@ -21,7 +21,7 @@ export type GivenFlags = ReadonlyMap<string, readonly string[]>;
 
 /** A command line whose command and flags exist. */
 export interface Arguments {
-  /** The name of the command; empty if none was given. */
+  /** The name of the command; `shell` if none was given. */
   readonly name: string;
   /** The arguments that aren't flags, without the command. */
   readonly positionals: readonly string[];
@@ -41,8 +41,8 @@ export function parseArguments(
   const afterDashes = dashes < 0 ? null : line.slice(dashes + 1);
   // Flags may precede the command, so finding it takes the flags of all commands.
   const all = Object.values(commands).map(({ flags }) => flags);
-  const [name = ""] = split(before, Object.assign({}, ...all)).words;
-  const flags = name === "" ? HELP_FLAGS : commandNamed(name, commands).flags;
+  const [name = "shell"] = split(before, Object.assign({}, ...all)).words;
+  const { flags } = commandNamed(name, commands);
   const { words, given, unknown: [wrong] } = split(before, flags);
   if (wrong === undefined) {
     return { name, positionals: words.slice(1), afterDashes, given };
@@ -131,6 +131,15 @@ export function withVariables(
   return all;
 }
 
+/** @throws {UsageError} if the word starts with a double quote, but isn't a JSON string. */
+export function unquote(word: string): string {
+  try {
+    return word.startsWith('"') ? JSON.parse(word) : word;
+  } catch {
+    throw new UsageError(`${word} is not a JSON string`);
+  }
+}
+
 /** Looks up user input in a table, ignoring inherited properties such as `constructor`. */
 export function lookUp<Value>(
   table: Readonly<Record<string, Value>>,
@@ -152,7 +161,7 @@ function unknownFlagText(
     return "incr has no option --by; write dkv incr KEY 3, or dkv incr KEY -- -3";
   }
   const meant = closestMatch(flag, Object.keys(flags));
-  const error = name === "" ? "Unknown option" : `${name} has no option`;
+  const error = name === "shell" ? "Unknown option" : `${name} has no option`;
   return `${error} ${shown}${suggestion(meant && `--${meant}`)}`;
 }
 

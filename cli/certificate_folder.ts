@@ -28,7 +28,6 @@ import {
   type Owner,
 } from "../base/tls/issuer.ts";
 import { subjectOf } from "../base/tls/subject.ts";
-import { parseFlags } from "./arguments.ts";
 import { CommandError, UsageError } from "./exit.ts";
 import {
   DEFAULT_CERTIFICATES,
@@ -67,7 +66,7 @@ export async function provideCertificate(
 ): Promise<string | null> {
   const { tls } = await identityOf(cli);
   if (typeof tls !== "function") return null;
-  const own = parseFlags(IDENTITY_FLAGS, cli.given).certs;
+  const own = cli.connecting(IDENTITY_FLAGS).certs;
   const path = own === undefined
     ? DEFAULT_CERTIFICATES
     : parentDirectory(own.replace(/\/+$/, ""));

@@ -38,12 +38,12 @@ export interface Command<F extends Flags = Flags> {
 /** Commands by their names. */
 export type Commands = Readonly<Record<string, Command>>;
 
-/** The flag that every command has. */
-export const HELP_FLAGS = { help: toggle("print help") };
-
 /** Defines a command, and adds `--help` to its flags. */
 export function command<F extends Flags>(definition: Command<F>): Command {
-  return { ...definition, flags: { ...definition.flags, ...HELP_FLAGS } };
+  return {
+    ...definition,
+    flags: { ...definition.flags, help: toggle("print help") },
+  };
 }
 
 /** An operation of `dkv txn`, such as `put KEY VALUE`. */

@@ -9,13 +9,12 @@ import { splitHostPort } from "../base/host_port.ts";
 import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
 import type { Client, NodeStatus } from "../client/client.ts";
 import { STALLED } from "../proto/formats/cluster_summary.ts";
-import { parseFlags } from "./arguments.ts";
 import { defined, duration, text } from "./flags.ts";
 import {
-  chosenClusters,
   IDENTITY_FLAGS,
   identityOf,
   targetOf,
+  typedPasswords,
 } from "./identity.ts";
 import { typed } from "./installation.ts";
 import { type Invocation, JSON_FLAGS } from "./invocation.ts";
@@ -66,16 +65,32 @@ export async function connect(
   const settings = defined({
     ...await identityOf(cli),
     database: shard ?? databaseOf(cli),
-    timeoutMs: parseFlags(CLIENT_FLAGS, cli.given).timeout ?? timeoutMs,
-    signal: stop?.abortSignal,
+    timeoutMs: cli.connecting(CLIENT_FLAGS).timeout ?? timeoutMs,
+    signal: stop?.abortSignal ?? cli.shell?.running?.signal,
     lazy: options.lazy,
   });
+  const { database, user = "", timeoutMs: limitMs, lazy } = settings;
+  const { certs } = cli.connecting(IDENTITY_FLAGS);
+  const name = JSON.stringify([
+    endpoints,
+    database,
+    user,
+    certs,
+    limitMs,
+    lazy,
+  ]);
   try {
-    const client = await library.connect(endpoints, settings);
-    chosenClusters.set(cli, client.clusterId);
+    const client = cli.shell?.clients.get(name) ??
+      await library.connect(endpoints, settings);
+    cli.clusterId = client.clusterId;
     if (timeoutMs !== undefined) explainWait(client);
+    if (cli.shell === undefined) return client;
+    // The shell closes its connections, not the command.
+    client[Symbol.asyncDispose] = () => Promise.resolve();
+    cli.shell.clients.set(name, client);
     return client;
   } catch (error) {
+    if (hasCode(error, "AUTH_FAILED")) typedPasswords.delete(user);
     if (!hasCode(error, "UNREACHABLE")) throw error;
     const [, silent] = error.message.match(/(\S+) does not respond$/) ?? [];
     const text = silent !== undefined && await acceptsConnections(silent)
@@ -86,9 +101,9 @@ export async function connect(
 }
 
 /** Undefined for commands that concern the whole cluster, even if they have a `--database` of their own. */
-function databaseOf(cli: Invocation): string | undefined {
+export function databaseOf(cli: Invocation): string | undefined {
   if (cli.declared["database"] !== DATABASE_FLAGS.database) return undefined;
-  return parseFlags(DATABASE_FLAGS, cli.given).database ??
+  return cli.connecting(DATABASE_FLAGS).database ??
     targetOf(cli).database ??
     (readVariable("DKV_DATABASE") || undefined);
 }

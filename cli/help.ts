@@ -4,35 +4,53 @@
  * @module
  */
 
-import { type Command, type Commands, HELP_FLAGS } from "./command.ts";
-import { CLIENT_FLAGS } from "./connection.ts";
+import type { Command, Commands } from "./command.ts";
 import type { Flags } from "./flags.ts";
 import { bold, dim } from "./terminal.ts";
 
 /** The words that fit in 80 columns, if more text follows. */
 const LONG_LINE_REGEXP = /(?=.{81})(.{1,80}) /g;
 
-/** The text of `dkv help`. */
-export function generalHelp(commands: Commands): string {
-  const rows = Object.entries(commands).map(([name, { about }]) =>
-    `  ${name.padEnd(16)} ${about}`
+/** Commands by the titles of their tasks. */
+type Groups = Readonly<Record<string, Commands>>;
+
+/** The text of `dkv help`, which fits a screen of 24 lines and 80 columns. */
+export function generalHelp(groups: Groups): string {
+  const rows = Object.entries(groups).map(([title, commands]) =>
+    `${bold(title.padEnd(16))}${Object.keys(commands).join("  ")}`
   );
   return `${bold("dkv")}: a distributed key-value store
 
 Usage: dkv COMMAND [OPTIONS]
+       dkv [OPTIONS]           opens a shell, in a terminal
 
-Commands:
 ${rows.join("\n")}
 
-Options of all commands that connect to a cluster:
-${flagRows({ ...CLIENT_FLAGS, ...HELP_FLAGS })}
+Connect with --endpoints HOST:PORT,… --database NAME --user NAME --certs DIR
 
+${bold("dkv COMMAND --help")} shows options and examples.
+${
+    bold("dkv help --all")
+  } describes all commands, environment variables and exit codes.`;
+}
+
+/** The text of `dkv help --all`. */
+export function fullHelp(groups: Groups): string {
+  const rows = Object.entries(groups).flatMap(([title, commands]) => [
+    `${title}:`,
+    ...Object.entries(commands).map(([name, { about }]) =>
+      `  ${name.padEnd(16)} ${about}`
+    ),
+    "",
+  ]);
+  return `${rows.join("\n")}
 Environment variables:
   DKV_ENDPOINTS  nodes to connect to; default: 127.0.0.1, ports 50051 to 50053
   DKV_DATABASE   database to use; default: default
   DKV_USER, DKV_PASSWORD      user to log in as
   DKV_CLUSTER_ID the id of the only cluster to use
   DKV_CA, DKV_CERT, DKV_KEY   files for encrypted connections
+  DKV_HISTORY    the history of the shell; default: ~/.dkv_history
   NO_COLOR       turns colors off
 
 Exit codes:
@@ -44,9 +62,7 @@ Exit codes:
   5    dkv status: a database refuses writes, data differs, or --wait timed out
   130  stopped by Ctrl-C before it finished
   143  stopped by SIGTERM before it finished
-  lock exits with the exit code of the command that it runs.
-
-${bold("dkv COMMAND --help")} shows details and examples.`;
+  lock exits with the exit code of the command that it runs.`;
 }
 
 /** The text of `dkv COMMAND --help`. */

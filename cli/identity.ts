@@ -20,7 +20,6 @@ import {
   defaultEndpoints,
   parseTarget,
 } from "../client/connect_target.ts";
-import { parseFlags } from "./arguments.ts";
 import { UsageError } from "./exit.ts";
 import { text } from "./flags.ts";
 import type { Invocation } from "./invocation.ts";
@@ -48,7 +47,7 @@ const ROOT_CERTIFICATE = `${DEFAULT_CERTIFICATES}/admin`;
  * @throws {UsageError} if they are invalid.
  */
 export function targetOf(cli: Invocation): ConnectTarget {
-  const given = parseFlags(IDENTITY_FLAGS, cli.given).endpoints;
+  const given = cli.connecting(IDENTITY_FLAGS).endpoints;
   const source = given === undefined ? "DKV_ENDPOINTS" : "--endpoints";
   let target: ConnectTarget;
   try {
@@ -63,15 +62,12 @@ export function targetOf(cli: Invocation): ConnectTarget {
   );
 }
 
-/** A command may connect several times, but stays with the cluster of its first connection. */
-export const chosenClusters = new WeakMap<Invocation, string>();
-
 /** Options take precedence over a URL, and a URL over DKV_CA, DKV_CERT, DKV_KEY, DKV_USER and DKV_PASSWORD. */
 export async function identityOf(
   cli: Invocation,
 ): Promise<Omit<ConnectTarget, "addresses" | "database">> {
   const url = targetOf(cli);
-  const flags = parseFlags(IDENTITY_FLAGS, cli.given);
+  const flags = cli.connecting(IDENTITY_FLAGS);
   const user = flags.user ?? url.user ?? readVariable("DKV_USER");
   const folder = flags.certs;
   const first = folder === undefined && typeof url.tls === "function"
@@ -80,7 +76,7 @@ export async function identityOf(
   // Each connection reads the files again, so that a command outlives renewed certificates and a new CA.
   const tls = first ? () => tlsOptions(folder) ?? first : url.tls ?? null;
   const clusterId = url.clusterId || readVariable("DKV_CLUSTER_ID") ||
-    chosenClusters.get(cli);
+    cli.clusterId;
   if (clusterId && !/^[\da-f]{32}$/.test(clusterId)) {
     throw new UsageError("The id of a cluster has 32 hexadecimal digits");
   }
@@ -91,13 +87,13 @@ export async function identityOf(
       user,
       password: (user === url.user ? url.password : undefined) ??
         readVariable("DKV_PASSWORD") ??
-        (typedPassword ??= await askPassword(user)),
+        typedPasswords.get(user) ?? await askPassword(user),
     }),
   };
 }
 
-/** A command may connect several times, but asks only once. */
-let typedPassword: string | undefined;
+/** A command may connect several times, but asks only once for the password of a user. */
+export const typedPasswords = new Map<string, string>();
 
 /** Asks in the terminal. Anything else on standard input is the input of the command. */
 async function askPassword(user: string): Promise<string> {
@@ -107,7 +103,9 @@ async function askPassword(user: string): Promise<string> {
   }
   const advice = `Set DKV_PASSWORD to the password of ${user}`;
   if (Deno.stdin.isTerminal()) {
-    return await readPassword(`Password of ${user}: `, advice);
+    const password = await readPassword(`Password of ${user}: `, advice);
+    typedPasswords.set(user, password);
+    return password;
   }
   throw new UsageError(`${advice}. Without a terminal, dkv can't ask for it`);
 }

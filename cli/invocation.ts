@@ -4,6 +4,7 @@
  * @module
  */
 
+import type { Client } from "../client/client.ts";
 import {
   type Arguments,
   type GivenFlags,
@@ -19,6 +20,16 @@ import type { Output } from "./terminal.ts";
 /** The flag that {@linkcode Invocation.print} follows. */
 export const JSON_FLAGS = { json: toggle("print one JSON object per line") };
 
+/** What the commands of an interactive shell share. */
+export interface Shell {
+  /** The flags with which the shell was started. */
+  readonly flags: GivenFlags;
+  /** The open connections, by their settings. */
+  readonly clients: Map<string, Client>;
+  /** Ctrl-C aborts it. Undefined at the prompt. */
+  running?: AbortController | undefined;
+}
+
 /** What the action of a command works with. `F` are the flags that the action or its helper reads. */
 export class Invocation<F extends Flags = Record<never, never>>
   implements Arguments {
@@ -33,11 +44,19 @@ export class Invocation<F extends Flags = Record<never, never>>
   /** The flags that the command has. */
   readonly declared: Flags;
   readonly out: Output;
+  /** Undefined outside of the shell. */
+  shell: Shell | undefined;
+  /** A command may connect several times, but stays with the cluster of its first connection. */
+  clusterId: string | undefined;
 
   /** @throws {UsageError} if the value of a flag is invalid. */
   constructor(
     args: Arguments,
-    { command, out }: { command: Command<F>; out: Output },
+    { command, out, shell }: {
+      command: Command<F>;
+      out: Output;
+      shell?: Shell | undefined;
+    },
   ) {
     this.name = args.name;
     this.positionals = args.positionals;
@@ -47,11 +66,20 @@ export class Invocation<F extends Flags = Record<never, never>>
     this.flags = parseFlags(command.flags, this.given);
     this.declared = command.flags;
     this.out = out;
+    this.shell = shell;
+  }
+
+  /** The values of the flags for connecting. The shell's flags are their defaults. */
+  connecting<C extends Flags>(flags: C): ValuesOf<C> {
+    return parseFlags(
+      flags,
+      new Map([...this.shell?.flags ?? [], ...this.given]),
+    );
   }
 
   /** True with `--json`. */
   get isJson(): boolean {
-    return this.given.has("json");
+    return this.given.has("json") || this.shell?.flags.has("json") === true;
   }
 
   /**

@@ -1,144 +1,21 @@
 /**
- * The `dkv` command: parses the command line, runs the command, and reports errors.
+ * The `dkv` command, with all of its commands.
  *
  *     dkv node --id node1 --config config/nodes.json --data data/node1
  *     dkv put greeting hello
- *     dkv get greeting
+ *     dkv
  *
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import { withoutSecrets } from "../base/text.ts";
-import { lookUp, parseArguments } from "./arguments.ts";
-import type { Command } from "./command.ts";
 import { COMMANDS } from "./commands/all.ts";
-import { CommandError, EXIT, exitCodeOf, UsageError } from "./exit.ts";
-import { commandHelp, generalHelp } from "./help.ts";
-import { fetchPackages, isLauncher, mayRunDeno } from "./installation.ts";
-import { Invocation } from "./invocation.ts";
 import { stopWithParent } from "./launch/parent.ts";
-import { withCause } from "./monitor.ts";
-import {
-  configureColors,
-  note,
-  oneLine,
-  Output,
-  StoppedError,
-} from "./terminal.ts";
-
-/** The exit code of the commands that run nodes, after any error. */
-const LAUNCH_FAILED = 1;
+import { runCommandLine } from "./run.ts";
 
 /** Runs a command line, prints an error if there is one, and returns the exit code. */
-export async function main(args: readonly string[]): Promise<number> {
-  configureColors();
+export function main(args: readonly string[]): Promise<number> {
   stopWithParent();
-  const out = new Output(Deno.stdout);
-  let name = "";
-  try {
-    const parsed = parseArguments(withoutTaskDashes(args), COMMANDS);
-    name = parsed.name;
-    const command = lookUp(COMMANDS, name);
-    let code: number = EXIT.done;
-    if (parsed.given.has("help")) {
-      await out.line(
-        command ? commandHelp(name, command) : generalHelp(COMMANDS),
-      );
-    } else if (command === undefined) {
-      note(generalHelp(COMMANDS));
-      code = EXIT.usage;
-    } else {
-      dropPermissions(command);
-      code = await run(command, new Invocation(parsed, { command, out }));
-    }
-    await out.flush();
-    return code;
-  } catch (error) {
-    await out.flush().catch((flushError) => {
-      if (!(flushError instanceof Deno.errors.BrokenPipe)) throw flushError;
-    });
-    const code = report(error, name);
-    return isLauncher(name) && code !== EXIT.usage ? LAUNCH_FAILED : code;
-  }
-}
-
-/** `deno task dkv -- --version` and `deno task node -- --id node1` pass on the two dashes. */
-function withoutTaskDashes(args: readonly string[]): readonly string[] {
-  const words = args.filter((arg) => arg !== "--");
-  if (words.join() === "--version") return ["version"];
-  return isLauncher(words[0] ?? "") ? words : args;
-}
-
-async function run(command: Command, cli: Invocation): Promise<number> {
-  if (command.usage === undefined) cli.expect();
-  for (const [name, { about }] of Object.entries(command.flags)) {
-    const actions = about.split(": ")[0]!.split(", ");
-    if (!command.actions?.includes(actions[0]!)) continue;
-    if (actions.includes(cli.positionals[0] ?? "")) continue;
-    cli.refuse([name], `requires ${actions.join(" or ")}`);
-  }
-  // Before the action imports packages: Deno's own message about a failed download gives no advice.
-  if (isLauncher(cli.name) && mayRunDeno()) await fetchPackages();
-  try {
-    return await command.run(cli) ?? EXIT.done;
-  } catch (error) {
-    throw isLauncher(cli.name) ? error : await withCause(error, cli);
-  }
-}
-
-/** Drops the permissions that a command doesn't need. Most commands neither run programs nor write files. */
-function dropPermissions({ permissions = [] }: Command): void {
-  for (const name of ["run", "write"] as const) {
-    if (!permissions.includes(name)) Deno.permissions.revokeSync({ name });
-  }
-}
-
-/** Prints an error in one line and returns the exit code. */
-function report(error: unknown, command: string): number {
-  if (error instanceof UsageError) {
-    const about = error.command || command;
-    const help = about === "" || about === "help"
-      ? "dkv help"
-      : `dkv ${about} --help`;
-    const text = oneLine(withoutSecrets(error.message));
-    note(`dkv: ${text}. See: ${help}`.replace("?. ", "? "));
-    return EXIT.usage;
-  }
-  if (error instanceof StoppedError) return exitCodeOf(error.signal);
-  if (error instanceof DkvError) {
-    note(`dkv: ${oneLine(error.message)} (${error.code})`);
-    return error.code === "UNREACHABLE" ? EXIT.unreachable : EXIT.error;
-  }
-  if (error instanceof Deno.errors.NotCapable) {
-    note(`dkv: missing permission: ${oneLine(withoutSecrets(error.message))}`);
-    return EXIT.error;
-  }
-  // The program that reads from the pipe has exited, as in `dkv list | head`.
-  if (error instanceof Deno.errors.BrokenPipe) return EXIT.done;
-  if (error instanceof CommandError || isSystemError(error)) {
-    note(`dkv: ${oneLine(withoutSecrets(error.message))}`);
-    return EXIT.error;
-  }
-  note(`dkv: internal error, please report it: ${describe(error)}`);
-  return EXIT.error;
-}
-
-/** The error and the line of code that threw it, in one line. */
-function describe(error: unknown): string {
-  if (!(error instanceof Error)) return oneLine(String(error));
-  const [, place] = error.stack?.match(/([^\s/]+\.ts:\d+:\d+)/) ?? [];
-  return oneLine(`${error}${place === undefined ? "" : ` at ${place}`}`);
-}
-
-/**
- * True for errors of the operating system. Deno has classes for some of them, such as a missing file,
- * but not for others, such as a full or read-only disk.
- */
-function isSystemError(error: unknown): error is Error {
-  return error instanceof Error &&
-    (error.message.includes("(os error ") ||
-      Object.values(Deno.errors).some((kind) => error instanceof kind));
+  return runCommandLine(args, COMMANDS);
 }
 
 if (import.meta.main) Deno.exit(await main(Deno.args));

@@ -16,7 +16,7 @@ import {
   UNREACHABLE,
 } from "../proto/formats/cluster_summary.ts";
 import { acceptsConnections, ConnectError } from "./connection.ts";
-import { chosenClusters, identityOf, targetOf } from "./identity.ts";
+import { identityOf, targetOf } from "./identity.ts";
 import type { Invocation } from "./invocation.ts";
 import { oneLine } from "./terminal.ts";
 
@@ -154,7 +154,7 @@ export class Monitor implements AsyncDisposable {
       return await rowsOf(lazy);
     }
     const client = this.#client;
-    chosenClusters.set(this.#cli, this.#clusterId ??= client.clusterId);
+    this.#cli.clusterId = this.#clusterId ??= client.clusterId;
     return await rowsOf(client);
   }
 

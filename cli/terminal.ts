@@ -252,6 +252,8 @@ export class StoppedError extends Error {
  * cleanup: an uncaught signal ends the process immediately.
  */
 export class StopSignals implements Disposable {
+  /** How many objects catch the signals. */
+  static active = 0;
   /** The first signal that was received; null if there was none. */
   received: Deno.Signal | null = null;
   readonly #controller = new AbortController();
@@ -259,6 +261,7 @@ export class StopSignals implements Disposable {
   #callback: (signal: Deno.Signal) => void = () => {};
 
   constructor() {
+    StopSignals.active++;
     for (const signal of ["SIGINT", "SIGTERM"] as const) {
       const listener = () => {
         this.received ??= signal;
@@ -288,6 +291,7 @@ export class StopSignals implements Disposable {
   }
 
   [Symbol.dispose](): void {
+    StopSignals.active--;
     this.#listening.dispose();
   }
 }

@@ -1,9 +1,10 @@
 /**
  * `deno task pack`: builds the npm packages `@dkv/client` and `dkv`, as files that npm can install.
+ * `deno task release` adds the binary for this machine, and SHA256SUMS.
  *
  * ```text
  *   dist/dkv-client-VERSION.tgz   dist/dkv-VERSION.tgz
- *     client, kv and the          bin/dkv.js   the command, which starts Deno
+ *     client, kv and the          bin/dkv.js   the command
  *     adapters, each as .js,      lib/         the programs, and the module for Deno
  *     .cjs, .d.ts and .d.cts      index.js     the module for Node and Bun
  *                                 config/nodes.json, deno.json
@@ -13,7 +14,8 @@
  */
 
 import { parseArgs } from "@std/cli/parse-args";
-import { taskArgs } from "../cli/arguments.ts";
+import { createHash } from "node:crypto";
+import { RELEASE } from "../base/version.ts";
 import { CLIENT_ENTRIES } from "./client_entries.ts";
 import { BROWSER_PACKAGES } from "./generate/console_files.ts";
 
@@ -21,7 +23,8 @@ const USAGE = `Usage: deno task pack [-- --out DIR]
 
 Builds the npm packages @dkv/client and dkv.
 
-  --out DIR  directory for the packages; default dist`;
+  --out DIR  directory for the packages; default dist
+  --release  also build the binary, and SHA256SUMS for all three files`;
 
 const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 const OUT = "dist";
@@ -67,29 +70,37 @@ class StepFailed extends Error {}
 
 /** The parts of `deno.json` that the packages share. */
 interface Project {
-  readonly version: string;
+  readonly tasks: { readonly compile: { readonly command: string } };
   readonly license: string;
   readonly permissions: Readonly<Record<string, object>>;
 }
 
 async function main(): Promise<number> {
   let unknown = "";
-  const { out, help } = parseArgs([...taskArgs(Deno.args)], {
-    boolean: ["help"],
-    string: ["out"],
-    default: { out: OUT },
-    unknown: (arg) => {
-      unknown = arg;
-      return false;
+  const { out, help, release } = parseArgs(
+    Deno.args.filter((arg) => arg !== "--"),
+    {
+      boolean: ["help", "release"],
+      string: ["out"],
+      default: { out: OUT },
+      unknown: (arg) => {
+        unknown = arg;
+        return false;
+      },
     },
-  });
+  );
   if (help || unknown !== "" || out === "") {
     console.log(USAGE);
     return help ? 0 : 2;
   }
   try {
     Deno.mkdirSync(out, { recursive: true });
-    for (const name of await build(out)) console.log(`${out}/${name}`);
+    const names = await build(out);
+    if (release) {
+      names.push(await compile(out));
+      names.push(writeChecksums(out, names));
+    }
+    for (const name of names) console.log(`${out}/${name}`);
     return 0;
   } catch (error) {
     if (!(error instanceof StepFailed)) throw error;
@@ -126,6 +137,33 @@ async function build(out: string): Promise<string[]> {
   }
 }
 
+/** Builds the binary as the task `compile` does, and returns the name of its file. */
+async function compile(out: string): Promise<string> {
+  const name = `dkv-${RELEASE}-${Deno.build.target}`;
+  const { command } = readJson<Project>("deno.json").tasks.compile;
+  const args = command.split(" ").slice(1);
+  // `deno task ok` checks the types.
+  await run(
+    "deno",
+    args.toSpliced(1, 0, "--no-check").map((arg) =>
+      arg === `${OUT}/dkv` ? `${out}/${name}` : arg
+    ),
+  );
+  return name;
+}
+
+/** Writes the file that `sha256sum --check` reads, and returns its name. */
+function writeChecksums(out: string, names: readonly string[]): string {
+  const lines = names.map((name) => {
+    const hash = createHash("sha256").update(
+      Deno.readFileSync(`${out}/${name}`),
+    );
+    return `${hash.digest("hex")}  ${name}\n`;
+  });
+  Deno.writeTextFileSync(`${out}/SHA256SUMS`, lines.join(""));
+  return "SHA256SUMS";
+}
+
 /** Writes the code and the types of both packages. */
 async function bundle(client: string, dkv: string): Promise<void> {
   const writable = [client, dkv].map((dir) => dir.replaceAll(",", ",,"));
@@ -143,10 +181,10 @@ async function bundle(client: string, dkv: string): Promise<void> {
   ]);
 }
 
-function clientManifest({ version, license }: Project): object {
+function clientManifest({ license }: Project): object {
   return {
     name: "@dkv/client",
-    version,
+    version: RELEASE,
     description: "The client of dkv, a distributed key-value store",
     keywords: ["dkv", "key-value", "database", "raft", "grpc"],
     license,
@@ -195,7 +233,7 @@ function conditionsOf(name: string): object {
   };
 }
 
-function dkvManifest({ version, license }: Project): object {
+function dkvManifest({ license }: Project): object {
   const { imports } = readJson<{ imports: Record<string, string> }>(
     "imports.json",
   );
@@ -208,7 +246,7 @@ function dkvManifest({ version, license }: Project): object {
   });
   return {
     name: "dkv",
-    version,
+    version: RELEASE,
     description: "A distributed key-value store: its nodes and command line",
     keywords: ["dkv", "key-value", "database", "raft", "etcd", "deno-kv"],
     license,
@@ -226,7 +264,7 @@ function dkvManifest({ version, license }: Project): object {
     },
     files: ["bin", "lib", "config", "deno.json", "index.*", "settings.*"],
     dependencies: {
-      "@dkv/client": version,
+      "@dkv/client": RELEASE,
       deno: DENO_VERSION,
       ...Object.fromEntries(versions),
     },

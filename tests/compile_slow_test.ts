@@ -105,7 +105,7 @@ needs(
       net: true,
       env: [
         ...READABLE_VARIABLES,
-        ...["DKV_*", "TERM", "TMPDIR"],
+        ...["DKV_*", "HOME", "TERM", "TMPDIR"],
       ],
       sys: ["hostname", "statfs", "systemMemoryInfo"],
     });

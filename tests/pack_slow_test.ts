@@ -242,7 +242,7 @@ async function checkCommandLine(project: PackedProject): Promise<void> {
     project.run("npx", "--no-install", "dkv", ...args);
   assertEquals(await dkv("put", "a", "b"), "revision 2, version 1\n");
   assertEquals(await dkv("get", "a"), "b");
-  assertMatch(await dkv("help"), /^ +cluster +run three nodes/m);
+  assertMatch(await dkv("help", "--all"), /^ +cluster +run three nodes/m);
   assertMatch(
     await dkv("help", "cluster"),
     /^Usage: dkv cluster /m,

@@ -502,6 +502,8 @@ needs(
       if (env === undefined || name === "test-runner") continue;
       const own = name === "test"
         ? ["OTEL_*", "REWRITE", "SEED", "TESTS_SHARED_DIR"]
+        : ["dkv", "compile"].includes(name)
+        ? ["DKV_*", "HOME", "TERM", "TMPDIR"]
         : ["DKV_*", "TERM", "TMPDIR"];
       const runsNodes = ["test", "dkv", "compile"].includes(name);
       assertEquals(env, [...runsNodes ? READABLE_VARIABLES : [], ...own], name);

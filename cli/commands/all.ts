@@ -8,17 +8,19 @@ import { RELEASE } from "../../base/version.ts";
 import { commandNamed, lookUp } from "../arguments.ts";
 import { command, type Commands } from "../command.ts";
 import { SHELLS } from "../completions.ts";
-import { UsageError } from "../exit.ts";
-import { invalid } from "../flags.ts";
-import { commandHelp, generalHelp } from "../help.ts";
+import { DATABASE_FLAGS } from "../connection.ts";
+import { EXIT, UsageError } from "../exit.ts";
+import { invalid, toggle } from "../flags.ts";
+import { commandHelp, fullHelp, generalHelp } from "../help.ts";
 import { JSON_FLAGS } from "../invocation.ts";
+import { note } from "../terminal.ts";
 import { BACKUP_COMMANDS } from "./backup.ts";
 import { bench } from "./bench.ts";
 import { certs } from "./certs.ts";
 import { database } from "./databases.ts";
 import { HISTORY_COMMANDS } from "./history.ts";
 import { IMPORT_EXPORT_COMMANDS } from "./import_export.ts";
-import { KEY_COMMANDS } from "./keys.ts";
+import { KEY_COMMANDS, RANGE_COMMANDS } from "./keys.ts";
 import { LOCK_COMMANDS } from "./locks.ts";
 import { member } from "./members.ts";
 import { NODE_COMMANDS } from "./node.ts";
@@ -55,41 +57,58 @@ const version = command({
 });
 
 const help = command({
-  usage: ["[COMMAND]"],
+  usage: ["[COMMAND]", "--all"],
   about: "print help",
   examples: ["dkv help put"],
-  flags: {},
-  async run({ positionals: [name, ...rest], out }) {
-    if (name === undefined) return await out.line(generalHelp(COMMANDS));
+  flags: { all: toggle("describe all commands, variables and exit codes") },
+  async run({ positionals: [name, ...rest], out, flags }) {
     if (rest.length > 0) throw new UsageError("help takes one COMMAND");
-    await out.line(commandHelp(name, commandNamed(name, COMMANDS)));
+    await out.line(
+      name === undefined
+        ? (flags.all ? fullHelp : generalHelp)(GROUPS)
+        : commandHelp(name, commandNamed(name, COMMANDS)),
+    );
   },
 });
 
-const OTHERS: Commands = {
-  ...KEY_COMMANDS,
-  txn,
-  ...HISTORY_COMMANDS,
-  ...LOCK_COMMANDS,
-  queue,
-  ...STATUS_COMMANDS,
-  ...BACKUP_COMMANDS,
-  ...IMPORT_EXPORT_COMMANDS,
-  database,
-  member,
-  certs,
-  ...USER_COMMANDS,
-  bench,
-  ...NODE_COMMANDS,
-  completions,
-  version,
+const shell = command({
+  about: "type commands, with history and completion",
+  details: [
+    "dkv without a command does the same. The options apply to all commands. Ctrl-C ends the running command, and exit or Ctrl-D ends the shell.",
+    `Quote a word with spaces as 'two words', or like a JSON string: "two\\nlines".`,
+  ],
+  permissions: ["run", "write"],
+  flags: DATABASE_FLAGS,
+  async run(cli) {
+    if (Deno.stdin.isTerminal() && cli.out.isTerminal) {
+      const { runShell } = await import("../shell.ts");
+      return await runShell(cli, COMMANDS);
+    }
+    note(generalHelp(GROUPS));
+    return EXIT.usage;
+  },
+});
+
+/** The commands by task, in the order of the general help. */
+const GROUPS: Record<string, Commands> = {
+  "One key": KEY_COMMANDS,
+  "Many keys": { ...RANGE_COMMANDS, txn },
+  "Look back": HISTORY_COMMANDS,
+  "Coordinate": { ...LOCK_COMMANDS, queue },
+  "Save and load": { ...BACKUP_COMMANDS, ...IMPORT_EXPORT_COMMANDS },
+  "Run nodes": NODE_COMMANDS,
+  "Operate": { ...STATUS_COMMANDS, member, database },
+  "Secure": { certs, ...USER_COMMANDS },
+  "Tools": { shell, bench, completions, version, help },
 };
 
+const ALL: Commands = Object.assign({}, ...Object.values(GROUPS));
+
 /**
- * All commands, in the order of the general help. Every start of `dkv` loads their modules, so an action
- * imports dynamically what is slow to load: the node, the configuration's schema, backups and X.509.
+ * All commands. Their modules are loaded together, so an action imports dynamically what is slow to load:
+ * the node, the configuration's schema, backups and X.509.
  */
 export const COMMANDS: Commands = {
-  ...OTHERS,
-  help: { ...help, actions: [...Object.keys(OTHERS), "help"] },
+  ...ALL,
+  help: { ...help, actions: Object.keys(ALL) },
 };

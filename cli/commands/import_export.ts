@@ -220,7 +220,7 @@ const importRecords = command({
     let signals = 0;
     stop.onSignal((signal) => {
       // After the first signal, wait for the transactions in flight; exit immediately on the second.
-      if (++signals > 1) Deno.exit(exitCodeOf(signal));
+      if (++signals > 1 && !cli.shell) Deno.exit(exitCodeOf(signal));
     });
     let isFirst = true;
     try {

@@ -270,12 +270,12 @@ function keysText(count: number): string {
 async function suggestPrefix(client: Client, key: Key): Promise<void> {
   if (typeof key !== "string") return;
   const options = { prefix: key, limit: 1, keysOnly: true, serializable: true };
-  const entries = await Array.fromAsync(client.list(options)).catch((error) => {
+  const page = await client.page(options).catch((error) => {
     // The hint isn't worth failing the command.
     if (!(error instanceof DkvError)) throw error;
   });
-  if (entries === undefined) return;
-  const [first] = entries;
+  if (page === undefined) return;
+  const [first] = page.entries;
   if (first?.key === key || first === undefined && !key.endsWith("/")) return;
   note(
     `dkv: There is no key ${key}. For all keys that start with it, use --prefix ${key}`,
@@ -359,6 +359,23 @@ function entryText(entry: Entry, columns: number | null): string {
   const left = Math.max(columns - valueAt, VALUE_COLUMNS_MIN);
   return `${bold(key)}\t${shortened(value, left)}`;
 }
+
+const count = command({
+  usage: ["[PREFIX]", "--from KEY --to KEY"],
+  about: "print the number of keys",
+  examples: ["dkv count", "dkv count gre"],
+  synonyms: ["dbsize"],
+  flags: { ...KEYS_FLAGS, ...STATE_FLAGS, ...DATABASE_FLAGS },
+  async run(cli) {
+    const keys = listedKeys(cli);
+    await using client = await connectReader(cli, keys);
+    const count = await client.count({
+      ...keys,
+      ...await stateOf(cli, client),
+    });
+    await cli.print({ count }, `${count}`);
+  },
+});
 
 const browse = command({
   usage: ["[PREFIX]"],
@@ -539,16 +556,16 @@ function reportNewValue(
   };
 }
 
-/** In the order of the help. `dkv txn` takes its operations from this table. */
+/** In the order of the help. The npm package runs them on Node 20: see `scripts/pack/bin.ts`. */
 export const KEY_COMMANDS: Commands = {
   put,
   get,
+  del,
+  incr,
   ttl,
   expire,
   rename,
-  del,
-  list,
-  browse,
-  watch,
-  incr,
 };
+
+/** In the order of the help. */
+export const RANGE_COMMANDS: Commands = { list, count, browse, watch };

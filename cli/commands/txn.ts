@@ -17,7 +17,7 @@
 
 import { LIMITS } from "../../base/limits.ts";
 import type { Compare, Operation, Relation } from "../../client/client.ts";
-import { lookUp, parseFlags } from "../arguments.ts";
+import { lookUp, parseFlags, unquote } from "../arguments.ts";
 import { command, type TxnOperation } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { CommandError, EXIT, UsageError } from "../exit.ts";
@@ -25,16 +25,16 @@ import { type Flags, parseLeaseId, repeated } from "../flags.ts";
 import { FILE_FLAGS, streamOf } from "../input.ts";
 import type { Invocation } from "../invocation.ts";
 import { readLines } from "../json_lines.ts";
-import { KEY_COMMANDS } from "./keys.ts";
+import { KEY_COMMANDS, RANGE_COMMANDS } from "./keys.ts";
 import { green, yellow } from "../terminal.ts";
 
 /** Room for the conditions, both lists of operations, and comments. */
 const LINES_MAX = 10 * LIMITS.transactionOperationsMax;
 
 const OPERATIONS: Readonly<Record<string, TxnOperation>> = Object.fromEntries(
-  Object.values(KEY_COMMANDS).flatMap(({ operations = {} }) =>
-    Object.entries(operations)
-  ),
+  Object.values({ ...KEY_COMMANDS, ...RANGE_COMMANDS }).flatMap((
+    { operations = {} },
+  ) => Object.entries(operations)),
 );
 
 const OPERATION_FORMS = Object.entries(OPERATIONS).flatMap((
@@ -169,14 +169,6 @@ function within<T>(where: string, parse: () => T): T {
 
 function refuse(why: string): never {
   throw new UsageError(why);
-}
-
-function unquote(text: string): string {
-  try {
-    return text.startsWith('"') ? JSON.parse(text) : text;
-  } catch {
-    refuse(`${text} is not a JSON string`);
-  }
 }
 
 // ------------------------------------------------------------------ conditions

@@ -1,30 +1,30 @@
-#!/usr/bin/env node
 /**
- * The command `dkv` of the npm package `dkv`. Node runs this file, which runs dkv with the Deno that npm
- * has installed for it:
+ * The command `dkv` of the npm package `dkv`. Node runs this file. A command for one key runs right here,
+ * because starting Deno would take longer than the command. All others run on the Deno that npm has installed:
  *
  * ```text
- *   npx dkv put a b ──▶ bin/dkv.js on Node ──▶ lib/main.js on Deno
+ *   npx dkv watch a ──▶ bin/dkv.js on Node ──▶ lib/main.js on Deno
  *                             └── signals ─────────▲
  * ```
  *
  * @module
  */
 
-import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { delimiter, dirname } from "node:path";
 import process from "node:process";
-import { fileURLToPath } from "node:url";
+import { KEY_COMMANDS } from "../../cli/commands/keys.ts";
 import {
   NODE_VARIABLES,
   PARENT_POLL_MS,
   PARENT_VARIABLE,
 } from "../../cli/launch/node_flags.ts";
+import { runCommandLine } from "../../cli/run.ts";
 import { findDeno, runArguments } from "./packaged_deno.ts";
 
-const ROOT = fileURLToPath(new URL("..", import.meta.url));
+/** The folder of the package, with a final slash. `bundle.ts` defines it. */
+declare const PACKAGE_ROOT: string;
 
 /** The permission sets of the commands that start `deno` themselves, as in the tasks of a checkout. */
 const LAUNCHERS: ReadonlyMap<string, string> = new Map([
@@ -60,20 +60,35 @@ function stopWithNpx(stop: () => void): void {
   }, PARENT_POLL_MS).unref();
 }
 
-function main(): void {
-  const args = process.argv.slice(2);
+/** False if the command may need more than `deno_on_node.ts` has, or the CAs that Deno trusts by default. */
+function runsOnNode(args: readonly string[]): boolean {
+  const { DKV_ENDPOINTS = "", DKV_USER, DKV_PASSWORD, DKV_CERT, DKV_CA } =
+    process.env;
+  const has = (regexp: RegExp) =>
+    [...args, DKV_ENDPOINTS].some((word) => regexp.test(word));
+  const mayAsk = DKV_PASSWORD === undefined &&
+    (DKV_USER !== undefined || has(/^-+user|dkv:.*@/i));
+  const mayUseDefaultCas = has(/^-+certs|dkvs:/i) || DKV_CERT && !DKV_CA;
+  return Object.hasOwn(KEY_COMMANDS, args[0] ?? "") && !mayAsk &&
+    !mayUseDefaultCas && !has(/^-$|^-+file|denokv\//);
+}
+
+async function runOnDeno(args: readonly string[]): Promise<void> {
+  const { spawn } = await import("node:child_process");
   const launcher = LAUNCHERS.get(args[0] ?? "");
-  const deno = findDeno(ROOT);
-  const { PATH = "" } = process.env;
+  const deno = findDeno(PACKAGE_ROOT);
+  // The first lines of the bundle hide NODE_EXTRA_CA_CERTS from Node: see `bundle.ts`.
+  const { PATH = "", DKV_HIDDEN_CA_CERTS: caCerts, ...env } = process.env;
   const path = launcher ? `${dirname(deno)}${delimiter}${PATH}` : PATH;
   const child = spawn(deno, [
-    ...runArguments(ROOT, launcher ?? "dkv"),
-    `${ROOT}lib/main.js`,
+    ...runArguments(PACKAGE_ROOT, launcher ?? "dkv"),
+    `${PACKAGE_ROOT}lib/main.js`,
     ...args,
   ], {
     stdio: "inherit",
     env: {
-      ...process.env,
+      ...env,
+      ...caCerts && { NODE_EXTRA_CA_CERTS: caCerts },
       ...NODE_VARIABLES,
       PATH: path,
       [PARENT_VARIABLE]: `${process.pid}`,
@@ -88,4 +103,6 @@ function main(): void {
   });
 }
 
-main();
+const args = process.argv.slice(2);
+if (runsOnNode(args)) runCommandLine(args, KEY_COMMANDS).then(process.exit);
+else runOnDeno(args);

@@ -93,6 +93,7 @@ async function main(): Promise<void> {
   assert(clientDir !== undefined && dkvDir !== undefined, "Missing arguments");
   await bundleClient(clientDir);
   Deno.writeTextFileSync(`${clientDir}/web.js`, await webBundle());
+  await bundleBin(dkvDir);
   await bundleDkv(dkvDir);
   await bundleChildNode(dkvDir);
   const [client = "", kv = "", settings = ""] = declarationsOf([
@@ -160,14 +161,38 @@ const PACKAGE_ROOT = pathOfUrl(new URL(".", import.meta.url));`,
   }
 }
 
-/** Writes the programs of `dkv`, and the modules that they share, to `lib/`. */
-async function bundleDkv(dir: string): Promise<void> {
+/**
+ * A script for sh that starts Node with the same file. If NODE_EXTRA_CA_CERTS is set, Node 20 parses all root
+ * certificates at its start, which takes longer than `dkv get`. `bin.ts` passes the variable on to Deno.
+ */
+const BIN_START = `#!/bin/sh
+":" //; export DKV_HIDDEN_CA_CERTS="$NODE_EXTRA_CA_CERTS"; unset NODE_EXTRA_CA_CERTS; exec node "$0" "$@"
+"use strict";
+const PACKAGE_ROOT = require("node:path").dirname(__dirname) + "/";`;
+
+/** Writes the command as one CommonJS file, which Node loads faster than ECMAScript modules. */
+async function bundleBin(dir: string): Promise<void> {
   await esbuild.build({
-    ...OPTIONS,
+    ...LIBRARY_OPTIONS,
     entryPoints: ["scripts/pack/bin.ts"],
     outfile: `${dir}/bin/dkv.js`,
-    target: NODE_TARGET,
+    format: "cjs",
+    banner: { js: BIN_START },
+    alias: { ...LINKS },
+    define: {
+      ...LIBRARY_OPTIONS.define,
+      "Deno": "denoOnNode",
+      "import.meta.url": '"dkv.js"',
+    },
+    inject: [...LIBRARY_OPTIONS.inject, "scripts/pack/deno_on_node.ts"],
+    minifyWhitespace: true,
+    minifySyntax: true,
   });
+  Deno.writeTextFileSync(`${dir}/bin/package.json`, '{ "type": "commonjs" }\n');
+}
+
+/** Writes the programs of `dkv`, and the modules that they share, to `lib/`. */
+async function bundleDkv(dir: string): Promise<void> {
   const { outputFiles } = await esbuild.build({
     ...OPTIONS,
     entryPoints: [MODULE, ...PROGRAMS],

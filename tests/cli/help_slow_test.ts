@@ -46,6 +46,7 @@ const OUTPUT: Readonly<Record<string, RegExp>> = {
     /^(.*\n)*greeting\n(.*\n)*logo\n(.*\n)*temperature\n(.*\n)*today\n/,
   "dkv watch --prefix gre --revision 1 --limit 1":
     /^\d+\tput\tgreeting\thello\n$/,
+  "dkv count gre": /^1\n$/,
   "dkv incr visits": /^1\n$/,
   "dkv lease ttl $id --keys": /^\d+ ms of 60000 ms left\nworkers\/7\n$/,
   "dkv status":

@@ -1,6 +1,7 @@
 /** What all commands share: usage errors, exit codes, passwords, signals and permissions. */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
+import { COMMANDS } from "../../cli/commands/all.ts";
 import { ROOT, run } from "../harness/dkv.ts";
 import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
@@ -97,7 +98,14 @@ test("the input of a command is never taken for the password", async () => {
 });
 
 test("help and version", async () => {
-  await dkv.prints("help", /transfer-leader[^]*--endpoints[^]*Exit codes/);
+  const help = await dkv.prints("help", /^One key +put {2}get /m);
+  const lines = help.trimEnd().split("\n");
+  assert(lines.length <= 23 && lines.every(({ length }) => length <= 80), help);
+  for (const name of Object.keys(COMMANDS)) {
+    assertMatch(help, new RegExp(` ${name}( {2}|$)`, "m"));
+  }
+  await dkv.prints("--help", help);
+  await dkv.prints("help --all", /transfer-leader +make[^]*Exit codes/);
   const get = await dkv.prints("get --help", /Examples:\n +dkv get greeting\n/);
   await dkv.prints("help get", get);
   const [{ version, deno }] = await dkv.json("version");

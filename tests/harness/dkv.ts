@@ -213,6 +213,14 @@ export class Terminal {
     await this.#keys.write(new Uint8Array([0x03]));
   }
 
+  /** Types keys, and waits until the screen shows something new that matches. Returns the new text. */
+  async type(keys: string, wanted: RegExp): Promise<string> {
+    this.screen.text = "";
+    await this.#keys.write(new TextEncoder().encode(keys));
+    await this.screen.until(wanted);
+    return this.screen.text;
+  }
+
   /** Waits for the end of the command. */
   async end(): Promise<{ code: number; screen: string }> {
     const text = await this.screen.rest();

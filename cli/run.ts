@@ -1,0 +1,156 @@
+/**
+ * Parses a command line, runs its command, and reports errors.
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../base/errors.ts";
+import { withoutSecrets } from "../base/text.ts";
+import { commandNamed, parseArguments } from "./arguments.ts";
+import type { Command, Commands } from "./command.ts";
+import { CommandError, EXIT, exitCodeOf, UsageError } from "./exit.ts";
+import { commandHelp } from "./help.ts";
+import { fetchPackages, isLauncher, mayRunDeno } from "./installation.ts";
+import { Invocation, type Shell } from "./invocation.ts";
+import { withCause } from "./monitor.ts";
+import {
+  configureColors,
+  note,
+  oneLine,
+  Output,
+  StoppedError,
+} from "./terminal.ts";
+
+/** The exit code of the commands that run nodes, after any error. */
+const LAUNCH_FAILED = 1;
+
+/**
+ * Runs a command line, prints an error if there is one, and returns the exit code.
+ *
+ * @param shell The shell in which the line was typed.
+ */
+export async function runCommandLine(
+  args: readonly string[],
+  commands: Commands,
+  shell?: Shell,
+): Promise<number> {
+  configureColors();
+  const out = new Output(Deno.stdout);
+  let name = "";
+  try {
+    const parsed = parseArguments(withoutTaskDashes(args), commands);
+    name = parsed.name;
+    const command = commandNamed(name, commands);
+    let code: number = EXIT.done;
+    if (parsed.given.has("help")) await out.line(commandHelp(name, command));
+    else {
+      if (shell === undefined) dropPermissions(command);
+      code = await run(
+        command,
+        new Invocation(parsed, { command, out, shell }),
+      );
+    }
+    await out.flush();
+    return code;
+  } catch (error) {
+    await out.flush().catch((flushError) => {
+      if (!(flushError instanceof Deno.errors.BrokenPipe)) throw flushError;
+    });
+    // The shell closes its connections after Ctrl-C.
+    if (shell?.running?.signal.aborted && hasCode(error, "CANCELLED")) {
+      return EXIT.interrupted;
+    }
+    const code = report(error, name);
+    return isLauncher(name) && code !== EXIT.usage ? LAUNCH_FAILED : code;
+  }
+}
+
+/** `deno task dkv -- --version` and `deno task node -- --id node1` pass on the two dashes. */
+function withoutTaskDashes(args: readonly string[]): readonly string[] {
+  const words = args.filter((arg) => arg !== "--");
+  if (words.join() === "--version") return ["version"];
+  if (/^(--help|-h)$/.test(words.join())) return ["help"];
+  return isLauncher(words[0] ?? "") ? words : args;
+}
+
+async function run(command: Command, cli: Invocation): Promise<number> {
+  if (command.usage === undefined) cli.expect();
+  if (cli.shell && (isLauncher(cli.name) || cli.name === "shell")) {
+    throw new UsageError(`${cli.name} doesn't run in the shell`);
+  }
+  if (
+    cli.shell &&
+    [...cli.positionals, ...cli.given.get("file") ?? []].includes("-")
+  ) {
+    throw new UsageError(
+      "The shell uses standard input itself. Name a file instead of -",
+    );
+  }
+  for (const [name, { about }] of Object.entries(command.flags)) {
+    const actions = about.split(": ")[0]!.split(", ");
+    if (!command.actions?.includes(actions[0]!)) continue;
+    if (actions.includes(cli.positionals[0] ?? "")) continue;
+    cli.refuse([name], `requires ${actions.join(" or ")}`);
+  }
+  // Before the action imports packages: Deno's own message about a failed download gives no advice.
+  if (isLauncher(cli.name) && mayRunDeno()) await fetchPackages();
+  try {
+    return await command.run(cli) ?? EXIT.done;
+  } catch (error) {
+    throw isLauncher(cli.name) ? error : await withCause(error, cli);
+  }
+}
+
+/** Drops the permissions that a command doesn't need. Most commands neither run programs nor write files. */
+function dropPermissions({ permissions = [] }: Command): void {
+  for (const name of ["run", "write"] as const) {
+    if (!permissions.includes(name)) Deno.permissions.revokeSync({ name });
+  }
+}
+
+/** Prints an error in one line and returns the exit code. */
+export function report(error: unknown, command: string): number {
+  if (error instanceof UsageError) {
+    const about = error.command || command;
+    const help = ["", "help", "shell"].includes(about)
+      ? "dkv help"
+      : `dkv ${about} --help`;
+    const text = oneLine(withoutSecrets(error.message));
+    note(`dkv: ${text}. See: ${help}`.replace("?. ", "? "));
+    return EXIT.usage;
+  }
+  if (error instanceof StoppedError) return exitCodeOf(error.signal);
+  if (error instanceof DkvError) {
+    note(`dkv: ${oneLine(error.message)} (${error.code})`);
+    return error.code === "UNREACHABLE" ? EXIT.unreachable : EXIT.error;
+  }
+  if (error instanceof Deno.errors.NotCapable) {
+    note(`dkv: missing permission: ${oneLine(withoutSecrets(error.message))}`);
+    return EXIT.error;
+  }
+  // The program that reads from the pipe has exited, as in `dkv list | head`.
+  if (error instanceof Deno.errors.BrokenPipe) return EXIT.done;
+  if (error instanceof CommandError || isSystemError(error)) {
+    note(`dkv: ${oneLine(withoutSecrets(error.message))}`);
+    return EXIT.error;
+  }
+  note(`dkv: internal error, please report it: ${describe(error)}`);
+  return EXIT.error;
+}
+
+/** The error and the line of code that threw it, in one line. */
+function describe(error: unknown): string {
+  if (!(error instanceof Error)) return oneLine(String(error));
+  const [, place] = error.stack?.match(/([^\s/]+\.ts:\d+:\d+)/) ?? [];
+  return oneLine(`${error}${place === undefined ? "" : ` at ${place}`}`);
+}
+
+/**
+ * True for errors of the operating system. Deno has classes for some of them, such as a missing file,
+ * but not for others, such as a full or read-only disk.
+ */
+function isSystemError(error: unknown): error is Error {
+  return error instanceof Error &&
+    (error.message.includes("(os error ") ||
+      Object.values(Deno.errors).some((kind) => error instanceof kind));
+}

@@ -1,0 +1,166 @@
+/**
+ * The interactive shell, modeled on redis-cli. Its commands share their connections. While a command runs,
+ * the terminal is in its normal mode, so the command gets Ctrl-C and passwords as it does outside of the shell.
+ *
+ * @module
+ */
+
+import process from "node:process";
+import { createInterface } from "node:readline";
+import { callbackify } from "node:util";
+import { readIfExists } from "../base/tls/certificate_files.ts";
+import { escaped, withoutSecrets } from "../base/text.ts";
+import { lookUp, unquote } from "./arguments.ts";
+import type { Commands } from "./command.ts";
+import { connect, ConnectError, databaseOf } from "./connection.ts";
+import { EXIT, UsageError } from "./exit.ts";
+import { targetOf } from "./identity.ts";
+import type { Invocation, Shell } from "./invocation.ts";
+import { report, runCommandLine } from "./run.ts";
+import { note, readVariable, StoppedError, StopSignals } from "./terminal.ts";
+
+const HISTORY_LINES_MAX = 1000;
+/** Tab offers at most this many keys. */
+const KEYS_MAX = 100;
+/** A word: a quoted text, also after `--flag=`, or anything up to the next whitespace. */
+const WORD_REGEXP = /(?:--[\w-]+=)?(?:"(?:[^"\\]|\\.)*"|'[^']*')(?!\S)|\S+/gs;
+/** Lines that may contain a password, if only by mistake: redis-cli and etcdctl take passwords as arguments. */
+const LOGIN_REGEXP = /^\s*(dkv\s+)?(user|auth)\s|--(user|password)|_PASSWORD/i;
+
+/** Runs commands until `exit` or Ctrl-D. A cluster that can't be reached doesn't end the shell. */
+export async function runShell(
+  cli: Invocation,
+  commands: Commands,
+): Promise<void> {
+  const shell: Shell = cli.shell = { flags: cli.given, clients: new Map() };
+  await connect(cli).catch((error) => {
+    if (!(error instanceof ConnectError)) throw error;
+    report(error, "");
+  });
+  note("Type help for the commands, Tab to complete, and exit to leave");
+  const lines = openPrompt(cli, commands);
+  let isOpen = true;
+  lines.on("close", () => isOpen = false);
+  using stop = new StopSignals();
+  stop.onSignal((signal) => {
+    if (signal === "SIGTERM") lines.close();
+    // A command that catches signals itself still needs its connection, for example to release a lock.
+    if (StopSignals.active > 1 || shell.running === undefined) return;
+    shell.running.abort(new StoppedError(signal));
+    disconnect(shell);
+  });
+  lines.prompt();
+  for await (const line of lines) {
+    if (/^\s*(exit|quit)\s*$/i.test(line)) break;
+    // Lines that were pasted before Ctrl-D still run.
+    if (isOpen) lines.pause();
+    process.stdin.setRawMode(false);
+    await runLine(line, { shell, commands });
+    process.stdin.setRawMode(isOpen);
+    if (isOpen) lines.prompt();
+  }
+  if (isOpen) lines.close();
+  else note("");
+}
+
+async function runLine(
+  line: string,
+  { shell, commands }: { shell: Shell; commands: Commands },
+): Promise<void> {
+  shell.running = new AbortController();
+  try {
+    const words = wordsOf(line);
+    const code = words.length && await runCommandLine(words, commands, shell);
+    // A new connection finds out what has changed, or why no node responds.
+    if (code >= EXIT.unreachable) disconnect(shell);
+  } catch (error) {
+    report(error, "");
+  }
+  shell.running = undefined;
+}
+
+/** Closes the connections, which fails the calls of a running command. */
+function disconnect({ clients }: Shell): void {
+  for (const client of clients.values()) void client.close();
+  clients.clear();
+}
+
+/** The line editor, with the history in a file that only its owner may read. */
+function openPrompt(cli: Invocation, commands: Commands) {
+  const home = readVariable("HOME");
+  const path = readVariable("DKV_HISTORY") ?? (home && `${home}/.dkv_history`);
+  const database = databaseOf(cli);
+  const lines = createInterface({
+    input: process.stdin,
+    output: process.stdout,
+    prompt: `${targetOf(cli).addresses[0]}${database ? `/${database}` : ""}> `,
+    history: path && readIfExists(path)?.text.match(/.+/g)?.reverse() || [],
+    historySize: HISTORY_LINES_MAX,
+    // In Deno 2.9.3, `node:readline/promises` throws when it completes a quoted word.
+    completer: callbackify((line: string) => complete(line, { cli, commands })),
+  });
+  lines.on("history", (history: string[]) => {
+    const text = history.filter((line) =>
+      !LOGIN_REGEXP.test(line) && withoutSecrets(line) === line
+    ).reverse().map((line) => `${line}\n`).join("");
+    try {
+      if (path) Deno.writeTextFileSync(path, text, { mode: 0o600 });
+    } catch {
+      // The shell also works in a home directory that is read-only.
+    }
+  });
+  // At the prompt, Ctrl-C discards the line, as Ctrl-E and Ctrl-U do.
+  return lines.on("SIGINT", () => {
+    for (const name of ["e", "u"]) lines.write(null, { ctrl: true, name });
+  });
+}
+
+/**
+ * Splits a line into words. Quotes only count around a whole word, so JSON without spaces needs none.
+ * A leading `dkv` is dropped, so that examples can be pasted.
+ */
+function wordsOf(line: string): string[] {
+  const words = Array.from(line.matchAll(WORD_REGEXP), ([word]) => {
+    const [, flag = "", rest = ""] = word.match(/^(--[\w-]+=)?(.*)$/s) ?? [];
+    if (!rest.startsWith("'")) return flag + unquote(rest);
+    if (/^'[^']*'$/.test(rest)) return flag + rest.slice(1, -1);
+    throw new UsageError(`${rest} has an unclosed quote`);
+  });
+  return words[0] === "dkv" ? words.slice(1) : words;
+}
+
+/** The candidates for the last word of a line, and that word. */
+async function complete(
+  line: string,
+  { cli, commands }: { cli: Invocation; commands: Commands },
+): Promise<[string[], string]> {
+  const [, before = "", word = ""] = line.match(/^(.*?)((?<!\S)"[^"]*|\S*)$/)!;
+  const [name = "", ...rest] = before.trim().split(/\s+/);
+  const { flags = {}, actions } = lookUp(commands, name) ?? {};
+  const names = name === ""
+    ? [...Object.keys(commands), "exit"]
+    : word.startsWith("-")
+    ? Object.keys(flags).map((flag) => `--${flag}`)
+    : rest.length === 0 && actions;
+  if (names) return [names.filter((one) => one.startsWith(word)), word];
+  // Without a cluster, or without permission to list, there is nothing to offer.
+  const keys = await keysStarting(cli, word.replace(/^"/, "")).catch(() => []);
+  const needsQuotes = [word, ...keys].some((one) => /^["']|\s/.test(one));
+  return [needsQuotes ? keys.map((key) => JSON.stringify(key)) : keys, word];
+}
+
+/** The first keys with a prefix, and the last key, without which Tab would complete too far. */
+async function keysStarting(cli: Invocation, prefix: string) {
+  const client = await connect(cli);
+  const list = (limit: number, reverse: boolean) =>
+    Array.fromAsync(
+      client.list({ prefix, limit, reverse, keysOnly: true }),
+      ({ key }) => key,
+    );
+  const keys = new Set([
+    ...await list(KEYS_MAX, false),
+    ...await list(1, true),
+  ]);
+  // Stored control characters must not reach the terminal.
+  return [...keys].filter((key) => escaped(key) === key);
+}
