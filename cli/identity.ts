@@ -159,10 +159,11 @@ export async function readPassword(
   const isTyped = Deno.stdin.isTerminal();
   using typing = new DisposableStack();
   if (isTyped) {
-    await Deno.stderr.write(new TextEncoder().encode(question));
     Deno.stdin.setRaw(true, { cbreak: false });
     typing.defer(() => note(""));
     typing.defer(() => Deno.stdin.setRaw(false));
+    // Only now, so that no fast answer is echoed.
+    await Deno.stderr.write(new TextEncoder().encode(question));
   }
   let line = "";
   for await (const character of characters()) {

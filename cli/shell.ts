@@ -41,6 +41,9 @@ export async function runShell(
   const lines = openPrompt(cli, commands);
   let isOpen = true;
   lines.on("close", () => isOpen = false);
+  // Pasted lines wait for their turn, and need no prompt.
+  let waitingCount = 0;
+  lines.on("line", () => waitingCount++);
   using stop = new StopSignals();
   stop.onSignal((signal) => {
     if (signal === "SIGTERM") lines.close();
@@ -57,7 +60,7 @@ export async function runShell(
     process.stdin.setRawMode(false);
     await runLine(line, { shell, commands });
     process.stdin.setRawMode(isOpen);
-    if (isOpen) lines.prompt();
+    if (--waitingCount === 0 && isOpen) lines.prompt();
   }
   if (isOpen) lines.close();
   else note("");
