@@ -4,7 +4,7 @@
  *
  * ```text
  *   dist/dkv-client-VERSION.tgz   dist/dkv-VERSION.tgz
- *     client, kv and the          bin/dkv.js   the command
+ *     client, kv and the          bin/         the command
  *     adapters, each as .js,      lib/         the programs, and the module for Deno
  *     .cjs, .d.ts and .d.cts      index.js     the module for Node and Bun
  *                                 config/nodes.json, deno.json
@@ -205,14 +205,10 @@ function clientManifest({ license }: Project): object {
         browser: WEB,
         ...conditionsOf("client"),
       },
-      "./web": WEB,
+      "./web": conditionsOf("web"),
       "./users": conditionsOf("users"),
       // Only for the package dkv.
-      "./errors": {
-        "module-sync": "./errors.js",
-        require: "./errors.cjs",
-        default: "./errors.js",
-      },
+      "./errors": conditionsOf("errors"),
       "./package.json": "./package.json",
     },
     sideEffects: false,

@@ -15,6 +15,8 @@ import { blocksOf } from "./harness/markdown.ts";
 
 const NODE_TYPES = "@types/node@26.6.12";
 const JEST = "jest@30.5.2";
+const PUBLINT = "publint@0.3.25";
+const ATTW = "@arethetypeswrong/cli@0.18.5";
 const BUN = "bun@1.4.5";
 /** Runs a program with the packages of the project and only the network permission. */
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
@@ -237,11 +239,35 @@ async function checkOwnNodes(project: PackedProject): Promise<void> {
   await project.run("npx", "--no-install", "jest", cache);
 }
 
+/** The commands for one key run on Node, which lacks much of what Deno has. */
+async function checkKeyCommands({ path: cwd, env }: PackedProject) {
+  const command = "npx";
+  const expected: Readonly<Record<string, [number, RegExp]>> = {
+    "incr n 2": [0, /^2\n$/],
+    "expire n 1h": [0, /ms left/],
+    "rename n m": [0, /revision/],
+    "ttl m --json": [0, /^{.*}\n$/],
+    "del m": [0, /^1 key deleted/],
+    "get m": [1, /^dkv: Key not found: m\n$/],
+    "get m --wrong": [2, /^dkv: get has no option --wrong/],
+    "get m --endpoints 127.0.0.1:1 --timeout 100ms": [3, /UNREACHABLE/],
+  };
+  for (const [line, [code, output]] of Object.entries(expected)) {
+    const outcome = await outcomeOf(
+      ["--no-install", "dkv", ...line.split(" ")],
+      { command, cwd, env },
+    );
+    assertMatch(outcome.stdout + outcome.stderr, output);
+    assertEquals(outcome.code, code, line);
+  }
+}
+
 async function checkCommandLine(project: PackedProject): Promise<void> {
   const dkv = (...args: readonly string[]) =>
     project.run("npx", "--no-install", "dkv", ...args);
   assertEquals(await dkv("put", "a", "b"), "revision 2, version 1\n");
   assertEquals(await dkv("get", "a"), "b");
+  await checkKeyCommands(project);
   assertMatch(await dkv("help", "--all"), /^ +cluster +run three nodes/m);
   assertMatch(
     await dkv("help", "cluster"),
@@ -274,7 +300,13 @@ needs(
       ...tools,
       NODE_TYPES,
       JEST,
+      PUBLINT,
+      ATTW,
     );
+    for (const file of packages) {
+      await project.run("npx", "--no-install", "publint", file, "--strict");
+      await project.run("npx", "--no-install", "attw", file);
+    }
     checkClient(project);
     await checkSize(project);
     await compile(project);

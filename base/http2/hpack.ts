@@ -342,8 +342,7 @@ function buildTree(): Int16Array {
   let code = 0;
   for (let bits = 1; bits <= Math.max(...lengths); bits++) {
     code *= 2;
-    for (const [byte, length] of lengths.entries()) {
-      if (length !== bits) continue;
+    for (let byte = -1; (byte = lengths.indexOf(bits, byte + 1)) >= 0;) {
       let node = 0;
       for (let bit = bits - 1; bit > 0; bit--) {
         const at = 2 * node + (code >> bit & 1);

@@ -92,7 +92,7 @@ async function main(): Promise<void> {
   const [clientDir, dkvDir] = Deno.args;
   assert(clientDir !== undefined && dkvDir !== undefined, "Missing arguments");
   await bundleClient(clientDir);
-  Deno.writeTextFileSync(`${clientDir}/web.js`, await webBundle());
+  await writeBothFormats(`${clientDir}/web.js`, await webBundle());
   await bundleBin(dkvDir);
   await bundleDkv(dkvDir);
   await bundleChildNode(dkvDir);
@@ -102,6 +102,12 @@ async function main(): Promise<void> {
     "scripts/settings_entry.ts",
   ]);
   writeTypes(`${clientDir}/client`, client, "@dkv/client");
+  writeTypes(`${clientDir}/web`, 'export * from "./client.js";\n', "");
+  writeTypes(
+    `${clientDir}/errors`,
+    'export { DkvError } from "./client.js";\n',
+    "",
+  );
   writeTypes(`${clientDir}/kv`, kv, "@dkv/client");
   writeTypes(`${dkvDir}/settings`, settings, "dkv");
   const index = ownTypesOf(MODULE).replaceAll(
@@ -129,17 +135,20 @@ async function bundleClient(dir: string): Promise<void> {
     splitting: true,
     write: false,
   });
-  for (const { path, text } of outputFiles) {
-    Deno.writeTextFileSync(path, text);
-    const { code } = await esbuild.transform(text, {
-      format: "cjs",
-      platform: "node",
-    });
-    Deno.writeTextFileSync(
-      path.replace(/js$/, "cjs"),
-      code.replace(/(require\("\.\/[\w-]+\.)js"/g, '$1cjs"'),
-    );
-  }
+  for (const { path, text } of outputFiles) await writeBothFormats(path, text);
+}
+
+/** Writes an ECMAScript module, and the same module as CommonJS. */
+async function writeBothFormats(path: string, text: string): Promise<void> {
+  Deno.writeTextFileSync(path, text);
+  const { code } = await esbuild.transform(text, {
+    format: "cjs",
+    platform: "node",
+  });
+  Deno.writeTextFileSync(
+    path.replace(/js$/, "cjs"),
+    code.replace(/(require\("\.\/[\w-]+\.)js"/g, '$1cjs"'),
+  );
 }
 
 /** Writes what Node and Bun import from `dkv`. */
@@ -162,22 +171,38 @@ const PACKAGE_ROOT = pathOfUrl(new URL(".", import.meta.url));`,
 }
 
 /**
- * A script for sh that starts Node with the same file. If NODE_EXTRA_CA_CERTS is set, Node 20 parses all root
+ * `bin/dkv.js`, a script for both sh and Node. If NODE_EXTRA_CA_CERTS is set, Node 20 parses all root
  * certificates at its start, which takes longer than `dkv get`. `bin.ts` passes the variable on to Deno.
+ * Only the version of Node that has packed the command uses the bytecode; other versions compile the source.
  */
-const BIN_START = `#!/bin/sh
+const BIN_START = `#!/usr/bin/env sh
 ":" //; export DKV_HIDDEN_CA_CERTS="$NODE_EXTRA_CA_CERTS"; unset NODE_EXTRA_CA_CERTS; exec node "$0" "$@"
-"use strict";
-const PACKAGE_ROOT = require("node:path").dirname(__dirname) + "/";`;
+const { readFileSync } = require("node:fs");
+const { Script } = require("node:vm");
+const filename = __dirname + "/command.js";
+const cachedData = readFileSync(filename + ".cache");
+const script = new Script(readFileSync(filename, "utf8"), { filename, cachedData });
+script.runInThisContext()(require, require("node:path").dirname(__dirname) + "/");
+`;
 
-/** Writes the command as one CommonJS file, which Node loads faster than ECMAScript modules. */
+/** A program for Node that saves the bytecode of all functions in a file. V8 only accepts it under the same flags. */
+const WRITE_BYTECODE = `const [, path] = process.argv;
+v8.setFlagsFromString("--no-lazy");
+const script = new vm.Script(fs.readFileSync(path, "utf8"));
+v8.setFlagsFromString("--lazy");
+fs.writeFileSync(path + ".cache", script.createCachedData());`;
+
+/** Writes the command as one script with its bytecode, which Node loads faster than modules. */
 async function bundleBin(dir: string): Promise<void> {
+  const outfile = `${dir}/bin/command.js`;
   await esbuild.build({
     ...LIBRARY_OPTIONS,
     entryPoints: ["scripts/pack/bin.ts"],
-    outfile: `${dir}/bin/dkv.js`,
+    outfile,
     format: "cjs",
-    banner: { js: BIN_START },
+    supported: { "dynamic-import": false },
+    banner: { js: '(function (require, PACKAGE_ROOT) { "use strict";' },
+    footer: { js: "})" },
     alias: { ...LINKS },
     define: {
       ...LIBRARY_OPTIONS.define,
@@ -188,6 +213,11 @@ async function bundleBin(dir: string): Promise<void> {
     minifyWhitespace: true,
     minifySyntax: true,
   });
+  const { success } = await new Deno.Command("node", {
+    args: ["--eval", WRITE_BYTECODE, outfile],
+  }).spawn().status;
+  assert(success, `Node can't compile ${outfile}`);
+  Deno.writeTextFileSync(`${dir}/bin/dkv.js`, BIN_START, { mode: 0o755 });
   Deno.writeTextFileSync(`${dir}/bin/package.json`, '{ "type": "commonjs" }\n');
 }
 
