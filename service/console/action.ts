@@ -6,23 +6,9 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { focus, problemLine, reload, tags } from "./view.ts";
+import { focus, labeled, problemLine, reload, tags } from "./view.ts";
 
-const {
-  button,
-  code,
-  dialog,
-  div,
-  form,
-  h2,
-  input,
-  label,
-  option,
-  p,
-  select,
-  span,
-  textarea,
-} = tags;
+const { button, code, dialog, div, form, h2, input, p, select, span } = tags;
 
 /** By the name of the field. */
 export type Answers = (name: string) => string;
@@ -182,13 +168,12 @@ function field(
   const onInput = ({ target }: Event) =>
     onText((target as HTMLInputElement).value);
   const shared = { value, onInput, required: !isOptional };
-  return label(
-    null,
-    span(null, name, isOptional && " (optional)"),
+  return labeled(
+    isOptional ? `${name} (optional)` : name,
     typeof kind === "object"
-      ? select(shared, kind.map((choice) => option({ value: choice }, choice)))
+      ? select(shared, kind.map((value) => tags.option({ value }, value)))
       : kind === "lines"
-      ? textarea({ ...shared, rows: 6, spellcheck: false })
+      ? tags.textarea({ ...shared, rows: 6, spellcheck: false })
       : input({
         ...shared,
         type: kind ?? "text",

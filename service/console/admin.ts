@@ -30,12 +30,11 @@ import { call, stream } from "./api.ts";
 import { bytesOf, commandText, databaseOption, lineOf } from "./display.ts";
 import { sizeText } from "./units.ts";
 import { href } from "./location.ts";
-import { leaderOf, POLL, pollMembers } from "./overview.ts";
+import { leaderOf, POLL, pollMembers, stateBadge } from "./overview.ts";
 import {
   badge,
   card,
   download,
-  empty,
   grid,
   gridOr,
   note,
@@ -285,27 +284,23 @@ function Members({ drainingNodes }: Pick<PageProps, "drainingNodes">): VNode {
     "Members",
     actionButton("Add a node", ADD_MEMBER, ""),
     when(loaded, (rows) => {
-      const leader = leaderOf(rows);
       const cells = membersOf(rows).map((member) => {
-        const { nodeId, address, problem, isRunning } = member;
-        const state = {
-          isLeader: nodeId === leader,
-          isDraining: drainingNodes.includes(nodeId),
-        };
-        const badges = [
-          problem
-            ? badge(problem, isRunning ? "warn" : "bad")
-            : state.isLeader
-            ? badge("leader", "good")
-            : badge("follower"),
-          state.isDraining && badge("draining", "warn"),
+        const { nodeId, address } = member;
+        const isLeader = nodeId === leaderOf(rows);
+        const isDraining = drainingNodes.includes(nodeId);
+        return [
+          nodeId,
+          address,
+          [stateBadge(member, rows), isDraining && badge("draining", "warn")],
+          memberActions(member, { isLeader, isDraining }),
         ];
-        return [nodeId, address, badges, memberActions(member, state)];
       });
-      if (cells.length === 0) {
-        return empty("Only users of the database default may see the nodes.");
-      }
-      return grid(["Node", "Address", "State", "_Actions"], cells);
+      return gridOr("Only users of the database default may see the nodes.", [
+        "Node",
+        "Address",
+        "State",
+        "_Actions",
+      ], cells);
     }),
   );
 }

@@ -31,6 +31,13 @@ const LOGARITHMIC: uPlot.Scale = {
   range: (_chart, min, max) =>
     uPlot.rangeLog(min || 100, max || 10_000, 10, true),
 };
+const POWERS_OF_TEN: uPlot.Axis = {
+  splits: (_chart, _axis, min, max) =>
+    Array.from({ length: 9 }, (_, at) => 10 ** at).filter((one) =>
+      one >= min && one <= max
+    ),
+  filter: (_chart, all) => all,
+};
 
 export function Chart(props: ChartProps): VNode {
   const element = useRef<HTMLDivElement>(null);
@@ -77,7 +84,6 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
     font: "11px system-ui",
     ticks: { show: false },
   };
-  const latest = (chart: uPlot, series: number) => chart.data[series]!.at(-1);
   return {
     width: 300,
     height: HEIGHT,
@@ -98,8 +104,7 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
         grid: { stroke: color("line"), width: 1 },
         size: 64,
         values: (_, values) => values.map(format),
-        ...isLogarithmic &&
-          { splits: powersOfTen, filter: (_: uPlot, all: number[]) => all },
+        ...isLogarithmic && POWERS_OF_TEN,
       },
     ],
     series: [
@@ -114,8 +119,8 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
         width: 1.5,
         points: { show: false, size: 4, width: 0, filter: loneValues },
         value: (chart, value, series, index) => {
-          const shown = index === null ? latest(chart, series) : value;
-          return shown === null || shown === undefined ? "–" : format(shown);
+          const shown = index === null ? chart.data[series]!.at(-1) : value;
+          return typeof shown === "number" ? format(shown) : "–";
         },
       })),
     ],
@@ -128,17 +133,6 @@ function loneValues({ data }: uPlot, series: number): number[] {
   const has = (at: number) => typeof data[series]![at] === "number";
   return [...data[0].keys()].filter((at) =>
     has(at) && !has(at - 1) && !has(at + 1)
-  );
-}
-
-function powersOfTen(
-  _chart: uPlot,
-  _axis: number,
-  min: number,
-  max: number,
-): number[] {
-  return Array.from({ length: 9 }, (_, at) => 10 ** at).filter((one) =>
-    one >= min && one <= max
   );
 }
 

@@ -13,18 +13,16 @@ import {
   KEY_VALUE_METHODS,
   type Range,
 } from "../../proto/generated/console.ts";
-import { type Bytes, callShards, inTurn, shardsOf, stream } from "./api.ts";
+import { inTurn, shardsOf, stream } from "./api.ts";
 import { keyOf, keyText, preview } from "./display.ts";
 import { timeText } from "./units.ts";
 import { href } from "./location.ts";
-import { Messages, Queues } from "./queues.ts";
+import { Messages, type Props, Queues, useList } from "./queues.ts";
 import {
   badge,
   card,
-  empty,
   entryField,
   failure,
-  grid,
   gridOr,
   isPassing,
   note,
@@ -36,14 +34,6 @@ import {
 
 const { a, button, code, div } = tags;
 
-interface Change {
-  readonly key: Bytes;
-  readonly revision: number;
-  readonly timeMs: number;
-  /** Null for a delete. */
-  readonly preview: string | null;
-}
-
 const CHANGES_MAX = 100;
 /** After more bytes from one shard in one round, the page skips changes: reading all would slow down the node. */
 const ROUND_BYTES_MAX = 64 * 1024;
@@ -51,7 +41,6 @@ const CHANGE_BYTES = 200;
 /** Between two rounds. With many shards, the pause grows with their number. */
 const PAUSE_MS_MIN = 1000;
 const SHARD_PAUSE_MS = 50;
-const POLL = { everyMs: 3000 };
 
 export function Live(props: PageProps): ComponentChildren {
   const { prefix = "", queue } = props.parameters;
@@ -76,14 +65,12 @@ export function Live(props: PageProps): ComponentChildren {
   ];
 }
 
-type Props = PageProps & { readonly prefix: Bytes };
-
 // ------------------------------------------------------------------ changes
 
 /** What has arrived from all shards. */
 interface Feed {
-  /** The newest first. */
-  changes: readonly Change[];
+  /** A row of the table for each change, the newest first. */
+  changes: readonly ComponentChildren[][];
   hasSkipped: boolean;
   /** By shard: where its next watch begins. Without a cursor, the watch begins at the present. */
   readonly cursors: Map<string, { fromRevision: number; skipEvents: number }>;
@@ -137,21 +124,22 @@ async function catchUp(
       ? cursor.skipEvents + events.length
       : 0;
     cursor.fromRevision = Math.max(cursor.fromRevision, throughRevision + 1);
-    const added = events.slice(-CHANGES_MAX).map(toChange).reverse();
+    const added = events.slice(-CHANGES_MAX).map(rowOf).reverse();
     feed.changes = [...added, ...feed.changes].slice(0, CHANGES_MAX);
     for (const { entry } of events) bytes += CHANGE_BYTES + entry.value.length;
     if (bytes > ROUND_BYTES_MAX) return void skip();
   }
 }
 
-function toChange({ kind, entry }: KeyEvent): Change {
-  const text = kind === "put" ? preview(entry) : null;
-  return {
-    key: entry.key,
-    revision: entry.modRevision,
-    timeMs: Date.now(),
-    preview: text,
-  };
+function rowOf({ kind, entry }: KeyEvent): ComponentChildren[] {
+  const { key, modRevision } = entry;
+  const before = href("history", { key, revision: String(modRevision - 1) });
+  return [
+    timeText(Date.now()),
+    modRevision,
+    a({ href: before }, code(null, keyText(key))),
+    kind === "put" ? code(null, preview(entry)) : badge("deleted", "bad"),
+  ];
 }
 
 function Changes({ database, prefix }: Props): VNode {
@@ -179,17 +167,6 @@ function Changes({ database, prefix }: Props): VNode {
     [isPaused],
     { everyMs: Math.max(PAUSE_MS_MIN, SHARD_PAUSE_MS * shards.length) },
   );
-  const rows = feed.changes.map(({ key, revision, timeMs, preview }) => [
-    timeText(timeMs),
-    revision,
-    a(
-      { href: href("history", { key, revision: String(revision - 1) }) },
-      code(null, keyText(key)),
-    ),
-    preview === null
-      ? badge("deleted", "bad")
-      : code({ class: "preview" }, preview),
-  ]);
   return card(
     "Changes",
     button(
@@ -201,22 +178,19 @@ function Changes({ database, prefix }: Props): VNode {
       note(
         "Some changes may be missing. To see all, choose a longer prefix, or use dkv watch.",
       ),
-    rows.length > 0
-      ? grid(["Seen", "Revision", "Key", "Value"], rows)
-      : !error && empty(data ?? "Connecting…"),
+    (!error || feed.changes.length > 0) &&
+      gridOr(
+        data ?? "Connecting…",
+        ["Seen", "Revision", "Key", "Value"],
+        feed.changes,
+      ),
   );
 }
 
 // ------------------------------------------------------------------ locks
 
-function Locks({ database, prefix }: Props): VNode {
-  const shards = shardsOf(database, folderRange(prefix));
-  const loaded = useLoad(
-    (signal) =>
-      callShards(KEY_VALUE_METHODS.ListLocks, { prefix }, { shards, signal }),
-    [prefix],
-    POLL,
-  );
+function Locks(props: Props): VNode {
+  const loaded = useList(KEY_VALUE_METHODS.ListLocks, props);
   return card(
     "Locks and elections",
     null,

@@ -11,6 +11,7 @@ import { hasCode } from "../../base/errors.ts";
 import { formatCount } from "../../base/text.ts";
 import {
   isLimited,
+  type MemberCondition,
   membersOf,
   type Row,
   summaryOf,
@@ -229,33 +230,39 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
   return verdict(acceptsWrites ? "warn" : "bad", sentence, notes);
 }
 
+/** The problem of a member in short, or else its role. */
+export function stateBadge(
+  { nodeId, problem, isRunning }: MemberCondition,
+  rows: readonly Row[],
+): VNode {
+  const short = problem.replace(/ \(.*|, as .*/, "");
+  if (short) return badge(short, isRunning ? "warn" : "bad");
+  const own = rows.find(({ status }) => status?.nodeId === nodeId)?.status;
+  return badge(
+    own?.role ?? "running",
+    own?.role === "leader" ? "good" : "plain",
+  );
+}
+
 function nodeTable(rows: readonly Row[]): VNode {
   // Only a leader knows what is committed.
-  const isLed = rows.some(({ status }) => status?.role === "leader");
+  const isLed = leaderOf(rows) !== undefined;
   const newest = Math.max(
     ...rows.map(({ status }) => status?.commitIndex ?? 0),
   );
   return grid(
     ["Node", "State", "#Lag", "#Size", "#Up for"],
-    membersOf(rows).map(({ nodeId, address, problem, reason, isRunning }) => {
+    membersOf(rows).map((member) => {
+      const { nodeId, address, reason } = member;
       const status = rows.find(({ status }) => status?.nodeId === nodeId)
         ?.status;
-      const state = problem === ""
-        ? badge(
-          status?.role ?? "running",
-          status?.role === "leader" ? "good" : "plain",
-        )
-        : badge(
-          problem.replace(/ \(.*|, as .*/, ""),
-          isRunning ? "warn" : "bad",
-        );
       const detail = reason ?? status?.notReady;
       return [
         [
           strong(null, nodeId),
           div({ class: "note" }, address, status && ` · ${status.version}`),
         ],
-        [state, detail && div({ class: "note" }, detail)],
+        [stateBadge(member, rows), detail && div({ class: "note" }, detail)],
         status && isLed
           ? formatCount(Math.max(0, newest - status.appliedIndex))
           : "–",

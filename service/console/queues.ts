@@ -6,6 +6,7 @@
 
 import { h, type VNode } from "preact";
 import { fromLatin1 } from "../../base/latin1.ts";
+import type { ClientMethod } from "../../base/protobuf.ts";
 import { formatCount, shortened } from "../../base/text.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
 import {
@@ -36,6 +37,7 @@ import {
   card,
   empty,
   gridOr,
+  type Loaded,
   note,
   type PageProps,
   tags,
@@ -67,14 +69,21 @@ interface Place {
   readonly database: string;
 }
 
-export function Queues({ database, prefix }: PageProps & { prefix: Bytes }) {
+export type Props = PageProps & { readonly prefix: Bytes };
+
+/** Polls what each shard lists below the prefix. */
+export function useList<List>(
+  method: ClientMethod<{ prefix: Bytes }, List>,
+  { database, prefix }: Props,
+): Loaded<List[]> {
   const shards = shardsOf(database, folderRange(prefix));
-  const loaded = useLoad(
-    (signal) =>
-      callShards(QUEUES_METHODS.ListQueues, { prefix }, { shards, signal }),
-    [prefix],
-    POLL,
-  );
+  const load = (signal: AbortSignal) =>
+    callShards(method, { prefix }, { shards, signal });
+  return useLoad(load, [prefix], POLL);
+}
+
+export function Queues(props: Props) {
+  const loaded = useList(QUEUES_METHODS.ListQueues, props);
   const headings = MESSAGE_STATES.map((state) => `#${capitalized(state)}`);
   return card(
     "Queues",
@@ -122,10 +131,7 @@ export function Messages(props: PageProps & { queue: Bytes }) {
   const rowOf = (message: QueueMessage) => [
     a({ href: hrefWith({ id: bytesOf(message.id) }) }, code(null, message.id)),
     timeText(message.dueAtMs),
-    code(
-      { class: "preview" },
-      shortened(valueText(queue, message), PREVIEW_CHARACTERS),
-    ),
+    code(null, shortened(valueText(queue, message), PREVIEW_CHARACTERS)),
     message.holder || shortened(message.errors[0]?.message ?? "", 200),
     VERBS[state].map((verb) => changeButton(verb, place, message.id)),
   ];

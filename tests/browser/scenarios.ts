@@ -350,7 +350,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     for (const name of "abcdefgh") await tab.see(`${name}/${long}`);
     await events.put("a/large", "z".repeat(100_000));
     await tab.see("Some changes may be missing.");
-    assertEquals(await tab.page.locator(".preview").count(), 9);
+    assertEquals(await tab.page.locator("tbody tr").count(), 9);
     await tab.checkClipping();
     await tab.go("admin");
     await tab.press("Delete the database events");
