@@ -2,7 +2,7 @@
  * The history of one group: finds the revision for a time, compares two revisions, and reverts changes.
  *
  * ```text
- *   time ──locate──▶ revision ──diff──▶ preview ──revert──▶ one transaction per page
+ *   time ──locate──▶ revision ──diff──▶ keys ──revert──▶ one transaction per page
  * ```
  *
  * The leader wrote the times into the log, by the clocks of a majority.
@@ -21,13 +21,19 @@ import type {
   VersionsRequest,
   VersionsResponse,
 } from "../proto/generated/kvstore.ts";
-import { DkvError, hasCode } from "../base/errors.ts";
+import { DkvError } from "../base/errors.ts";
 import { afterChange } from "../base/outcome.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { findMoment } from "../cluster/backup/moment.ts";
 import type { Group } from "../cluster/group/group.ts";
 import { checkRevision } from "../store/operations/validate.ts";
-import type { Compare, KeyRange, Operation } from "../store/command.ts";
+import {
+  type Compare,
+  encodeCommand,
+  type Operation,
+  type TransactRequest,
+} from "../store/command.ts";
+import { checkRequest } from "../store/operations/table.ts";
 import { steadyMs } from "../store/eras.ts";
 import {
   diff,
@@ -49,6 +55,8 @@ import type { KeyValueService } from "./key_value_service.ts";
 const PAGE_KEYS = 100;
 /** Finding the time of a version takes about a millisecond. */
 const VERSIONS_PER_STEP = 4;
+/** The most that the origin, the id and the write id add to a command. */
+const COMMAND_IDS_BYTES = 128;
 
 /**
  * `timeMs` 0 means now.
@@ -223,49 +231,50 @@ export async function revert(
       `Cannot go back from revision ${page.toRevision} to the later revision ${query.fromRevision}`;
     throw new DkvError("REVISION_INVALID", text);
   }
-  // Each half is a page of its own, so that a page is one write.
-  for (let { differences: some, next } = page;;) {
-    try {
-      return { ...await undoAll(service, { ...query, some }, options), next };
-    } catch (error) {
-      if (!hasCode(error, "REQUEST_TOO_LARGE")) throw error;
-      if (some.length === 1) {
-        return { reverted: 0, conflicts: 0, skipped: 1, next };
-      }
-      next = some[some.length >> 1]!.key;
-      some = some.slice(0, some.length >> 1);
-    }
-  }
+  const some = page.differences;
+  const counts = await undoAll(service, { ...query, some }, options);
+  return { ...counts, next: page.next };
 }
 
-/** Each key has a transaction of its own inside one write, whose result a retry gets again. */
+/** Whether a revert would undo a difference, if the key hasn't changed since. */
+export function mayUndo(
+  service: KeyValueService,
+  one: Difference,
+  { caller }: CallOptions,
+): boolean {
+  if (!mayRevert(one, service.wallMs)) return false;
+  // A larger difference has a page of its own, and a page of smaller differences always fits.
+  if (differenceBytes(one) <= PAGE_BYTES) return true;
+  const request = undoing([one], undo);
+  const command = { origin: 0, id: 0, writeId: null, caller, request };
+  const bytes = encodeCommand(command).length + COMMAND_IDS_BYTES;
+  return bytes <= service.settings.requestBytesMax;
+}
+
+/** A dry run makes the same comparisons without the operations, so it is a read. */
 async function undoAll(
   service: KeyValueService,
-  { some, range }: { some: readonly Difference[]; range: KeyRange },
+  { some, range, dryRun }: RevertRequest & { some: readonly Difference[] },
   options: CallOptions,
 ): Promise<Omit<RevertResponse, "next">> {
-  const wanted = some.filter((one) => mayRevert(one, service.wallMs));
-  const then = wanted.map((one): Operation => ({
-    type: "transact",
-    compares: [unchanged(one)],
-    then: [undo(one)],
-    else: [],
-  }));
-  const { results } = await service.write(
-    { type: "transact", compares: [], then, else: [] },
-    options,
-  );
+  const wanted = some.filter((one) => mayUndo(service, one, options));
+  let request = undoing(wanted, undo);
+  if (dryRun) {
+    const footprint = checkRequest(request, service.settings);
+    await service.admission.authorize(footprint, options);
+    request = undoing(wanted, () => []);
+  }
+  const { results } = await service.write(request, options);
   const changed = wanted.filter((_, at) =>
     results[at]?.type === "transact" && !results[at].succeeded
   );
-  const conflicts = changed.length && await afterChange(
-    service.inspect(
-      { type: "read", range },
-      options,
-      (group) => countConflicts(group, changed),
-    ),
-    "The keys were reverted, but the conflicts could not be counted",
+  const counting = changed.length === 0 ? Promise.resolve(0) : service.inspect(
+    { type: "read", range },
+    options,
+    (group) => countConflicts(group, changed),
   );
+  const text = "The keys were reverted, but the conflicts could not be counted";
+  const conflicts = await (dryRun ? counting : afterChange(counting, text));
   const reverted = wanted.length - changed.length;
   return { reverted, conflicts, skipped: some.length - wanted.length };
 }
@@ -284,14 +293,28 @@ function* countConflicts(
   return conflicts;
 }
 
+/** Each key has a transaction of its own inside one write, whose result a retry gets again. */
+function undoing(
+  some: readonly Difference[],
+  operationsOf: (one: Difference) => Operation[],
+): TransactRequest {
+  const then = some.map((one): Operation => ({
+    type: "transact",
+    compares: [unchanged(one)],
+    then: operationsOf(one),
+    else: [],
+  }));
+  return { type: "transact", compares: [], then, else: [] };
+}
+
 function unchanged({ key, to }: Difference): Compare {
   return { key, relation: "equal", modRevision: to?.modRevision ?? 0 };
 }
 
-function undo({ key, from }: Difference): Operation {
+function undo({ key, from }: Difference): Operation[] {
   if (from === null) {
-    return { type: "delete", range: rangeOf(key), returnPrevious: false };
+    return [{ type: "delete", range: rangeOf(key), returnPrevious: false }];
   }
   const { value, lease } = from;
-  return { type: "put", key, value, lease, returnPrevious: false };
+  return [{ type: "put", key, value, lease, returnPrevious: false }];
 }

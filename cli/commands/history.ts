@@ -145,12 +145,14 @@ const revert = command({
     "It leaves keys alone that have changed after --until, or while it runs; the exit code is then 1. It also leaves alone keys with a lease, and old values whose TTL has ended.",
   ],
   examples: ["dkv put draft oops", "dkv revert draft --last"],
-  flags: PERIOD_FLAGS,
+  flags: { ...PERIOD_FLAGS, "dry-run": toggle("only print what would happen") },
   async run(cli) {
+    const { "dry-run": dryRun = false } = cli.flags;
     const total = { reverted: 0, conflicts: 0, skipped: 0 };
-    await forEachPage(cli, async (shard, request) => {
+    await forEachPage(cli, async (shard, period) => {
+      const request = { ...period, dryRun };
       const page = await shard.request(HISTORY_METHODS.Revert, request, {
-        write: true,
+        write: !dryRun,
       });
       total.reverted += page.reverted;
       total.conflicts += page.conflicts;
@@ -159,7 +161,7 @@ const revert = command({
     });
     const { reverted, conflicts, skipped } = total;
     const parts = [
-      `${counted(reverted, "key")} reverted`,
+      `${counted(reverted, "key")} ${dryRun ? "would be " : ""}reverted`,
       conflicts > 0 && `${conflicts} left alone because of later changes`,
       skipped > 0 &&
       `${skipped} left alone because of a lease, a TTL or their size`,

@@ -3369,7 +3369,7 @@ export interface Difference {
   readonly from: Entry | null;
   /** Absent if it didn't exist at `to_revision`. */
   readonly to: Entry | null;
-  /** False if either entry has a lease, or the TTL of `from` has ended. */
+  /** False if either entry has a lease, the TTL of `from` has ended, or the key is too large for a transaction. */
   readonly mayRevert: boolean;
 }
 
@@ -3408,6 +3408,8 @@ export interface RevertRequest {
   readonly fromRevision?: number | undefined;
   /** The state of the preview; 0 for the current one, but not with a write id. Keys that have changed since stay as they are. */
   readonly toRevision?: number | undefined;
+  /** Change nothing, but respond as the revert would now. It needs the same permissions, but no quota. */
+  readonly dryRun?: boolean | undefined;
 }
 
 export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): void {
@@ -3422,6 +3424,9 @@ export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): v
   if (message.toRevision !== undefined) {
     writer.int64(3, message.toRevision);
   }
+  if (message.dryRun !== undefined) {
+    writer.boolean(4, message.dryRun);
+  }
 }
 
 export interface RevertResponse {
@@ -3430,7 +3435,7 @@ export interface RevertResponse {
   readonly reverted: number;
   /** The number of keys that have changed since `to_revision`. */
   readonly conflicts: number;
-  /** The number of keys without `may_revert`, or too large for a transaction. */
+  /** The number of keys without `may_revert`. */
   readonly skipped: number;
   /** Where the next page starts; empty after the last one. */
   readonly next: string;

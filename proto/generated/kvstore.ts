@@ -7965,7 +7965,7 @@ export interface Difference {
   readonly from: Entry | null;
   /** Absent if it didn't exist at `to_revision`. */
   readonly to: Entry | null;
-  /** False if either entry has a lease, or the TTL of `from` has ended. */
+  /** False if either entry has a lease, the TTL of `from` has ended, or the key is too large for a transaction. */
   readonly mayRevert: boolean;
 }
 
@@ -8020,12 +8020,15 @@ export interface RevertRequest {
   readonly fromRevision: number;
   /** The state of the preview; 0 for the current one, but not with a write id. Keys that have changed since stay as they are. */
   readonly toRevision: number;
+  /** Change nothing, but respond as the revert would now. It needs the same permissions, but no quota. */
+  readonly dryRun?: boolean | undefined;
 }
 
 export function readRevertRequest(reader: pb.Reader): RevertRequest {
   let $range: RevertRequest["range"] | null = null;
   let $fromRevision: RevertRequest["fromRevision"] = 0;
   let $toRevision: RevertRequest["toRevision"] = 0;
+  let $dryRun: RevertRequest["dryRun"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8042,11 +8045,15 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
         $toRevision = reader.revision("toRevision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $dryRun = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
   $range ??= reader.absent(readRange);
-  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision };
+  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, dryRun: $dryRun };
 }
 
 export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): void {
@@ -8061,6 +8068,9 @@ export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): v
   if (message.toRevision !== 0) {
     writer.int64(3, message.toRevision);
   }
+  if (message.dryRun !== undefined) {
+    writer.boolean(4, message.dryRun);
+  }
 }
 
 export interface RevertResponse {
@@ -8069,7 +8079,7 @@ export interface RevertResponse {
   readonly reverted: number;
   /** The number of keys that have changed since `to_revision`. */
   readonly conflicts: number;
-  /** The number of keys without `may_revert`, or too large for a transaction. */
+  /** The number of keys without `may_revert`. */
   readonly skipped: number;
   /** Where the next page starts; empty after the last one. */
   readonly next: string;

@@ -25,7 +25,7 @@ export interface Action {
   readonly title: string;
   /** The text of the button. */
   readonly verb: string;
-  readonly about?: string;
+  readonly about?: ComponentChildren;
   readonly isDestructive?: true;
   /** The user must type this to confirm. */
   readonly confirmation?: string;

@@ -80,7 +80,7 @@ export function Administration(
 }
 
 /** The parts of an action that makes one call. */
-function change<const Request>(
+function change<const Request extends object>(
   method: ClientMethod<Request, unknown>,
   describe: (
     answer: Answers,

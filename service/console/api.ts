@@ -73,7 +73,7 @@ function nextWriteId(): string {
  *
  * @throws {DkvError} OUTCOME_UNKNOWN if a write may or may not have happened
  */
-export async function call<Request, Response>(
+export async function call<Request extends object, Response>(
   method: ClientMethod<Request, Response>,
   request: NoInfer<Request>,
   options: CallOptions = {},
@@ -83,14 +83,15 @@ export async function call<Request, Response>(
 }
 
 /** Calls a method with a stream of responses. */
-export async function* stream<Request, Response>(
+export async function* stream<Request extends object, Response>(
   { path, writeRequest, readResponse }: ClientMethod<Request, Response>,
   request: NoInfer<Request>,
   options: CallOptions,
 ): AsyncGenerator<Response> {
   const { database = "", nodeId = "", signal, timeoutMs = Infinity } = options;
   signal?.throwIfAborted();
-  const writeId = WRITE_REGEXP.test(path) && { writeId: nextWriteId() };
+  const isWrite = WRITE_REGEXP.test(path) && !("dryRun" in request);
+  const writeId = isWrite && { writeId: nextWriteId() };
   const received: (Uint8Array | DkvError | null)[] = [];
   let wake = () => {};
   const add = (one: Uint8Array | DkvError | null) => {
@@ -115,7 +116,7 @@ export async function* stream<Request, Response>(
       for (const one of received.splice(0)) {
         if (one === null) return;
         if (one instanceof Uint8Array) yield readResponse(responseReader(one));
-        else throw one.code === "UNREACHABLE" ? lost(path, one) : one;
+        else throw one.code === "UNREACHABLE" ? lost(isWrite, one) : one;
       }
     }
   } finally {
@@ -134,7 +135,7 @@ export function inTurn<T>(work: () => Promise<T>): Promise<T> {
 }
 
 /** Makes the same call in each shard. */
-export function callShards<Request, Response>(
+export function callShards<Request extends object, Response>(
   method: ClientMethod<Request, Response>,
   request: NoInfer<Request>,
   { shards, ...options }: CallOptions & { shards: readonly string[] },
@@ -146,10 +147,10 @@ export function callShards<Request, Response>(
   );
 }
 
-function lost(path: string, { message }: DkvError): DkvError {
+function lost(isWrite: boolean, { message }: DkvError): DkvError {
   const text =
     `This node doesn't respond. Every other node has the same console. ${message}`;
-  return WRITE_REGEXP.test(path)
+  return isWrite
     ? new DkvError(
       "OUTCOME_UNKNOWN",
       `The change may or may not have happened. ${text}`,

@@ -17,6 +17,7 @@ import {
   KEY_VALUE_METHODS,
   type LocateResponse,
   type Range,
+  type RevertRequest,
 } from "../../proto/generated/console.ts";
 import { type Action, actionButton } from "./action.ts";
 import {
@@ -68,8 +69,6 @@ const {
   span,
   summary,
 } = tags;
-
-type Counts = Record<"created" | "changed" | "deleted", number>;
 
 /** Two states of some keys. */
 interface Span {
@@ -329,23 +328,22 @@ function viewSwitch(current: "state" | undefined): VNode {
   );
 }
 
+/** The fields of a request besides its keys and revisions, and the signal of the call. */
+type Paging = Pick<DiffRequest & RevertRequest, "countOnly" | "dryRun"> & {
+  readonly span: Span;
+  readonly signal: AbortSignal;
+};
+
 /** Calls a method for all pages of all shards. */
 async function* pagesOf<Page extends { next: Bytes }>(
-  method: ClientMethod<DiffRequest, Page>,
-  { span, countOnly = false, signal }: {
-    span: Span;
-    countOnly?: boolean;
-    signal: AbortSignal;
-  },
+  method: ClientMethod<DiffRequest & RevertRequest, Page>,
+  { span, signal, ...fields }: Paging,
 ): AsyncGenerator<Page> {
   for (const { database, ...revisions } of span.shards) {
     let { start } = span.range;
     do {
-      const request = {
-        ...revisions,
-        range: { ...span.range, start },
-        countOnly,
-      };
+      const range = { ...span.range, start };
+      const request = { ...fields, ...revisions, range };
       const page = await call(method, request, { database, signal });
       yield page;
       start = page.next;
@@ -379,7 +377,7 @@ function Changes({ span, selected }: SpanProps): VNode {
   }
   const tools = [
     viewSwitch(undefined),
-    total > 0 && actionButton("Revert", revertAction(span, counts!), "primary"),
+    total > 0 && actionButton("Revert", revertAction(span), "primary"),
   ];
   return card(
     `Changes since ${span.fromText}`,
@@ -411,15 +409,10 @@ function Changes({ span, selected }: SpanProps): VNode {
   );
 }
 
-async function countChanges(span: Span, signal: AbortSignal): Promise<Counts> {
+async function countChanges(span: Span, signal: AbortSignal) {
   const sums = { created: 0, changed: 0, deleted: 0 };
-  for await (
-    const page of pagesOf(HISTORY_METHODS.Diff, {
-      span,
-      countOnly: true,
-      signal,
-    })
-  ) {
+  const paging = { span, signal, countOnly: true };
+  for await (const page of pagesOf(HISTORY_METHODS.Diff, paging)) {
     for (const name of ["created", "changed", "deleted"] as const) {
       sums[name] += page[name];
     }
@@ -446,54 +439,53 @@ function DifferenceRow(
         { class: "note preview" },
         mayRevert
           ? preview(entry)
-          : "can't be reverted: it has a lease, or its TTL has ended",
+          : "can't be reverted: it has a lease or an ended TTL, or is too large",
       ),
     ),
     open && h(ValueDiff, { from, to }),
   );
 }
 
-function revertAction(
-  span: Span,
-  { created, changed, deleted }: Counts,
-): Action {
-  const effects = [
-    deleted > 0 && `brings back ${counted(deleted, "deleted key")}`,
-    changed > 0 && `overwrites ${counted(changed, "changed key")}`,
-    created > 0 &&
-    `deletes up to ${counted(created, "key")} that didn't exist then`,
-  ];
+function revertAction(span: Span): Action {
   return {
     title: `Revert to ${span.fromText}`,
     verb: "Revert",
-    about:
-      `For ${span.keysText}, this ${
-        effects.filter(Boolean).join(", ")
-      }. Keys that have changed since this preview stay as they are, ` +
-      "as do keys with a lease or an ended TTL.",
+    about: h(RevertPreview, { span }),
     isDestructive: true,
     ...span.range.start === "" && { confirmation: "all" },
     command: () => commandText("revert", span.words),
-    async run(_, { signal, report }) {
-      const sums = { reverted: 0, conflicts: 0, skipped: 0 };
-      for await (
-        const page of pagesOf(HISTORY_METHODS.Revert, { span, signal })
-      ) {
-        for (const name of ["reverted", "conflicts", "skipped"] as const) {
-          sums[name] += page[name];
-        }
-        report(`${counted(sums.reverted, "key")} so far`);
-      }
-      return p(
-        null,
-        `${counted(sums.reverted, "key")} reverted.`,
-        sums.conflicts > 0 &&
-          ` ${sums.conflicts} left alone because of later changes.`,
-        sums.skipped > 0 &&
-          ` ${sums.skipped} left alone because of a lease, a TTL or their size.`,
-      );
-    },
+    run: (_, { signal, report }) => revert({ span, signal }, report),
   };
+}
+
+function RevertPreview({ span }: { span: Span }): ComponentChildren {
+  const [progress, report] = useState("");
+  const { data, error } = useLoad(
+    (signal) => revert({ span, signal, dryRun: true }, report),
+    [],
+  );
+  const text = error?.message ?? data ?? `counting… ${progress}`;
+  return `For ${span.keysText}: ${text}`;
+}
+
+/** Reverts all pages, or only tries that. Returns the outcome in words. */
+async function revert(
+  paging: Paging,
+  report: (progress: string) => void,
+): Promise<string> {
+  let [reverted, conflicts, skipped] = [0, 0, 0];
+  for await (const page of pagesOf(HISTORY_METHODS.Revert, paging)) {
+    reverted += page.reverted;
+    conflicts += page.conflicts;
+    skipped += page.skipped;
+    report(`${counted(reverted, "key")} so far`);
+  }
+  return [
+    `${counted(reverted, "key")} ${paging.dryRun ? "will be " : ""}reverted.`,
+    conflicts > 0 && `${conflicts} left alone because of later changes.`,
+    skipped > 0 &&
+    `${skipped} left alone because of a lease, a TTL or their size.`,
+  ].filter(Boolean).join(" ");
 }
 
 function State({ span, selected }: SpanProps): VNode {

@@ -7,7 +7,6 @@
 
 import * as history from "../history_service.ts";
 import { browse, findLocks, rangeBelow } from "../../store/browse.ts";
-import { mayRevert } from "../../store/history.ts";
 import { withoutExpired } from "../../store/range_read.ts";
 import type {
   HISTORY_METHODS,
@@ -58,7 +57,7 @@ export const HISTORY: HandlersOf<typeof HISTORY_METHODS, Context> = {
     const page = await history.differences(service, request, options);
     const differences = page.differences.map((one) => ({
       ...one,
-      mayRevert: mayRevert(one, service.wallMs),
+      mayRevert: history.mayUndo(service, one, options),
     }));
     return { ...page, ...page.counts, differences };
   },

@@ -244,6 +244,9 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see("many/099");
     await tab.follow("Changes");
     await kv.put("many/007", "written after the preview");
+    await tab.press(/^Revert/);
+    await tab.see("449 keys will be reverted. 1 left alone", tab.dialog);
+    await tab.press("Cancel");
     const command = await tab.act(/^Revert/, "Revert");
     await tab.see("449 keys reverted. 1 left alone because of later changes.");
     await tab.press("Close");
@@ -378,8 +381,9 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see(/permission/);
     await tab.go("history?prefix=shop/items/");
     await tab.press(/^Revert/);
-    await tab.press("Revert", tab.dialog);
     await tab.see(/permission/, tab.dialog);
+    await tab.press("Revert", tab.dialog);
+    await tab.see(/permission/, tab.dialog.getByRole("alert"));
     for (
       const place of [
         "keys?key=news",

@@ -237,19 +237,22 @@ clusterTest(
     await using _lock = await kv.lock("job");
     const { revision: toRevision } = await kv.put("new", "n");
     await kv.put("later", "newer");
-    const revert = async () => {
+    const revert = async (dryRun = false) => {
       const pages = await pagesOf((start) =>
         kv.request(HISTORY_METHODS.Revert, {
           range: { start, end: NONE },
           fromRevision,
           toRevision,
+          dryRun,
         })
       );
       return (["reverted", "conflicts", "skipped"] as const).map((name) =>
         pages.reduce((sum, page) => sum + page[name], 0)
       );
     };
-    assertEquals([await revert(), await revert()], [[4, 1, 3], [0, 1, 3]]);
+    for (const counts of [[4, 1, 3], [0, 1, 3]]) {
+      assertEquals([await revert(true), await revert()], [counts, counts]);
+    }
     const keys = await Array.fromAsync(
       kv.list({ keysOnly: true }),
       ({ key }) => key.split("/")[0],
@@ -465,10 +468,12 @@ clusterTest(
     assertEquals([next, nodes], [NONE, []]);
     await kv.delete({ prefix: "ka" });
     await kv.put("kept", "v", { ttlMs: 3_600_000 });
+    const revert = ["revert", "--prefix", "k", "--revision", `${revision}`];
     assertMatch(
-      await dkv("revert", "--prefix", "k", "--revision", `${revision}`),
-      /^1 key reverted; 1 left alone/,
+      await dkv(...revert, "--dry-run"),
+      /^1 key would be reverted; 1 left alone/,
     );
+    assertMatch(await dkv(...revert), /^1 key reverted; 1 left alone/);
     assertEquals(await kv.ttl("kept"), Infinity);
   },
 );
