@@ -55,6 +55,7 @@ import type { UserDirectory } from "../store/users.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 import {
   type ChangeLimits,
+  type MemberChange,
   type MemberInfo,
   Membership,
   type MembershipOptions,
@@ -70,11 +71,6 @@ const CHANGE_MEMBERS = {
   action: "change the members of the cluster",
 } as const;
 const REPLICAS = 3;
-
-type MemberChange =
-  | { readonly type: "add"; readonly address: string; readonly hold: boolean }
-  | { readonly type: "move"; readonly address: string }
-  | { readonly type: "promote" | "remove" };
 
 export interface AdminServiceOptions
   extends Pick<AdmissionOptions, "isExposed">, MembershipOptions {
@@ -353,31 +349,15 @@ export class AdminService {
     });
   }
 
-  #changeMember(
+  /** Drains a node before its removal. Otherwise, a node in the configuration file would join again. */
+  async #changeMember(
     nodeId: string,
     change: MemberChange,
     options: CallOptions & ChangeLimits,
   ): Promise<void> {
-    switch (change.type) {
-      case "add":
-        return this.#membership.add(nodeId, { ...change, ...options });
-      case "move":
-        return this.#membership.move(nodeId, { ...change, ...options });
-      case "promote":
-        return this.#membership.promote(nodeId, options);
-      case "remove":
-        return this.#remove(nodeId, options);
-    }
-  }
-
-  /** Drains the node first. Otherwise, a node in the configuration file would join again. */
-  async #remove(
-    nodeId: string,
-    options: CallOptions & ChangeLimits,
-  ): Promise<void> {
     const isStarted = this.#membership.list()
       .some((member) => member.nodeId === nodeId && member.isStarted);
-    const isNew = isStarted &&
+    const isNew = change.type === "remove" && isStarted &&
       !this.#group.store.catalogue.isDraining(nodeId);
     const drain = (isDraining: boolean) =>
       this.#write({
@@ -386,7 +366,7 @@ export class AdminService {
       }, options);
     if (isNew) await drain(true);
     try {
-      await this.#membership.remove(nodeId, options);
+      await this.#membership.change(nodeId, change, options);
     } catch (error) {
       if (isNew && hasCode(error, "MEMBERSHIP_REFUSED")) {
         await afterChange(
@@ -446,27 +426,22 @@ export class AdminService {
     request: ChangeDatabasesRequest,
     options: CallOptions,
   ): Promise<void> {
-    const change = (action: string, plan: () => CatalogueChange) => {
-      const name = request.type === "delete"
-        ? request.value
-        : request.type === "drain"
-        ? request.node
-        : request.name;
-      return this.#changeCatalogue(
-        `${action} ${printable(name)}`,
-        options,
-        plan,
-      );
-    };
+    const name = request.type === "delete"
+      ? request.value
+      : request.type === "drain"
+      ? request.node
+      : request.name;
+    const change = (action: string, plan: () => CatalogueChange) =>
+      this.#changeCatalogue(`${action} ${printable(name)}`, options, plan);
     switch (request.type) {
       case "create":
         this.#checkLayout({ ...request, shards: request.shards || 1 });
         return await change("create database", () => this.#creation(request));
       case "delete":
-        return await change("delete database", () => ({
-          type: "deleteDatabase",
-          name: request.value,
-        }));
+        return await change(
+          "delete database",
+          () => ({ type: "deleteDatabase", name }),
+        );
       case "setQuota":
         return await change("change the quota of database", () => request);
       case "placeLeaders":

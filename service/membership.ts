@@ -31,7 +31,6 @@ import type { ChangeRefusal } from "../cluster/group/join.ts";
 import type {
   Configuration,
   ConfigurationChange,
-  MemberId,
 } from "../replicate/message.ts";
 
 /** A member of the cluster, as clients see it. */
@@ -46,6 +45,15 @@ export interface MemberInfo {
   /** Its address if it was invited by address, otherwise its `nodeId`. Does not change. */
   readonly invitedAs: string;
 }
+
+/**
+ * A node is added by its id or, if that is unknown, by its address. With `hold`, it stays a learner until
+ * it is promoted, which waits until it has caught up.
+ */
+export type MemberChange =
+  | { readonly type: "add"; readonly address: string; readonly hold: boolean }
+  | { readonly type: "move"; readonly address: string }
+  | { readonly type: "promote" | "remove" };
 
 /** A change that is not in effect yet is proposed again after this many ticks. */
 const PROPOSE_TICKS = 10;
@@ -65,17 +73,12 @@ export interface ChangeLimits {
 }
 
 export class Membership {
-  readonly #options: MembershipOptions;
+  readonly #options: MembershipOptions & { tickMs: number };
   readonly #group: Group;
-  readonly #tickMs: number;
 
-  constructor(
-    group: Group,
-    { tickMs, ...options }: MembershipOptions & { tickMs: number },
-  ) {
+  constructor(group: Group, options: MembershipOptions & { tickMs: number }) {
     this.#options = options;
     this.#group = group;
-    this.#tickMs = tickMs;
   }
 
   /** The members that this node knows, sorted by node id. */
@@ -104,78 +107,10 @@ export class Membership {
     return known?.invitedAs ?? nodeId;
   }
 
-  /**
-   * Invites a node by its id or, if that is unknown, by its address. With `hold` it stays a learner
-   * until it is promoted.
-   *
-   * @throws {DkvError} MEMBERSHIP_REFUSED, OUTCOME_UNKNOWN
-   */
-  add(
+  #checkAddress(
     nodeId: string,
-    { hold, address, ...limits }: ChangeLimits & {
-      hold: boolean;
-      address: string;
-    },
-  ): Promise<void> {
-    this.#checkAddress(nodeId, address);
-    const known = this.list().find((member) => member.nodeId === nodeId);
-    if (known !== undefined && !isSameAddress(known.address ?? "", address)) {
-      refuse(
-        `${nodeId} is already a member, at ${known.address}. To move it, use: dkv member replace`,
-      );
-    }
-    const member = invitedMember(nodeId);
-    return this.#change(limits, (configuration) => {
-      const isMember = membersOn(nodeId, configuration).length > 0 ||
-        // The node may have joined under its own name since it was invited by address.
-        configuration.places?.some(({ invitedAs }) => invitedAs === nodeId);
-      if (isMember) return null;
-      return {
-        addLearners: [member],
-        places: [{ member, address }],
-        ...(hold ? { hold: [member] } : {}),
-      };
-    });
-  }
-
-  /** Sets the address of a node. Throws as {@linkcode add}. */
-  move(
-    nodeId: string,
-    { address, ...limits }: ChangeLimits & { address: string },
-  ): Promise<void> {
-    this.#checkAddress(nodeId, address);
-    return this.#change(limits, (configuration) => {
-      const members = membersOn(nodeId, configuration);
-      if (members.length === 0) refuse(`${nodeId} is not a member`);
-      const places = members
-        .filter((member) => placeOf(configuration, member)?.address !== address)
-        .map((member) => ({
-          ...placeOf(configuration, member),
-          member,
-          address,
-        }));
-      return places.length === 0 ? null : { places };
-    });
-  }
-
-  /** Removes a node. Throws as {@linkcode add}. */
-  remove(nodeId: string, limits: ChangeLimits): Promise<void> {
-    return this.#change(limits, (configuration) => {
-      const remove = membersOn(nodeId, configuration);
-      return remove.length === 0 ? null : { remove };
-    });
-  }
-
-  /** Makes a learner a voter once it has caught up. Throws as {@linkcode add}. */
-  promote(nodeId: string, limits: ChangeLimits): Promise<void> {
-    return this.#change(limits, (configuration) => {
-      const promote = membersOn(nodeId, configuration)
-        .filter((member) => configuration.learners.includes(member));
-      return promote.length === 0 ? null : { promote };
-    });
-  }
-
-  #checkAddress(nodeId: string, address: string): void {
+    { type, address }: MemberChange & { address: string },
+  ): void {
     const problem = addressProblem(address);
     if (problem !== null) refuse(problem);
     const other = this.list().find((member) =>
@@ -184,21 +119,32 @@ export class Membership {
     if (other !== undefined) {
       refuse(`${address} is the address of ${other.nodeId}`);
     }
-    if (this.#options.mayReach(address)) return;
+    if (!this.#options.mayReach(address)) {
+      refuse(
+        `This node has no permission to connect to ${address}. Choose an address like the addresses of the other ` +
+          "nodes, with the same port. Or add it to allowedPeers and restart the nodes, one after the other",
+      );
+    }
+    const known = this.list().find((member) => member.nodeId === nodeId);
+    if (type === "move" || known === undefined) return;
+    if (isSameAddress(known.address ?? "", address)) return;
     refuse(
-      `This node has no permission to connect to ${address}. Choose an address like the addresses of the other ` +
-        "nodes, with the same port. Or add it to allowedPeers and restart the nodes, one after the other",
+      `${nodeId} is already a member, at ${known.address}. To move it, use: dkv member replace`,
     );
   }
 
   /**
-   * `plan` returns the change to propose, or null once it is in effect. Fails at once if the leader
-   * refuses the change for a reason that doesn't pass by itself.
+   * Resolves when the change is in effect on this node. Fails at once if the leader refuses the change for
+   * a reason that doesn't pass by itself.
+   *
+   * @throws {DkvError} MEMBERSHIP_REFUSED, OUTCOME_UNKNOWN
    */
-  async #change(
+  async change(
+    nodeId: string,
+    wanted: MemberChange,
     { timeoutMs, isOver }: ChangeLimits,
-    plan: (configuration: Configuration) => ConfigurationChange | null,
   ): Promise<void> {
+    if ("address" in wanted) this.#checkAddress(nodeId, wanted);
     const end = performance.now() + timeoutMs;
     let reason = "too few voters are reachable";
     /** Changes that were sent and may still take effect. */
@@ -211,14 +157,14 @@ export class Membership {
     };
     for (let tick = 0; performance.now() < end; tick++) {
       const { configuration } = this.#group;
-      const change = isOver() ? null : plan(configuration);
+      const change = isOver() ? null : plan(nodeId, wanted, configuration);
       if (change === null) return;
       if (tick % PROPOSE_TICKS === 0 && !isJoint(configuration)) {
         changeConfiguration(configuration, change); // Throws if the change is invalid.
         pending++;
         this.#group.configure(change, refused);
       }
-      await new Promise((resolve) => setTimeout(resolve, this.#tickMs));
+      await new Promise((resolve) => setTimeout(resolve, this.#options.tickMs));
       if (isFinal && pending === 0) refuse(reason);
     }
     const error = new DkvError(
@@ -233,7 +179,41 @@ function refuse(reason: string): never {
   throw new DkvError("MEMBERSHIP_REFUSED", reason);
 }
 
-function membersOn(nodeId: string, configuration: Configuration): MemberId[] {
-  return futureMembersOf(configuration)
+/** The change to propose; null once it is in effect. */
+function plan(
+  nodeId: string,
+  change: MemberChange,
+  configuration: Configuration,
+): ConfigurationChange | null {
+  const { learners, places: known = [] } = configuration;
+  const members = futureMembersOf(configuration)
     .filter((member) => nodeOfMember(member) === nodeId);
+  switch (change.type) {
+    case "add": {
+      // The node may have joined under its own name since it was invited by address.
+      const wasInvited = known.some(({ invitedAs }) => invitedAs === nodeId);
+      if (members.length > 0 || wasInvited) return null;
+      const member = invitedMember(nodeId);
+      return {
+        addLearners: [member],
+        places: [{ member, address: change.address }],
+        ...change.hold && { hold: [member] },
+      };
+    }
+    case "move": {
+      if (members.length === 0) refuse(`${nodeId} is not a member`);
+      const { address } = change;
+      const places = members.flatMap((member) => {
+        const place = placeOf(configuration, member);
+        return place?.address === address ? [] : { ...place, member, address };
+      });
+      return places.length === 0 ? null : { places };
+    }
+    case "remove":
+      return members.length === 0 ? null : { remove: members };
+    case "promote": {
+      const promote = members.filter((member) => learners.includes(member));
+      return promote.length === 0 ? null : { promote };
+    }
+  }
 }

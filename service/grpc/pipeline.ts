@@ -171,7 +171,6 @@ class PipelineStream {
 
   receive(request: ReceivedRequest): void {
     if (this.#hasFailed) return;
-    const { clock } = this.#context.operations;
     const { client, endsSession } = request;
     let sender: Sender;
     try {
@@ -180,7 +179,7 @@ class PipelineStream {
         client: endsSession ? checkClient(client) : client,
         session: sessionOf(client, this.caller),
         doneBelow: request.doneBelow,
-        startedMs: clock.nowMs,
+        startedMs: performance.now(),
       };
     } catch (error) {
       return this.fail(this.#context.toError(error));

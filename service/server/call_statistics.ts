@@ -101,26 +101,6 @@ export class CallStatistics {
   }
 }
 
-/**
- * The time, read once for all calls that begin or end in the same callback of the event loop: with tens
- * of thousands of calls per second, reading it for each one would take 1 % of the CPU time.
- */
-export class BatchClock {
-  #nowMs = 0;
-  #isCurrent = false;
-  readonly #expire = () => this.#isCurrent = false;
-
-  /** As `performance.now()`. */
-  get nowMs(): number {
-    if (!this.#isCurrent) {
-      this.#isCurrent = true;
-      this.#nowMs = performance.now();
-      Promise.resolve().then(this.#expire);
-    }
-    return this.#nowMs;
-  }
-}
-
 // ------------------------------------------------------------------ pipelined operations
 // Measures the operations of dkv's own client. They share one call, so the metrics of calls don't show
 // them.
@@ -128,7 +108,6 @@ export class BatchClock {
 export type OperationType = "get" | "put" | "delete" | "transact";
 
 export class OperationStatistics {
-  readonly clock = new BatchClock();
   readonly #durations: Readonly<Record<OperationType, Histogram>> = {
     get: new Histogram(REQUEST_BOUNDS_S),
     put: new Histogram(REQUEST_BOUNDS_S),
@@ -138,7 +117,7 @@ export class OperationStatistics {
 
   /** Call when an operation has succeeded that arrived at `startedMs`. */
   succeeded(type: OperationType, startedMs: number): void {
-    this.#durations[type].observe((this.clock.nowMs - startedMs) / 1000);
+    this.#durations[type].observe((performance.now() - startedMs) / 1000);
   }
 
   get durations(): Histogram[] {

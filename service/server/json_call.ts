@@ -200,7 +200,6 @@ export class JsonCall implements StreamOwner {
     const response = this.#response;
     return {
       peer: sender.peer,
-      clock: sender.clock,
       output: sender.output,
       mayInflate: () => false,
       isPriorityCall: () => false,

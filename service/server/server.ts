@@ -12,7 +12,7 @@ import { clearImmediate, setImmediate } from "node:timers";
 import { NodeResources } from "../../base/resources.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Histogram, MetricsText } from "../../base/metrics.ts";
-import { BatchClock, CallStatistics } from "./call_statistics.ts";
+import { CallStatistics } from "./call_statistics.ts";
 import { HttpRoutes } from "./http_routes.ts";
 import { Listener } from "./listener.ts";
 import {
@@ -86,7 +86,6 @@ export class GrpcServer {
   readonly proxy: CallProxy;
   readonly #tls: NodeCertificate | null;
   readonly resources: NodeResources;
-  readonly #clock = new BatchClock();
   readonly #behind = new Set<ServerConnection>();
   #notReady: string | null = null;
   #isStarting = false;
@@ -272,7 +271,6 @@ export class GrpcServer {
       proxy: (info) => this.proxy.route(this.#withDatabase(info)),
       clusterId: this.#options.clusterId ?? (() => ""),
       resources: this.resources,
-      clock: this.#clock,
       behind: this.#behind,
       refusalOfLogin: this.#options.refusalOfLogin ?? (() => null),
       isSpare,

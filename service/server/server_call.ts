@@ -25,7 +25,7 @@ import {
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Credentials } from "../authentication.ts";
-import type { BatchClock, CallStatistics } from "./call_statistics.ts";
+import type { CallStatistics } from "./call_statistics.ts";
 import { decompress, RequestQueue } from "./request_input.ts";
 import {
   CALL_BYTES,
@@ -64,7 +64,6 @@ export interface CallInfo {
 
 /** Sends what calls respond. */
 export interface CallSender extends Sender {
-  readonly clock: BatchClock;
   sendMessage(stream: CallStream, message: Uint8Array | Pieces): void;
   sendBody(stream: CallStream, data: Uint8Array): void;
   end(stream: CallStream, trailers: HeaderList): void;
@@ -90,7 +89,7 @@ const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
 const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
 /** A unary request up to this size costs little more than its call, and never waits. */
 const SMALL_REQUEST_BYTES = 512;
-/** The prefix of a message has four bytes for its size. */
+/** The text of a status is cut to this length. */
 const MESSAGE_CHARACTERS_MAX = 2048;
 const MS_PER_UNIT: Readonly<Record<string, number>> = {
   H: 3_600_000,
@@ -112,7 +111,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   readonly #sender: CallSender;
   readonly #reader: MessageReader;
   readonly #deadline: number;
-  readonly #startedMs: number;
+  readonly #startedMs = performance.now();
   /** Null while the input is too small to need time slices. */
   #queue: RequestQueue | null = null;
   /** Not null while input waits for a time slice. */
@@ -152,7 +151,6 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     this.#deadline = info.timeout === undefined
       ? Infinity
       : deadlineOf(info.timeout);
-    this.#startedMs = sender.clock.nowMs;
     info.method.statistics.started++;
   }
 
@@ -293,7 +291,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   }
 
   #close(status: number): void {
-    const seconds = (this.#sender.clock.nowMs - this.#startedMs) / 1000;
+    const seconds = (performance.now() - this.#startedMs) / 1000;
     this.info.method.statistics.handled(status, seconds);
     this.message = null;
     this.#cancelJob?.();

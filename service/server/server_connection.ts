@@ -14,7 +14,6 @@ import type { Cancel } from "../../base/clock.ts";
 import type { Step } from "../../base/scheduler.ts";
 import type { NodeResources, OutputBudgets } from "../../base/resources.ts";
 import { PROXIED, PROXIED_USER } from "./proxy.ts";
-import type { BatchClock } from "./call_statistics.ts";
 import { joinBytes, lengthOf, type Pieces } from "../../base/bytes.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
@@ -63,7 +62,6 @@ export interface ServerConnectionOptions {
   /** Empty until the node has learned the id of its cluster. */
   readonly clusterId: () => string;
   readonly resources: NodeResources;
-  readonly clock: BatchClock;
   /** The unauthenticated connections with unread responses, in the order in which they fell behind. */
   readonly behind: Set<ServerConnection>;
   /** Why a client must log in first; null if it has, or doesn't have to. */
@@ -136,7 +134,6 @@ export class ServerConnection implements CallSender, HttpSender {
   /** Whom the certificate of the client belongs to. */
   readonly #subject: Subject;
   readonly peer: string;
-  readonly clock: BatchClock;
   /** Null until the first bytes have arrived. */
   #http: Http2Connection<StreamOwner> | Http1Connection<StreamOwner> | null =
     null;
@@ -204,7 +201,6 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#socket = socket;
     this.#options = options;
     this.#subject = subjectOfPeer(socket, options.tls);
-    this.clock = options.clock;
     this.peer = `${socket.remoteAddress}:${socket.remotePort}`;
     this.#isUnauthenticated = this.#subject.nodeId === null;
     this.#checkLogin({ token: undefined, ...this.#subject });

@@ -932,7 +932,7 @@ Deno.test("group: a refused membership change fails at once, with the reason", a
       nodes: [],
       mayReach: () => true,
     });
-    const promotion = membership.promote("n4", {
+    const promotion = membership.change("n4", { type: "promote" }, {
       timeoutMs: 60_000,
       isOver: () => false,
     });

@@ -5,7 +5,6 @@ import { Buffer } from "node:buffer";
 import { ManualClock } from "../harness/manual_clock.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { NodeResources } from "../../base/resources.ts";
-import { BatchClock } from "../../service/server/call_statistics.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type {
   CallInfo,
@@ -45,7 +44,6 @@ class Fixture {
     };
     const sender: CallSender = {
       peer: "",
-      clock: new BatchClock(),
       output: new NodeResources().newOutput(),
       hasRoom: () => this.isReading,
       mayInflate: () => true,

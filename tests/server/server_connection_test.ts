@@ -9,10 +9,7 @@ import { Scheduler } from "../../base/scheduler.ts";
 import { NodeResources } from "../../base/resources.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import {
-  BatchClock,
-  CallStatistics,
-} from "../../service/server/call_statistics.ts";
+import { CallStatistics } from "../../service/server/call_statistics.ts";
 import { HttpRoutes, textResponse } from "../../service/server/http_routes.ts";
 import type { ServerMethod } from "../../service/server/server_call.ts";
 import type { ServerConnection } from "../../service/server/server_connection.ts";
@@ -114,7 +111,6 @@ class FakeClient extends EventEmitter {
           notFound: "",
           onFatalError: () => {},
         }),
-        clock: new BatchClock(),
         behind: node.behind,
         refusalOfLogin: ({ token }) =>
           needsLogin && token !== "valid"
