@@ -23,10 +23,9 @@ import { AssertionError, DkvError, hasCode } from "./base/errors.ts";
 import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
 import { KvConnect } from "./service/denokv/kv_connect.ts";
-import { EtcdServices } from "./service/etcd/services.ts";
+import { addEtcdServices, type EtcdServices } from "./service/etcd/services.ts";
 import type { Credentials } from "./service/authentication.ts";
 import { NodeRoutes } from "./service/server/node_routes.ts";
-import { webRoute } from "./service/grpc/web.ts";
 import { consoleFiles } from "./service/console/routes.ts";
 import { Activity } from "./cluster/activity.ts";
 import { type Route, textResponse } from "./service/server/http_routes.ts";
@@ -36,7 +35,7 @@ import { BackupService } from "./service/backup_service.ts";
 import { ReplicaReader } from "./service/replica_reader.ts";
 import type { StatusResponse } from "./proto/generated/kvstore.ts";
 import { relayBackup } from "./service/grpc/cluster.ts";
-import { GrpcServices } from "./service/grpc/services.ts";
+import { addGrpcServices, type GrpcServices } from "./service/grpc/services.ts";
 import { Bootstrap, type FinalDecision } from "./cluster/bootstrap.ts";
 import { DatabaseRouter, type ProxyTarget } from "./service/database_router.ts";
 import type { HostedReplica } from "./cluster/hosted_replica.ts";
@@ -105,7 +104,7 @@ interface Services {
   readonly grpc: GrpcServices;
   readonly etcd: EtcdServices;
   readonly denoKv: KvConnect;
-  readonly web: Route;
+  readonly backups: BackupService;
 }
 
 /** A running node. */
@@ -275,14 +274,15 @@ export class Node {
     }
     this.#metrics.writeCertificate(text, this.#certificate);
     this.#server.writeMetrics(text);
-    this.#services?.grpc.writeMetrics(text);
+    this.#services?.grpc.operations.write(text);
+    this.#services?.backups.writeMetrics(text);
   }
 
   #sampleActivity(): void {
     this.#sampler.tick();
     this.#activity.addSample(Date.now(), [
       ...this.#server.durations,
-      ...this.#services?.grpc.durations ?? [],
+      ...this.#services?.grpc.operations.durations ?? [],
       ...this.#http.httpPort.durationsOf(["snapshot_read", "atomic_write"]),
     ]);
   }
@@ -387,11 +387,11 @@ export class Node {
       isSecure: this.#credentials.isSecure,
       gateway: whenServing(({ etcd }) => guarded(etcd.gateway)),
       denoKv: whenServing(({ denoKv }) => (request) => denoKv.route(request)),
-      web: whenServing(({ web }) => guarded(web)),
+      web: whenServing(({ grpc }) => guarded(grpc.web)),
       console: consoleFiles(),
       readiness,
       alarms: () =>
-        this.#state === "running" ? this.#services?.etcd.alarms ?? [] : [],
+        this.#state === "running" ? this.#services?.etcd.alarms() ?? [] : [],
       writeMetrics: (text, reader) => this.#writeMetrics(text, reader),
       onFatalError: (error) => this.#fail(error),
     });
@@ -555,11 +555,11 @@ export class Node {
 
   #makeServices(host: NodeHost<Peers>): Services {
     const { config, id, logger } = this.#options;
-    const { proxy } = this.#server;
     const { admin, router } = this.#openServices(host);
     const context = {
       admin,
       router,
+      proxy: this.#server.proxy,
       nodeId: id,
       backups: this.#makeBackups(host, admin),
       isSecure: this.#credentials.isSecure,
@@ -567,11 +567,18 @@ export class Node {
       onFatalError: (error: unknown) => this.#fail(error),
       log: (text: string, fields: LogFields) => logger.error(text, fields),
     };
-    const grpc = new GrpcServices({
+    const etcd = addEtcdServices(this.#server, {
       ...context,
-      settings: config.settings,
+      disk: {
+        sizeOf: (group) =>
+          host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
+        defragment: () => host.maintenance.defragment(),
+        writeRefusal: () => host.writeRefusal ?? host.memory.refusal,
+      },
+    });
+    const grpc = addGrpcServices(this.#server, {
+      ...context,
       sampler: this.#sampler,
-      proxy,
       activity: (sinceMs) => this.#activity.since(sinceMs),
       status: async (database = DEFAULT) => ({
         ...statusOf(host, config),
@@ -580,21 +587,8 @@ export class Node {
         ...database !== DEFAULT &&
           await databaseStatus(database, { router, host }),
       }),
-    });
-    const etcd = new EtcdServices({
-      ...context,
-      disk: {
-        sizeOf: (group) =>
-          host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
-        defragment: () => host.maintenance.defragment(),
-        writeRefusal: () => host.writeRefusal ?? host.memory.refusal,
-      },
-      proxy,
-    });
-    const denoKv = new KvConnect({ ...context, proxy });
-    grpc.addTo(this.#server, { reflectAlso: etcd.definition });
-    etcd.addTo(this.#server);
-    return { admin, router, grpc, etcd, denoKv, web: webRoute(grpc.services) };
+    }, etcd.definitions);
+    return { ...context, grpc, etcd, denoKv: new KvConnect(context) };
   }
 
   // ---------------------------------------------------------------- end

@@ -19,7 +19,6 @@
  */
 
 import { type ApiOptions, toError } from "../server/handler.ts";
-import type { Config } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import {
   type Access,
@@ -51,12 +50,7 @@ import { KeysWatch } from "./watch.ts";
 import type { TokenUser } from "../authentication.ts";
 import type { CallHandle } from "../../base/call.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
-import { type CallProxy, hopOf } from "../server/proxy.ts";
-
-export interface KvConnectOptions extends ApiOptions {
-  readonly config: Config;
-  readonly proxy: CallProxy;
-}
+import { hopOf } from "../server/proxy.ts";
 
 /** Newest first. */
 const VERSIONS = [3, 2, 1];
@@ -74,10 +68,10 @@ const ADVICE =
 
 /** Serves the clients of Deno KV on one node. */
 export class KvConnect {
-  readonly #options: KvConnectOptions;
+  readonly #options: ApiOptions;
   readonly #development: Access | null;
 
-  constructor(options: KvConnectOptions) {
+  constructor(options: ApiOptions) {
     this.#options = options;
     this.#development = developmentAccess(options.config);
   }

@@ -12,9 +12,8 @@ import type { Permission } from "../../store/command.ts";
 import type { PlainUserChange } from "../passwords.ts";
 import { fromName, toName } from "../names.ts";
 import {
-  clusterContext,
   serve,
-  type ServedService,
+  type Served,
   type UnaryHandler,
   visibleTo,
 } from "../server/handler.ts";
@@ -56,16 +55,14 @@ function plainPassword(
   );
 }
 
-export function serveAuth(context: EtcdContext): ServedService<Methods> {
+export function serveAuth(context: EtcdContext): Served[] {
   const member = memberContext(context);
-  return {
+  // etcd's Go client (3.5) logs in again for each stream, and cancels its watches if the login fails with
+  // "no leader". So a node accepts logins during an election.
+  const forLogins = { ...context, inDatabase: null, needsNoLeader: true };
+  return [
     ...serve(etcd.AUTH_METHODS, member, AUTH),
-    // etcd's Go client (3.5) logs in again for each stream, and cancels its watches if the login fails with
-    // "no leader". So a node accepts logins during an election.
-    ...serve(etcd.AUTH_METHODS, {
-      ...clusterContext(context),
-      needsNoLeader: true,
-    }, {
+    ...serve(etcd.AUTH_METHODS, forLogins, {
       async Authenticate({ name, password }, { admin }, { reader }) {
         const login = { name: toName(name), password, reader };
         const { token, caller } = await admin.authentication.logIn(login);
@@ -74,7 +71,7 @@ export function serveAuth(context: EtcdContext): ServedService<Methods> {
         return { header: visibleTo(caller, own).header(), token };
       },
     }),
-  };
+  ];
 }
 
 const AUTH: EtcdHandlers<Omit<Methods, "Authenticate">> = {

@@ -7,7 +7,6 @@
 
 import { createHash } from "node:crypto";
 import type { ResponseHeader } from "../../proto/generated/etcd.ts";
-import type { CallProxy } from "../server/proxy.ts";
 import {
   type ApiOptions,
   contextsByService,
@@ -15,7 +14,6 @@ import {
   toError,
   type UnaryContext,
 } from "../server/handler.ts";
-import type { Config } from "../../base/config.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
 import type { BackupService } from "../backup_service.ts";
 import type { KeyValueService } from "../key_value_service.ts";
@@ -27,8 +25,6 @@ const MEMBER_IDS_MAX = 256;
 /** What the handlers need from the node. */
 export interface EtcdOptions extends ApiOptions {
   readonly backups: BackupService;
-  readonly config: Config;
-  readonly proxy: CallProxy;
   /** The node's database files. */
   readonly disk: {
     /** The size of a group's file, and of the data in it. */

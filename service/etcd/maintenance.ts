@@ -7,28 +7,16 @@
 import { createHash } from "node:crypto";
 import { paddingBytes } from "../../cluster/backup/frame.ts";
 import { FULL_BACKUP } from "../../cluster/backup/request.ts";
-import { MAINTENANCE_METHODS } from "../../proto/generated/etcd.ts";
-import { serve, type ServedService } from "../server/handler.ts";
+import type { MAINTENANCE_METHODS } from "../../proto/generated/etcd.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../server/node_routes.ts";
 import { alarm, alarmsOf } from "./alarms.ts";
 import { EtcdError } from "./errors.ts";
-import {
-  type EtcdContext,
-  type EtcdHandlers,
-  memberContext,
-} from "./handler.ts";
+import type { EtcdHandlers } from "./handler.ts";
 
 type Methods = typeof MAINTENANCE_METHODS;
 type ReplicaMethod = "Hash" | "HashKV" | "MoveLeader";
 
-export function serveMaintenance(context: EtcdContext): ServedService<Methods> {
-  return {
-    ...serve(MAINTENANCE_METHODS, memberContext(context), ON_ANY_NODE),
-    ...serve(MAINTENANCE_METHODS, context, ON_A_REPLICA),
-  };
-}
-
-const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
+export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
   Alarm: alarm,
 
   /** Needs the role root, as in etcd 3.5.30. Monitoring calls it all the time, so it isn't audited. */

@@ -12,14 +12,12 @@
 
 import { type DuplexStream, InvalidRequest } from "../server/call.ts";
 import type { Caller } from "../../store/caller.ts";
-import * as etcd from "../../proto/generated/etcd.ts";
+import type * as etcd from "../../proto/generated/etcd.ts";
 import type { KeyRange } from "../../store/command.ts";
 import {
   LeaderRequired,
   limitInFlight,
   requiresLeader,
-  serve,
-  type ServedService,
 } from "../server/handler.ts";
 import { DkvError, type ErrorCode, hasCode } from "../../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
@@ -63,17 +61,10 @@ const REFUSALS: Readonly<Partial<Record<ErrorCode, string>>> = {
 };
 const DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream";
 
-export function serveWatch(
-  context: EtcdContext,
-): ServedService<typeof etcd.WATCH_METHODS> {
-  const toStatus = (error: unknown) => context.toStatus(resumable(error));
-  return serve(etcd.WATCH_METHODS, { ...context, toStatus }, {
-    Watch: serveStream,
-  });
-}
+export const WATCH = { Watch: serveStream };
 
 /** etcd's client for Go gives up a watch after "no leader", and resumes it after "leader changed". */
-function resumable(error: unknown): unknown {
+export function resumable(error: unknown): unknown {
   const isResumed = hasCode(error, "NO_LEADER") &&
     !(error instanceof LeaderRequired);
   return isResumed ? new EtcdError("leaderChanged") : error;

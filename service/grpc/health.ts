@@ -17,66 +17,42 @@ import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
 import type { Served } from "../server/handler.ts";
 import { addService } from "./proto.ts";
 
-type ServingStatus = HealthCheckResponse["status"];
 type HealthCall = DuplexStream<never, HealthCheckResponse>;
+/** Sets the status that load balancers get. At first, the node isn't serving. */
+export type SetServing = (isServing: boolean) => void;
 
-/** The health of a node. All its services have the same status. */
-export class Health {
-  readonly #services: ReadonlySet<string>;
-  readonly #watchers = new Set<HealthCall>();
-  #status: ServingStatus = "notServing";
-
-  /** `services`: full names. The empty name, which stands for the whole node, is added. */
-  constructor(services: readonly string[]) {
-    this.#services = new Set(["", ...services]);
-  }
-
-  addTo(server: Pick<grpc.Server, "addService">): void {
-    addService(server, {
-      Check: served("Check", (call, service) => this.#check(call, service)),
-      Watch: served("Watch", (call, service) => this.#watch(call, service)),
-    });
-  }
-
-  set isServing(isServing: boolean) {
-    const status = isServing ? "serving" : "notServing";
-    if (this.#status === status) return;
-    this.#status = status;
-    for (const call of this.#watchers) call.write({ status });
-  }
-
-  #check(call: HealthCall, service: string): void {
-    if (!this.#services.has(service)) {
-      const details = `No service ${JSON.stringify(service)}`;
-      return call.emit("error", { code: grpc.status.NOT_FOUND, details });
-    }
-    call.write({ status: this.#status });
-    call.end();
-  }
-
-  #watch(call: HealthCall, service: string): void {
-    // The protocol requires the call to stay open, because the service may be added later.
-    if (!this.#services.has(service)) {
-      return void call.write({ status: "serviceUnknown" });
-    }
-    this.#watchers.add(call);
-    call.on("close", () => this.#watchers.delete(call));
-    call.write({ status: this.#status });
-  }
-}
+/** All have the same status. The empty name stands for the whole node. */
+const SERVICES = ["", "kvstore.v1.KeyValue", "kvstore.v1.Cluster"];
 
 /** Unlike the handlers of `serve`, these handlers need neither a login nor a database. */
-function served(
-  name: keyof typeof HEALTH_METHODS,
-  handler: (call: HealthCall, service: string) => void,
-): Served {
-  return {
+export function addHealth(server: Pick<grpc.Server, "addService">): SetServing {
+  const watchers = new Set<HealthCall>();
+  let status: HealthCheckResponse["status"] = "notServing";
+  const served = (name: "Check" | "Watch"): Served => ({
+    name,
     method: HEALTH_METHODS[name],
     run(call) {
       const request = call.request as HealthCheckRequest | InvalidRequest;
       if (request instanceof InvalidRequest) {
         call.emit("error", toStatus(request.error));
-      } else handler(call, request.service);
+      } else if (SERVICES.includes(request.service)) {
+        call.write({ status });
+        if (name === "Check") return call.end();
+        watchers.add(call);
+        call.on("close", () => watchers.delete(call));
+      } else if (name === "Watch") {
+        // The protocol requires the call to stay open, because the service may be added later.
+        call.write({ status: "serviceUnknown" });
+      } else {
+        const details = `No service ${JSON.stringify(request.service)}`;
+        call.emit("error", { code: grpc.status.NOT_FOUND, details });
+      }
     },
+  });
+  addService(server, [served("Check"), served("Watch")]);
+  return (isServing) => {
+    if (isServing === (status === "serving")) return;
+    status = isServing ? "serving" : "notServing";
+    for (const call of watchers) call.write({ status });
   };
 }

@@ -23,8 +23,6 @@ import {
   type Context,
   fromError,
   type HandlersOf,
-  serve,
-  type ServedService,
   serveRenewals,
 } from "../server/handler.ts";
 import { serveLock } from "./lock.ts";
@@ -40,7 +38,7 @@ import { serveWatch } from "./watch.ts";
 
 type Methods = Omit<typeof METHODS, "Browse" | "ListLocks">;
 
-const METHODS = {
+export const METHODS = {
   ...KEY_VALUE_METHODS,
   Pipeline: { ...KEY_VALUE_METHODS.Pipeline, readRequest: readReceivedRequest },
 };
@@ -48,11 +46,7 @@ const METHODS = {
 /** Pages have their own writer, so that small responses don't keep the large buffers of pages in memory. */
 const pageWriter = new Writer();
 
-export function keyValueHandlers(context: Context): ServedService<Methods> {
-  return serve(METHODS, context, HANDLERS);
-}
-
-const HANDLERS: HandlersOf<Methods, Context> = {
+export const KEY_VALUE: HandlersOf<Methods, Context> = {
   Put: (request, { service }, options) =>
     write({ type: "put", ...request }, service, options),
 

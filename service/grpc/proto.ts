@@ -22,28 +22,30 @@ import { requestReader } from "../server/request_reader.ts";
 export function loadProtos(
   files: readonly string[],
   options: Options = {},
-): { definitions: PackageDefinition; root: protobuf.Root } {
+): { definitions: PackageDefinition; services: protobuf.Service[] } {
   const root = new protobuf.Root();
   for (const text of files) protobuf.parse(text, root, options);
   const definitions = fromJSON(root.toJSON(), options);
   root.resolveAll();
-  return { definitions, root };
+  const services = Object.keys(definitions).map((name) => root.lookup(name))
+    .filter((one) => one instanceof protobuf.Service);
+  return { definitions, services };
 }
 
 /** Turns the bytes of a request into what its handler gets. */
 export type Decode = (bytes: Uint8Array) => unknown;
 
 /**
- * Offers the methods of one service, with their generated codecs.
+ * Offers methods, with their generated codecs.
  *
  * @param limit Adds the limits of the API to the decoder of a method, with {@linkcode checked}.
  */
 export function addService(
   server: Pick<grpc.Server, "addService">,
-  handlers: Readonly<Record<string, Served>>,
+  handlers: readonly Served[],
   limit: (name: string, decode: Decode) => Decode = (_, decode) => decode,
 ): void {
-  for (const [name, { method, run }] of Object.entries(handlers)) {
+  for (const { name, method, run } of handlers) {
     const { path, kind, readRequest, writeResponse } = method;
     const decode: Decode = (bytes) => readRequest(requestReader(bytes, "it"));
     const definition: object = {

@@ -6,44 +6,30 @@
 
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
-import { InvalidRequest, toStatus } from "../server/call.ts";
+import { ReflectionService } from "@grpc/reflection";
 import { LIMITS } from "../../base/limits.ts";
-
+import * as api from "../../proto/generated/kvstore.ts";
+import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
+import { DEFAULT } from "../../store/catalogue.ts";
+import { InvalidRequest, toStatus } from "../server/call.ts";
+import { OperationStatistics } from "../server/call_statistics.ts";
 import {
-  clusterContext,
   type Context,
   contextsByService,
   type GrpcOptions,
   serve,
-  type Served,
   toError,
 } from "../server/handler.ts";
-
-import { Health } from "./health.ts";
-import { keyValueHandlers } from "./key_value.ts";
-import protobuf from "protobufjs";
-import type { Histogram, MetricsText } from "../../base/metrics.ts";
-import type { KeyValueService } from "../key_value_service.ts";
-
-import { addService, checked, type Decode, loadProtos } from "./proto.ts";
+import type { Route } from "../server/http_routes.ts";
 import { CLUSTER, DATABASES, LEADERSHIP } from "./cluster.ts";
-import {
-  CLUSTER_METHODS,
-  DATABASES_METHODS,
-  HISTORY_METHODS,
-  KEY_VALUE_METHODS,
-  QUEUES_METHODS,
-  USERS_METHODS,
-} from "../../proto/generated/kvstore.ts";
-
+import { addHealth, type SetServing } from "./health.ts";
 import { BROWSING, HISTORY } from "./inspection.ts";
+import { KEY_VALUE, METHODS } from "./key_value.ts";
+import { addService, checked, type Decode, loadProtos } from "./proto.ts";
 import { QUEUES } from "./queues.ts";
 import { writeIdOf } from "./requests.ts";
 import { USERS } from "./users.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
-import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
-import { ReflectionService } from "@grpc/reflection";
-import { OperationStatistics } from "../server/call_statistics.ts";
+import { webRoute } from "./web.ts";
 
 /** The methods whose requests have another limit than `requestBytesMax`. */
 const LARGER_REQUESTS: Readonly<Record<string, number>> = {
@@ -51,84 +37,54 @@ const LARGER_REQUESTS: Readonly<Record<string, number>> = {
   Restore: LIMITS.restoreBytesMax,
 };
 
-/** The gRPC services of one node, with health checks and reflection. */
-export class GrpcServices {
-  readonly #context: Context;
-  readonly #health = new Health(["kvstore.v1.KeyValue", "kvstore.v1.Cluster"]);
-  readonly #protos = loadProtos([KVSTORE_PROTO]);
+/** What the node needs from its running services. */
+export interface GrpcServices {
+  /** The same services in gRPC-Web. */
+  readonly web: Route;
+  readonly operations: OperationStatistics;
+  readonly setServing: SetServing;
+}
 
-  constructor(options: GrpcOptions) {
-    const operations = new OperationStatistics();
-    const make = (service: KeyValueService): Context => ({
-      ...options,
-      service,
-      operations,
-      inDatabase,
-      writeIdOf,
-      header: (revision = service.revision) => ({
-        revision,
-        nodeId: options.nodeId,
-        leader: service.leader,
-      }),
-      toError: (error) => toError(error, options),
-      toStatus: (error) => toStatus(toError(error, options)),
-    });
-    const inDatabase = contextsByService(options.router, make);
-    this.#context = inDatabase(DEFAULT);
-  }
-
-  /** `reflectAlso` contains other services on this server, to include in reflection. */
-  addTo(
-    server: Pick<grpc.Server, "addService">,
-    { reflectAlso }: { reflectAlso: PackageDefinition },
-  ): void {
-    const { requestBytesMax } = this.#context.settings;
-    const limit = (name: string, decode: Decode) =>
-      checked(name, decode, LARGER_REQUESTS[name] ?? requestBytesMax);
-    for (const handlers of this.#handlers()) {
-      addService(server, handlers, limit);
-    }
-    this.#health.addTo(server);
-    addReflection(server, { ...this.#protos.definitions, ...reflectAlso });
-  }
-
-  /** The definitions of the services. */
-  get services(): protobuf.Service[] {
-    const { nestedArray } = this.#protos.root.lookup(
-      "kvstore.v1",
-    ) as protobuf.Namespace;
-    return nestedArray.filter((one) => one instanceof protobuf.Service);
-  }
-
-  /** The durations of the operations in pipelines. */
-  get durations(): Histogram[] {
-    return this.#context.operations.durations;
-  }
-
-  writeMetrics(text: MetricsText): void {
-    this.#context.operations.write(text);
-    this.#context.backups.writeMetrics(text);
-  }
-
-  /** Sets the status that the health service reports to load balancers. */
-  setServing(serving: boolean): void {
-    this.#health.isServing = serving;
-  }
-
-  #handlers(): Record<string, Served>[] {
-    const context = this.#context;
-    const whole = clusterContext(context);
-    return [
-      keyValueHandlers(context),
-      serve(KEY_VALUE_METHODS, context, BROWSING),
-      serve(QUEUES_METHODS, context, QUEUES),
-      serve(HISTORY_METHODS, context, HISTORY),
-      serve(CLUSTER_METHODS, whole, CLUSTER),
-      serve(CLUSTER_METHODS, context, LEADERSHIP),
-      serve(USERS_METHODS, whole, USERS),
-      serve(DATABASES_METHODS, whole, DATABASES),
-    ];
-  }
+/** `reflectAlso` contains other services on this server, to include in reflection. */
+export function addGrpcServices(
+  server: Pick<grpc.Server, "addService">,
+  options: GrpcOptions,
+  reflectAlso: PackageDefinition,
+): GrpcServices {
+  const operations = new OperationStatistics();
+  const inDatabase = contextsByService(options.router, (service): Context => ({
+    ...options,
+    service,
+    operations,
+    inDatabase,
+    writeIdOf,
+    header: (revision = service.revision) => ({
+      revision,
+      nodeId: options.nodeId,
+      leader: service.leader,
+    }),
+    toError: (error) => toError(error, options),
+    toStatus: (error) => toStatus(toError(error, options)),
+  }));
+  const context = inDatabase(DEFAULT);
+  const wholeCluster = { ...context, inDatabase: null };
+  const { requestBytesMax } = options.config.settings;
+  const limit = (name: string, decode: Decode) =>
+    checked(name, decode, LARGER_REQUESTS[name] ?? requestBytesMax);
+  addService(server, [
+    ...serve(METHODS, context, KEY_VALUE),
+    ...serve(METHODS, context, BROWSING),
+    ...serve(api.QUEUES_METHODS, context, QUEUES),
+    ...serve(api.HISTORY_METHODS, context, HISTORY),
+    ...serve(api.CLUSTER_METHODS, wholeCluster, CLUSTER),
+    ...serve(api.CLUSTER_METHODS, context, LEADERSHIP),
+    ...serve(api.USERS_METHODS, wholeCluster, USERS),
+    ...serve(api.DATABASES_METHODS, wholeCluster, DATABASES),
+  ], limit);
+  const { definitions, services } = loadProtos([KVSTORE_PROTO]);
+  const setServing = addHealth(server);
+  addReflection(server, { ...definitions, ...reflectAlso });
+  return { web: webRoute(services), operations, setServing };
 }
 
 // ------------------------------------------------------------------ reflection
@@ -148,7 +104,10 @@ function addReflection(
     const requestDeserialize = checked(name, decode, bytesMax);
     server.addService({ [name]: { ...method, requestDeserialize } }, {
       [name]: (call: ReflectionCall) => {
-        refuseInvalid(call);
+        call.on("data", (request: unknown) => {
+          if (!(request instanceof InvalidRequest)) return;
+          call.emit("error", toStatus(request.error));
+        });
         (services ??= reflectionOf(packages))[at]!.serve(call);
       },
     });
@@ -172,12 +131,4 @@ function reflectionOf(packages: PackageDefinition): ReflectionVersion[] {
     },
   });
   return versions;
-}
-
-function refuseInvalid(call: ReflectionCall): void {
-  call.on("data", (request: unknown) => {
-    if (request instanceof InvalidRequest) {
-      call.emit("error", toStatus(request.error));
-    }
-  });
 }

@@ -25,7 +25,7 @@ import {
   InvalidRequest,
   REQUIRE_LEADER_HEADER,
 } from "./call.ts";
-import type { Config, Settings } from "../../base/config.ts";
+import type { Config } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type {
   ActivityResponse,
@@ -55,6 +55,8 @@ export interface ApiOptions {
   readonly admin: AdminService;
   readonly router: DatabaseRouter;
   readonly nodeId: string;
+  readonly config: Config;
+  readonly proxy: CallProxy;
   /** Whether the nodes have certificates, and serve clients only over TLS. */
   readonly isSecure: boolean;
   /** Called after a failed assertion or if data is corrupt; stops the node. */
@@ -65,15 +67,12 @@ export interface ApiOptions {
 /** What the handlers of dkv's own API need. */
 export interface GrpcOptions extends ApiOptions {
   readonly backups: BackupService;
-  config: Config;
-  settings: Settings;
   /** With a database, `role` and `leader` refer to the database's group. */
   status(
     database?: string,
   ): Promise<Omit<StatusResponse, "header"> & { revision: number }>;
   activity(sinceMs: number): ActivityResponse;
   readonly sampler: RequestSampler;
-  readonly proxy: Pick<CallProxy, "stream">;
 }
 
 /** The context of a unary handler of any API. */
@@ -127,11 +126,7 @@ export type StreamHandler<Request, Response, C> = (
   request: Request,
   context: C,
   options: StreamCall,
-) => Responses<Response>;
-
-export type Responses<Response = object> = AsyncGenerator<
-  Response | EncodedResponse
->;
+) => AsyncGenerator<Response | EncodedResponse>;
 
 export type DuplexHandler<Request, Response, C> = (
   call: DuplexStream<Request, Response>,
@@ -154,15 +149,13 @@ export type HandlersOf<Methods, C> = {
 
 /** A method with the function that the server runs for each of its calls. */
 export interface Served {
+  readonly name: string;
   readonly method: ServerMethod<unknown, never>;
   readonly run: (
     call: ServerCall,
     respond: grpc.sendUnaryData<unknown>,
   ) => void;
 }
-
-/** A service in which no method of a generated table is missing. */
-export type ServedService<Methods> = Record<keyof Methods, Served>;
 
 const ADAPTERS: Record<
   MethodKind,
@@ -178,15 +171,13 @@ export function serve<
   methods: Methods,
   context: C,
   handlers: { readonly [Name in Names]: NoInfer<Handler<Methods[Name], C>> },
-): Record<Names, Served> {
-  const served = {} as Record<Names, Served>;
-  for (const name of Object.keys(handlers) as Names[]) {
+): Served[] {
+  return (Object.keys(handlers) as (Names & string)[]).map((name) => {
     const method = methods[name];
     // `Handler` has chosen the type of the handler by the same `kind`.
     const run = ADAPTERS[method.kind](context, handlers[name] as never);
-    served[name] = { method, run };
-  }
-  return served;
+    return { name, method, run };
+  });
 }
 
 /**
@@ -220,11 +211,6 @@ function contextOrWait<C extends UnaryContext>(
       optionsOf(call, context),
     ).then(() => contextOf(context, call));
   }
-}
-
-/** The context of handlers that serve the whole cluster, whichever database the client uses. */
-export function clusterContext<C extends UnaryContext>(context: C): C {
-  return { ...context, inDatabase: null };
 }
 
 /** Returns the context for a database, which is made once for each of its replicas on this node. */

@@ -7,7 +7,7 @@ for (const method of ["Check", "Watch"]) {
     ["env"],
     `health: ${method} fails with the error of a refused request`,
     async () => {
-      const { Health } = await import("../../service/grpc/health.ts");
+      const { addHealth } = await import("../../service/grpc/health.ts");
       const { InvalidRequest } = await import("../../service/server/call.ts");
       const codes: number[] = [];
       const fail = ({ code }: { code: number }) => codes.push(code);
@@ -16,7 +16,7 @@ for (const method of ["Check", "Watch"]) {
         write: () => {},
         emit: (_event: string, status: { code: number }) => fail(status),
       };
-      new Health([]).addTo({
+      addHealth({
         addService: (_, handlers) =>
           method in handlers &&
           Reflect.apply(handlers[method]!, null, [call, fail]),
