@@ -31,7 +31,7 @@ import {
   Admission,
   type AdmissionOptions,
   type CallOptions,
-  sharedCatchUp,
+  type ReadOptions,
 } from "./admission.ts";
 import { type Audit, describeChange } from "./audit.ts";
 import { hostsAt, placeNewGroups } from "../cluster/placement/placement.ts";
@@ -45,7 +45,6 @@ import { type Caller, TRUSTED } from "../store/caller.ts";
 import type { KeyRange } from "../store/range.ts";
 import type { Grant } from "../store/grant.ts";
 import type { Request } from "../store/command.ts";
-import type { Settings } from "../base/config.ts";
 import type { Access } from "../store/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
@@ -59,6 +58,7 @@ import {
   type MemberInfo,
   Membership,
   type MembershipOptions,
+  refuse,
 } from "./membership.ts";
 
 const LIST = { type: "look" } as const;
@@ -73,9 +73,8 @@ const CHANGE_MEMBERS = {
 const REPLICAS = 3;
 
 export interface AdminServiceOptions
-  extends Pick<AdmissionOptions, "isExposed">, MembershipOptions {
+  extends Pick<AdmissionOptions, "isExposed" | "settings">, MembershipOptions {
   readonly healthOf: (group: GroupPlacement) => GroupHealth;
-  readonly settings: Settings;
   readonly audit: Audit;
   /** Raises the cluster version, or throws UPGRADE_REQUIRED. Absent in tests without a node. */
   readonly finalize?: () => void;
@@ -84,41 +83,40 @@ export interface AdminServiceOptions
 }
 
 export class AdminService {
-  readonly #group: Group;
+  /** This node's replica of `default`. */
+  readonly group: Group;
   readonly #options: AdminServiceOptions;
-  readonly #admission: Admission;
-  readonly #audit: Audit;
-  readonly #membership: Membership;
+  readonly admission: Admission;
+  readonly membership: Membership;
   readonly #passwords = new PasswordHasher();
   readonly authentication = new Authentication({
-    users: () => this.#group.store.users,
+    users: () => this.group.store.users,
     passwords: this.#passwords,
-    catchUp: sharedCatchUp((): Admission => this.#admission),
+    catchUp: () => this.admission.catchUp(),
     wallMs: () => this.wallMs(),
   });
   #time = { tick: -1, wallMs: 0 };
 
-  /** `group` is this node's replica of `default`. */
   constructor(group: Group, options: AdminServiceOptions) {
-    const { settings, isExposed } = options;
-    this.#group = group;
+    this.group = group;
     this.#options = options;
-    this.#audit = options.audit;
-    this.#admission = new Admission(group, {
-      requestTimeoutMs: settings.requestTimeoutMs,
-      isExposed,
+    this.admission = new Admission(group, {
+      ...options,
       users: null,
       database: DEFAULT,
       catalogue: () => group.store.catalogue,
     });
-    this.#membership = new Membership(group, { ...options, ...settings });
+    this.membership = new Membership(group, {
+      ...options,
+      ...options.settings,
+    });
   }
 
   /** The cluster's Unix time, by which logins expire. Every request asks, so it is computed once in a tick. */
   wallMs(): number {
-    const { ticks: tick } = this.#group;
+    const { ticks: tick } = this.group;
     if (tick !== this.#time.tick) {
-      this.#time = { tick, wallMs: Math.floor(this.#group.wallMs) };
+      this.#time = { tick, wallMs: Math.floor(this.group.wallMs) };
     }
     return this.#time.wallMs || Date.now();
   }
@@ -131,7 +129,7 @@ export class AdminService {
     try {
       const caller = this.authentication.callerOf(credentials);
       this.authentication.checkNotRevoked(caller);
-      return this.#admission.refusalOfUnauthenticated(caller);
+      return this.admission.refusalOfUnauthenticated(caller);
     } catch (error) {
       if (error instanceof DkvError) return error;
       throw error;
@@ -142,7 +140,7 @@ export class AdminService {
   isUnauthenticated(credentials: Credentials): boolean {
     const caller = this.authentication.validCallerOf(credentials);
     return caller === null ||
-      this.#admission.refusalOfUnauthenticated(caller) !== null;
+      this.admission.refusalOfUnauthenticated(caller) !== null;
   }
 
   /** True if the caller may read all keys of a database or shard. Nobody else learns their number or size. */
@@ -164,10 +162,10 @@ export class AdminService {
 
   /** Null if the caller may do nothing on this node. */
   #grantOf(caller: Caller | null): Grant | null {
-    if (caller === null || !this.#admission.isAllowed(LIST, caller)) {
+    if (caller === null || !this.admission.isAllowed(LIST, caller)) {
       return null;
     }
-    const grant = this.#group.store.users.grantOf(caller);
+    const grant = this.group.store.users.grantOf(caller);
     return "type" in grant ? null : grant;
   }
 
@@ -176,21 +174,13 @@ export class AdminService {
    * snapshot. It works without a majority. `action` completes "has no permission to".
    */
   administer(action: string, options: CallOptions): Promise<void> {
-    return this.#audit.run(
-      action,
-      options,
-      () => this.authorize(action, options),
-    );
+    const check = () => this.authorize(action, options);
+    return this.#options.audit.run(action, options, check);
   }
 
   /** Like {@linkcode administer}, without a line in the audit log. */
   authorize(action: string, options: CallOptions): Promise<void> {
-    return this.#admission.authorize({ type: "administer", action }, options);
-  }
-
-  /** Waits until this node knows all acknowledged changes. Then throws unless the caller has this access. */
-  checkNow(access: Access, options: CallOptions): Promise<void> {
-    return this.#admission.checkNow(access, options);
+    return this.admission.authorize({ type: "administer", action }, options);
   }
 
   /**
@@ -200,8 +190,8 @@ export class AdminService {
    */
   finalizeUpgrade(options: CallOptions): Promise<void> {
     const action = "finalize the upgrade";
-    return this.#audit.run(action, options, async () => {
-      await this.#admission.checkNow({ type: "administer", action }, options);
+    return this.#options.audit.run(action, options, async () => {
+      await this.admission.checkNow({ type: "administer", action }, options);
       this.#options.finalize?.();
       // Every entry now carries the version, so a command without an effect is enough.
       await afterChange(
@@ -219,13 +209,11 @@ export class AdminService {
 
   /** Quotas don't apply: an administrator must be able to raise them. */
   async #write(request: Request, options: CallOptions): Promise<void> {
-    const timeoutMs = this.#admission.timeoutOf(options);
-    await this.#admission.authorize(
-      commandOf(request).footprint(request),
-      options,
-    );
+    const timeoutMs = this.admission.timeoutOf(options);
+    const footprint = commandOf(request).footprint(request);
+    await this.admission.authorize(footprint, options);
     const { promise, resolve } = Promise.withResolvers<Result | Error>();
-    this.#group.propose(request, {
+    this.group.propose(request, {
       ...options,
       timeoutMs,
       writeId: options.writeId ?? null,
@@ -242,11 +230,11 @@ export class AdminService {
     change: PlainUserChange,
     options: CallOptions,
   ): Promise<void> {
-    const endMs = performance.now() + this.#admission.timeoutOf(options);
-    await this.#audit.run(describeChange(change), options, async () => {
+    const endMs = performance.now() + this.admission.timeoutOf(options);
+    await this.#options.audit.run(describeChange(change), options, async () => {
       // Hashing takes long, and logins wait for it. So the permission is checked first.
       if ("password" in change) {
-        await this.#admission.checkNow(CHANGE_USERS, options);
+        await this.admission.checkNow(CHANGE_USERS, options);
       }
       const complete = await withSecrets(change, this.#passwords);
       await this.#write({ type: "changeUsers", change: complete }, {
@@ -262,13 +250,8 @@ export class AdminService {
     access: Access & { type: "readUser" | "readRole" | "look" | "administer" },
     options: CallOptions,
   ): Promise<UserDirectory> {
-    await this.#admission.checkNow(access, options);
-    return this.#group.store.users;
-  }
-
-  /** The database of a user; undefined for `default`. */
-  databaseOf(user: string): string | undefined {
-    return this.#group.store.users.databaseOf(user);
+    await this.admission.checkNow(access, options);
+    return this.group.store.users;
   }
 
   // ---------------------------------------------------------------- alarms
@@ -280,11 +263,6 @@ export class AdminService {
         isDiskFull && downSinceMs === null
       )
       .map(({ host }) => nodeOfMember(host));
-  }
-
-  /** The names of the alarms that administrators have raised. */
-  alarms(): string[] {
-    return this.#group.store.catalogue.alarms();
   }
 
   /** While an alarm is raised, all databases refuse writes that need space. */
@@ -300,23 +278,16 @@ export class AdminService {
   // ---------------------------------------------------------------- members
 
   /** The members of the cluster. */
-  async members(
-    options: CallOptions & { serializable: boolean },
-  ): Promise<MemberInfo[]> {
-    await this.#admission.readyFor(LIST, options);
-    this.#admission.check(LIST, options.caller);
-    return this.#membership.list();
+  async members(options: ReadOptions): Promise<MemberInfo[]> {
+    await this.admission.readyFor(LIST, options);
+    this.admission.check(LIST, options.caller);
+    return this.membership.list();
   }
 
   /** The current members, for a client that is about to change them. */
   async membersToChange(options: CallOptions): Promise<MemberInfo[]> {
-    await this.#admission.checkNow(CHANGE_MEMBERS, options);
-    return this.#membership.list();
-  }
-
-  /** The `invitedAs` of a node's {@linkcode MemberInfo}. */
-  invitedAs(nodeId: string): string {
-    return this.#membership.invitedAs(nodeId);
+    await this.admission.checkNow(CHANGE_MEMBERS, options);
+    return this.membership.list();
   }
 
   /**
@@ -332,20 +303,18 @@ export class AdminService {
     const action = `${change.type} member ${printable(nodeId)}`;
     const { writeId = null } = options;
     const isOver = () =>
-      writeId !== null && this.#group.store.sessions.isOver(writeId);
-    return this.#audit.run(action, options, async () => {
-      await this.#admission.checkNow(CHANGE_MEMBERS, options);
-      const timeoutMs = this.#admission.timeoutOf(options);
+      writeId !== null && this.group.store.sessions.isOver(writeId);
+    return this.#options.audit.run(action, options, async () => {
+      await this.admission.checkNow(CHANGE_MEMBERS, options);
+      const timeoutMs = this.admission.timeoutOf(options);
       const step = writeId && { ...writeId, isStep: true };
       const limits = { ...options, timeoutMs, isOver, writeId: step };
       if (!isOver()) await this.#changeMember(nodeId, change, limits);
       // A node that has removed itself can't write any more.
-      const { configuration, member } = this.#group;
+      const { configuration, member } = this.group;
       if (!writeId || !futureMembersOf(configuration).includes(member)) return;
-      await afterChange(
-        this.#writeNothing(options),
-        "The members have changed",
-      );
+      const written = this.#writeNothing(options);
+      await afterChange(written, "The members have changed");
     });
   }
 
@@ -355,10 +324,10 @@ export class AdminService {
     change: MemberChange,
     options: CallOptions & ChangeLimits,
   ): Promise<void> {
-    const isStarted = this.#membership.list()
+    const isStarted = this.membership.list()
       .some((member) => member.nodeId === nodeId && member.isStarted);
     const isNew = change.type === "remove" && isStarted &&
-      !this.#group.store.catalogue.isDraining(nodeId);
+      !this.group.store.catalogue.isDraining(nodeId);
     const drain = (isDraining: boolean) =>
       this.#write({
         type: "changeCatalogue",
@@ -366,7 +335,7 @@ export class AdminService {
       }, options);
     if (isNew) await drain(true);
     try {
-      await this.#membership.change(nodeId, change, options);
+      await this.membership.change(nodeId, change, options);
     } catch (error) {
       if (isNew && hasCode(error, "MEMBERSHIP_REFUSED")) {
         await afterChange(
@@ -381,14 +350,12 @@ export class AdminService {
   // ---------------------------------------------------------------- databases
 
   /** `default`, and the databases for which the caller has a permission. */
-  async listDatabases(
-    options: CallOptions,
-  ): Promise<ListDatabasesResponse> {
-    await this.#admission.checkNow(LIST, options);
-    const { catalogue } = this.#group.store;
+  async listDatabases(options: CallOptions): Promise<ListDatabasesResponse> {
+    await this.admission.checkNow(LIST, options);
+    const { catalogue } = this.group.store;
     const grant = this.#grantOf(options.caller);
     const mayKnow = (name: string) => name === DEFAULT || grant?.mayUse(name);
-    const restoring = this.#group.store.restoring.filter(mayKnow);
+    const restoring = this.group.store.restoring.filter(mayKnow);
     const loads = new Map(
       this.#options.state().groups.map((group) => [group.id, group]),
     );
@@ -409,7 +376,7 @@ export class AdminService {
         })),
     }));
     // Removed nodes stay draining in the catalogue, so that they can't join again by themselves.
-    const drainingNodes = this.#membership.list()
+    const drainingNodes = this.membership.list()
       .filter(({ nodeId, isStarted }) =>
         isStarted && catalogue.isDraining(nodeId)
       )
@@ -433,30 +400,35 @@ export class AdminService {
       : request.name;
     const change = (action: string, plan: () => CatalogueChange) =>
       this.#changeCatalogue(`${action} ${printable(name)}`, options, plan);
+    const nodes = () => this.#options.state().nodes;
     switch (request.type) {
       case "create":
-        this.#checkLayout({ ...request, shards: request.shards || 1 });
+        checkLayout(request.shards || 1, request.replicas);
         return await change("create database", () => this.#creation(request));
-      case "delete":
-        return await change(
-          "delete database",
-          () => ({ type: "deleteDatabase", name }),
-        );
+      case "delete": {
+        const deletion = { type: "deleteDatabase", name } as const;
+        return await change("delete database", () => deletion);
+      }
       case "setQuota":
         return await change("change the quota of database", () => request);
       case "placeLeaders":
         return await change("place the leaders of database", () => {
-          if (request.place !== "") this.#checkPlace(request.place);
-          return request;
+          const { place } = request;
+          if (place === "" || hostsAt(place, nodes()).length > 0) {
+            return request;
+          }
+          refuse(`The cluster has no node or zone ${printable(place)}`);
         });
-      case "drain":
-        return await change(
-          request.isDraining ? "drain node" : "use node",
-          () => {
-            if (request.isDraining) this.#checkMember(request.node);
-            return { ...request, type: "drainNode" };
-          },
-        );
+      case "drain": {
+        const { isDraining } = request;
+        return await change(isDraining ? "drain node" : "use node", () => {
+          const ids = nodes().map(({ host }) => nodeOfMember(host));
+          if (isDraining && !ids.includes(name)) {
+            refuse(`The cluster has no node ${printable(name)}`);
+          }
+          return { ...request, type: "drainNode" };
+        });
+      }
     }
   }
 
@@ -464,32 +436,9 @@ export class AdminService {
     { name, shards, replicas, quota }: CreateDatabase,
   ): CatalogueChange {
     replicas ||= REPLICAS;
-    const layout = {
-      isSharded: shards > 0,
-      shards: this.#place(shards || 1, replicas),
-    };
+    const hosts = this.#place(shards || 1, replicas);
+    const layout = { isSharded: shards > 0, shards: hosts };
     return { type: "createDatabase", name, replicas, quota, ...layout };
-  }
-
-  /**
-   * Throws unless Deno KV can use a database. Check the permission of the caller first.
-   *
-   * @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_INVALID
-   */
-  checkDenoKvDatabase(name: string): void {
-    const database = this.#group.store.catalogue.database(name);
-    if (database === null) {
-      throw new DkvError(
-        "DATABASE_NOT_FOUND",
-        `Database not found: ${printable(name)}. Create it with: ` +
-          "dkv database create NAME",
-      );
-    }
-    if (!database.isSharded) return;
-    throw new DkvError(
-      "DATABASE_INVALID",
-      `Deno KV can't use the database ${name}, because it has shards`,
-    );
   }
 
   /**
@@ -502,10 +451,8 @@ export class AdminService {
       const request = { type: "restore", step } as const;
       // Blocks skip this wait, and so stay in order.
       if (step.type !== "load") {
-        await this.#admission.checkNow(
-          commandOf(request).footprint(request),
-          options,
-        );
+        const footprint = commandOf(request).footprint(request);
+        await this.admission.checkNow(footprint, options);
       }
       if (step.type !== "begin") return await this.#write(request, options);
       await this.#writePlanned(() => {
@@ -514,7 +461,11 @@ export class AdminService {
       }, options);
     };
     if (step.type === "load") return await run();
-    await this.#audit.run(`restore a backup (${step.type})`, options, run);
+    await this.#options.audit.run(
+      `restore a backup (${step.type})`,
+      options,
+      run,
+    );
   }
 
   /** Places databases with equally many replicas together, so that they spread over the nodes. */
@@ -522,7 +473,7 @@ export class AdminService {
     const shardsOf = (some: readonly NewDatabase[]) =>
       some.reduce((sum, { shards }) => sum + shards.length, 0);
     for (const { shards, replicas } of databases) {
-      this.#checkLayout({ shards: shards.length, replicas });
+      checkLayout(shards.length, replicas);
     }
     const total = shardsOf(databases);
     if (total > LIMITS.groupsMax) {
@@ -541,53 +492,16 @@ export class AdminService {
     });
   }
 
-  #checkMember(node: string): void {
-    const { nodes } = this.#options.state();
-    if (nodes.some(({ host }) => nodeOfMember(host) === node)) return;
-    throw new DkvError(
-      "MEMBERSHIP_REFUSED",
-      `The cluster has no node ${printable(node)}`,
-    );
-  }
-
-  #checkPlace(place: string): void {
-    if (hostsAt(place, this.#options.state().nodes).length > 0) return;
-    const text = `The cluster has no node or zone ${printable(place)}`;
-    throw new DkvError("MEMBERSHIP_REFUSED", text);
-  }
-
-  /**
-   * Checks a number from a client before anything depends on it.
-   *
-   * @throws {DkvError} DATABASE_INVALID
-   */
-  #checkLayout(
-    { shards, replicas }: Pick<CreateDatabase, "shards" | "replicas">,
-  ): void {
-    const { shardsMax, replicasMax } = LIMITS;
-    if (shards < 1 || shards > shardsMax) {
-      const text = `A database has 1 to ${shardsMax} shards, not ${shards}`;
-      throw new DkvError("DATABASE_INVALID", text);
-    }
-    if (replicas < 0 || replicas > replicasMax) {
-      const text =
-        `A database has 1 to ${replicasMax} replicas, not ${replicas}`;
-      throw new DkvError("DATABASE_INVALID", text);
-    }
-  }
-
   async #changeCatalogue(
     action: string,
     options: CallOptions,
     plan: () => CatalogueChange,
   ): Promise<void> {
     const access = { type: "administer", action: "change databases" } as const;
-    await this.#audit.run(action, options, async () => {
-      await this.#admission.checkNow(access, options);
-      await this.#writePlanned(
-        () => ({ type: "changeCatalogue", change: plan() }),
-        options,
-      );
+    await this.#options.audit.run(action, options, async () => {
+      await this.admission.checkNow(access, options);
+      const type = "changeCatalogue";
+      await this.#writePlanned(() => ({ type, change: plan() }), options);
     });
   }
 
@@ -596,12 +510,12 @@ export class AdminService {
     plan: () => Request,
     options: CallOptions,
   ): Promise<void> {
-    const { configuration } = this.#group;
+    const { configuration } = this.group;
     try {
       await this.#write(plan(), options);
     } catch (error) {
       const isOutdated = hasCode(error, "MEMBERSHIP_REFUSED") &&
-        this.#group.configuration !== configuration;
+        this.group.configuration !== configuration;
       if (!isOutdated) throw error;
       await this.#writePlanned(plan, options);
     }
@@ -615,6 +529,19 @@ export class AdminService {
       throw new DkvError("MEMBERSHIP_REFUSED", text);
     }
     return hosts.map((hosts) => ({ hosts }));
+  }
+}
+
+/** Checks the numbers from a client before anything depends on them. @throws {DkvError} DATABASE_INVALID */
+function checkLayout(shards: number, replicas: number): void {
+  const { shardsMax, replicasMax } = LIMITS;
+  if (shards < 1 || shards > shardsMax) {
+    const text = `A database has 1 to ${shardsMax} shards, not ${shards}`;
+    throw new DkvError("DATABASE_INVALID", text);
+  }
+  if (replicas < 0 || replicas > replicasMax) {
+    const text = `A database has 1 to ${replicasMax} replicas, not ${replicas}`;
+    throw new DkvError("DATABASE_INVALID", text);
   }
 }
 

@@ -23,13 +23,9 @@ import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { Group } from "../cluster/group/group.ts";
-import {
-  confirmingStatements,
-  isWitness,
-  ownStatement,
-} from "../cluster/group/parallel_read.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";
 import type { CallLimits } from "../base/call.ts";
+import type { Settings } from "../base/config.ts";
 
 export interface CallOptions extends CallLimits {
   /** Whose permissions count. */
@@ -38,9 +34,13 @@ export interface CallOptions extends CallLimits {
   readonly writeId?: WriteId | null;
 }
 
+export interface ReadOptions extends CallOptions {
+  /** Read what this node has applied, which may be stale. Default: false. */
+  readonly serializable?: boolean | undefined;
+}
+
 export interface AdmissionOptions {
-  /** For requests without a deadline. */
-  readonly requestTimeoutMs: number;
+  readonly settings: Settings;
   /**
    * Other machines can reach this node. While authentication is disabled, it serves only clients with
    * the certificate of root.
@@ -52,10 +52,16 @@ export interface AdmissionOptions {
   readonly catalogue: () => CatalogueReader;
 }
 
+/** Clients wait a second for the status of a node. */
+const CATCH_UP_MS = 800;
+const UNPROTECTED =
+  "Authentication is disabled, so this node serves only root, with a client certificate. Enable it with: dkv auth enable";
+
 export class Admission {
   readonly #group: Group;
   readonly #options: AdmissionOptions;
   #isVisible = false;
+  #catchingUp: Promise<void> | null = null;
 
   constructor(group: Group, options: AdmissionOptions) {
     this.#group = group;
@@ -94,7 +100,7 @@ export class Admission {
       const text = "The node is stopping, or no longer has this database";
       return errorResult("SHUTTING_DOWN", text);
     }
-    const { divergence } = this.#group;
+    const { divergence, store } = this.#group;
     // The status of the node must stay visible.
     if (
       divergence !== null && access.type !== "look" &&
@@ -104,23 +110,13 @@ export class Admission {
       return errorResult(divergence.code, divergence.message);
     }
     const { database, isExposed, users: known } = this.#options;
-    const { tokenSecret } = known?.directory ?? this.#group.store.users;
-    const isUnprotected = isExposed &&
-      tokenSecret === "" && caller.type !== "trusted" &&
-      !isRootCertificate(caller);
-    if (!isUnprotected) {
-      const { store } = this.#group;
-      const of = { users: known ?? store.users, database };
-      return store.refusalOf(access, caller, of) ??
-        (this.#isHidden() && usesData(access)
-          ? restoringError(database)
-          : null);
-    }
-    return errorResult(
-      "AUTH_REQUIRED",
-      "Authentication is disabled, so this node serves only root, with a client certificate. Enable " +
-        "it with: dkv auth enable",
-    );
+    const { tokenSecret } = known?.directory ?? store.users;
+    const isUnprotected = isExposed && tokenSecret === "" &&
+      caller.type !== "trusted" && !isRootCertificate(caller);
+    if (isUnprotected) return errorResult("AUTH_REQUIRED", UNPROTECTED);
+    const of = { users: known ?? store.users, database };
+    return store.refusalOf(access, caller, of) ??
+      (this.#isHidden() && usesData(access) ? restoringError(database) : null);
   }
 
   /**
@@ -185,7 +181,7 @@ export class Admission {
    * key at all. Reads that arrived before this call can then run, too.
    */
   ready(
-    options: CallLimits & { serializable: boolean },
+    options: Omit<ReadOptions, "caller">,
     keys?: readonly (Key | KeyRange)[],
   ): Promise<void> | void {
     if (options.serializable) return;
@@ -210,10 +206,7 @@ export class Admission {
    * Like {@linkcode ready}. A stale state is not enough to refuse a caller, whose user may be new. Call
    * {@linkcode check} right before each read.
    */
-  readyFor(
-    access: Footprint,
-    options: CallOptions & { serializable: boolean },
-  ): Promise<void> | void {
+  readyFor(access: Footprint, options: ReadOptions): Promise<void> | void {
     if (this.refusalOf(access, options.caller) === null) {
       const isEmpty = options.serializable && !this.#group.isFilled;
       if (isEmpty && usesData(access)) return this.#filled(options);
@@ -231,21 +224,16 @@ export class Admission {
     });
   }
 
-  /** See {@linkcode isWitness}. */
-  get isWitness(): boolean {
-    return isWitness(this.#group);
-  }
-
-  /** See {@linkcode ownStatement}. */
-  get statement(): string {
-    return ownStatement(this.#group);
-  }
-
-  /** The statements of witnesses with which a key can be read now. Empty if it needs {@linkcode ready}. */
-  statementsFor(key: Key): string[] {
-    const group = this.#group;
-    const hasExpired = group.hasExpired([key]) || group.hasExpiredLease([key]);
-    return hasExpired ? [] : confirmingStatements(group);
+  /**
+   * Like {@linkcode ready}, but its callers share their reads, so that unauthenticated clients may call it.
+   *
+   * @throws {DkvError} NO_LEADER
+   */
+  async catchUp(): Promise<void> {
+    const read = async () => await this.ready({ timeoutMs: CATCH_UP_MS }, []);
+    // A read that has already begun is too old.
+    await this.#catchingUp;
+    await (this.#catchingUp ??= read().finally(() => this.#catchingUp = null));
   }
 
   /** Even a serializable read waits for a new replica, which would report that the database is empty. */
@@ -263,12 +251,10 @@ export class Admission {
   /** @throws {DkvError} DEADLINE_EXCEEDED if no time is left */
   timeoutOf({ timeoutMs }: Pick<CallLimits, "timeoutMs">): number {
     if (timeoutMs !== null && timeoutMs <= 0) {
-      throw new DkvError(
-        "DEADLINE_EXCEEDED",
-        "The deadline had passed when the request arrived",
-      );
+      const text = "The deadline had passed when the request arrived";
+      throw new DkvError("DEADLINE_EXCEEDED", text);
     }
-    return timeoutMs ?? this.#options.requestTimeoutMs;
+    return timeoutMs ?? this.#options.settings.requestTimeoutMs;
   }
 }
 
@@ -279,24 +265,4 @@ function keysOf(footprint: Footprint): readonly (Key | KeyRange)[] | undefined {
   );
   if (ranges.length === 0 && usesData(footprint)) return undefined;
   return ranges.map((range) => isOneKey(range) ? range.start : range);
-}
-
-/** Clients wait a second for the status of a node. */
-const CATCH_UP_MS = 800;
-
-/**
- * Returns a function like {@linkcode Admission.ready} whose callers share their reads, so that
- * unauthenticated clients may call it. It rejects with NO_LEADER.
- */
-export function sharedCatchUp(
-  replica: () => Pick<Admission, "ready">,
-): () => Promise<void> {
-  let running: Promise<void> | null = null;
-  const read = async () =>
-    await replica().ready({ timeoutMs: CATCH_UP_MS, serializable: false }, []);
-  return async () => {
-    // A read that has already begun is too old.
-    await running;
-    await (running ??= read().finally(() => running = null));
-  };
 }

@@ -19,7 +19,6 @@ import {
   type HostId,
   type PlacedReplica,
 } from "../store/catalogue.ts";
-import { sharedCatchUp } from "./admission.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
 import { printable } from "../store/operations/validate.ts";
@@ -62,7 +61,6 @@ export class DatabaseRouter {
   readonly #options: DatabaseRouterOptions;
   /** For the groups that this node has replicas of. */
   readonly #services = new Map<GroupId, KeyValueService>();
-  readonly #catchUp = sharedCatchUp(() => this.serviceOf(DEFAULT).admission);
 
   constructor(options: DatabaseRouterOptions) {
     this.#options = options;
@@ -92,10 +90,8 @@ export class DatabaseRouter {
    * @throws {DkvError} NO_LEADER
    */
   async learnOf(name: string): Promise<void> {
-    const { catalogue } = this.#options;
-    const isKnown = typeof groupOf(name, catalogue()) === "string";
-    if (isKnown || this.shardsOf(name) > 0) return;
-    await this.#catchUp();
+    if (this.#knownGroup(name) !== null || this.shardsOf(name) > 0) return;
+    await this.serviceOf(DEFAULT).admission.catchUp();
   }
 
   /** @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_INVALID, NO_LEADER */
@@ -125,27 +121,25 @@ export class DatabaseRouter {
     );
   }
 
-  /** True if this node has an open replica of the database or shard. */
-  hasReplica(name: string): boolean {
+  /** The group of a database or shard; null if this node knows none. */
+  #knownGroup(name: string): GroupId | null {
     const group = groupOf(name, this.#options.catalogue());
-    return typeof group === "string" && this.#services.has(group);
+    return group instanceof DkvError ? null : group;
   }
 
-  /** True if this node should have a replica of the database, but hasn't opened it. */
-  #isOpening(name: string): boolean {
-    const group = groupOf(name, this.#options.catalogue());
-    return typeof group === "string" && !this.#services.has(group) &&
-      this.#isPlacedHere(group);
+  /** True if this node has an open replica of the database or shard. */
+  hasReplica(name: string): boolean {
+    return this.#services.has(this.#knownGroup(name) ?? "");
   }
 
   /** Waits for a replica that this node should have, at most until the call ends. */
   async opened(name: string, { timeoutMs, reader }: CallLimits): Promise<void> {
     const endMs = performance.now() +
       Math.min(timeoutMs ?? Infinity, this.#options.requestTimeoutMs);
-    while (
-      this.#isOpening(name) && !reader?.cancelled &&
-      performance.now() + POLL_MS < endMs
-    ) {
+    while (!reader?.cancelled && performance.now() + POLL_MS < endMs) {
+      const group = this.#knownGroup(name);
+      if (group === null || !this.#isPlacedHere(group)) return;
+      if (this.#services.has(group)) return;
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
   }
@@ -164,8 +158,8 @@ export class DatabaseRouter {
    */
   proxyTo(name: string, hop: Hop | null): ProxyTarget | null {
     if (hop !== null) this.#checkEpoch(hop.epoch);
-    const group = groupOf(name, this.#options.catalogue());
-    if (typeof group !== "string") return null;
+    const group = this.#knownGroup(name);
+    if (group === null) return null;
     const service = this.#services.get(group);
     if (service?.isDiverged || service?.isDiskExhausted()) {
       return this.proxyToLeader(group, hop);

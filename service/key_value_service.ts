@@ -26,7 +26,6 @@ import {
   RangeReader,
   withoutExpired,
 } from "../store/range_read.ts";
-import { sortInSteps } from "../store/sort.ts";
 import { query } from "../store/query.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type {
@@ -43,6 +42,7 @@ import {
   findIn,
   type Footprint,
   largestSum,
+  type Scan,
 } from "../store/footprint.ts";
 import { checkRangeOperation } from "../store/operations/range.ts";
 import {
@@ -67,6 +67,7 @@ import {
   Admission,
   type AdmissionOptions,
   type CallOptions,
+  type ReadOptions,
 } from "./admission.ts";
 import type { Audit } from "./audit.ts";
 import type { Sample } from "./top.ts";
@@ -83,12 +84,7 @@ import {
   type ResultOf,
   sumBytes,
 } from "../store/result.ts";
-import type {
-  LeaseInfo,
-  ListOptions as StoreListOptions,
-  ListPage,
-  Store,
-} from "../store.ts";
+import type { LeaseInfo, ListPage } from "../store.ts";
 import type { Watch, WatchOptions } from "../store/watch.ts";
 import { changesCluster } from "../store/restore.ts";
 import type { CompactRequest } from "../proto/generated/kvstore.ts";
@@ -96,6 +92,7 @@ import type { RestoreStep } from "../proto/generated/entry.ts";
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import { Buffer } from "node:buffer";
 import { shardOf } from "../proto/formats/shard_key.ts";
+import { refuse } from "./membership.ts";
 
 /** One shard of a database. */
 interface Shard {
@@ -106,12 +103,7 @@ interface Shard {
 }
 
 export interface KeyValueServiceOptions
-  extends
-    Omit<AdmissionOptions, "requestTimeoutMs">,
-    Pick<QuotaCheckOptions, "memoryRefusal"> {
-  readonly settings: Settings;
-  /** The size of the data on disk. */
-  readonly bytes: () => number;
+  extends AdmissionOptions, Omit<QuotaCheckOptions, "store"> {
   /** True while the disk takes no more log entries. */
   readonly isDiskExhausted: () => boolean;
   /** Shared by all groups of the node. */
@@ -120,56 +112,35 @@ export interface KeyValueServiceOptions
   readonly sample: Sample;
 }
 
-export interface WriteOptions extends CallOptions {
-  /** For a transaction that only reads: read what this node has applied, which may be stale. */
-  readonly serializable?: boolean;
+/** `serializable` counts only for a transaction that only reads. */
+export interface WriteOptions extends ReadOptions {
   /** See `defer_reads` in `proto/entry.proto`. */
   readonly deferReads?: boolean;
 }
 
-export interface ReadOptions extends CallOptions {
-  /** Read the state at this revision; 0 means the latest one. */
-  readonly revision: number;
-  /** Read what this node has applied, which may be stale. */
-  readonly serializable: boolean;
+type Waiter = WriteWaiter & Pick<ReadOptions, "serializable">;
+
+export interface GetOptions extends ReadOptions {
+  /** Read the state at this revision. Default: 0, the latest revision. */
+  readonly revision?: number;
 }
 
-export interface ListOptions extends ReadOptions {
+/** By default, a list has all entries of its range, with their values, in key order. */
+export interface ListOptions extends GetOptions, Partial<Scan> {
   readonly range: KeyRange;
-  /** 0 means no limit. */
-  readonly limit: number;
-  readonly keysOnly: boolean;
-  readonly reverse: boolean;
 }
 
-/** Lays out a response, with the entries that it selects through `ranges`. */
-export type Layout<From> = (from: From, ranges: RangeReader) => Steps<Parts>;
-
-export interface ResponseOptions<From> extends CallOptions {
-  readonly serializable: boolean;
-  readonly layout: Layout<From>;
+export interface ResponseOptions<From> extends ReadOptions {
+  /** Lays out the response, with the entries that it selects through `ranges`. */
+  readonly layout: (from: From, ranges: RangeReader) => Steps<Parts>;
 }
 
-export interface Page {
-  readonly entries: readonly StoredEntry[];
-  readonly revision: number;
-  /** On the last page: true if the range has more keys than the limit. False on the others. */
-  readonly more: boolean;
-}
-
-/** The progress of one replica. */
-export interface ReplicaState {
-  readonly group: string;
-  /** Random, and new for each cluster; empty until the first leader has chosen it. */
-  readonly clusterId: string;
-  readonly commitIndex: number;
-  readonly appliedIndex: number;
-  /** 0 if the history has never been compacted. */
-  readonly compactRevision: number;
-  /** A hash of everything that was applied; a safe integer. */
-  readonly stateHash: number;
-  readonly isLearner: boolean;
-}
+const PLAIN = {
+  withPrevious: false,
+  noPuts: false,
+  noDeletes: false,
+  hasRoom: () => true,
+};
 
 /** Serves the requests of clients from one replica. */
 export class KeyValueService {
@@ -177,7 +148,8 @@ export class KeyValueService {
   readonly isDiskExhausted: () => boolean;
   /** Shared by all groups of the node. */
   readonly reads: ReadQueue;
-  readonly #group: Group;
+  /** Check the permission right before each read of its store. */
+  readonly group: Group;
   readonly settings: Settings;
   /** Decides when a request may run, for the APIs that batch reads or need no data. */
   readonly admission: Admission;
@@ -190,15 +162,14 @@ export class KeyValueService {
 
   constructor(group: Group, options: KeyValueServiceOptions) {
     const { settings, database } = options;
-    const { requestTimeoutMs } = settings;
     this.database = database;
     this.isDiskExhausted = options.isDiskExhausted;
     this.#audit = options.audit;
     this.#sample = options.sample;
-    this.admission = new Admission(group, { ...options, requestTimeoutMs });
+    this.admission = new Admission(group, options);
     this.quota = new QuotaCheck({ ...options, store: () => group.store });
     group.isQuotaUsedUp = () => this.quota.isUsedUp;
-    this.#group = group;
+    this.group = group;
     const { isSharded, groups = [] } = options.catalogue().database(database) ??
       {};
     this.#shard = isSharded
@@ -210,63 +181,27 @@ export class KeyValueService {
 
   /** The id of the leader's node; empty if this node doesn't know of a leader. */
   get leader(): string {
-    const { leader } = this.#group.core;
+    const { leader } = this.group.core;
     return leader === null ? "" : nodeOfMember(leader);
   }
 
-  get lacksLeader(): boolean {
-    return this.#group.lacksLeader;
-  }
-
   get isLeader(): boolean {
-    return this.#group.core.role === "leader";
+    return this.group.core.role === "leader";
   }
 
   /** True if this replica is known to have wrong data, and so serves no requests. */
   get isDiverged(): boolean {
-    return this.#group.stateCheck.isDiverged;
+    return this.group.stateCheck.isDiverged;
   }
 
   /** False while a new replica copies the data. */
   get isVoter(): boolean {
-    return this.#group.configuration.voters.includes(this.#group.member);
-  }
-
-  /** False until a new replica has received the data. */
-  get isFilled(): boolean {
-    return this.#group.isFilled;
+    return this.group.configuration.voters.includes(this.group.member);
   }
 
   /** The latest revision that this node has applied. */
   get revision(): number {
-    return this.#group.store.revision;
-  }
-
-  /** The state that this node has applied. Check the permission right before each read. */
-  get store(): Store {
-    return this.#group.store;
-  }
-
-  /** See {@linkcode Group.wallMs}. */
-  get wallMs(): number {
-    return this.#group.wallMs;
-  }
-
-  get term(): number {
-    return this.#group.core.term;
-  }
-
-  get replica(): ReplicaState {
-    const { core, store, member, configuration } = this.#group;
-    return {
-      group: this.#group.id,
-      clusterId: store.state.clusterId,
-      commitIndex: core.commit,
-      appliedIndex: store.state.appliedIndex,
-      compactRevision: store.state.compactRevision,
-      stateHash: store.state.hash,
-      isLearner: configuration.learners.includes(member),
-    };
+    return this.group.store.revision;
   }
 
   // ---------------------------------------------------------------- writes
@@ -312,36 +247,34 @@ export class KeyValueService {
    *
    * @throws {DkvError} if the request is invalid or cannot be accepted
    */
-  startWrite(
-    request: Request,
-    waiter: WriteWaiter & { readonly serializable?: boolean | undefined },
-  ): void {
+  startWrite(request: Request, waiter: Waiter): void {
     const footprint = checkRequest(request, this.settings);
     const settle = (outcome: Result | Error) => waiter.settle(outcome);
     // Only the log keeps the order of a read between two writes of its client.
     const isOrdered = waiter.writeId?.after !== undefined;
     if (request.type === "transact" && !isOrdered && onlyReads(request)) {
-      return void this.#query(request, { footprint, waiter }).then(
-        settle,
-        settle,
-      );
+      const result = this.#query(request, footprint, waiter);
+      return void result.then(settle, settle);
     }
     this.admission.timeoutOf(waiter);
     checkWrite(footprint, this.settings.requestBytesMax);
     const end = this.#sample(request.type, footprint);
-    if (end !== null) waiter = endingWith(waiter, end);
+    if (end !== null) {
+      const timed = waiter;
+      waiter = { ...timed, settle: (result) => (end(), timed.settle(result)) };
+    }
     const { caller, timeoutMs } = waiter;
     // In `default`, every replica checks the permissions again.
     if (this.admission.refusalOf(footprint, caller) === null) {
       try {
-        return this.#propose(request, { footprint, waiter });
+        return this.#propose(request, footprint, waiter);
       } catch (error) {
         return settle(this.#earlierResult(waiter, error));
       }
     }
     // The state may be stale, and the user new.
     this.admission.checkNow(footprint, { caller, timeoutMs })
-      .then(() => this.#propose(request, { footprint, waiter }))
+      .then(() => this.#propose(request, footprint, waiter))
       .catch((error) => settle(this.#earlierResult(waiter, error)))
       .catch(settle);
   }
@@ -353,10 +286,10 @@ export class KeyValueService {
    * @throws the refusal, if there is no such result
    */
   #earlierResult({ writeId }: WriteWaiter, refusal: unknown): Result {
-    const mayBeRetry = writeId !== null && this.#group.divergence === null &&
+    const mayBeRetry = writeId !== null && this.group.divergence === null &&
       (hasCode(refusal, "QUOTA_EXCEEDED") ||
         hasCode(refusal, "PERMISSION_DENIED"));
-    const result = mayBeRetry && this.#group.store.sessions.resultOf(writeId);
+    const result = mayBeRetry && this.group.store.sessions.resultOf(writeId);
     if (result) return result;
     throw refusal;
   }
@@ -365,10 +298,7 @@ export class KeyValueService {
    * Holds room in the quota until a write ends, and memory for the entries that it returns: results are
    * made when writes are applied, many at once. Without that memory, the write waits like a read.
    */
-  #propose(
-    checked: Request,
-    { footprint, waiter }: { footprint: Footprint; waiter: WriteWaiter },
-  ): void {
+  #propose(checked: Request, footprint: Footprint, waiter: Waiter): void {
     const { writeId, caller, timeoutMs, deferReads } = waiter;
     if (this.#shard !== null) this.#checkShard(footprint, this.#shard);
     const request = this.admission.withPermissions(checked, caller);
@@ -379,7 +309,7 @@ export class KeyValueService {
     );
     const ahead = writeId?.after && this.#waitingWrites.get(writeId.client);
     if (releaseQuota === null && bytes === 0 && !ahead) {
-      return this.#group.propose(request, waiter);
+      return this.group.propose(request, waiter);
     }
     const startMs = performance.now();
     let heldBytes = 0;
@@ -392,13 +322,8 @@ export class KeyValueService {
       heldBytes = bytes;
       const leftMs = timeoutMs && timeoutMs - (performance.now() - startMs);
       try {
-        this.#group.propose(request, {
-          writeId,
-          caller,
-          timeoutMs: leftMs,
-          deferReads,
-          settle,
-        });
+        const own = { writeId, caller, timeoutMs: leftMs, deferReads, settle };
+        this.group.propose(request, own);
       } catch (error) {
         settle(error as Error);
       }
@@ -416,7 +341,7 @@ export class KeyValueService {
 
   /** The memory for the entries that a write returns, and for the values that it copies. */
   readonly #reservedBytes = (access: Access): number => {
-    const { store } = this.#group;
+    const { store } = this.group;
     if (access.type === "store" && access.from !== undefined) {
       const isAppend = access.from === access.key;
       return store.valueBytesOf(access.from) + (isAppend ? KEY_BYTES : 0);
@@ -451,23 +376,19 @@ export class KeyValueService {
   /** A transaction that cannot change anything is a read: it needs no log entry and no write id. */
   #query(
     request: TransactRequest,
-    { footprint, waiter }: {
-      footprint: Footprint;
-      waiter: WriteWaiter & { readonly serializable?: boolean | undefined };
-    },
+    footprint: Footprint,
+    waiter: Waiter,
   ): Promise<ResultOf<"transact">> {
-    const { caller, timeoutMs, reader } = waiter;
-    const { serializable = false, deferReads = false } = waiter;
-    const { responseBytesMax } = LIMITS;
+    const { caller, timeoutMs, reader, serializable } = waiter;
     return this.inspect(
       footprint,
       { caller, timeoutMs, reader, serializable, bytesOf: resultBytes },
       (group) =>
         query(request, {
           store: () => group.store,
-          responseBytesMax,
-          deferReads,
-          expired: this.expiredKeys({ serializable })?.keys,
+          responseBytesMax: LIMITS.responseBytesMax,
+          deferReads: waiter.deferReads ?? false,
+          expired: this.expiredKeys(waiter)?.keys,
         }),
     );
   }
@@ -518,24 +439,20 @@ export class KeyValueService {
     await this.write(request, options);
   }
 
-  /** Ends the session of a client that has closed. `client` is the one of its `WriteId`s. */
-  endSession(client: string): void {
-    this.#group.endSession(client);
-  }
-
   // ---------------------------------------------------------------- reads
 
-  get(key: Key, options: ReadOptions): Promise<StoredEntry | null> {
+  get(key: Key, options: GetOptions): Promise<StoredEntry | null> {
     return this.getAs(key, options, (entry) => entry);
   }
 
   /** Like {@linkcode get}. When `convert` is called, the store still has the state that was read. */
   async getAs<T>(
     key: Key,
-    options: ReadOptions,
+    options: GetOptions,
     convert: (entry: StoredEntry | null) => T,
   ): Promise<T> {
-    this.checkGet(key, options.revision);
+    checkKey(key);
+    checkRevision(options.revision ?? 0);
     const access = { type: "read", range: rangeOf(key) } as const;
     const end = this.#sample("get", access);
     await this.admission.readyFor(access, options);
@@ -555,37 +472,29 @@ export class KeyValueService {
     });
   }
 
-  /** Checks the arguments of {@linkcode getNow}. */
-  checkGet(key: Key, revision: number): void {
-    checkKey(key);
-    checkRevision(revision);
-  }
-
-  /** Reads a key. Await {@linkcode Admission.ready} first. */
+  /** Reads a key. Check the key and the revision, and await {@linkcode Admission.ready} first. */
   getNow(
     key: Key,
-    options: Pick<ReadOptions, "revision" | "caller"> & {
-      serializable?: boolean;
+    options: Omit<GetOptions, "timeoutMs"> & {
       /** When the request arrived, by `performance.now()`. Without it, the read isn't sampled. */
       arrivedMs?: number;
     },
   ): StoredEntry | null {
-    const { revision, caller, arrivedMs } = options;
+    const { revision = 0, caller, arrivedMs } = options;
     const access = { type: "read", range: rangeOf(key) } as const;
     this.admission.check(access, caller);
     if (arrivedMs !== undefined) this.#sample("get", access)?.(arrivedMs);
     this.quota.checkRead();
-    const entry = this.#group.store.get(key, revision);
+    const entry = this.group.store.get(key, revision);
     return entry !== null && this.#isHidden(entry, options) ? null : entry;
   }
 
   /** A serializable read can't wait for the deletion of an expired key, which needs a majority. */
   #isHidden(
     { key }: StoredEntry,
-    { revision, serializable }: { revision: number; serializable?: boolean },
+    { revision, serializable }: Omit<GetOptions, "timeoutMs">,
   ): boolean {
-    return serializable === true && revision === 0 &&
-      this.#group.hasExpired([key]);
+    return serializable === true && !revision && this.group.hasExpired([key]);
   }
 
   /**
@@ -593,9 +502,9 @@ export class KeyValueService {
    *
    * @throws {DkvError} NO_LEADER if there are too many
    */
-  expiredKeys({ serializable }: { serializable: boolean }): ExpiredKeys | null {
-    if (!serializable || !this.#group.hasExpired()) return null;
-    const { store, wallMs } = this.#group;
+  expiredKeys({ serializable }: Partial<ReadOptions>): ExpiredKeys | null {
+    if (!serializable || !this.group.hasExpired()) return null;
+    const { store, wallMs } = this.group;
     const max = LIMITS.expiredKeysSkippedMax;
     const keys = new Set(store.expiredKeys(wallMs, max + 1));
     if (keys.size <= max) return { revision: store.revision, keys };
@@ -604,21 +513,15 @@ export class KeyValueService {
     throw new DkvError("NO_LEADER", text);
   }
 
-  /** True if more keys have expired than a serializable read can skip, and a leader can delete them. */
-  #mustAwaitExpiry({ serializable }: { serializable?: boolean }): boolean {
-    const group = this.#group;
+  /** Like `Admission.readyFor`. A serializable read also waits for a leader to delete more expired keys than it can skip. */
+  async #readyForRanges(access: Footprint, options: ReadOptions) {
+    await this.admission.readyFor(access, options);
+    const { group } = this;
+    if (!options.serializable || !group.hasExpired()) return;
     const max = LIMITS.expiredKeysSkippedMax;
-    return serializable === true && this.leader !== "" && group.hasExpired() &&
-      group.store.expiredKeys(group.wallMs, max + 1).length > max;
-  }
-
-  #listNow(
-    range: KeyRange,
-    options: StoreListOptions & { caller: Caller },
-  ): ListPage {
-    this.admission.check({ type: "read", range }, options.caller);
-    if (options.caller.type !== "trusted") this.quota.checkRead();
-    return this.#group.store.ranges.list(range, options);
+    const isFew = group.store.expiredKeys(group.wallMs, max + 1).length <= max;
+    if (isFew || this.leader === "") return;
+    await this.admission.ready({ ...options, serializable: false });
   }
 
   /**
@@ -639,13 +542,10 @@ export class KeyValueService {
       ...operations.map(({ range }): Access => ({ type: "read", range })),
     );
     const end = this.#sample("range", access);
-    await this.admission.readyFor(access, options);
-    if (this.#mustAwaitExpiry(options)) {
-      await this.admission.ready({ ...options, serializable: false });
-    }
+    await this.#readyForRanges(access, options);
     this.admission.check(access, caller);
     if (caller.type !== "trusted") this.quota.checkRead();
-    const at = this.#group.store.ranges.pointOf(first?.revision ?? 0);
+    const at = this.group.store.ranges.pointOf(first?.revision ?? 0);
     const ranges = this.#newReader(
       first?.revision ? null : this.expiredKeys(options),
     );
@@ -668,30 +568,26 @@ export class KeyValueService {
   /** Runs a read of bounded size in steps. Rejects like {@linkcode read}. */
   async inspect<T>(
     access: Footprint,
-    options: CallOptions & {
-      serializable?: boolean;
+    options: ReadOptions & {
       /** The memory that the result takes. Default: 0. */
       bytesOf?: (result: T) => number;
     },
     begin: (group: Group) => Steps<T>,
   ): Promise<T> {
     const end = this.#sample("read", access);
-    await this.admission.readyFor(access, { serializable: false, ...options });
-    if (this.#mustAwaitExpiry(options)) {
-      await this.admission.ready({ ...options, serializable: false });
-    }
+    await this.#readyForRanges(access, options);
     const check = () => this.admission.check(access, options.caller);
     check();
     this.quota.checkRead();
     return await this.reads.runSteps(
-      () => begin(this.#group),
+      () => begin(this.group),
       { bytesOf: () => 0, ...options, kind: "range", check },
     ).finally(this.#pin()).finally(end);
   }
 
   /** Counts the keys of a range. Rejects like {@linkcode read}. */
-  async count(range: KeyRange, options: ReadOptions): Promise<number> {
-    const { revision } = options;
+  async count(range: KeyRange, options: GetOptions): Promise<number> {
+    const { revision = 0 } = options;
     checkRevision(revision);
     const operation = readOf(range, { revision, countOnly: true });
     let count = 0;
@@ -707,43 +603,47 @@ export class KeyValueService {
   }
 
   #pin(): () => void {
-    const { rowRemoval, store, logTimeMs } = this.#group;
+    const { rowRemoval, store, logTimeMs } = this.group;
     return rowRemoval.pin(store.compactRevision, logTimeMs);
   }
 
   #newReader(expired: ExpiredKeys | null): RangeReader {
     return new RangeReader(() => {
-      const { isClosed, divergence, store } = this.#group;
+      const { isClosed, divergence, store } = this.group;
       if (divergence !== null) throw divergence;
       if (isClosed) this.admission.check({ type: "look" }, TRUSTED);
       return withoutExpired(store.ranges, expired);
     });
   }
 
-  /** Reads a range in pages, in key order and all at one revision. Compactions count only at the start. */
-  async *list(options: ListOptions): AsyncGenerator<Page> {
-    checkRevision(options.revision);
-    checkCount("limit", options.limit);
-    const { range, caller } = options;
+  /**
+   * Reads a range in pages, all at one revision. Compactions count only at the start. Only the last page can
+   * have `more`: if the range has more keys than the limit.
+   */
+  async *list(options: ListOptions): AsyncGenerator<ListPage> {
+    const { range, caller, keysOnly = false, reverse = false } = options;
+    let { revision = 0 } = options;
+    checkRevision(revision);
+    checkCount("limit", options.limit ?? 0);
     const access = { type: "read", range } as const;
     const end = this.#sample("list", access);
     await this.admission.readyFor(access, options);
     using _pin = { [Symbol.dispose]: this.#pin() };
     let rest = range;
-    let revision = options.revision;
-    let left = options.limit === 0 ? Infinity : options.limit;
+    let left = options.limit || Infinity;
+    const read = () => {
+      this.admission.check({ type: "read", range: rest }, caller);
+      if (caller.type !== "trusted") this.quota.checkRead();
+      return this.group.store.ranges.list(rest, {
+        revision,
+        limit: Math.min(left, LIMITS.listPageEntries),
+        keysOnly,
+        reverse,
+        bytesMax: LIMITS.listPageBytes,
+        isPinned: rest !== range,
+      });
+    };
     while (true) {
-      const limit = Math.min(left, LIMITS.listPageEntries);
-      const read = () =>
-        this.#listNow(rest, {
-          caller,
-          revision,
-          limit,
-          keysOnly: options.keysOnly,
-          reverse: options.reverse,
-          bytesMax: LIMITS.listPageBytes,
-          isPinned: rest !== range,
-        });
       const page = await this.reads.run(read, {
         kind: rest === range ? "range" : "nextPage",
         reader: options.reader,
@@ -759,47 +659,25 @@ export class KeyValueService {
       if (done) end?.();
       yield { entries, revision, more: done && page.more };
       if (done) return;
-      rest = rangeAfter(rest, { ...page, reverse: options.reverse });
+      rest = rangeAfter(rest, { ...page, reverse });
     }
   }
 
   // ---------------------------------------------------------------- watches
 
   /**
-   * Resolves when a watch can be opened. By then, this node has applied all writes acknowledged
-   * before the call, so a watch for new changes skips them.
+   * By default, the watch gets all events without their previous entries, and always has room. Await
+   * {@linkcode Admission.readyFor} first, so that a watch for new changes skips all acknowledged writes.
    *
-   * @throws {DkvError} if the range or the revision is invalid; NO_LEADER
+   * @throws {DkvError} OVERLOADED, PERMISSION_DENIED and others
    */
-  watchable(
-    options: Pick<WatchOptions, "range" | "fromRevision"> & CallOptions & {
-      /** Don't wait: open it at the revision that this node has applied. */
-      serializable?: boolean;
-    },
-  ): Promise<void> | void {
-    const { range, fromRevision } = options;
+  watch(
+    options: Omit<WatchOptions, keyof typeof PLAIN> & Partial<WatchOptions>,
+  ): Watch {
+    const { range, caller, fromRevision } = options;
     checkRevision(fromRevision);
-    const access = { type: "read", range } as const;
-    return this.admission.readyFor(access, { serializable: false, ...options });
-  }
-
-  /** @throws {DkvError} OVERLOADED, PERMISSION_DENIED and others */
-  watch(options: WatchOptions): Watch {
-    const { range, caller } = options;
     this.admission.check({ type: "read", range }, caller);
-    return this.#group.watchers.add(options);
-  }
-
-  /** True if a watch can't start at a revision only because of automatic compactions. */
-  isLostToAutomaticCompaction(range: KeyRange, fromRevision: number): boolean {
-    const { store } = this.#group;
-    return !store.ranges.hasChangesFrom(range, fromRevision) &&
-      fromRevision >= store.state.watchableRevision;
-  }
-
-  /** Call when a watcher that refused events can take more. */
-  resumeWatches(): void {
-    this.#group.resumeWatches();
+    return this.group.watchers.add({ ...PLAIN, ...options });
   }
 
   // ---------------------------------------------------------------- leases
@@ -823,18 +701,13 @@ export class KeyValueService {
 
   *#leaseKeys(lease: bigint, caller: Caller): Steps<Key[]> {
     // The keys of a lease have no older versions, which could hide the changes of a paused command.
-    for (; this.store.isPaused; yield) {
+    for (; this.group.store.isPaused; yield) {
       this.admission.check({ type: "inspectData" }, caller);
     }
     this.#existingLease(lease);
-    const keys = [...this.store.leaseKeys(lease)];
+    const keys = this.group.store.leaseKeys(lease);
     yield* this.#checkLeased(keys, caller);
-    return yield* sortInSteps(keys, {
-      max: Infinity,
-      isDescending: false,
-      costOf: () => 1 / KEYS_PER_STEP,
-      ranksOf: (some) => some,
-    });
+    return keys;
   }
 
   /** @throws {DkvError} PERMISSION_DENIED unless the caller may read all these keys of leases */
@@ -859,7 +732,7 @@ export class KeyValueService {
     checkKey(key);
     const range = rangeOf(key);
     await this.admission.checkNow({ type: "read", range }, options);
-    const lease = this.#group.store.leaseOfKey(key);
+    const lease = this.group.store.leaseOfKey(key);
     if (lease === null) {
       throw new DkvError("KEY_NOT_FOUND", `Key not found: ${printable(key)}`);
     }
@@ -868,7 +741,7 @@ export class KeyValueService {
 
   /** A deadline doesn't say how long the TTL was, so it counts as one that begins now. */
   #leaseInfo(lease: bigint): LeaseInfo | null {
-    const { store, logTimeMs, wallMs } = this.#group;
+    const { store, logTimeMs, wallMs } = this.group;
     if (!isDeadline(lease)) return store.leaseInfo(lease, logTimeMs);
     const remainingMs = Math.max(0, deadlineOf(lease) - wallMs);
     return { lease, ttlMs: Math.max(1, remainingMs), remainingMs };
@@ -881,7 +754,7 @@ export class KeyValueService {
   }
 
   *#leaseIds(caller: Caller): Steps<bigint[]> {
-    const { store } = this;
+    const { store } = this.group;
     const ids = store.leaseIds();
     const keys = ids.values().flatMap((lease) => store.leaseKeys(lease));
     yield* this.#checkLeased(keys, caller);
@@ -904,17 +777,16 @@ export class KeyValueService {
   async waitForCompaction(options: CallOptions): Promise<void> {
     const isDone = () => {
       const { physicalRevision, physicalPosition, compactRevision } =
-        this.#group.store.state;
+        this.group.store.state;
       return physicalPosition === 0 && physicalRevision === compactRevision;
     };
-    this.#group.rowRemoval.force();
+    this.group.rowRemoval.force();
     // As in etcd, only the client's deadline ends the wait: a large history can take minutes.
     const timeoutMs = options.timeoutMs ?? Infinity;
     if (await this.#waitFor(isDone, { ...options, timeoutMs })) return;
-    throw new DkvError(
-      "DEADLINE_EXCEEDED",
-      "The history was compacted, but its rows were not deleted before the deadline",
-    );
+    const text =
+      "The history was compacted, but its rows were not deleted before the deadline";
+    throw new DkvError("DEADLINE_EXCEEDED", text);
   }
 
   /** Checks a condition on every tick. False if the call or the replica ends first. */
@@ -922,7 +794,7 @@ export class KeyValueService {
     const { tickMs } = this.settings;
     const endMs = performance.now() + this.admission.timeoutOf(options);
     while (!isMet() && performance.now() < endMs) {
-      if (options.reader?.cancelled || this.#group.isClosed) break;
+      if (options.reader?.cancelled || this.group.isClosed) break;
       await new Promise((resolve) => setTimeout(resolve, tickMs));
     }
     return isMet();
@@ -932,13 +804,9 @@ export class KeyValueService {
 
   /** Transfers leadership to a node, or to any if `nodeId` is empty. Returns the new leader. */
   transferLeadership(nodeId: string, options: CallOptions): Promise<string> {
-    return this.#audit.run(
-      `transfer the leadership to ${
-        nodeId === "" ? "any node" : printable(nodeId)
-      }`,
-      options,
-      () => this.#transfer(nodeId, options),
-    );
+    const to = nodeId === "" ? "any node" : printable(nodeId);
+    const run = () => this.#transfer(nodeId, options);
+    return this.#audit.run(`transfer the leadership to ${to}`, options, run);
   }
 
   async #transfer(nodeId: string, options: CallOptions): Promise<string> {
@@ -946,26 +814,20 @@ export class KeyValueService {
     const access = { type: "administer", action } as const;
     // Not with a read: without a majority, the error should come from the transfer.
     await this.admission.authorize(access, options);
-    const { configuration, term: before } = this.#group.core;
+    const { configuration, term: before } = this.group.core;
     const target = nodeId === ""
       ? null
       : configuration.voters.find((member) => nodeOfMember(member) === nodeId);
     if (target === undefined) {
-      throw new DkvError(
-        "MEMBERSHIP_REFUSED",
-        `${printable(nodeId)} cannot lead: it is not a voter`,
-      );
+      refuse(`${printable(nodeId)} cannot lead: it is not a voter`);
     }
     if (target === null && configuration.voters.length < 2) {
-      throw new DkvError(
-        "MEMBERSHIP_REFUSED",
-        "Leadership cannot be transferred: there is no other voter",
-      );
+      refuse("Leadership cannot be transferred: there is no other voter");
     }
-    if (target !== null && this.#group.core.leader === target) return nodeId;
-    this.#group.transferLeadership(target);
+    if (target !== null && this.group.core.leader === target) return nodeId;
+    this.group.transferLeadership(target);
     const hasMoved = () => {
-      const { leader, term } = this.#group.core;
+      const { leader, term } = this.group.core;
       return leader !== null && term > before &&
         (target === null || leader === target);
     };
@@ -975,17 +837,6 @@ export class KeyValueService {
       "Leadership was not transferred before the deadline, but may still be",
     );
   }
-}
-
-/** The same waiter, which also calls `end` when its write has an outcome. */
-function endingWith(waiter: WriteWaiter, end: () => void): WriteWaiter {
-  return {
-    ...waiter,
-    settle(outcome) {
-      end();
-      waiter.settle(outcome);
-    },
-  };
 }
 
 function checkShardOf(key: Key, { number, count }: Shard): void {

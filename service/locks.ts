@@ -107,36 +107,17 @@ export async function waitUntilFirst(
   return "aborted";
 }
 
-/** A queue at one revision, in pages: it may be too large to keep for each call. */
-export function pagesOf(
-  { service, write }: LockClient,
-  { prefix, revision = 0, keysOnly = false }: {
-    prefix: Key;
-    revision?: number;
-    keysOnly?: boolean;
-  },
-): ReturnType<KeyValueService["list"]> {
-  return service.list({
-    ...write,
-    range: rangeWith(prefix),
-    revision,
-    limit: 0,
-    keysOnly,
-    reverse: false,
-    serializable: false,
-  });
-}
-
 /** The key right before a place, and whether the key of the place is still in the queue. */
 export async function aheadOf(
-  client: LockClient,
+  { service, write }: LockClient,
   place: Place,
 ): Promise<{ ahead: Position | null; isQueued: boolean; revision: number }> {
   let ahead: Position | null = null;
   let revision = 0;
   let isQueued = false;
-  const { prefix } = place;
-  for await (const page of pagesOf(client, { prefix, keysOnly: true })) {
+  const range = rangeWith(place.prefix);
+  // In pages: the queue may be too large to keep for each call.
+  for await (const page of service.list({ ...write, range, keysOnly: true })) {
     ({ revision } = page);
     for (const { key, createRevision, lease } of page.entries) {
       const other = { key, createRevision, lease };
@@ -176,9 +157,6 @@ export async function* changesOf(
       caller: write.caller,
       range,
       fromRevision,
-      withPrevious: false,
-      noPuts: false,
-      noDeletes: false,
       hasRoom: () => bytes < EVENT_BYTES_MAX,
       deliver: (events) => {
         if (bytes >= EVENT_BYTES_MAX) return false;
@@ -209,7 +187,7 @@ export async function* changesOf(
       stopping?.throwIfAborted();
       const { promise, resolve } = Promise.withResolvers<void>();
       wake = resolve;
-      service.resumeWatches();
+      service.group.resumeWatches();
       await promise;
     }
   } finally {

@@ -175,7 +175,7 @@ export class Membership {
   }
 }
 
-function refuse(reason: string): never {
+export function refuse(reason: string): never {
   throw new DkvError("MEMBERSHIP_REFUSED", reason);
 }
 

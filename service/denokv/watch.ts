@@ -30,7 +30,7 @@ export class KeysWatch implements BodySource {
   #wake: (() => void) | null = null;
 
   /**
-   * Starts to watch keys of the store. Await `KeyValueService.ready` first.
+   * Starts to watch keys of the store. Await `Admission.ready` first.
    *
    * @throws {DkvError} OVERLOADED
    */
@@ -51,10 +51,6 @@ export class KeysWatch implements BodySource {
       caller,
       range: rangeOf(key),
       fromRevision: service.revision + 1,
-      withPrevious: false,
-      noPuts: false,
-      noDeletes: false,
-      hasRoom: () => true,
       deliver: (events) => {
         if (events.length > 0) {
           this.#isDirty = true;

@@ -34,7 +34,7 @@ export function alarmsOf(context: EtcdContext): Alarm[] {
     const cause = `the data of ${nodeId} differs from the other nodes' data`;
     add({ memberID, alarm: "corrupt", cause });
   }
-  for (const name of admin.alarms()) {
+  for (const name of admin.group.store.catalogue.alarms()) {
     add({ memberID: BigInt(name), alarm: "nospace", cause: null });
   }
   return [...alarms.values()];
@@ -52,7 +52,7 @@ export function ownAlarmsOf(context: EtcdContext): Alarm[] {
 function quotaProblem({ service, disk, config }: EtcdContext): string | null {
   const { bytesMax } = service.quota;
   if (bytesMax === 0) return null;
-  const { usedBytes } = disk.sizeOf(service.replica.group);
+  const { usedBytes } = disk.sizeOf(service.group.id);
   const marginBytes = Math.min(config.settings.requestBytesMax, bytesMax / 4);
   return usedBytes + marginBytes < bytesMax
     ? null
@@ -68,7 +68,7 @@ export async function alarm(
   const name = String(memberID);
   const { admin } = context;
   // Every user may list alarms, which `etcdctl endpoint health` does.
-  await admin.checkNow(
+  await admin.admission.checkNow(
     action === "get"
       ? { type: "look" }
       : { type: "administer", action: "change alarms" },

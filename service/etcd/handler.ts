@@ -59,22 +59,21 @@ export function makeEtcdContext(
   stopping: AbortSignal,
 ): EtcdContext {
   const { admin, router, config, nodeId } = options;
-  const main = router.serviceOf(DEFAULT);
   const clusterIds = new WeakMap<KeyValueService, bigint>();
   // Patroni rejects a response whose term is lower than an earlier term with the same cluster id. So each
   // group has its own id, and a cluster that is created again under the same name has new ids.
   const clusterId = (service: KeyValueService) => {
     const known = clusterIds.get(service);
     if (known !== undefined) return known;
-    const { clusterId: random } = main.replica;
-    const made = hashId([config.cluster, random, service.replica.group]);
+    const { clusterId: random } = admin.group.store.state;
+    const made = hashId([config.cluster, random, service.group.id]);
     if (random !== "") clusterIds.set(service, made);
     return made;
   };
   const memberIds = new Map<string, bigint>();
   const hashMember = (name: string) => hashId(["member", config.cluster, name]);
   const memberId = (id: string) => {
-    const name = admin.invitedAs(id);
+    const name = admin.membership.invitedAs(id);
     if (memberIds.size >= MEMBER_IDS_MAX) memberIds.clear();
     return memberIds.getOrInsertComputed(name, hashMember);
   };
@@ -88,7 +87,7 @@ export function makeEtcdContext(
       clusterId: clusterId(service),
       memberId: memberId(nodeId),
       revision,
-      raftTerm: service.term,
+      raftTerm: service.group.core.term,
     }),
     toStatus: (error) => {
       const isEtcd = error instanceof EtcdError;

@@ -96,12 +96,12 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
   async Compact({ revision, physical }, { service, admin }, options) {
     if (revision <= 0) await admin.administer("compact the history", options);
     // etcd accepts revision 0 as long as nothing has been compacted.
-    if (revision < 0 || revision === 0 && service.replica.compactRevision > 0) {
+    const { compactRevision } = service.group.store.state;
+    if (revision < 0 || revision === 0 && compactRevision > 0) {
       throw new EtcdError("compacted");
     }
-    if (revision === 0) {
-      await service.admission.ready({ ...options, serializable: false });
-    } else await service.compact({ revision }, options);
+    if (revision === 0) await service.admission.ready(options);
+    else await service.compact({ revision }, options);
     if (physical) await service.waitForCompaction(options);
     return {};
   },

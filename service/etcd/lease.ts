@@ -35,7 +35,7 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
     if (TTL * SECOND_MS > LIMITS.leaseTtlMsMax) {
       await service.admission.authorize({ type: "inspect" }, options);
       // etcd reports an alarm first.
-      const hasAlarm = admin.alarms().length > 0;
+      const hasAlarm = admin.group.store.catalogue.alarms().length > 0;
       throw new EtcdError(hasAlarm ? "noSpace" : "leaseTtlTooLarge");
     }
     const { electionTicksMin, tickMs } = config.settings;

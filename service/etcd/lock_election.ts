@@ -42,7 +42,6 @@ import {
   enter,
   isBefore,
   type LockClient,
-  pagesOf,
   type Place,
   type Position,
   type Ticket,
@@ -68,11 +67,7 @@ function clientOf(
   { service, stopping }: EtcdContext,
   { caller }: CallOptions,
 ): LockClient {
-  return {
-    service,
-    stopping,
-    write: { caller, timeoutMs: null, writeId: null },
-  };
+  return { service, stopping, write: { caller, timeoutMs: null } };
 }
 
 export const LOCK: EtcdHandlers<typeof etcd.LOCK_METHODS> = {
@@ -271,7 +266,7 @@ async function leave(
   ticket: Ticket,
   { isLate }: { isLate: boolean },
 ): Promise<void> {
-  const write = { caller: TRUSTED, timeoutMs: null, writeId: null };
+  const write = { caller: TRUSTED, timeoutMs: null };
   const client = { service, write };
   const remove = deletionOf(ticket.key);
   await persist(async () => {
@@ -279,11 +274,7 @@ async function leave(
     isLate = true;
     if (isPrompt) return void await service.write(remove, write);
     while (true) {
-      const own = await service.get(ticket.key, {
-        ...write,
-        revision: 0,
-        serializable: false,
-      });
+      const own = await service.get(ticket.key, write);
       if (own === null) return;
       const { ahead, isQueued } = await aheadOf(client, { ...ticket, ...own });
       if (ahead === null || !isQueued) return;
@@ -342,12 +333,13 @@ async function proclaim(
 }
 
 async function firstOf(
-  client: LockClient,
+  { service, write }: LockClient,
   { name, ...at }: { name: Key; revision?: number },
 ): Promise<{ first: StoredEntry | null; revision: number }> {
   let first: StoredEntry | null = null;
   let revision = 0;
-  for await (const page of pagesOf(client, { prefix: prefixOf(name), ...at })) {
+  const range = rangeWith(prefixOf(name));
+  for await (const page of service.list({ ...write, range, ...at })) {
     ({ revision } = page);
     for (const entry of page.entries) if (isBefore(entry, first)) first = entry;
   }

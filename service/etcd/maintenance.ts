@@ -23,8 +23,8 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
   async Status(_request, context, options) {
     const { service, admin, memberId, disk } = context;
     await admin.authorize("read the status", options);
-    const { group, commitIndex, appliedIndex, isLearner } = service.replica;
-    const { bytes, usedBytes } = disk.sizeOf(group);
+    const { id, core, store, configuration, member } = service.group;
+    const { bytes, usedBytes } = disk.sizeOf(id);
     const errors = alarmsOf(context).map(({ memberID, alarm, cause }) => {
       // etcd prints the message in protobuf's text format, which omits zeros.
       const member = memberID === 0n ? "" : `memberID:${memberID} `;
@@ -40,11 +40,11 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
       dbSize: Math.max(bytes, usedBytes),
       dbSizeInUse: usedBytes,
       leader: service.leader === "" ? 0n : memberId(service.leader),
-      raftIndex: commitIndex,
-      raftTerm: service.term,
-      raftAppliedIndex: appliedIndex,
+      raftIndex: core.commit,
+      raftTerm: core.term,
+      raftAppliedIndex: store.state.appliedIndex,
       errors,
-      isLearner,
+      isLearner: configuration.learners.includes(member),
       storageVersion: ETCD_CLUSTER_VERSION,
       dbSizeQuota: service.quota.bytesMax,
       downgradeInfo: { enabled: false, targetVersion: "" },
@@ -97,7 +97,7 @@ export const ON_A_REPLICA: EtcdHandlers<Pick<Methods, ReplicaMethod>> = {
   /** A hash of everything that this node has applied. */
   async Hash(_request, { service, admin }, options) {
     await admin.administer("read hashes", options);
-    return { hash: service.replica.stateHash % 2 ** 32 };
+    return { hash: service.group.store.state.hash % 2 ** 32 };
   },
 
   /** A hash of all entries as of a revision, which is the same on every member. */
@@ -105,15 +105,8 @@ export const ON_A_REPLICA: EtcdHandlers<Pick<Methods, ReplicaMethod>> = {
     await admin.administer("read hashes", options);
     const digest = createHash("sha256");
     const revision = Math.max(0, request.revision) || service.revision;
-    const pages = service.list({
-      ...options,
-      range: { start: "", end: null },
-      revision,
-      limit: 0,
-      keysOnly: false,
-      reverse: false,
-      serializable: true,
-    });
+    const all = { range: { start: "", end: null }, revision };
+    const pages = service.list({ ...options, ...all, serializable: true });
     for await (const { entries } of pages) {
       for (const { key, value, ...numbers } of entries) {
         const { createRevision, modRevision, version, lease } = numbers;
@@ -124,7 +117,7 @@ export const ON_A_REPLICA: EtcdHandlers<Pick<Methods, ReplicaMethod>> = {
     }
     return {
       hash: digest.digest().readUInt32BE(0),
-      compactRevision: service.replica.compactRevision || -1,
+      compactRevision: service.group.store.state.compactRevision || -1,
       hashRevision: revision,
     };
   },

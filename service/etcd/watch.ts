@@ -26,7 +26,7 @@ import { EMPTY_WATCH_RESPONSE } from "./large_responses.ts";
 import { toRange } from "./convert.ts";
 import { interrupted, type Receiver, WatchWriter } from "./watch_writer.ts";
 import type { WatchEvent } from "../../store.ts";
-import type { Watch, WatchOptions } from "../../store/watch.ts";
+import type { Watch } from "../../store/watch.ts";
 
 type WatchCall = DuplexStream<etcd.WatchRequest, etcd.WatchResponse>;
 /** Chosen by the client or the node: a number if it is a safe integer, otherwise a bigint. */
@@ -105,7 +105,7 @@ class EtcdWatchStream {
   readonly #ended = new Set<WatchId>();
   /** The id of the next watch whose client chooses no id, unless the id is in use. */
   #nextId = 0;
-  /** When the last wait in `#ready` began. */
+  /** When the node last began to catch up for a new watch. */
   #readyMs = -Infinity;
   #isStopped = false;
   /** Set while a progress request waits. Further requests share its response. */
@@ -169,14 +169,18 @@ class EtcdWatchStream {
     }
     // As in etcd, an empty key means the smallest key.
     const range = toRange(request.key || "\0", request.rangeEnd);
-    await this.#context.service.admission.authorize({ type: "read", range }, {
-      caller: this.#caller,
-      timeoutMs: null,
-    });
+    const { admission } = this.#context.service;
+    const access = { type: "read", range } as const;
+    const call = { caller: this.#caller, timeoutMs: null };
+    await admission.authorize(access, call);
     if (range.end !== null && range.end <= range.start) {
       return this.#refuse(EMPTY_RANGE);
     }
-    await this.#ready({ range, fromRevision });
+    // The node needn't catch up if it just did: etcd's client for Go opens thousands of watches, one after the other.
+    const nowMs = performance.now();
+    const serializable = nowMs - this.#readyMs < READY_MS;
+    await admission.readyFor(access, { ...call, serializable });
+    if (!serializable) this.#readyMs = nowMs;
     if (this.#isStopped) return;
     const watchId = this.#chooseId(request.watchId);
     if (watchId === null) return this.#refuse(DUPLICATE_ID);
@@ -197,21 +201,6 @@ class EtcdWatchStream {
       () => this.#notifyProgress(),
       this.#context.config.settings.watchProgressMs,
     );
-  }
-
-  /**
-   * Waits until this node has applied all acknowledged writes, unless it just did: etcd's client for
-   * Go opens one watch after the other, and thousands of them on one stream.
-   */
-  async #ready(
-    options: Pick<WatchOptions, "range" | "fromRevision">,
-  ): Promise<void> {
-    const nowMs = performance.now();
-    const serializable = nowMs - this.#readyMs < READY_MS;
-    const caller = this.#caller;
-    const call = { ...options, caller, timeoutMs: null, serializable };
-    await this.#context.service.watchable(call);
-    if (!serializable) this.#readyMs = nowMs;
   }
 
   /** The id of a new watch; null if the client chose an id that is in use. */
@@ -250,11 +239,11 @@ class EtcdWatchStream {
         // etcd sends no progress that a client didn't ask for, and programs may take it for a change.
         // So only a watch that would otherwise end at its next reconnect gets it.
         const { resumeRevision } = this.#watches.get(watchId)!;
+        const { ranges, state } = this.#context.service.group.store;
+        // The history is gone, but only because of automatic compactions.
         const isNeeded = request.progressNotify ||
-          this.#context.service.isLostToAutomaticCompaction(
-            range,
-            resumeRevision,
-          );
+          !ranges.hasChangesFrom(range, resumeRevision) &&
+            resumeRevision >= state.watchableRevision;
         if (isNeeded) this.#reportProgress(watchId, revision);
       },
       isPatient: !this.#requiresLeader,

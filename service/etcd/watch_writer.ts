@@ -57,7 +57,7 @@ export class WatchWriter {
     this.#fail = fail;
     this.#writer = new ResponseWriter(
       call,
-      () => context.service.resumeWatches(),
+      () => context.service.group.resumeWatches(),
       context.service.reads.resources.unsentBytes,
     );
   }
@@ -124,7 +124,7 @@ export class WatchWriter {
       if (hasMore) return true;
       large.isMeasured = true;
       to.watch.repeatRevision();
-      this.#context.service.resumeWatches();
+      this.#context.service.group.resumeWatches();
       return false;
     }
     const isFirst = this.#sending === null;
@@ -151,7 +151,7 @@ export class WatchWriter {
     this.#sending = receiver;
     if (receiver !== null) return;
     for (const run of this.#held.splice(0)) run();
-    this.#context.service.resumeWatches();
+    this.#context.service.group.resumeWatches();
   }
 }
 

@@ -1,5 +1,5 @@
 /**
- * The handlers of the service `KeyValue` of `proto/kvstore.proto`, apart from browsing.
+ * The handlers of the service `KeyValue` of `proto/kvstore.proto`.
  *
  * @module
  */
@@ -35,8 +35,8 @@ import {
   sessionOf,
 } from "./requests.ts";
 import { serveWatch } from "./watch.ts";
-
-type Methods = Omit<typeof METHODS, "Browse" | "ListLocks">;
+import { browse, findLocks, rangeBelow } from "../../store/browse.ts";
+import { withoutExpired } from "../../store/range_read.ts";
 
 export const METHODS = {
   ...KEY_VALUE_METHODS,
@@ -46,7 +46,7 @@ export const METHODS = {
 /** Pages have their own writer, so that small responses don't keep the large buffers of pages in memory. */
 const pageWriter = new Writer();
 
-export const KEY_VALUE: HandlersOf<Methods, Context> = {
+export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
   Put: (request, { service }, options) =>
     write({ type: "put", ...request }, service, options),
 
@@ -71,10 +71,27 @@ export const KEY_VALUE: HandlersOf<Methods, Context> = {
   },
 
   async Count({ range, ...read }, { service }, options) {
-    return {
-      count: await service.count(checkRange(range), { ...options, ...read }),
-    };
+    checkRange(range);
+    return { count: await service.count(range, { ...options, ...read }) };
   },
+
+  Browse: ({ serializable, ...query }, { service }, options) =>
+    service.inspect(
+      { type: "read", range: rangeBelow(query.prefix) },
+      { ...options, serializable },
+      (group) => {
+        const expired = service.expiredKeys({ serializable });
+        const ranges = () => withoutExpired(group.store.ranges, expired);
+        return browse(() => ({ ranges: ranges() }), query);
+      },
+    ),
+
+  ListLocks: ({ prefix }, { service }, options) =>
+    service.inspect(
+      { type: "read", range: rangeBelow(prefix) },
+      options,
+      (group) => findLocks(() => group.store, prefix),
+    ),
 
   Watch: serveWatch,
   Pipeline: servePipeline,
@@ -89,17 +106,15 @@ export const KEY_VALUE: HandlersOf<Methods, Context> = {
   /** If a lease doesn't exist, the response contains an error, and the stream continues. */
   KeepAlive(call, { context, caller }) {
     const { service, header, toError, toStatus } = context;
+    const options = { caller, timeoutMs: null };
     serveRenewals(call, {
       toStatus,
       async renew(request) {
         const lease = request instanceof InvalidRequest ? 0n : request.lease;
         try {
           if (request instanceof InvalidRequest) throw request.error;
-          const options = { caller, timeoutMs: null };
-          const { ttlMs } = await service.write(
-            { type: "keepAlive", lease },
-            options,
-          );
+          const renewal = { type: "keepAlive", lease } as const;
+          const { ttlMs } = await service.write(renewal, options);
           return { header: header(), lease, ttlMs, error: null };
         } catch (cause) {
           const error = fromError(toError(cause));
@@ -111,11 +126,8 @@ export const KEY_VALUE: HandlersOf<Methods, Context> = {
 
   async TimeToLive({ lease, key, withKeys }, { service }, options) {
     if (key === "") {
-      const { ttlMs, remainingMs, keys } = await service.timeToLive(
-        lease,
-        options,
-      );
-      const info = { lease, grantedTtlMs: ttlMs, remainingMs, keys: [] };
+      const { ttlMs, keys, ...rest } = await service.timeToLive(lease, options);
+      const info = { ...rest, grantedTtlMs: ttlMs, keys: [] };
       if (!withKeys) return info;
       const call = { ...options, kind: "range", bytesOf: () => 0 } as const;
       return { ...info, keys: await service.reads.runSteps(keys, call) };
@@ -140,10 +152,8 @@ export const KEY_VALUE: HandlersOf<Methods, Context> = {
     await admin.authorize("restore a backup", options);
     const reader = new Reader(request.step, "The step of the restore");
     const step = readRestoreStep(reader.strict());
-    await (service.database === DEFAULT ? admin : service).restore(
-      step,
-      options,
-    );
+    const target = service.database === DEFAULT ? admin : service;
+    await target.restore(step, options);
     return {};
   },
 };

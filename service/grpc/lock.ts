@@ -37,7 +37,7 @@ export async function serveLock(
     }`;
     throw new DkvError("MALFORMED", text);
   }
-  const client = { service, write: { caller, timeoutMs, writeId: null } };
+  const client = { service, write: { caller, timeoutMs } };
   const key = candidateKey(request);
   const ticket = { prefix: lockPrefix(name), key, lease };
   const revision = request.revision ||

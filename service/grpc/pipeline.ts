@@ -43,6 +43,12 @@ import {
 } from "./pipeline_codec.ts";
 import { rangeOf } from "../../store/range.ts";
 import type { OperationType } from "../server/call_statistics.ts";
+import {
+  confirmingStatements,
+  isWitness,
+  ownStatement,
+} from "../../cluster/group/parallel_read.ts";
+import { checkKey, checkRevision } from "../../store/operations/validate.ts";
 
 type Call = DuplexStream<ReceivedRequest, PipelineResponse>;
 
@@ -66,6 +72,7 @@ const MESSAGE_BYTES_MAX = 1024 * 1024;
  * errors take up memory until the client reads them.
  */
 const IN_FLIGHT_HARD_MAX = 4 * LIMITS.pipelineInFlightMax;
+
 /** Serves one stream. */
 export function servePipeline(
   call: Call,
@@ -86,14 +93,11 @@ interface PendingResult extends PipelineResult {
   readonly bytes: number;
 }
 
-/** An operation without a result yet, and its approximate memory. */
-interface PendingOperation {
+/** An operation without a result yet. */
+interface RunningOperation {
   readonly id: OperationId;
+  /** Its approximate memory. */
   readonly bytes: number;
-}
-
-/** An operation that has been accepted. */
-interface RunningOperation extends PendingOperation {
   readonly type: OperationType | "atomicWrite";
   readonly startedMs: number;
 }
@@ -130,7 +134,10 @@ class PendingWrite implements RunningOperation, WriteWaiter {
     this.bytes = bytes;
     this.type = type;
     this.timeoutMs = operation.timeoutMs || null;
-    this.writeId = toPipelineWriteId(operation, sender);
+    const { sequence, after, alsoAfter } = operation;
+    const { client, session, doneBelow } = sender;
+    const sent = { client, sequence, doneBelow, after, alsoAfter };
+    this.writeId = sequence === 0 ? null : checkWriteId(sent, session);
   }
 
   settle(outcome: Result | Error): void {
@@ -171,7 +178,8 @@ class PipelineStream {
 
   receive(request: ReceivedRequest): void {
     if (this.#hasFailed) return;
-    const { client, endsSession } = request;
+    const { client, endsSession, parallelGet } = request;
+    const { admission, group } = this.#context.service;
     let sender: Sender;
     try {
       sender = {
@@ -186,9 +194,7 @@ class PipelineStream {
     }
     const gets: PendingGet[] = [];
     // One error for all operations: an unauthenticated client sends them faster than the node could serve them.
-    const refusal = this.#context.service.admission.refusalOfUnauthenticated(
-      this.caller,
-    );
+    const refusal = admission.refusalOfUnauthenticated(this.caller);
     for (const [at, operation] of request.operations.entries()) {
       if (this.#inFlight >= IN_FLIGHT_HARD_MAX) {
         const text = `Far too many operations in flight on this stream: ` +
@@ -206,14 +212,11 @@ class PipelineStream {
         this.#fail({ id, bytes }, error);
       }
     }
-    const { parallelGet } = request;
     if (gets.length > 0) this.#read(gets, parallelGet);
     if (parallelGet !== undefined && request.operations.length === 0) {
       this.#witness(parallelGet, refusal);
     }
-    if (endsSession && refusal === null) {
-      this.#context.service.endSession(sender.session);
-    }
+    if (endsSession && refusal === null) group.endSession(sender.session);
   }
 
   /** Sends an error per operation if possible, because a failed stream leaves their outcomes unknown. */
@@ -303,7 +306,8 @@ class PipelineStream {
     }
     if (operation.type === "get" && received.after === 0) {
       const { type, key, revision, serializable } = operation;
-      service.checkGet(key, revision);
+      checkKey(key);
+      checkRevision(revision);
       const timeoutMs = received.timeoutMs || null;
       const { startedMs } = sender;
       return {
@@ -318,27 +322,25 @@ class PipelineStream {
       };
     }
     const request: Request = operation.type === "atomicWrite"
-      ? toAtomicWrite(operation, service.wallMs || Date.now())
+      ? toAtomicWrite(operation, service.group.wallMs || Date.now())
       : operation.type === "get"
       ? { type: "transact", compares: [], then: [operation], else: [] }
       : checkRanges(operation);
     const { type } = operation;
-    service.startWrite(
-      request,
-      new PendingWrite(received, { type, bytes, sender }),
-    );
+    const write = new PendingWrite(received, { type, bytes, sender });
+    service.startWrite(request, write);
     return null;
   }
 
   /** A client that doesn't read its results gets no statement, and repeats its get. */
   #witness(id: OperationId, refusal: DkvError | null): void {
-    const { admission } = this.#context.service;
+    const { admission, group } = this.#context.service;
     if (refusal !== null || this.#inFlight >= LIMITS.pipelineInFlightMax) {
       return;
     }
     if (!admission.isAllowed({ type: "look" }, this.caller)) return;
     this.#inFlight++;
-    const result = { type: "statement", value: admission.statement } as const;
+    const result = { type: "statement", value: ownStatement(group) } as const;
     this.#addResult({ id, result, bytes: OPERATION_OVERHEAD_BYTES });
   }
 
@@ -348,31 +350,27 @@ class PipelineStream {
    */
   #runParallel(read: PendingGet): boolean {
     if (read.revision !== 0 || !this.#writer.hasRoom) return false;
-    const statements = this.#context.service.admission.statementsFor(read.key);
+    const { group } = this.#context.service;
+    const keys = [read.key];
+    if (group.hasExpired(keys) || group.hasExpiredLease(keys)) return false;
+    const statements = confirmingStatements(group);
     if (statements.length > 0) this.#runGet(read, statements.join(" "));
     return statements.length > 0;
   }
 
   /** Reads of one message with the same timeout share one read index request. */
   #read(gets: readonly PendingGet[], parallelId?: OperationId): void {
-    const { service } = this.#context;
+    const { admission, group } = this.#context.service;
     const { caller } = this;
     const byTimeout = new Map<number | null, PendingGet[]>();
     for (const read of gets) {
       const { key, timeoutMs, serializable } = read;
       const others = byTimeout.get(timeoutMs);
       const access = { type: "read", range: rangeOf(key) } as const;
-      if (
-        !service.admission.isAllowed(access, caller) ||
-        serializable && !service.isFilled
-      ) {
-        const ready = async () =>
-          await service.admission.readyFor(access, {
-            caller,
-            timeoutMs,
-            serializable,
-          });
-        this.#runWhen(ready(), [read]);
+      const isEmpty = serializable && !group.isFilled;
+      if (isEmpty || !admission.isAllowed(access, caller)) {
+        const options = { caller, timeoutMs, serializable };
+        this.#runWhen(() => admission.readyFor(access, options), [read]);
       } else if (serializable) this.#gets.push(read);
       else if (read.id === parallelId && this.#runParallel(read)) continue;
       else if (others === undefined) byTimeout.set(timeoutMs, [read]);
@@ -380,16 +378,14 @@ class PipelineStream {
     }
     this.#runGets();
     for (const [timeoutMs, reads] of byTimeout) {
-      this.#runWhen(this.#whenReady(timeoutMs, reads), reads);
+      const keys = reads.map(({ key }) => key);
+      this.#runWhen(() => admission.ready({ timeoutMs }, keys), reads);
     }
   }
 
   /** Runs gets when the state of the node is current enough for them. */
-  #runWhen(
-    ready: Promise<void>,
-    reads: readonly PendingGet[],
-  ): void {
-    ready.then(
+  #runWhen(ready: () => unknown, reads: readonly PendingGet[]): void {
+    Promise.try(ready).then(
       () => {
         for (const read of reads) this.#gets.push(read);
         this.#runGets();
@@ -406,17 +402,6 @@ class PipelineStream {
       next < this.#gets.length && this.#resultBytes < MESSAGE_BYTES_MAX
     ) this.#runGet(this.#gets[next++]!);
     this.#gets.splice(0, next);
-  }
-
-  async #whenReady(
-    timeoutMs: number | null,
-    reads: readonly PendingGet[],
-  ): Promise<void> {
-    const keys = reads.map(({ key }) => key);
-    await this.#context.service.admission.ready({
-      timeoutMs,
-      serializable: false,
-    }, keys);
   }
 
   /** Counts each result before the next one is read, because many reads become ready together. */
@@ -448,7 +433,10 @@ class PipelineStream {
     this.#addResult(result);
   }
 
-  #fail(operation: PendingOperation, error: unknown): void {
+  #fail(
+    operation: Pick<RunningOperation, "id" | "bytes">,
+    error: unknown,
+  ): void {
     this.#inFlightBytes -= operation.bytes;
     this.#addError(operation.id, this.#context.toError(error));
   }
@@ -518,8 +506,9 @@ class PipelineStream {
     }
     const results = all.slice(start, end);
     this.#release(results);
-    const isWitness = this.#context.service.admission.isWitness || undefined;
-    this.#writer.write({ header: this.#context.header(), results, isWitness });
+    const { header, service } = this.#context;
+    const witness = isWitness(service.group) || undefined;
+    this.#writer.write({ header: header(), results, isWitness: witness });
     return end;
   }
 
@@ -532,15 +521,4 @@ class PipelineStream {
       this.#resources.unsentRangeBytes.release(bytes);
     }
   }
-}
-
-function toPipelineWriteId(
-  { sequence, after, alsoAfter }: PipelineOperation,
-  { client, session, doneBelow }: Sender,
-): WriteId | null {
-  if (sequence === 0) return null;
-  return checkWriteId(
-    { client, sequence, doneBelow, after, alsoAfter },
-    session,
-  );
 }

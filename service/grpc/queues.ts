@@ -47,7 +47,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
   ListQueues: (request, { service }, options) =>
     service.inspect(
       { type: "inspectData" },
-      { ...options, bytesOf: () => 0 },
+      options,
       function* (group) {
         const queues: api.QueueStatus[] = [];
         for (const base of basesIn(() => group.store.ranges, request)) {
@@ -73,7 +73,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
 
   GetQueue: ({ queue }, { service }, options) =>
     inspect({ service, queue, ...options }, (mvcc, base) => ({
-      status: reads.queueStatus(mvcc, base, service.wallMs),
+      status: reads.queueStatus(mvcc, base, service.group.wallMs),
       listeners: reads.queueListeners(mvcc, base),
       schedules: reads.queueSchedules(mvcc, base),
     })),
@@ -202,7 +202,7 @@ class ListenerStream implements Disposable {
   }
 
   get #mvcc(): reads.QueueSource {
-    return this.#service.store.ranges;
+    return this.#service.group.store.ranges;
   }
 
   #watch(range: KeyRange, onEvent: (event: WatchEvent) => void): void {
@@ -210,10 +210,6 @@ class ListenerStream implements Disposable {
       caller: this.#call.caller,
       range,
       fromRevision: 0,
-      withPrevious: false,
-      noPuts: false,
-      noDeletes: false,
-      hasRoom: () => true,
       deliver: (events) => {
         events.forEach(onEvent);
         this.#wake();
@@ -238,7 +234,7 @@ class ListenerStream implements Disposable {
       const text = "Another stream has taken over the listener";
       return this.#finish(new DkvError("UNREACHABLE", text));
     }
-    const hasLeft = this.#service.store.leaseInfo(lease) !== null;
+    const hasLeft = this.#service.group.store.leaseInfo(lease) !== null;
     const text = `The lease ${lease} of the listener has ended`;
     this.#finish(hasLeft ? null : new DkvError("LEASE_NOT_FOUND", text));
   }

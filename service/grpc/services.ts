@@ -23,7 +23,7 @@ import {
 import type { Route } from "../server/http_routes.ts";
 import { CLUSTER, DATABASES, LEADERSHIP } from "./cluster.ts";
 import { addHealth, type SetServing } from "./health.ts";
-import { BROWSING, HISTORY } from "./inspection.ts";
+import { HISTORY } from "./history.ts";
 import { KEY_VALUE, METHODS } from "./key_value.ts";
 import { addService, checked, type Decode, loadProtos } from "./proto.ts";
 import { QUEUES } from "./queues.ts";
@@ -73,7 +73,6 @@ export function addGrpcServices(
     checked(name, decode, LARGER_REQUESTS[name] ?? requestBytesMax);
   addService(server, [
     ...serve(METHODS, context, KEY_VALUE),
-    ...serve(METHODS, context, BROWSING),
     ...serve(api.QUEUES_METHODS, context, QUEUES),
     ...serve(api.HISTORY_METHODS, context, HISTORY),
     ...serve(api.CLUSTER_METHODS, wholeCluster, CLUSTER),

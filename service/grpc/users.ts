@@ -17,6 +17,7 @@ import { fromName, toName } from "../names.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
 import type { AdminService } from "../admin_service.ts";
 import { checkRange } from "./requests.ts";
+import { printable } from "../../store/operations/validate.ts";
 
 const CHANGE_USERS = { type: "administer", action: "change users" } as const;
 /** As in etcd. */
@@ -25,12 +26,8 @@ const NO_UPPER_BOUND = "\0";
 /** The handlers of `kvstore.v1.Users`. */
 export const USERS: HandlersOf<typeof api.USERS_METHODS, Context> = {
   async LogIn({ user: name, password }, { admin }, { reader }) {
-    const { token } = await admin.authentication.logIn({
-      name,
-      password,
-      reader,
-    });
-    return { token };
+    const login = { name, password, reader };
+    return { token: (await admin.authentication.logIn(login)).token };
   },
 
   async ChangeUsers(request, { admin, isSecure }, options) {
@@ -40,15 +37,12 @@ export const USERS: HandlersOf<typeof api.USERS_METHODS, Context> = {
     const change = toChange(request);
     if (change.type === "setPassword") {
       const users = await admin.users(CHANGE_USERS, options);
-      const { user } = change;
-      if (!users.mayGetPassword(user)) {
+      if (!users.mayGetPassword(change.user)) {
         // etcd reports success, and changes nothing.
+        const user = fromName(change.user);
         throw new DkvError(
           "MALFORMED",
-          `User ${
-            fromName(user)
-          } was added without a password, and can't get one. Such a user has a ` +
-            "certificate, or an access token",
+          `User ${user} was added without a password, and can't get one. Such a user has a certificate, or an access token`,
         );
       }
     }
@@ -117,10 +111,18 @@ async function addTokenUser(
 ) {
   // Only administrators learn which databases exist.
   await admin.users(CHANGE_USERS, options);
-
-  admin.checkDenoKvDatabase(database);
+  const found = admin.group.store.catalogue.database(database);
+  if (found === null) {
+    const text = `Database not found: ${printable(database)}`;
+    const advice = "Create it with: dkv database create NAME";
+    throw new DkvError("DATABASE_NOT_FOUND", `${text}. ${advice}`);
+  }
+  if (found.isSharded) {
+    const text =
+      `Deno KV can't use the database ${database}, because it has shards`;
+    throw new DkvError("DATABASE_INVALID", text);
+  }
   const isInCatalogue = database !== DEFAULT;
-
   // With a random secret, a retry would return a token that the first attempt hasn't stored.
   if (options.writeId) secret ??= "";
   const { token, tokenDigest } = createAccessToken(user, secret);
@@ -141,10 +143,8 @@ function toChange(
     case "setPassword": {
       const { user, password = null, database } = request;
       if (type === "setPassword" && database !== "") {
-        throw new DkvError(
-          "MALFORMED",
-          "set_password can't change the database of a user",
-        );
+        const text = "set_password can't change the database of a user";
+        throw new DkvError("MALFORMED", text);
       }
       return { type, user, password, database: toDatabase(database) };
     }

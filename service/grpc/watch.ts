@@ -40,12 +40,14 @@ interface StreamWatch extends Pick<Watch, "stop"> {
 /** Serves one stream. */
 export function serveWatch(
   call: Call,
-  options: { context: Context; caller: Caller },
+  { context, caller }: { context: Context; caller: Caller },
 ): void {
-  const stream = new WatchStream(call, options);
+  const stream = new WatchStream(call, context, caller);
   call.on("data", (request) => {
-    if (request instanceof InvalidRequest) stream.fail(request.error);
-    else if (request.type === "create") stream.create(request);
+    if (request instanceof InvalidRequest) {
+      stream.stop();
+      call.emit("error", toStatus(request.error));
+    } else if (request.type === "create") stream.create(request);
     else if (request.type === "confirm") stream.confirm(request.watchId);
     else stream.cancel(request.watchId);
   });
@@ -59,24 +61,19 @@ export function serveWatch(
 
 /** The watches of one stream, by the ids that the client has chosen. */
 class WatchStream {
-  readonly #call: Call;
   readonly #context: Context;
   readonly #writer: ResponseWriter<WatchResponse>;
   readonly #watches = new Map<WatchId, StreamWatch>();
   readonly #caller: Caller;
   readonly #begin: () => () => void;
 
-  constructor(
-    call: Call,
-    { context, caller }: { context: Context; caller: Caller },
-  ) {
-    this.#call = call;
+  constructor(call: Call, context: Context, caller: Caller) {
     this.#begin = limitInFlight(call);
     this.#caller = caller;
     this.#context = context;
     this.#writer = new ResponseWriter(
       call,
-      () => context.service.resumeWatches(),
+      () => context.service.group.resumeWatches(),
       context.service.reads.resources.unsentBytes,
     );
   }
@@ -107,8 +104,9 @@ class WatchStream {
     checkCount("number of events to skip", request.skipEvents);
     const range = checkRange(targetOf(request));
     const caller = this.#caller;
-    const options = { caller, range, fromRevision, timeoutMs: null };
-    await service.watchable(options);
+    const access = { type: "read", range } as const;
+    const options = { caller, timeoutMs: null };
+    await service.admission.readyFor(access, options);
     if (!isOpening()) return;
     const progressed = (throughRevision: number) =>
       this.#write(watchId, { type: "events", events: [], throughRevision });
@@ -124,7 +122,7 @@ class WatchStream {
       noPuts,
       noDeletes,
       hasRoom: () => this.#writer.hasRoom,
-      deliver: (events, through) => this.#deliver(watchId, { events, through }),
+      deliver: (events, through) => this.#deliver(watchId, events, through),
       progressed,
       checkpoint: progressed,
       caughtUp,
@@ -134,11 +132,11 @@ class WatchStream {
       },
     });
     const confirm = async () => {
-      await service.watchable(options);
+      await service.admission.readyFor(access, options);
       if (this.#watches.get(watchId)?.confirm !== confirm) return;
-      service.admission.check({ type: "read", range }, caller);
+      service.admission.check(access, caller);
       const isCurrent = (watch.progress() ?? -1) >= service.revision;
-      const wallMs = Math.floor(service.wallMs) || Date.now();
+      const wallMs = Math.floor(service.group.wallMs) || Date.now();
       // The client's next watch then needn't read the same history again.
       if (isCurrent && request.andConfirm) progressed(service.revision);
       this.#write(watchId, { type: "confirmed", isCurrent, wallMs });
@@ -172,15 +170,10 @@ class WatchStream {
     this.#watches.clear();
   }
 
-  /** Ends the stream, for an error that cannot be attributed to one of its watches. */
-  fail(error: DkvError): void {
-    this.stop();
-    this.#call.emit("error", toStatus(error));
-  }
-
   #deliver(
     watchId: WatchId,
-    { events, through }: { events: readonly WatchEvent[]; through: number },
+    events: readonly WatchEvent[],
+    through: number,
   ): boolean {
     if (!this.#writer.hasRoom) return false;
     this.#write(watchId, {
@@ -211,9 +204,8 @@ class WatchStream {
 }
 
 /** Ids of groups are never reused, so a database that is created again gets another one. */
-function historyIdOf({ service, router }: Context): string {
-  const { group, clusterId } = service.replica;
-  if (group === DEFAULT) return clusterId;
+function historyIdOf({ service, admin }: Context): string {
   // A new group doesn't know the id of the cluster yet.
-  return router.serviceOf(DEFAULT).replica.clusterId + group;
+  const { clusterId } = admin.group.store.state;
+  return clusterId + (service.group.id === DEFAULT ? "" : service.group.id);
 }

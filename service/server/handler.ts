@@ -252,8 +252,8 @@ export class LeaderRequired extends DkvError {}
 
 /** As in etcd, a call that requires a leader fails at once without one, whether or not it is a stream. */
 function checkLeader(context: UnaryContext, call: ServerCall): void {
-  const lacksLeader = context.service.lacksLeader && !context.needsNoLeader;
-  if (lacksLeader && requiresLeader(call)) {
+  const { lacksLeader } = context.service.group;
+  if (lacksLeader && !context.needsNoLeader && requiresLeader(call)) {
     throw new LeaderRequired("NO_LEADER", "The node has no leader");
   }
 }

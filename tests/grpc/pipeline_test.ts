@@ -251,7 +251,7 @@ needs(
   () => {
     const fixture = new Fixture();
     let ended = 0;
-    fixture.service.endSession = () => void ended++;
+    fixture.group.endSession = () => void ended++;
     fixture.endSession();
     assertEquals(ended, 1);
     fixture.service.admission.refusalOfUnauthenticated = () =>

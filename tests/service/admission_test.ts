@@ -2,7 +2,6 @@
 
 import { assertEquals } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
-import { BROWSING } from "../../service/grpc/inspection.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { rangeOf, readOf } from "../../store/range.ts";
@@ -11,6 +10,11 @@ import { baseOf } from "../../store/queue_keys.ts";
 import { queueStatus } from "../../store/queue_reads.ts";
 import { QUEUE } from "../store/queue_model.ts";
 import { startSingle } from "./single.ts";
+import { imported, needs } from "../harness/needs.ts";
+
+const { KEY_VALUE } = await imported(() =>
+  import("../../service/grpc/key_value.ts")
+);
 
 const CALL = { caller: TRUSTED, timeoutMs: null, revision: 0 };
 
@@ -76,7 +80,7 @@ const READS: Record<string, Read> = {
 
   async browse(service, serializable) {
     const request = { prefix: "", start: "", search: "", serializable };
-    const page = await Reflect.apply(BROWSING.Browse, null, [
+    const page = await Reflect.apply(KEY_VALUE.Browse, null, [
       request,
       { service },
       CALL,
@@ -86,7 +90,7 @@ const READS: Record<string, Read> = {
 };
 
 for (const [name, read] of Object.entries(READS)) {
-  Deno.test(`admission: ${name} doesn't see an expired key`, async () => {
+  needs(["env"], `admission: ${name} doesn't see an expired key`, async () => {
     const { service, group, revision } = await startExpired();
     assertEquals(await read(service, true), 1);
     assertEquals(group.store.revision, revision, "it needs no leader");

@@ -426,7 +426,7 @@ Deno.test("service: a retry gets its result, although the write would now be ref
   await assertRefuses(() => write(2), "PERMISSION_DENIED");
 });
 
-Deno.test("service: the keys of a lease are listed in steps, and never show a part of a delete", async () => {
+Deno.test("service: the keys of a lease never show a part of a delete", async () => {
   const group = singleGroup();
   const { service } = servicesOf(group);
   const cycled = <T>(result: Promise<T>) => {
@@ -458,6 +458,5 @@ Deno.test("service: the keys of a lease are listed in steps, and never show a pa
   const steps = keys();
   assertEquals(steps.next().done, false);
   await cycled(deleted);
-  assertEquals(steps.next().done, false);
   assertEquals(allSteps(steps), keptKeys.sort());
 });

@@ -7,7 +7,7 @@
 import { DkvError } from "../../../base/errors.ts";
 import type { Group } from "../../../cluster/group/group.ts";
 import type { Entry } from "../../../replicate/message.ts";
-import { locateSteps } from "../../../service/history_service.ts";
+import { locateSteps } from "../../../service/grpc/history.ts";
 import { trueWallMs } from "../clock.ts";
 import type { SimGroup } from "../group.ts";
 import { must } from "../violation.ts";

@@ -1,5 +1,6 @@
 /**
- * The history of one group: finds the revision for a time, compares two revisions, and reverts changes.
+ * The service `History` of `proto/kvstore.proto`: finds the revision for a time, compares two revisions, and
+ * reverts changes.
  *
  * ```text
  *   time ──locate──▶ revision ──diff──▶ keys ──revert──▶ one transaction per page
@@ -10,31 +11,21 @@
  * @module
  */
 
-import type {
-  DiffRequest,
-  KeyVersion,
-  LastChangeRequest,
-  LastChangeResponse,
-  LocateResponse,
-  RevertRequest,
-  RevertResponse,
-  VersionsRequest,
-  VersionsResponse,
-} from "../proto/generated/kvstore.ts";
-import { DkvError } from "../base/errors.ts";
-import { afterChange } from "../base/outcome.ts";
-import type { Steps } from "../base/scheduler.ts";
-import { findMoment } from "../cluster/backup/moment.ts";
-import type { Group } from "../cluster/group/group.ts";
-import { checkRevision } from "../store/operations/validate.ts";
+import type * as api from "../../proto/generated/kvstore.ts";
+import { DkvError } from "../../base/errors.ts";
+import { afterChange } from "../../base/outcome.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import { findMoment } from "../../cluster/backup/moment.ts";
+import type { Group } from "../../cluster/group/group.ts";
+import { checkRevision } from "../../store/operations/validate.ts";
 import {
   type Compare,
   encodeCommand,
   type Operation,
   type TransactRequest,
-} from "../store/command.ts";
-import { checkRequest } from "../store/operations/table.ts";
-import { steadyMs } from "../store/eras.ts";
+} from "../../store/command.ts";
+import { checkRequest } from "../../store/operations/table.ts";
+import { steadyMs } from "../../store/eras.ts";
 import {
   diff,
   type Difference,
@@ -44,12 +35,14 @@ import {
   lastChange,
   mayRevert,
   versionsOf,
-} from "../store/history.ts";
-import { rangeOf } from "../store/range.ts";
-import { PAGE_BYTES } from "../store/range_read.ts";
-import { entryBytes } from "../store/result.ts";
-import type { CallOptions } from "./admission.ts";
-import type { KeyValueService } from "./key_value_service.ts";
+} from "../../store/history.ts";
+import { rangeOf } from "../../store/range.ts";
+import { PAGE_BYTES } from "../../store/range_read.ts";
+import { entryBytes, sumBytes } from "../../store/result.ts";
+import type { CallOptions } from "../admission.ts";
+import type { KeyValueService } from "../key_value_service.ts";
+import type { Context, HandlersOf } from "../server/handler.ts";
+import { checkRange } from "./requests.ts";
 
 /** A revert needs fewer than the lowest `transactionOperationsMax`. */
 const PAGE_KEYS = 100;
@@ -58,29 +51,73 @@ const VERSIONS_PER_STEP = 4;
 /** The most that the origin, the id and the write id add to a command. */
 const COMMAND_IDS_BYTES = 128;
 
+export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
+  Locate: ({ timeMs }, { service }, options) =>
+    service.inspect(
+      { type: "inspect" },
+      options,
+      (group) => locateSteps(group, { timeMs, database: service.database }),
+    ),
+
+  LastChange(query, { service }, options) {
+    const access = { type: "read", range: checkRange(query.range) } as const;
+    checkRevision(query.revision);
+    return service.inspect(access, options, function* (group) {
+      const revision = yield* lastChange(() => group.store, query);
+      return { revision, timeMs: revision && timeOf(group, revision) };
+    });
+  },
+
+  Versions(query, { service }, options) {
+    checkRevision(query.revision);
+    return service.inspect(
+      { type: "read", range: rangeOf(query.key) },
+      { ...options, bytesOf: versionBytes },
+      (group) => versionSteps(group, query),
+    );
+  },
+
+  async Diff(request, { service }, options) {
+    const page = await differences(service, request, options);
+    const marked = page.differences
+      .map((one) => ({ ...one, mayRevert: mayUndo(service, one, options) }));
+    return { ...page, ...page.counts, differences: marked };
+  },
+
+  /**
+   * Undoes one page of the differences in one transaction. Keys that have changed since `toRevision` stay as
+   * they are, so it does no more than a preview has shown, and repeating it has no effect.
+   */
+  async Revert(query, { service }, options) {
+    if (options.writeId && query.toRevision === 0) {
+      const text =
+        "A revert with a write id needs to_revision: a retry must find the same keys";
+      throw new DkvError("MALFORMED", text);
+    }
+    const { differences: some, toRevision, next } = await differences(
+      service,
+      { ...query, countOnly: false },
+      options,
+    );
+    if (query.fromRevision > toRevision) {
+      const text =
+        `Cannot go back from revision ${toRevision} to the later revision ${query.fromRevision}`;
+      throw new DkvError("REVISION_INVALID", text);
+    }
+    return { ...await undoAll(service, { ...query, some }, options), next };
+  },
+};
+
 /**
  * `timeMs` 0 means now.
  *
  * @throws {DkvError} REVISION_COMPACTED if the history doesn't reach back that far; REVISION_FUTURE;
  * TIME_AMBIGUOUS
  */
-export function locate(
-  service: KeyValueService,
-  timeMs: number,
-  options: CallOptions,
-): Promise<LocateResponse> {
-  return service.inspect(
-    { type: "inspect" },
-    options,
-    (group) => locateSteps(group, { timeMs, database: service.database }),
-  );
-}
-
-/** The work of {@linkcode locate}. */
 export function* locateSteps(
   group: Group,
   { timeMs, database }: { timeMs: number; database: string },
-): Steps<LocateResponse> {
+): Steps<api.LocateResponse> {
   const { store: { state }, wallMs: nowMs, logTimeMs } = group;
   const first =
     group.timeline(({ revision, wallTimeMs }) =>
@@ -134,40 +171,12 @@ function timeOf(group: Group, revision: number): number {
   return isKnown ? after.wallTimeMs : 0;
 }
 
-/** See {@linkcode lastChange}. `timeMs` is 0 if it is no longer known. */
-export function findLastChange(
-  service: KeyValueService,
-  query: LastChangeRequest,
-  options: CallOptions,
-): Promise<LastChangeResponse> {
-  checkRevision(query.revision);
-  const access = { type: "read", range: query.range } as const;
-  return service.inspect(access, options, function* (group) {
-    const revision = yield* lastChange(() => group.store, query);
-    return { revision, timeMs: revision && timeOf(group, revision) };
-  });
-}
-
-/** A page of the versions of a key, the newest first. `revision` 0 begins with the current one. */
-export function versions(
-  service: KeyValueService,
-  query: VersionsRequest,
-  options: CallOptions,
-): Promise<VersionsResponse> {
-  checkRevision(query.revision);
-  const access = { type: "read", range: rangeOf(query.key) } as const;
-  return service.inspect(
-    access,
-    { ...options, bytesOf: versionBytes },
-    (group) => versionSteps(group, query),
-  );
-}
-
+/** A page of the versions of a key, the newest first. */
 function* versionSteps(
   group: Group,
-  query: VersionsRequest,
-): Steps<VersionsResponse> {
-  const versions: KeyVersion[] = [];
+  query: api.VersionsRequest,
+): Steps<api.VersionsResponse> {
+  const versions: api.KeyVersion[] = [];
   for (const version of versionsOf(() => group.store, query)) {
     const isFull = versions.length === PAGE_KEYS ||
       versionBytes({ versions }) >= PAGE_BYTES;
@@ -178,21 +187,17 @@ function* versionSteps(
   return { versions, more: false };
 }
 
-function versionBytes(
-  { versions }: Pick<VersionsResponse, "versions">,
-): number {
-  return versions.reduce(
-    (sum, { entry }) => sum + (entry ? entryBytes(entry) : 0),
-    0,
-  );
+function versionBytes(page: { versions: readonly api.KeyVersion[] }): number {
+  return sumBytes(page.versions.flatMap(({ entry }) => entry ?? []));
 }
 
 /** @throws {DkvError} REVISION_COMPACTED, REVISION_FUTURE, PERMISSION_DENIED */
-export function differences(
+function differences(
   service: KeyValueService,
-  { countOnly, ...query }: DiffRequest,
+  { countOnly, ...query }: api.DiffRequest,
   options: CallOptions,
 ): Promise<DiffPage> {
+  checkRange(query.range);
   checkRevision(query.fromRevision);
   checkRevision(query.toRevision);
   const limit = countOnly ? 0 : PAGE_KEYS;
@@ -205,44 +210,13 @@ export function differences(
   );
 }
 
-/**
- * Undoes one page of the differences in one transaction. Keys that have changed since `toRevision` stay as
- * they are, so it does no more than a preview has shown, and repeating it has no effect.
- *
- * @throws {DkvError} like {@linkcode differences}, and the errors of a write
- */
-export async function revert(
-  service: KeyValueService,
-  query: RevertRequest,
-  options: CallOptions,
-): Promise<RevertResponse> {
-  if (options.writeId && query.toRevision === 0) {
-    const text =
-      "A revert with a write id needs to_revision: a retry must find the same keys";
-    throw new DkvError("MALFORMED", text);
-  }
-  const page = await differences(
-    service,
-    { ...query, countOnly: false },
-    options,
-  );
-  if (query.fromRevision > page.toRevision) {
-    const text =
-      `Cannot go back from revision ${page.toRevision} to the later revision ${query.fromRevision}`;
-    throw new DkvError("REVISION_INVALID", text);
-  }
-  const some = page.differences;
-  const counts = await undoAll(service, { ...query, some }, options);
-  return { ...counts, next: page.next };
-}
-
 /** Whether a revert would undo a difference, if the key hasn't changed since. */
-export function mayUndo(
+function mayUndo(
   service: KeyValueService,
   one: Difference,
   { caller }: CallOptions,
 ): boolean {
-  if (!mayRevert(one, service.wallMs)) return false;
+  if (!mayRevert(one, service.group.wallMs)) return false;
   // A larger difference has a page of its own, and a page of smaller differences always fits.
   if (differenceBytes(one) <= PAGE_BYTES) return true;
   const request = undoing([one], undo);
@@ -254,9 +228,9 @@ export function mayUndo(
 /** A dry run makes the same comparisons without the operations, so it is a read. */
 async function undoAll(
   service: KeyValueService,
-  { some, range, dryRun }: RevertRequest & { some: readonly Difference[] },
+  { some, range, dryRun }: api.RevertRequest & { some: readonly Difference[] },
   options: CallOptions,
-): Promise<Omit<RevertResponse, "next">> {
+): Promise<Omit<api.RevertResponse, "next">> {
   const wanted = some.filter((one) => mayUndo(service, one, options));
   let request = undoing(wanted, undo);
   if (dryRun) {
