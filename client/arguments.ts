@@ -178,15 +178,6 @@ export function checkPresent(
   return count;
 }
 
-/** For a method that makes several calls: returns the options of the next call, with the time that is left. */
-export function sharingTimeout<Options extends CallOptions>(
-  options: Options,
-  client: { readonly timeoutMs: number },
-): () => Options {
-  const endMs = performance.now() + (options.timeoutMs ?? client.timeoutMs);
-  return () => ({ ...options, timeoutMs: endMs - performance.now() });
-}
-
 export const CALL_OPTIONS = {
   timeoutMs: "number",
   signal: "signal",

@@ -16,10 +16,11 @@
 
 import { DkvError, hasCode } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Deadline } from "./deadline.ts";
 import { type FullTarget, type Key, toBytes, type Value } from "./keys.ts";
-import type { ListOptions } from "./list.ts";
+import type { ScanOptions } from "./list.ts";
 import {
   Atomic,
   type CheckedTransaction,
@@ -49,6 +50,25 @@ interface Span {
 
 type Write = { readonly value: Value; readonly life: Life } | null;
 
+type Scan = Pick<ScanOptions, "expected" | "reverse" | "keysOnly">;
+
+/** Beyond this size, an attempt forgets the entries that it has read, and reads them again if necessary. */
+const CACHED_BYTES_MAX = 8 * 1024 * 1024;
+
+/** The promise of a write. It notices whether the function awaits it, and so gets its error. */
+class WritePromise<Result> extends Promise<Result> {
+  isAwaited = false;
+  hasFailed = false;
+
+  override then<Value = Result, Recovery = never>(
+    onValue?: ((result: Result) => Value | PromiseLike<Value>) | null,
+    onError?: ((error: unknown) => Recovery | PromiseLike<Recovery>) | null,
+  ): Promise<Value | Recovery> {
+    this.isAwaited = true;
+    return super.then(onValue, onError);
+  }
+}
+
 /** @internal */
 export class Attempt {
   /** The requests for the whole database. */
@@ -68,14 +88,14 @@ export class Attempt {
   readonly #writes = new Map<string, Write>();
   /** The ranges that were deleted before the writes of `#writes`. */
   readonly #cleared: Span[] = [];
-  readonly #reads = new Map<string, Entry | null>();
+  /** The `modRevision` of each key that was read. */
+  readonly #reads = new Map<string, number>();
+  readonly #cached = new Map<string, Entry | null>();
+  #cachedBytes = 0;
   /** The part of each list that the function has seen. */
   readonly #ranges: (Span & { count: number })[] = [];
-  /** The keys whose TTL the writes depend on. A renewal changes the TTL without a new revision. */
-  readonly #ttls = new Set<string>();
-  /** A key that was read, although its TTL may have ended before the attempt began. */
-  #overdue: Entry | null = null;
-  readonly #startMs = Date.now();
+  /** The TTLs that the writes depend on, as leases. A renewal changes a TTL without a new revision. */
+  readonly #ttls = new Map<string, bigint>();
   #first: FullTarget | null = null;
   /** The first get needs no revision. So a transaction with one read costs what a get and a commit cost. */
   #firstGet: Promise<unknown> | null = null;
@@ -83,6 +103,8 @@ export class Attempt {
   #revision = 0;
   /** The last of the steps that run one after the other; null if none is running. */
   #step: Promise<unknown> | null = null;
+  /** The writes of views that have not succeeded. */
+  readonly #unfinished = new Set<WritePromise<unknown>>();
 
   constructor(
     requests: Requests,
@@ -105,7 +127,7 @@ export class Attempt {
       const text = "The transaction is over: await all calls in its function";
       throw new DkvError("CANCELLED", text);
     }
-    this.requests.checkShardKeys([this.#first ??= target, target]);
+    this.requests.stores.checkShardKeys([this.#first ??= target, target]);
   }
 
   put(key: Key, value: Value, life: Life): void {
@@ -119,7 +141,7 @@ export class Attempt {
     this.#writes.set(nameOf(key), null);
   }
 
-  clear(range: { start: Uint8Array; end: Uint8Array }): void {
+  clear(range: Range): void {
     this.use(range);
     const span = spanOf(range);
     for (const name of this.#writes.keys()) {
@@ -133,18 +155,17 @@ export class Attempt {
     const name = nameOf(key);
     const own = this.#own(name);
     if (own !== undefined) return own;
-    if (this.#reads.has(name)) return this.#reads.get(name)!;
-    const get = { type: "get", key } as const;
+    if (this.#cached.has(name)) return this.#cached.get(name)!;
     const read = (revision: number) =>
-      this.requests.run({ ...get, revision, ...this.#deadline.left() });
+      this.requests.get(key, { revision, ...this.#deadline.left() });
     if (this.#firstGet === null && this.#pinning === null) {
-      const first = read(0).then(({ entry }) => this.#note(name, entry));
+      const first = read(0).then((entry) => this.#note(name, entry));
       this.#firstGet = first;
       return await first;
     }
-    const result = await this.#pin(get);
-    const { entry } = result?.type === "get"
-      ? result
+    const result = await this.#pin({ type: "get", key });
+    const entry = result?.type === "get"
+      ? result.entry
       : await read(this.#revision).catch((error) => this.#fail(error));
     return this.#note(name, entry);
   }
@@ -154,42 +175,38 @@ export class Attempt {
     const entry = await this.get(key);
     const name = nameOf(key);
     if (this.#own(name) !== undefined) return this.#writes.get(name)?.life;
-    if (entry?.expiresAtMs) this.#ttls.add(name);
-    return entry ? { lease: entry.lease } : undefined;
+    if (entry === null) return undefined;
+    const lease = this.#ttls.get(name) ?? entry.lease;
+    if (entry.expiresAtMs) this.#ttls.set(name, lease);
+    return { lease };
   }
 
   /** Merges the stored entries with the writes that were made before the first entry is requested. */
-  async *list(
-    range: { start: Uint8Array; end: Uint8Array },
-    options: Pick<ListOptions, "limit" | "reverse" | "keysOnly">,
-  ): AsyncGenerator<Entry, void, undefined> {
+  async *list(range: Range, options: Scan): AsyncGenerator<Entry> {
     this.use(range);
-    const { limit = Infinity, reverse = false } = options;
+    const { expected = Infinity, reverse = false } = options;
     const span = spanOf(range);
     const names = [...this.#writes.keys()].filter((one) => includes(span, one));
-    const own = new Map(names.map((name) => [name, this.#own(name)!]));
+    const own = new Map(names.map((name) => [name, this.#own(name)]));
     const cleared = [...this.#cleared];
     // The next name is at the end.
     if (reverse) names.sort();
     else names.sort().reverse();
-    const most = cleared.length > 0 ? Infinity : limit + names.length;
-    const stored = this.#scan(range, { ...options, limit: most });
-    for (let left = limit; left > 0;) {
-      const { value: entry } = await stored.next();
-      const name = entry ? toLatin1(entry.keyBytes) : "";
-      const isDue = (one: string) =>
-        !entry || (reverse ? one >= name : one <= name);
-      while (left > 0 && names.length > 0 && isDue(names.at(-1)!)) {
+    function* ownWhile(isDue: (name: string) => boolean) {
+      while (names.length > 0 && isDue(names.at(-1)!)) {
         const written = own.get(names.pop()!);
-        if (!written) continue;
-        left--;
-        yield written;
+        if (written) yield written;
       }
-      if (!entry || left <= 0) return;
-      if (own.has(name) || cleared.some((one) => includes(one, name))) continue;
-      left--;
-      yield entry;
     }
+    const scan = { ...options, expected: expected + names.length };
+    for await (const entry of this.#scan(range, scan)) {
+      const name = toLatin1(entry.keyBytes);
+      yield* ownWhile((one) => reverse ? one >= name : one <= name);
+      const isHidden = own.has(name) ||
+        cleared.some((one) => includes(one, name));
+      if (!isHidden) yield entry;
+    }
+    yield* ownWhile(() => true);
   }
 
   /** Runs a step after the earlier steps, so that it sees all their writes. */
@@ -201,19 +218,32 @@ export class Attempt {
     return result;
   }
 
-  /** Waits for the steps that the function hasn't awaited. */
-  async finishSteps(): Promise<void> {
-    while (this.#step !== null) await this.#step;
+  /** Call for each asynchronous write, and return the result to the function. */
+  track<Result>(write: Promise<Result>): Promise<Result> {
+    if (this.isOver) return write;
+    const result = new WritePromise<Result>((resolve) => resolve(write));
+    this.#unfinished.add(result);
+    result.then(
+      () => this.#unfinished.delete(result),
+      () => result.hasFailed = true,
+    );
+    result.isAwaited = false;
+    return result;
+  }
+
+  /** Call when the function has returned. Waits for its writes, and throws an error that it can't have handled. */
+  async finishWrites(): Promise<void> {
+    for (const write of this.#unfinished) {
+      if (write.hasFailed && write.isAwaited) this.#unfinished.delete(write);
+    }
+    for (const write of this.#unfinished) await write;
   }
 
   /** Returns false after a conflict. */
   async commit(): Promise<boolean> {
     const { atomic } = this;
     if (this.#writes.size + this.#cleared.length === 0 && !this.hasMessages) {
-      if (this.#overdue === null) return true;
-      // Only the cluster's clock can tell whether the key has expired.
-      const { keyBytes: key, createRevision } = this.#overdue;
-      return await this.#holds([{ key, createRevision }]);
+      return true;
     }
     for (const one of [...this.guards, ...this.#checks()]) atomic.guard(one);
     for (const span of this.#cleared) this.#deleteAroundWrites(span);
@@ -223,7 +253,12 @@ export class Attempt {
     }
     const { ok, revision } = await atomic.commit();
     if (ok) this.committedAt = revision;
-    else if (this.guards.length > 0 && !await this.#holds(this.guards)) {
+    else if (this.guards.length > 0) {
+      const check = { compares: this.guards };
+      const options = this.#deadline.left();
+      if ((await this.requests.transact(check, options)).succeeded) {
+        return false;
+      }
       const text = "A guard of the transaction doesn't hold: its lock is lost";
       throw new DkvError("LEASE_NOT_FOUND", text);
     }
@@ -249,15 +284,13 @@ export class Attempt {
   }
 
   #note(name: string, entry: Entry | null): Entry | null {
-    this.#reads.set(name, entry);
-    if (entry !== null && this.#revision > 0) this.#noteTtl(entry);
+    this.#reads.set(name, entry?.modRevision ?? 0);
+    this.#cached.set(name, entry);
+    this.#cachedBytes += entry?.value.length ?? 0;
+    if (this.#cachedBytes <= CACHED_BYTES_MAX) return entry;
+    this.#cached.clear();
+    this.#cachedBytes = 0;
     return entry;
-  }
-
-  /** A read at a revision sees the keys that have expired, but were not deleted by then. */
-  #noteTtl(entry: Entry): void {
-    const endMs = this.#overdue?.expiresAtMs ?? this.#startMs;
-    if ((entry.expiresAtMs ?? Infinity) <= endMs) this.#overdue = entry;
   }
 
   /** Chooses the revision of all reads. Returns the result of `read` if it has served for that. */
@@ -266,7 +299,7 @@ export class Attempt {
     const pin = async () => {
       await this.#firstGet?.catch(() => {});
       const { succeeded, revision, results } = await this.requests.transact(
-        { compares: this.#checks(), then: [read] },
+        { compares: this.#checks(), then: [read], isSnapshot: true },
         this.#deadline.left(),
       );
       this.#revision = revision;
@@ -279,10 +312,7 @@ export class Attempt {
   }
 
   /** Lists stored entries, and widens the range to check with each of them. */
-  async *#scan(
-    range: { start: Uint8Array; end: Uint8Array },
-    options: Pick<ListOptions, "limit" | "reverse" | "keysOnly">,
-  ): AsyncGenerator<Entry, void, undefined> {
+  async *#scan(range: Range, options: Scan): AsyncGenerator<Entry> {
     await this.#pin({ type: "list", range, limit: 1, keysOnly: true });
     const span = spanOf(range);
     const seen = { ...span, count: 0 };
@@ -294,7 +324,6 @@ export class Attempt {
         if (seen.count++ === 0) this.#ranges.push(seen);
         if (options.reverse) seen.start = toLatin1(entry.keyBytes);
         else seen.end = `${toLatin1(entry.keyBytes)}\0`;
-        this.#noteTtl(entry);
         yield entry;
       }
     } catch (error) {
@@ -312,10 +341,11 @@ export class Attempt {
   /** The comparisons that hold if all reads would have the same results now. */
   #checks(): Compare[] {
     const checks: Compare[] = [];
-    for (const [name, entry] of this.#reads) {
-      const key = keyOf(name);
-      checks.push({ key, modRevision: entry?.modRevision ?? 0 });
-      if (this.#ttls.has(name)) checks.push({ key, lease: entry!.lease });
+    for (const [name, modRevision] of this.#reads) {
+      checks.push({ key: keyOf(name), modRevision });
+    }
+    for (const [name, lease] of this.#ttls) {
+      checks.push({ key: keyOf(name), lease });
     }
     for (const { start, end, count } of this.#ranges) {
       // No key is empty, and a comparison needs a key.
@@ -325,11 +355,6 @@ export class Attempt {
       if (count > 0) checks.push({ ...range, relation: "less", modRevision });
     }
     return checks;
-  }
-
-  async #holds(compares: readonly Compare[]): Promise<boolean> {
-    const options = this.#deadline.left();
-    return (await this.requests.transact({ compares }, options)).succeeded;
   }
 
   /** The store changes a key only once per revision, so the delete leaves out the keys that are put again. */
@@ -344,7 +369,7 @@ export class Attempt {
   }
 }
 
-function spanOf({ start, end }: { start: Uint8Array; end: Uint8Array }): Span {
+function spanOf({ start, end }: Range): Span {
   return { start: toLatin1(start), end: toLatin1(end) };
 }
 

@@ -5,8 +5,10 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { type CallOptions, checkBytes, sharingTimeout } from "./arguments.ts";
-import type { Key } from "./keys.ts";
+import { toLatin1 } from "../base/latin1.ts";
+import { shardKeyOf } from "../proto/formats/shard_key.ts";
+import { type CallOptions, checkBytes } from "./arguments.ts";
+import { type Key, toBytes } from "./keys.ts";
 import type {
   DeleteOptions,
   DeleteResult,
@@ -83,14 +85,6 @@ export async function batch(
   return results as OperationResult[];
 }
 
-async function get(
-  requests: Requests,
-  key: Key,
-  options: GetOptions,
-): Promise<Entry | null> {
-  return (await requests.run({ type: "get", key, ...options })).entry;
-}
-
 /**
  * Reads several keys. Keys with the same shard key are read at one revision.
  *
@@ -108,38 +102,24 @@ export async function getMany(
     throw new DkvError("CROSS_SHARD", text);
   }
   const entries = new Map<Key, Entry | null>();
-  const left = sharingTimeout(options, requests);
+  const deadline = requests.deadline(options);
   await Promise.all(groups.map(async (group) => {
-    const isFixed = options.serializable || options.revision ||
-      group.length === 1;
-    const at = isFixed
-      ? {}
-      : { revision: await revisionFor(requests, group, options) };
-    const read = { ...left(), ...at };
+    let read = options;
+    if (!options.serializable && !options.revision && group.length > 1) {
+      // The transactions compare all keys, so that they follow earlier writes of the keys.
+      const revisions = await Promise.all(
+        partsOf(group).map(async (part) => {
+          const compares = part.map((key) => ({ key, version: 0 }));
+          return (await requests.transact({ compares }, options)).revision;
+        }),
+      );
+      read = { revision: Math.max(...revisions), ...deadline.left() };
+    }
     await Promise.all(
-      group.map(async (key) =>
-        entries.set(key, await get(requests, key, read))
-      ),
+      group.map(async (key) => entries.set(key, await requests.get(key, read))),
     );
   }));
   return keys.map((key) => entries.get(key) ?? null);
-}
-
-/** The current revision. Its transactions compare all keys, so that they follow earlier writes of the keys. */
-async function revisionFor(
-  requests: Requests,
-  keys: readonly Key[],
-  call: CallOptions,
-): Promise<number> {
-  const results = await Promise.all(
-    partsOf(keys).map((part) =>
-      requests.transact(
-        { compares: part.map((key) => ({ key, version: 0 })) },
-        call,
-      )
-    ),
-  );
-  return results.reduce((max, { revision }) => Math.max(max, revision), 0);
 }
 
 /**
@@ -168,7 +148,9 @@ function groupsOf(requests: Requests, keys: readonly Key[]): Key[][] {
   const groups = new Map<string, Key[]>();
   for (const key of new Set(keys)) {
     checkBytes("key", key);
-    const shardKey = requests.shardKeyOf(key);
+    const shardKey = requests.store
+      ? ""
+      : toLatin1(shardKeyOf(toBytes(requests.prefix.add(key))));
     groups.get(shardKey)?.push(key) ?? groups.set(shardKey, [key]);
   }
   return [...groups.values()];

@@ -74,7 +74,7 @@ export class Cache implements Disposable {
         write.then(catchUp, catchUp).then(() => this.#wideWrites--);
         return write;
       },
-    }, options);
+    }, { ...options, bytesMax: this.#bytesMax });
   }
 
   /** About how much memory the cached keys take. */
@@ -99,11 +99,7 @@ export class Cache implements Disposable {
     }
     this.misses++;
     const own = slot ?? this.#add(name);
-    const { entry } = await this.#requests.run({
-      type: "get",
-      key,
-      ...options,
-    });
+    const entry = await this.#requests.get(key, options);
     this.#learn(name, entry, own);
     return entry;
   }

@@ -64,6 +64,8 @@ export class ServerLimits {
   callsMax = 100;
   /** The total size of the requests of a call. Only proxies limit it. */
   callBytesMax = Infinity;
+  /** Messages share a POST up to this size, which nginx accepts by default. 0 once a proxy has refused such a POST. */
+  sharedBytesMax = 1_000_000;
 
   /**
    * Recognizes a proxy by a response. Nodes have no limit on a call, but nginx applies its

@@ -32,7 +32,6 @@ import {
   type CallOptions,
   checkArgument,
   checkOptions,
-  type OptionKinds,
 } from "./arguments.ts";
 import {
   CONNECT_OPTIONS,
@@ -49,9 +48,11 @@ import { Databases } from "./databases.ts";
 import { type Endpoint, Endpoints, type RetryOptions } from "./endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
 import { Requests } from "./requests.ts";
+import { Stores } from "./stores.ts";
 import { Tracing } from "./tracing.ts";
 
-export { Keyspace, type NumberLike } from "./keyspace.ts";
+export { Keyspace } from "./keyspace.ts";
+export type { KeyValue, NumberLike } from "./key_value.ts";
 export type {
   CreateDatabaseOptions,
   DatabaseInfo,
@@ -162,13 +163,13 @@ export type {
   JsonReader,
   JsonRecord,
   JsonTx,
+  NoReadOptions,
 } from "./recipes/json_records.ts";
 export type {
   JsonChange,
   JsonMirror,
   JsonOptions,
   JsonView,
-  ViewKeys,
 } from "./recipes/json_view.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";
@@ -181,11 +182,6 @@ export interface CompactOptions extends CallOptions {
    */
   readonly raise?: boolean;
 }
-
-const COMPACT_OPTIONS = {
-  ...CALL_OPTIONS,
-  raise: "boolean",
-} as const satisfies OptionKinds<CompactOptions>;
 
 /**
  * Connects to a cluster. Pass the addresses of all its nodes, so that the client can switch to
@@ -238,7 +234,6 @@ export async function connect(
     // An attempt that does nothing succeeds as soon as a node responds.
     if (!lazy) await all.retry(() => Promise.resolve(), { signal });
   } catch (error) {
-    all.close();
     all.connections.close();
     if (!(error instanceof DkvError) || signal?.aborted) throw error;
     // For the adapters that got this promise: see `adapters/adapter_keys.ts`. They share one client.
@@ -251,7 +246,7 @@ export async function connect(
     throw Object.defineProperty(error, "connectAgain", { value });
   }
   all.isUnsharded = all.shards === 0;
-  return Client.over(all);
+  return new Client(all);
 }
 
 /** Opens no connection yet. */
@@ -303,16 +298,12 @@ export class Client extends Keyspace implements AsyncDisposable {
   readonly #requests: Requests;
   #closed: Promise<void> | undefined;
 
-  private constructor(endpoints: Endpoints) {
-    const requests = Requests.over(endpoints);
+  /** @internal */
+  constructor(endpoints: Endpoints) {
+    const requests = new Requests(new Stores(endpoints));
     super(requests);
     this.#endpoints = endpoints;
     this.#requests = requests;
-  }
-
-  /** @internal */
-  static over(endpoints: Endpoints): Client {
-    return new Client(endpoints);
   }
 
   /** The addresses that were passed to {@linkcode connect}. */
@@ -348,7 +339,7 @@ export class Client extends Keyspace implements AsyncDisposable {
    */
   async compact(revision: number, options: CompactOptions = {}): Promise<void> {
     checkArgument("revision", { kind: "integer", value: revision });
-    checkOptions(options, COMPACT_OPTIONS);
+    checkOptions(options, { ...CALL_OPTIONS, raise: "boolean" });
     const request = { revision, raise: options.raise === true };
     await this.#endpoints.call(KEY_VALUE_COMPACT, request, {
       ...options,
@@ -454,15 +445,22 @@ export class Client extends Keyspace implements AsyncDisposable {
   }
 
   /**
-   * Runs an atomic write of Deno KV, in a database without shards.
+   * Runs an atomic write of Deno KV, in a database without shards. Its keys are without the prefix of their database.
    *
    * @internal
    */
-  atomicWrite(
-    write: api.AtomicWriteRequest,
-    options: CallOptions = {},
-  ): Promise<api.AtomicWriteResponse> {
-    return this.#requests.atomicWrite(write, options);
+  atomicWrite(write: api.AtomicWriteRequest): Promise<api.AtomicWriteResponse> {
+    const { prefix, store } = this.#requests.within(
+      `denokv/${write.database}/`,
+    );
+    const keys = [...write.checks, ...write.mutations].map(({ key }) =>
+      prefix.key(key)
+    );
+    return store!.pipeline.submit({ type: "atomicWrite", ...write }, {
+      write: true,
+      targets: keys.concat(write.enqueues?.[0]?.queue ?? []),
+      convert: (response) => response,
+    });
   }
 
   /**
@@ -476,13 +474,10 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   async #close(): Promise<void> {
     const { connections } = this.#endpoints;
-    const turns = this.#requests.shared.turns.ended;
+    const turns = this.#requests.stores.turns.ended;
     if (turns !== null) await turns;
     const writes = connections.finish();
     if (writes !== null) await writes;
-    for (const feeds of connections.feeds) feeds.close();
-    this.#requests.close();
-    this.#endpoints.close();
     connections.close();
   }
 

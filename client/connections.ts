@@ -15,6 +15,7 @@ import {
 } from "./channel.ts";
 import { ClusterChoice } from "./cluster_choice.ts";
 import type { TlsOptions } from "./connect_target.ts";
+import type { Limits } from "./deadline.ts";
 import { FetchChannel } from "./fetch_channel.ts";
 import { type FullTarget, toBase64Url, toBytes } from "./keys.ts";
 import { DefaultChannel, latestOf, setImmediate } from "./runtime.ts";
@@ -52,6 +53,10 @@ export class NodeConnection {
   constructor(address: string, connecting: Connecting) {
     this.address = address;
     this.#connecting = connecting;
+  }
+
+  get usesFetch(): boolean {
+    return kindOf(this.address) === FetchChannel;
   }
 
   /** The connection for the next call. */
@@ -101,11 +106,9 @@ export class NodeConnection {
 }
 
 /** The limits of a write. With `targets`, it changes only these keys, in the store of `endpoints`. */
-export interface WriteScope {
+export interface WriteScope extends Limits {
   readonly endpoints?: object;
   readonly targets?: readonly FullTarget[];
-  readonly timeoutMs?: number | undefined;
-  readonly signal?: AbortSignal | undefined;
 }
 
 export interface WriteTracker {
@@ -125,6 +128,8 @@ export class Connections {
   inFlightBytes = 0;
   /** The feeds of the client's caches and mirrors, which must know of its writes. */
   readonly feeds: Set<WriteTracker> = new Set();
+  /** What {@linkcode close} ends, newest first: endpoints, pipelines, watches and leases. */
+  readonly dependents: Set<{ close(): void }> = new Set();
   /** Null unless the program uses OpenTelemetry. */
   tracing: Tracing | null = null;
   /** True once the client takes no more calls. */
@@ -234,7 +239,10 @@ export class Connections {
     return new Promise((resolve) => this.#onWritten = resolve);
   }
 
+  /** Rejects everything that is pending. */
   close(): void {
+    for (const feeds of this.feeds) feeds.close();
+    for (const dependent of [...this.dependents].reverse()) dependent.close();
     for (const connection of this.all) connection.close();
   }
 }

@@ -17,9 +17,9 @@ import {
   checkArgument,
   checkOptions,
   type OptionKinds,
-  sharingTimeout,
 } from "./arguments.ts";
 import { hasCode } from "../base/errors.ts";
+import { Deadline } from "./deadline.ts";
 import { Endpoints } from "./endpoints.ts";
 import { toRange } from "./keys.ts";
 
@@ -161,7 +161,7 @@ export class Databases {
     checkOptions(options, CREATE_OPTIONS);
     checkArgument("name", { kind: "text", value: name });
     const { shards = 0, replicas = 0, quota = {}, ...call } = options;
-    const left = sharingTimeout(call, this.#endpoints.connections);
+    const deadline = new Deadline(call, this.#endpoints.connections.timeoutMs);
     await this.#change({
       type: "create",
       name,
@@ -173,7 +173,7 @@ export class Databases {
       ? [name]
       : Array.from({ length: shards }, (_, shard) => `${name}#${shard}`);
     await afterChange(
-      Promise.all(parts.map((part) => this.#awaitLeader(part, left()))),
+      Promise.all(parts.map((part) => this.#awaitLeader(part, deadline))),
       `Database ${name} was created, but does not serve requests yet`,
     );
   }
@@ -237,15 +237,12 @@ export class Databases {
   }
 
   /** Reads from a new database or shard, which only succeeds when it has a leader. */
-  async #awaitLeader(database: string, options: CallOptions): Promise<void> {
+  async #awaitLeader(database: string, deadline: Deadline): Promise<void> {
     const endpoints = new Endpoints(this.#endpoints.connections, database);
-    const all = {
-      range: toRange({ prefix: "" }),
-      revision: 0,
-      serializable: false,
-    };
+    const range = toRange({ prefix: "" });
+    const all = { range, revision: 0, serializable: false };
     try {
-      await endpoints.call(KEY_VALUE_COUNT, all, options);
+      await endpoints.call(KEY_VALUE_COUNT, all, deadline.left());
     } finally {
       endpoints.close();
     }

@@ -23,15 +23,21 @@ function sweep(): void {
   for (const check of checks) check(nowMs);
 }
 
+/** The options of a call, as they are passed on. */
+export interface Limits {
+  readonly timeoutMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
 /** @internal */
 export class Deadline {
   readonly #timeoutMs: number;
   readonly #endMs: number;
   readonly #signal: AbortSignal | undefined;
 
-  constructor(timeoutMs: number, signal: AbortSignal | undefined) {
-    this.#timeoutMs = timeoutMs;
-    this.#endMs = performance.now() + timeoutMs;
+  constructor({ timeoutMs, signal }: Limits, defaultMs = Infinity) {
+    this.#timeoutMs = timeoutMs ?? defaultMs;
+    this.#endMs = performance.now() + this.#timeoutMs;
     this.#signal = signal;
   }
 
@@ -55,13 +61,13 @@ export class Deadline {
     }
   }
 
-  /** Waits for a step that changes nothing. Throws like `left`. */
-  wait<Result>(step: Promise<Result>): Promise<Result> {
+  /** Waits for a step that changes nothing. Throws like `left`; `failure` says what has not happened in time. */
+  wait<Result>(step: Promise<Result>, failure?: string): Promise<Result> {
     const signal = this.#signal;
     return attend(
       new Promise((resolve, reject) => {
         const check = (nowMs: number) =>
-          nowMs >= this.#endMs && fail(this.#late());
+          nowMs >= this.#endMs && fail(this.#late(failure));
         const abort = () => fail(signal?.reason);
         const fail = (error: unknown) => (end(), reject(error));
         const end = () => {
@@ -77,10 +83,11 @@ export class Deadline {
     );
   }
 
-  #late(): DkvError {
-    return new DkvError(
-      "DEADLINE_EXCEEDED",
-      `The call did not end within ${this.#timeoutMs} ms: the keys kept changing, no node responded, or a function of the program took too long`,
-    );
+  #late(failure?: string): DkvError {
+    const within = `within ${this.#timeoutMs} ms`;
+    const text = failure
+      ? `${failure} ${within}`
+      : `The call did not end ${within}: the keys kept changing, no node responded, or a function of the program took too long`;
+    return new DkvError("DEADLINE_EXCEEDED", text);
   }
 }

@@ -44,6 +44,7 @@ import {
   type Connections,
   type NodeConnection,
 } from "./connections.ts";
+import type { Limits } from "./deadline.ts";
 import { responseReader } from "./messages.ts";
 import { isFinal, Session } from "./session.ts";
 import { keepRequestAlive, SHARED_WORK_MS_MAX } from "./worker_requests.ts";
@@ -80,11 +81,8 @@ export function callOf<Request, Response>(
   return { method, request: encode(method.writeRequest, request) };
 }
 
-/** Options of {@linkcode Endpoints.retry}. */
-export interface RetryOptions {
-  /** Default: the timeout of the client. */
-  readonly timeoutMs?: number | undefined;
-  readonly signal?: AbortSignal | undefined;
+/** Options of {@linkcode Endpoints.retry}. The default timeout is the timeout of the client. */
+export interface RetryOptions extends Limits {
   /** True if an attempt without a response may have changed something. */
   readonly write?: boolean;
   /** For a read, which needn't go to the current node. */
@@ -123,6 +121,15 @@ export class Endpoint {
   /** True if it serves reads from a replica of its own. */
   get hasData(): boolean {
     return this.serving && !this.proxies;
+  }
+
+  /**
+   * True if a write may have had an effect although the node has turned it away for now. A browser sends a POST
+   * again when its connection breaks, so the response may belong to a second copy.
+   */
+  mayHideEffect(error: DkvError | null): boolean {
+    return this.connection.usesFetch &&
+      hasCode(error, "NO_LEADER", "NOT_LEADER", "SHUTTING_DOWN", "OVERLOADED");
   }
 
   /** Starts a call, which can take any number of messages in both directions. */
@@ -217,6 +224,7 @@ export class Endpoints {
   constructor(connections: Connections, database = "") {
     this.connections = connections;
     this.all = connections.all.map((one) => new Endpoint(one, database));
+    connections.dependents.add(this);
   }
 
   /** The node that gets the writes, the leader if possible; null if none is known: call `find`. */
@@ -355,7 +363,9 @@ export class Endpoints {
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           if (error.code === "NO_LEADER") noLeader = error;
-          maybeApplied ||= write && !hadNoEffect(error);
+          // An unreachable node may have received the attempt.
+          maybeApplied ||= write && (!error.noEffect ||
+            error.code === "UNREACHABLE" || endpoint.mayHideEffect(error));
           this.session.hasLostWrites ||= maybeApplied;
           signal?.throwIfAborted(); // The node isn't to blame.
           if (shouldAvoidNode(error)) this.avoid(endpoint, error);
@@ -424,6 +434,7 @@ export class Endpoints {
   }
 
   close(): void {
+    this.connections.dependents.delete(this);
     this.#closing.abort();
     this.#current = null;
     clearInterval(this.#recheck);
@@ -629,9 +640,10 @@ export function isTransient(error: DkvError): boolean {
     error.code === "OUT_OF_ORDER" || error.code === "DATABASE_RESTORING";
 }
 
-/** True if the attempt certainly had no effect. An unreachable node may have received it. */
-function hadNoEffect(error: DkvError): boolean {
-  return error.noEffect && error.code !== "UNREACHABLE";
+/** True if a call that has failed with this error may succeed later. */
+export function isOutage(error: unknown): boolean {
+  return error instanceof DkvError &&
+    (isTransient(error) || error.code === "DEADLINE_EXCEEDED");
 }
 
 const NODE_FAILURES: readonly ErrorCode[] = [

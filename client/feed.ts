@@ -14,6 +14,7 @@
  * @module
  */
 
+import { DkvError } from "../base/errors.ts";
 import { after } from "../base/timer.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import type { OptionKinds } from "./arguments.ts";
@@ -22,14 +23,15 @@ import {
   type WriteScope,
   type WriteTracker,
 } from "./connections.ts";
+import { Deadline } from "./deadline.ts";
 import { delay } from "./endpoints.ts";
 import { isKey, toBytes } from "./keys.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
 import { type Change, Entry } from "./result.ts";
-import type { Store } from "./store.ts";
+import type { Store } from "./stores.ts";
 import { nameOf } from "./turns.ts";
-import type { StoreWatch } from "./watch.ts";
+import { sizeOf, StoreWatch } from "./watch.ts";
 
 /** The options that a cache and a mirror share. */
 export interface LocalOptions {
@@ -73,6 +75,8 @@ export interface Copy {
 }
 
 const STALE_MS_DEFAULT = 2000;
+/** Even a small copy follows the puts of any transaction. */
+const REVISION_BYTES_MIN = 4 * 1024 * 1024;
 /** Several confirmations in a row can fail before a copy is stale. */
 const CONFIRMATIONS_PER_BOUND = 4;
 /** The pause while a watch is being opened again, or catches up. */
@@ -88,6 +92,8 @@ export class Feeds implements WriteTracker {
   readonly prefix: Prefix;
   readonly range: api.Range;
   readonly staleMsMax: number;
+  /** The most that a feed collects of one revision. */
+  readonly revisionBytesMax: number;
   readonly all: readonly Feed[];
   readonly closing: AbortController = new AbortController();
   /** Resolves when all feeds have been confirmed for the first time. */
@@ -97,11 +103,16 @@ export class Feeds implements WriteTracker {
   /** The Unix time of the cluster minus `performance.now()`. This program's own clock may be wrong. */
   #clockOffsetMs = -Infinity;
 
-  constructor(requests: Requests, copy: Copy, options: LocalOptions) {
+  constructor(
+    requests: Requests,
+    copy: Copy,
+    options: LocalOptions & { bytesMax: number },
+  ) {
     this.copy = copy;
     this.prefix = requests.prefix;
     this.range = this.prefix.range({ prefix: "" });
     this.staleMsMax = options.staleMsMax ?? STALE_MS_DEFAULT;
+    this.revisionBytesMax = Math.max(options.bytesMax, REVISION_BYTES_MIN);
     this.all = requests.storesWith(this.range)
       .map((store) => new Feed(store, this));
     const { connections } = this.all[0]!.store.endpoints;
@@ -209,7 +220,7 @@ export class Feed {
 
   /** Ends the current watch, which makes the copy stale. */
   stop(): void {
-    void this.#watch?.return();
+    this.#watch?.close();
     this.#makeStale();
   }
 
@@ -222,19 +233,38 @@ export class Feed {
 
   /** Rejects when the watch has ended. */
   async #follow(): Promise<never> {
-    const { copy, prefix, range } = this.#feeds;
-    let early: Change[][] | null = [];
-    const watch = this.#watch = this.store.watch(range, {
-      prefix,
-      onChanges: (changes) => early?.push(changes) ?? copy.apply(this, changes),
-    });
-    const ended = () => this.#endPause();
-    watch.next().then(ended, ended);
-    const { timeoutMs } = this.store.endpoints.connections;
-    await copy.load(this, await watch.started({ timeoutMs }) - 1);
-    for (const changes of early) copy.apply(this, changes);
-    early = null;
+    const { copy, prefix, range: target } = this.#feeds;
+    const { endpoints } = this.store;
+    // Until the copy is loaded, the changes wait in the watch, whose buffer is bounded.
+    let forward = () => {};
+    const options = { target, prefix, onReady: () => forward() };
+    const watch = this.#watch = new StoreWatch(endpoints, options);
+    watch.signal.onabort = () => this.#endPause();
+    const first = await new Deadline({}, endpoints.connections.timeoutMs)
+      .wait(watch.started.promise, "The watch did not open");
+    await copy.load(this, first - 1);
+    forward = this.#forwarder(watch);
+    forward();
     while (true) await this.#confirm(watch);
+  }
+
+  /** Returns a function that passes the changes of complete revisions to the copy. Its errors end the watch. */
+  #forwarder(watch: StoreWatch): () => void {
+    const { copy, revisionBytesMax } = this.#feeds;
+    const changes: Change[] = [];
+    let bytes = 0;
+    return () => {
+      for (let change; (change = watch.take());) {
+        if (change.revision !== changes.at(-1)?.revision) bytes = 0;
+        bytes += sizeOf(change);
+        changes.push(change);
+      }
+      if (!watch.isWithinRevision) return copy.apply(this, changes.splice(0));
+      if (bytes <= revisionBytesMax) return;
+      // As after a compaction, the copy starts over.
+      const text = `A revision has more than ${revisionBytesMax} bytes`;
+      throw new DkvError("REVISION_COMPACTED", text);
+    };
   }
 
   /** Asks for one confirmation, and waits until the next one is due. */
@@ -247,7 +277,7 @@ export class Feed {
     if (wallMs !== null && this.freshUntilMs === -Infinity) {
       await copy.prepare?.();
     }
-    const counts = this.#askedUntilMs === untilMs && !watch.hasEnded;
+    const counts = this.#askedUntilMs === untilMs && !watch.signal.aborted;
     this.#askedUntilMs = -Infinity;
     if (wallMs !== null && counts) {
       this.freshUntilMs = untilMs;
@@ -257,7 +287,7 @@ export class Feed {
     } else if (this.freshUntilMs <= performance.now()) {
       for (const done of this.#waiters) done();
     }
-    if (watch.hasEnded) return;
+    if (watch.signal.aborted) return;
     const pause = new AbortController();
     this.#endPause = () => pause.abort();
     await delay(

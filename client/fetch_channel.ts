@@ -25,6 +25,7 @@ import {
   noPermission,
   noResponse,
   PING_TICKS,
+  ServerLimits,
   SILENT_TICKS_MAX,
   statusError,
   TICK_MS,
@@ -32,8 +33,6 @@ import {
 } from "./channel.ts";
 import { keepRequestAlive } from "./worker_requests.ts";
 
-/** nginx refuses a body above 1 MiB by default, so messages share a POST only up to this size. */
-const BODY_BYTES_MAX = 1_000_000;
 const WEB_HEADERS = ["content-type", "application/grpc-web+proto"];
 /** Any response to this method shows that the node is alive, and it needs no login. */
 const PING: Method = { path: "/kvstore.v1.Cluster/Status" };
@@ -42,6 +41,7 @@ export class FetchChannel extends Channel<FetchCall> {
   /** Without a slash at the end. */
   readonly #url: string;
   readonly #connecting: Connecting;
+  readonly #limits: ServerLimits;
   /** Runs only while there are calls. */
   #ticker: ReturnType<typeof setInterval> | undefined;
   #silentTicks = 0;
@@ -50,11 +50,18 @@ export class FetchChannel extends Channel<FetchCall> {
   isEstablished = false;
 
   /** `address` is a URL, or `host:port`. */
-  constructor(address: string, { connecting }: { connecting: Connecting }) {
+  constructor(
+    address: string,
+    { connecting, limits = new ServerLimits() }: {
+      connecting: Connecting;
+      limits?: ServerLimits;
+    },
+  ) {
     super(address);
     const scheme = connecting.tls ? "https://" : "http://";
     this.#url = address.includes("://") ? address : scheme + address;
     this.#connecting = connecting;
+    this.#limits = limits;
   }
 
   call(
@@ -65,6 +72,7 @@ export class FetchChannel extends Channel<FetchCall> {
     const call: FetchCall = new FetchCall(handlers, {
       channel: this,
       settings,
+      limits: this.#limits,
       isDuplex: method.kind === "duplex",
       post: (body, signal) => this.#post(method, settings, { body, signal }),
       onData: () => this.#silentTicks = 0,
@@ -117,6 +125,7 @@ export class FetchChannel extends Channel<FetchCall> {
 interface CallContext {
   readonly channel: Channel;
   readonly settings: CallSettings;
+  readonly limits: ServerLimits;
   /** True if the call outlasts the response to a POST, until `end`. */
   readonly isDuplex: boolean;
   post(body: Blob, signal: AbortSignal): Promise<Response>;
@@ -148,9 +157,8 @@ class FetchCall extends ClientCall {
 
   send(message: Uint8Array): void {
     if (this.isClosed) return;
-    if (
-      this.#next === null || this.#next.bytes + message.length > BODY_BYTES_MAX
-    ) {
+    const { sharedBytesMax } = this.#context.limits;
+    if (!this.#next || this.#next.bytes + message.length > sharedBytesMax) {
       this.#next = { parts: [], bytes: 0 };
       keepRequestAlive(this.#post(this.#next.parts));
     }
@@ -222,7 +230,10 @@ class FetchCall extends ClientCall {
   async #read(response: Response): Promise<DkvError | null> {
     const { address } = this.channel;
     const { status, headers, body } = response;
-    if (status === 413) return tooLarge(address);
+    if (status === 413) {
+      if (this.sentMessages > 1) this.#context.limits.sharedBytesMax = 0;
+      return tooLarge(address);
+    }
     if (
       !body || !headers.get("content-type")?.startsWith("application/grpc-web")
     ) {

@@ -1,6 +1,5 @@
 /**
- * Leases: keys that expire unless a program keeps them alive. {@linkcode Lease} renews itself;
- * {@linkcode Leases} makes the individual calls.
+ * Leases: keys that expire unless a program keeps them alive. {@linkcode Lease} renews itself.
  *
  * ```text
  *   granted ───── renewed ───── renewed ─ ─ ─ ✗ ─ ─ ─ ✗ ─ ─ ─ ┐
@@ -17,21 +16,13 @@
 import { DkvError, hasCode } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
 import {
-  KEY_VALUE_GRANT,
   KEY_VALUE_KEEP_ALIVE,
   KEY_VALUE_REVOKE,
-  KEY_VALUE_TIME_TO_LIVE,
 } from "../proto/generated/kvstore_client.ts";
-import { NO_BYTES } from "../base/protobuf.ts";
-import {
-  CALL_OPTIONS,
-  type CallOptions,
-  checkOptions,
-  type OptionKinds,
-} from "./arguments.ts";
+import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
 import { closedError } from "./connections.ts";
 import { callOf, type Endpoints } from "./endpoints.ts";
-import { errorOf, toInteger } from "./messages.ts";
+import { errorOf } from "./messages.ts";
 
 /** Options of {@linkcode Client.grant}. */
 export interface GrantOptions extends CallOptions {
@@ -46,19 +37,6 @@ export interface LeaseOptions extends CallOptions {
   /** Milliseconds until the lease expires after this program crashes; at least 1000. */
   readonly ttlMs: number;
 }
-
-/** @internal */
-export const GRANT_OPTIONS = {
-  ...CALL_OPTIONS,
-  ttlMs: "number",
-  lease: "lease",
-} as const satisfies OptionKinds<GrantOptions>;
-
-/** @internal */
-export const LEASE_OPTIONS = {
-  ...CALL_OPTIONS,
-  ttlMs: "number",
-} as const satisfies OptionKinds<LeaseOptions>;
 
 /** The state of a lease, as {@linkcode Client.timeToLive} returns it. */
 export interface LeaseStatus {
@@ -199,9 +177,7 @@ export class Lease implements AsyncDisposable {
       if (!this.#isRevoked && !this.signal.aborted) this.#renewed(sentMs);
     } catch (error) {
       if (this.#isRevoked || this.signal.aborted) return;
-      const isOver = hasCode(error, "LEASE_NOT_FOUND") ||
-        hasCode(error, "CANCELLED");
-      if (isOver) this.fail(error);
+      if (hasCode(error, "LEASE_NOT_FOUND", "CANCELLED")) this.fail(error);
       else this.#renewIn(RETRY_MS); // Until the timer `#expiry` fires.
     }
   }
@@ -214,90 +190,47 @@ export class Lease implements AsyncDisposable {
 }
 
 /**
- * The leases of one client, and the calls that create, renew, inspect and revoke any lease.
+ * Keeps renewing a lease that was granted or renewed by a call at `sentMs`, until it ends or the client is closed.
  *
  * @internal
  */
-export class Leases {
-  readonly #endpoints: Endpoints;
-  /** The leases that renew themselves. */
-  readonly #open = new Set<Lease>();
+export function renewing(
+  endpoints: Endpoints,
+  granted: { id: bigint; ttlMs: number; sentMs: number },
+): Lease {
+  const { dependents } = endpoints.connections;
+  const dependent = { close: () => lease.fail(closedError()) };
+  const lease = new Lease({
+    keepAlive: (lease, options) => keepAlive(endpoints, lease, options),
+    revoke: (lease, options) => revoke(endpoints, lease, options),
+    ended: () => dependents.delete(dependent),
+  }, granted);
+  dependents.add(dependent);
+  return lease;
+}
 
-  constructor(endpoints: Endpoints) {
-    this.#endpoints = endpoints;
-  }
+/** @internal */
+export async function revoke(
+  endpoints: Endpoints,
+  lease: bigint,
+  options: CallOptions,
+): Promise<void> {
+  const write = { ...options, write: true };
+  await endpoints.call(KEY_VALUE_REVOKE, { lease }, write);
+}
 
-  /** Creates a lease that renews itself. */
-  async open(options: LeaseOptions): Promise<Lease> {
-    const sentMs = performance.now();
-    const { lease: id, ttlMs } = await this.grant(options);
-    return this.renewing({ id, ttlMs, sentMs });
-  }
-
-  /** Keeps renewing a lease that was granted or renewed by a call at `sentMs`. */
-  renewing(granted: { id: bigint; ttlMs: number; sentMs: number }): Lease {
-    const lease = new Lease({
-      keepAlive: (lease, options) => this.keepAlive(lease, options),
-      revoke: (lease, options) => this.revoke(lease, options),
-      ended: () => this.#open.delete(lease),
-    }, granted);
-    this.#open.add(lease);
-    return lease;
-  }
-
-  /** Aborts the signals of the open leases. They expire after their TTL. */
-  close(): void {
-    for (const lease of [...this.#open]) lease.fail(closedError());
-  }
-
-  async grant(
-    options: GrantOptions,
-  ): Promise<{ lease: bigint; ttlMs: number }> {
-    // Unlike the ids that the store chooses, a random id doesn't recur if the database is created again.
-    const { ttlMs, lease: id = randomLeaseId() } = options;
-    const request = { lease: id, ttlMs: toInteger(ttlMs) };
-    await this.#endpoints.call(KEY_VALUE_GRANT, request, {
-      ...options,
-      write: true,
-    });
-    return { lease: id, ttlMs };
-  }
-
-  async revoke(lease: bigint, options: CallOptions): Promise<void> {
-    await this.#endpoints.call(KEY_VALUE_REVOKE, { lease }, {
-      ...options,
-      write: true,
-    });
-  }
-
-  async keepAlive(
-    lease: bigint,
-    options: CallOptions,
-  ): Promise<{ ttlMs: number }> {
-    const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
-    return await this.#endpoints.retry(async (endpoint, attempt) => {
-      const { ttlMs, error } = await endpoint.call(call, attempt);
-      if (error !== null) throw errorOf(error);
-      return { ttlMs };
-    }, { ...options, write: true });
-  }
-
-  async timeToLive(
-    lease: bigint,
-    options: CallOptions & { readonly withKeys?: boolean },
-  ): Promise<LeaseStatus> {
-    const request = {
-      lease,
-      withKeys: options.withKeys === true,
-      key: NO_BYTES,
-    };
-    const { grantedTtlMs, remainingMs, keys } = await this.#endpoints.call(
-      KEY_VALUE_TIME_TO_LIVE,
-      request,
-      options,
-    );
-    return { lease, ttlMs: grantedTtlMs, remainingMs, keys };
-  }
+/** @internal */
+export function keepAlive(
+  endpoints: Endpoints,
+  lease: bigint,
+  options: CallOptions,
+): Promise<{ ttlMs: number }> {
+  const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
+  return endpoints.retry(async (endpoint, attempt) => {
+    const { ttlMs, error } = await endpoint.call(call, attempt);
+    if (error !== null) throw errorOf(error);
+    return { ttlMs };
+  }, { ...options, write: true });
 }
 
 /**

@@ -85,16 +85,25 @@ export function listedKeys(
 }
 
 /** @internal */
+export interface ScanOptions extends ListOptions {
+  /** For a caller that skips entries, and so can't pass a `limit`: how many it will probably take. */
+  readonly expected?: number;
+}
+
+/** @internal */
 export async function* list(
   endpoints: Endpoints,
-  options: Omit<ListOptions, "prefix" | "range"> & {
+  options: Omit<ScanOptions, "prefix" | "range"> & {
     prefix: Prefix;
     range: api.Range;
   },
 ): AsyncGenerator<Entry, void, undefined> {
   const { reverse = false, keysOnly = false, serializable = false } = options;
   let { range, revision = 0, limit: left = Infinity } = options;
-  let entriesMax = FIRST_ENTRIES;
+  let entriesMax = Math.min(
+    Math.ceil(options.expected || Infinity),
+    FIRST_ENTRIES,
+  );
   while (left > 0) {
     const limit = toInteger(Math.min(left, entriesMax));
     const request = encode(writeListRequest, {
@@ -170,6 +179,34 @@ function fetch(
   });
 }
 
+/** Merges the sorted lists of several shards. @internal */
+export async function* merge(
+  lists: readonly AsyncGenerator<Entry, void, undefined>[],
+  { reverse = false, limit = Infinity }: ListOptions,
+): AsyncGenerator<Entry, void, undefined> {
+  const sign = reverse ? -1 : 1;
+  const compare = (a: Entry, b: Entry) =>
+    sign * compareBytes(a.keyBytes, b.keyBytes);
+  try {
+    const firsts = await Promise.all(lists.map((list) => list.next()));
+    const heads = firsts.flatMap(({ value: entry }, at) =>
+      entry ? [{ entry, list: lists[at]! }] : []
+    ).sort((a, b) => compare(a.entry, b.entry));
+    for (let left = limit; left > 0; left--) {
+      const head = heads.shift();
+      if (head === undefined) return;
+      yield head.entry;
+      const { value: entry } = await head.list.next();
+      if (!entry) continue;
+      const after = heads.findIndex((one) => compare(one.entry, entry) > 0);
+      const at = after < 0 ? heads.length : after;
+      heads.splice(at, 0, { entry, list: head.list });
+    }
+  } finally {
+    for (const list of lists) list.return().catch(() => {});
+  }
+}
+
 // ------------------------------------------------------------------ pages
 // Lists in pages, for web pages and APIs. A cursor is the last key of its page, so the next page starts
 // after it, even if keys were added or deleted in the meantime.
@@ -204,7 +241,7 @@ const LIMIT = 100;
 
 /** @internal */
 export async function page<Item extends Pick<Entry, "keyBytes">>(
-  store: { list(options: ListOptions): AsyncIterable<Item> },
+  list: (options: ListOptions & { range: api.Range }) => AsyncIterable<Item>,
   options: PageOptions,
 ): Promise<{ entries: Item[]; cursor: string | null }> {
   const { prefix: _, cursor, limit = LIMIT, ...others } = options;
@@ -215,7 +252,7 @@ export async function page<Item extends Pick<Entry, "keyBytes">>(
   if (range === null) return { entries, cursor: null };
   // One more than the page takes shows whether there is another page.
   for await (
-    const entry of store.list({ ...others, range, limit: limit + 1 })
+    const entry of list({ ...others, range, limit: limit + 1 })
   ) {
     if (entries.length === limit) {
       const { keyBytes } = entries.at(-1)!;

@@ -8,20 +8,15 @@
  */
 
 import { DkvError, hasCode } from "../base/errors.ts";
-import { after, withTimeout } from "../base/timer.ts";
-import {
-  CALL_OPTIONS,
-  type CallOptions,
-  checkBytes,
-  type OptionKinds,
-} from "./arguments.ts";
-import { isTransient } from "./endpoints.ts";
+import { after } from "../base/timer.ts";
+import { type CallOptions, checkBytes } from "./arguments.ts";
+import { Deadline } from "./deadline.ts";
+import { isOutage } from "./endpoints.ts";
 import {
   bytesOf,
   detached,
   type Feed,
   Feeds,
-  LOCAL_OPTIONS,
   type LocalOptions,
 } from "./feed.ts";
 import type { Key } from "./keys.ts";
@@ -32,12 +27,6 @@ import { nameOf } from "./turns.ts";
 
 /** Options of {@linkcode Client.mirror}. `timeoutMs` and `signal` end only the wait for the first copy. */
 export interface MirrorOptions extends LocalOptions, CallOptions {}
-
-/** @internal */
-export const MIRROR_OPTIONS = {
-  ...LOCAL_OPTIONS,
-  ...CALL_OPTIONS,
-} as const satisfies OptionKinds<MirrorOptions>;
 
 const BYTES_DEFAULT = 1024 * 1024 * 1024;
 /** How long before the end of its TTL a key is read again. */
@@ -82,7 +71,7 @@ export class Mirror implements Disposable {
           await catchUp();
           if (!this.isStale) await this.#reread(names ?? []);
         }),
-    }, options);
+    }, { ...options, bytesMax: this.#bytesMax });
   }
 
   /** @internal */
@@ -90,16 +79,10 @@ export class Mirror implements Disposable {
     requests: Requests,
     options: MirrorOptions,
   ): Promise<Mirror> {
-    const { timeoutMs = Infinity, signal } = options;
     const mirror = new Mirror(requests, options);
-    const text = `The mirror was not complete within ${timeoutMs} ms`;
-    const late = () => new DkvError("DEADLINE_EXCEEDED", text);
     try {
-      await withTimeout(mirror.#feeds.confirmed.promise, {
-        timeoutMs,
-        signal,
-        late,
-      });
+      const { promise } = mirror.#feeds.confirmed;
+      await new Deadline(options).wait(promise, "The mirror was not complete");
     } catch (error) {
       mirror.close();
       throw error;
@@ -184,10 +167,9 @@ export class Mirror implements Disposable {
     if (this.#feeds.closing.signal.aborted) {
       return clearTimeout(this.#renewTimer);
     }
-    const isPassing = !(error instanceof DkvError) || isTransient(error) ||
-      ["REVISION_COMPACTED", "DEADLINE_EXCEEDED", "CANCELLED"].includes(
-        error.code,
-      ) || error.code === "QUOTA_EXCEEDED" && !(error instanceof TooLargeError);
+    const isPassing = !(error instanceof DkvError) || isOutage(error) ||
+      ["REVISION_COMPACTED", "CANCELLED"].includes(error.code) ||
+      error.code === "QUOTA_EXCEEDED" && !(error instanceof TooLargeError);
     if (isPassing) return;
     this.#refusals.set(feed, error);
     this.#forget(feed);
@@ -253,7 +235,6 @@ export class Mirror implements Disposable {
           targets: [],
           convert: ({ entry }) => entry && prefix.entry(entry),
           timeoutMs,
-          signal: undefined,
         },
       );
       const isSame = entry?.modRevision === modRevision &&

@@ -628,7 +628,7 @@ export function checkTransaction(transaction: Transaction): void {
 }
 
 export function transactRequest(
-  transaction: Transaction,
+  transaction: CheckedTransaction,
   prefix: Prefix,
 ): api.TransactRequest & { readonly type: "transact" } {
   const requests = (operations: readonly Operation[] = []) =>
@@ -636,22 +636,17 @@ export function transactRequest(
   return {
     type: "transact",
     compares: (transaction.compares ?? []).map((compare) => ({
+      ...compare,
       key: FULL_KEY in compare ? compare.key : prefix.key(compare.key),
       end: compare.end === undefined
         ? undefined
         : prefix.range({ range: { end: compare.end } }).end,
-      count: "count" in compare ? compare.count : undefined,
       relation: compare.relation ?? "equal",
-      version: "version" in compare ? compare.version : undefined,
-      createRevision: "createRevision" in compare
-        ? compare.createRevision
-        : undefined,
-      modRevision: "modRevision" in compare ? compare.modRevision : undefined,
-      value: "value" in compare ? compare.value : undefined,
       lease: "lease" in compare ? toLease(compare.lease) : undefined,
     })),
     then: requests(transaction.then),
     else: requests(transaction.else),
+    isSnapshot: transaction.isSnapshot,
   };
 }
 
@@ -690,13 +685,12 @@ export interface AtomicResult {
   readonly results: TransactResult["results"];
 }
 
-/**
- * `checked` resolves when the asynchronous schemas have accepted the messages of the transaction.
- *
- * @internal
- */
+/** @internal */
 export type CheckedTransaction = Transaction & {
+  /** Resolves when the asynchronous schemas have accepted the messages of the transaction. */
   readonly checked?: Promise<unknown> | undefined;
+  /** See `TransactRequest` in `proto/kvstore.proto`. */
+  readonly isSnapshot?: boolean;
 };
 
 /** @internal */

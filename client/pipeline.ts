@@ -39,6 +39,7 @@ import { blockerOf, CallOrder, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import { cannotReach, type ClientCall, noResponse } from "./channel.ts";
 import { closedError, type Connections } from "./connections.ts";
+import type { Limits } from "./deadline.ts";
 import type { FullTarget } from "./keys.ts";
 import { errorOf, responseReader } from "./messages.ts";
 import {
@@ -110,17 +111,14 @@ export type PipelineResponse<Type> = Extract<
   { readonly type: Type }
 >;
 
-/** How to submit an operation. */
-export interface SubmitOptions<Response, Result> {
+/** How to submit an operation. The default timeout is the timeout of the client. */
+export interface SubmitOptions<Response, Result> extends Limits {
   /** True unless the operation only reads. */
   readonly write: boolean;
   /** On these keys, it keeps its order with other operations. */
   readonly targets: readonly FullTarget[];
   /** Makes the result. A `then` would cost each call another promise. */
   convert(response: Response): Result;
-  /** Undefined for the timeout of the client. */
-  readonly timeoutMs: number | undefined;
-  readonly signal: AbortSignal | undefined;
 }
 
 type PendingFields = Pick<
@@ -174,6 +172,8 @@ class PendingOperation {
   /** Removes the listener from the caller's abort signal. */
   unlisten: (() => void) | null = null;
   attempts = 0;
+  /** The number of the message with its last attempt. */
+  message = 0;
   /** If there is no response by then, the stream counts as dead. */
   responseDueMs = Infinity;
   /** After a failed attempt: when to send it again. */
@@ -241,6 +241,7 @@ export class Pipeline {
   #inFlight = 0;
   #parallel: ParallelGet | null = null;
   #lastId = 0;
+  #lastMessage = 0;
   #scheduled = false;
   #searching = false;
   /** Runs only while there are operations: a client has a pipeline for each shard. */
@@ -251,6 +252,7 @@ export class Pipeline {
     this.#endpoints = endpoints;
     this.#all = endpoints.connections;
     this.#session = endpoints.session;
+    this.#all.dependents.add(this);
   }
 
   /**
@@ -561,6 +563,7 @@ export class Pipeline {
       bytes += OPERATION_HEAD_BYTES + encoded.length;
     }
     this.#inFlight += batch.length;
+    this.#lastMessage++;
     stream.call.queue((writer) => {
       writePipelineRequest(writer, {
         client: this.#session.client,
@@ -572,6 +575,7 @@ export class Pipeline {
       for (const pending of batch) {
         const { encoded, id } = pending;
         stream.inFlight.set(id, pending);
+        pending.message = this.#lastMessage;
         // Protobuf merges the fields of messages that follow each other.
         const opened = writer.open(OPERATIONS_FIELD, encoded.length + 3);
         writePipelineOperation(writer, {
@@ -662,7 +666,9 @@ export class Pipeline {
     stream.inFlight.delete(id);
     this.#landed(pending);
     const error = result.type === "error" ? errorOf(result) : null;
-    if (error?.code === "OUTCOME_UNKNOWN") this.#mayApplyLater(pending);
+    const isUnknown = error?.code === "OUTCOME_UNKNOWN" ||
+      pending.isWrite && stream.endpoint.mayHideEffect(error);
+    if (isUnknown) this.#mayApplyLater(pending);
     if (pending.settled) return;
     if (error !== null) return this.#attemptFailed(stream, { pending, error });
     if (response.confirmedBy === undefined) {
@@ -740,6 +746,8 @@ export class Pipeline {
     // A proxy has cut off the only message, so no node has decoded it, and a retry would end the same way.
     const isRejected = error.code === "REQUEST_TOO_LARGE" &&
       stream.call.sentMessages === 1;
+    // Over fetch, later messages have waited behind the rejected message.
+    const oldest = Math.min(...lost.map(({ message }) => message));
     // A node of another cluster refuses the stream before it reads a message.
     const isUnread = isRejected || error.code === "WRONG_CLUSTER";
     const again: PendingOperation[] = [];
@@ -748,7 +756,7 @@ export class Pipeline {
       if (pending.sequence > 0 && !isUnread) this.#mayApplyLater(pending);
       if (pending.settled) continue;
       pending.error = error;
-      if (isRejected) this.#fail(pending, error);
+      if (isRejected && pending.message === oldest) this.#fail(pending, error);
       else again.push(pending);
     }
     this.#requeue(again);

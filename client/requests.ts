@@ -5,35 +5,15 @@
  * @module
  */
 
-import { assert, hasCode } from "../base/errors.ts";
-import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import { DkvError } from "../base/errors.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { allWrites } from "../base/outcome.ts";
-import { lockPrefix } from "../proto/formats/lock_key.ts";
-import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
-import {
-  KEY_VALUE_COUNT,
-  KEY_VALUE_LOCK,
-  QUEUES_LIST_QUEUES,
-} from "../proto/generated/kvstore_client.ts";
-import { type CallOptions, checkBytes, sharingTimeout } from "./arguments.ts";
-import { Deadline } from "./deadline.ts";
-import type { Endpoints } from "./endpoints.ts";
-import {
-  compareBytes,
-  type FullTarget,
-  type Key,
-  keyAfter,
-  toBytes,
-} from "./keys.ts";
-import type { Leases, LeaseStatus } from "./lease.ts";
-import {
-  type CountOptions,
-  list,
-  listedKeys,
-  type ListOptions,
-} from "./list.ts";
+import { KEY_VALUE_COUNT } from "../proto/generated/kvstore_client.ts";
+import type { CallOptions } from "./arguments.ts";
+import { Deadline, type Limits } from "./deadline.ts";
+import type { FullTarget, Key } from "./keys.ts";
+import { list, listedKeys, merge, type ScanOptions } from "./list.ts";
 import {
   type CheckedTransaction,
   definitionOf,
@@ -48,16 +28,7 @@ import {
 import type { PipelineResponse, Request, SubmitOptions } from "./pipeline.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
-import {
-  checkShardKeys,
-  crossShard,
-  merge,
-  ShardedWatch,
-  Shards,
-} from "./sharded.ts";
-import { Store } from "./store.ts";
-import { Turns } from "./turns.ts";
-import { splitToken, type Watch, type WatchOptions } from "./watch.ts";
+import type { Store, Stores } from "./stores.ts";
 
 /** One operation of {@linkcode Client.batch}. */
 export type BatchOperation = Extract<
@@ -65,114 +36,57 @@ export type BatchOperation = Extract<
   { readonly type: "put" | "get" | "delete" }
 >;
 
-/** What the requests of a client share, whatever their prefix. */
-interface Database {
-  readonly stores: Store | Shards;
-  /** The default timeout of the client. */
-  readonly timeoutMs: number;
-  /** The calls that the pipelines don't have yet. */
-  readonly turns: Turns;
-  /** The transactions that run again after a conflict. */
-  readonly retries: Turns;
-}
-
 /** @internal */
 export class Requests {
+  readonly stores: Stores;
   readonly prefix: Prefix;
-  /** The one store with all keys of this client, or the shards of its database. */
-  readonly #stores: Store | Shards;
-  readonly #database: Database;
+  /** The store with all keys of this client; null if they can be in different shards. */
+  readonly store: Store | null;
   /** True for the requests of a call that has its turn, and so must not wait for another turn. */
   readonly hasTurn: boolean;
+  #root: Requests | undefined;
 
-  private constructor(
-    database: Database,
-    { stores = database.stores, prefix = new Prefix(""), hasTurn = false }: {
-      stores?: Store | Shards;
-      prefix?: Prefix;
-      hasTurn?: boolean;
-    } = {},
+  /** By default, the requests for the whole database. */
+  constructor(
+    stores: Stores,
+    {
+      prefix = new Prefix(""),
+      store = stores.storeWith(prefix.range({ prefix: "" })),
+      hasTurn = false,
+    }: Partial<Pick<Requests, "prefix" | "store" | "hasTurn">> = {},
   ) {
-    this.#database = database;
-    this.#stores = stores;
+    this.stores = stores;
     this.prefix = prefix;
+    this.store = store;
     this.hasTurn = hasTurn;
   }
 
-  /** The timeout of calls that don't have their own. */
-  get timeoutMs(): number {
-    return this.#database.timeoutMs;
+  /** The requests for the keys that start with `start`. */
+  within(start: Key): Requests {
+    const prefix = new Prefix(this.prefix.add(start));
+    return new Requests(this.stores, { prefix });
   }
-
-  /** The requests for a whole database. */
-  static over(endpoints: Endpoints): Requests {
-    const stores = endpoints.shards > 0
-      ? new Shards(endpoints)
-      : new Store(endpoints);
-    const { timeoutMs } = endpoints.connections;
-    return new Requests({
-      stores,
-      timeoutMs,
-      turns: new Turns(),
-      retries: new Turns(),
-    });
-  }
-
-  /** The requests for the keys that start with `start`: in only one shard, if `start` determines the shard. */
-  within(
-    start: Key,
-    prefix: Prefix = new Prefix(this.prefix.add(start)),
-  ): Requests {
-    const store = this.#storeWith(this.prefix.range({ prefix: start }));
-    return new Requests(this.#database, {
-      stores: store ?? this.#stores,
-      prefix,
-    });
-  }
-
-  #root: Requests | undefined;
 
   /** The same requests without the prefix. */
   get root(): Requests {
-    return this.#root ??= new Requests(this.#database, {
-      hasTurn: this.hasTurn,
-    });
+    return this.#root ??= new Requests(this.stores, { hasTurn: this.hasTurn });
   }
 
-  /** See {@linkcode Database}. */
-  get shared(): Pick<Database, "turns" | "retries"> {
-    return this.#database;
+  deadline(limits: Limits): Deadline {
+    return new Deadline(limits, this.stores.endpoints.connections.timeoutMs);
   }
 
-  deadline(
-    { timeoutMs, signal }: Partial<
-      Pick<SubmitOptions<never, never>, keyof CallOptions>
-    >,
-  ): Deadline {
-    return new Deadline(timeoutMs ?? this.#database.timeoutMs, signal);
-  }
-
-  /** @throws {DkvError} CROSS_SHARD in a sharded database, unless all keys have the same shard key. */
-  checkShardKeys(targets: readonly FullTarget[]): void {
-    if (this.#database.stores instanceof Shards) checkShardKeys(targets);
-  }
-
-  /** Runs a call of several steps after the earlier calls on a key. Later calls on the key wait for its end. */
+  /** Runs a call of several steps after the earlier calls on its keys. Later calls on the keys wait for its end. */
   async inTurn<Result>(
-    { key, ...options }: CallOptions & { key: Key },
+    options: Limits & { targets: readonly FullTarget[] },
     call: (requests: Requests, deadline: Deadline) => Promise<Result>,
   ): Promise<Result> {
-    checkBytes("key", key);
-    const { prefix } = this;
+    const { stores, prefix, store } = this;
     const deadline = this.deadline(options);
-    const turn = this.#database.turns.take([prefix.key(key)]);
+    const turn = stores.turns.take(options.targets);
     try {
       await deadline.wait(turn.ready);
-      const requests = new Requests(this.#database, {
-        stores: this.#stores,
-        prefix,
-        hasTurn: true,
-      });
+      const requests = new Requests(stores, { prefix, store, hasTurn: true });
       return await call(requests, deadline);
     } finally {
       turn.end();
@@ -187,55 +101,18 @@ export class Requests {
       & SubmitOptions<PipelineResponse<Sent["type"]>, Result>
       & Pick<CheckedTransaction, "checked">,
   ): Promise<Result> {
-    const { turns } = this.#database;
     const mustWait = options.checked ||
-      !this.hasTurn && turns.isTaken(options.targets);
+      !this.hasTurn && this.stores.turns.isTaken(options.targets);
     if (!mustWait) return pipeline.submit(request, options);
-    const deadline = this.deadline(options);
-    const turn = turns.take(options.targets);
-    return deadline.wait(Promise.all([turn.ready, options.checked])).then(
-      () => {
-        const result = pipeline.submit(request, {
-          ...options,
-          ...deadline.left(),
-        });
-        turn.end();
-        return result;
-      },
-    ).finally(turn.end);
+    return this.inTurn(options, async (_, deadline) => {
+      if (options.checked) await deadline.wait(options.checked);
+      // In an array, so that the turn ends now: from here on, the pipeline keeps the order.
+      return [pipeline.submit(request, { ...options, ...deadline.left() })];
+    }).then(([result]) => result!);
   }
 
-  /** The requests for the keys of the candidates for a lock or an election. */
-  candidates(name: string): Requests {
-    const path = toLatin1(toBytes(this.prefix.add(name)));
-    return this.within(`${name}/`, new Prefix(fromLatin1(lockPrefix(path))));
-  }
-
-  /** Calls `Lock` of `kvstore.proto`. Only the first attempt has all of `timeoutMs`. */
-  lock(
-    request: api.LockRequest & { name: string },
-    options: CallOptions,
-  ): Promise<api.LockResponse> {
-    const name = this.prefix.add(request.name);
-    const { endpoints } = this.#storeWith(this.prefix.add(`${request.name}/`))!;
-    return endpoints.call(KEY_VALUE_LOCK, { ...request, name }, {
-      ...options,
-      firstAttemptMs: options.timeoutMs,
-    });
-  }
-
-  /** @throws {DkvError} CROSS_SHARD unless all keys of this client are in one store. */
-  get leases(): Leases {
-    if (this.#stores instanceof Store) return this.#stores.leases;
-    throw crossShard(
-      'A lease belongs to one shard. Create and use it with a client for a prefix, such as kv.prefix("ann/")',
-    );
-  }
-
-  /** Keys for which this is equal can be used in one transaction. */
-  shardKeyOf(key: Key): string {
-    if (this.#stores instanceof Store) return "";
-    return toLatin1(shardKeyOf(toBytes(this.prefix.add(key))));
+  async get(key: Key, options?: GetOptions): Promise<Entry | null> {
+    return (await this.run({ type: "get", key, ...options })).entry;
   }
 
   /** Runs an operation that needs no transaction. */
@@ -254,7 +131,7 @@ export class Requests {
       timeoutMs: operation.timeoutMs,
       signal: operation.signal,
     };
-    const store = this.#storeWith(targets[0]);
+    const store = this.store ?? this.stores.storeWith(targets[0]);
     if (store !== null) return this.#submit(store, request, options);
     // Only a delete can have a range.
     const deletes = this.storesWith(targets[0]).map(({ pipeline }) =>
@@ -274,8 +151,8 @@ export class Requests {
   ): Promise<TransactResult> {
     const request = transactRequest(transaction, this.prefix);
     const { targets, write } = footprintOf(request);
-    this.checkShardKeys(targets);
-    return this.#submit(this.#storeWith(targets[0] ?? NO_BYTES)!, request, {
+    this.stores.checkShardKeys(targets);
+    return this.#submit(this.storeOf(targets[0] ?? NO_BYTES), request, {
       write,
       targets,
       checked: transaction.checked,
@@ -283,6 +160,15 @@ export class Requests {
       timeoutMs,
       signal,
     });
+  }
+
+  /** The option with which several reads see one state of a range, unless the options fix it or may be stale. */
+  async pin(options: ScanOptions): Promise<GetOptions> {
+    if (options.revision || options.serializable) return {};
+    const keys = listedKeys(options);
+    const then = [{ type: "list", ...keys, limit: 1, keysOnly: true }] as const;
+    const request = { then, isSnapshot: true };
+    return { revision: (await this.transact(request, options)).revision };
   }
 
   /**
@@ -298,7 +184,7 @@ export class Requests {
   ): Promise<TransactResult & api.QueueChangeResponse> {
     const request = transactRequest(transaction, this.prefix);
     const { targets } = footprintOf(request);
-    this.checkShardKeys([queue, ...targets]);
+    this.stores.checkShardKeys([queue, ...targets]);
     if (change.type !== "finish") targets.push(queue);
     const then = [change, ...request.then];
     return this.#submit(this.storeOf(queue), { ...request, then }, {
@@ -314,52 +200,12 @@ export class Requests {
     });
   }
 
-  /** The paths of the queues that have the prefix of this client, sorted. */
-  async queuePaths(options: CallOptions): Promise<Uint8Array[]> {
-    const range = this.prefix.range({ prefix: "" });
-    const paths: Uint8Array[] = [];
-    await Promise.all(
-      this.storesWith(range).map(async ({ endpoints }) => {
-        let start = NO_BYTES;
-        do {
-          const request = { prefix: range.start, start };
-          const page = await endpoints.call(
-            QUEUES_LIST_QUEUES,
-            request,
-            options,
-          );
-          for (const { queue } of page.queues) paths.push(queue);
-          start = page.next;
-        } while (start.length > 0);
-      }),
-    );
-    return paths.sort(compareBytes);
-  }
-
   /** The store of a key that has the prefix of this client already. */
-  storeOf(key: Key): Store {
-    return this.#storeWith(key)!;
+  storeOf(key: FullTarget): Store {
+    return this.store ?? this.stores.storeWith(key)!;
   }
 
-  /** Runs an atomic write of Deno KV. Its keys are without the prefix of their database. */
-  atomicWrite(
-    write: api.AtomicWriteRequest,
-    { timeoutMs, signal }: CallOptions,
-  ): Promise<api.AtomicWriteResponse> {
-    assert(this.#stores instanceof Store, "The database has shards");
-    const prefix = new Prefix(`denokv/${write.database}/`);
-    return this.#stores.pipeline.submit({ type: "atomicWrite", ...write }, {
-      write: true,
-      targets: [...write.checks, ...write.mutations].map(({ key }) =>
-        prefix.key(key)
-      ).concat(write.enqueues?.[0]?.queue ?? []),
-      convert: (response) => response,
-      timeoutMs,
-      signal,
-    });
-  }
-
-  list(options: ListOptions): AsyncGenerator<Entry, void, undefined> {
+  list(options: ScanOptions): AsyncGenerator<Entry, void, undefined> {
     const { prefix } = this;
     const range = prefix.range(listedKeys(options));
     const lists = this.storesWith(range, options.revision).map((
@@ -368,7 +214,7 @@ export class Requests {
     return lists.length === 1 ? lists[0]! : merge(lists, options);
   }
 
-  async count(options: CountOptions): Promise<number> {
+  async count(options: ScanOptions): Promise<number> {
     const { revision = 0, serializable = false } = options;
     const range = this.prefix.range(listedKeys(options));
     const request = { range, revision, serializable };
@@ -381,79 +227,17 @@ export class Requests {
     return responses.reduce((sum, { count }) => sum + count, 0);
   }
 
-  watch(watched: WatchOptions & ListOptions & { key?: Key }): Watch {
-    const { from = "", key } = watched;
-    const options = { ...watched, prefix: this.prefix };
-    const target = key === undefined
-      ? this.prefix.range(listedKeys(watched))
-      : this.prefix.key(key);
-    const revision = typeof from === "number" ? from : 0;
-    const stores = this.storesWith(target, revision);
-    if (stores.length === 1) return stores[0]!.watch(target, options);
-    const token = typeof from === "string" ? from : "";
-    const tokens = splitToken(token, stores.length);
-    return new ShardedWatch(
-      stores.length,
-      (at, take) =>
-        stores[at]!.watch(target, { ...options, from: tokens[at]!, take }),
-    );
-  }
-
-  async timeToLive(
-    lease: bigint,
-    options: CallOptions & { readonly withKeys?: boolean },
-  ): Promise<LeaseStatus> {
-    const status = await this.leases.timeToLive(lease, options);
-    const keys = status.keys.filter((key) => this.prefix.includes(key))
-      .map((key) => this.prefix.strip(key));
-    return { ...status, keys };
-  }
-
-  async ttl(key: Key, options: CallOptions): Promise<number | null> {
-    const range = { start: key, end: keyAfter(toBytes(key)) };
-    const left = sharingTimeout(options, this);
-    // The comparison orders this read with the other calls on the key.
-    const { results: [result] } = await this.transact({
-      compares: [{ key, version: 0, relation: "greater" }],
-      then: [{ type: "list", range, keysOnly: true }],
-    }, options);
-    const lease = result?.type === "list"
-      ? result.entries[0]?.lease
-      : undefined;
-    if (!lease) return lease === undefined ? null : Infinity;
-    try {
-      // The cluster's clock decides, not the clock of this program.
-      const { leases } = this.#storeWith(this.prefix.key(key))!;
-      return (await leases.timeToLive(lease, left())).remainingMs;
-    } catch (error) {
-      if (hasCode(error, "LEASE_NOT_FOUND")) return 0;
-      throw error;
-    }
-  }
-
-  /** Rejects everything that is pending. Only for the requests of a whole database. */
-  close(): void {
-    this.#stores.close();
-  }
-
-  /** Null if the keys can be in different shards. */
-  #storeWith(target: FullTarget): Store | null {
-    return this.#stores instanceof Store
-      ? this.#stores
-      : this.#stores.storeWith(target);
-  }
-
   /**
    * The stores that can have some of these keys: one or all.
    *
    * @throws {DkvError} CROSS_SHARD for a revision of several shards.
    */
   storesWith(target: FullTarget, revision = 0): Store[] {
-    if (this.#stores instanceof Store) return [this.#stores];
-    const store = this.#stores.storeWith(target);
+    const store = this.store ?? this.stores.storeWith(target);
     if (store !== null) return [store];
-    if (revision === 0) return this.#stores.all;
-    throw crossShard(
+    if (revision === 0) return this.stores.all;
+    throw new DkvError(
+      "CROSS_SHARD",
       `Each shard has its own revisions, so revision ${revision} needs a key, or a prefix such as ann/`,
     );
   }

@@ -15,7 +15,7 @@ import {
 import { Attempt, type Commit, type Life } from "./attempt.ts";
 import { delay } from "./endpoints.ts";
 import { checkTarget, isKey, type Key, type Keys, type Value } from "./keys.ts";
-import { listedKeys, type ListOptions } from "./list.ts";
+import { listedKeys, type ListOptions, type ScanOptions } from "./list.ts";
 import type { Compare } from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
 import {
@@ -73,6 +73,17 @@ export class Tx {
   ): AsyncGenerator<Entry, void, undefined> {
     checkOptions(options, LIST);
     checkTarget(options, { optional: true });
+    const { limit = Infinity, ...others } = options;
+    let left = limit;
+    if (left <= 0) return;
+    for await (const entry of this.scan({ ...others, expected: left })) {
+      yield entry;
+      if (--left <= 0) return;
+    }
+  }
+
+  /** Like `list`, without a limit. @internal */
+  async *scan(options: ScanOptions): AsyncGenerator<Entry> {
     const range = this.#prefix.range(listedKeys(options));
     for await (const entry of this.attempt.list(range, options)) {
       yield this.#stripped(entry);
@@ -83,6 +94,7 @@ export class Tx {
   async count(
     keys: Pick<ListOptions, "prefix" | "range"> = {},
   ): Promise<number> {
+    checkOptions(keys, KEYS);
     let count = 0;
     for await (const _ of this.list({ ...keys, keysOnly: true })) count++;
     return count;
@@ -171,7 +183,7 @@ export async function transaction<Result>(
       const attempt = new Attempt(root, { deadline, commit });
       const runAll = async () => {
         const result = await run(new Tx(attempt, requests.prefix));
-        await attempt.finishSteps();
+        await attempt.finishWrites();
         return { result };
       };
       let done: { result: Result } | undefined;
@@ -189,7 +201,7 @@ export async function transaction<Result>(
       const { contested } = attempt;
       // A call that has the turn of its key must not wait for them, because their reads wait for that call.
       if (contested.length > 0 && !root.hasTurn) {
-        turn ??= root.shared.retries.take(contested);
+        turn ??= root.stores.retries.take(contested);
       }
       if (turn) await deadline.wait(turn.ready);
       if (conflicts === 0) continue;

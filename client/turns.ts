@@ -48,6 +48,21 @@ export class Turns {
   }
 }
 
+/** Lets functions wait until other functions have made something true. @internal */
+export class Condition {
+  #change: PromiseWithResolvers<void> | null = null;
+
+  /** Call after each change that a function may wait for. */
+  notify(): void {
+    this.#change?.resolve();
+    this.#change = null;
+  }
+
+  async until(holds: () => boolean): Promise<void> {
+    while (!holds()) await (this.#change ??= Promise.withResolvers()).promise;
+  }
+}
+
 /**
  * The bytes of a key as Latin-1, which sorts like the bytes.
  *

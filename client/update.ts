@@ -17,7 +17,7 @@ import { Deadline } from "./deadline.ts";
 import { type Key, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
-import type { Store } from "./store.ts";
+import type { Store } from "./stores.ts";
 import { nameOf } from "./turns.ts";
 import { attend, keepRequestAlive } from "./worker_requests.ts";
 
@@ -69,7 +69,7 @@ export async function update(
   signal?.throwIfAborted();
   const result = Promise.withResolvers<Uint8Array>();
   const endMs = timeoutMs && performance.now() + timeoutMs;
-  const deadline = new Deadline(timeoutMs ?? Infinity, signal);
+  const deadline = new Deadline({ timeoutMs, signal });
   const one: Update = {
     change,
     writer,
@@ -135,11 +135,7 @@ async function attempt(
   key: Key,
   { round, handOver }: { round: Update[]; handOver(others: Update[]): void },
 ): Promise<void> {
-  const { entry } = await requests.run({
-    type: "get",
-    key,
-    ...limitsOf(round),
-  });
+  const entry = await requests.get(key, limitsOf(round));
   for (const one of round.splice(0)) if (one.state !== "over") round.push(one);
   let value = entry?.value ?? null;
   const outcomes: Outcome[] = [];

@@ -3,9 +3,9 @@
  * connection fails.
  *
  * ```text
- *   stream ─▶ changes ───────────────────▶ buffer ─▶ next()
- *     ▲                                    │
- *     └──── reopened after the last ───────┘
+ *   stream ─▶ changes ───────────────────▶ buffer ─▶ take() ─┬─▶ next()
+ *     ▲                                    │                 │
+ *     └──── reopened after the last ───────┘   other shards ─┘
  *           change in the buffer
  * ```
  *
@@ -16,9 +16,8 @@
  * @module
  */
 
-import { DkvError, unreachable } from "../base/errors.ts";
+import { DkvError, hasCode, unreachable } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
-import { withTimeout } from "../base/timer.ts";
 import {
   KEY_VALUE_WATCH,
   readWatchResponse,
@@ -33,6 +32,7 @@ import {
 import { withCaller } from "./caller.ts";
 import { type CallHandlers, cannotReach, type ClientCall } from "./channel.ts";
 import { closedError } from "./connections.ts";
+import { Deadline } from "./deadline.ts";
 import {
   delay,
   type Endpoint,
@@ -41,17 +41,21 @@ import {
   shouldAvoidNode,
 } from "./endpoints.ts";
 import {
+  checkTarget,
   type FullTarget,
   isKey,
+  type Key,
   rangeOf,
   TARGET,
   type Target,
   toBytes,
 } from "./keys.ts";
-import { list } from "./list.ts";
+import { list, listedKeys, type ListOptions } from "./list.ts";
 import { errorOf, responseReader } from "./messages.ts";
 import type { Prefix } from "./prefix.ts";
-import { type Change, changeOf, type Entry } from "./result.ts";
+import type { Requests } from "./requests.ts";
+import { type Change, changeOf } from "./result.ts";
+import { Condition } from "./turns.ts";
 
 /** Options of {@linkcode Client.watch}. */
 export interface WatchOptions {
@@ -75,8 +79,7 @@ export interface WatchOptions {
   readonly signal?: AbortSignal;
 }
 
-/** @internal */
-export const WATCH_OPTIONS = {
+const WATCH_OPTIONS = {
   ...TARGET,
   from: "position",
   withCurrent: "boolean",
@@ -106,8 +109,8 @@ interface Position {
   changes: number;
 }
 
-/** Why a stream ended: the buffer is full, the watch ended, or an error. */
-type End = "full" | "stopped" | DkvError;
+/** Why a stream ended: an error, or the client has stopped it because the buffer is full or the watch has ended. */
+type End = DkvError | "stopped";
 
 /**
  * The changes of the watched keys, for `for await`. `Client.watch` opens a watch. It ends when the
@@ -139,27 +142,177 @@ export interface Watch<Item = Change>
   [Symbol.asyncIterator](): this;
 }
 
-/** @internal */
-export interface StoreWatchOptions extends WatchOptions {
-  readonly prefix: Prefix;
-  /** Called with each change at the moment at which the token passes it. */
-  readonly take?: (change: Change) => void;
-  /** Gets the changes as soon as their revisions are complete. The iteration then delivers none. */
-  readonly onChanges?: (changes: Change[]) => void;
-}
-
 /**
- * A watch of one database or shard.
+ * A watch of any keys. The changes of each shard stay in order; the changes of different shards have no common
+ * order, and are delivered as they arrive.
  *
  * @internal
  */
-export class StoreWatch implements Watch {
-  readonly #endpoints: Endpoints;
-  readonly #target: FullTarget;
-  readonly #options: StoreWatchOptions;
-  readonly #onEnd: () => void;
-  readonly #started = Promise.withResolvers<number>();
+export class MergedWatch<Item> implements Watch<Item> {
+  readonly #parts: readonly StoreWatch[];
+  readonly #convert: (change: Change) => Item | Promise<Item> | null;
+  readonly #signal: AbortSignal | undefined;
+  /** The parts that may have a change, in the order of arrival. */
+  readonly #ready = new Set<StoreWatch>();
+  readonly #state = new Condition();
   readonly #synced = Promise.withResolvers<void>();
+  #isSynced = false;
+  /** The iteration throws the error, unless it is undefined. */
+  #ended: { error: unknown } | null = null;
+
+  /** `convert` returns null to skip a change. If it rejects, the watch ends. */
+  constructor(
+    requests: Requests,
+    options: WatchOptions & Pick<ListOptions, "prefix" | "range"> & {
+      key?: Key;
+    },
+    convert: (change: Change) => Item | Promise<Item> | null,
+  ) {
+    checkOptions(options, WATCH_OPTIONS);
+    checkTarget(options, { optional: true });
+    const { key, from = "", signal } = options;
+    const revision = typeof from === "number" ? from : 0;
+    if (options.withCurrent && revision !== 0) {
+      throw new TypeError("A watch takes either `from` or `withCurrent`");
+    }
+    const { prefix } = requests;
+    const target = key === undefined
+      ? prefix.range(listedKeys(options))
+      : prefix.key(key);
+    const stores = requests.storesWith(target, revision);
+    const tokens = typeof from === "string" && splitToken(from, stores.length);
+    this.#convert = convert;
+    this.#signal = signal;
+    this.#parts = stores.map(({ endpoints }, at) => {
+      const onReady = () => (this.#ready.add(part), this.#state.notify());
+      const own = {
+        target,
+        prefix,
+        from: tokens ? tokens[at]! : from,
+        onReady,
+      };
+      const part: StoreWatch = new StoreWatch(endpoints, {
+        ...options,
+        ...own,
+      });
+      part.signal.onabort = () => this.#end(part.signal.reason);
+      return part;
+    });
+    this.#synced.promise.catch(() => {}); // `synced` is optional: no unhandled rejection.
+    this.#checkSynced();
+    signal?.addEventListener("abort", this.#onAbort);
+    if (signal?.aborted) this.#onAbort();
+  }
+
+  /** Empty until the watch is open. */
+  get token(): string {
+    return this.#parts.map(({ token }) => token).join();
+  }
+
+  async started(options: CallOptions = {}): Promise<number> {
+    checkOptions(options, CALL_OPTIONS);
+    const all = Promise.all(this.#parts.map(({ started }) => started.promise));
+    const revisions = await new Deadline(options)
+      .wait(all, "The watch did not open");
+    return revisions.length === 1 ? revisions[0]! : 0;
+  }
+
+  async synced(): Promise<void> {
+    await Promise.all([this.started(), this.#synced.promise]);
+  }
+
+  async next(): Promise<IteratorResult<Item, undefined>> {
+    while (true) {
+      this.#checkSynced();
+      const change = this.#take();
+      const item = change && this.#convert(change);
+      if (item instanceof Promise) {
+        item.catch(() => this.return());
+        return { done: false, value: await item };
+      }
+      if (item) return { done: false, value: item };
+      if (change) continue;
+      if (this.#ended !== null) {
+        const { error } = this.#ended;
+        this.#ended = { error: undefined }; // An iterator throws only once.
+        if (error === undefined) return { done: true, value: undefined };
+        throw this.#signal?.reason === error ? error : withCaller(error);
+      }
+      await this.#state.until(() => this.#ready.size > 0 || !!this.#ended);
+    }
+  }
+
+  return(): Promise<IteratorResult<Item, undefined>> {
+    for (const part of this.#parts) part.discard();
+    this.#end(undefined);
+    return Promise.resolve({ done: true, value: undefined });
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.return();
+  }
+
+  /** The parts take turns, so that a busy shard doesn't hold up the others. */
+  #take(): Change | undefined {
+    for (const part of this.#ready) {
+      this.#ready.delete(part);
+      const change = part.take();
+      if (change === undefined) continue;
+      this.#ready.add(part);
+      return change;
+    }
+  }
+
+  /** Call only while the program isn't handling a change. */
+  #checkSynced(): void {
+    if (this.#isSynced || this.#parts.some((one) => one.isInCurrent)) return;
+    this.#isSynced = true;
+    this.#synced.resolve();
+  }
+
+  readonly #onAbort = () => this.#end(this.#signal?.reason);
+
+  #end(error: unknown): void {
+    if (this.#ended !== null) return;
+    this.#ended = { error };
+    this.#signal?.removeEventListener("abort", this.#onAbort);
+    const reason = error ?? closedError();
+    for (const part of this.#parts) part.close(reason);
+    this.#synced.reject(reason);
+    this.#state.notify();
+  }
+}
+
+interface StoreWatchOptions extends Omit<WatchOptions, "signal"> {
+  readonly target: FullTarget;
+  readonly prefix: Prefix;
+  /** Called when `take` may have a change, and after the last of the current entries. */
+  onReady(): void;
+}
+
+/**
+ * Receives the changes of one database or shard.
+ *
+ * @internal
+ */
+export class StoreWatch {
+  /** Resolves with the first revision that the watch covers. */
+  readonly started: PromiseWithResolvers<number> = Promise.withResolvers();
+  /** With `withCurrent`: true until all current entries are consumed. Meanwhile, `#consumed` counts them. */
+  isInCurrent: boolean;
+  readonly #endpoints: Endpoints;
+  readonly #options: StoreWatchOptions;
+  readonly #closing = new AbortController();
+  /** Aborted when the watch has ended, with the reason. The changes that have arrived can still be taken. */
+  readonly signal: AbortSignal = this.#closing.signal;
+  /** Notified when the buffer or `#current` becomes empty. */
+  readonly #taken = new Condition();
+  /** The next of the current entries. */
+  #current: Change | undefined;
   /** Changes that the program has not consumed yet. */
   #buffer: Change[] = [];
   /** The index of the first of them. In V8, `shift` copies a large array each time. */
@@ -173,155 +326,95 @@ export class StoreWatch implements Watch {
   #consumed: Position;
   /** How many changes of that revision an earlier watch has delivered. */
   #skipped: number;
-  /** Calls of `next` that wait for a change. */
-  #waiters: ((outcome: void) => void)[] = [];
-  /** Called when the buffer is empty, if a stream was closed because it was full. */
-  #drained: (() => void) | null = null;
-  #ended: { error: unknown } | null = null;
-  /** Why the watch has ended. `#ended` forgets that when the iteration has thrown. */
-  #endError: unknown;
   /** The end of the id of the watched cluster and shard; empty until it is known. */
   #clusterId: string;
   /** The revision of the store when the last stream was opened. */
   #revision = 0;
-  /** With `withCurrent`: the current entries. Null once they are consumed. */
-  #current: AsyncGenerator<Entry, void> | null = null;
-  /** True until all of them are consumed. Meanwhile, `#consumed` counts them. */
-  #isInCurrent: boolean;
   #openMs = OPEN_MS;
-  /** Ends the current stream, or the pause before the next stream. */
-  #interrupt: () => void = () => {};
   /** Sends a `ConfirmWatch`; null unless a stream is open. */
   #ask: (() => void) | null = null;
   #onAnswer: (wallMs: number | null) => void = () => {};
 
-  constructor(
-    target: FullTarget,
-    options: StoreWatchOptions & { endpoints: Endpoints; onEnd: () => void },
-  ) {
-    this.#endpoints = options.endpoints;
-    this.#onEnd = options.onEnd;
-    this.#target = target;
+  /** @throws {DkvError} CANCELLED if the client is closed. */
+  constructor(endpoints: Endpoints, options: StoreWatchOptions) {
+    if (endpoints.connections.isClosing) throw closedError();
+    endpoints.connections.dependents.add(this);
+    this.#endpoints = endpoints;
     this.#options = options;
-    const { from = 0, withCurrent } = options;
-    if (withCurrent && typeof from === "number" && from !== 0) {
-      throw new TypeError("A watch takes either `from` or `withCurrent`");
-    }
-    const [revision, changes = 0, clusterId = "", isInCurrent] =
-      typeof from === "number"
-        ? [`${from}`]
-        : splitToken(from, 1).join().split(".");
+    const [revision, changes = 0, clusterId = "", isInCurrent] = `${
+      options.from ?? 0
+    }`.split(".");
     this.#next = Number(revision);
     this.#skipped = Number(changes);
     this.#consumed = { revision: this.#next, changes: this.#skipped };
     this.#clusterId = clusterId;
-    this.#isInCurrent = Boolean(this.#next === 0 ? withCurrent : isInCurrent);
-    if (this.#isInCurrent) this.#current = this.#readCurrent();
-    this.#started.promise.catch(() => {}); // `started` is optional: no unhandled rejection.
-    this.#synced.promise.catch(() => {});
-    if (!this.#isInCurrent) this.#synced.resolve();
-    const { signal } = options;
-    if (signal?.aborted) this.end(signal.reason);
-    else {
-      signal?.addEventListener("abort", this.#onAbort);
-      void this.#run();
-    }
+    this.isInCurrent = !!(this.#next === 0 ? options.withCurrent : isInCurrent);
+    const close = (error: unknown) => this.close(error);
+    this.started.promise.then((first) => this.#readCurrent(first)).catch(close);
+    this.#run().catch(close);
   }
 
-  /** Empty until the watch is open. */
+  /** See {@linkcode splitToken}. */
   get token(): string {
-    if (this.#isInCurrent) return this.#tokenAt(this.#consumed);
-    const revision = this.#buffer[this.#first]?.revision ?? this.#next;
-    const isBegun = revision === this.#consumed.revision;
-    return this.#tokenAt(isBegun ? this.#consumed : { revision, changes: 0 });
-  }
-
-  /** The token from which the last change is delivered again. */
-  get previousToken(): string {
-    const { revision, changes } = this.#consumed;
-    return this.#tokenAt({ revision, changes: changes - 1 });
-  }
-
-  #tokenAt({ revision, changes }: Position): string {
+    const consumed = this.#consumed;
+    const revision = this.isInCurrent
+      ? consumed.revision
+      : this.#buffer[this.#first]?.revision ?? this.#next;
     if (revision === 0) return "";
-    const end = this.#isInCurrent ? ".c" : "";
+    const changes = revision === consumed.revision ? consumed.changes : 0;
+    const end = this.isInCurrent ? ".c" : "";
     return `${revision}.${changes}.${this.#clusterId}${end}`;
   }
 
-  async started(options: CallOptions = {}): Promise<number> {
-    checkOptions(options, CALL_OPTIONS);
-    const { timeoutMs = Infinity, signal } = options;
-    signal?.throwIfAborted();
-    const text = `The watch did not open within ${timeoutMs} ms`;
-    return await withTimeout(this.#started.promise, {
-      timeoutMs,
-      signal,
-      late: () => new DkvError("DEADLINE_EXCEEDED", text),
-    });
-  }
-
-  async synced(): Promise<void> {
-    await Promise.all([this.#started.promise, this.#synced.promise]);
-  }
-
-  get hasEnded(): boolean {
-    return this.#ended !== null;
+  /** True if only a part of the latest revision has arrived. */
+  get isWithinRevision(): boolean {
+    return this.#arrived > 0;
   }
 
   /**
-   * Resolves with the Unix time of the cluster once `onChanges` has every change from before this call; with
-   * null if the watch is being reopened or catches up. Make one call at a time. Rejects if the watch has ended.
+   * Resolves with the Unix time of the cluster once every change from before this call has arrived; with null if
+   * the watch is being reopened or catches up. Make one call at a time. Rejects if the watch has ended.
    */
   async confirm(): Promise<number | null> {
-    if (this.#ended !== null) throw this.#endError;
+    this.signal.throwIfAborted();
     this.#ask?.();
     return this.#ask &&
       await new Promise((resolve) => this.#onAnswer = resolve);
   }
 
-  async next(): Promise<IteratorResult<Change, undefined>> {
-    if (this.#current !== null) {
-      const change = await this.#nextCurrent(this.#current);
-      if (change !== null) return { done: false, value: change };
+  /** Consumes the next change; undefined if none has arrived. */
+  take(): Change | undefined {
+    if (this.isInCurrent) {
+      const change = this.#current;
+      if (change !== undefined) this.#consumed.changes++;
+      this.#current = undefined;
+      this.#taken.notify();
+      return change;
     }
-    while (true) {
-      const change = this.#buffer[this.#first];
-      if (change !== undefined) {
-        if (2 * ++this.#first >= this.#buffer.length) {
-          this.#buffer = this.#buffer.slice(this.#first);
-          this.#first = 0;
-        }
-        this.#bufferBytes -= sizeOf(change);
-        if (this.#buffer.length === 0) this.#drained?.();
-        if (this.#isSkipped(change)) continue;
-        this.#options.take?.(change);
-        return { done: false, value: change };
+    while (this.#first < this.#buffer.length) {
+      const change = this.#buffer[this.#first]!;
+      if (2 * ++this.#first >= this.#buffer.length) {
+        this.#buffer = this.#buffer.slice(this.#first);
+        this.#first = 0;
       }
-      if (this.#ended !== null) {
-        const { error } = this.#ended;
-        this.#ended = { error: undefined }; // An iterator throws only once.
-        if (error === undefined) return { done: true, value: undefined };
-        const isAborted = this.#options.signal?.reason === error;
-        throw isAborted ? error : withCaller(error);
-      }
-      await new Promise<void>((resolve) => this.#waiters.push(resolve));
+      this.#bufferBytes -= sizeOf(change);
+      if (this.#buffer.length === 0) this.#taken.notify();
+      if (!this.#isSkipped(change)) return change;
     }
   }
 
-  return(): Promise<IteratorResult<Change, undefined>> {
-    // The token must not skip the discarded changes.
+  /** Drops the changes that were not consumed. The token doesn't skip them. */
+  discard(): void {
     this.#next = this.#buffer[this.#first]?.revision ?? this.#next;
     this.#buffer = [];
-    this.end(undefined);
-    return Promise.resolve({ done: true, value: undefined });
   }
 
-  [Symbol.asyncIterator](): this {
-    return this;
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    await this.return();
+  close(reason: unknown = closedError()): void {
+    this.#endpoints.connections.dependents.delete(this);
+    this.started.reject(reason);
+    this.#current = undefined;
+    this.#taken.notify();
+    this.#closing.abort(reason);
   }
 
   /** Counts a consumed change. True if an earlier watch has delivered it. */
@@ -335,90 +428,46 @@ export class StoreWatch implements Watch {
     return false;
   }
 
-  /** The entries at the revision before the first revision that the watch covers. */
-  async *#readCurrent(): AsyncGenerator<Entry, void> {
-    const first = this.#consumed.revision = await this.started();
-    const keys = { range: rangeOf(this.#target), revision: first - 1 };
-    for await (
-      const entry of list(this.#endpoints, { ...this.#options, ...keys })
-    ) {
-      if (this.#skipped > 0) this.#skipped--;
-      else yield entry;
+  /** Offers the entries at the revision before `first`, one at a time. If that fails, no change follows them. */
+  async #readCurrent(first: number): Promise<void> {
+    if (!this.isInCurrent) return;
+    const { signal } = this, { target, prefix, onReady } = this.#options;
+    this.#consumed.revision = first;
+    const options = { prefix, range: rangeOf(target), revision: first - 1 };
+    for await (const entry of list(this.#endpoints, { ...options, signal })) {
+      if (this.#skipped > 0 && this.#skipped--) continue;
+      signal.throwIfAborted();
+      this.#current = changeOf(entry, { type: "put", previous: null });
+      onReady();
+      await this.#taken.until(() => this.#current === undefined);
     }
-    this.#isInCurrent = false;
+    signal.throwIfAborted();
+    this.isInCurrent = false;
     this.#consumed.changes = 0;
-    this.#synced.resolve();
-  }
-
-  /** The next of the current entries as a change; null after the last entry. */
-  async #nextCurrent(
-    current: AsyncGenerator<Entry, void>,
-  ): Promise<Change | null> {
-    try {
-      const { value: entry } = await current.next();
-      if (entry && this.#ended === null) {
-        this.#consumed.changes++;
-        const change = changeOf(entry, { type: "put", previous: null });
-        this.#options.take?.(change);
-        return change;
-      }
-    } catch (error) {
-      this.end(error);
-    }
-    // Changes must not follow incomplete entries.
-    if (this.#isInCurrent) this.#buffer = [];
-    this.#current = null;
-    return null;
-  }
-
-  readonly #onAbort = () => this.end(this.#options.signal?.reason);
-
-  /** Ends the watch. The iteration throws the error, unless it is undefined. */
-  end(error: unknown): void {
-    if (this.#ended !== null) return;
-    this.#ended = { error };
-    this.#options.signal?.removeEventListener("abort", this.#onAbort);
-    this.#endError = error ?? closedError();
-    this.#started.reject(this.#endError);
-    this.#synced.reject(this.#endError);
-    this.#interrupt();
-    this.#drained?.();
-    this.#wake();
-    this.#onEnd();
-  }
-
-  #wake(): void {
-    const waiters = this.#waiters;
-    this.#waiters = [];
-    for (const resolve of waiters) resolve();
+    onReady();
   }
 
   /** Opens one stream after the other until the watch ends. */
   async #run(): Promise<void> {
+    const { signal } = this;
     let pauseMs = PAUSE_MS_MIN;
-    while (this.#ended === null) {
-      let endpoint: Endpoint;
-      try {
-        endpoint = this.#endpoints.nextReader({ serializable: true }) ??
-          await this.#endpoints.find();
-      } catch (error) {
-        return this.end(error);
-      }
-      if (this.#ended !== null) return;
+    while (!signal.aborted) {
+      const endpoint = this.#endpoints.nextReader({ serializable: true }) ??
+        await this.#endpoints.find();
+      if (signal.aborted) return;
       const before = this.#next;
       const lastedAtMs = performance.now() + this.#openMs + PAUSE_MS_MAX;
-      const end = await this.#stream(endpoint);
+      const error = await this.#stream(endpoint);
       // A proxy ends a quiet stream at every idle timeout, which isn't a reason to back off.
       const hasLasted = performance.now() > lastedAtMs;
       if (this.#next > before || hasLasted) pauseMs = PAUSE_MS_MIN;
-      if (end === "stopped") return;
-      if (end === "full") {
-        await this.#drain();
+      if (error === "stopped") {
+        await this.#taken.until(() => !this.#buffer.length || signal.aborted);
         continue;
       }
-      if (!isTransient(end)) return this.end(end);
-      if (shouldAvoidNode(end)) this.#endpoints.avoid(endpoint, end);
-      await this.#pause(pauseMs * (0.5 + Math.random()));
+      if (!isTransient(error)) throw error;
+      if (shouldAvoidNode(error)) this.#endpoints.avoid(endpoint, error);
+      await delay(pauseMs * (0.5 + Math.random()), signal);
       pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX);
     }
   }
@@ -467,8 +516,10 @@ export class StoreWatch implements Watch {
         failed(error ?? cannotReach(address, "the stream ended")),
     };
     let call = this.#open(endpoint, handlers);
-    this.#interrupt = () => resolve("stopped");
+    const stop = () => resolve("stopped");
+    this.signal.addEventListener("abort", stop);
     return promise.finally(() => {
+      this.signal.removeEventListener("abort", stop);
       clearTimeout(timer);
       call.cancel();
       this.#ask = null;
@@ -483,7 +534,7 @@ export class StoreWatch implements Watch {
     fields: { andConfirm?: true } = {},
   ): ClientCall {
     const call = endpoint.open(KEY_VALUE_WATCH, handlers);
-    const target = this.#target;
+    const { target } = this.#options;
     call.send(encode(writeWatchRequest, {
       type: "create",
       watchId: 1, // The only watch on its stream.
@@ -502,16 +553,18 @@ export class StoreWatch implements Watch {
   #receive(bytes: Uint8Array, answered: () => void): End | null {
     const { header, response } = readWatchResponse(responseReader(bytes));
     // A newer node may send a type of response that this client doesn't know.
-    if (response === null || this.#ended !== null) return null;
+    if (response === null || this.signal.aborted) return null;
     switch (response.type) {
       case "created":
         if (this.#ask === null) answered(); // Otherwise, a confirmation is due.
         this.#openMs = OPEN_MS;
         if (this.#isOtherCluster(response.clusterId, header.revision)) {
-          return replaced();
+          const text =
+            "The cluster or the database was replaced, so the history that this watch needs is gone";
+          return new DkvError("REVISION_COMPACTED", text);
         }
         this.#next = response.fromRevision;
-        this.#started.resolve(response.fromRevision);
+        this.started.resolve(response.fromRevision);
         return null;
       case "confirmed":
         answered();
@@ -527,14 +580,8 @@ export class StoreWatch implements Watch {
           this.#next = response.throughRevision + 1;
           this.#arrived = 0;
         } else this.#arrived += response.events.length;
-        if (this.#options.onChanges !== undefined) {
-          if (this.#arrived === 0) {
-            this.#options.onChanges(this.#buffer.splice(0));
-          }
-          return null;
-        }
-        this.#wake();
-        return this.#bufferBytes > BUFFER_BYTES_MAX ? "full" : null;
+        this.#options.onReady();
+        return this.#bufferBytes > BUFFER_BYTES_MAX ? "stopped" : null;
       case "cancelled":
         return response.error
           ? errorOf(response.error)
@@ -555,23 +602,10 @@ export class StoreWatch implements Watch {
     this.#revision = revision;
     return isOther;
   }
-
-  /** Resolves when the program has consumed all changes, or the watch has ended. */
-  async #drain(): Promise<void> {
-    if (this.#buffer.length === 0 || this.#ended !== null) return;
-    await new Promise<void>((resolve) => this.#drained = resolve);
-    this.#drained = null;
-  }
-
-  #pause(ms: number): Promise<void> {
-    if (this.#ended !== null) return Promise.resolve();
-    const end = new AbortController();
-    this.#interrupt = () => end.abort();
-    return delay(ms, end.signal);
-  }
 }
 
-function sizeOf({ entry, previous, keyBytes }: Change): number {
+/** @internal */
+export function sizeOf({ entry, previous, keyBytes }: Change): number {
   return CHANGE_BYTES + keyBytes.length + (entry?.value.length ?? 0) +
     (previous?.value.length ?? 0);
 }
@@ -583,7 +617,7 @@ function sizeOf({ entry, previous, keyBytes }: Change): number {
  *
  * @throws {DkvError} MALFORMED
  */
-export function splitToken(token: string, shards: number): string[] {
+function splitToken(token: string, shards: number): string[] {
   const tokens = token === "" ? Array(shards).fill("") : token.split(",");
   const isValid = tokens.length === shards &&
     tokens.every((one) => /^(\d{1,15}\.\d{1,15}\.\w*(\.c)?)?$/.test(one));
@@ -592,9 +626,25 @@ export function splitToken(token: string, shards: number): string[] {
   throw new DkvError("MALFORMED", text);
 }
 
-function replaced(): DkvError {
-  return new DkvError(
-    "REVISION_COMPACTED",
-    "The cluster or the database was replaced, so the history that this watch needs is gone",
-  );
+/**
+ * For a caller that reads the present state, and so does without the history: yields null once a watch is open,
+ * and then its changes. After a compaction, it begins again.
+ *
+ * @internal
+ */
+export async function* promptsOf(
+  open: () => Watch,
+): AsyncGenerator<Change | null> {
+  while (true) {
+    const watch = open();
+    try {
+      await watch.started();
+      yield null;
+      return yield* watch;
+    } catch (error) {
+      if (!hasCode(error, "REVISION_COMPACTED")) throw error;
+    } finally {
+      await watch.return();
+    }
+  }
 }

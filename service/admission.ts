@@ -37,6 +37,8 @@ export interface CallOptions extends CallLimits {
 export interface ReadOptions extends CallOptions {
   /** Read what this node has applied, which may be stale. Default: false. */
   readonly serializable?: boolean | undefined;
+  /** Wait for the deletion of all expired keys, not only of the keys that the read names. */
+  readonly isSnapshot?: boolean | undefined;
 }
 
 export interface AdmissionOptions {
@@ -210,7 +212,8 @@ export class Admission {
     if (this.refusalOf(access, options.caller) === null) {
       const isEmpty = options.serializable && !this.#group.isFilled;
       if (isEmpty && usesData(access)) return this.#filled(options);
-      return this.ready(options, keysOf(access));
+      const keys = options.isSnapshot ? undefined : keysOf(access);
+      return this.ready(options, keys);
     }
     const isUnauthenticated =
       this.refusalOfUnauthenticated(options.caller) !== null;

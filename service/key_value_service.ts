@@ -380,9 +380,10 @@ export class KeyValueService {
     waiter: Waiter,
   ): Promise<ResultOf<"transact">> {
     const { caller, timeoutMs, reader, serializable } = waiter;
+    const options = { caller, timeoutMs, reader, serializable };
     return this.inspect(
       footprint,
-      { caller, timeoutMs, reader, serializable, bytesOf: resultBytes },
+      { ...options, isSnapshot: request.isSnapshot, bytesOf: resultBytes },
       (group) =>
         query(request, {
           store: () => group.store,

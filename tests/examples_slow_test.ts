@@ -39,13 +39,13 @@ export async function run(place: string, load: () => Promise<unknown>) {
 const METHODS_WITHOUT: readonly string[] = [
   // Internal.
   "constructor",
-  "fullKey",
   // The example of `grant` shows them.
   "revoke",
   "keepAlive",
   "timeToLive",
   // Internal.
-  "over",
+  "constructor",
+  "constructor",
   "atomicWrite",
   // Every example closes its client with `await using`.
   "close",
@@ -196,7 +196,8 @@ needs(["read"], "docs: the search finds every example", () => {
 });
 
 needs(["read"], "docs: every method of the client has an example", () => {
-  const source = read("client/keyspace.ts") + read("client/client.ts");
+  const source = ["key_value", "keyspace", "client"]
+    .map((name) => read(`client/${name}.ts`)).join("");
   const methods = Array.from(
     source.matchAll(
       /^ {2}\/\*\*((?:(?!\*\/)[^])*)\*\/\n {2}(?:static |async )*(\w+)\(/gm,

@@ -162,9 +162,9 @@ export class AtomicOperation {
    *
    * @throws {TypeError} if an option is out of range, or the value can't be serialized.
    */
-  enqueue(value: unknown, options: KvEnqueueOptions = {}): this {
+  enqueue(value: unknown, options?: KvEnqueueOptions): this {
     const { delay: delayMs = 0, backoffSchedule, keysIfUndelivered = [] } =
-      options;
+      options ?? {};
     checkDelay(delayMs);
     if (backoffSchedule !== undefined) checkBackoff(backoffSchedule);
     const serialized = this.#target.serializer.serialize(value);

@@ -101,6 +101,13 @@ function toKeyPart(part: unknown): KeyPart {
   }
 }
 
+/** Deno KV ignores unknown options, but not an unknown level. */
+export function checkConsistency(level: unknown): void {
+  if (/^(strong|eventual)$/.test(`${level ?? "strong"}`)) return;
+  const expected = "expected `strong` or `eventual`";
+  throw new TypeError(`unknown variant \`${level}\`, ${expected}`);
+}
+
 export function toValue(value: unknown, serializer: KvSerializer): DenoKvValue {
   if (types.isUint8Array(value)) return { encoding: "bytes", data: value };
   if (value instanceof KvU64) {

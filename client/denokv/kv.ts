@@ -14,7 +14,7 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import {
   DENO_KV_QUEUE,
@@ -23,7 +23,7 @@ import {
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { type Client, connect } from "../client.ts";
 import { AtomicOperation, COMMIT_VERSIONSTAMP } from "./atomic.ts";
-import { fromEntry, toKey } from "./codec.ts";
+import { checkConsistency, fromEntry, toKey } from "./codec.ts";
 import { KvListIterator } from "./list.ts";
 import {
   defaultSerializer,
@@ -39,7 +39,7 @@ import type {
   KvListOptions,
   KvListSelector,
 } from "./types.ts";
-import { isTransient } from "../endpoints.ts";
+import { isOutage } from "../endpoints.ts";
 import type { Keyspace } from "../keyspace.ts";
 import { CONNECT_OPTIONS, type ConnectOptions } from "../connect_target.ts";
 import { toBytes } from "../keys.ts";
@@ -153,18 +153,19 @@ export class Kv implements Disposable, AsyncDisposable {
   /** Reads a key. Value and versionstamp are null if it doesn't exist. */
   async get<T = unknown>(
     key: KvKey,
-    _options?: { consistency?: KvConsistencyLevel },
+    options?: { consistency?: KvConsistencyLevel },
   ): Promise<KvEntryMaybe<T>> {
-    const [entry] = await this.getMany<[T]>([key]);
+    const [entry] = await this.getMany<[T]>([key], options);
     return entry;
   }
 
   /** Reads any number of keys, all at one revision. */
   async getMany<T extends readonly unknown[]>(
     keys: readonly [...{ [K in keyof T]: KvKey }],
-    _options?: { consistency?: KvConsistencyLevel },
+    options?: { consistency?: KvConsistencyLevel },
   ): Promise<{ [K in keyof T]: KvEntryMaybe<T[K]> }> {
     this.#checkOpen();
+    checkConsistency(options?.consistency);
     // The empty key can't be written. Nor can the key that replaces it.
     const encoded = keys.map(toKey).map((key) =>
       key.length > 0 ? key : DENO_KV_QUEUES
@@ -325,10 +326,9 @@ export class Kv implements Disposable, AsyncDisposable {
         throw failure.error;
       } catch (error) {
         // Only the current state matters, so new watches do without the history.
-        const mayGoOn = error instanceof DkvError &&
-          (error.code === "REVISION_COMPACTED" || isTransient(error) ||
-            error.code === "DEADLINE_EXCEEDED");
-        if (!mayGoOn) throw error;
+        if (!hasCode(error, "REVISION_COMPACTED") && !isOutage(error)) {
+          throw error;
+        }
       } finally {
         for (const watch of watches) void watch.return();
       }

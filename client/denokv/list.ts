@@ -5,7 +5,7 @@
  */
 
 import { Buffer } from "node:buffer";
-import { toKey } from "./codec.ts";
+import { checkConsistency, toKey } from "./codec.ts";
 import type { KvEntry, KvListOptions, KvListSelector } from "./types.ts";
 import { keyAfter } from "../keys.ts";
 import type { ListOptions } from "../list.ts";
@@ -95,6 +95,7 @@ export class KvListIterator<T> implements AsyncIterableIterator<KvEntry<T>> {
     selector: KvListSelector,
     { cursor, reverse = false, ...options }: KvListOptions,
   ): AsyncGenerator<KvEntry<T>, undefined> {
+    checkConsistency(options.consistency);
     let left = options.limit ?? Infinity;
     const {
       batchSize = Math.min(options.limit ?? BATCH_ENTRIES, BATCH_ENTRIES_MAX),

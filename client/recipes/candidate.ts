@@ -6,27 +6,28 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { fromLatin1 } from "../../base/latin1.ts";
 import { after } from "../../base/timer.ts";
+import { lockPrefix } from "../../proto/formats/lock_key.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
+import { KEY_VALUE_LOCK } from "../../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
+  checkArgument,
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
-import { isTransient } from "../endpoints.ts";
+import { isOutage } from "../endpoints.ts";
+import { KeyValue } from "../key_value.ts";
+import type { Value } from "../keys.ts";
+import type { Lease } from "../lease.ts";
+import { type Compare, withFullKey } from "../operation.ts";
+import { Prefix } from "../prefix.ts";
+import { Requests } from "../requests.ts";
 import { holderName } from "../runtime.ts";
-import type { Key, Target, Value } from "../keys.ts";
-import type { Lease, LeaseOptions } from "../lease.ts";
-import type { ListOptions } from "../list.ts";
-import {
-  type Compare,
-  type Transaction,
-  type TransactResult,
-  withFullKey,
-} from "../operation.ts";
-import type { Entry } from "../result.ts";
-import type { Watch, WatchOptions } from "../watch.ts";
+import { nameOf } from "../turns.ts";
+import { promptsOf } from "../watch.ts";
 
 /** Options for waiting for a lock or an election. */
 export interface WaitOptions {
@@ -48,24 +49,12 @@ export const WAIT_OPTIONS = {
   signal: "signal",
 } as const satisfies OptionKinds<WaitOptions>;
 
-/** The methods of `Keyspace` that candidates need. `Keyspace` imports this module, so this module can't import it. */
-export interface CandidateStore {
-  fullKey(key: Key): Key;
-  get(key: Key, options?: CallOptions): Promise<Entry | null>;
-  list(options: ListOptions): AsyncIterable<Entry>;
-  transact(
-    transaction: Transaction,
-    options?: CallOptions,
-  ): Promise<TransactResult>;
-  watch(options: Target & WatchOptions): Watch;
-  lease(options: LeaseOptions): Promise<Lease>;
-}
-
 /** A lock or an election, as its candidates reach it. */
 export interface Contest {
   readonly name: string;
-  /** The keys of its candidates. */
-  readonly candidates: CandidateStore;
+  /** The keys of its candidates, and their prefix in the store. */
+  readonly candidates: KeyValue;
+  readonly prefix: Prefix;
   lock(
     request: Omit<api.LockRequest, "name">,
     options: CallOptions,
@@ -75,6 +64,8 @@ export interface Contest {
 interface CandidateOptions extends WaitOptions {
   /** The value of the candidate's key, for others to read. Default: empty. */
   readonly value?: Value;
+  /** Don't wait for other candidates. */
+  readonly ifFree?: boolean;
 }
 
 const TTL_MS = 10_000;
@@ -92,14 +83,31 @@ class StillQueuedError extends DkvError {
 export interface Candidate {
   readonly contest: Contest;
   readonly lease: Lease;
-  /** Its key in the store, with all prefixes. */
+  /** Its key among the keys of its contest. */
   readonly key: Uint8Array;
   /** The fencing token: the revision that created the key. */
   readonly token: number;
 }
 
+export function contestOf(requests: Requests, name: string): Contest {
+  checkArgument("name", { kind: "text", value: name });
+  const path = requests.prefix.add(name);
+  const store = requests.storeOf(requests.prefix.add(`${name}/`));
+  const prefix = new Prefix(fromLatin1(lockPrefix(nameOf(path))));
+  return {
+    name,
+    prefix,
+    candidates: new KeyValue(new Requests(requests.stores, { prefix, store })),
+    lock: (request, options) =>
+      store.endpoints.call(KEY_VALUE_LOCK, { ...request, name: path }, {
+        ...options,
+        firstAttemptMs: CALL_MS,
+      }),
+  };
+}
+
 /**
- * Enters the queue with a new lease, and resolves when this candidate is first.
+ * Enters the queue with a new lease, and resolves when this candidate is first. Null only with `ifFree`.
  *
  * @throws the reason of the signal; {@linkcode DkvError} DEADLINE_EXCEEDED after `waitMs`,
  * LEASE_NOT_FOUND if the place in the queue was lost.
@@ -107,21 +115,16 @@ export interface Candidate {
 export async function win(
   contest: Contest,
   options: CandidateOptions,
-): Promise<Candidate> {
-  const { name } = contest;
+): Promise<Candidate | null> {
   const { waitMs = Infinity, signal } = options;
   const late = new AbortController();
   const timer = after(waitMs, () => {
-    const text = `${name} was not free within ${waitMs} ms`;
+    const text = `${contest.name} was not free within ${waitMs} ms`;
     late.abort(new DkvError("DEADLINE_EXCEEDED", text));
   });
   const either = signal ? AbortSignal.any([signal, late.signal]) : late.signal;
   try {
-    return (await enter(contest, {
-      ...options,
-      signal: either,
-      ifFree: false,
-    }))!;
+    return await enter(contest, { ...options, signal: either });
   } catch (error) {
     if (error instanceof StillQueuedError && !signal?.aborted) throw error;
     // Not OutcomeUnknownError: a lease without a key expires unnoticed.
@@ -131,36 +134,29 @@ export async function win(
   }
 }
 
-/** Like {@linkcode win}, but returns null instead of waiting for other candidates. */
-export function tryWin(
-  contest: Contest,
-  options: Omit<CandidateOptions, "waitMs">,
-): Promise<Candidate | null> {
-  const { signal = new AbortController().signal } = options;
-  return enter(contest, { ...options, signal, ifFree: true });
-}
-
 /** Creates a lease, and waits with it for the lock. Revokes the lease unless it gets the lock. */
 async function enter(
   contest: Contest,
-  options: CandidateOptions & { signal: AbortSignal; ifFree: boolean },
+  options: CandidateOptions & { signal: AbortSignal },
 ): Promise<Candidate | null> {
-  const { value = "", ttlMs = TTL_MS, signal, ifFree } = options;
+  const { value = "", ttlMs = TTL_MS, signal, ifFree = false } = options;
   const lease = await contest.candidates.lease({ ttlMs, signal });
   const either = AbortSignal.any([signal, lease.signal]);
   const request = { lease: lease.id, holder: holderName(), value, ifFree };
   try {
     for (let revision = 0;;) {
-      const place = await contest.lock({ ...request, revision }, {
-        timeoutMs: CALL_MS,
-        signal: either,
-      }).catch((error) =>
-        either.aborted ? Promise.reject(error) : outlast(error)
-      );
+      const limits = { timeoutMs: CALL_MS, signal: either };
+      const place = await contest.lock({ ...request, revision }, limits)
+        .catch((error) => {
+          // A candidate outlasts an outage for as long as its lease does.
+          if (either.aborted || !isOutage(error)) throw error;
+          return null;
+        });
       if (place === null) continue;
       ({ revision } = place);
       if (place.isHeld) {
-        return { contest, lease, key: place.key, token: revision };
+        const key = contest.prefix.strip(place.key);
+        return { contest, lease, key, token: revision };
       }
       if (revision === 0) break;
     }
@@ -172,13 +168,6 @@ async function enter(
   }
   await revoke(lease);
   return null;
-}
-
-/** A candidate outlasts an outage for as long as its lease does. Throws any other error again. */
-function outlast(error: unknown): null {
-  if (!(error instanceof DkvError)) throw error;
-  if (isTransient(error) || error.code === "DEADLINE_EXCEEDED") return null;
-  throw error;
 }
 
 /** What a held {@linkcode Lock} and a {@linkcode Leadership} have in common. */
@@ -232,7 +221,8 @@ export abstract class Holding implements AsyncDisposable {
    * with this guard changes nothing after the loss, however late it arrives.
    */
   get guard(): Compare {
-    return withFullKey(this.#candidate.key, this.token);
+    const { contest, key, token } = this.#candidate;
+    return withFullKey(contest.prefix.add(key), token);
   }
 
   /** Releases the lock or resigns, for `await using`. */
@@ -250,43 +240,18 @@ export abstract class Holding implements AsyncDisposable {
   /** Aborts the signal at once when somebody revokes the lease, not only at its next renewal. */
   async #watchOwnKey(): Promise<void> {
     const signal = AbortSignal.any([this.signal, this.#left.signal]);
+    const { contest: { candidates }, key, token } = this.#candidate;
+    const open = () => candidates.watch({ key, noPuts: true, signal });
     try {
-      await deleted(this.#candidate, signal);
+      for await (const deletion of promptsOf(open)) {
+        const entry = deletion ? null : await candidates.get(key, { signal });
+        if (entry?.createRevision !== token) break;
+      }
       const text = `${this.name} was lost: its lease ${this.lease} has ended`;
       this.#deleted.abort(new DkvError("LEASE_NOT_FOUND", text));
     } catch (error) {
       // The watch failed, for example because the client was closed, so a loss would go unnoticed.
       if (!signal.aborted) this.#deleted.abort(error);
-    }
-  }
-}
-
-/** The key of a candidate among the keys of its contest. */
-export function ownKey({ contest, key }: Candidate): Uint8Array {
-  return key.subarray(contest.candidates.fullKey("").length);
-}
-
-/** Resolves when the key of the candidate no longer exists. */
-async function deleted(
-  candidate: Candidate,
-  signal: AbortSignal,
-): Promise<void> {
-  const store = candidate.contest.candidates;
-  const key = ownKey(candidate);
-  while (true) {
-    const watch = store.watch({ key, noPuts: true, signal });
-    try {
-      // The watch must be open before the read, so that no deletion between the two is missed.
-      await watch.started();
-      const entry = await store.get(key, { signal });
-      if (entry?.createRevision !== candidate.token) return;
-      await watch.next();
-      return;
-    } catch (error) {
-      // The watch was interrupted for so long that its history was compacted: start again.
-      if (!hasCode(error, "REVISION_COMPACTED")) throw error;
-    } finally {
-      await watch.return();
     }
   }
 }

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { DkvError, hasCode } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -16,13 +16,13 @@ import {
   type Candidate,
   type Contest,
   Holding,
-  ownKey,
   WAIT_OPTIONS,
   type WaitOptions,
   win,
 } from "./candidate.ts";
 import type { Value } from "../keys.ts";
 import type { Entry } from "../result.ts";
+import { promptsOf } from "../watch.ts";
 
 /** Options of {@linkcode Election.campaign}. */
 export type CampaignOptions = WaitOptions;
@@ -70,7 +70,7 @@ export class Election {
   ): Promise<Leadership> {
     checkBytes("value", value);
     checkOptions(options, WAIT_OPTIONS);
-    return new Leadership(await win(this.#contest, { value, ...options }));
+    return new Leadership((await win(this.#contest, { value, ...options }))!);
   }
 
   /**
@@ -97,42 +97,18 @@ export class Election {
     options: CallOptions = {},
   ): AsyncGenerator<Entry | null, void, undefined> {
     checkOptions(options, CALL_OPTIONS);
+    const { timeoutMs: _, ...limits } = options;
+    const open = () => this.#contest.candidates.watch(limits);
     let last: Entry | null | undefined;
-    while (true) {
-      try {
-        for await (const leader of this.#leaders(options)) {
-          const isKnown = last !== undefined &&
-            leader?.modRevision === last?.modRevision;
-          if (!isKnown) yield last = leader;
-        }
-        return;
-      } catch (error) {
-        // Only the current leader matters, so a new watch does without the history.
-        if (!hasCode(error, "REVISION_COMPACTED")) throw error;
+    for await (const change of promptsOf(open)) {
+      // Changes of waiting candidates don't matter, nor do changes older than the last read.
+      const isIrrelevant = change && last &&
+        (change.key !== last.key || change.revision <= last.modRevision);
+      if (isIrrelevant) continue;
+      const leader = await this.leader(options);
+      if (last === undefined || leader?.modRevision !== last?.modRevision) {
+        yield last = leader;
       }
-    }
-  }
-
-  /** Yields the leader whenever it may have changed. */
-  async *#leaders(options: CallOptions): AsyncGenerator<Entry | null> {
-    const { signal } = options;
-    const changes = this.#contest.candidates.watch({
-      prefix: "",
-      ...signal && { signal },
-    });
-    try {
-      await changes.started();
-      let leader = await this.leader(options);
-      yield leader;
-      for await (const { key, revision } of changes) {
-        // Changes of waiting candidates don't matter, nor do changes older than the last read.
-        const isLeader = leader === null || key === leader.key;
-        if (!isLeader || revision <= (leader?.modRevision ?? 0)) continue;
-        leader = await this.leader(options);
-        yield leader;
-      }
-    } finally {
-      await changes.return();
     }
   }
 }
@@ -172,8 +148,7 @@ export class Leadership extends Holding {
    */
   async proclaim(value: Value, options: CallOptions = {}): Promise<void> {
     checkBytes("value", value);
-    const { candidates } = this.#candidate.contest;
-    const key = ownKey(this.#candidate);
+    const { contest: { candidates }, key } = this.#candidate;
     const { succeeded } = await candidates.transact({
       compares: [this.guard],
       then: [{ type: "put", key, value, lease: this.lease }],

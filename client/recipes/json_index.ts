@@ -9,6 +9,8 @@
  *   user/ ff "score" 7 ann                  ann
  * ```
  *
+ * No key of a record contains that byte, so a view also recognizes the entries of views within its prefix.
+ *
  * An entry counts only while its record has that value. So a write around the view can hide a record from an
  * index, but can't make an index return a wrong record, or block a unique value.
  *
@@ -17,10 +19,11 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { fromLatin1, prefixEnd, toLatin1 } from "../../base/latin1.ts";
+import type { Range } from "../../proto/generated/kvstore_client.ts";
 import { checkArgument, checkOptions } from "../arguments.ts";
 import type { Life } from "../attempt.ts";
-import type { Key } from "../keys.ts";
-import type { ListOptions } from "../list.ts";
+import { checkTarget, type Key, toRange } from "../keys.ts";
+import { listedKeys, type ScanOptions } from "../list.ts";
 import type { GetOptions } from "../operation.ts";
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
@@ -54,19 +57,29 @@ export interface IndexProblem {
   readonly problem: "missing" | "duplicate" | "stale";
 }
 
-/**
- * The keys of a view, in a transaction or outside.
- *
- * @internal
- */
+/** The keys of a view, in a transaction or outside, with the methods of `Requests`. @internal */
 export interface Source {
   get(key: Key, options?: GetOptions): Promise<Entry | null>;
-  list(options: ListOptions): AsyncIterable<Entry>;
-  count(options: ListOptions): Promise<number>;
+  list(options: ScanOptions): AsyncIterable<Entry>;
+  count(options: ScanOptions): Promise<number>;
+  pin(options: ScanOptions): Promise<GetOptions>;
 }
 
+/** A key of a view with its record; null for a stale entry, or an entry of another view. @internal */
+export interface Row {
+  readonly entry: Entry;
+  readonly record: Entry | null;
+}
+
+/** `name` is the name of the key of the entry. */
+type Problem = IndexProblem & { readonly name: string };
+
 /** The first key after the records. */
-export const INDEXES = "\xff";
+const INDEXES = "\xff";
+/** How many records a scan handles at the same time: at first, and at most. */
+const [STEP_FIRST, STEP_MAX] = [16, 64];
+/** Later steps have this size, judging by the largest record so far. */
+const STEP_BYTES = 4 * 1024 * 1024;
 const TIMESTAMP =
   /^(?:\d{4}|[+-]\d{6})-\d\d-\d\dT\d\d:\d\d(?::\d\d(?:\.\d{1,3}(\d*))?)?(?:Z|[+-]\d\d:\d\d)$/;
 
@@ -104,13 +117,43 @@ export class Indexes {
     return entries;
   }
 
+  /** Reads the records, or the entries of an index, in steps and at one revision. `limit` counts the rows with a record. */
+  async *scan(
+    source: Source,
+    { limit: left = Infinity, ...options }: ScanOptions & { range: Range },
+  ): AsyncGenerator<Row[]> {
+    if (left <= 0) return;
+    const isIndex = options.range.start[0] === 0xff;
+    const at = { ...options, ...isIndex && await source.pin(options) };
+    const get = (key: Key) => source.get(key, at);
+    const rowsOf = (entries: Entry[]) =>
+      Promise.all(entries.map(async (entry) => {
+        const own = isRecord(entry) ? entry : null;
+        const record = isIndex ? await this.#recordOf({ get }, entry) : own;
+        return { entry, record };
+      }));
+    const step: Entry[] = [];
+    let [size, largest] = [STEP_FIRST, 1];
+    for await (const entry of source.list({ ...at, expected: left })) {
+      if (step.push(entry) < Math.min(size, left)) continue;
+      const rows = await rowsOf(step.splice(0));
+      yield rows;
+      for (const { record } of rows) {
+        largest = Math.max(largest, record?.value.length ?? 0);
+        if (record !== null && --left <= 0) return;
+      }
+      size = Math.min(STEP_BYTES / largest, STEP_MAX);
+    }
+    if (step.length > 0) yield await rowsOf(step);
+  }
+
   /** The record of an entry; null if the entry is stale. */
-  async recordOf(
-    entry: Entry | null,
-    { source, at = {} }: { source: Pick<Source, "get">; at?: GetOptions },
+  async #recordOf(
+    source: Pick<Source, "get">,
+    entry: Entry,
   ): Promise<Entry | null> {
-    if (!entry?.value.length) return null;
-    const record = await source.get(entry.value, at);
+    if (entry.value.length === 0) return null;
+    const record = await source.get(entry.value);
     return this.entriesOf(record).has(toLatin1(entry.keyBytes)) ? record : null;
   }
 
@@ -154,27 +197,46 @@ export class Indexes {
   ): Promise<string | undefined> {
     const entry = await source.get(fromLatin1(name));
     if (entry === null || toLatin1(entry.value) === nameOf(key)) return;
-    return (await this.recordOf(entry, { source }))?.key;
+    return (await this.#recordOf(source, entry))?.key;
   }
 
-  /** The differences that concern a record or, with the field of its index, an entry. */
-  async problemsOf(
-    entry: Entry,
-    { source, index }: { source: Pick<Source, "get">; index: string | null },
-  ): Promise<(IndexProblem & { name: string })[]> {
-    if (index !== null) {
-      if (await this.recordOf(entry, { source })) return [];
-      const name = toLatin1(entry.keyBytes);
-      return [{ index, key: entry.text(), problem: "stale", name }];
+  /** Iterates over the differences between the indexes and the records, in steps and at one revision. */
+  async *problems(
+    source: Source,
+    options: GetOptions,
+  ): AsyncGenerator<Problem[]> {
+    const at = { ...options, ...await source.pin(options) };
+    for (const index of this.all.keys()) {
+      for await (
+        const rows of this.scan(source, { ...at, range: entryRange(index) })
+      ) {
+        yield rows.filter(({ record }) => record === null).map(({ entry }) => {
+          const name = toLatin1(entry.keyBytes);
+          return { index, key: entry.text(), problem: "stale", name };
+        });
+      }
     }
-    const { key, lease } = entry;
-    const problems = [];
-    for (const [name, index] of this.entriesOf(entry)) {
+    const get = (key: Key) => source.get(key, at);
+    for await (const rows of this.scan(source, ofRecords(at))) {
+      const problems = rows.map(({ record }) =>
+        record ? this.#problemsOf({ get }, record) : []
+      );
+      yield (await Promise.all(problems)).flat();
+    }
+  }
+
+  async #problemsOf(
+    source: Pick<Source, "get">,
+    record: Entry,
+  ): Promise<Problem[]> {
+    const { key, lease } = record;
+    const problems: Problem[] = [];
+    for (const [name, index] of this.entriesOf(record)) {
       const found = await source.get(fromLatin1(name));
       if (found?.text() === key && found.lease === lease) continue;
       const owner = await this.otherOwner(source, { name, key });
       const problem = owner === undefined ? "missing" : "duplicate";
-      problems.push({ index, key, problem, name } as const);
+      problems.push({ index, key, problem, name });
     }
     return problems;
   }
@@ -210,7 +272,7 @@ export interface IndexRange<Value> {
 export function entryRange(
   field: string,
   values: IndexRange<unknown> = {},
-): { start: Uint8Array; end: Uint8Array } {
+): Range {
   const keyOf = (value: unknown) => {
     const text = sortable(value instanceof Date ? value.toJSON() : value);
     if (text !== null) return startOf(field) + text;
@@ -227,6 +289,23 @@ export function entryRange(
   const start = "start" in range ? keyOf(range.start) : all;
   const end = "end" in range ? keyOf(range.end) : prefixEnd(all);
   return { start: fromLatin1(start), end: fromLatin1(end) };
+}
+
+/** Limits the `prefix` or `range` of options to the keys before the indexes. @internal */
+export function ofRecords<Options extends ScanOptions>(
+  options: Options,
+): Omit<Options, "prefix" | "range"> & { range: Range } {
+  checkTarget(options, { optional: true });
+  const { prefix: _, range: __, ...others } = options;
+  const { start, end } = toRange(listedKeys(options));
+  const isOpen = end.length === 0 || end[0] === 0xff;
+  const range = { start, end: isOpen ? fromLatin1(INDEXES) : end };
+  return { ...others, range };
+}
+
+/** False for an entry of any view's index. @internal */
+export function isRecord({ keyBytes }: Pick<Entry, "keyBytes">): boolean {
+  return !keyBytes.includes(0xff);
 }
 
 /** @internal */

@@ -5,26 +5,25 @@
  * @module
  */
 
-import { fromLatin1 } from "../../base/latin1.ts";
-import { checkArgument, checkOptions, describe } from "../arguments.ts";
-import type { Life } from "../attempt.ts";
-import { checkTarget, keyAfter, type KeyRange, toRange } from "../keys.ts";
+import type { Range } from "../../proto/generated/kvstore_client.ts";
 import {
-  type CountOptions,
-  type ListOptions,
-  page,
-  PAGE_OPTIONS,
-  type PageOptions,
-} from "../list.ts";
+  checkArgument,
+  checkBytes,
+  checkOptions,
+  describe,
+} from "../arguments.ts";
+import type { Life } from "../attempt.ts";
+import { type ListOptions, page, type PageOptions } from "../list.ts";
 import { GET_OPTIONS, type GetOptions } from "../operation.ts";
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
 import {
   entryRange,
-  INDEXES,
   type Indexes,
   type IndexRange,
   type IndexValue,
+  isRecord,
+  ofRecords,
   type Source,
 } from "./json_index.ts";
 import { parseJson, type StandardSchema, toStored } from "./json_schema.ts";
@@ -45,25 +44,29 @@ export interface JsonPage<Value> {
   readonly cursor: string | null;
 }
 
+/** The options of reads in a transaction, which has its own revision and timeout. */
+export type NoReadOptions = { readonly [Name in keyof GetOptions]?: never };
+
 /** Options of {@linkcode JsonIndex.list}. */
-export type IndexListOptions<Value> =
+export type IndexListOptions<Value, Read = GetOptions> =
   & IndexRange<Value>
-  & Omit<ListOptions, "prefix" | "range" | "keysOnly">;
+  & Pick<ListOptions, "limit" | "reverse">
+  & Read;
 
 /** The records in the order of one field, and then of their keys. Each call reads one revision. */
-export interface JsonIndex<Output, Value> {
+export interface JsonIndex<Output, Value, Read = GetOptions> {
   /** The first record with this value; null if there is none. */
-  get(value: Value, options?: GetOptions): Promise<Output | null>;
+  get(value: Value, options?: Read): Promise<Output | null>;
   /** Iterates over the records. */
   list(
-    options?: IndexListOptions<Value>,
+    options?: IndexListOptions<Value, Read>,
   ): AsyncGenerator<JsonRecord<Output>, void, undefined>;
   /** Returns a page of records, like `Client.page`. */
   page(
-    options?: IndexListOptions<Value> & Pick<PageOptions, "cursor">,
+    options?: IndexListOptions<Value, Read> & Pick<PageOptions, "cursor">,
   ): Promise<JsonPage<Output>>;
   /** Counts the entries of the index, without reading their records. */
-  count(options?: IndexRange<Value> & GetOptions): Promise<number>;
+  count(options?: IndexRange<Value> & Read): Promise<number>;
 }
 
 /** @internal */
@@ -72,60 +75,69 @@ export interface Definition<Input, Output> {
   readonly indexes: Indexes;
 }
 
-/** Returns options with which several reads of a range see the same revision. */
-type Pin = (range: KeyRange, options: GetOptions) => Promise<GetOptions>;
+const KEYS = { prefix: "bytes", range: "object" } as const;
+const VALUES = { equals: "any", range: "object" } as const;
+const LIST = { limit: "number", reverse: "boolean" } as const;
+const PAGE = { ...LIST, limit: "count", cursor: "cursor" } as const;
+const PUT = { lease: "lease", ttlMs: "number", keepTtl: "boolean" } as const;
 
-/** How many records of an index are read at the same time. */
-const RECORDS_PER_STEP = 100;
-const { prefix: _, keysOnly: __, ...INDEX_PAGE } = {
-  ...PAGE_OPTIONS,
-  equals: "any",
-} as const;
+type Kinds = Parameters<typeof checkOptions>[1];
+type Scan = Omit<PageOptions, "range"> & { range: Range };
 
 /** Reads JSON values of one type. Each read throws VALUE_INVALID if a value isn't JSON, or doesn't match the schema. */
-export class JsonReader<Output, Field extends string = never> {
+export class JsonReader<
+  Output,
+  Field extends string = never,
+  Read extends GetOptions = GetOptions,
+> {
   readonly #source: Source;
   readonly #definition: Definition<unknown, Output>;
-  readonly #pin: Pin;
+  /** The table for `Read`. */
+  readonly #readKinds: Kinds;
 
   /** @internal */
   constructor(
     source: Source,
-    definition: Definition<unknown, Output> & { pin: Pin },
+    definition: Definition<unknown, Output>,
+    readKinds: Kinds = GET_OPTIONS,
   ) {
     this.#source = source;
     this.#definition = definition;
-    this.#pin = definition.pin;
+    this.#readKinds = readKinds;
   }
 
   /** Reads a value; null if the key doesn't exist. */
-  async get(key: string, options: GetOptions = {}): Promise<Output | null> {
+  async get(key: string, options?: Read): Promise<Output | null> {
+    checkBytes("key", key);
+    if (options !== undefined) checkOptions(options, this.#readKinds);
     const entry = await this.#source.get(key, options);
     return entry && await parseJson(entry, this.#definition.schema);
   }
 
   /** Iterates over keys and values, like `Client.list`. */
-  async *list(
-    options: Omit<ListOptions, "keysOnly"> = {},
+  list(
+    options?: Omit<ListOptions, "keysOnly"> & Read,
   ): AsyncGenerator<JsonRecord<Output>, void, undefined> {
-    for await (const entry of this.#source.list(ofRecords(options))) {
-      yield await this.#parse(entry);
-    }
+    return this.#list(this.#ofRecords(LIST, options));
   }
 
   /** Returns a page of keys and values, like `Client.page`. */
   async page(
-    options: Omit<PageOptions, "keysOnly"> = {},
+    options?: Omit<PageOptions, "keysOnly"> & Read,
   ): Promise<JsonPage<Output>> {
-    checkOptions(options, PAGE_OPTIONS);
-    const { entries, cursor } = await page(this.#source, ofRecords(options));
-    const records = entries.map((entry) => this.#parse(entry));
-    return { entries: await Promise.all(records), cursor };
+    return await this.#page(this.#ofRecords(PAGE, options));
   }
 
-  /** Counts records, like `Client.count`. */
-  async count(options: CountOptions = {}): Promise<number> {
-    return await this.#source.count(ofRecords(options));
+  /** Counts the records in a `prefix` or `range`, by listing their keys. `timeoutMs` is for each MiB of keys. */
+  async count(
+    options?: Pick<ListOptions, "prefix" | "range"> & Read,
+  ): Promise<number> {
+    let count = 0;
+    const keys = { ...this.#ofRecords({}, options), keysOnly: true };
+    for await (const entry of this.#source.list(keys)) {
+      if (isRecord(entry)) count++;
+    }
+    return count;
   }
 
   /** Returns the index of a field. */
@@ -133,144 +145,129 @@ export class JsonReader<Output, Field extends string = never> {
     field: Name,
   ): JsonIndex<
     Output,
-    Name extends keyof Output ? NonNullable<Output[Name]> : IndexValue
+    Name extends keyof Output ? NonNullable<Output[Name]> : IndexValue,
+    Read
   >;
   by(field: string): JsonIndex<Output, unknown> {
     if (!this.#definition.indexes.all.has(field)) {
       throw new TypeError(`The view has no index ${describe(field)}`);
     }
-    const keysOf = <Options extends IndexRange<unknown>>(options: Options) => {
-      checkOptions(options, INDEX_PAGE);
-      const { equals: _, ...others } = options;
-      return { ...others, range: entryRange(field, options) };
+    const ofIndex = (kinds: Kinds, options: IndexRange<unknown> = {}) => {
+      checkOptions(options, { ...VALUES, ...kinds, ...this.#readKinds });
+      return { ...options, range: entryRange(field, options) };
     };
-    const list = (options: IndexListOptions<unknown> = {}) =>
-      this.#listIndex(keysOf(options));
     return {
-      list,
       get: async (equals, options = {}) => {
-        checkOptions(options, GET_OPTIONS);
-        const { value: first } = await list({ ...options, equals, limit: 1 })
-          .next();
-        return first ? first.value : null;
+        checkOptions(options, this.#readKinds);
+        const first = { ...ofIndex({}, { ...options, equals }), limit: 1 };
+        for await (const { value } of this.#list(first)) return value;
+        return null;
       },
-      page: async (options = {}) => {
-        const source = { list: (part: ListOptions) => this.#scanIndex(part) };
-        const { entries, cursor } = await page(source, keysOf(options));
-        const records = entries.map(({ record }) => this.#parse(record));
-        return { entries: await Promise.all(records), cursor };
-      },
-      count: async (options = {}) => await this.#source.count(keysOf(options)),
+      list: (options) => this.#list(ofIndex(LIST, options)),
+      page: async (options) => await this.#page(ofIndex(PAGE, options)),
+      count: async (options) => await this.#source.count(ofIndex({}, options)),
     };
   }
 
-  async *#listIndex(
-    options: ListOptions,
+  #ofRecords(kinds: Kinds, options: PageOptions = {}): Scan {
+    checkOptions(options, { ...KEYS, ...kinds, ...this.#readKinds });
+    return ofRecords(options);
+  }
+
+  async *#list(
+    scan: Scan,
   ): AsyncGenerator<JsonRecord<Output>, void, undefined> {
-    for await (const { record } of this.#scanIndex(options)) {
+    for await (const { record } of this.#rows(scan)) {
       yield await this.#parse(record);
     }
   }
 
-  /** The keys of the entries in a range of an index that aren't stale, with their records. */
-  async *#scanIndex(
-    { range = {}, limit: left = Infinity, reverse = false, ...options }:
-      ListOptions,
-  ): AsyncGenerator<{ keyBytes: Uint8Array; record: Entry }> {
-    const source = this.#source;
-    const at = await this.#pin(range, options);
-    while (left > 0) {
-      const limit = Math.min(left, RECORDS_PER_STEP);
-      const entries: Entry[] = [];
-      for await (const one of source.list({ ...at, range, reverse, limit })) {
-        entries.push(one);
+  async #page(scan: Scan): Promise<JsonPage<Output>> {
+    const { entries, cursor } = await page((part) => this.#rows(part), scan);
+    const records = entries.map(({ record }) => this.#parse(record));
+    return { entries: await Promise.all(records), cursor };
+  }
+
+  /** The records, each with the key by which it was found. */
+  async *#rows(scan: Scan) {
+    for await (
+      const rows of this.#definition.indexes.scan(this.#source, scan)
+    ) {
+      for (const { entry: { keyBytes }, record } of rows) {
+        if (record !== null) yield { keyBytes, record };
       }
-      const records = await Promise.all(
-        entries.map((one) =>
-          this.#definition.indexes.recordOf(one, { source, at })
-        ),
-      );
-      for (const [place, record] of records.entries()) {
-        if (record === null) continue;
-        left--;
-        yield { keyBytes: entries[place]!.keyBytes, record };
-      }
-      if (entries.length < limit) return;
-      const last = entries.at(-1)!.keyBytes;
-      range = reverse
-        ? { ...range, end: last }
-        : { ...range, start: keyAfter(last) };
     }
   }
 
   async #parse(entry: Entry): Promise<JsonRecord<Output>> {
-    return {
-      key: entry.key,
-      value: await parseJson(entry, this.#definition.schema),
-    };
+    const value = await parseJson(entry, this.#definition.schema);
+    return { key: entry.key, value };
   }
 }
 
 /**
  * A view in a transaction; `JsonView.in` returns it. Await each write before a read that must see it. The
- * writes throw like the writes of the view.
+ * writes throw like the writes of the view. An error that the function doesn't await fails the transaction.
  */
 export class JsonTx<Input, Output = Input, Field extends string = never>
-  extends JsonReader<Output, Field> {
+  extends JsonReader<Output, Field, NoReadOptions> {
   readonly #tx: Tx;
   readonly #definition: Definition<Input, Output>;
 
   /** @internal */
   constructor(tx: Tx, definition: Definition<Input, Output>) {
-    super(tx, { ...definition, pin: () => Promise.resolve({}) });
+    const source: Source = {
+      get: (key) => tx.get(key),
+      list: (options) => tx.scan(options),
+      count: ({ range = {} }) => tx.count({ range }),
+      pin: () => Promise.resolve({}),
+    };
+    super(source, definition, {});
     this.#tx = tx;
     this.#definition = definition;
   }
 
   /** Stores a value. The options mean the same as in `Client.put`. */
-  async put(
+  put(
     key: string,
     value: Input,
     options: Life & { readonly keepTtl?: boolean } = {},
   ): Promise<void> {
-    checkOptions(options, {
-      lease: "lease",
-      ttlMs: "number",
-      keepTtl: "boolean",
-    });
-    await this.#tx.attempt.inOrder(() => this.#write(key, value, options));
+    const { attempt } = this.#tx;
+    return attempt.track(attempt.inOrder(async () => {
+      checkOptions(options, PUT);
+      await this.#write(key, value, options);
+    }));
   }
 
   /** Replaces a value by what `change` makes of it, and returns the new value. The key keeps its TTL. */
-  async update(
+  update(
     key: string,
     change: (current: Output | null) => Input | Promise<Input>,
   ): Promise<Output> {
-    checkArgument("change", { kind: "callback", value: change });
+    const { attempt } = this.#tx;
+    const read = async () => (await this.#tx.get(key))?.text();
     // An earlier update of the key may come in between, so this works like a transaction of its own.
-    while (true) {
-      const read = async () => (await this.#tx.get(key))?.text();
-      const text = await this.#tx.attempt.inOrder(read);
+    const run = async (): Promise<Output> => {
+      checkArgument("change", { kind: "callback", value: change });
+      const text = await attempt.inOrder(read);
+      const old = text === undefined ? null : { key, text: () => text };
       const { schema } = this.#definition;
-      const value = await change(
-        text === undefined
-          ? null
-          : await parseJson({ key, text: () => text }, schema),
-      );
-      const done = await this.#tx.attempt.inOrder(async () =>
+      const value = await change(old && await parseJson(old, schema));
+      const done = await attempt.inOrder(async () =>
         await read() === text &&
         { output: await this.#write(key, value, { keepTtl: true }) }
       );
-      if (done) return done.output;
-    }
+      return done ? done.output : await run();
+    };
+    return attempt.track(run());
   }
 
   /** Deletes a record. */
   delete(key: string): Promise<void> {
-    const { indexes } = this.#definition;
-    return this.#tx.attempt.inOrder(() =>
-      indexes.write(this.#tx, { key, text: null })
-    );
+    const { attempt } = this.#tx, { indexes } = this.#definition;
+    const remove = () => indexes.write(this.#tx, { key, text: null });
+    return attempt.track(attempt.inOrder(remove));
   }
 
   async #write(
@@ -284,24 +281,4 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
     await indexes.write(this.#tx, { key, text, life });
     return output;
   }
-}
-
-/**
- * Limits the `prefix` or `range` of options to the records, which leaves out the entries of indexes.
- *
- * @internal
- */
-export function ofRecords<
-  Options extends Pick<ListOptions, "prefix" | "range">,
->(
-  options: Options,
-): Omit<Options, "prefix" | "range"> & { range: KeyRange } {
-  checkTarget(options, { optional: true });
-  const { prefix = "", range, ...others } = options;
-  const { start, end } = toRange(range ? { range } : { prefix });
-  const isOpen = end.length === 0 || end[0] === 0xff;
-  return {
-    ...others,
-    range: { start, end: isOpen ? fromLatin1(INDEXES) : end },
-  };
 }

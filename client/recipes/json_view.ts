@@ -9,24 +9,16 @@ import {
   CALL_OPTIONS,
   type CallOptions,
   checkArgument,
+  checkBytes,
   checkOptions,
 } from "../arguments.ts";
-import {
-  checkTarget,
-  isKey,
-  type Key,
-  type KeyRange,
-  type Keys,
-  type Target,
-  type Value,
-} from "../keys.ts";
-import type { CountOptions, ListOptions } from "../list.ts";
+import { KeyValue } from "../key_value.ts";
+import { checkTarget, isKey, type Keys, type Target } from "../keys.ts";
 import type { Mirror, MirrorOptions } from "../mirror.ts";
 import {
   DELETE_OPTIONS,
   type DeleteOptions,
   type DeleteResult,
-  type GetOptions,
   PUT_OPTIONS,
   type PutOptions,
   type PutResult,
@@ -35,12 +27,13 @@ import { allDeleted, type Requests, sumOf } from "../requests.ts";
 import type { Change, Entry } from "../result.ts";
 import { transaction, Tx } from "../transaction.ts";
 import { update, type UpdateWriter } from "../update.ts";
-import type { Watch, WatchOptions } from "../watch.ts";
+import { MergedWatch, type Watch, type WatchOptions } from "../watch.ts";
 import {
-  entryRange,
   Indexes,
   type IndexOptions,
   type IndexProblem,
+  isRecord,
+  ofRecords,
   violation,
 } from "./json_index.ts";
 import {
@@ -48,7 +41,6 @@ import {
   JsonReader,
   type JsonRecord,
   JsonTx,
-  ofRecords,
 } from "./json_records.ts";
 import {
   checkSchema,
@@ -81,35 +73,6 @@ export interface JsonMirror<Value>
   list(): JsonRecord<Value>[];
 }
 
-/** The methods of `Client` on which a view builds. */
-export interface ViewKeys {
-  /** See `Client.get`. */
-  get(key: Key, options?: GetOptions): Promise<Entry | null>;
-  /** See `Client.list`. */
-  list(options?: ListOptions): AsyncGenerator<Entry, void, undefined>;
-  /** See `Client.count`. */
-  count(options?: CountOptions): Promise<number>;
-  /** See `Client.put`. */
-  put(key: Key, value: Value, options?: PutOptions): Promise<PutResult>;
-  /** See `Client.delete`. */
-  delete(
-    target: Key | readonly Key[] | Keys,
-    options?: DeleteOptions,
-  ): Promise<DeleteResult>;
-  /** See `Client.expire`. */
-  expire(
-    key: Key,
-    ttlMs: number | null,
-    options?: CallOptions,
-  ): Promise<boolean>;
-  /** See `Client.watch`. */
-  watch(options?: WatchOptions | (Target & WatchOptions)): Watch;
-  /** See `Client.mirror`. */
-  mirror(prefix: Key, options?: MirrorOptions): Promise<Mirror>;
-}
-
-/** How many records a check, a repair or a delete handles at the same time. */
-const KEYS_PER_STEP = 64;
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /**
@@ -122,34 +85,25 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 export class JsonView<Input, Output = Input, Field extends string = never>
   extends JsonReader<Output, Field> {
   /** The same keys as text and bytes, with the entries of the indexes. Writes to them go around the schema and the indexes. */
-  readonly keys: ViewKeys;
+  readonly keys: KeyValue;
   readonly #requests: Requests;
-  readonly #keysOf: (requests: Requests) => ViewKeys;
   readonly #definition: Definition<Input, Output>;
 
   /** @internal */
   constructor(
     requests: Requests,
-    { keysOf, schema, options }: {
-      keysOf: (requests: Requests) => ViewKeys;
-      schema: StandardSchema<Input, Output> | undefined;
-      options: JsonOptions<Field>;
-    },
+    schema: StandardSchema<Input, Output> | undefined,
+    options: JsonOptions<Field>,
   ) {
     checkSchema(schema);
     checkOptions(options, { indexes: "object" });
     const definition = { schema, indexes: new Indexes(options.indexes ?? {}) };
-    const keys = keysOf(requests);
-    super(keys, {
-      ...definition,
-      pin: (range, at) => pin(requests, range, at),
-    });
+    super(requests, definition);
+    this.keys = new KeyValue(requests);
     this.#requests = requests;
-    this.#keysOf = keysOf;
-    this.keys = keys;
     this.#definition = definition;
     if (this.#hasIndexes) {
-      requests.checkShardKeys([requests.prefix.range({ prefix: "" })]);
+      requests.stores.checkShardKeys([requests.prefix.range({ prefix: "" })]);
     }
   }
 
@@ -159,13 +113,11 @@ export class JsonView<Input, Output = Input, Field extends string = never>
 
   /** Returns the view for use in a transaction of the same client, whatever the prefix of the transaction. */
   in(tx: Tx): JsonTx<Input, Output, Field> {
-    if (tx?.attempt?.requests.shared !== this.#requests.shared) {
+    if (tx?.attempt?.requests.stores !== this.#requests.stores) {
       throw new TypeError("Expected a transaction of the view's client");
     }
-    return new JsonTx(
-      new Tx(tx.attempt, this.#requests.prefix),
-      this.#definition,
-    );
+    const own = new Tx(tx.attempt, this.#requests.prefix);
+    return new JsonTx(own, this.#definition);
   }
 
   /** Stores a value, like `Client.put`. */
@@ -183,16 +135,12 @@ export class JsonView<Input, Output = Input, Field extends string = never>
       options;
     Promise.resolve(stored).catch(() => {}); // The error is thrown in the turn.
     if (!this.#hasIndexes) {
-      return await this.#requests.inTurn(
-        { ...options, key },
-        async (requests, deadline) => {
-          const { text } = await deadline.wait(Promise.resolve(stored));
-          return await this.#keysOf(requests).put(key, text, {
-            ...options,
-            ...deadline.left(),
-          });
-        },
-      );
+      const turn = this.#turnOf(key, options);
+      return await this.#requests.inTurn(turn, async (requests, deadline) => {
+        const { text } = await deadline.wait(Promise.resolve(stored));
+        const left = { ...options, ...deadline.left() };
+        return await new KeyValue(requests).put(key, text, left);
+      });
     }
     const { old, revision } = await this.#rewrite(key, options, async (tx) => ({
       text: (await stored).text,
@@ -252,6 +200,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   ): Promise<DeleteResult> {
     checkOptions(options, DELETE_OPTIONS);
     const isKeys = !isKey(target) && !("length" in target);
+    if (isKeys) checkOptions(target, { prefix: "bytes", range: "object" });
     if (isKeys) checkTarget(target);
     if (!this.#hasIndexes) {
       return await this.keys.delete(
@@ -259,26 +208,23 @@ export class JsonView<Input, Output = Input, Field extends string = never>
         options,
       );
     }
+    const { returnPrevious, ...call } = options;
     const remove = async (key: string) => {
-      const { old, revision } = await this.#rewrite(
-        key,
-        options,
-        () => ({ text: null }),
-      );
-      return {
-        revision,
-        deleted: old ? 1 : 0,
-        previous: old && options.returnPrevious ? [old] : [],
-      };
+      const gone = () => ({ text: null });
+      const { old, revision } = await this.#rewrite(key, call, gone);
+      const previous = old && returnPrevious ? [old] : [];
+      return { revision, deleted: old ? 1 : 0, previous };
     };
     if (typeof target === "string") return await remove(target);
     if ("length" in target) return await allDeleted(target.map(remove));
-    const { returnPrevious: _, ...call } = options;
     const results: DeleteResult[] = [];
-    const records = { ...ofRecords(target), ...call, keysOnly: true };
+    const scan = ofRecords({ ...target, ...call });
     try {
-      for await (const step of inSteps(this.keys.list(records))) {
-        results.push(await allDeleted(step.map(({ key }) => remove(key))));
+      for await (
+        const rows of this.#definition.indexes.scan(this.#requests, scan)
+      ) {
+        const keys = rows.flatMap(({ record }) => record?.key ?? []);
+        results.push(await allDeleted(keys.map(remove)));
       }
     } catch (error) {
       if (results.length === 0) throw error;
@@ -307,47 +253,22 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   watch(
     options: WatchOptions | (Target & WatchOptions) = {},
   ): Watch<JsonChange<Output>> {
-    const watch = this.keys.watch(
+    const parse = (entry: Entry | null) =>
+      entry && parseJson(entry, this.#definition.schema);
+    const convert = async (change: Change) => {
+      const { type, key, revision, isExpired } = change;
+      const value = await parse(change.entry);
+      const previous = await parse(change.previous);
+      const fields = { type, key, revision, isExpired, value, previous };
+      return fields as JsonChange<Output>;
+    };
+    return new MergedWatch(
+      this.#requests,
       "key" in options
         ? options
         : ofRecords<WatchOptions & Partial<Keys>>(options),
+      (change) => isRecord(change) ? convert(change) : null,
     );
-    const parse = (entry: Entry | null) =>
-      entry && parseJson(entry, this.#definition.schema);
-    const end =
-      async () => (await watch.return(),
-        { done: true, value: undefined } as const);
-    return {
-      get token() {
-        return watch.token;
-      },
-      started: (limits) => watch.started(limits),
-      synced: () => watch.synced(),
-      async next() {
-        const { value: change } = await watch.next();
-        if (change === undefined) return { done: true, value: undefined };
-        const { type, key, revision, isExpired } = change;
-        try {
-          const values = {
-            value: await parse(change.entry),
-            previous: await parse(change.previous),
-          };
-          return {
-            value: { type, key, revision, isExpired, ...values } as JsonChange<
-              Output
-            >,
-          };
-        } catch (error) {
-          await end();
-          throw error;
-        }
-      },
-      return: end,
-      [Symbol.asyncIterator]() {
-        return this;
-      },
-      [Symbol.asyncDispose]: () => watch[Symbol.asyncDispose](),
-    };
   }
 
   /** Keeps all records in memory, like `Client.mirror`. */
@@ -368,7 +289,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
         return entry && parse(entry);
       },
       list: () =>
-        mirror.list().filter(({ keyBytes }) => keyBytes[0] !== 0xff)
+        mirror.list().filter(isRecord)
           .map((entry) => ({ key: entry.key, value: parse(entry) })),
       close: () => mirror.close(),
       [Symbol.dispose]: () => mirror.close(),
@@ -409,21 +330,14 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     return count;
   }
 
-  async *#problems(options: CallOptions) {
+  #problems(options: CallOptions) {
     checkOptions(options, CALL_OPTIONS);
-    const { indexes } = this.#definition;
-    const at = await pin(this.#requests, {}, options);
-    const source = { get: (key: Key) => this.keys.get(key, at) };
-    for (const index of [...indexes.all.keys(), null]) {
-      const { range } = index === null
-        ? ofRecords({})
-        : { range: entryRange(index) };
-      for await (const step of inSteps(this.keys.list({ ...at, range }))) {
-        yield (await Promise.all(
-          step.map((one) => indexes.problemsOf(one, { source, index })),
-        )).flat();
-      }
-    }
+    return this.#definition.indexes.problems(this.#requests, options);
+  }
+
+  #turnOf(key: string, options: CallOptions) {
+    checkBytes("key", key);
+    return { ...options, targets: [this.#requests.prefix.key(key)] };
   }
 
   /** Writes a record and its entries in a transaction, which keeps its place among the calls on the key. */
@@ -432,42 +346,16 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     options: CallOptions,
     next: (tx: Tx) => Rewrite | Promise<Rewrite>,
   ) {
-    return this.#requests.inTurn(
-      { ...options, key },
-      async (requests, deadline) => {
-        const { old, attempt } = await transaction(requests, async (tx) => {
-          const old = await tx.get(key);
-          await this.#definition.indexes.write(tx, { key, ...await next(tx) });
-          return { old, attempt: tx.attempt };
-        }, deadline.left());
-        return { old, revision: attempt.committedAt };
-      },
-    );
+    const turn = this.#turnOf(key, options);
+    return this.#requests.inTurn(turn, async (requests, deadline) => {
+      const { old, attempt } = await transaction(requests, async (tx) => {
+        const old = await tx.get(key);
+        await this.#definition.indexes.write(tx, { key, ...await next(tx) });
+        return { old, attempt: tx.attempt };
+      }, deadline.left());
+      return { old, revision: attempt.committedAt };
+    });
   }
 }
 
 type Rewrite = Omit<Parameters<Indexes["write"]>[1], "key">;
-
-/** Adds the current revision to the options, unless they have a revision, or may be stale. */
-async function pin(
-  requests: Requests,
-  range: KeyRange,
-  options: GetOptions,
-): Promise<GetOptions> {
-  if (options.revision || options.serializable) return options;
-  const then = [{ type: "list", range, limit: 1, keysOnly: true }] as const;
-  const { revision } = await requests.transact({ then }, options);
-  return { ...options, revision };
-}
-
-async function* inSteps(
-  entries: AsyncIterable<Entry>,
-): AsyncGenerator<Entry[]> {
-  let step: Entry[] = [];
-  for await (const entry of entries) {
-    if (step.push(entry) < KEYS_PER_STEP) continue;
-    yield step;
-    step = [];
-  }
-  if (step.length > 0) yield step;
-}

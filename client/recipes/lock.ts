@@ -4,28 +4,14 @@
  * @module
  */
 
-import type { CallOptions, OptionKinds } from "../arguments.ts";
-import { Holding, WAIT_OPTIONS, type WaitOptions } from "./candidate.ts";
+import type { CallOptions } from "../arguments.ts";
+import { Holding, type WaitOptions } from "./candidate.ts";
 
 /** Options of {@linkcode Client.lock}. */
 export interface LockOptions extends WaitOptions {
   /** A text that others can read with `kv.election(name).leader()`. Default: empty. */
   readonly value?: string;
 }
-
-const { waitMs, ...others } = WAIT_OPTIONS;
-
-/** @internal */
-export const TRY_LOCK_OPTIONS = {
-  ...others,
-  value: "text",
-} as const satisfies OptionKinds<Omit<LockOptions, "waitMs">>;
-
-/** @internal */
-export const LOCK_OPTIONS = {
-  ...TRY_LOCK_OPTIONS,
-  waitMs,
-} as const satisfies OptionKinds<LockOptions>;
 
 /**
  * A lock that this program holds. `Client.lock` acquires one.

@@ -6,12 +6,15 @@
  */
 
 import { assert, OutcomeUnknownError } from "../../base/errors.ts";
-import type { ClientMethod } from "../../base/protobuf.ts";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { type ClientMethod, NO_BYTES } from "../../base/protobuf.ts";
+import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   QUEUES_GET_MESSAGE,
   QUEUES_GET_QUEUE,
   QUEUES_LIST_MESSAGES,
+  QUEUES_LIST_QUEUES,
 } from "../../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
@@ -21,9 +24,11 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
-import { json, type Key, type Value } from "../keys.ts";
+import { compareBytes, json, type Key, type Value } from "../keys.ts";
 import { Atomic } from "../operation.ts";
 import type { Requests } from "../requests.ts";
+import { textOf } from "../result.ts";
+import type { Store } from "../stores.ts";
 import { parseJson, type StandardSchema } from "./json_schema.ts";
 import {
   LISTEN_OPTIONS,
@@ -353,5 +358,32 @@ export class Queue<Input = Value, Output = Uint8Array>
     checkOptions(options, CALL_OPTIONS);
     const { endpoints } = this.#requests.storeOf(this.path);
     return endpoints.call(method, request, options);
+  }
+}
+
+/** The queues in use that have the prefix of `requests`, sorted by their path. @internal */
+export async function* queuesOf(
+  requests: Requests,
+  options: CallOptions,
+): AsyncGenerator<Queue, void, undefined> {
+  checkOptions(options, CALL_OPTIONS);
+  const range = requests.prefix.range({ prefix: "" });
+  const paths: Uint8Array[] = [];
+  const listIn = async ({ endpoints }: Store) => {
+    let start = NO_BYTES;
+    do {
+      const request = { prefix: range.start, start };
+      const page = await endpoints.call(QUEUES_LIST_QUEUES, request, options);
+      for (const { queue } of page.queues) paths.push(queue);
+      start = page.next;
+    } while (start.length > 0);
+  };
+  await Promise.all(requests.storesWith(range).map(listIn));
+  for (const path of paths.sort(compareBytes)) {
+    const parts = queuePartsOf(toLatin1(requests.prefix.strip(path)));
+    if (parts === null) continue;
+    const name = new TextDecoder().decode(fromLatin1(parts.name));
+    const own = requests.within(fromLatin1(parts.prefix));
+    yield new Queue(own, { name, path: textOf(path) ?? path });
   }
 }

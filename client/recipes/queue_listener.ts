@@ -10,7 +10,7 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
-import { after, TIMER_MS_MAX, withTimeout } from "../../base/timer.ts";
+import { after, TIMER_MS_MAX } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_LISTEN } from "../../proto/generated/kvstore_client.ts";
 import {
@@ -20,14 +20,16 @@ import {
   type OptionKinds,
 } from "../arguments.ts";
 import { type CallLimits, cannotReach, noResponse } from "../channel.ts";
+import { Deadline } from "../deadline.ts";
 import { delay, type Endpoint } from "../endpoints.ts";
 import { emitWarning, holderName, inspect } from "../runtime.ts";
 import type { Key } from "../keys.ts";
-import { type Lease, randomLeaseId } from "../lease.ts";
+import { type Lease, randomLeaseId, renewing } from "../lease.ts";
 import { responseReader, toInt32 } from "../messages.ts";
 import { Atomic, type CheckedTransaction } from "../operation.ts";
 import type { Requests } from "../requests.ts";
 import { transaction, type TxFunction } from "../transaction.ts";
+import { Condition } from "../turns.ts";
 import { failuresOf, QueueMessage } from "./queue_message.ts";
 
 /** The second argument of a handler. */
@@ -123,7 +125,7 @@ export class QueueListener implements AsyncDisposable {
   #handlers = 0;
   /** True once the timeout of `stop` has passed. */
   #isOverdue = false;
-  #wake = () => {};
+  readonly #state = new Condition();
 
   private constructor(requests: Requests, options: Options) {
     const { concurrency = 1, leaseTtlMs = LEASE_TTL_MS, onError = warn } =
@@ -144,13 +146,11 @@ export class QueueListener implements AsyncDisposable {
   ): Promise<QueueListener> {
     options.signal?.throwIfAborted();
     const listener = new QueueListener(requests, options);
-    const timeoutMs = listener.#options.leaseTtlMs;
-    const text = `The listener did not start within ${timeoutMs} ms`;
-    await withTimeout(listener.#starting!.promise, {
-      timeoutMs,
-      signal: options.signal,
-      late: () => new DkvError("DEADLINE_EXCEEDED", text),
-    }).catch((error) => {
+    const { signal, leaseTtlMs: timeoutMs = LEASE_TTL_MS } = options;
+    await new Deadline({ timeoutMs, signal }).wait(
+      listener.#starting!.promise,
+      "The listener did not start",
+    ).catch((error) => {
       void listener.stop();
       throw error;
     });
@@ -168,7 +168,7 @@ export class QueueListener implements AsyncDisposable {
     const { timeoutMs = Infinity } = options;
     this.#stopping.abort();
     this.#shift.closed.abort();
-    this.#wake();
+    this.#state.notify();
     const late = Promise.withResolvers<void>();
     const timers = [
       after(timeoutMs, () => {
@@ -199,10 +199,12 @@ export class QueueListener implements AsyncDisposable {
       clearInterval(idleTimer);
       await this.#leave(shift);
       this.#shift = new Shift();
-      await this.#until(() => this.#handlers < concurrency || signal.aborted);
+      await this.#state.until(() =>
+        this.#handlers < concurrency || signal.aborted
+      );
       await this.#listen(null);
     }
-    await this.#until(() => this.#handlers === 0 || this.#isOverdue);
+    await this.#state.until(() => this.#handlers === 0 || this.#isOverdue);
   }
 
   /** Keeps a stream open until the shift is closed. Without a shift, it waits until a message is ready. */
@@ -283,12 +285,9 @@ export class QueueListener implements AsyncDisposable {
   /** Renews the lease that the node has created for a shift. */
   #begin(shift: Shift, sentMs: number): void {
     const { queue, leaseTtlMs: ttlMs } = this.#options;
-    const { leases } = this.#requests.storeOf(queue);
-    const { signal } = shift.lease = leases.renewing({
-      id: shift.leaseId,
-      ttlMs,
-      sentMs,
-    });
+    const { endpoints } = this.#requests.storeOf(queue);
+    const granted = { id: shift.leaseId, ttlMs, sentMs };
+    const { signal } = shift.lease = renewing(endpoints, granted);
     signal.addEventListener("abort", () => this.#lose(shift, signal.reason));
     this.#starting?.resolve();
     this.#starting = null;
@@ -299,7 +298,7 @@ export class QueueListener implements AsyncDisposable {
     if (isNews && hasCode(reason, "LEASE_NOT_FOUND")) this.#report(reason);
     shift.closed.abort();
     shift.lost.abort(reason);
-    this.#wake();
+    this.#state.notify();
   }
 
   /** Waits for the handlers of a closed shift, and gives the other messages back. If that fails, the lease expires. */
@@ -318,7 +317,7 @@ export class QueueListener implements AsyncDisposable {
         },
       });
     if (held.size > 0) stop(false).catch(() => {});
-    await this.#until(() => held.size === 0 || lost.signal.aborted);
+    await this.#state.until(() => held.size === 0 || lost.signal.aborted);
     // Revoking the lease of a listener that hasn't left would count as a crash.
     await stop(true).then(() => shift.lease?.revoke())
       .catch((error) => shift.lease?.fail(error));
@@ -395,19 +394,13 @@ export class QueueListener implements AsyncDisposable {
         });
         break;
       } catch (error) {
-        if (hasCode(error, "MESSAGE_NOT_HELD")) break;
-        if (hasCode(error, "CANCELLED")) break;
+        if (hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) break;
         this.#report(error, message);
         await delay(PAUSE_MS, signal);
       }
     }
     shift.held.delete(deliveryOf(delivered));
-    this.#wake();
-  }
-
-  /** Only `#run` waits, so one waker is enough. */
-  async #until(isDone: () => boolean): Promise<void> {
-    while (!isDone()) await new Promise<void>((wake) => this.#wake = wake);
+    this.#state.notify();
   }
 
   #report(error: unknown, message?: QueueMessage): void {

@@ -1648,6 +1648,8 @@ export interface TransactRequest {
   readonly else?: readonly (Operation)[] | undefined;
   /** Makes retries safe. Not allowed in a pipeline, which has its own. */
   readonly writeId?: WriteId | undefined;
+  /** For a transaction that only reads: at the revision of the response, all keys that have expired are deleted, not only the keys that it names. So later reads at that revision see none of them. */
+  readonly isSnapshot?: boolean | undefined;
 }
 
 export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
@@ -1676,6 +1678,9 @@ export function writeTransactRequest(writer: pb.Writer, message: TransactRequest
     const opened = writer.open(4, message.writeId.client.length + 2);
     writeWriteId(writer, message.writeId);
     writer.close(opened);
+  }
+  if (message.isSnapshot !== undefined) {
+    writer.boolean(5, message.isSnapshot);
   }
 }
 

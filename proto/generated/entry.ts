@@ -442,6 +442,7 @@ function readCommand_transact(reader: pb.Reader) {
   const $then: imported.TransactRequest["then"][number][] = [];
   const $else: imported.TransactRequest["else"][number][] = [];
   let $writeId: imported.TransactRequest["writeId"];
+  let $isSnapshot: imported.TransactRequest["isSnapshot"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -471,10 +472,14 @@ function readCommand_transact(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isSnapshot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId };
+  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
 }
 
 function readCommand_grant(reader: pb.Reader) {

@@ -2507,6 +2507,7 @@ function readOperation_transact(reader: pb.Reader) {
   const $then: TransactRequest["then"][number][] = [];
   const $else: TransactRequest["else"][number][] = [];
   let $writeId: TransactRequest["writeId"];
+  let $isSnapshot: TransactRequest["isSnapshot"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2536,10 +2537,14 @@ function readOperation_transact(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isSnapshot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId };
+  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
 }
 
 function readOperation_rename(reader: pb.Reader) {
@@ -3290,6 +3295,8 @@ export interface TransactRequest {
   readonly else: readonly (Operation)[];
   /** Makes retries safe. Not allowed in a pipeline, which has its own. */
   readonly writeId?: WriteId | undefined;
+  /** For a transaction that only reads: at the revision of the response, all keys that have expired are deleted, not only the keys that it names. So later reads at that revision see none of them. */
+  readonly isSnapshot?: boolean | undefined;
 }
 
 export function readTransactRequest(reader: pb.Reader): TransactRequest {
@@ -3297,6 +3304,7 @@ export function readTransactRequest(reader: pb.Reader): TransactRequest {
   const $then: TransactRequest["then"][number][] = [];
   const $else: TransactRequest["else"][number][] = [];
   let $writeId: TransactRequest["writeId"];
+  let $isSnapshot: TransactRequest["isSnapshot"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3326,10 +3334,14 @@ export function readTransactRequest(reader: pb.Reader): TransactRequest {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isSnapshot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { compares: $compares, then: $then, else: $else, writeId: $writeId };
+  return { compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
 }
 
 export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
@@ -3352,6 +3364,9 @@ export function writeTransactRequest(writer: pb.Writer, message: TransactRequest
     const opened = writer.open(4);
     writeWriteId(writer, message.writeId);
     writer.close(opened);
+  }
+  if (message.isSnapshot !== undefined) {
+    writer.boolean(5, message.isSnapshot);
   }
 }
 
@@ -4458,6 +4473,7 @@ function readPipelineOperation_transact(reader: pb.Reader) {
   const $then: TransactRequest["then"][number][] = [];
   const $else: TransactRequest["else"][number][] = [];
   let $writeId: TransactRequest["writeId"];
+  let $isSnapshot: TransactRequest["isSnapshot"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4487,10 +4503,14 @@ function readPipelineOperation_transact(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isSnapshot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId };
+  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
 }
 
 function readPipelineOperation_atomicWrite(reader: pb.Reader) {

@@ -2504,6 +2504,7 @@ function readOperation_transact(reader: pb.Reader) {
   const $then: TransactRequest["then"][number][] = [];
   const $else: TransactRequest["else"][number][] = [];
   let $writeId: TransactRequest["writeId"];
+  let $isSnapshot: TransactRequest["isSnapshot"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2533,10 +2534,14 @@ function readOperation_transact(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isSnapshot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId };
+  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
 }
 
 function readOperation_rename(reader: pb.Reader) {
@@ -3286,6 +3291,8 @@ export interface TransactRequest {
   readonly else: readonly (Operation)[];
   /** Makes retries safe. Not allowed in a pipeline, which has its own. */
   readonly writeId?: WriteId | undefined;
+  /** For a transaction that only reads: at the revision of the response, all keys that have expired are deleted, not only the keys that it names. So later reads at that revision see none of them. */
+  readonly isSnapshot?: boolean | undefined;
 }
 
 export function readTransactRequest(reader: pb.Reader): TransactRequest {
@@ -3293,6 +3300,7 @@ export function readTransactRequest(reader: pb.Reader): TransactRequest {
   const $then: TransactRequest["then"][number][] = [];
   const $else: TransactRequest["else"][number][] = [];
   let $writeId: TransactRequest["writeId"];
+  let $isSnapshot: TransactRequest["isSnapshot"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3322,10 +3330,14 @@ export function readTransactRequest(reader: pb.Reader): TransactRequest {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isSnapshot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { compares: $compares, then: $then, else: $else, writeId: $writeId };
+  return { compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
 }
 
 export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
@@ -3348,6 +3360,9 @@ export function writeTransactRequest(writer: pb.Writer, message: TransactRequest
     const opened = writer.open(4, message.writeId.client.length + 2);
     writeWriteId(writer, message.writeId);
     writer.close(opened);
+  }
+  if (message.isSnapshot !== undefined) {
+    writer.boolean(5, message.isSnapshot);
   }
 }
 
@@ -4456,6 +4471,7 @@ function readPipelineOperation_transact(reader: pb.Reader) {
   const $then: TransactRequest["then"][number][] = [];
   const $else: TransactRequest["else"][number][] = [];
   let $writeId: TransactRequest["writeId"];
+  let $isSnapshot: TransactRequest["isSnapshot"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4485,10 +4501,14 @@ function readPipelineOperation_transact(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $isSnapshot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId };
+  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
 }
 
 function readPipelineOperation_atomicWrite(reader: pb.Reader) {

@@ -2,17 +2,13 @@
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { CALL_OPTIONS, checkOptions } from "../../client/arguments.ts";
-import { Client, type Keyspace } from "../../client/client.ts";
+import { Client, Keyspace } from "../../client/client.ts";
 import { Connections } from "../../client/connections.ts";
 import { Endpoints } from "../../client/endpoints.ts";
+import { KeyValue } from "../../client/key_value.ts";
 
 /** Methods without arguments that can be checked here. */
-const WITHOUT: readonly string[] = [
-  "constructor",
-  "atomic",
-  "close",
-  "fullKey",
-];
+const WITHOUT: readonly string[] = ["constructor", "atomic", "close"];
 
 /** Valid arguments before the options, for each method that takes options. */
 const ARGUMENTS: Readonly<Record<string, readonly unknown[]>> = {
@@ -145,7 +141,7 @@ const WRONG: readonly (readonly [string, Call])[] = [
 /** Runs `test` with a client that never connects. */
 async function withClient(test: (kv: Client) => Promise<void>): Promise<void> {
   const connections = new Connections([]);
-  await using kv = Client.over(new Endpoints(connections));
+  await using kv = new Client(new Endpoints(connections));
   await test(kv);
 }
 
@@ -191,8 +187,8 @@ Deno.test("arguments: every method refuses unknown options", () =>
   }));
 
 Deno.test("arguments: every method is tested", () => {
-  const methods = [Client.prototype, Object.getPrototypeOf(Client.prototype)]
-    .flatMap((prototype) => Object.getOwnPropertyNames(prototype));
+  const methods = [Client, Keyspace, KeyValue]
+    .flatMap(({ prototype }) => Object.getOwnPropertyNames(prototype));
   const missing = methods.filter((name) =>
     !(name in ARGUMENTS) && !WITHOUT.includes(name) &&
     !WRONG.some(([, call]) => call.toString().includes(`kv.${name}(`))

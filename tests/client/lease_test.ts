@@ -1,10 +1,8 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
-import {
-  type CandidateStore,
-  type Contest,
-  win,
-} from "../../client/recipes/candidate.ts";
+import type { KeyValue } from "../../client/key_value.ts";
+import { Prefix } from "../../client/prefix.ts";
+import { type Contest, win } from "../../client/recipes/candidate.ts";
 import { Lease } from "../../client/lease.ts";
 import { FakeTime } from "./fake_time.ts";
 
@@ -43,12 +41,13 @@ Deno.test("lease: revoke succeeds if the lease has already expired", async () =>
 
 Deno.test("lease: a candidate that loses its lease while entering the queue gets LEASE_NOT_FOUND", async () => {
   const lease = leaseOf([], { ttlMs: 20 });
-  const store: Pick<CandidateStore, "lease"> = {
+  const store: Pick<KeyValue, "lease"> = {
     lease: () => Promise.resolve(lease),
   };
   const contest: Contest = {
     name: "q",
-    candidates: store as CandidateStore,
+    prefix: new Prefix(""),
+    candidates: store as KeyValue,
     lock: (_, { signal }) => {
       const { promise, reject } = Promise.withResolvers<never>();
       signal?.addEventListener(

@@ -137,6 +137,22 @@ clientSteps("local reads", {
     assertEquals(cache.hits - hits, 50);
   },
 
+  async "a cache starts over instead of collecting a revision that is larger"(
+    kv,
+    cluster,
+  ) {
+    await using other = await connect(cluster.addresses, { timeoutMs: 60_000 });
+    const long = "k".repeat(1000);
+    await Promise.all(
+      Array.from({ length: 5000 }, (_, at) => other.put(`c/${long}${at}`, "")),
+    );
+    using cache = kv.cache("c/", { ...PATIENT, bytesMax: 10_000 });
+    await cached(cache, "hot");
+    await other.delete({ prefix: "c/k" });
+    await eventually("the cache is empty", () => cache.bytes === 0);
+    await cached(cache, "hot");
+  },
+
   async "while the node is frozen, they are stale"(kv, cluster) {
     await kv.put("f/a", "1");
     using cache = kv.cache("f/");

@@ -8,8 +8,12 @@ import {
   assertThrows,
 } from "@std/assert";
 import { z } from "zod";
-import type { Client, Tx } from "../../client/client.ts";
+import { type Client, connect, type Tx } from "../../client/client.ts";
+import { toRange } from "../../client/keys.ts";
+import { Users } from "../../client/users.ts";
+import { HISTORY_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { eventually } from "../harness/cluster.ts";
+import { endpoints, runHere } from "../harness/dkv.ts";
 import { clientSteps, create, rejectsWith } from "./helpers.ts";
 
 const HOUR_MS = 3_600_000;
@@ -117,6 +121,98 @@ clientSteps("transactions", {
       return [a, b, c].map((one) => one?.text());
     });
     assertEquals(seen, ["2", "2", "2"]);
+  },
+
+  "no attempt sees a key that has expired before it began": async (kv) => {
+    for (let round = 0; round < 5; round++) {
+      const { results: [, read] } = await kv.atomic()
+        .put("code", "", { ttlMs: 1 }).add({ type: "get", key: "code" })
+        .commit();
+      assert(read?.type === "get");
+      // Without a pause, in which a tick of the node would delete the key.
+      while (Date.now() <= read.entry!.expiresAtMs!);
+      await kv.transaction(async (tx) => {
+        const entries = await Promise.all(
+          ["a", "b", "code"].map((key) => tx.get(key)),
+        );
+        assertEquals(entries, [null, null, null]);
+      });
+    }
+  },
+
+  "a write of a view fails its transaction, unless the function has the error":
+    async (kv) => {
+      const users = usersOf(kv);
+      await users.put("ann", { email: "a" });
+      const forgetful = kv.transaction((tx) => {
+        void users.in(tx).put("eve", { email: "a" });
+        void users.in(tx).put("bob", { email: "b" });
+      });
+      await rejectsWith("UNIQUE_VIOLATION", forgetful);
+      assertEquals(await keysOf(users.list()), ["ann"]);
+      await kv.transaction(async (tx) => {
+        try {
+          await users.in(tx).put("eve", { email: "a" });
+        } catch {
+          void users.in(tx).update("eve", () => ({ email: "e" }));
+        }
+      });
+      assertEquals(await keysOf(users.list()), ["ann", "eve"]);
+    },
+
+  "a view refuses the options that it would ignore": async (kv) => {
+    const users = usersOf(kv);
+    const refuses = (name: string, call: (options: never) => unknown) =>
+      assertRejects(
+        async () => await call({ [name]: 1 } as never),
+        TypeError,
+        `Unknown option ${name}`,
+      );
+    await refuses("keysOnly", (options) => users.list(options).next());
+    await refuses("cursor", (options) => users.by("score").list(options));
+    await refuses("limit", (options) => users.by("score").count(options));
+    await refuses("limit", (options) => users.delete(options));
+    await refuses("commit", (options) => kv.transaction(() => {}, options));
+    await kv.transaction(async (tx) => {
+      const view = users.in(tx);
+      await refuses("revision", (options) => view.get("a", options));
+      await refuses("revision", (options) => view.by("score").get(1, options));
+      await refuses("timeoutMs", (options) => view.by("score").page(options));
+      await refuses("limit", (options) => tx.count(options));
+    });
+  },
+
+  "a view leaves out the indexes of a view within its prefix": async (kv) => {
+    const all = kv.json("user/", User, { indexes: { born: {} } });
+    const inner = kv.json("user/a/", User, { indexes: INDEXES });
+    await using watch = all.watch();
+    await watch.started();
+    await inner.put("1", { email: "a" });
+    await all.put("b", { email: "b" });
+    using mirror = await all.mirror();
+    const { entries, cursor } = await all.page({ limit: 2 });
+    const lists = [
+      await keysOf(all.list({ limit: 2 })),
+      await kv.transaction((tx) => keysOf(all.in(tx).list({ limit: 2 }))),
+      entries.map(({ key }) => key),
+      mirror.list().map(({ key }) => key),
+      [(await watch.next()).value?.key, (await watch.next()).value?.key],
+    ];
+    for (const keys of lists) assertEquals(keys, ["a/1", "b"]);
+    assertEquals([await all.count(), cursor], [2, null]);
+  },
+
+  "an index of large records reads only a few ahead": async (kv) => {
+    const users = usersOf(kv);
+    const large = "x".repeat(1_000_000);
+    await times(24, (at) => users.put(`${at}`, { email: `${at}` }));
+    const padded = (at: number) => JSON.stringify({ email: `${at}`, large });
+    await times(24, (at) => kv.put(`user/${at}`, padded(at)));
+    const list = users.by("email").list();
+    await list.next();
+    // From now on, only the records that are in memory can follow.
+    await kv.compact((await kv.put("end", "")).revision);
+    await rejectsWith("REVISION_COMPACTED", keysOf(list));
   },
 
   "contended transactions take few attempts, and have one deadline": async (
@@ -417,6 +513,51 @@ clientSteps("transactions", {
     ]);
     assertEquals([read?.email, await users.count()], ["a", 0]);
   },
+
+  "indexes follow a revert, a restore and a role for their prefix": async (
+    kv,
+    cluster,
+  ) => {
+    const users = usersOf(kv);
+    const { revision } = await users.put("ann", { email: "a" });
+    await users.put("ann", { email: "b" });
+    const last = await users.put("eve", { email: "a" });
+    await kv.request(HISTORY_METHODS.Revert, {
+      range: toRange({ prefix: "user/" }),
+      fromRevision: revision,
+      toRevision: last.revision,
+    }, { write: true });
+    await using source = await create(cluster, "source");
+    await usersOf(source).put("ann", { email: "a" }, { ttlMs: HOUR_MS });
+    const file = `${cluster.dataDir("node1")}.backup`;
+    for (
+      const args of [
+        ["backup", file],
+        ["restore", file, "--database", "source", "--as", "copy"],
+      ]
+    ) {
+      const { code, err } = await runHere(args, { env: endpoints(cluster) });
+      assertEquals(code, 0, err);
+    }
+    const admin = new Users(kv);
+    await admin.addRole("app");
+    await admin.grantPermission("app", "readWrite", { prefix: "user/" });
+    await admin.add("app", "secret");
+    await admin.grantRole("app", "app");
+    await admin.add("root", "secret");
+    await admin.enableAuth();
+    const logIn = (user: string, database: string) =>
+      connect(cluster.addresses, { user, password: "secret", database });
+    await using app = await logIn("app", "default");
+    await using copy = await logIn("root", "copy");
+    for (const view of [usersOf(app), usersOf(copy)]) {
+      await rejectsWith("UNIQUE_VIOLATION", view.put("bob", { email: "a" }));
+      await view.put("bob", { email: "b" });
+      assertEquals(await keysOf(view.by("email").list()), ["ann", "bob"]);
+      assertEquals(await view.reindex(), 0);
+    }
+    await new Users(copy).disableAuth();
+  },
 });
 
 /** Never runs: the type check of the tests fails if one of these mistakes compiles. */
@@ -430,6 +571,8 @@ export async function mistakes(kv: Client, tx: Tx): Promise<unknown> {
   await users.in(tx).by("score").get("7");
   // @ts-expect-error: The field is misspelled.
   await users.in(tx).put("ann", { mail: "a" });
+  // @ts-expect-error: The transaction chooses the revision.
+  await users.in(tx).get("ann", { revision: 1 });
   // @ts-expect-error: The message has another type.
   tx.enqueue(kv.queue("mail", z.object({ to: z.string() })), { to: 7 });
   // @ts-expect-error: The records have no such field.

@@ -56,7 +56,8 @@ for (const value of values) console.log(Object.keys(await kv.enqueue(value)));
 const taken = await kv.set(["taken"], 1);
 for (const versionstamp of [null, taken.versionstamp]) {
   const { ok } = await kv.atomic().check({ key: ["taken"], versionstamp })
-    .enqueue(`checked: ${versionstamp !== null}`).set(["with"], 1).commit();
+    .enqueue(`checked: ${versionstamp !== null}`, null).set(["with"], 1)
+    .commit();
   console.log(ok);
 }
 const startMs = Date.now();

@@ -155,6 +155,10 @@ for (let page = 0; page < 3; page++) {
 const many = await kv.getMany([["k", "a"], ["none"], ["v", 3], ["k", "a"]]);
 print(many.map(entry).join(" | "));
 print(entry(await kv.get(["none"], { consistency: "eventual" })));
+await expectError("unknown consistency", async () => {
+  if (!isBuiltin && !isOurs) throw new Error("Other clients differ");
+  await kv.get(["none"], { consistency: "weak" });
+});
 
 step = "atomic";
 const first = await kv.atomic().check({ key: ["at"], versionstamp: null })

@@ -1,0 +1,873 @@
+/**
+ * The operations on keys and leases. They are built on {@linkcode Requests}, so they work the same way for the
+ * whole store and for the keys with a prefix.
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../base/errors.ts";
+import { NO_BYTES } from "../base/protobuf.ts";
+import {
+  KEY_VALUE_GRANT,
+  KEY_VALUE_TIME_TO_LIVE,
+} from "../proto/generated/kvstore_client.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkArgument,
+  checkBytes,
+  checkOptions,
+} from "./arguments.ts";
+import { batch, deleteMany, getMany } from "./batch.ts";
+import { Cache, type CacheOptions } from "./cache.ts";
+import type { Endpoints } from "./endpoints.ts";
+import { LOCAL_OPTIONS } from "./feed.ts";
+import {
+  checkTarget,
+  isKey,
+  type Key,
+  keyAfter,
+  type Keys,
+  TARGET,
+  type Target,
+  toBytes,
+  type Value,
+} from "./keys.ts";
+import {
+  type GrantOptions,
+  keepAlive,
+  type Lease,
+  type LeaseOptions,
+  type LeaseStatus,
+  randomLeaseId,
+  renewing,
+  revoke,
+} from "./lease.ts";
+import {
+  COUNT_OPTIONS,
+  type CountOptions,
+  LIST_OPTIONS,
+  type ListOptions,
+  type Page,
+  page,
+  PAGE_OPTIONS,
+  type PageOptions,
+} from "./list.ts";
+import { toInteger } from "./messages.ts";
+import { Mirror, type MirrorOptions } from "./mirror.ts";
+import {
+  Atomic,
+  type AtomicResult,
+  checkOperation,
+  checkTransaction,
+  DELETE_OPTIONS,
+  type DeleteOptions,
+  type DeleteResult,
+  GET_OPTIONS,
+  type GetOptions,
+  INCREMENT,
+  type IncrementOptions,
+  type ModifyResult,
+  type OperationResult,
+  PUT_OPTIONS,
+  type PutIfAbsentOptions,
+  type PutOptions,
+  type PutResult,
+  type Transaction,
+  type TransactResult,
+} from "./operation.ts";
+import { type BatchOperation, Requests } from "./requests.ts";
+import type { Entry } from "./result.ts";
+import { transaction, type TxFunction } from "./transaction.ts";
+import { update, type Updater } from "./update.ts";
+import { MergedWatch, type Watch, type WatchOptions } from "./watch.ts";
+
+/**
+ * The operations on keys and leases. A {@linkcode Client} has them for the whole store.
+ *
+ * Calls of one client that name the same key take effect in the order in which they were made, even if
+ * they aren't awaited. That doesn't hold for prefixes and ranges, nor for serializable reads.
+ *
+ * Besides the errors that it names, each method throws a `TypeError` for a wrong argument, and a
+ * {@linkcode DkvError}: NO_LEADER, UNREACHABLE or DEADLINE_EXCEEDED after its timeout, PERMISSION_DENIED,
+ * QUOTA_EXCEEDED, DISK_FULL for a write, or CANCELLED once the client is closed.
+ */
+export class KeyValue {
+  readonly #requests: Requests;
+
+  /** @internal */
+  constructor(requests: Requests) {
+    this.#requests = requests;
+  }
+
+  // ---------------------------------------------------------------- keys
+
+  /**
+   * Stores a value under a key. Resolves when a majority of the nodes has it on disk, with the
+   * revision of the write and the new version of the key. Key and value can have 1.5 MiB together.
+   *
+   * A TTL ends by the time of day, also while the cluster is down, and no call sees the key afterwards.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const { revision, version } = await kv.put("user/ann", "Ann");
+   * const { previous } = await kv.put("user/ann", "Anne", { returnPrevious: true });
+   * console.log(revision, version, previous?.text());
+   * await kv.put("code/ann", "4711", { ttlMs: 60_000 }); // Deleted after a minute.
+   * ```
+   *
+   * @throws {OutcomeUnknownError} if the write may or may not have been applied.
+   * @throws {DkvError} KEY_TOO_LARGE, VALUE_TOO_LARGE; LEASE_NOT_FOUND if the lease has ended.
+   */
+  put(key: Key, value: Value, options: PutOptions = {}): Promise<PutResult> {
+    // Not `async`, which would take measurably more CPU time.
+    try {
+      checkBytes("key", key);
+      checkBytes("value", value);
+      checkOptions(options, PUT_OPTIONS);
+      if (options.keepTtl) return this.#putKeepingTtl(key, value, options);
+      return this.#requests.run({ type: "put", key, value, ...options });
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  async #putKeepingTtl(
+    key: Key,
+    value: Value,
+    options: PutOptions,
+  ): Promise<PutResult> {
+    const { keepTtl: _, timeoutMs: __, signal: ___, ...put } = options;
+    const { returnPrevious = false } = options;
+    const { revision, results: [result] } = await this.#requests.transact({
+      compares: [{ key, version: 0 }],
+      then: [{ type: "put", key, value, ...put }],
+      else: [{
+        type: "modify",
+        function: "set",
+        key,
+        operand: value,
+        returnPrevious,
+      }],
+    }, options);
+    const { version, previous } = result as PutResult;
+    return { revision, version, previous };
+  }
+
+  /**
+   * Stores a value unless the key exists, like Redis' SET with NX. Returns whether it has stored it.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const isFirst = await kv.putIfAbsent("payment/17", "seen", { ttlMs: 86_400_000 });
+   * console.log(isFirst ? "charging" : "charged already");
+   * ```
+   *
+   * @throws {OutcomeUnknownError} if the value may or may not have been stored.
+   * @throws {DkvError} KEY_TOO_LARGE, VALUE_TOO_LARGE; LEASE_NOT_FOUND if the lease has ended.
+   */
+  async putIfAbsent(
+    key: Key,
+    value: Value,
+    options: PutIfAbsentOptions = {},
+  ): Promise<boolean> {
+    checkOptions(options, { ...CALL_OPTIONS, lease: "lease", ttlMs: "number" });
+    const { timeoutMs: _, signal: __, ...put } = options;
+    const { lease: ___, ttlMs: ____, ...call } = options;
+    const { ok } = await this.atomic().check(key, null).put(key, value, put)
+      .commit(call);
+    return ok;
+  }
+
+  /**
+   * Reads a key. Returns its entry, or null if the key doesn't exist. The read sees every write that
+   * completed before it began.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const entry = await kv.get("user/ann", { timeoutMs: 1000 });
+   * console.log(entry === null ? "nobody" : `${entry.text()}, version ${entry.version}`);
+   * ```
+   *
+   * @throws {DkvError} REVISION_COMPACTED if the history at `revision` has been deleted.
+   */
+  async get(key: Key, options: GetOptions = {}): Promise<Entry | null> {
+    checkBytes("key", key);
+    checkOptions(options, GET_OPTIONS);
+    return (await this.#requests.run({ type: "get", key, ...options })).entry;
+  }
+
+  /**
+   * Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`. Returns how many keys
+   * were deleted.
+   *
+   * The delete is atomic, except across shards, and for more than 128 keys in an array. Then it consists
+   * of several writes, of which some can fail, and its `revision` is 0.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const { deleted } = await kv.delete({ prefix: "session/" });
+   * await kv.delete("user/ann");
+   * await kv.delete(["user/bob", "user/eve"]);
+   * console.log(`deleted ${deleted} sessions`);
+   * ```
+   *
+   * @throws {OutcomeUnknownError} if the delete may or may not have been applied, or only in part.
+   */
+  async delete(
+    target: Key | readonly Key[] | Keys,
+    options: DeleteOptions = {},
+  ): Promise<DeleteResult> {
+    checkOptions(options, DELETE_OPTIONS);
+    if (isArray(target)) {
+      return await deleteMany(this.#requests, target, options);
+    }
+    const keys = isKey(target) ? { key: target } : target;
+    checkOptions(keys, TARGET);
+    checkTarget(keys);
+    return await this.#requests.run({ type: "delete", ...options, ...keys });
+  }
+
+  /**
+   * Runs a transaction: `then` if all comparisons hold, otherwise `else`, atomically and in one
+   * revision. {@linkcode Client.atomic} is shorter if you don't need `else`.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const { succeeded } = await kv.transact({
+   *   compares: [{ key: "seat/12A", version: 0 }],
+   *   then: [{ type: "put", key: "seat/12A", value: "ann" }],
+   *   else: [{ type: "get", key: "seat/12A" }],
+   * });
+   * console.log(succeeded ? "booked" : "taken");
+   * ```
+   *
+   * @throws {OutcomeUnknownError} if the transaction may or may not have been applied.
+   * @throws {DkvError} DUPLICATE_KEY if it changes a key twice; TOO_MANY_OPERATIONS above 128 in one list;
+   * CROSS_SHARD if the keys have different shard keys.
+   */
+  async transact(
+    transaction: Transaction,
+    options: CallOptions = {},
+  ): Promise<TransactResult> {
+    checkTransaction(transaction);
+    checkOptions(options, CALL_OPTIONS);
+    return await this.#requests.transact(transaction, options);
+  }
+
+  /**
+   * Runs a function as a strictly serializable transaction, and returns its result. The writes of the function
+   * are applied together when it returns, and not at all if it throws. If anything that it has read has changed
+   * by then, it runs again. `timeoutMs` is for all attempts together.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const isBooked = await kv.transaction(async (tx) => {
+   *   if (await tx.count({ prefix: "guest/" }) >= 20) return false;
+   *   tx.put("guest/ann", "2 seats");
+   *   return true;
+   * });
+   * console.log(isBooked);
+   * ```
+   *
+   * @throws {OutcomeUnknownError} if the writes may or may not have been applied. After any other error, they
+   * were not.
+   * @throws {DkvError} TOO_MANY_OPERATIONS above 128 writes, or if it writes after more than 128 reads, of which
+   * a list counts as two; REQUEST_TOO_LARGE; CROSS_SHARD if the keys have different shard keys.
+   */
+  async transaction<Result>(
+    run: TxFunction<Result>,
+    options: CallOptions = {},
+  ): Promise<Result> {
+    checkOptions(options, CALL_OPTIONS);
+    return await transaction(this.#requests, run, options);
+  }
+
+  /**
+   * Begins a transaction of checks and changes. Nothing is sent before `commit`, which applies all
+   * changes if all checks hold, and otherwise none.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const { ok } = await kv.atomic()
+   *   .check("seat/12A", null)
+   *   .put("seat/12A", "ann")
+   *   .commit();
+   * console.log(ok ? "booked" : "taken");
+   * ```
+   */
+  atomic(): Atomic<CallOptions> {
+    return new Atomic(async (transaction, options = {}) => {
+      checkOptions(options, CALL_OPTIONS);
+      return await this.#requests.transact(transaction, options);
+    });
+  }
+
+  /**
+   * Runs several independent operations at the same time, which is much faster than awaiting one
+   * after the other. Returns their results in the order of the operations. They may be in any
+   * shards. Operations on different keys are applied in any order, and some may fail; use
+   * {@linkcode Client.atomic} if you need all or nothing.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const [put, got] = await kv.batch([
+   *   { type: "put", key: "user/ann", value: "Ann" },
+   *   { type: "get", key: "user/bob" },
+   * ]);
+   * console.log(put, got);
+   * ```
+   *
+   * @throws {BatchError} if any operation failed, once all of them are done.
+   */
+  async batch(
+    operations: readonly BatchOperation[],
+    options: CallOptions = {},
+  ): Promise<OperationResult[]> {
+    checkArgument("operations", { kind: "array", value: operations });
+    operations.forEach(checkOperation);
+    checkOptions(options, CALL_OPTIONS);
+    if (
+      operations.some(({ type }) => !["put", "get", "delete"].includes(type))
+    ) {
+      throw new TypeError(
+        "A batch takes only operations of the types put, get and delete",
+      );
+    }
+    return await batch(this.#requests, operations, options);
+  }
+
+  /**
+   * Reads several keys, and returns an entry, or null, for each. All are read at the same revision; in a
+   * sharded database, only keys with the same shard key.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const [ann, bob] = await kv.getMany(["user/ann", "user/bob"]);
+   * console.log(ann?.text(), bob?.text());
+   * ```
+   *
+   * @throws {DkvError} REVISION_COMPACTED; CROSS_SHARD for a `revision` with different shard keys.
+   */
+  async getMany(
+    keys: readonly Key[],
+    options: GetOptions = {},
+  ): Promise<(Entry | null)[]> {
+    checkArgument("keys", { kind: "array", value: keys });
+    checkOptions(options, GET_OPTIONS);
+    return await getMany(this.#requests, keys, options);
+  }
+
+  /**
+   * Replaces a value by what `change` makes of it, and returns the new value. `change` gets null if the key
+   * doesn't exist. If another program changes the key in between, it is called again. The key keeps its TTL.
+   * Updates of one key that wait in this client run one after the other, and share one write.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.update("motto", (old) => new TextDecoder().decode(old ?? undefined).toUpperCase());
+   * ```
+   *
+   * @throws {DkvError} DEADLINE_EXCEEDED if the key keeps changing for the `timeoutMs` of this call.
+   * @throws {OutcomeUnknownError} if the value may or may not have been changed.
+   */
+  async update(
+    key: Key,
+    change: Updater,
+    options: CallOptions = {},
+  ): Promise<Uint8Array> {
+    checkBytes("key", key);
+    checkArgument("change", { kind: "callback", value: change });
+    checkOptions(options, CALL_OPTIONS);
+    return await update(this.#requests, key, { ...options, change });
+  }
+
+  /**
+   * Adds to a number and returns the new number. The store does the addition, so no concurrent
+   * increment is lost. A missing key counts as 0. The number is stored as decimal text, such as
+   * `42`. The result is a bigint if `by` is. Otherwise, a sum beyond 2^53 is stored, but throws a `RangeError`.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const sold = await kv.increment("sold");
+   * const left = await kv.increment("left", { by: -1 });
+   * console.log(sold, left);
+   * ```
+   *
+   * With `ttlMs`, the key is deleted that long after the first increment; later increments don't prolong
+   * it. So this counts the requests of each minute:
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const requests = await kv.increment("requests/ann", { ttlMs: 60_000 });
+   * console.log(requests <= 100 ? "served" : "too many requests");
+   * ```
+   *
+   * @throws {DkvError} VALUE_INVALID if the current value isn't a whole number, or if the sum
+   * doesn't fit in 64 bits.
+   * @throws {OutcomeUnknownError} if the number may or may not have been changed.
+   */
+  async increment<By extends number | bigint = number>(
+    key: Key,
+    options: IncrementOptions & { readonly by?: By } = {},
+  ): Promise<NumberLike<By>> {
+    checkOptions(options, { ...CALL_OPTIONS, ...INCREMENT });
+    const { by = 1, ttlMs, ...call } = options;
+    const increment = ttlMs === undefined ? { by } : { by, ttlMs };
+    const commit = this.atomic().increment(key, increment).commit(call);
+    return toNumber(await commit, by as By);
+  }
+
+  /**
+   * Lowers a number to `limit` if it is larger, and returns the resulting number. A missing key is
+   * set to `limit`. The result is a bigint if `limit` is.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const lowest = await kv.min("price/lowest", 250);
+   * console.log(`lowest price so far: ${lowest}`);
+   * ```
+   *
+   * @throws {DkvError} VALUE_INVALID if the current value isn't a whole number of 64 bits.
+   * @throws {OutcomeUnknownError} if the number may or may not have been changed.
+   */
+  async min<Limit extends number | bigint>(
+    key: Key,
+    limit: Limit,
+    options: CallOptions = {},
+  ): Promise<NumberLike<Limit>> {
+    const commit = this.atomic().min(key, limit).commit(options);
+    return toNumber(await commit, limit);
+  }
+
+  /**
+   * Raises a number to `limit` if it is smaller, and returns the resulting number. A missing key is
+   * set to `limit`. The result is a bigint if `limit` is.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const highest = await kv.max("price/highest", 250);
+   * console.log(`highest price so far: ${highest}`);
+   * ```
+   *
+   * @throws {DkvError} VALUE_INVALID if the current value isn't a whole number of 64 bits.
+   * @throws {OutcomeUnknownError} if the number may or may not have been changed.
+   */
+  async max<Limit extends number | bigint>(
+    key: Key,
+    limit: Limit,
+    options: CallOptions = {},
+  ): Promise<NumberLike<Limit>> {
+    const commit = this.atomic().max(key, limit).commit(options);
+    return toNumber(await commit, limit);
+  }
+
+  /**
+   * Appends to the end of a value and returns the new value. This happens in the store, so no
+   * concurrent append is lost. A missing key counts as empty.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const { value } = await kv.append("visitors", "ann\n");
+   * console.log(new TextDecoder().decode(value));
+   * ```
+   *
+   * @throws {DkvError} VALUE_TOO_LARGE if the new value would be too large.
+   * @throws {OutcomeUnknownError} if the value may have been changed.
+   */
+  async append(
+    key: Key,
+    value: Value,
+    options: CallOptions = {},
+  ): Promise<ModifyResult> {
+    const { results } = await this.atomic().append(key, value).commit(options);
+    return results[0] as ModifyResult;
+  }
+
+  /**
+   * Moves a value to another key in one revision, like RENAME of Redis. The value keeps its TTL or lease,
+   * and replaces any entry of `to`. Watchers see a delete and a put. Returns the new version of `to`.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.put("cart/guest", "3 pears", { ttlMs: 60_000 });
+   * await kv.rename("cart/guest", "cart/ann");
+   * ```
+   *
+   * @throws {DkvError} KEY_NOT_FOUND if `from` doesn't exist; CROSS_SHARD if the keys have different shard keys.
+   * @throws {OutcomeUnknownError} if the key may or may not have been renamed.
+   */
+  async rename(
+    from: Key,
+    to: Key,
+    options: CallOptions = {},
+  ): Promise<Omit<PutResult, "previous">> {
+    const { results } = await this.atomic().rename(from, to).commit(options);
+    const { revision, version } = results[0] as Omit<PutResult, "previous">;
+    return { revision, version };
+  }
+
+  /**
+   * Sets the time after which a key is deleted, instead of its previous TTL or lease. `null` removes
+   * them, so that the key stays. Returns whether the key exists.
+   *
+   * Replacing one TTL by another writes no new version: checks of the key still hold, and watches deliver
+   * nothing. Adding the first TTL, or removing it, is a write of the same value.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.put("cart/ann", "3 pears", { ttlMs: 60_000 });
+   * await kv.expire("cart/ann", 3_600_000);
+   * ```
+   *
+   * @throws {OutcomeUnknownError} if the TTL may or may not have been changed.
+   * @throws {DkvError} LEASE_INVALID unless `ttlMs` is from 1 ms to 285 years.
+   */
+  async expire(
+    key: Key,
+    ttlMs: number | null,
+    options: CallOptions = {},
+  ): Promise<boolean> {
+    checkArgument("ttlMs", { kind: "ttl", value: ttlMs });
+    const ttl = ttlMs === null ? {} : { ttlMs };
+    const { ok } = await this.atomic()
+      .guard({ key, version: 0, relation: "greater" })
+      .add({ type: "modify", function: "keep", key, lease: 0n, ...ttl })
+      .commit(options);
+    return ok;
+  }
+
+  /**
+   * Returns how many milliseconds are left until a key is deleted because of its TTL or its lease:
+   * `Infinity` if it has none, `null` if the key doesn't exist.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.put("code/ann", "4711", { ttlMs: 60_000 });
+   * const leftMs = await kv.ttl("code/ann");
+   * console.log(leftMs === null ? "expired" : `valid for ${leftMs} ms`);
+   * ```
+   *
+   * @throws {DkvError} KEY_EMPTY
+   */
+  async ttl(key: Key, options: CallOptions = {}): Promise<number | null> {
+    checkBytes("key", key);
+    checkOptions(options, CALL_OPTIONS);
+    const requests = this.#requests;
+    const deadline = requests.deadline(options);
+    const range = { start: key, end: keyAfter(toBytes(key)) };
+    // The comparison orders this read with the other calls on the key.
+    const { results: [read] } = await requests.transact({
+      compares: [{ key, version: 0, relation: "greater" }],
+      then: [{ type: "list", range, keysOnly: true }],
+    }, options);
+    const lease = read?.type === "list" ? read.entries[0]?.lease : undefined;
+    if (!lease) return lease === undefined ? null : Infinity;
+    try {
+      // The cluster's clock decides, not the clock of this program.
+      const store = requests.storeOf(requests.prefix.key(key));
+      const keys = new KeyValue(new Requests(requests.stores, { store }));
+      return (await keys.timeToLive(lease, deadline.left())).remainingMs;
+    } catch (error) {
+      if (hasCode(error, "LEASE_NOT_FOUND")) return 0;
+      throw error;
+    }
+  }
+
+  /**
+   * Iterates over the entries in a `prefix` or `range`, or over all entries, in key order. All of
+   * them are from the same revision; in a sharded database, each shard is read at a revision of its own.
+   * Memory use stays constant, no matter how many there are.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * for await (const entry of kv.list({ prefix: "user/" })) console.log(entry.key);
+   * ```
+   *
+   * @throws {DkvError} REVISION_COMPACTED if the history is deleted before the last entry is read;
+   * RANGE_INVERTED; CROSS_SHARD for a `revision` of several shards.
+   */
+  list(options: ListOptions = {}): AsyncGenerator<Entry, void, undefined> {
+    checkOptions(options, LIST_OPTIONS);
+    checkTarget(options, { optional: true });
+    return this.#requests.list(options);
+  }
+
+  /**
+   * Returns a page of entries, and a cursor for the next page, which is null on the last page. The
+   * cursor is safe to use in a URL, and to accept from one.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const url = new URL("http://localhost/users?cursor=");
+   * const { entries, cursor } = await kv.page({
+   *   prefix: "user/",
+   *   limit: 20,
+   *   cursor: url.searchParams.get("cursor"),
+   * });
+   * console.log(entries.map(({ key }) => key), cursor === null ? "the end" : `?cursor=${cursor}`);
+   * ```
+   *
+   * Each page shows the current entries that follow the last key of the previous page. So a cursor
+   * never expires, and no entry is repeated or skipped when others are added or deleted. To see all
+   * pages as of the same moment, pass the same `revision` each time.
+   *
+   * @throws {DkvError} MALFORMED if the cursor doesn't come from `page`.
+   */
+  async page(options: PageOptions = {}): Promise<Page> {
+    checkOptions(options, PAGE_OPTIONS);
+    checkTarget(options, { optional: true });
+    return await page((part) => this.#requests.list(part), options);
+  }
+
+  /**
+   * Counts the keys in a `prefix` or `range`, or all keys. Shards are counted at different moments.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * console.log(await kv.count({ prefix: "user/" }), "users");
+   * ```
+   *
+   * @throws {DkvError} REVISION_COMPACTED, RANGE_INVERTED; CROSS_SHARD for a `revision` of several shards.
+   */
+  async count(options: CountOptions = {}): Promise<number> {
+    checkOptions(options, COUNT_OPTIONS);
+    checkTarget(options, { optional: true });
+    return await this.#requests.count(options);
+  }
+
+  /**
+   * Iterates over the changes to a `key`, `prefix` or `range`, or to all keys. Each change is
+   * delivered exactly once and in order, even if nodes or connections fail. With `withCurrent`, the
+   * watch starts with the current entries, and with `from` at a revision in the past. In a sharded
+   * database, only the changes of each shard are in order.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const { revision } = await kv.put("user/ann", "Ann");
+   * for await (const change of kv.watch({ prefix: "user/", from: revision })) {
+   *   console.log(change.type, change.key, change.revision);
+   *   break; // Ends the watch.
+   * }
+   * ```
+   *
+   * The iteration throws a {@linkcode DkvError} `REVISION_COMPACTED` if the history that it needs
+   * has been deleted.
+   */
+  watch(options: WatchOptions | (Target & WatchOptions) = {}): Watch {
+    return new MergedWatch(this.#requests, options, (change) => change);
+  }
+
+  /**
+   * Returns a {@linkcode Cache} for the keys that start with `prefix`. Its reads may miss the writes of other
+   * clients for up to `staleMsMax`. All other reads of this client stay linearizable.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * using users = kv.cache("user/", { bytesMax: 64 * 1024 * 1024 });
+   * console.log((await users.get("ann"))?.text());
+   * ```
+   */
+  cache(prefix: Key, options: CacheOptions = {}): Cache {
+    checkBytes("prefix", prefix);
+    checkOptions(options, LOCAL_OPTIONS);
+    return new Cache(this.#requests.within(prefix), options);
+  }
+
+  /**
+   * Loads all keys that start with `prefix` into a {@linkcode Mirror}, which has synchronous reads and follows
+   * their changes. This client's writes of these keys take a round trip more, to reach the mirror.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * using flags = await kv.mirror("flag/");
+   * await kv.put("flag/dark", "on");
+   * console.log(flags.get("dark")?.text(), flags.isStale); // on false
+   * ```
+   *
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read the whole prefix; QUOTA_EXCEEDED above
+   * `bytesMax`.
+   */
+  async mirror(prefix: Key, options: MirrorOptions = {}): Promise<Mirror> {
+    checkBytes("prefix", prefix);
+    checkOptions(options, { ...LOCAL_OPTIONS, ...CALL_OPTIONS });
+    return await Mirror.open(this.#requests.within(prefix), options);
+  }
+
+  // ---------------------------------------------------------------- leases
+
+  /**
+   * Creates a lease and renews it until it is revoked. The keys attached to it are deleted when it
+   * ends, which is at most `ttlMs` after a crash of this program.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await using lease = await kv.lease({ ttlMs: 10_000 });
+   * await kv.put("workers/7", "busy", { lease: lease.id });
+   * ```
+   *
+   * @throws {DkvError} LEASE_INVALID unless `ttlMs` is from 1 second to 285 years; CROSS_SHARD in a
+   * sharded database, unless this is a client for the prefix of one shard.
+   */
+  async lease(options: LeaseOptions): Promise<Lease> {
+    checkOptions(options, { ...CALL_OPTIONS, ttlMs: "number" });
+    const sentMs = performance.now();
+    const { lease: id, ttlMs } = await this.grant(options);
+    return renewing(this.#leaseEndpoints(), { id, ttlMs, sentMs });
+  }
+
+  /**
+   * Creates a lease that is not renewed automatically: it expires `ttlMs` after this call or the last
+   * `keepAlive`. {@linkcode Client.lease} returns a lease that renews itself.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const { lease } = await kv.grant({ ttlMs: 60_000 });
+   * await kv.put("session/7", "ann", { lease });
+   * await kv.keepAlive(lease);
+   * const { remainingMs, keys } = await kv.timeToLive(lease, { withKeys: true });
+   * console.log(remainingMs, keys.length);
+   * await kv.revoke(lease);
+   * ```
+   *
+   * @throws {DkvError} LEASE_INVALID if `ttlMs` is out of range; LEASE_EXISTS if the id is taken.
+   */
+  async grant(
+    options: GrantOptions,
+  ): Promise<{ lease: bigint; ttlMs: number }> {
+    checkOptions(options, { ...CALL_OPTIONS, ttlMs: "number", lease: "lease" });
+    // Unlike the ids that the store chooses, a random id doesn't recur if the database is created again.
+    const { ttlMs, lease = randomLeaseId(), ...call } = options;
+    const request = { lease, ttlMs: toInteger(ttlMs) };
+    const write = { ...call, write: true };
+    await this.#leaseEndpoints().call(KEY_VALUE_GRANT, request, write);
+    return { lease, ttlMs };
+  }
+
+  /**
+   * Ends a lease and deletes its keys, in one revision.
+   *
+   * @throws {DkvError} LEASE_NOT_FOUND if it has already ended.
+   */
+  async revoke(lease: bigint, options: CallOptions = {}): Promise<void> {
+    checkArgument("lease", { kind: "lease", value: lease });
+    checkOptions(options, CALL_OPTIONS);
+    await revoke(this.#leaseEndpoints(), lease, options);
+  }
+
+  /**
+   * Renews a lease once, for its full TTL from now on. Returns that TTL.
+   *
+   * @throws {DkvError} LEASE_NOT_FOUND if it has ended.
+   */
+  async keepAlive(
+    lease: bigint,
+    options: CallOptions = {},
+  ): Promise<{ ttlMs: number }> {
+    checkArgument("lease", { kind: "lease", value: lease });
+    checkOptions(options, CALL_OPTIONS);
+    return await keepAlive(this.#leaseEndpoints(), lease, options);
+  }
+
+  /**
+   * Returns the remaining time of a lease, and with `withKeys` the keys that are attached to it.
+   *
+   * @throws {DkvError} LEASE_NOT_FOUND if it has ended.
+   */
+  async timeToLive(
+    lease: bigint,
+    options: CallOptions & { readonly withKeys?: boolean } = {},
+  ): Promise<LeaseStatus> {
+    checkArgument("lease", { kind: "lease", value: lease });
+    checkOptions(options, { ...CALL_OPTIONS, withKeys: "boolean" });
+    const { prefix } = this.#requests;
+    const request = { lease, withKeys: !!options.withKeys, key: NO_BYTES };
+    const { grantedTtlMs: ttlMs, remainingMs, keys: all } = await this
+      .#leaseEndpoints().call(KEY_VALUE_TIME_TO_LIVE, request, options);
+    const keys = all.filter((key) => prefix.includes(key))
+      .map((key) => prefix.strip(key));
+    return { lease, ttlMs, remainingMs, keys };
+  }
+
+  /** @throws {DkvError} CROSS_SHARD unless all keys of this client are in one store. */
+  #leaseEndpoints(): Endpoints {
+    if (this.#requests.store) return this.#requests.store.endpoints;
+    const text =
+      'A lease belongs to one shard. Create and use it with a client for a prefix, such as kv.prefix("ann/")';
+    throw new DkvError("CROSS_SHARD", text);
+  }
+}
+
+/** The result of arithmetic has the type of its operand. */
+export type NumberLike<Operand> = Operand extends bigint ? bigint : number;
+
+function toNumber<Operand>(
+  { results }: AtomicResult,
+  operand: Operand,
+): NumberLike<Operand> {
+  const text = new TextDecoder().decode((results[0] as ModifyResult).value);
+  const number = typeof operand === "bigint" ? BigInt(text) : Number(text);
+  if (typeof number === "bigint" || Number.isSafeInteger(number)) {
+    return number as NumberLike<Operand>;
+  }
+  throw new RangeError(
+    `The key is ${text} now, which a number can't hold. Pass a bigint to get a bigint`,
+  );
+}
+
+/** `Array.isArray` doesn't narrow a readonly array. */
+function isArray(target: unknown): target is readonly Key[] {
+  return Array.isArray(target);
+}

@@ -1,0 +1,111 @@
+/**
+ * The stores of a database: one, or one for each shard. Each has its own leader, revisions and leases.
+ *
+ * ```text
+ *   put ann/7 ──▶ shard 48 ──▶ pipeline ─┐
+ *   get bob/3 ──▶ shard 22 ──▶ pipeline ─┼─▶ one connection per node
+ *   list      ──▶ all shards, merged    ─┘
+ * ```
+ *
+ * What needs a common order, such as a transaction, works for keys with the same shard key. With other keys,
+ * it fails, even if they happen to be in the same shard. So a program doesn't depend on the number of
+ * shards.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import {
+  shardKeyOf,
+  shardKeyOfRange,
+  shardOf,
+} from "../proto/formats/shard_key.ts";
+import { Endpoints } from "./endpoints.ts";
+import {
+  compareBytes,
+  type FullTarget,
+  isKey,
+  rangeOf,
+  toBytes,
+} from "./keys.ts";
+import { Pipeline } from "./pipeline.ts";
+import { Turns } from "./turns.ts";
+
+/** A database without shards, or one shard. */
+export interface Store {
+  readonly endpoints: Endpoints;
+  readonly pipeline: Pipeline;
+}
+
+/** What the requests of a client share, whatever their prefix. Each store is opened when it is first used. */
+export class Stores {
+  /** For the whole database. Each shard gets its own endpoints, with the same connections. */
+  readonly endpoints: Endpoints;
+  readonly isSharded: boolean;
+  /** The calls that the pipelines don't have yet. */
+  readonly turns: Turns = new Turns();
+  /** The transactions that run again after a conflict. */
+  readonly retries: Turns = new Turns();
+  readonly #stores: (Store | undefined)[];
+
+  constructor(endpoints: Endpoints) {
+    this.endpoints = endpoints;
+    this.isSharded = endpoints.shards > 0;
+    this.#stores = this.isSharded
+      ? Array.from({ length: endpoints.shards })
+      : [{ endpoints, pipeline: new Pipeline(endpoints) }];
+  }
+
+  /** The store with all keys of a target; null if they can be in different shards. */
+  storeWith(target: FullTarget): Store | null {
+    if (!this.isSharded) return this.#stores[0]!;
+    if (!isKey(target) && shardKeyIn(target) === null) return null;
+    return this.#store(
+      shardOf(isKey(target) ? target : target.start, this.#stores.length),
+    );
+  }
+
+  get all(): Store[] {
+    return this.#stores.map((_, shard) => this.#store(shard));
+  }
+
+  /** @throws {DkvError} CROSS_SHARD in a sharded database, unless all keys have the same shard key. */
+  checkShardKeys(targets: readonly FullTarget[]): void {
+    if (!this.isSharded) return;
+    let first: Uint8Array | undefined;
+    for (const target of targets) {
+      const shardKey = shardKeyIn(target);
+      if (shardKey && compareBytes(first ??= shardKey, shardKey) === 0) {
+        continue;
+      }
+      const names = shardKey
+        ? `${nameOf(targets[0]!)} and ${nameOf(target)}`
+        : `The keys in ${nameOf(target)}`;
+      throw new DkvError("CROSS_SHARD", `${names} can be in different shards`);
+    }
+  }
+
+  #store(shard: number): Store {
+    const known = this.#stores[shard];
+    if (known !== undefined) return known;
+    const { connections, shardedDatabase } = this.endpoints;
+    const name = `${shardedDatabase}#${shard}/${this.#stores.length}`;
+    const endpoints = new Endpoints(connections, name);
+    const pipeline = new Pipeline(endpoints);
+    return this.#stores[shard] = { endpoints, pipeline };
+  }
+}
+
+/** The shard key of all keys of a target; null if they can have different shard keys. */
+function shardKeyIn(target: FullTarget): Uint8Array | null {
+  return isKey(target)
+    ? shardKeyOf(toBytes(target))
+    : shardKeyOfRange(target.start, target.end);
+}
+
+/** Short enough for an error message. */
+function nameOf(target: FullTarget): string {
+  const key = new TextDecoder().decode(rangeOf(target).start.subarray(0, 100));
+  if (isKey(target)) return JSON.stringify(key);
+  return `the range from ${JSON.stringify(key)}`;
+}
