@@ -99,11 +99,11 @@ export class JsonReader<
   constructor(
     source: Source,
     definition: Definition<unknown, Output>,
-    readKinds: Kinds = GET_OPTIONS,
+    { isInTransaction = false }: { isInTransaction?: boolean } = {},
   ) {
     this.#source = source;
     this.#definition = definition;
-    this.#readKinds = readKinds;
+    this.#readKinds = isInTransaction ? {} : GET_OPTIONS;
   }
 
   /** Reads a value; null if the key doesn't exist. */
@@ -222,7 +222,7 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
       count: ({ range = {} }) => tx.count({ range }),
       pin: () => Promise.resolve({}),
     };
-    super(source, definition, {});
+    super(source, definition, { isInTransaction: true });
     this.#tx = tx;
     this.#definition = definition;
   }
