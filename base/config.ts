@@ -16,7 +16,7 @@ import {
   listenProblem,
   normalHost,
 } from "./address.ts";
-import { assert, DkvError } from "./errors.ts";
+import { DkvError } from "./errors.ts";
 import { type HostPort, splitHostPort } from "./host_port.ts";
 import { checkedString, checkJson, integer, show } from "./json_schema.ts";
 import { KIB, LIMITS, MIB, NAME_REGEXP } from "./limits.ts";
@@ -200,7 +200,7 @@ const REMOVED_DATABASES = z.never({
 }).optional().describe("Removed in dkv 0.3.0: use dkv database create");
 
 /** What a configuration file may contain. `config/nodes.schema.json` is made from it. */
-const CONFIG_FILE = z.strictObject({
+export const CONFIG_FILE = z.strictObject({
   cluster: NAME.describe("Nodes of clusters with another name are refused"),
   nodes: z.array(NODE).min(1).max(LIMITS.nodesMax),
   allowedPeers: optionalList(PEER, LIMITS.allowedPeersMax)
@@ -220,18 +220,6 @@ const CONFIG_FILE = z.strictObject({
     .describe("Lets nodes without certificates serve other machines"),
   $schema: z.string().optional().describe("For editors; dkv ignores it"),
 }).meta({ title: "The configuration of a dkv cluster" });
-
-/** The JSON Schema of a configuration file. It doesn't check addresses, or compare fields. */
-export function configJsonSchema(): object {
-  return z.toJSONSchema(CONFIG_FILE, {
-    io: "input",
-    target: "draft-7",
-    // An editor must not suggest an empty list: dkv refuses it.
-    override: ({ jsonSchema }) => {
-      if (jsonSchema.type === "array") delete jsonSchema.default;
-    },
-  });
-}
 
 function optionalList<Item extends z.ZodType>(item: Item, max: number) {
   return z.array(item).min(1).max(max).default(() => []);
@@ -375,11 +363,6 @@ export function hostNamesOf(config: Config): ReadonlySet<string> {
   );
 }
 
-/** The settings of a file that contains none. */
-export function defaultSettings(): Settings {
-  return CONFIG_FILE.shape.settings.parse({});
-}
-
 function toNode(node: z.infer<typeof NODE>): NodeConfig {
   const { id, address, http, zone = null } = node;
   const { listen = address, listenHttp = http } = node;
@@ -400,20 +383,15 @@ function toAddress(address: string): Address {
 /** Refuses ids and addresses that occur twice. */
 function checkUnique({ path, nodes }: Config): void {
   const fields = new Map<string, string>();
-  const claim = (key: string, field: string, shown: string) => {
+  const claim = (field: string, text: string, key = canonicalAddress(text)) => {
     const other = fields.get(key);
     if (other === undefined) fields.set(key, field);
-    else refuse(path, `${field}: ${shown} is already used by ${other}`);
+    else refuse(path, `${field}: ${show(text)} is already used by ${other}`);
   };
   for (const [at, { id, address, http }] of nodes.entries()) {
-    claim(`node ${id}`, `nodes[${at}].id`, show(id));
-    claim(canonicalAddress(address), `nodes[${at}].address`, show(address));
-    if (http === null) continue;
-    claim(
-      canonicalAddress(http.address),
-      `nodes[${at}].http`,
-      show(http.address),
-    );
+    claim(`nodes[${at}].id`, id, `node ${id}`);
+    claim(`nodes[${at}].address`, address);
+    if (http !== null) claim(`nodes[${at}].http`, http.address);
   }
 }
 
@@ -445,7 +423,6 @@ function refuse(path: string, problem: string): never {
 
 function noticesOf(nodes: readonly NodeConfig[]): string[] {
   const count = nodes.length;
-  assert(count >= 1, `A cluster has ${count} nodes, expected 1 or more`);
   if (count === 1) {
     return [
       "1 node tolerates no failure: the cluster is unavailable while it is down",

@@ -50,20 +50,16 @@ export interface LoggerOptions {
 /** Longer messages and field values are cut. */
 const LOG_VALUE_CHARACTERS_MAX = 500;
 
+const printLine: LogSink = (line) => console.error(line);
+
 /** Writes log lines. */
 export class Logger {
   readonly #options: LoggerOptions;
-  readonly #rank: number;
-  readonly #sink: LogSink;
-  readonly #now: () => number;
   readonly #fields: LogFields;
 
   /** `fields` are added to every line. */
   constructor(options: LoggerOptions, fields: LogFields = {}) {
     this.#options = options;
-    this.#rank = LOG_LEVELS.indexOf(options.level ?? "info");
-    this.#sink = options.sink ?? ((line) => console.error(line));
-    this.#now = options.now ?? Date.now;
     this.#fields = fields;
   }
 
@@ -75,11 +71,6 @@ export class Logger {
   /** Returns the same logger with an `onEvent`. */
   observedBy(onEvent: (event: LogEvent) => void): Logger {
     return new Logger({ ...this.#options, onEvent }, this.#fields);
-  }
-
-  /** True if lines of this level are written. Check it before computing expensive fields. */
-  writes(level: LogLevel): boolean {
-    return LOG_LEVELS.indexOf(level) >= this.#rank;
   }
 
   /** Details for debugging dkv itself. */
@@ -103,10 +94,13 @@ export class Logger {
   }
 
   #write(level: LogLevel, message: string, fields: LogFields = {}): void {
-    if (level === "debug" && !this.writes(level)) return;
-    const timeMs = this.#now();
+    const { node, format, onEvent, sink = printLine, now = Date.now } =
+      this.#options;
+    const isWritten = LOG_LEVELS.indexOf(level) >=
+      LOG_LEVELS.indexOf(this.#options.level ?? "info");
+    if (level === "debug" && !isWritten) return;
+    const timeMs = now();
     const time = new Date(timeMs).toISOString();
-    const { node, format, onEvent } = this.#options;
     const head = { time, level, node, message: oneLine(cut(message)) };
     const entries = Object.entries({ ...this.#fields, ...fields }).filter((
       [, value],
@@ -116,11 +110,11 @@ export class Logger {
       ...entries.map(([name, value]) => `${name}=${showValue(value)}`),
     ].join(" ");
     if (level !== "debug") onEvent?.({ timeMs, level, text });
-    if (!this.writes(level)) return;
+    if (!isWritten) return;
     const line = format === "json"
       ? jsonLine(head, entries)
       : `${time} ${level.padEnd(5)} ${node} ${text}`;
-    this.#sink(line, level);
+    sink(line, level);
   }
 }
 

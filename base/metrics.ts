@@ -86,8 +86,7 @@ export class MetricsText {
       if (all.length === 0) continue;
       const numberType = name.endsWith("_total") ? "counter" : "gauge";
       const type = all[0]![1] instanceof Histogram ? "histogram" : numberType;
-      const escaped = help.replaceAll("\\", "\\\\").replaceAll("\n", "\\n");
-      this.#text += `# HELP ${name} ${escaped}\n# TYPE ${name} ${type}\n`;
+      this.#text += `# HELP ${name} ${escaped(help)}\n# TYPE ${name} ${type}\n`;
       for (const series of all) this.#series(name, series);
     }
   }
@@ -105,7 +104,7 @@ export class MetricsText {
 
   #sample(name: string, labels: Labels, value: number): void {
     const pairs = Object.entries(labels).map(([label, text]) =>
-      `${label}="${escapedLabel(text)}"`
+      `${label}="${escaped(text).replaceAll('"', '\\"')}"`
     );
     const braces = pairs.length === 0 ? "" : `{${pairs.join(",")}}`;
     this.#text += `${name}${braces} ${numberText(value)}\n`;
@@ -117,7 +116,6 @@ function numberText(value: number): string {
   return Number.isNaN(value) ? "NaN" : value > 0 ? "+Inf" : "-Inf";
 }
 
-function escapedLabel(text: string): string {
-  return text.replaceAll("\\", "\\\\").replaceAll("\n", "\\n")
-    .replaceAll('"', '\\"');
+function escaped(text: string): string {
+  return text.replaceAll("\\", "\\\\").replaceAll("\n", "\\n");
 }

@@ -6,8 +6,5 @@
 
 /** Returns random bytes as hexadecimal digits, two for each byte. */
 export function randomHex(bytes: number): string {
-  const random = crypto.getRandomValues(new Uint8Array(bytes));
-  return Array.from(random, (byte) => byte.toString(16).padStart(2, "0")).join(
-    "",
-  );
+  return crypto.getRandomValues(new Uint8Array(bytes)).toHex();
 }

@@ -87,14 +87,9 @@ export class Scheduler {
 
   constructor(clock: Clock) {
     this.clock = clock;
-    this.#queues = {
-      apply: new RunQueue(clock, POLICIES.apply),
-      request: new RunQueue(clock, POLICIES.request),
-      bulk: new RunQueue(clock, POLICIES.bulk),
-      background: new RunQueue(clock, POLICIES.background),
-      backup: new RunQueue(clock, POLICIES.backup),
-      unauthenticated: new RunQueue(clock, POLICIES.unauthenticated),
-    };
+    const queues = Object.entries(POLICIES)
+      .map(([priority, policy]) => [priority, new RunQueue(clock, policy)]);
+    this.#queues = Object.fromEntries(queues);
   }
 
   /** Calls `step` until it returns false, beginning in a later iteration of the event loop. */

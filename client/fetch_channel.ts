@@ -248,9 +248,10 @@ class FetchCall extends ClientCall {
     }
     let trailers: Uint8Array | undefined;
     // The trailers are the only message with a flag, because the client accepts no compression.
-    const messages = new MessageReader(MESSAGE_BYTES_MAX, {
-      decompress: (flagged) => trailers = flagged,
-    });
+    const messages = new MessageReader(
+      MESSAGE_BYTES_MAX,
+      (flagged) => trailers = flagged,
+    );
     const reader = body.getReader();
     for (let part; !(part = await reader.read()).done;) {
       this.#context.onData();

@@ -126,9 +126,9 @@ const PURE_MODULES: readonly string[] = [
   "service/server/http1_connection.ts",
   "service/server/http1_request.ts",
 ];
-/** `node:zlib` computes checksums. */
+/** `node:zlib` computes checksums, and `STATUS_CODES` of `node:http` is a table. */
 const IMPURE_REGEXP =
-  /\bDeno\.|["']node:(?!zlib)|\bDate\.now\b|\bnew Date\b|\bperformance\.|\bMath\.random\b|\bcrypto\.|\bset(Timeout|Interval|Immediate)\b|\basync\b|\bawait\b|\bPromise\b/;
+  /\bDeno\.|(?<!\{ STATUS_CODES \} from )["']node:(?!zlib)|\bDate\.now\b|\bnew Date\b|\bperformance\.|\bMath\.random\b|\bcrypto\.|\bset(Timeout|Interval|Immediate)\b|\basync\b|\bawait\b|\bPromise\b/;
 
 /** Phrases that replace a noun, or a limit, with a pronoun. Write "the log of the leader", "at most this many". */
 const DROPPED_NOUN_REGEXP =

@@ -56,7 +56,7 @@ export class ByteBuffer {
   /** Appends the code units of a latin1 string. */
   latin1(text: string): void {
     const { length } = text;
-    if (this.#length + length > this.#bytes.length) this.#grow(length);
+    this.reserve(length);
     const bytes = this.#bytes;
     let at = this.#length;
     for (let i = 0; i < length; i++) bytes[at++] = text.charCodeAt(i);

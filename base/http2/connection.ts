@@ -19,15 +19,10 @@ import { assert } from "../errors.ts";
 import { SlidingMap } from "../sliding_map.ts";
 import * as frame from "./frame.ts";
 import {
-  checkDependency,
-  checkWindow,
   ConnectionError,
   type Frame,
-  FrameReader,
-  FrameWriter,
   protocolError,
   sizeError,
-  unpadded,
 } from "./frame.ts";
 import { checkHeaders } from "./headers.ts";
 import {
@@ -57,11 +52,15 @@ const OUTPUT_BYTES_MAX = 4 * OUTPUT_BYTES;
 export class Http2Connection<Owner> {
   /** See {@linkcode Http2Limits.windowBytes}. It may be raised later. */
   windowBytes: number;
+  /** How much the peer may send on a new stream. {@linkcode setInitialWindow} changes it. */
+  initialWindowBytes: number;
+  /** How many open streams the peer allows. */
+  peerStreamsMax = Infinity;
   readonly #isServer: boolean;
   readonly #limits: Http2Limits;
   readonly #decoder: HpackDecoder;
-  readonly #reader: FrameReader;
-  readonly #output = new FrameWriter();
+  readonly #reader: frame.FrameReader;
+  readonly #output = new frame.FrameWriter();
   readonly #streams = new SlidingMap<Http2Stream<Owner>>();
   /** Streams that have data and room in their windows, in the order of their turns. */
   readonly #sendable = new SlidingMap<Http2Stream<Owner>>();
@@ -80,8 +79,6 @@ export class Http2Connection<Owner> {
   #sendWindow = frame.WINDOW_BYTES_DEFAULT;
   #receiveWindow: number;
   #peerWindowBytes = frame.WINDOW_BYTES_DEFAULT;
-  #initialWindowBytes: number;
-  #peerStreamsMax = Infinity;
   /** The most streams beyond `streamsMax` that the peer was ever allowed. */
   #extraStreams = 0;
   #queuedBytes = 0;
@@ -89,7 +86,7 @@ export class Http2Connection<Owner> {
 
   constructor(role: "server" | "client", limits: Http2Limits) {
     this.#isServer = role === "server";
-    this.#reader = new FrameReader({
+    this.#reader = new frame.FrameReader({
       expectsPreface: this.#isServer,
       blockBytesMax: limits.headerBytesMax,
       onNuisance: () => this.#countNuisance(),
@@ -97,9 +94,9 @@ export class Http2Connection<Owner> {
     this.#limits = limits;
     this.#decoder = new HpackDecoder(limits.headerBytesMax);
     this.#receiveWindow = this.windowBytes = limits.windowBytes;
-    this.#initialWindowBytes = limits.initialWindowBytes ?? limits.windowBytes;
+    this.initialWindowBytes = limits.initialWindowBytes ?? limits.windowBytes;
     assert(limits.windowBytes >= frame.WINDOW_BYTES_DEFAULT, "small window");
-    if (!this.#isServer) this.#output.preface();
+    if (!this.#isServer) this.#output.latin1(frame.PREFACE);
     this.#sendSettings();
   }
 
@@ -112,12 +109,7 @@ export class Http2Connection<Owner> {
   get streamsLeft(): number {
     const isExhausted = this.#isGoingAway || this.#hasFailed ||
       this.#lastStreamId >= frame.STREAM_ID_MAX - 2;
-    return isExhausted ? 0 : this.#peerStreamsMax - this.#streams.size;
-  }
-
-  /** How many open streams the peer allows. */
-  get peerStreamsMax(): number {
-    return this.#peerStreamsMax;
+    return isExhausted ? 0 : this.peerStreamsMax - this.#streams.size;
   }
 
   /** The bytes that have not been taken as output. */
@@ -161,7 +153,9 @@ export class Http2Connection<Owner> {
     headers: HeaderList,
     { isEnd = false }: { isEnd?: boolean } = {},
   ): void {
-    if (!stream.isLocalClosed) this.#writeHeaders(stream, headers, isEnd);
+    if (stream.isLocalClosed) return;
+    this.#output.headers(stream.id, { headers, isEnd });
+    if (isEnd) this.#closeLocal(stream);
   }
 
   /** Queues data, which must not be changed afterwards. */
@@ -247,14 +241,10 @@ export class Http2Connection<Owner> {
     return this.#events;
   }
 
-  /** How much the peer may send on a new stream. A change also applies to open streams (RFC 9113, 6.9.2). */
-  get initialWindowBytes(): number {
-    return this.#initialWindowBytes;
-  }
-
-  set initialWindowBytes(bytes: number) {
-    const change = bytes - this.#initialWindowBytes;
-    this.#initialWindowBytes = bytes;
+  /** A change also applies to open streams (RFC 9113, 6.9.2). */
+  setInitialWindow(bytes: number): void {
+    const change = bytes - this.initialWindowBytes;
+    this.initialWindowBytes = bytes;
     this.#streams.forEach((stream) => stream.receiveWindow += change);
     this.#output.settings([[frame.INITIAL_WINDOW_SIZE, bytes]]);
   }
@@ -291,7 +281,7 @@ export class Http2Connection<Owner> {
         this.#countNuisance();
         if (streamId === 0) protocolError("PRIORITY without a stream");
         if (received.payload.length !== 5) sizeError("PRIORITY");
-        return checkDependency(streamId, received.payload);
+        return frame.checkDependency(streamId, received.payload);
       case frame.RST_STREAM:
         return this.#onReset(received);
       case frame.SETTINGS:
@@ -324,13 +314,12 @@ export class Http2Connection<Owner> {
     this.#receiveWindow -= payload.length;
     // This window is enlarged as soon as data arrives, so no frame exceeds it.
     if (this.#receiveWindow < this.windowBytes / 2) {
-      this.#output.windowUpdate(
-        0,
-        this.windowBytes - this.#receiveWindow,
-      );
+      this.#output.windowUpdate(0, this.windowBytes - this.#receiveWindow);
       this.#receiveWindow = this.windowBytes;
     }
-    const data = (flags & frame.PADDED) === 0 ? payload : unpadded(payload);
+    const data = (flags & frame.PADDED) === 0
+      ? payload
+      : frame.unpadded(payload);
     const stream = this.#streams.get(streamId);
     if (stream === undefined) return this.#checkLate(streamId);
     if (stream.isRemoteClosed) return this.#abort(stream, frame.STREAM_CLOSED);
@@ -432,11 +421,7 @@ export class Http2Connection<Owner> {
     if (streamId !== 0) protocolError("PING on a stream");
     if (payload.length !== 8) sizeError("PING");
     this.#countNuisance();
-    if ((flags & frame.ACK) !== 0) {
-      this.#events.push({ type: "pong" });
-      return;
-    }
-    this.#output.ping(payload, true);
+    if ((flags & frame.ACK) === 0) this.#output.ping(payload, true);
   }
 
   #onWindowUpdate({ streamId, payload }: Frame): void {
@@ -446,7 +431,7 @@ export class Http2Connection<Owner> {
     if (streamId === 0) {
       if (more === 0) protocolError("a WINDOW_UPDATE of 0");
       this.#sendWindow += more;
-      return checkWindow(this.#sendWindow);
+      return frame.checkWindow(this.#sendWindow);
     }
     if (this.#isIdle(streamId)) protocolError("a window of an idle stream");
     const stream = this.#streams.get(streamId);
@@ -478,15 +463,15 @@ export class Http2Connection<Owner> {
   #applySetting(id: number, value: number): void {
     switch (id) {
       case frame.HEADER_TABLE_SIZE:
-        return this.#output.resizeTable(value);
+        return this.#output.encoder.resize(value);
       case frame.ENABLE_PUSH:
         if (value > 1) protocolError(`ENABLE_PUSH is ${value}`);
         return;
       case frame.MAX_CONCURRENT_STREAMS:
-        this.#peerStreamsMax = value;
+        this.peerStreamsMax = value;
         return;
       case frame.INITIAL_WINDOW_SIZE:
-        checkWindow(value);
+        frame.checkWindow(value);
         return this.#resizeWindows(value);
       case frame.MAX_FRAME_SIZE:
         if (value < frame.FRAME_BYTES_MAX || value >= 2 ** 24) {
@@ -500,7 +485,7 @@ export class Http2Connection<Owner> {
     this.#peerWindowBytes = bytes;
     this.#streams.forEach((stream) => {
       stream.sendWindow += change;
-      checkWindow(stream.sendWindow);
+      frame.checkWindow(stream.sendWindow);
       if (stream.sendWindow <= 0) this.#unschedule(stream);
       else this.#schedule(stream);
     });
@@ -520,7 +505,7 @@ export class Http2Connection<Owner> {
   #addStream(id: number): Http2Stream<Owner> {
     const stream = new Http2Stream<Owner>(id, {
       sendWindow: this.#peerWindowBytes,
-      receiveWindow: this.#initialWindowBytes,
+      receiveWindow: this.initialWindowBytes,
     });
     stream.isPaused = this.#limits.initialWindowBytes !== undefined;
     this.#streams.set(id, stream);
@@ -530,8 +515,7 @@ export class Http2Connection<Owner> {
   /** Resets a stream because of an error of the peer, and reports it. */
   #abort(stream: Http2Stream<Owner>, code: number): void {
     this.#countNuisance(RESET_WEIGHT);
-    this.#writeReset(stream.id, code);
-    this.#remove(stream);
+    this.reset(stream, code);
     this.#events.push({ type: "reset", stream, code });
   }
 
@@ -575,23 +559,21 @@ export class Http2Connection<Owner> {
       const isLarge = Math.min(stream.queuedBytes, stream.sendWindow) >=
         frame.FRAME_BYTES_MAX;
       if (isLarge && this.#output.length < frame.FRAME_BYTES_MAX) {
-        // Leave room for the frame heads, and for the frame that exceeds `OUTPUT_BYTES`: growing copies
-        // the buffer.
-        const bytes = Math.min(
-          this.#queuedBytes,
-          this.#sendWindow,
-          OUTPUT_BYTES,
-        );
-        const frames = Math.ceil(bytes / frame.FRAME_BYTES_MAX) + 1;
-        const lastBytes = bytes < OUTPUT_BYTES ? 0 : frame.FRAME_BYTES_MAX;
-        this.#output.reserve(
-          bytes + frames * frame.FRAME_HEADER_BYTES + lastBytes,
-        );
+        this.#reserve();
       }
       this.#unschedule(stream);
       this.#writeData(stream);
       this.#schedule(stream);
     }
+  }
+
+  /** Growing copies the buffer, so this leaves room for frame heads, trailers, and the frame that exceeds `OUTPUT_BYTES`. */
+  #reserve(): void {
+    const bytes = Math.min(this.#queuedBytes, this.#sendWindow, OUTPUT_BYTES);
+    const frames = Math.ceil(bytes / frame.FRAME_BYTES_MAX) + 1;
+    const lastBytes = bytes < OUTPUT_BYTES ? 0 : frame.FRAME_BYTES_MAX;
+    const allBytes = bytes + frames * frame.FRAME_HEADER_BYTES + lastBytes;
+    this.#output.reserve(allBytes + (allBytes >> 8));
   }
 
   #writeData(stream: Http2Stream<Owner>): void {
@@ -636,8 +618,8 @@ export class Http2Connection<Owner> {
   /** Ends this side of a stream whose data has been sent. */
   #finish(stream: Http2Stream<Owner>): void {
     const { trailers } = stream;
-    if (trailers !== null) return this.#writeHeaders(stream, trailers, true);
-    this.#output.dataHead(stream.id, 0, true);
+    if (trailers === null) this.#output.dataHead(stream.id, 0, true);
+    else this.#output.headers(stream.id, { headers: trailers, isEnd: true });
     this.#closeLocal(stream);
   }
 
@@ -648,19 +630,10 @@ export class Http2Connection<Owner> {
     if (this.#isServer) this.reset(stream, frame.NO_ERROR);
   }
 
-  #writeHeaders(
-    stream: Http2Stream<Owner>,
-    headers: HeaderList,
-    isEnd: boolean,
-  ): void {
-    this.#output.headers(stream.id, { headers, isEnd });
-    if (isEnd) this.#closeLocal(stream);
-  }
-
   #sendSettings(): void {
     const { streamsMax, headerBytesMax, windowBytes } = this.#limits;
     this.#output.settings([
-      [frame.INITIAL_WINDOW_SIZE, this.#initialWindowBytes],
+      [frame.INITIAL_WINDOW_SIZE, this.initialWindowBytes],
       [frame.MAX_HEADER_LIST_SIZE, headerBytesMax],
       this.#isServer
         ? [frame.MAX_CONCURRENT_STREAMS, streamsMax]

@@ -68,6 +68,7 @@ export interface Frame {
 
 /** The peer has broken the protocol, and the connection must be closed. */
 export class ConnectionError extends Error {
+  /** An error code of HTTP/2, or a status of HTTP/1.1. */
   readonly code: number;
 
   constructor(code: number, reason: string) {
@@ -203,23 +204,14 @@ export class FrameReader {
       const reason = `headers of more than ${this.#blockBytesMax} bytes`;
       throw new ConnectionError(ENHANCE_YOUR_CALM, reason);
     }
-    if (block === null) {
-      if (isWhole) return { type, flags, streamId, payload };
-      const fragments = new ByteBuffer();
-      fragments.append(payload);
-      this.#block = { streamId, flags, fragments };
-      return null;
-    }
-    this.#onNuisance();
-    block.fragments.append(payload);
+    if (block !== null) this.#onNuisance();
+    else if (isWhole) return { type, flags, streamId, payload };
+    const first = block ?? { streamId, flags, fragments: new ByteBuffer() };
+    first.fragments.append(payload);
+    this.#block = isWhole ? null : first;
     if (!isWhole) return null;
-    this.#block = null;
-    return {
-      type: HEADERS,
-      flags: block.flags,
-      streamId,
-      payload: block.fragments.take(),
-    };
+    const whole = first.fragments.take();
+    return { type: HEADERS, flags: first.flags, streamId, payload: whole };
   }
 }
 
@@ -242,40 +234,16 @@ export function unpadded(payload: Uint8Array): Uint8Array {
 // ------------------------------------------------------------------ writing
 // Writes frames into a buffer that is sent as a whole.
 
-export class FrameWriter {
-  readonly #encoder = new HpackEncoder();
-  readonly #output = new ByteBuffer();
+export class FrameWriter extends ByteBuffer {
+  readonly encoder = new HpackEncoder();
   readonly #block = new ByteBuffer();
-
-  /** Bytes that have not been taken. */
-  get length(): number {
-    return this.#output.length;
-  }
-
-  /** Makes room for `dataBytes` of data, the heads of their frames and some trailers. */
-  reserve(dataBytes: number): void {
-    this.#output.reserve(dataBytes + (dataBytes >> 8));
-  }
-
-  take(): Uint8Array {
-    return this.#output.take();
-  }
-
-  /** Limits the peer's table of headers. */
-  resizeTable(bytesMax: number): void {
-    this.#encoder.resize(bytesMax);
-  }
-
-  preface(): void {
-    this.#output.latin1(PREFACE);
-  }
 
   settings(settings: readonly (readonly [id: number, value: number])[]): void {
     this.#head(SETTINGS, { length: 6 * settings.length });
     for (const [id, value] of settings) {
-      this.#output.byte(id >> 8);
-      this.#output.byte(id);
-      this.#output.uint32(value);
+      this.byte(id >> 8);
+      this.byte(id);
+      this.uint32(value);
     }
   }
 
@@ -288,7 +256,7 @@ export class FrameWriter {
     { headers, isEnd }: { headers: HeaderList; isEnd: boolean },
   ): void {
     const block = this.#block;
-    this.#encoder.encode(block, headers);
+    this.encoder.encode(block, headers);
     let type = HEADERS;
     let at = 0;
     do {
@@ -296,7 +264,7 @@ export class FrameWriter {
       const endStream = isEnd && type === HEADERS ? END_STREAM : 0;
       const flags = (end === block.length ? END_HEADERS : 0) | endStream;
       this.#head(type, { length: end - at, streamId, flags });
-      this.#output.appendFrom(block, at, end);
+      this.appendFrom(block, at, end);
       type = CONTINUATION;
       at = end;
     } while (at < block.length);
@@ -309,30 +277,26 @@ export class FrameWriter {
     this.#head(DATA, { length, streamId, flags });
   }
 
-  append(bytes: Uint8Array): void {
-    this.#output.append(bytes);
-  }
-
   reset(streamId: number, code: number): void {
     this.#head(RST_STREAM, { length: 4, streamId });
-    this.#output.uint32(code);
+    this.uint32(code);
   }
 
   windowUpdate(streamId: number, bytes: number): void {
     this.#head(WINDOW_UPDATE, { length: 4, streamId });
-    this.#output.uint32(bytes);
+    this.uint32(bytes);
   }
 
   /** An acknowledgement repeats the payload of the peer's ping; a new ping has any 8 bytes. */
   ping(payload: Uint8Array, isAck: boolean): void {
     this.#head(PING, { length: 8, flags: isAck ? ACK : 0 });
-    this.#output.append(payload);
+    this.append(payload);
   }
 
   goAway(lastStreamId: number, code: number): void {
     this.#head(GOAWAY, { length: 8 });
-    this.#output.uint32(lastStreamId);
-    this.#output.uint32(code);
+    this.uint32(lastStreamId);
+    this.uint32(code);
   }
 
   #head(
@@ -343,12 +307,8 @@ export class FrameWriter {
       flags?: number;
     },
   ): void {
-    const output = this.#output;
-    output.byte(length >> 16);
-    output.byte(length >> 8);
-    output.byte(length);
-    output.byte(type);
-    output.byte(flags);
-    output.uint32(streamId);
+    this.uint32(length << 8 | type);
+    this.byte(flags);
+    this.uint32(streamId);
   }
 }

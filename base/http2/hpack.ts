@@ -36,76 +36,41 @@ const STATIC_NAMES =
   "referer refresh retry-after server set-cookie strict-transport-security " +
   "transfer-encoding user-agent vary via www-authenticate";
 
-/** RFC 7541, appendix A. Index 1 is the first entry. */
-const STATIC_TABLE: Headers = [
-  ...[":authority", "", ":method", "GET", ":method", "POST", ":path", "/"],
-  ...[":path", "/index.html", ":scheme", "http", ":scheme", "https"],
-  ...[":status", "200", ":status", "204", ":status", "206", ":status", "304"],
-  ...[":status", "400", ":status", "404", ":status", "500"],
-  ...["accept-charset", "", "accept-encoding", "gzip, deflate"],
-  ...STATIC_NAMES.split(" ").flatMap((name) => [name, ""]),
-];
-const STATIC_ENTRIES = STATIC_TABLE.length / 2;
+type Entry = readonly [name: string, value: string];
 
-/** The entries that both ends have added, the newest first by index. */
+/** RFC 7541, appendix A. Index 1 is the first entry. */
+const STATIC_TABLE: readonly Entry[] = Object.entries({
+  ":authority": [""],
+  ":method": ["GET", "POST"],
+  ":path": ["/", "/index.html"],
+  ":scheme": ["http", "https"],
+  ":status": ["200", "204", "206", "304", "400", "404", "500"],
+  "accept-charset": [""],
+  "accept-encoding": ["gzip, deflate"],
+}).flatMap(([name, values]) => values.map((value): Entry => [name, value]))
+  .concat(STATIC_NAMES.split(" ").map((name): Entry => [name, ""]));
+
+/** The entries that both ends have added. Their indexes follow the indexes of the static table. */
 class DynamicTable {
-  /** In the order in which they were added, from `#start` on. */
-  #entries: string[] = [];
-  #start = 0;
+  /** The newest first. There are at most 128. */
+  readonly entries: Entry[] = [];
   #bytes = 0;
-  #bytesMax = TABLE_BYTES;
+  bytesMax = TABLE_BYTES;
   /** Changes with every change of the table. */
   generation = 0;
 
-  get length(): number {
-    return (this.#entries.length - this.#start) / 2;
-  }
-
-  /** The name of an entry. The newest entry has the index 0. */
-  name(index: number): string {
-    return this.#entries[this.#entries.length - 2 * index - 2]!;
-  }
-
-  value(index: number): string {
-    return this.#entries[this.#entries.length - 2 * index - 1]!;
-  }
-
   add(name: string, value: string): void {
-    this.generation++;
-    this.#entries.push(name, value);
+    this.entries.unshift([name, value]);
     this.#bytes += entryBytes(name, value);
-    this.#evict();
+    this.resize(this.bytesMax);
   }
 
+  /** Evicts the oldest entries until the others fit. */
   resize(bytesMax: number): void {
     this.generation++;
-    this.#bytesMax = bytesMax;
-    this.#evict();
-  }
-
-  /** The index of an entry; -1 if there is none. */
-  find(name: string, value: string): number {
-    const entries = this.#entries;
-    for (let at = entries.length - 2; at >= this.#start; at -= 2) {
-      if (entries[at] === name && entries[at + 1] === value) {
-        return (entries.length - 2 - at) / 2;
-      }
-    }
-    return -1;
-  }
-
-  #evict(): void {
-    while (this.#bytes > this.#bytesMax) {
-      const start = this.#start;
-      this.#bytes -= entryBytes(
-        this.#entries[start]!,
-        this.#entries[start + 1]!,
-      );
-      this.#start += 2;
-    }
-    if (this.#start > this.#entries.length / 2) {
-      this.#entries = this.#entries.slice(this.#start);
-      this.#start = 0;
+    this.bytesMax = bytesMax;
+    while (this.#bytes > bytesMax) {
+      this.#bytes -= entryBytes(...this.entries.pop()!);
     }
   }
 }
@@ -184,8 +149,9 @@ export class HpackDecoder {
       const isIndexed = first >= 0x80;
       const isAdded = !isIndexed && first >= 0x40;
       const index = this.#integer(isIndexed ? 7 : isAdded ? 6 : 4);
-      if (isIndexed && index === 0) throw new HpackError("The index is 0");
-      const name = index === 0 ? this.#string() : this.#entry(index, 0);
+      const name = index === 0 && !isIndexed
+        ? this.#string()
+        : this.#entry(index, 0);
       const value = isIndexed ? this.#entry(index, 1) : this.#string();
       if (isAdded) this.#table.add(name, value);
       listBytes += entryBytes(name, value);
@@ -195,12 +161,11 @@ export class HpackDecoder {
   }
 
   #entry(index: number, part: 0 | 1): string {
-    if (index <= STATIC_ENTRIES) return STATIC_TABLE[2 * index - 2 + part]!;
-    const at = index - STATIC_ENTRIES - 1;
-    if (at >= this.#table.length) {
-      throw new HpackError(`There is no entry ${index}`);
-    }
-    return part === 0 ? this.#table.name(at) : this.#table.value(at);
+    const entry = index <= STATIC_TABLE.length
+      ? STATIC_TABLE[index - 1]
+      : this.#table.entries[index - STATIC_TABLE.length - 1];
+    if (entry === undefined) throw new HpackError(`There is no entry ${index}`);
+    return entry[part];
   }
 
   /** RFC 7541, 5.1: an integer that begins in the low bits of a byte. */
@@ -224,9 +189,7 @@ export class HpackDecoder {
     if (end > this.#bytes.length) throw new HpackError("A string is cut short");
     this.#at = end;
     if (!isHuffman) return latin1At(this.#bytes, start, length);
-    const text = decodeHuffman(this.#bytes.subarray(start, end));
-    if (text === null) throw new HpackError("A string has an invalid code");
-    return text;
+    return decodeHuffman(this.#bytes.subarray(start, end));
   }
 
   #byte(): number {
@@ -264,9 +227,9 @@ export class HpackEncoder {
   }
 
   #encodeConstant(output: ByteBuffer, name: string, value: string): void {
-    let index = this.#table.find(name, value);
-    if (index >= 0) index += STATIC_ENTRIES + 1;
-    else index = staticIndexOf(name, value);
+    let index = indexIn(this.#table.entries, name, value);
+    if (index > 0) index += STATIC_TABLE.length;
+    else index = indexIn(STATIC_TABLE, name, value);
     if (index > 0) {
       return writeInteger(output, { prefix: 0x80, bits: 7, value: index });
     }
@@ -286,12 +249,10 @@ export class HpackEncoder {
   }
 }
 
-/** The index of a complete entry of the static table; 0 if there is none. */
-function staticIndexOf(name: string, value: string): number {
-  for (let i = 0; i < STATIC_TABLE.length; i += 2) {
-    if (STATIC_TABLE[i] === name && STATIC_TABLE[i + 1] === value) {
-      return i / 2 + 1;
-    }
+/** The index of an entry, from 1; 0 if there is none. */
+function indexIn(table: readonly Entry[], name: string, value: string): number {
+  for (let at = 0; at < table.length; at++) {
+    if (table[at]![0] === name && table[at]![1] === value) return at + 1;
   }
   return 0;
 }
@@ -332,54 +293,38 @@ const LENGTHS =
   "u";
 
 const END = 256;
-/** A tree of codes: `TREE[2 * node + bit]` is the next node, or `~byte` at the end of a code. */
-const TREE = buildTree();
+const BITS = Array.from(LENGTHS, (digit) => Number.parseInt(digit, 36));
+/** The bytes in the order of their codes. */
+const SYMBOLS = [...BITS.keys()].sort((a, b) => BITS[a]! - BITS[b]!);
+/** The number of codes of each length. */
+const COUNTS = new Uint8Array(Math.max(...BITS) + 1);
+for (const bits of BITS) COUNTS[bits]!++;
 
-function buildTree(): Int16Array {
-  const lengths = Array.from(LENGTHS, (digit) => Number.parseInt(digit, 36));
-  const tree = new Int16Array(2 * END);
-  let nodes = 1;
-  let code = 0;
-  for (let bits = 1; bits <= Math.max(...lengths); bits++) {
-    code *= 2;
-    for (let byte = -1; (byte = lengths.indexOf(bits, byte + 1)) >= 0;) {
-      let node = 0;
-      for (let bit = bits - 1; bit > 0; bit--) {
-        const at = 2 * node + (code >> bit & 1);
-        if (tree[at] === 0) tree[at] = nodes++;
-        node = tree[at]!;
-      }
-      tree[2 * node + (code & 1)] = ~byte;
-      code++;
-    }
-  }
-  return tree;
-}
-
-/** Decodes the bytes to a latin1 string; null if they are not valid. */
-function decodeHuffman(bytes: Uint8Array): string | null {
+/** Decodes the bytes to a latin1 string. @throws {HpackError} */
+function decodeHuffman(bytes: Uint8Array): string {
   let text = "";
-  let node = 0;
-  /** Bits since the last complete code, and whether all of them are ones. */
+  /** The bits since the last complete code. */
   let bits = 0;
-  let isPadding = true;
+  /** How many codes have fewer bits, and how far the bits are above the first code of their length. */
+  let shorter = 0;
+  let offset = 0;
   for (const byte of bytes) {
     for (let shift = 7; shift >= 0; shift--) {
-      const bit = byte >> shift & 1;
-      const next = TREE[2 * node + bit]!;
-      bits++;
-      if (bit === 0) isPadding = false;
-      if (next >= 0) {
-        node = next;
+      const count = COUNTS[++bits]!;
+      offset = 2 * offset + (byte >> shift & 1);
+      if (offset >= count) {
+        shorter += count;
+        offset -= count;
         continue;
       }
-      if (~next === END) return null;
-      text += String.fromCharCode(~next);
-      node = 0;
-      bits = 0;
-      isPadding = true;
+      const symbol = SYMBOLS[shorter + offset]!;
+      if (symbol === END) throw new HpackError("A string contains its end");
+      text += String.fromCharCode(symbol);
+      bits = shorter = offset = 0;
     }
   }
   // The last byte is filled with up to 7 ones.
-  return bits < 8 && isPadding ? text : null;
+  const ones = (1 << bits) - 1;
+  if (bits < 8 && ((bytes.at(-1) ?? 0) & ones) === ones) return text;
+  throw new HpackError("A string has an invalid padding");
 }

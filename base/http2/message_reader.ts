@@ -29,22 +29,23 @@ function newPrefix(length: number): Uint8Array {
   return prefix;
 }
 
-/** Decompresses one message after the other. */
-export interface Decompressor {
-  /** @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED */
-  decompress(message: Uint8Array): Uint8Array;
+/** @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED */
+export type Decompress = (message: Uint8Array) => Uint8Array;
+
+function refuseCompressed(): never {
+  const text = "The message is compressed, which is not supported";
+  throw new DkvError("MALFORMED", text);
 }
 
 export class MessageReader {
   readonly #bytesMax: number;
-  readonly #decompressor: Decompressor | null;
+  readonly #decompress: Decompress;
   /** An incomplete message. Copied, because a view would keep everything received with it. */
   #partial: ByteBuffer | null = null;
 
-  /** Without a decompressor, compressed messages are refused. */
-  constructor(bytesMax: number, decompressor: Decompressor | null = null) {
+  constructor(bytesMax: number, decompress: Decompress = refuseCompressed) {
     this.#bytesMax = bytesMax;
-    this.#decompressor = decompressor;
+    this.#decompress = decompress;
   }
 
   /** The memory that the incomplete message takes. */
@@ -98,13 +99,5 @@ export class MessageReader {
       "REQUEST_TOO_LARGE",
       `The message is too large: ${length} bytes, at most ${this.#bytesMax}`,
     );
-  }
-
-  #decompress(message: Uint8Array): Uint8Array {
-    if (this.#decompressor !== null) {
-      return this.#decompressor.decompress(message);
-    }
-    const text = "The message is compressed, which is not supported";
-    throw new DkvError("MALFORMED", text);
   }
 }

@@ -120,6 +120,5 @@ export type Http2Event<Owner> =
   }
   /** The peer opens no more streams, and has ignored the streams above `lastStreamId`. */
   | { readonly type: "goaway"; readonly lastStreamId: number }
-  | { readonly type: "pong" }
   /** The peer has broken the protocol. Send the output and close the socket. */
   | { readonly type: "failed"; readonly code: number; readonly reason: string };

@@ -50,7 +50,7 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
   async Status(
     _request,
     { admin, service, status, header },
-    { caller, reader: { database: name, credentials } },
+    { caller, reader: { info: { database: name, credentials } } },
   ) {
     const all = await status(name);
     const mayUse = (one = DEFAULT) =>

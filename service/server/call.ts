@@ -4,8 +4,9 @@
  * @module
  */
 
+import { unescape } from "node:querystring";
 import * as grpc from "@grpc/grpc-js";
-import type { Encoded } from "../../base/bytes.ts";
+import type { Encoded, Pieces } from "../../base/bytes.ts";
 import type { Cancel } from "../../base/clock.ts";
 import type { OutputBudgets } from "../../base/resources.ts";
 import type { Step } from "../../base/scheduler.ts";
@@ -14,6 +15,7 @@ import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import type { DkvError } from "../../base/errors.ts";
 import type { Http2Stream } from "../../base/http2/stream.ts";
+import type { CallInfo } from "./server_call.ts";
 
 /** The memory of a call without its headers and its request, approximately. */
 export const CALL_BYTES = 2048;
@@ -44,39 +46,52 @@ export interface StreamOwner {
 
 export type CallStream = Http2Stream<StreamOwner>;
 
-/** What every call needs from its connection. */
-export interface Sender {
-  /** The address of the client, with its port. */
-  readonly peer: string;
-  /** The budgets for the unread responses on the call's connection. */
-  readonly output: OutputBudgets;
+/** Takes the response of a call. */
+export interface Responder {
   /**
    * False if more than `bytesMax` is queued. While clients leave too much unread, false if anything is
    * queued.
    */
   hasRoom(stream: CallStream, bytesMax: number): boolean;
   sendHeaders(stream: CallStream, headers: HeaderList): void;
+  /** A whole gRPC message comes with its `prefix`. */
+  sendBody(
+    stream: CallStream,
+    data: Uint8Array | Pieces,
+    prefix?: Uint8Array,
+  ): void;
+  end(stream: CallStream, trailers?: HeaderList): void;
+}
+
+/** What calls need from their connection. */
+export interface Sender extends Responder {
+  /** The address of the client, with its port. */
+  readonly peer: string;
+  /** The budgets for the unread responses on the call's connection. */
+  readonly output: OutputBudgets;
+  /** Asks a client that waits for it to send the body. */
+  continue(stream: CallStream): void;
+  reset(stream: CallStream): void;
   /** See `Scheduler.run`. */
   runJob(step: Step): Cancel | null;
   askToReconnect(): void;
+  /** Counts decompressed bytes. Returns false if they exceed the limit for this second. */
+  mayInflate(bytes: number): boolean;
+  /** True for the methods for other nodes, which never wait. */
+  isPriorityCall(path: string): boolean;
+  /** The error for a large request if nobody has logged in on this connection; otherwise null. */
+  refusalOfUnauthenticated(info: CallInfo): DkvError | null;
+  /** Called when input that had to wait was handled, which changes the memory of the request. */
+  onResumed(stream: CallStream): void;
   /** Called once for each call, when it is over. */
   onDone(call: StreamOwner): void;
 }
 
-/**
- * Replaces a call that is over. Its stream stays until the client has read the response, and must not
- * keep the request in memory, which no longer counts for the limits.
- */
-export const ENDED_CALL: StreamOwner = {
-  requestBytes: 0,
-  countedBytes: 0,
-  isStream: false,
-  receive() {},
-  cancel() {},
-  tick() {},
-  onSent() {},
-  fail() {},
-};
+/** Where a call takes place. */
+export interface CallPlace {
+  readonly stream: CallStream;
+  readonly sender: Sender;
+}
 
 /** The metadata with the token of a user, as in etcd. */
 export const TOKEN_HEADER = "token";
@@ -156,4 +171,13 @@ export function grpcStatus(
     details: message,
     metadata,
   });
+}
+
+/** The status in the trailers of a response. `code` is NaN if there is none. */
+export function statusIn(trailers: Headers) {
+  return {
+    code: Number(headerOf(trailers, "grpc-status")),
+    message: unescape(headerOf(trailers, "grpc-message") ?? ""),
+    ownCode: headerOf(trailers, "dkv-code"),
+  };
 }

@@ -45,7 +45,7 @@ import type { DatabaseRouter } from "../database_router.ts";
 import type { OperationStatistics } from "./call_statistics.ts";
 import type { RequestSampler } from "../top.ts";
 import type { CallProxy } from "./proxy.ts";
-import type { ServerCall } from "./server_call.ts";
+import type { CallInfo, ServerCall } from "./server_call.ts";
 
 /** The node gives up this long before the client's deadline, so that its error still arrives. */
 const DEADLINE_MARGIN_MS = 100;
@@ -151,10 +151,7 @@ export type HandlersOf<Methods, C> = {
 export interface Served {
   readonly name: string;
   readonly method: ServerMethod<unknown, never>;
-  readonly run: (
-    call: ServerCall,
-    respond: grpc.sendUnaryData<unknown>,
-  ) => void;
+  readonly run: CallInfo["method"]["handler"];
 }
 
 const ADAPTERS: Record<
@@ -187,7 +184,7 @@ export function serve<
  */
 function contextOf<C extends UnaryContext>(context: C, call: ServerCall): C {
   const { service, inDatabase } = context;
-  const { database } = call;
+  const { database } = call.info;
   if (database === undefined || inDatabase === null) return context;
   // Unauthenticated clients don't learn which databases exist.
   const refusal = service.admission.refusalOfUnauthenticated(
@@ -207,7 +204,7 @@ function contextOrWait<C extends UnaryContext>(
   } catch (error) {
     if (!hasCode(error, "NO_LEADER")) throw error;
     return context.router.opened(
-      call.database ?? DEFAULT,
+      call.info.database ?? DEFAULT,
       optionsOf(call, context),
     ).then(() => contextOf(context, call));
   }
@@ -293,7 +290,6 @@ function streamHandler<Request, C extends UnaryContext>(
   return async (call) => {
     try {
       if (call.request instanceof InvalidRequest) throw call.request.error;
-      const writer = new ResponseWriter(call);
       const signal = signalOf(call);
       const own = contextOf(context, call);
       checkLeader(own, call);
@@ -303,8 +299,8 @@ function streamHandler<Request, C extends UnaryContext>(
       });
       for await (const response of responses) {
         // A response counts for the budgets only once it is written, so the wait comes afterwards.
-        writer.write(response);
-        await writer.ready();
+        call.write(response);
+        await call.drained();
         if (signal.aborted) return;
       }
       call.end();
@@ -317,11 +313,8 @@ function streamHandler<Request, C extends UnaryContext>(
 /** A signal that is aborted when the client cancels the call or disconnects. */
 export function signalOf(call: ServerCall): AbortSignal {
   const controller = new AbortController();
-  const abort = () => controller.abort();
-  if (call.cancelled) abort();
-  call.on("cancelled", abort);
-  call.on("close", abort);
-  call.on("error", abort);
+  if (call.cancelled) controller.abort();
+  call.on("close", () => controller.abort());
   return controller.signal;
 }
 
@@ -334,7 +327,7 @@ function duplexHandler<C extends UnaryContext>(
       const own = contextOf(context, call);
       checkLeader(own, call);
       const { authentication } = own.admin;
-      const { credentials } = call;
+      const { credentials } = call.info;
       const caller = authentication.callerOfStream(credentials);
       handler(call, { context: visibleTo(caller, own), caller });
       if (credentials.token === undefined) return;
@@ -353,7 +346,6 @@ export class ResponseWriter<Response = unknown> {
   readonly #call: DuplexStream<unknown, Response>;
   readonly #onRoom: () => void;
   readonly #unsentBytes: Budget | undefined;
-  #waiting: PromiseWithResolvers<void> | null = null;
   #cancelWait: Cancel | null = null;
 
   /**
@@ -368,18 +360,8 @@ export class ResponseWriter<Response = unknown> {
     this.#call = call;
     this.#onRoom = onRoom;
     this.#unsentBytes = unsentBytes;
-    const resume = () => {
-      this.#waiting?.resolve();
-      this.#waiting = null;
-    };
-    call.on("drain", () => {
-      resume();
-      onRoom();
-    });
-    call.on("close", () => {
-      this.#cancelWait?.();
-      resume();
-    });
+    call.on("drain", onRoom);
+    call.on("close", () => this.#cancelWait?.());
   }
 
   /** False while the client is behind. */
@@ -395,13 +377,6 @@ export class ResponseWriter<Response = unknown> {
 
   write(message: Response | EncodedResponse): void {
     if (!this.#call.cancelled) this.#call.write(message);
-  }
-
-  /** Resolves when the client has caught up or is gone. */
-  async ready(): Promise<void> {
-    if (this.hasRoom) return;
-    this.#waiting ??= Promise.withResolvers();
-    await this.#waiting.promise;
   }
 }
 
@@ -465,7 +440,7 @@ function optionsOf(call: ServerCall, context: UnaryContext): HandlerOptions {
  * @throws {DkvError} AUTH_TOKEN_INVALID
  */
 function callerOf(call: ServerCall, { admin }: ApiOptions): Caller {
-  return admin.authentication.callerOf(call.credentials);
+  return admin.authentication.callerOf(call.info.credentials);
 }
 
 /** The time left until shortly before the client's deadline; null if it set none. */

@@ -6,14 +6,16 @@
  * @module
  */
 
+import { STATUS_CODES } from "node:http";
 import { joinBytes } from "../../base/bytes.ts";
-import { latin1At } from "../../base/latin1.ts";
+import { fromLatin1, latin1At } from "../../base/latin1.ts";
+import { ConnectionError } from "../../base/http2/frame.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { type Http2Event, Http2Stream } from "../../base/http2/stream.ts";
 import {
   ChunkReader,
-  Http1Error,
   parseHead,
+  refuse,
   type RequestHead,
 } from "./http1_request.ts";
 
@@ -28,29 +30,6 @@ const CR = 13;
 const SPACE = 32;
 const NOTHING = new Uint8Array(0);
 const NO_WINDOWS = { sendWindow: Infinity, receiveWindow: Infinity };
-
-/** The reason phrases of RFC 9110, by status. */
-export const REASONS: Readonly<Record<string, string>> = {
-  200: "OK",
-  400: "Bad Request",
-  401: "Unauthorized",
-  403: "Forbidden",
-  404: "Not Found",
-  405: "Method Not Allowed",
-  408: "Request Timeout",
-  409: "Conflict",
-  410: "Gone",
-  413: "Content Too Large",
-  415: "Unsupported Media Type",
-  422: "Unprocessable Content",
-  429: "Too Many Requests",
-  431: "Request Header Fields Too Large",
-  500: "Internal Server Error",
-  501: "Not Implemented",
-  503: "Service Unavailable",
-  504: "Gateway Timeout",
-  507: "Insufficient Storage",
-};
 
 export class Http1Connection<Owner> {
   readonly #headBytesMax: number;
@@ -121,9 +100,6 @@ export class Http1Connection<Owner> {
     if (this.#stream !== null) visit(this.#stream);
   }
 
-  /** HTTP/1.1 has no pings. */
-  ping(): void {}
-
   /** The current request is the last one. */
   goAway(): void {
     this.#isClosing = true;
@@ -141,7 +117,7 @@ export class Http1Connection<Owner> {
     try {
       while (this.#isReceiving ? this.#readBody() : this.#readHead());
     } catch (error) {
-      if (!(error instanceof Http1Error)) throw error;
+      if (!(error instanceof ConnectionError)) throw error;
       this.#fail(error);
     }
     // A view would keep what has been parsed in memory.
@@ -163,13 +139,9 @@ export class Http1Connection<Owner> {
     if (this.#isClosing) return false;
     while (this.#input[0] === CR && this.#input[1] === LF) this.#consume(2);
     const end = this.#findHeadEnd();
-    if (
-      end > this.#headBytesMax ||
-      end < 0 && this.#input.length > this.#headBytesMax
-    ) {
-      const text =
-        `The headers are too large: at most ${this.#headBytesMax} bytes`;
-      throw new Http1Error(431, text);
+    const bytesMax = this.#headBytesMax;
+    if ((end < 0 ? this.#input.length : end) > bytesMax) {
+      refuse(`The headers are too large: at most ${bytesMax} bytes`, 431);
     }
     if (end < 0) return false;
     const head = parseHead(latin1At(this.#input, 0, end - 4));
@@ -184,7 +156,7 @@ export class Http1Connection<Owner> {
     for (let at = this.#searched; at < input.length; at++) {
       const byte = input[at]!;
       if (byte < SPACE && byte !== LF && byte !== CR && byte !== TAB) {
-        throw new Http1Error(400, "Not a request of HTTP/1.1 or HTTP/2");
+        refuse("Not a request of HTTP/1.1 or HTTP/2");
       }
       if (byte !== LF || input[at - 2] !== LF) continue;
       if (input[at - 1] === CR && input[at - 3] === CR) return at + 1;
@@ -235,7 +207,7 @@ export class Http1Connection<Owner> {
     return true;
   }
 
-  #fail({ status, message: reason }: Http1Error): void {
+  #fail({ code: status, message: reason }: ConnectionError): void {
     const stream = this.#stream;
     // Once a part of another response has been sent, the client would read this response as more of it.
     const canRespond = stream === null || this.#head !== null;
@@ -246,10 +218,15 @@ export class Http1Connection<Owner> {
     }
     if (canRespond) {
       const body = new TextEncoder().encode(`${reason}\n`);
-      this.#push(ascii(headText([":status", String(status)], [
-        ...["content-type", "text/plain; charset=utf-8"],
+      this.#push(headBytes([
+        ...[
+          ":status",
+          String(status),
+          "content-type",
+          "text/plain; charset=utf-8",
+        ],
         ...["content-length", String(body.length), "connection", "close"],
-      ])));
+      ]));
       this.#push(body);
     }
     this.#events.push({ type: "failed", code: status, reason });
@@ -267,7 +244,7 @@ export class Http1Connection<Owner> {
   /** Asks the client to send the body, if it waits for an interim response. */
   continue(stream: Http2Stream<Owner>): void {
     const isWaiting = stream === this.#stream && this.#head?.expectsContinue;
-    if (isWaiting) this.#push(ascii("HTTP/1.1 100 Continue\r\n\r\n"));
+    if (isWaiting) this.#push(fromLatin1("HTTP/1.1 100 Continue\r\n\r\n"));
   }
 
   /** Sends the head of the response, with the pseudo-header `:status` of HTTP/2. */
@@ -288,7 +265,7 @@ export class Http1Connection<Owner> {
       ...this.#isChunkedResponse ? ["transfer-encoding", "chunked"] : [],
       ...this.#isClosing ? ["connection", "close"] : [],
     ];
-    this.#push(ascii(headText(constant, [...variable, ...more])));
+    this.#push(headBytes([...constant, ...variable, ...more]));
     if (isEnd) this.#finish(stream);
   }
 
@@ -296,14 +273,14 @@ export class Http1Connection<Owner> {
   sendData(stream: Http2Stream<Owner>, data: Uint8Array): void {
     if (stream !== this.#stream || data.length === 0) return;
     if (!this.#isChunkedResponse) return this.#push(data);
-    this.#push(ascii(`${data.length.toString(16)}\r\n`));
+    this.#push(fromLatin1(`${data.length.toString(16)}\r\n`));
     this.#push(data);
-    this.#push(ascii("\r\n"));
+    this.#push(fromLatin1("\r\n"));
   }
 
   end(stream: Http2Stream<Owner>): void {
     if (stream !== this.#stream) return;
-    if (this.#isChunkedResponse) this.#push(ascii("0\r\n\r\n"));
+    if (this.#isChunkedResponse) this.#push(fromLatin1("0\r\n\r\n"));
     this.#finish(stream);
   }
 
@@ -350,17 +327,11 @@ export class Http1Connection<Owner> {
   }
 }
 
-/** `first` begins with the status. */
-function headText(first: Headers, more: Headers): string {
-  const [, status = "500", ...headers] = first;
-  let text = `HTTP/1.1 ${status} ${REASONS[status] ?? "Status"}\r\n`;
-  const all = [...headers, ...more];
+/** The headers begin with `:status`. */
+function headBytes([, status = "500", ...all]: Headers): Uint8Array {
+  let text = `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? "Status"}\r\n`;
   for (let i = 0; i < all.length; i += 2) {
     text += `${all[i]}: ${all[i + 1]}\r\n`;
   }
-  return `${text}\r\n`;
-}
-
-function ascii(text: string): Uint8Array {
-  return new TextEncoder().encode(text);
+  return fromLatin1(`${text}\r\n`);
 }

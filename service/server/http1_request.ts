@@ -5,17 +5,8 @@
  * @module
  */
 
+import { ConnectionError } from "../../base/http2/frame.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
-
-/** A request that is refused with this status. The connection is closed after the response. */
-export class Http1Error extends Error {
-  readonly status: number;
-
-  constructor(status: number, text: string) {
-    super(text);
-    this.status = status;
-  }
-}
 
 export interface RequestHead {
   /** As in HTTP/2: `:method`, `:path` and `:authority` come first, and names are in lowercase. */
@@ -35,7 +26,7 @@ const VALUE_REGEXP = /^[\t\x20-\x7e\x80-\xff]*$/;
 /** Without the lookbehind, the search would start again at each space inside a value, and take quadratic time. */
 const PADDING_REGEXP = /^[ \t]+|(?<![ \t])[ \t]+$/g;
 
-/** @throws {Http1Error} */
+/** @throws {ConnectionError} */
 export function parseHead(text: string): RequestHead {
   const [line = "", ...fields] = text.split("\r\n");
   const [, method = "", target = "", minor = ""] =
@@ -105,18 +96,16 @@ function bodyBytesOf(
       refuse("The length of the body is ambiguous");
     }
     if (encoding.toLowerCase() === "chunked") return Infinity;
-    throw new Http1Error(
-      501,
-      "The only supported transfer-encoding is chunked",
-    );
+    refuse("The only supported transfer-encoding is chunked", 501);
   }
   if (length === undefined) return 0;
   if (!/^\d{1,15}$/.test(length)) refuse("content-length is not a number");
   return Number(length);
 }
 
-function refuse(text: string): never {
-  throw new Http1Error(400, text);
+/** The connection is closed after the response. */
+export function refuse(text: string, status = 400): never {
+  throw new ConnectionError(status, text);
 }
 
 /** The line with a chunk's size, or a trailer. Both may have text that is ignored. */
@@ -140,7 +129,7 @@ export class ChunkReader {
   /**
    * Reads up to the end of the body. Returns how many bytes were read.
    *
-   * @throws {Http1Error}
+   * @throws {ConnectionError}
    */
   read(bytes: Uint8Array, onData: (data: Uint8Array) => void): number {
     let at = 0;
@@ -190,5 +179,5 @@ export class ChunkReader {
 }
 
 function refuseChunk(): never {
-  throw new Http1Error(400, "The chunked body is malformed");
+  refuse("The chunked body is malformed");
 }

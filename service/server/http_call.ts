@@ -5,20 +5,19 @@
  * @module
  */
 
-import { lengthOf, type Pieces } from "../../base/bytes.ts";
+import { lengthOf } from "../../base/bytes.ts";
 import type { Cancel } from "../../base/clock.ts";
 import type { OutputBudgets } from "../../base/resources.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import type { DkvError } from "../../base/errors.ts";
 import { headerOf } from "../../base/http2/headers.ts";
-import type { Headers } from "../../base/http2/hpack.ts";
+import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import type { CallHandle } from "../../base/call.ts";
 import {
   CALL_BYTES,
-  type CallStream,
+  type CallPlace,
   QUEUED_BYTES_MAX,
   REQUEST_TICKS_MAX,
-  type Sender,
   type StreamOwner,
   tokenOf,
 } from "./call.ts";
@@ -32,18 +31,7 @@ import {
   textResponse,
 } from "./http_routes.ts";
 
-/** What a plain HTTP request needs from its connection. */
-export interface HttpSender extends Sender {
-  /** Asks a client that waits for it to send the body. */
-  continue(stream: CallStream): void;
-  sendBody(stream: CallStream, data: Uint8Array | Pieces): void;
-  end(stream: CallStream): void;
-  reset(stream: CallStream): void;
-}
-
-export interface HttpCallOptions {
-  readonly stream: CallStream;
-  readonly sender: HttpSender;
+export interface HttpCallOptions extends CallPlace {
   readonly routes: HttpRoutes;
   /** True if the route responds in a time slice, unless the request has a login. */
   readonly mustWait: boolean;
@@ -206,10 +194,7 @@ export class HttpCall implements StreamOwner, CallHandle {
     const length = bytes === undefined
       ? UNBUFFERED
       : ["content-length", String(bytes)];
-    sender.sendHeaders(stream, {
-      constant: [":status", String(status), "content-type", type],
-      variable: ["date", new Date().toUTCString(), ...length, ...headers],
-    });
+    sender.sendHeaders(stream, headOf(status, type, [...length, ...headers]));
     if (!isBytes) return void this.#sendStream(body);
     if (headerOf(this.#headers, ":method") !== "HEAD") {
       sender.sendBody(stream, body);
@@ -225,16 +210,13 @@ export class HttpCall implements StreamOwner, CallHandle {
       if (this.#isDone || data === null) break;
       this.#options.sender.sendBody(this.#options.stream, data);
       missingBytes -= data.length;
-      if (!this.#hasRoom) await this.#drained();
+      if (this.#hasRoom) continue;
+      await new Promise<void>((resolve) => this.#resume = resolve);
     }
     if (this.#isDone) return;
     if (missingBytes <= 0) return this.#end();
     this.#options.sender.reset(this.#options.stream);
     this.#close();
-  }
-
-  #drained(): Promise<void> {
-    return new Promise((resolve) => this.#resume = resolve);
   }
 
   #end(): void {
@@ -248,6 +230,18 @@ export class HttpCall implements StreamOwner, CallHandle {
     this.#cancelJob?.();
     this.#options.sender.onDone(this);
   }
+}
+
+/** The head of a response with this content type. */
+export function headOf(
+  status: number,
+  type: string,
+  more: Headers,
+): HeaderList {
+  return {
+    constant: [":status", String(status), "content-type", type],
+    variable: ["date", new Date().toUTCString(), ...more],
+  };
 }
 
 export function requestOf(headers: Headers, subject: Subject): HttpRequest {

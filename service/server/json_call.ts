@@ -1,5 +1,5 @@
 /**
- * A gRPC call that a client makes with JSON over plain HTTP. It wraps an ordinary call and translates only
+ * A gRPC call that a client makes with JSON over plain HTTP. It is an ordinary call that translates only
  * its bytes, so both have the same handlers, permissions, limits, proxying and metrics.
  *
  * ```text
@@ -13,7 +13,7 @@
  */
 
 import type protobuf from "protobufjs";
-import { joinBytes, lengthOf } from "../../base/bytes.ts";
+import { joinBytes } from "../../base/bytes.ts";
 import type { Cancel } from "../../base/clock.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -21,21 +21,22 @@ import type { Headers } from "../../base/http2/hpack.ts";
 import { prefixOf } from "../../base/http2/message_reader.ts";
 import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import {
-  type CallStream,
   CLUSTER_HEADER,
   DATABASE_HEADER,
   NODE_HEADER,
   REQUIRE_LEADER_HEADER,
-  type StreamOwner,
   TOKEN_HEADER,
 } from "./call.ts";
-import type { HttpSender } from "./http_call.ts";
 import type { HttpRequest, JsonMethod } from "./http_routes.ts";
 import { JsonResponse } from "./json_response.ts";
 import { JsonSplitter } from "./json_splitter.ts";
 import { encodeJson } from "./proto_json.ts";
 import { ByteQueue } from "./request_input.ts";
-import { type CallInfo, type CallSender, ServerCall } from "./server_call.ts";
+import {
+  type CallInfo,
+  ServerCall,
+  type ServerCallOptions,
+} from "./server_call.ts";
 
 /** The bytes of the body that are split in one step. */
 const STEP_BYTES = 16 * 1024;
@@ -65,19 +66,14 @@ export function callHeadersOf(
   }).flatMap(([name, value]) => value ? [name, value] : []);
 }
 
-export interface JsonCallOptions extends JsonMethod {
-  readonly stream: CallStream;
-  readonly sender: CallSender & HttpSender;
-  /** The maximum size of the JSON that waits to be parsed. */
-  readonly bytesMax: number;
+/** `bytesMax` also bounds the JSON that waits to be parsed. */
+export interface JsonCallOptions extends JsonMethod, ServerCallOptions {
   /** False for HTTP/1.1, whose response must not begin before the body is complete. */
   readonly isDuplex: boolean;
 }
 
-export class JsonCall implements StreamOwner {
-  countedBytes = 0;
+export class JsonCall extends ServerCall {
   readonly #options: JsonCallOptions;
-  readonly #call: ServerCall;
   readonly #response: JsonResponse;
   readonly #body = new ByteQueue();
   readonly #splitter = new JsonSplitter();
@@ -88,29 +84,26 @@ export class JsonCall implements StreamOwner {
   #wantsRequests = true;
 
   constructor(info: CallInfo, options: JsonCallOptions) {
-    this.#options = options;
-    this.#response = new JsonResponse(options.method, {
+    const response = new JsonResponse({
       ...options,
       onIdle: () => this.onSent(),
       onEnd: () => this.cancel(),
     });
-    this.#call = new ServerCall(info, { ...options, sender: this.#sender() });
+    super(info, options, response);
+    this.#options = options;
+    this.#response = response;
   }
 
-  get requestBytes(): number {
-    return this.#call.requestBytes + this.#body.memoryBytes +
+  override get requestBytes(): number {
+    return super.requestBytes + this.#body.memoryBytes +
       this.#splitter.partialBytes;
   }
 
-  get isStream(): boolean {
-    return this.#call.isStream;
-  }
-
-  start(): void {
+  override start(): void {
     this.#options.sender.continue(this.#options.stream);
   }
 
-  receive(data: Uint8Array, isEnd: boolean): void {
+  override receive(data: Uint8Array, isEnd: boolean): void {
     if (!this.#wantsRequests) return;
     const { method, sender, bytesMax, isDuplex } = this.#options;
     // A view would keep everything received with it in memory.
@@ -126,27 +119,21 @@ export class JsonCall implements StreamOwner {
     }
   }
 
-  cancel(): void {
-    this.#call.cancel();
+  override cancel(): void {
+    super.cancel();
     this.#response.stop();
     this.#options.sender.onDone(this);
   }
 
-  tick(): void {
-    this.#call.tick();
-  }
-
-  onSent(): void {
-    this.#call.onSent();
-  }
-
-  fail(error: DkvError): void {
-    this.#call.fail(error);
+  /** The connection keeps the call until its response has been printed. */
+  protected override release(): void {
+    this.#wantsRequests = false;
+    this.#cancelJob?.();
   }
 
   /** Handles a piece of the body. Returns true if there is more. */
   #step(): boolean {
-    if (!this.#hasStarted) this.#call.start();
+    if (!this.#hasStarted) super.start();
     this.#hasStarted = true;
     try {
       this.#split(this.#body.take(STEP_BYTES));
@@ -166,7 +153,7 @@ export class JsonCall implements StreamOwner {
       this.#wantsRequests = !this.#hasEnd || this.#body.length > 0;
       // The end of the requests would end their watches, and `fetch` can't keep a request open.
       const isWatch = this.#options.method.name === "Watch";
-      return this.#call.receive(data, !this.#wantsRequests && !isWatch);
+      return super.receive(data, !this.#wantsRequests && !isWatch);
     }
     const isSingle = !this.#options.method.requestStream;
     for (const text of this.#splitter.read(data)) {
@@ -177,52 +164,20 @@ export class JsonCall implements StreamOwner {
     const rest = this.#splitter.takeRest();
     if (rest.length > 0) this.#pass(this.#encode(rest), true);
     else if (isSingle) this.#pass(EMPTY, true);
-    else this.#call.receive(EMPTY, true);
+    else super.receive(EMPTY, true);
   }
 
   #encode(text: Uint8Array): Uint8Array {
     const { method, sender } = this.#options;
     // The call rejects such a message without decoding it, with the error of its API.
     const isRefused = text.length > LIMITS.unauthenticatedMessageBytesMax &&
-      sender.refusalOfUnauthenticated(this.#call.info) !== null;
+      sender.refusalOfUnauthenticated(this.info) !== null;
     if (isRefused) return text;
     return encodeJson(decoder.decode(text), method.resolvedRequestType!);
   }
 
   #pass(message: Uint8Array, isLast: boolean): void {
     if (isLast) this.#wantsRequests = false;
-    this.#call.receive(joinBytes([prefixOf(message.length), message]), isLast);
-  }
-
-  /** The connection as the wrapped call sees it. */
-  #sender(): CallSender {
-    const { sender } = this.#options;
-    const response = this.#response;
-    return {
-      peer: sender.peer,
-      output: sender.output,
-      mayInflate: () => false,
-      isPriorityCall: () => false,
-      runJob: (step) => sender.runJob(step),
-      refusalOfUnauthenticated: (info) => sender.refusalOfUnauthenticated(info),
-      onResumed: (stream) => sender.onResumed(stream),
-      askToReconnect: () => sender.askToReconnect(),
-      hasRoom: (stream, max) =>
-        response.queuedBytes <= max && sender.hasRoom(stream, max),
-      // The HTTP status depends on the first message or the error.
-      sendHeaders: () => {},
-      sendBody: (_stream, data) => response.write(data),
-      sendMessage: (_stream, message) => {
-        const pieces = [message].flat();
-        response.write(prefixOf(lengthOf(pieces)));
-        for (const piece of pieces) response.write(piece);
-      },
-      end: (_stream, { constant, variable = [] }) =>
-        response.end([...constant, ...variable]),
-      onDone: () => {
-        this.#wantsRequests = false;
-        this.#cancelJob?.();
-      },
-    };
+    super.receive(joinBytes([prefixOf(message.length), message]), isLast);
   }
 }

@@ -16,17 +16,19 @@
  */
 
 import { Buffer } from "node:buffer";
-import { unescape } from "node:querystring";
+import { STATUS_CODES } from "node:http";
 import { gzipSync } from "node:zlib";
-import type protobuf from "protobufjs";
-import { joinBytes, lengthOf } from "../../base/bytes.ts";
+import { joinBytes, lengthOf, type Pieces } from "../../base/bytes.ts";
 import type { Cancel } from "../../base/clock.ts";
-import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { PREFIX_BYTES, prefixOf } from "../../base/http2/message_reader.ts";
-import type { CallStream } from "./call.ts";
-import { REASONS } from "./http1_connection.ts";
-import { type HttpSender, UNBUFFERED } from "./http_call.ts";
+import {
+  type CallPlace,
+  type CallStream,
+  type Responder,
+  statusIn,
+} from "./call.ts";
+import { headOf, UNBUFFERED } from "./http_call.ts";
 import {
   type HttpResponse,
   type JsonMethod,
@@ -65,17 +67,14 @@ const CHUNK_BYTES_MAX = 8 * 1024 * 1024;
  */
 const GZIPPED_BYTES_MIN = 2048;
 
-export interface JsonResponseOptions extends Pick<JsonMethod, "browser"> {
-  readonly stream: CallStream;
-  readonly sender: HttpSender;
+export interface JsonResponseOptions extends JsonMethod, CallPlace {
   /** Called when the data that had to wait has been printed. */
   readonly onIdle: () => void;
   /** Called when the response is complete or was cut off. */
   readonly onEnd: () => void;
 }
 
-export class JsonResponse {
-  readonly #type: protobuf.Type;
+export class JsonResponse implements Responder {
   readonly #isStream: boolean;
   readonly #options: JsonResponseOptions;
   /** gRPC messages with their prefixes, in pieces of at most `STEP_BYTES`. They count as unsent. */
@@ -90,15 +89,25 @@ export class JsonResponse {
   #cancelJob: Cancel | null = null;
   #hasSentHeaders = false;
 
-  constructor(method: protobuf.Method, options: JsonResponseOptions) {
-    this.#type = method.resolvedResponseType!;
-    this.#isStream = method.responseStream === true;
+  constructor(options: JsonResponseOptions) {
+    this.#isStream = options.method.responseStream === true;
     this.#options = options;
   }
 
-  /** The size of the data that waits for a time slice. */
-  get queuedBytes(): number {
-    return this.#queuedBytes;
+  hasRoom(stream: CallStream, bytesMax: number): boolean {
+    return this.#queuedBytes <= bytesMax &&
+      this.#options.sender.hasRoom(stream, bytesMax);
+  }
+
+  /** The HTTP status depends on the first message or the error. */
+  sendHeaders(): void {}
+
+  sendBody(
+    _: CallStream,
+    data: Uint8Array | Pieces,
+    prefix?: Uint8Array,
+  ): void {
+    for (const piece of [prefix ?? [], data].flat()) this.#write(piece);
   }
 
   get #isBusy(): boolean {
@@ -106,7 +115,7 @@ export class JsonResponse {
   }
 
   /** Takes any part of the body of the gRPC response. */
-  write(data: Uint8Array): void {
+  #write(data: Uint8Array): void {
     const { sender } = this.#options;
     const wasBusy = this.#isBusy;
     for (let at = 0; at < data.length; at += STEP_BYTES) {
@@ -118,9 +127,9 @@ export class JsonResponse {
   }
 
   /** Ends the response after the data, with the status in these gRPC trailers. */
-  end(trailers: Headers): void {
-    this.#trailers = trailers;
-    if (!this.#isBusy) this.#finish(trailers);
+  end(_: CallStream, { constant, variable = [] }: HeaderList): void {
+    this.#trailers = [...constant, ...variable];
+    if (!this.#isBusy) this.#finish(this.#trailers);
   }
 
   /** Drops the data that has not been sent. */
@@ -170,7 +179,8 @@ export class JsonResponse {
       if (this.#printer === null) {
         if (this.#prefix.push(data[at++]!) < PREFIX_BYTES) continue;
         const bytes = Buffer.from(this.#prefix.splice(0)).readUInt32BE(1);
-        this.#printer = new JsonPrinter(this.#type, bytes);
+        const type = this.#options.method.resolvedResponseType!;
+        this.#printer = new JsonPrinter(type, bytes);
         if (this.#isStream) this.#append('{"result":');
       }
       const part = data.subarray(at, at + this.#printer.missingBytes);
@@ -194,16 +204,8 @@ export class JsonResponse {
     if (!this.#hasSentHeaders) {
       this.#hasSentHeaders = true;
       const buffering = this.#isStream ? UNBUFFERED : [];
-      sender.sendHeaders(stream, {
-        constant: [":status", `${status}`, "content-type", type],
-        variable: [
-          "date",
-          new Date().toUTCString(),
-          ...buffering,
-          ...headers,
-          ...browser?.headers ?? [],
-        ],
-      });
+      const more = [...buffering, ...headers, ...browser?.headers ?? []];
+      sender.sendHeaders(stream, headOf(status, type, more));
     }
     const body = joinBytes(this.#printed.splice(0));
     if (body.length > 0) sender.sendBody(stream, body);
@@ -211,12 +213,10 @@ export class JsonResponse {
 
   #finish(trailers: Headers): void {
     const { sender, stream, onEnd, browser } = this.#options;
-    const code = Number(headerOf(trailers, "grpc-status"));
-    const ownCode = headerOf(trailers, "dkv-code");
+    const { code, message, ownCode } = statusIn(trailers);
     const status = code === 0 || browser ? 200 : HTTP_STATUS[code] ?? 500;
     if (code !== 0) {
       if (this.#hasSentHeaders && !this.#isStream) return this.#cutOff();
-      const message = unescape(headerOf(trailers, "grpc-message") ?? "");
       const error = this.#isStream
         ? { error: streamError({ code, message }, status) }
         : { error: message, code, message };
@@ -253,7 +253,7 @@ export function refusalOf(
   const body = trailersFrame(variable);
   return browser
     ? { status: 200, type: WEB_TYPE, body, headers: browser.headers }
-    : textResponse(503, unescape(headerOf(variable, "grpc-message") ?? ""));
+    : textResponse(503, statusIn(variable).message);
 }
 
 /** As in gRPC-Web: the lines of HTTP/1.1 headers, in a message whose first flag is set. */
@@ -267,6 +267,6 @@ function trailersFrame(trailers: Headers): Uint8Array {
 }
 
 function streamError(error: { code: number; message: string }, status: number) {
-  const http = { http_code: status, http_status: REASONS[status] };
+  const http = { http_code: status, http_status: STATUS_CODES[status] };
   return { ...error, grpc_code: error.code, ...http };
 }

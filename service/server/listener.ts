@@ -14,16 +14,13 @@ import {
   type TLSSocket,
 } from "node:tls";
 import { isIpAddress } from "../../base/address.ts";
+import type { Address } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
 
-export interface ListenerOptions {
-  /** As in the configuration, for messages. */
-  readonly address: string;
-  readonly host: string;
-  /** 0 for any free port. */
-  readonly port: number;
+/** With the port 0, the system chooses a free port. */
+export interface ListenerOptions extends Address {
   /** The certificate; null for connections without TLS. */
   readonly tls: NodeCertificate | null;
   /** Called for each connection as soon as it takes a file descriptor. Returns false if few are left. */
@@ -42,17 +39,14 @@ export class Listener {
   /** Connections without a complete handshake, by the address of the client. */
   readonly #handshakes = new Map<string, Socket>();
   #server: Server | null = null;
-  #port = 0;
+  /** 0 until the listener is open. */
+  port = 0;
   #isOpening = false;
   #isClosed = false;
 
   constructor(options: ListenerOptions) {
     this.#options = options;
     this.#tlsServer = options.tls && this.#createTlsServer(options.tls);
-  }
-
-  get port(): number {
-    return this.#port;
   }
 
   /**
@@ -68,13 +62,13 @@ export class Listener {
     });
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     server.once("error", reject);
-    server.listen({ host, port: this.#port || port }, resolve);
+    server.listen({ host, port: this.port || port }, resolve);
     await promise.catch((cause) => {
       throw listenError(cause, this.#options);
     });
     server.on("error", () => {});
     const bound = server.address();
-    if (typeof bound === "object" && bound !== null) this.#port = bound.port;
+    if (typeof bound === "object" && bound !== null) this.port = bound.port;
     this.#server = server;
     if (this.#isClosed) this.close();
   }

@@ -9,7 +9,6 @@
  */
 
 import type { Buffer } from "node:buffer";
-import { unescape } from "node:querystring";
 import { Budget } from "../../base/budget.ts";
 import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import {
@@ -18,11 +17,12 @@ import {
   grpcStatus,
   NODE_HEADER,
   REQUIRE_LEADER_HEADER,
+  statusIn,
   TOKEN_HEADER,
   toStatus,
 } from "./call.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { DkvError, isErrorCode } from "../../base/errors.ts";
+import { DkvError, type ErrorCode, isErrorCode } from "../../base/errors.ts";
 import type { Credentials } from "../authentication.ts";
 import type { Hop, ProxyTarget } from "../database_router.ts";
 import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
@@ -30,11 +30,7 @@ import { headerOf } from "../../base/http2/headers.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
 import type { CallInfo, ServerCall } from "./server_call.ts";
-import {
-  type ResponseHandler,
-  Upstream,
-  type UpstreamCall,
-} from "./upstream.ts";
+import { Upstream, type UpstreamCall } from "./upstream.ts";
 import { joinBytes, lengthOf } from "../../base/bytes.ts";
 import type { HttpRequest, HttpResponse } from "./http_routes.ts";
 
@@ -96,7 +92,6 @@ const QUEUED_BYTES_MAX = LIMITS.requestBytesMax / 2;
 const BUFFERED_BYTES_MAX = 256 * 1024;
 /** Far below the size at which the other node closes the connection, which all clients share. */
 const HEADER_CHARACTERS_MAX = LIMITS.headerBytesMax / 4;
-const TOO_MANY_CALLS = "too many calls are passed on to it";
 
 interface CallProxyOptions {
   readonly route: ProxyRoute;
@@ -121,17 +116,12 @@ export class CallProxy {
     const { path } = info.method.definition;
     const { credentials, database, headers } = info;
     const hop = hopOf((name) => headerOf(headers, name));
+    const nodeId = NODE_PATH_REGEXP.test(path)
+      ? headerOf(headers, NODE_HEADER)
+      : undefined;
     try {
-      const nodeId = NODE_PATH_REGEXP.test(path)
-        ? headerOf(headers, NODE_HEADER)
-        : undefined;
-      const target = this.#options.route({
-        path,
-        credentials,
-        database,
-        hop,
-        nodeId,
-      });
+      const proxied = { path, credentials, database, hop, nodeId };
+      const target = this.#options.route(proxied);
       if (target === null || !nodeId && !PATH_REGEXP.test(path)) return info;
       return withHandler(info, (call) => this.#passOn(call, info, target));
     } catch (error) {
@@ -150,10 +140,10 @@ export class CallProxy {
     call: ServerCall,
     login: Pick<Credentials, "token" | "user">,
   ): boolean {
-    const credentials = { ...call.credentials, ...login };
+    const credentials = { ...call.info.credentials, ...login };
     const { original, method } = this.route({ ...call.info, credentials });
     if (original === undefined) return false;
-    (method.handler as unknown as (call: ServerCall) => void)(call);
+    method.handler(call, () => {});
     call.emit("data", call.message);
     call.emit("end");
     return true;
@@ -218,7 +208,7 @@ export class CallProxy {
       },
       onError(reason) {
         const code = upstream.hasConnected ? "OUTCOME_UNKNOWN" : "UNREACHABLE";
-        reject(new DkvError(code, noResponse(target, reason)));
+        reject(noResponse(target, reason, code));
         stop();
       },
     });
@@ -236,38 +226,28 @@ export class CallProxy {
     const target = { ...call, via: [], epoch: 0 };
     const upstream = this.#sharedTo(target);
     const reader = new MessageReader(2 * LIMITS.backupFrameBytesMax);
-    let trailers: Headers = [];
+    const headers = grpcHeadersOf({ credentials: call }, target);
     let other: UpstreamCall;
     const start = (queue: ReadableStreamDefaultController<Uint8Array>) => {
-      other = upstream.call(
-        path,
-        grpcHeadersOf({ credentials: call }, target),
-        {
-          onHeaders: (headers) => trailers = headers,
-          onData(data) {
-            try {
-              for (const message of reader.read(data)) queue.enqueue(message);
-            } catch (error) {
-              other.cancel();
-              queue.error(error);
-            }
-            return (queue.desiredSize ?? 0) > 0;
-          },
-          onEnd() {
-            if (queue.desiredSize === null) return; // The stream has failed.
-            if (headerOf(trailers, "grpc-status") === "0") return queue.close();
-            const code = headerOf(trailers, "dkv-code") ?? "";
-            const { details } = statusOf(trailers);
-            queue.error(
-              new DkvError(isErrorCode(code) ? code : "UNREACHABLE", details),
-            );
-          },
-          onError: (reason) =>
-            queue.error(
-              new DkvError("UNREACHABLE", noResponse(target, reason)),
-            ),
+      other = upstream.call(path, headers, {
+        onData(data) {
+          try {
+            for (const message of reader.read(data)) queue.enqueue(message);
+          } catch (error) {
+            other.cancel();
+            queue.error(error);
+          }
+          return (queue.desiredSize ?? 0) > 0;
         },
-      );
+        onEnd(trailers) {
+          if (queue.desiredSize === null) return; // The stream has failed.
+          const { code, message, ownCode = "" } = statusIn(trailers);
+          if (code === 0) return queue.close();
+          const known = isErrorCode(ownCode) ? ownCode : "UNREACHABLE";
+          queue.error(new DkvError(known, message));
+        },
+        onError: (reason) => queue.error(noResponse(target, reason)),
+      });
       other.send(joinBytes([prefixOf(call.message.length), call.message]));
       other.end();
     };
@@ -341,11 +321,7 @@ export class CallProxy {
     };
     const onError = (reason: string) => {
       const next = upstream?.hasConnected ? null : this.#after(target, info);
-      if (next === null) {
-        return call.fail(
-          new DkvError("UNREACHABLE", noResponse(target, reason)),
-        );
-      }
+      if (next === null) return call.fail(noResponse(target, reason));
       target = next;
       open();
     };
@@ -353,7 +329,8 @@ export class CallProxy {
       upstream = this.#sharedTo(target);
       try {
         other = upstream.call(path, grpcHeadersOf(info, target), {
-          ...responseTo(call),
+          onData: (data) => call.writeEncoded(data),
+          onEnd: (trailers) => endWith(call, trailers),
           onError,
         });
       } catch (error) {
@@ -363,7 +340,7 @@ export class CallProxy {
       unsent.splice(0).forEach(send);
     };
     if (first.isUnverified && !this.#unverified.tryAcquire(1)) {
-      return refuse(TOO_MANY_CALLS);
+      return refuse("too many calls are passed on to it");
     }
     call.on("data", (message: Buffer) => {
       target.renewToken?.();
@@ -392,27 +369,20 @@ export class CallProxy {
   }
 }
 
-/** Gives a call the response of another node. */
-function responseTo(call: ServerCall): Omit<ResponseHandler, "onError"> {
-  let trailers: Headers = [];
-  return {
-    onHeaders: (headers) => trailers = headers,
-    onData: (data) => call.writeEncoded(data),
-    onEnd() {
-      if (headerOf(trailers, "grpc-status") === "0") call.end();
-      else call.emit("error", statusOf(trailers));
-    },
-  };
+function noResponse(
+  { address }: ProxyTarget,
+  reason: string,
+  code: ErrorCode = "UNREACHABLE",
+): DkvError {
+  const text = `The node at ${address} did not respond: ${reason}`;
+  return new DkvError(code, text);
 }
 
-function noResponse({ address }: ProxyTarget, reason: string): string {
-  return `The node at ${address} did not respond: ${reason}`;
-}
-
-function statusOf(trailers: Headers) {
-  const code = Number(headerOf(trailers, "grpc-status"));
-  const message = unescape(headerOf(trailers, "grpc-message") ?? "");
-  return grpcStatus({ code, message }, headerOf(trailers, "dkv-code"));
+/** Ends a call with the status from another node. */
+function endWith(call: ServerCall, trailers: Headers): void {
+  const { code, message, ownCode } = statusIn(trailers);
+  if (code === 0) call.end();
+  else call.emit("error", grpcStatus({ code, message }, ownCode));
 }
 
 /** Null for a request that comes from its client. */
@@ -453,7 +423,7 @@ function withHandler(
   return {
     ...info,
     original: info.method,
-    method: { ...info.method, definition, handler: handler as () => void },
+    method: { ...info.method, definition, handler },
   };
 }
 

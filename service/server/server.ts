@@ -9,6 +9,7 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { Socket } from "node:net";
 import { clearImmediate, setImmediate } from "node:timers";
+import type { Address } from "../../base/config.ts";
 import { NodeResources } from "../../base/resources.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Histogram, MetricsText } from "../../base/metrics.ts";
@@ -38,29 +39,25 @@ const FREE_DESCRIPTORS = 128;
 /** How many connections are accepted until the free descriptors are counted again. */
 const DESCRIPTOR_CHECK_INTERVAL = 16;
 
-export interface GrpcServerOptions {
+type SharedOption = "resources" | "clusterId" | "refusalOfLogin" | "tls";
+
+/** By default, the server has its own resources, no TLS, no cluster and no logins. */
+export interface GrpcServerOptions
+  extends Partial<Pick<ServerConnectionOptions, SharedOption>> {
   /** Default: this node serves all calls. */
   readonly proxyTo?: ProxyRoute;
-  /** Default: the server has its own. */
-  readonly resources?: NodeResources;
   /** False once this node has lost its connection to the node `nodeId`. Default: true. */
   readonly isConnected?: (nodeId: string) => boolean;
   /** True while this node can't reach a majority. It then asks its clients to reconnect. */
   readonly isCutOff?: () => boolean;
-  /** Default: empty, as for a node that hasn't learned the id of its cluster. */
-  readonly clusterId?: () => string;
   /** Called about once per second. */
   readonly onTick?: () => void;
   /** The service for other nodes. Its methods are served even if there are too many connections. */
   readonly priority?: grpc.ServiceDefinition;
   /** The database for calls that don't name one; undefined for `default`. */
   readonly databaseOf?: (credentials: Credentials) => string | undefined;
-  /** Default: nobody has to log in. */
-  readonly refusalOfLogin?: ServerConnectionOptions["refusalOfLogin"];
   /** A file or directory to open, to find out how many descriptors are free. */
   readonly readable?: string;
-  /** Default: connections without TLS. */
-  readonly tls?: NodeCertificate | null;
   /** How many connections an address may have. Default: {@linkcode LIMITS}. */
   readonly connectionsPerAddressMax?: number;
 }
@@ -133,7 +130,9 @@ export class GrpcServer {
     implementation: grpc.UntypedServiceImplementation,
   ): void {
     for (const [name, definition] of Object.entries(service)) {
-      const handler = implementation[name];
+      // A `ServerCall` has the part of grpc-js's calls that the handlers use.
+      const handler =
+        implementation[name] as unknown as ServerMethod["handler"];
       if (handler === undefined) continue;
       const statistics = new CallStatistics(definition);
       this.#methods.set(definition.path, { definition, handler, statistics });
@@ -164,20 +163,18 @@ export class GrpcServer {
    * @throws {DkvError} CONFIG_INVALID if it can't listen on the address.
    */
   async listen(
-    { address, host, port }: { address: string; host: string; port: number },
+    address: Address,
     { routes = NO_ROUTES, grpcAddress }: PortOptions = {},
   ): Promise<number> {
     const offer = {
       methods: this.#methods,
       noGrpc: grpcAddress !== undefined
-        ? `${address} is only for HTTP: connect to ${grpcAddress} instead`
+        ? `${address.address} is only for HTTP: connect to ${grpcAddress} instead`
         : null,
       routes,
     };
     const listener = new Listener({
-      address,
-      host,
-      port,
+      ...address,
       tls: this.#tls,
       onAccept: () => this.#checkDescriptors(),
       onConnection: (socket) => this.#accept(socket, offer),

@@ -8,6 +8,7 @@
 import {
   type ByteStream,
   type Encoded,
+  lengthOf,
   type Pieces,
   toBuffer,
 } from "../../base/bytes.ts";
@@ -17,23 +18,21 @@ import * as grpc from "@grpc/grpc-js";
 import { EventEmitter } from "node:events";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
-import {
-  type Decompressor,
-  MessageReader,
-  prefixOf,
-} from "../../base/http2/message_reader.ts";
-import { DkvError } from "../../base/errors.ts";
+import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
+import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Credentials } from "../authentication.ts";
 import type { CallStatistics } from "./call_statistics.ts";
 import { decompress, RequestQueue } from "./request_input.ts";
 import {
   CALL_BYTES,
+  type CallPlace,
   type CallStream,
   GRPC_MESSAGE_BYTES_MAX,
   InvalidRequest,
   QUEUED_BYTES_MAX,
   REQUEST_TICKS_MAX,
+  type Responder,
   type Sender,
   type StreamOwner,
   toStatus,
@@ -42,7 +41,11 @@ import {
 /** A method that the server offers. */
 export interface ServerMethod {
   readonly definition: grpc.MethodDefinition<unknown, unknown>;
-  readonly handler: grpc.UntypedHandleCall;
+  /** Handlers that respond with a stream ignore the callback. */
+  readonly handler: (
+    call: ServerCall,
+    respond: grpc.sendUnaryData<unknown>,
+  ) => void;
   readonly statistics: CallStatistics;
 }
 
@@ -62,24 +65,14 @@ export interface CallInfo {
   readonly bytes: number;
 }
 
-/** Sends what calls respond. */
-export interface CallSender extends Sender {
-  sendMessage(stream: CallStream, message: Uint8Array | Pieces): void;
-  sendBody(stream: CallStream, data: Uint8Array): void;
-  end(stream: CallStream, trailers: HeaderList): void;
-  /** Counts decompressed bytes. Returns false if they exceed the limit for this second. */
-  mayInflate(bytes: number): boolean;
-  /** True for the methods for other nodes, which never wait. */
-  isPriorityCall(path: string): boolean;
-  /** The error for a large request if nobody has logged in on this connection; otherwise null. */
-  refusalOfUnauthenticated(info: CallInfo): DkvError | null;
-  /** Called when input that had to wait was handled, which changes the memory of the request. */
-  onResumed(stream: CallStream): void;
+export interface ServerCallOptions extends CallPlace {
+  /** The maximum size of a message. */
+  readonly bytesMax: number;
 }
 
 type Status = Partial<grpc.StatusObject>;
 
-export const RESPONSE_HEADERS: HeaderList = {
+const RESPONSE_HEADERS: HeaderList = {
   constant: [":status", "200", "content-type", "application/grpc"],
 };
 /** Methods with one request whose responses never end. */
@@ -108,7 +101,8 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   countedBytes = 0;
   readonly info: CallInfo;
   readonly #stream: CallStream;
-  readonly #sender: CallSender;
+  readonly #sender: Sender;
+  readonly #responder: Responder;
   readonly #reader: MessageReader;
   readonly #deadline: number;
   readonly #startedMs = performance.now();
@@ -129,34 +123,33 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   #hasSentHeaders = false;
   #isDone = false;
   #needsDrain = false;
+  /** Ends the wait of {@linkcode drained}. */
+  #onRoom: (() => void) | null = null;
   #isPausedByHandler = false;
   #hasPausedStream = false;
 
   constructor(
     info: CallInfo,
-    { stream, sender, bytesMax }: {
-      stream: CallStream;
-      sender: CallSender;
-      bytesMax: number;
-    },
+    { stream, sender, bytesMax }: ServerCallOptions,
+    responder: Responder = sender,
   ) {
     super();
     this.info = info;
     this.#stream = stream;
     this.#sender = sender;
-    const decompressor = info.encoding === undefined
-      ? null
-      : this.#decompressor(info.encoding, bytesMax);
-    this.#reader = new MessageReader(bytesMax, decompressor);
+    this.#responder = responder;
+    const { encoding } = info;
+    this.#reader = new MessageReader(
+      bytesMax,
+      encoding === undefined
+        ? undefined
+        : (message) =>
+          this.#charged(decompress(message, { encoding, bytesMax })),
+    );
     this.#deadline = info.timeout === undefined
       ? Infinity
       : deadlineOf(info.timeout);
     info.method.statistics.started++;
-  }
-
-  /** The database that the client has chosen; undefined for `default`. */
-  get database(): string | undefined {
-    return this.info.database;
   }
 
   /** The memory that the request takes. */
@@ -262,16 +255,11 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   }
 
   /** A few compressed bytes can take long to decompress. */
-  #decompressor(encoding: string, bytesMax: number): Decompressor {
-    return {
-      decompress: (message) => {
-        const inflated = decompress(message, { encoding, bytesMax });
-        if (this.#sender.mayInflate(inflated.length)) return inflated;
-        const text = "Too many compressed requests per second: at most " +
-          `${LIMITS.inflatedBytesPerSecond} bytes after decompression`;
-        throw new DkvError("OVERLOADED", text);
-      },
-    };
+  #charged(inflated: Uint8Array): Uint8Array {
+    if (this.#sender.mayInflate(inflated.length)) return inflated;
+    const text = "Too many compressed requests per second: at most " +
+      `${LIMITS.inflatedBytesPerSecond} bytes after decompression`;
+    throw new DkvError("OVERLOADED", text);
   }
 
   /** The client has cancelled the call, or is gone. */
@@ -296,49 +284,55 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     this.message = null;
     this.#cancelJob?.();
     this.#queue = this.#cancelJob = null;
-    this.#sender.onDone(this);
+    this.release();
+    this.#onRoom?.();
     this.emit("close");
+  }
+
+  /** Called once, when the handler's part of the call is over. */
+  protected release(): void {
+    this.#sender.onDone(this);
   }
 
   /** Call about once per second. */
   tick(): void {
     this.onSent();
-    if (Date.now() >= this.#deadline) return this.#expire();
+    if (Date.now() >= this.#deadline) {
+      // Most clients cancel by themselves. Without an error code of dkv: the call may have had an effect.
+      const code = grpc.status.DEADLINE_EXCEEDED;
+      return this.#abort({ code, details: "Deadline exceeded" });
+    }
     if (this.#isRunning || ++this.#requestTicks <= REQUEST_TICKS_MAX) return;
     const text = `The request is incomplete after ${REQUEST_TICKS_MAX} seconds`;
     this.fail(new DkvError("DEADLINE_EXCEEDED", text));
-  }
-
-  /** Ends a call whose client has not cancelled it at the deadline, as most clients do. */
-  #expire(): void {
-    this.cancelled = true;
-    // Without an error code of dkv, because the call may have had an effect.
-    const code = grpc.status.DEADLINE_EXCEEDED;
-    this.#fail({ code, details: "Deadline exceeded" });
-    this.emit("cancelled", "cancelled");
   }
 
   /** Call when queued data has been sent. */
   onSent(): void {
     if (
       !this.#needsDrain ||
-      !this.#sender.hasRoom(this.#stream, QUEUED_BYTES_MAX / 2)
+      !this.#responder.hasRoom(this.#stream, QUEUED_BYTES_MAX / 2)
     ) return;
     this.#needsDrain = false;
     this.#unreadRequests = 0;
+    this.#onRoom?.();
     this.emit("drain");
     if (this.#hasPausedStream) this.#handleQueue();
   }
 
   /** Ends the call, and tells its handler to stop. */
   fail(error: DkvError): void {
-    if (this.#isDone) return;
-    this.cancelled = true;
     // The other node may still apply the request, so the code must not promise that it had no effect.
     const code = this.#isRunning && this.info.original
       ? "UNREACHABLE"
       : error.code;
-    this.#fail(toStatus(new DkvError(code, error.message)));
+    this.#abort(toStatus(new DkvError(code, error.message)));
+  }
+
+  #abort(status: Status): void {
+    if (this.#isDone) return;
+    this.cancelled = true;
+    this.#fail(status);
     this.emit("cancelled", "cancelled");
   }
 
@@ -396,8 +390,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
       this.end();
     };
     try {
-      // Handlers that respond with a stream ignore the callback.
-      (handler as (call: unknown, callback: unknown) => void)(this, respond);
+      handler(this, respond);
     } catch {
       this.#fail({ details: "Unknown error" });
     }
@@ -405,16 +398,11 @@ export class ServerCall extends EventEmitter implements StreamOwner {
 
   /** Sends one large message at the pace of the client, and ends the call. */
   async #sendStream(message: ByteStream): Promise<void> {
-    let resume = () => {};
-    this.on("drain", () => resume()).on("close", () => resume());
     try {
       if (message.bytes > GRPC_MESSAGE_BYTES_MAX) {
-        const text =
+        const details =
           `The response has ${message.bytes} bytes, but gRPC allows ${GRPC_MESSAGE_BYTES_MAX}`;
-        return this.#fail({
-          code: grpc.status.RESOURCE_EXHAUSTED,
-          details: text,
-        });
+        return this.#fail({ code: grpc.status.RESOURCE_EXHAUSTED, details });
       }
       // A variable would keep the last piece in memory during the wait, and no budget would count it.
       const send = (piece: Uint8Array | null) => {
@@ -423,9 +411,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
       };
       this.beginMessage(message.bytes);
       do {
-        if (this.writableNeedDrain) {
-          await new Promise<void>((resolve) => resume = resolve);
-        }
+        if (this.writableNeedDrain) await this.drained();
         if (this.#isDone) return;
       } while (await message.next().then(send));
       this.end();
@@ -439,14 +425,17 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   #send(message: Uint8Array | Pieces): void {
     if (this.#isDone) return;
     this.#sendHeaders();
-    this.#sender.sendMessage(this.#stream, message);
+    const bytes = message instanceof Uint8Array
+      ? message.length
+      : lengthOf(message);
+    this.#responder.sendBody(this.#stream, message, prefixOf(bytes));
     this.info.method.statistics.sent++;
   }
 
   #sendHeaders(): void {
     if (this.#hasSentHeaders) return;
     this.#hasSentHeaders = true;
-    this.#sender.sendHeaders(this.#stream, RESPONSE_HEADERS);
+    this.#responder.sendHeaders(this.#stream, RESPONSE_HEADERS);
   }
 
   #fail(status: Status): void {
@@ -458,17 +447,10 @@ export class ServerCall extends EventEmitter implements StreamOwner {
       : grpc.status.UNKNOWN;
     if (code === grpc.status.UNAVAILABLE) this.#sender.askToReconnect();
     const details = status.details ?? (status as Error).message ?? "";
-    const trailers = [
-      ...["grpc-status", String(code)],
-      ...["grpc-message", encodeMessage(details)],
-      ...Object.entries(status.metadata?.getMap() ?? {}).flat().map(String),
-    ];
-    this.#sender.end(
-      this.#stream,
-      this.#hasSentHeaders
-        ? { constant: [], variable: trailers }
-        : { ...RESPONSE_HEADERS, variable: trailers },
-    );
+    const more = Object.entries(status.metadata?.getMap() ?? {}).flat();
+    const variable = errorTrailers(code, details, more.map(String));
+    const constant = this.#hasSentHeaders ? [] : RESPONSE_HEADERS.constant;
+    this.#responder.end(this.#stream, { constant, variable });
     this.#close(code);
   }
 
@@ -477,11 +459,6 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   /** The value of a header of the request. The name must be in lowercase. */
   header(name: string): string | undefined {
     return headerOf(this.info.headers, name);
-  }
-
-  /** What the client says about who it is. */
-  get credentials(): Credentials {
-    return this.info.credentials;
   }
 
   /** Call while handling a request: no further ones are emitted until {@linkcode resume}. */
@@ -520,17 +497,23 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   writeEncoded(data: Uint8Array): boolean {
     if (this.#isDone) return false;
     this.#sendHeaders();
-    this.#sender.sendBody(this.#stream, data);
+    this.#responder.sendBody(this.#stream, data);
     return !this.writableNeedDrain;
   }
 
   /** True if the client is behind, or if the node has sent too much that nobody has read. */
   get writableNeedDrain(): boolean {
     if (this.#isDone) return false;
-    return this.#needsDrain ||= !this.#sender.hasRoom(
+    return this.#needsDrain ||= !this.#responder.hasRoom(
       this.#stream,
       QUEUED_BYTES_MAX,
     );
+  }
+
+  /** Resolves when the client has caught up or is gone. Only one caller may wait. */
+  async drained(): Promise<void> {
+    if (!this.writableNeedDrain) return;
+    await new Promise<void>((resolve) => this.#onRoom = resolve);
   }
 
   /** Ends the call with the status OK. */
@@ -538,9 +521,24 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     if (this.#isDone) return;
     this.#sendHeaders();
     this.#isDone = true;
-    this.#sender.end(this.#stream, OK_TRAILERS);
+    this.#responder.end(this.#stream, OK_TRAILERS);
     this.#close(grpc.status.OK);
   }
+}
+
+/** The whole response to a call that the server refuses by its headers. */
+export function refusal(
+  status: number,
+  text: string,
+  code?: ErrorCode,
+): HeaderList {
+  const variable = errorTrailers(status, text, code ? ["dkv-code", code] : []);
+  return { ...RESPONSE_HEADERS, variable };
+}
+
+function errorTrailers(status: number, text: string, more: Headers): Headers {
+  const message = encodeMessage(text);
+  return ["grpc-status", String(status), "grpc-message", message, ...more];
 }
 
 /** As `Date.now()`; NaN if the header is invalid. */
@@ -553,7 +551,7 @@ function deadlineOf(timeout: string): number {
  * Percent-encodes everything but printable ASCII, as the gRPC protocol requires. Punctuation must
  * stay, because grpc-js doesn't decode it.
  */
-export function encodeMessage(text: string): string {
+function encodeMessage(text: string): string {
   const short = text.slice(0, MESSAGE_CHARACTERS_MAX).toWellFormed();
   return /^[ -$&-~]*$/.test(short)
     ? short

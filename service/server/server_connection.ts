@@ -14,7 +14,7 @@ import type { Cancel } from "../../base/clock.ts";
 import type { Step } from "../../base/scheduler.ts";
 import type { NodeResources, OutputBudgets } from "../../base/resources.ts";
 import { PROXIED, PROXIED_USER } from "./proxy.ts";
-import { joinBytes, lengthOf, type Pieces } from "../../base/bytes.ts";
+import { joinBytes, type Pieces } from "../../base/bytes.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
 import { recycle } from "../../base/buffer_pool.ts";
@@ -24,17 +24,15 @@ import { Http1Connection } from "./http1_connection.ts";
 import { CANCEL, INTERNAL_ERROR, PREFACE } from "../../base/http2/frame.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
-import { PREFIX_BYTES, prefixOf } from "../../base/http2/message_reader.ts";
-import { HttpCall, type HttpSender, requestOf } from "./http_call.ts";
+import { PREFIX_BYTES } from "../../base/http2/message_reader.ts";
+import { HttpCall, requestOf } from "./http_call.ts";
 import { callHeadersOf, JsonCall } from "./json_call.ts";
 import type { HttpRoutes, JsonMethod } from "./http_routes.ts";
 import { refusalOf } from "./json_response.ts";
 import type { Credentials } from "../authentication.ts";
 import {
   type CallInfo,
-  type CallSender,
-  encodeMessage,
-  RESPONSE_HEADERS,
+  refusal,
   ServerCall,
   type ServerMethod,
 } from "./server_call.ts";
@@ -44,7 +42,7 @@ import {
   type CallStream,
   CLUSTER_HEADER,
   DATABASE_HEADER,
-  ENDED_CALL,
+  type Sender,
   type StreamOwner,
   tokenOf,
 } from "./call.ts";
@@ -128,7 +126,14 @@ const WRITE_STEP_BYTES = 256 * 1024;
 /** This many bytes distinguish HTTP/2 from HTTP/1.1: no method of HTTP/1.1 begins with "PRI". */
 const PREFACE_START_BYTES = 3;
 
-export class ServerConnection implements CallSender, HttpSender {
+const HTTP2_LIMITS = {
+  streamsMax: LIMITS.concurrentStreamsMax,
+  headerBytesMax: LIMITS.headerBytesMax,
+  windowBytes: LIMITS.receiveWindowBytes,
+  initialWindowBytes: LIMITS.initialWindowBytes,
+};
+
+export class ServerConnection implements Sender {
   readonly #socket: Socket;
   readonly #options: ServerConnectionOptions;
   /** Whom the certificate of the client belongs to. */
@@ -137,7 +142,8 @@ export class ServerConnection implements CallSender, HttpSender {
   /** Null until the first bytes have arrived. */
   #http: Http2Connection<StreamOwner> | Http1Connection<StreamOwner> | null =
     null;
-  /** The same object as `#http` if the client speaks HTTP/1.1. */
+  /** One of the two is the same object as `#http`. */
+  #http2: Http2Connection<StreamOwner> | null = null;
   #http1: Http1Connection<StreamOwner> | null = null;
   /** The first bytes, if they are too few to recognize the protocol. */
   #first: Uint8Array = new Uint8Array(0);
@@ -154,7 +160,7 @@ export class ServerConnection implements CallSender, HttpSender {
   /** The information about the last call: most calls of a client have equal headers. */
   #info: CallInfo | null = null;
   /** True until the first valid login, and never again: streams outlive their tokens. */
-  #isUnauthenticated: boolean;
+  isUnauthenticated: boolean;
   /**
    * Input that waits for a time slice while the client is unauthenticated, or until `#heldCall` may go
    * on. It counts as request bytes.
@@ -164,6 +170,7 @@ export class ServerConnection implements CallSender, HttpSender {
   #heldCall: StreamOwner | null = null;
   /** The first call that came before its method, and what was read with it. Later input waits, too. */
   #earlyEvents: Http2Event<StreamOwner>[] = [];
+  #lastStreamId = 0;
   #handledBytes = 0;
   #cancelInput: Cancel | null = null;
   #cancelWrite: Cancel | null = null;
@@ -177,7 +184,8 @@ export class ServerConnection implements CallSender, HttpSender {
   #isFromConsole = false;
   /** True until the next tick if the client must reconnect, and had no open call to learn it with. */
   #owesGoAway = false;
-  #isPeer = false;
+  /** True if another node uses the connection for Raft. */
+  isPeer = false;
   /** See {@linkcode takesNotice}. Null before the first request. */
   #takesNotice: boolean | null = null;
   /** While the node stops: when the connection last had a call. Null before. */
@@ -202,7 +210,7 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#options = options;
     this.#subject = subjectOfPeer(socket, options.tls);
     this.peer = `${socket.remoteAddress}:${socket.remotePort}`;
-    this.#isUnauthenticated = this.#subject.nodeId === null;
+    this.isUnauthenticated = this.#subject.nodeId === null;
     this.#checkLogin({ token: undefined, ...this.#subject });
     const { resources } = options;
     this.#requestBytes = resources.requestBytes.child(
@@ -212,16 +220,13 @@ export class ServerConnection implements CallSender, HttpSender {
       resources.longLivedCalls.limit / 4,
     );
     this.output = resources.newOutput();
-    this.#uploads = new Uploads(
-      resources.uploadBytes.child(LIMITS.connectionUploadBytesMax),
-      {
-        slots: resources.wideConnections,
-        resize: (bytes) => {
-          if (!(this.#http instanceof Http2Connection)) return;
-          this.#http.initialWindowBytes = bytes;
-        },
-      },
+    const uploadBytes = resources.uploadBytes.child(
+      LIMITS.connectionUploadBytesMax,
     );
+    this.#uploads = new Uploads(uploadBytes, {
+      slots: resources.wideConnections,
+      resize: (bytes) => this.#http2?.setInitialWindow(bytes),
+    });
     socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
     socket.on("drain", () => {
       this.#isBlocked = false;
@@ -261,9 +266,7 @@ export class ServerConnection implements CallSender, HttpSender {
     const { size } = this.#longLived;
     if (Math.abs(size - this.#extraStreams) < STREAMS_STEP) return;
     this.#extraStreams = size;
-    if (this.#http instanceof Http2Connection) {
-      this.#http.allowExtraStreams(size);
-    }
+    this.#http2?.allowExtraStreams(size);
   }
 
   #flushLater(): void {
@@ -278,11 +281,6 @@ export class ServerConnection implements CallSender, HttpSender {
   get #isIdle(): boolean {
     const http = this.#http;
     return http === null || http.streams === 0 && http.queuedBytes === 0;
-  }
-
-  /** True if another node uses the connection for Raft. */
-  get isPeer(): boolean {
-    return this.#isPeer;
   }
 
   /**
@@ -305,10 +303,8 @@ export class ServerConnection implements CallSender, HttpSender {
       this.#busyMs = nowMs;
     }
     const lingerMs = this.#takesNotice === null ? FIRST_REQUEST_MS : LINGER_MS;
-    if (this.#isPeer || nowMs - this.#busyMs >= lingerMs) {
-      if (this.#takesNotice && http instanceof Http2Connection) {
-        http.sayLastStream();
-      }
+    if (this.isPeer || nowMs - this.#busyMs >= lingerMs) {
+      if (this.#takesNotice) this.#http2?.sayLastStream();
       this.#isFinishing = true;
     }
     this.flush();
@@ -331,10 +327,6 @@ export class ServerConnection implements CallSender, HttpSender {
 
   destroy(): void {
     this.#socket.destroy();
-  }
-
-  get isUnauthenticated(): boolean {
-    return this.#isUnauthenticated;
   }
 
   get requestBytes(): number {
@@ -364,7 +356,7 @@ export class ServerConnection implements CallSender, HttpSender {
       if (!this.#uploads.isWaiting(call)) call.tick();
     }
     if (stalledMax < Infinity) this.#resetStalled(stalledMax);
-    if (this.#silentTicks === PING_TICKS) this.#http?.ping();
+    if (this.#silentTicks === PING_TICKS) this.#http2?.ping();
     this.flush();
   }
 
@@ -404,14 +396,15 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#first = first;
     if (isHttp2 && first.length < PREFACE_START_BYTES) return;
     this.#first = new Uint8Array(0);
-    if (isHttp2) this.#http = newHttp2();
-    else this.#http = this.#http1 = new Http1Connection(LIMITS);
+    if (isHttp2) {
+      this.#http = this.#http2 = new Http2Connection("server", HTTP2_LIMITS);
+    } else this.#http = this.#http1 = new Http1Connection(LIMITS);
     this.#handle(first);
   }
 
   #handle(bytes: Uint8Array): void {
     const input = this.#input;
-    const mustWait = this.#isUnauthenticated || this.#isHeld;
+    const mustWait = this.isUnauthenticated || this.#isHeld;
     if (!mustWait && input.length === 0) return this.#handleNow(bytes);
     if (this.#isClosed) return;
     input.push(bytes);
@@ -419,7 +412,7 @@ export class ServerConnection implements CallSender, HttpSender {
     if (this.#heldCall !== null) return;
     if (!this.#isHeld) this.#scheduleInput();
     const isFlood = input.length > LIMITS.unauthenticatedInputBytesMax;
-    if (isFlood && this.#isUnauthenticated) this.destroy();
+    if (isFlood && this.isUnauthenticated) this.destroy();
   }
 
   /** Each piece is a job of its own, so that it waits for the calls that the last one has started. */
@@ -427,7 +420,7 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#cancelInput ??= this.#options.resources.scheduler.schedule(
       () => this.#handleInput(),
       {
-        priority: this.#isUnauthenticated ? "unauthenticated" : "request",
+        priority: this.isUnauthenticated ? "unauthenticated" : "request",
         owner: this,
         // The start of a connection doesn't wait for floods: it is enough to log in and make a call.
         isUrgent: this.#handledBytes < INPUT_PIECE_BYTES,
@@ -441,20 +434,20 @@ export class ServerConnection implements CallSender, HttpSender {
     do {
       if (this.#isHungUp || this.#isHeld) return false;
       const piece = this.#input.take(
-        this.#isUnauthenticated ? INPUT_PIECE_BYTES : Infinity,
+        this.isUnauthenticated ? INPUT_PIECE_BYTES : Infinity,
       );
       this.#handledBytes += piece.length;
       this.#handleNow(piece.slice()); // A view would keep the socket's whole buffer in memory.
-    } while (this.#input.length > 0 && !this.#isUnauthenticated);
+    } while (this.#input.length > 0 && !this.isUnauthenticated);
     if (this.#input.length > 0) this.#scheduleInput();
     return false;
   }
 
   /** Returns the error for these credentials, if the client is still unauthenticated. */
   #checkLogin(credentials: Credentials): DkvError | null {
-    if (!this.#isUnauthenticated) return null;
+    if (!this.isUnauthenticated) return null;
     const refusal = this.#options.refusalOfLogin(credentials);
-    this.#isUnauthenticated = refusal !== null;
+    this.isUnauthenticated = refusal !== null;
     return refusal;
   }
 
@@ -462,9 +455,7 @@ export class ServerConnection implements CallSender, HttpSender {
     if (this.#http === null) return;
     const events = this.#http.receive(bytes);
     for (const event of events) this.#onEvent(event);
-    this.#countPartial(
-      this.#http.partialBytes + this.#input.memoryBytes,
-    );
+    this.#countPartial(this.#http.partialBytes + this.#input.memoryBytes);
     if (events.length > 0 || this.#partialBytes === 0) this.#partialTicks = 0;
     this.#schedule();
   }
@@ -498,7 +489,7 @@ export class ServerConnection implements CallSender, HttpSender {
     switch (event.type) {
       case "headers": {
         const { stream, headers, isEnd } = event;
-        if (stream.owner === null) this.#open(stream, headers);
+        if (stream.id > this.#lastStreamId) this.#open(stream, headers);
         if (isEnd) stream.owner?.receive(new Uint8Array(0), true);
         return;
       }
@@ -520,6 +511,7 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 
   #open(stream: CallStream, headers: Headers): void {
+    this.#lastStreamId = stream.id;
     this.#takesNotice ??= this.#http1 === null && takesNotice(headers);
     if (this.#busyMs !== null) this.#http?.goAway();
     const known = this.#info?.headers === headers ? this.#info : null;
@@ -556,8 +548,8 @@ export class ServerConnection implements CallSender, HttpSender {
     if (responseStream || WAITING_PATHS.includes(path)) {
       this.#addLongLived(call);
     }
-    if (this.#isPeer && this.#http instanceof Http2Connection) {
-      this.#http.windowBytes = LIMITS.peerWindowBytes;
+    if (this.isPeer && this.#http2) {
+      this.#http2.windowBytes = LIMITS.peerWindowBytes;
     }
     if (requestStream) this.#admitUpload(stream, null);
     else if (json !== undefined) {
@@ -570,7 +562,7 @@ export class ServerConnection implements CallSender, HttpSender {
 
   #addLongLived(call: StreamOwner): void {
     if (this.#longLived.has(call)) return;
-    const hasSlot = !this.#isUnauthenticated && this.#slots.tryAcquire(1);
+    const hasSlot = !this.isUnauthenticated && this.#slots.tryAcquire(1);
     this.#longLived.set(call, hasSlot);
     this.#countRequest(call);
   }
@@ -597,12 +589,12 @@ export class ServerConnection implements CallSender, HttpSender {
       sender: this,
       routes,
       // The first request doesn't wait for floods: most health checks make only one.
-      mustWait: this.#isUnauthenticated && stream.id > 1,
+      mustWait: this.isUnauthenticated && stream.id > 1,
     });
     stream.owner = call;
     this.#calls.add(call);
     call.start(accepted);
-    this.#isUnauthenticated &&= !call.hasLogin;
+    this.isUnauthenticated &&= !call.hasLogin;
     this.#admitUpload(stream, this.#contentLengthOf(stream));
     this.#limitRequests(stream);
     this.#admit(stream, 0);
@@ -612,10 +604,11 @@ export class ServerConnection implements CallSender, HttpSender {
   #admitUpload(stream: CallStream, bytes: number | null): void {
     const { owner, isPaused, isRemoteClosed } = stream;
     stream.isAdmitted = true;
-    if (!isPaused && !this.#http1 || isRemoteClosed || owner === null) return;
+    if (!isPaused && !this.#http1 || isRemoteClosed) return;
     if (bytes !== null && bytes <= LIMITS.initialWindowBytes / 2) return;
     // Users must not wait for the reservations of unauthenticated clients.
-    if (bytes === null || this.#isUnauthenticated || !this.#calls.has(owner)) {
+    const isOver = owner === null || !this.#calls.has(owner);
+    if (bytes === null || this.isUnauthenticated || isOver) {
       return this.#resume(stream);
     }
     const reservedBytes = Math.min(bytes, LIMITS.commandBytesMax);
@@ -641,12 +634,12 @@ export class ServerConnection implements CallSender, HttpSender {
   #contentLengthOf(stream: CallStream): number | null {
     const { expectedBytes, receiveWindow } = stream;
     if (expectedBytes < 0) return null;
-    if (!(this.#http instanceof Http2Connection)) return expectedBytes;
-    return expectedBytes + this.#http.initialWindowBytes - receiveWindow;
+    if (this.#http2 === null) return expectedBytes;
+    return expectedBytes + this.#http2.initialWindowBytes - receiveWindow;
   }
 
   #resume(stream: CallStream): void {
-    if (this.#http instanceof Http2Connection) this.#http.resume(stream);
+    this.#http2?.resume(stream);
     this.#schedule();
   }
 
@@ -673,9 +666,9 @@ export class ServerConnection implements CallSender, HttpSender {
       // All clients of the other node share this connection: a slow one must not use up its budgets.
       this.output = this.#options.resources.newOutput(Infinity);
     }
-    this.#isPeer ||= hasPriority(path);
+    this.isPeer ||= hasPriority(path);
     this.#isFromNode ||= hasPriority(path) || isProxy;
-    this.#isUnauthenticated &&= !hasPriority(path);
+    this.isUnauthenticated &&= !hasPriority(path);
     const method = methods.get(path);
     if (method !== undefined) {
       const own = this.#options.clusterId();
@@ -711,26 +704,24 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#http1?.continue(stream);
   }
 
-  sendBody(stream: CallStream, data: Uint8Array | Pieces): void {
+  sendBody(
+    stream: CallStream,
+    data: Uint8Array | Pieces,
+    prefix?: Uint8Array,
+  ): void {
     // Whether a plain request is a watch is known only with its response.
     const { owner } = stream;
     if (owner instanceof HttpCall && owner.isStream) this.#addLongLived(owner);
+    if (prefix !== undefined) this.#http?.sendData(stream, prefix);
     if (data instanceof Uint8Array) this.#http?.sendData(stream, data);
     else for (const piece of data) this.#http?.sendData(stream, piece);
     this.#countUnsent();
     this.#schedule();
   }
 
-  sendMessage(stream: CallStream, message: Uint8Array | Pieces): void {
-    const length = message instanceof Uint8Array
-      ? message.length
-      : lengthOf(message);
-    this.#http?.sendData(stream, prefixOf(length));
-    this.sendBody(stream, message);
-  }
-
   end(stream: CallStream, trailers: HeaderList | null = null): void {
-    stream.owner = ENDED_CALL;
+    // The stream stays until the client has read the response, but the request no longer counts for the limits.
+    stream.owner = null;
     this.#http?.end(stream, trailers);
     this.#schedule();
   }
@@ -764,7 +755,7 @@ export class ServerConnection implements CallSender, HttpSender {
   runJob(step: Step): Cancel | null {
     const { scheduler } = this.#options.resources;
     // Only a scheduled slice includes promise callbacks, where handlers refuse most requests.
-    return this.#isUnauthenticated
+    return this.isUnauthenticated
       ? scheduler.schedule(step, { priority: "unauthenticated", owner: this })
       : scheduler.run(step, { priority: "request", owner: this });
   }
@@ -823,7 +814,7 @@ export class ServerConnection implements CallSender, HttpSender {
     const bytes = this.#isClosed || this.#socket.destroyed
       ? 0
       : (this.#http?.queuedBytes ?? 0) + this.#socket.writableLength;
-    const unauthenticated = this.#isUnauthenticated ? bytes : 0;
+    const unauthenticated = this.isUnauthenticated ? bytes : 0;
     const ordinary = bytes - unauthenticated;
     const before = this.#unsent;
     this.#unsent = { ordinary, unauthenticated };
@@ -875,15 +866,6 @@ function isPrefaceStart(bytes: Uint8Array): boolean {
     .every((byte, at) => byte === PREFACE.charCodeAt(at));
 }
 
-function newHttp2(): Http2Connection<StreamOwner> {
-  return new Http2Connection("server", {
-    streamsMax: LIMITS.concurrentStreamsMax,
-    headerBytesMax: LIMITS.headerBytesMax,
-    windowBytes: LIMITS.receiveWindowBytes,
-    initialWindowBytes: LIMITS.initialWindowBytes,
-  });
-}
-
 /** The size of the gRPC message that begins with this data; null if its prefix is incomplete. */
 function messageBytesOf(data: Uint8Array): number | null {
   return data.length < PREFIX_BYTES ? null : uint32(data, 1);
@@ -900,13 +882,6 @@ function isGrpcCall(headers: Headers): boolean {
   return headerOf(headers, ":method") === "POST" &&
     type.startsWith("application/grpc") &&
     !type.startsWith("application/grpc-web");
-}
-
-function refusal(status: number, message: string, code = ""): HeaderList {
-  const text = encodeMessage(message);
-  const variable = ["grpc-status", String(status), "grpc-message", text];
-  if (code !== "") variable.push("dkv-code", code);
-  return { ...RESPONSE_HEADERS, variable };
 }
 
 function clusterRefusal(own: string): HeaderList {

@@ -24,11 +24,11 @@ const PIECE_BYTES = 256;
 
 /** Receives a response. Nothing follows `onEnd` and `onError`. */
 export interface ResponseHandler {
-  /** The first headers, and then the trailers. */
-  onHeaders(headers: Headers): void;
+  onHeaders?(headers: Headers): void;
   /** Returns false to pause the response until {@linkcode UpstreamCall.resume}. */
   onData(data: Uint8Array): boolean;
-  onEnd(): void;
+  /** Gets the headers that have ended the response, if any. */
+  onEnd(trailers: Headers): void;
   onError(reason: string): void;
 }
 
@@ -157,17 +157,16 @@ export class Upstream {
   }
 
   #onEvent(event: Http2Event<ResponseHandler>): void {
-    if (event.type === "pong") return;
     if (event.type === "goaway") return this.retire();
     if (event.type === "failed") return this.destroy(event.reason);
     const { stream, stream: { owner } } = event;
     if (owner === null || !this.#handlers.has(owner)) return;
     if (event.type === "reset" || event.isEnd) this.#handlers.delete(owner);
     if (event.type === "reset") return owner.onError("it has reset the call");
-    if (event.type === "headers") owner.onHeaders(event.headers);
+    if (event.type === "headers") owner.onHeaders?.(event.headers);
     // A view would keep the socket's whole buffer in memory.
     else if (!owner.onData(event.data.slice())) stream.isPaused = true;
-    if (event.isEnd) owner.onEnd();
+    if (event.isEnd) owner.onEnd(event.type === "data" ? [] : event.headers);
   }
 
   #schedule(): void {

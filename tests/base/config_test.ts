@@ -5,11 +5,11 @@ import {
   assertStringIncludes,
   assertThrows,
 } from "@std/assert";
+import { z } from "zod";
 import { assertGoldenJson } from "../harness/golden_json.ts";
 import {
   type Config,
-  configJsonSchema,
-  defaultSettings,
+  CONFIG_FILE,
   fingerprint,
   initialMembersOf,
   nodeOf,
@@ -17,6 +17,7 @@ import {
   readConfig,
   SETTINGS,
 } from "../../base/config.ts";
+import { defaultSettings } from "../harness/settings.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
 import { needs, tempDir } from "../harness/needs.ts";
@@ -367,7 +368,15 @@ needs(
   ["read", "write", "env"],
   "config: the published JSON Schema is current",
   () => {
-    assertGoldenJson("config/nodes.schema.json", configJsonSchema());
+    const schema = z.toJSONSchema(CONFIG_FILE, {
+      io: "input",
+      target: "draft-7",
+      // An editor must not suggest an empty list: dkv refuses it.
+      override: ({ jsonSchema }) => {
+        if (jsonSchema.type === "array") delete jsonSchema.default;
+      },
+    });
+    assertGoldenJson("config/nodes.schema.json", schema);
     assertEquals(parse({ $schema: "nodes.schema.json" }), parse());
   },
 );

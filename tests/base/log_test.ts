@@ -38,11 +38,6 @@ Deno.test("log: lines below the level are dropped", () => {
     log.warn("c");
     log.error("d");
     assertEquals(lines.length, expected, level);
-    assertEquals(
-      log.with({ group: "default" }).writes("debug"),
-      expected === 4,
-    );
-    assertEquals(log.with({}).writes("error"), true);
   }
 });
 

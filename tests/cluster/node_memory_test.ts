@@ -1,5 +1,5 @@
 import { assertEquals, assertLess, assertMatch } from "@std/assert";
-import { defaultSettings } from "../../base/config.ts";
+import { defaultSettings } from "../harness/settings.ts";
 import { LIMITS, MIB } from "../../base/limits.ts";
 import { Logger } from "../../base/log.ts";
 import { NodeResources } from "../../base/resources.ts";

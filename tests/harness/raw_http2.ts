@@ -11,6 +11,7 @@ import {
   type Frame,
   FrameReader,
   FrameWriter,
+  PREFACE,
 } from "../../base/http2/frame.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import { HpackDecoder } from "../../base/http2/hpack.ts";
@@ -64,7 +65,7 @@ export class RawClient implements Disposable {
     } = {},
   ): Promise<RawClient> {
     const client = new RawClient(await openSocket(address, tls));
-    client.frames.preface();
+    client.frames.latin1(PREFACE);
     client.frames.settings([[frame.INITIAL_WINDOW_SIZE, windowBytes]]);
     client.frames.windowUpdate(0, frame.WINDOW_BYTES_MAX - 65_535);
     return client;

@@ -370,8 +370,7 @@ Deno.test("http2/connection: 6.7: PING is answered with the same content", () =>
   const payload = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
   const { frames } = peer.send(frameOf(PING, { payload }));
   assertEquals(frames, [{ type: PING, flags: 1, streamId: 0, payload }]);
-  const { events } = peer.send(frameOf(PING, { flags: 1, payload }));
-  assertEquals(events, [{ type: "pong" }]);
+  assertEquals(peer.send(frameOf(PING, { flags: 1, payload })).frames, []);
 });
 
 Deno.test("http2/connection: 6.8: after GOAWAY, a client opens no streams", () => {

@@ -232,7 +232,6 @@ export class Pair {
   }
 
   #check(from: End, to: End, event: Http2Event<Exchange>): void {
-    if (event.type === "pong") return;
     assert(event.type !== "failed" && event.type !== "goaway", event.type);
     const { stream } = event;
     const exchange = this.#exchanges.get(stream.id)!;

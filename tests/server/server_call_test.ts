@@ -6,12 +6,8 @@ import { ManualClock } from "../harness/manual_clock.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { NodeResources } from "../../base/resources.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type {
-  CallInfo,
-  CallSender,
-  ServerCall,
-} from "../../service/server/server_call.ts";
-import type { CallStream } from "../../service/server/call.ts";
+import type { CallInfo, ServerCall } from "../../service/server/server_call.ts";
+import type { CallStream, Sender } from "../../service/server/call.ts";
 import { imported, needs } from "../harness/needs.ts";
 import { prefixed } from "../harness/raw_http2.ts";
 
@@ -37,12 +33,12 @@ class Fixture {
           this.clock.timeMs += this.decodeMs;
           this.decoded.push(bytes[0]!);
         },
-        responseSerialize: ignore,
+        responseSerialize: () => new Uint8Array(0),
       },
       statistics: { handled: ignore },
       handler: (call: ServerCall) => call.on("data", () => call.write({})),
     };
-    const sender: CallSender = {
+    const sender: Sender = {
       peer: "",
       output: new NodeResources().newOutput(),
       hasRoom: () => this.isReading,
@@ -51,7 +47,8 @@ class Fixture {
       runJob: (step) => this.#scheduler.run(step, { priority: "request" }),
       refusalOfUnauthenticated: () => null,
       sendHeaders: ignore,
-      sendMessage: ignore,
+      continue: ignore,
+      reset: ignore,
       sendBody: ignore,
       end: ignore,
       onResumed: ignore,

@@ -223,7 +223,7 @@ function connect(
     & { settings?: [number, number][] } = {},
 ): FakeClient {
   const client = new FakeClient(options);
-  client.frames.preface();
+  client.frames.latin1(frame.PREFACE);
   client.frames.settings(settings);
   client.flush();
   return client;

@@ -4,7 +4,7 @@ import { ANONYMOUS } from "../../store/caller.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { ModifyOperation, RangeOperation } from "../../store/command.ts";
 import { GroupBudgets } from "../../base/resources.ts";
-import { defaultSettings } from "../../base/config.ts";
+import { defaultSettings } from "../harness/settings.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { PlainUserChange } from "../../service/passwords.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";

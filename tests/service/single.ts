@@ -8,7 +8,7 @@ import { TestStorage } from "../disk/storage.ts";
 import { assert } from "@std/assert";
 import { ReadQueue } from "../../service/read_queue.ts";
 import { GroupBudgets, NodeResources } from "../../base/resources.ts";
-import { defaultSettings } from "../../base/config.ts";
+import { defaultSettings } from "../harness/settings.ts";
 import { KeyLoader } from "../../store/index/key_loader.ts";
 import { Group } from "../../cluster/group/group.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
