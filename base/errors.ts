@@ -33,7 +33,11 @@ export function unreachable(value: never): never {
  */
 export type ErrorCode = keyof typeof ADVICE;
 
-/** What to do about each error. `docs/errors.md` contains the same phrases. @ignore */
+/**
+ * What to do about each error. `docs/errors.md` contains the same phrases.
+ *
+ * @ignore
+ */
 const ADVICE = {
   KEY_EMPTY: "pass a non-empty key",
   KEY_NOT_FOUND: "put the key first",

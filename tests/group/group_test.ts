@@ -10,7 +10,7 @@ import {
   assertRejects,
 } from "@std/assert";
 import type { Request, WriteId } from "../../store/command.ts";
-import { type Settings } from "../../base/config.ts";
+import type { Settings } from "../../base/config.ts";
 import { defaultSettings } from "../harness/settings.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { KeyLoader } from "../../store/index/key_loader.ts";

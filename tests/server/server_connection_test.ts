@@ -481,7 +481,7 @@ test("an unread response doesn't keep its request in memory", () => {
   client.flush();
   streams[0]!.owner!.fail(new DkvError("OVERLOADED", ""));
   assert(client.resources.unsentBytes.used > 0);
-  assertEquals(streams[0]!.owner!.requestBytes, 0);
+  assertEquals(streams[0]!.owner, null);
   assertEquals(client.resources.requestBytes.used, 0);
 });
 
