@@ -31,14 +31,10 @@ export function unreachable(value: never): never {
  * The codes of {@linkcode DkvError}. They are stable, so programs can depend on them.
  * `docs/errors.md` explains each code.
  */
-export type ErrorCode = keyof typeof ADVICE;
+export type ErrorCode = keyof typeof ERROR_ADVICE;
 
-/**
- * What to do about each error. `docs/errors.md` contains the same phrases.
- *
- * @ignore
- */
-const ADVICE = {
+/** What to do about each error, by its code. `docs/errors.md` contains the same phrases. */
+export const ERROR_ADVICE = {
   KEY_EMPTY: "pass a non-empty key",
   KEY_NOT_FOUND: "put the key first",
   KEY_TOO_LARGE: "use shorter keys: the message shows the limit",
@@ -168,7 +164,7 @@ export class DkvError extends Error {
 
   /** What to do about this error, in a phrase such as "pass a non-empty key". */
   get advice(): string {
-    return ADVICE[this.code];
+    return ERROR_ADVICE[this.code];
   }
 }
 
@@ -215,5 +211,5 @@ export function hasCode(
 
 /** True if the text is an error code that this version of dkv knows. */
 export function isErrorCode(text: string): text is ErrorCode {
-  return Object.hasOwn(ADVICE, text);
+  return Object.hasOwn(ERROR_ADVICE, text);
 }

@@ -98,6 +98,7 @@ export type {
 } from "./recipes/queue_message.ts";
 export {
   DkvError,
+  ERROR_ADVICE,
   type ErrorCode,
   OutcomeUnknownError,
 } from "../base/errors.ts";

@@ -27,7 +27,6 @@ const CERTIFICATE_DAYS = 365;
 /** Clocks of other machines may be behind. */
 const BACKDATED_MS = 3_600_000;
 const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
-const SERIAL_BYTES = 16;
 
 const { KeyUsageFlags: Usage } = x509;
 
@@ -50,7 +49,6 @@ export type Owner =
 export async function createAuthority(cluster: string): Promise<KeyPair> {
   const keys = await generateKeys();
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
-    serialNumber: serialNumber(),
     name: [{ CN: [`dkv ${cluster}`] }],
     ...validFor(CA_DAYS),
     signingAlgorithm: ALGORITHM,
@@ -75,7 +73,6 @@ export async function createCertificate(
   // CAs derive the identifier from their key in different ways.
   const keyId = subjectKeyIdOf(new Uint8Array(issuer.rawData));
   const certificate = await x509.X509CertificateGenerator.create({
-    serialNumber: serialNumber(),
     subject: [{ CN: [owner.type === "node" ? owner.id : owner.name] }],
     issuer: issuer.subjectName,
     ...validFor(days),
@@ -102,13 +99,11 @@ function extensionsOf(owner: Owner): x509.Extension[] {
     new x509.ExtendedKeyUsageExtension([serverAuth, clientAuth]),
     new x509.SubjectAlternativeNameExtension([
       { type: "url", value: nodeUri(owner.id) },
-      ...owner.hosts.map((value) => ({ type: hostType(value), value })),
+      ...owner.hosts.map((
+        value,
+      ) => ({ type: isIpAddress(value) ? "ip" : "dns", value } as const)),
     ]),
   ];
-}
-
-function hostType(host: string): "ip" | "dns" {
-  return isIpAddress(host) ? "ip" : "dns";
 }
 
 function generateKeys(): Promise<CryptoKeyPair> {
@@ -121,13 +116,6 @@ function validFor(days: number): { notBefore: Date; notAfter: Date } {
     notBefore: new Date(nowMs - BACKDATED_MS),
     notAfter: new Date(nowMs + days * DAY_MS),
   };
-}
-
-/** A random serial number that is positive, as RFC 5280 requires. */
-function serialNumber(): string {
-  const bytes = crypto.getRandomValues(new Uint8Array(SERIAL_BYTES));
-  bytes[0] = bytes[0]! & 0x7f | 0x40;
-  return bytes.toHex();
 }
 
 async function toPem(

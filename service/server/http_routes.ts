@@ -6,7 +6,7 @@
  */
 
 import type protobuf from "protobufjs";
-import type { Pieces } from "../../base/bytes.ts";
+import type { ByteStream, Pieces } from "../../base/bytes.ts";
 import { isIpAddress, normalHost } from "../../base/address.ts";
 import { parseHostPort } from "../../base/host_port.ts";
 import {
@@ -29,13 +29,9 @@ export interface HttpRequest {
 }
 
 /** A body that is created at the pace of the client. */
-export interface BodySource {
+export interface BodySource extends Omit<ByteStream, "bytes"> {
   /** The size, if it is known. The client gets an error if the body ends before. */
   readonly bytes?: number | undefined;
-  /** Resolves with the next part; null at the end. */
-  next(): Promise<Uint8Array | null>;
-  /** Called if the client is gone. */
-  stop(): void;
 }
 
 export interface HttpResponse {
@@ -203,9 +199,11 @@ export class HttpRoutes {
     if (isIpAddress(host) || host === "localhost" || hostNames.has(host)) {
       return null;
     }
+    // The host becomes part of a response, so it isn't repeated verbatim.
+    const shown = /^[\w.:-]{1,253}$/.test(host) ? host : "in the request";
     return textResponse(
       403,
-      `This node doesn't expect requests for the host ${quoted(host)}. ` +
+      `This node doesn't expect requests for the host ${shown}. ` +
         "If it is right, add it to httpHosts in the configuration file",
     );
   }
@@ -217,11 +215,6 @@ function decide(request: HttpRequest, routes: readonly Route[]) {
     if (decision !== null) return decision;
   }
   return null;
-}
-
-/** The host becomes part of a response, so it isn't repeated verbatim. */
-function quoted(host: string): string {
-  return /^[\w.:-]{1,253}$/.test(host) ? host : "in the request";
 }
 
 export function textResponse(status: number, text: string): HttpResponse {

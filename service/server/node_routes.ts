@@ -18,13 +18,6 @@ import {
 import type { Credentials } from "../authentication.ts";
 import { isProxied } from "./proxy.ts";
 
-export interface MonitoringOptions {
-  readonly readiness: () => Readiness;
-  /** The types of etcd's alarms that affect this node. Default: none. */
-  readonly alarms?: () => readonly string[];
-  writeMetrics(text: MetricsText, reader: Credentials): void;
-}
-
 /**
  * The release of etcd that the tests compare dkv with. The patch number counts: kube-apiserver 1.34 sends
  * progress requests only from 3.5.13 on, and kubeadm 1.34 requires 3.5.24.
@@ -36,7 +29,11 @@ export const ETCD_CLUSTER_VERSION = "3.5.0";
 /** Patroni 3.0.2 sends `GET /version` with the body `{}`. */
 const IGNORED_BODY_BYTES_MAX = 1024;
 
-export interface NodeRoutesOptions extends MonitoringOptions {
+export interface NodeRoutesOptions {
+  readonly readiness: () => Readiness;
+  /** The types of etcd's alarms that affect this node. Default: none. */
+  readonly alarms?: () => readonly string[];
+  writeMetrics(text: MetricsText, reader: Credentials): void;
   readonly config: Config;
   /** True if the ports have TLS. */
   readonly isSecure: boolean;
@@ -90,7 +87,7 @@ export class NodeRoutes {
 type Page = (query: string, reader: Credentials) => HttpResponse;
 
 /** Responds like etcd to `/health`, `/livez`, `/readyz`, `/metrics` and `/version`. */
-function monitoringRoute(options: MonitoringOptions): Route {
+function monitoringRoute(options: NodeRoutesOptions): Route {
   const pages: Readonly<Record<string, Page>> = {
     "/health": (query) => {
       const { isReady, reason } = healthOf(options, new URLSearchParams(query));
@@ -127,7 +124,7 @@ function monitoringRoute(options: MonitoringOptions): Route {
 
 /** With the parameters of etcd 3.5.30, whose liveness probes use `?exclude=NOSPACE&serializable=true`. */
 function healthOf(
-  options: MonitoringOptions,
+  options: NodeRoutesOptions,
   query: URLSearchParams,
 ): Readiness {
   const readiness = options.readiness();

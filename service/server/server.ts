@@ -21,7 +21,6 @@ import {
   type ServerConnectionOptions,
 } from "./server_connection.ts";
 import type { Credentials } from "../authentication.ts";
-import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
 import { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import { CallProxy, type ProxyRoute } from "./proxy.ts";
 import type { CallInfo, ServerMethod } from "./server_call.ts";
@@ -81,7 +80,6 @@ export class GrpcServer {
   readonly #options: GrpcServerOptions;
   readonly #priorityPaths: readonly string[];
   readonly proxy: CallProxy;
-  readonly #tls: NodeCertificate | null;
   readonly resources: NodeResources;
   readonly #behind = new Set<ServerConnection>();
   #notReady: string | null = null;
@@ -102,7 +100,6 @@ export class GrpcServer {
     const { priority = {}, tls = null } = options;
     this.#options = options;
     this.resources = options.resources ?? new NodeResources();
-    this.#tls = tls;
     this.proxy = new CallProxy({
       route: options.proxyTo ?? (() => null),
       isConnected: options.isConnected ?? (() => true),
@@ -175,7 +172,7 @@ export class GrpcServer {
     };
     const listener = new Listener({
       ...address,
-      tls: this.#tls,
+      tls: this.#options.tls ?? null,
       onAccept: () => this.#checkDescriptors(),
       onConnection: (socket) => this.#accept(socket, offer),
     });
@@ -272,7 +269,7 @@ export class GrpcServer {
       refusalOfLogin: this.#options.refusalOfLogin ?? (() => null),
       isSpare,
       hasPriority: (path) => this.#priorityPaths.includes(path),
-      tls: this.#tls,
+      tls: this.#options.tls ?? null,
       notReady: () => this.#notReady,
       isStarting: () => this.#isStarting,
       onOverload: () =>

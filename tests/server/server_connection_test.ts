@@ -485,6 +485,14 @@ test("an unread response doesn't keep its request in memory", () => {
   assertEquals(client.resources.requestBytes.used, 0);
 });
 
+test("the trailers of a refused call are not another request", () => {
+  const client = connect();
+  client.request(1, { path: "/test/Unknown", isEnd: false, more: GRPC });
+  client.frames.headers(1, { headers: { constant: ["a", "b"] }, isEnd: true });
+  client.flush();
+  assertEquals([client.status, client.bodies], ["12", []]);
+});
+
 test("a request that is refused for its memory has not run", () => {
   const client = connect();
   const frameBytes = frame.FRAME_BYTES_MAX;
