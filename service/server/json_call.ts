@@ -1,6 +1,6 @@
 /**
- * A gRPC call that a client makes with JSON over plain HTTP. It is an ordinary call that translates only
- * its bytes, so both have the same handlers, permissions, limits, proxying and metrics.
+ * A gRPC call that a client makes with JSON over plain HTTP. It is an ordinary call that only
+ * translates its bytes, so it has the same handlers, permissions, limits, proxying and metrics.
  *
  * ```text
  *   body ─▶ JsonSplitter ─▶ encodeJson ─▶ ServerCall ─▶ JsonResponse ─▶ connection

@@ -138,14 +138,10 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     this.#stream = stream;
     this.#sender = sender;
     this.#responder = responder;
-    const { encoding } = info;
-    this.#reader = new MessageReader(
-      bytesMax,
-      encoding === undefined
-        ? undefined
-        : (message) =>
-          this.#charged(decompress(message, { encoding, bytesMax })),
-    );
+    const decompressor = info.encoding === undefined
+      ? undefined
+      : this.#decompressor(info.encoding, bytesMax);
+    this.#reader = new MessageReader(bytesMax, decompressor);
     this.#deadline = info.timeout === undefined
       ? Infinity
       : deadlineOf(info.timeout);
@@ -255,11 +251,14 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   }
 
   /** A few compressed bytes can take long to decompress. */
-  #charged(inflated: Uint8Array): Uint8Array {
-    if (this.#sender.mayInflate(inflated.length)) return inflated;
-    const text = "Too many compressed requests per second: at most " +
-      `${LIMITS.inflatedBytesPerSecond} bytes after decompression`;
-    throw new DkvError("OVERLOADED", text);
+  #decompressor(encoding: string, bytesMax: number) {
+    return (message: Uint8Array) => {
+      const inflated = decompress(message, { encoding, bytesMax });
+      if (this.#sender.mayInflate(inflated.length)) return inflated;
+      const text = "Too many compressed requests per second: at most " +
+        `${LIMITS.inflatedBytesPerSecond} bytes after decompression`;
+      throw new DkvError("OVERLOADED", text);
+    };
   }
 
   /** The client has cancelled the call, or is gone. */

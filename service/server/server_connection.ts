@@ -142,7 +142,7 @@ export class ServerConnection implements Sender {
   /** Null until the first bytes have arrived. */
   #http: Http2Connection<StreamOwner> | Http1Connection<StreamOwner> | null =
     null;
-  /** One of the two is the same object as `#http`. */
+  /** `#http2` or `#http1` is the same object as `#http`, and the other field is null. */
   #http2: Http2Connection<StreamOwner> | null = null;
   #http1: Http1Connection<StreamOwner> | null = null;
   /** The first bytes, if they are too few to recognize the protocol. */
@@ -170,6 +170,7 @@ export class ServerConnection implements Sender {
   #heldCall: StreamOwner | null = null;
   /** The first call that came before its method, and what was read with it. Later input waits, too. */
   #earlyEvents: Http2Event<StreamOwner>[] = [];
+  /** Headers on a stream up to this id are trailers. */
   #lastStreamId = 0;
   #handledBytes = 0;
   #cancelInput: Cancel | null = null;
