@@ -29,11 +29,7 @@ import type {
   Role,
 } from "./replicate/effect.ts";
 import { Election } from "./replicate/election.ts";
-import {
-  Leader,
-  type MemberProgress,
-  type Payload,
-} from "./replicate/leader.ts";
+import { Leader, type MemberProgress } from "./replicate/leader.ts";
 import { Log } from "./replicate/log.ts";
 import {
   ConfigurationHistory,
@@ -52,16 +48,6 @@ import type {
 } from "./replicate/message.ts";
 import { ForwardedReads } from "./replicate/read_index.ts";
 
-export type {
-  CoreMessage,
-  Effect,
-  Input,
-  RefusedReason,
-  ReplicaOptions,
-  Role,
-} from "./replicate/effect.ts";
-export type { LogStorage } from "./replicate/log.ts";
-
 type Received<T extends CoreMessage["type"]> = Extract<
   CoreMessage,
   { type: T }
@@ -74,112 +60,101 @@ const SCAN_BYTES_MAX = 1024 * 1024;
 
 /**
  * The Raft state machine of one member. `Group` in `cluster/group/group.ts` adds the disk, the network and
- * the replicated state.
+ * the replicated state. The state of the core is in ordinary fields, so that the exhaustive search can compare
+ * states as JSON. Hold a replica as `Readonly<Replica>`.
  */
 export class Replica {
-  readonly #id: MemberId;
+  readonly id: MemberId;
   readonly #options: ReplicaOptions;
-  readonly #log: Log;
-  readonly #history: ConfigurationHistory;
-  readonly #forwardedReads = new ForwardedReads();
-  #term: Term;
-  /** The candidate that this replica voted for in `#term`. */
-  #vote: MemberId | null;
-  #role: Role = "follower";
-  /** The leader of `#term`; null while unknown. */
-  #leaderId: MemberId | null = null;
-  /** Set exactly while `#role` is "leader". */
-  #leader: Leader | null = null;
-  readonly #election: Election;
+  private readonly log: Readonly<Log>;
+  private readonly history: ConfigurationHistory;
+  private readonly forwardedReads = new ForwardedReads();
+  term: Term;
+  /** The candidate that this replica voted for in `term`. */
+  private vote: MemberId | null;
+  role: Role = "follower";
+  /** The leader of `term`; null while unknown. */
+  leader: MemberId | null = null;
+  /** Set exactly while `role` is "leader". */
+  private leading: Leader | null = null;
+  private readonly election: Election;
   /** The hard state of the last persist effect. */
-  #emittedHardState: HardState;
+  private emittedHardState: HardState;
   /** True if a persist effect with a new term or vote has been emitted but isn't confirmed yet. */
-  #isHardStatePending = false;
+  private isHardStatePending = false;
   /** The snapshot being installed. Until that is done, the log doesn't change. */
-  #installing: SnapshotMeta | null = null;
+  private installing: SnapshotMeta | null = null;
   /** The effects of the current step. */
   #effects: Effect[] = [];
   /** What the last "role" effect reported. */
-  #emittedRole: { role: Role; term: Term; leader: MemberId | null };
+  private emittedRole: { role: Role; term: Term; leader: MemberId | null };
 
   constructor(options: ReplicaOptions) {
     checkOptions(options);
     const { storage, hardState } = options;
-    this.#id = options.id;
+    this.id = options.id;
     this.#options = options;
-    this.#term = hardState.term;
-    this.#vote = hardState.vote;
-    this.#emittedHardState = hardState;
-    this.#log = new Log(storage, { ...options, commit: hardState.commit });
+    this.term = hardState.term;
+    this.vote = hardState.vote;
+    this.emittedHardState = hardState;
+    this.log = new Log(storage, { ...options, commit: hardState.commit });
     assert(
-      this.#log.lastTerm <= hardState.term,
-      `The log ends in term ${this.#log.lastTerm}, but the hard state is at ${hardState.term}`,
+      this.log.lastTerm <= hardState.term,
+      `The log ends in term ${this.log.lastTerm}, but the hard state is at ${hardState.term}`,
     );
-    this.#history = new ConfigurationHistory({
+    this.history = new ConfigurationHistory({
       index: options.configurationIndex,
       configuration: options.configuration,
     });
     this.#scanConfigurations(options.configurationIndex + 1);
-    this.#history.committed(this.#log.commit);
+    this.history.committed(this.log.commit);
     const { id, seed, electionTicksMin: ticksMin } = options;
-    this.#election = new Election({ id, seed, ticksMin });
-    this.#emittedRole = { role: "follower", term: this.#term, leader: null };
+    this.election = new Election({ id, seed, ticksMin });
+    this.emittedRole = { role: "follower", term: this.term, leader: null };
   }
 
-  get id(): MemberId {
-    return this.#id;
-  }
-  get role(): Role {
-    return this.#role;
-  }
-  get term(): Term {
-    return this.#term;
-  }
-  get leader(): MemberId | null {
-    return this.#leaderId;
-  }
   get commit(): Index {
-    return this.#log.commit;
+    return this.log.commit;
   }
   get applied(): Index {
-    return this.#log.applied;
+    return this.log.applied;
   }
   get firstIndex(): Index {
-    return this.#log.firstIndex;
+    return this.log.firstIndex;
   }
   get lastIndex(): Index {
-    return this.#log.lastIndex;
+    return this.log.lastIndex;
   }
   /** Everything up to here is durable on this replica. */
   get stableIndex(): Index {
-    return this.#log.stable;
+    return this.log.stable;
   }
   /** The configuration in effect: the last one in the log, committed or not. */
   get configuration(): Configuration {
-    return this.#history.latest.configuration;
+    return this.history.latest.configuration;
   }
   /** The newest round of reads, if this replica leads. */
   get readRound(): number {
-    return this.#leader?.readRound ?? 0;
+    return this.leading?.readRound ?? 0;
   }
   /** True if a thrifty flush has left out entries or a round of reads. */
   get isWithholding(): boolean {
-    return this.#leader?.isWithholding ?? false;
+    return this.leading?.isWithholding ?? false;
   }
   /** The term of an entry that is committed and still in the log; otherwise null. */
   committedTerm(index: Index): Term | null {
-    return index <= this.#log.commit ? this.#log.term(index) : null;
+    return index <= this.log.commit ? this.log.term(index) : null;
   }
   /** True if this replica leads and no leadership transfer is in progress. */
   get canPropose(): boolean {
-    return this.#leader !== null && !this.#leader.isTransferring;
+    return this.leading !== null && !this.leading.isTransferring;
   }
   /**
    * True if an acknowledgement of `index` has no consequences: its sender has the whole log, and the
    * whole log is committed.
    */
   canDeferAck(index: Index): boolean {
-    const { commit, lastIndex } = this.#log;
+    const { commit, lastIndex } = this.log;
     return this.canPropose && index === lastIndex && commit === lastIndex;
   }
   /**
@@ -187,65 +162,46 @@ export class Replica {
    * everything that was ever committed.
    */
   get hasCommittedInTerm(): boolean {
-    return this.#leader?.hasCommittedInTerm ?? false;
+    return this.leading?.hasCommittedInTerm ?? false;
   }
 
   /**
    * What the leader knows about each member, for status reports; empty unless this replica leads.
    */
   progress(): Map<MemberId, MemberProgress> {
-    return this.#leader?.progress() ?? new Map();
+    return this.leading?.progress() ?? new Map();
   }
 
   /** Processes one input. The caller must perform the returned effects in order. */
   step(input: Input): Effect[] {
     this.#effects = [];
     this.#handle(input);
-    if (this.#leader?.hasResigned) this.#becomeFollower(this.#term, null);
+    if (this.leading?.hasResigned) this.#becomeFollower(this.term, null);
     this.#persist();
     this.#emitRole();
     this.#apply();
     return this.#effects;
   }
 
-  /** Everything that determines what this replica does next without thrifty flushes, so that tests can compare states. */
-  toJSON() {
-    return {
-      log: this.#log,
-      history: this.#history,
-      forwardedReads: this.#forwardedReads,
-      term: this.#term,
-      vote: this.#vote,
-      role: this.#role,
-      leaderId: this.#leaderId,
-      leader: this.#leader,
-      election: this.#election,
-      emittedHardState: this.#emittedHardState,
-      isHardStatePending: this.#isHardStatePending,
-      installing: this.#installing,
-      emittedRole: this.#emittedRole,
-    };
-  }
-
-  /** Throws if an invariant is broken. For tests, and after installing a snapshot. */
+  /** Throws if an invariant is broken. For tests. */
   assertInvariants(): void {
-    this.#log.assertInvariants();
-    this.#leader?.assertInvariants();
+    this.log.assertInvariants();
+    this.leading?.assertInvariants();
     assert(
-      (this.#role === "leader") === (this.#leader !== null),
-      `Role ${this.#role} with${this.#leader ? "" : "out"} leader state`,
+      (this.role === "leader") === (this.leading !== null),
+      `Role ${this.role} with${this.leading ? "" : "out"} leader state`,
     );
     assert(
-      (this.#role === "leader") === (this.#leaderId === this.#id),
-      `Role ${this.#role}, but the leader is ${this.#leaderId}`,
+      (this.role === "leader") === (this.leader === this.id),
+      `Role ${this.role}, but the leader is ${this.leader}`,
     );
     assert(
-      this.#log.lastTerm <= this.#term,
-      `The log ends in term ${this.#log.lastTerm}, after the current term ${this.#term}`,
+      this.log.lastTerm <= this.term,
+      `The log ends in term ${this.log.lastTerm}, after the current term ${this.term}`,
     );
     assert(
-      this.#history.latest.index <= this.#log.lastIndex,
-      `Configuration at ${this.#history.latest.index} is beyond the log`,
+      this.history.latest.index <= this.log.lastIndex,
+      `Configuration at ${this.history.latest.index} is beyond the log`,
     );
   }
 
@@ -260,13 +216,13 @@ export class Replica {
       case "read":
         return this.#read(input.id);
       case "flush":
-        return this.#leader?.flush(input);
+        return this.leading?.flush(input);
       case "persisted":
         return this.#persisted(input);
       case "applied":
-        return this.#log.appliedTo(input.index);
+        return this.log.appliedTo(input.index);
       case "compacted":
-        return this.#log.compactedTo(input.index);
+        return this.log.compactedTo(input.index);
       case "configure":
         return this.#configure(input);
       case "transfer":
@@ -274,11 +230,11 @@ export class Replica {
       case "campaign":
         return this.#campaign("preVote");
       case "unreachable":
-        return this.#leader?.unreachable(input.member);
+        return this.leading?.unreachable(input.member);
       case "disconnected":
         return this.#disconnected(input.member);
       case "snapshotSent":
-        return this.#leader?.snapshotSent(input.member, input);
+        return this.leading?.snapshotSent(input.member, input);
       case "snapshotInstalled":
         return this.#snapshotInstalled(input.meta);
       default:
@@ -290,60 +246,60 @@ export class Replica {
 
   #tick(): void {
     const { electionTicksMin } = this.#options;
-    for (const id of this.#forwardedReads.tick(electionTicksMin)) {
+    for (const id of this.forwardedReads.tick(electionTicksMin)) {
       this.#emit({ type: "readLost", id });
     }
-    if (this.#leader !== null) return this.#leader.tick();
-    if (this.#election.tick()) this.#campaign("preVote");
+    if (this.leading !== null) return this.leading.tick();
+    if (this.election.tick()) this.#campaign("preVote");
   }
 
   /** Only the timing differs from a timeout: followers that still hear the leader ignore the pre-vote. */
   #disconnected(member: MemberId): void {
-    if (this.#role !== "follower" || member !== this.#leaderId) return;
-    this.#becomeFollower(this.#term, null);
+    if (this.role !== "follower" || member !== this.leader) return;
+    this.#becomeFollower(this.term, null);
     this.#campaign("preVote");
-    this.#election.isEarly = true;
+    this.election.isEarly = true;
   }
 
   #propose(data: Uint8Array): void {
-    const reason = this.#leader === null
+    const reason = this.leading === null
       ? "NOT_LEADER"
-      : this.#leader.propose(data);
+      : this.leading.propose(data);
     if (reason !== null) this.#emit({ type: "refused", reason });
   }
 
   #read(id: number): void {
-    if (this.#leader !== null) return this.#leader.read({ from: null, id });
-    if (this.#leaderId === null || !this.#forwardedReads.add(id)) {
+    if (this.leading !== null) return this.leading.read({ from: null, id });
+    if (this.leader === null || !this.forwardedReads.add(id)) {
       return this.#emit({ type: "readLost", id });
     }
-    this.#send(this.#leaderId, { type: "readIndex", id });
+    this.#send(this.leader, { type: "readIndex", id });
   }
 
   #persisted(position: { term: Term; index: Index }): void {
-    if (this.#log.persisted(position)) {
-      this.#isHardStatePending = false;
+    if (this.log.persisted(position)) {
+      this.isHardStatePending = false;
       // A replica's own vote counts once it is durable, like any other.
-      if (this.#role === "candidate" && !this.#election.hasVoteFrom(this.#id)) {
-        this.#countVote(this.#id, true);
+      if (this.role === "candidate" && !this.election.hasVoteFrom(this.id)) {
+        this.#countVote(this.id, true);
       }
     }
-    this.#leader?.persisted();
+    this.leading?.maybeCommit();
   }
 
   #configure(input: Extract<Input, { type: "configure" }>): void {
     const type = "configureRefused";
-    if (this.#leader === null) {
-      const message = `${this.#id} is not the leader`;
+    if (this.leading === null) {
+      const message = `${this.id} is not the leader`;
       return this.#emit({ type, code: "NOT_LEADER", message });
     }
-    const busy = this.#leader.busyWith(input.change);
+    const busy = this.leading.busyWith(input.change);
     if (busy !== null) {
       const message = `Membership change refused: ${busy}`;
       return this.#emit({ type, code: "BUSY", message });
     }
     try {
-      this.#leader.configure(input.change);
+      this.leading.configure(input.change);
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       this.#emit({ type, code: "MEMBERSHIP_REFUSED", message: error.message });
@@ -351,9 +307,9 @@ export class Replica {
   }
 
   #transfer(target: MemberId | null): void {
-    if (this.#leader !== null) return this.#leader.transfer(target);
-    if (this.#leaderId === null) return;
-    this.#send(this.#leaderId, {
+    if (this.leading !== null) return this.leading.transfer(target);
+    if (this.leader === null) return;
+    this.#send(this.leader, {
       type: "transferLeadership",
       target: target ?? undefined,
     });
@@ -361,25 +317,28 @@ export class Replica {
 
   #snapshotInstalled(meta: SnapshotMeta): void {
     assert(
-      this.#installing?.index === meta.index,
-      `Installed snapshot ${meta.index}, expected ${this.#installing?.index}`,
+      this.installing?.index === meta.index,
+      `Installed snapshot ${meta.index}, expected ${this.installing?.index}`,
     );
-    this.#installing = null;
-    this.#log.reset(meta);
+    this.installing = null;
+    this.log.reset(meta);
     const { index, configuration } = meta;
-    this.#history.reset({ index, configuration });
+    this.history.reset({ index, configuration });
     this.#emit({ type: "configuration", configuration, index });
-    this.#emitHardState();
-    if (this.#leaderId === null) return;
-    this.#sendWhenDurable(this.#leaderId, { type: "appendReply", index });
+    // The snapshot has replaced the state file, and the new file must contain this replica's term and vote.
+    const hardState = this.emittedHardState = this.#hardState;
+    this.isHardStatePending = true;
+    this.#emit({ type: "persist", hardState, truncateFrom: null, entries: [] });
+    if (this.leader === null) return;
+    this.#sendWhenDurable(this.leader, { type: "appendReply", index });
   }
 
   // Messages.
 
   #receive(message: CoreMessage): void {
     assert(
-      message.to === this.#id,
-      () => `${this.#id} received a message for ${message.to}`,
+      message.to === this.id,
+      () => `${this.id} received a message for ${message.to}`,
     );
     if (!this.#checkTerm(message)) return;
     const { from } = message;
@@ -394,24 +353,25 @@ export class Replica {
         this.#follow(from);
         return this.#onSnapshot(message);
       case "appendReply":
-        return this.#leader?.appendReply(from, message.index);
+        return this.leading?.appendReply(from, message.index);
       case "appendReject":
-        return this.#leader?.appendReject(from, message);
+        return this.leading?.appendReject(from, message);
       case "heartbeatReply":
-        return this.#leader?.heartbeatReply(from, message.readRound);
+        return this.leading?.heartbeatReply(from, message.readRound);
       case "vote":
         return this.#onVote(message);
       case "voteReply":
         return this.#onVoteReply(message);
       case "timeoutNow":
-        if (this.#leader === null) this.#campaign("transfer");
+        if (this.leading === null) this.#campaign("transfer");
         return;
       case "readIndex":
-        return this.#onReadIndex(message);
+        if (this.leading) return this.leading.read({ from, id: message.id });
+        return this.#send(from, { type: "readIndexReply", id: message.id });
       case "readIndexReply":
         return this.#onReadIndexReply(message);
       case "transferLeadership":
-        return this.#leader?.transfer(message.target ?? null);
+        return this.leading?.transfer(message.target ?? null);
       default:
         return unreachable(message);
     }
@@ -422,11 +382,11 @@ export class Replica {
    * no further processing.
    */
   #checkTerm(message: CoreMessage): boolean {
-    if (message.term < this.#term) {
+    if (message.term < this.term) {
       this.#rejectOldTerm(message);
       return false;
     }
-    if (message.term === this.#term) return true;
+    if (message.term === this.term) return true;
     if (message.type === "vote") {
       // Ignore vote requests while the leader is alive (Raft thesis, 4.2.3).
       if (this.#hasLiveLeader && !message.transfer) return false;
@@ -462,35 +422,34 @@ export class Replica {
   /** Accepts the sender as the leader of this term. */
   #follow(leader: MemberId): void {
     assert(
-      this.#leaderId === null || this.#leaderId === leader,
-      () =>
-        `Two leaders in term ${this.#term}: ${this.#leaderId} and ${leader}`,
+      this.leader === null || this.leader === leader,
+      () => `Two leaders in term ${this.term}: ${this.leader} and ${leader}`,
     );
-    if (this.#role !== "follower" || this.#leaderId === null) {
-      this.#becomeFollower(this.#term, leader);
+    if (this.role !== "follower" || this.leader === null) {
+      this.#becomeFollower(this.term, leader);
     }
-    this.#election.restartTimer();
+    this.election.restartTimer();
   }
 
   #onAppend(message: Received<"append">): void {
-    if (this.#installing !== null) return;
+    if (this.installing !== null) return;
     const { from, previousIndex, previousTerm, entries } = message;
-    if (previousIndex < this.#log.commit) {
-      const index = this.#log.commit;
+    if (previousIndex < this.log.commit) {
+      const index = this.log.commit;
       return this.#sendWhenDurable(from, { type: "appendReply", index }, index);
     }
     const previous = { index: previousIndex, term: previousTerm };
-    if (!this.#log.has(previous)) {
-      const hint = this.#log.findConflictByTerm(previous);
+    if (!this.log.has(previous)) {
+      const hint = this.log.findConflictByTerm(previous);
       return this.#sendWhenDurable(from, {
         type: "appendReject",
         index: previousIndex,
         hintIndex: hint.index,
         hintTerm: hint.term,
-        lastIndex: this.#log.lastIndex,
+        lastIndex: this.log.lastIndex,
       });
     }
-    this.#appendAll(entries.slice(this.#log.findConflict(entries)));
+    this.#appendAll(entries.slice(this.log.findConflict(entries)));
     // Entries after `verified` may come from another leader, so they must not be committed yet.
     const verified = previousIndex + entries.length;
     this.#commitTo(Math.min(message.commit, verified));
@@ -501,21 +460,21 @@ export class Replica {
   #onHeartbeat(message: Received<"heartbeat">): void {
     // The leader sends at most the index that this replica has acknowledged to it, so the log is
     // verified up to that index.
-    if (this.#installing === null) this.#commitTo(message.commit);
+    if (this.installing === null) this.#commitTo(message.commit);
     const { readRound } = message;
     this.#sendWhenDurable(message.from, { type: "heartbeatReply", readRound });
   }
 
   #onSnapshot({ from, term, meta }: Received<"snapshot">): void {
-    if (this.#installing !== null || meta.term > term) return;
-    if (meta.index > this.#log.commit && !this.#log.has(meta)) {
-      this.#installing = meta;
+    if (this.installing !== null || meta.term > term) return;
+    if (meta.index > this.log.commit && !this.log.has(meta)) {
+      this.installing = meta;
       return this.#emit({ type: "installSnapshot", meta });
     }
     // The snapshot contains nothing new, but it proves that everything up to its index is
     // committed.
     this.#commitTo(meta.index);
-    const index = this.#log.commit;
+    const index = this.log.commit;
     this.#sendWhenDurable(from, { type: "appendReply", index }, index);
   }
 
@@ -525,47 +484,42 @@ export class Replica {
    */
   #onVote(message: Received<"vote">): void {
     const { from, preVote, lastIndex, lastTerm } = message;
-    if (preVote && this.#role === "preCandidate" && this.#election.isEarly) {
+    if (preVote && this.role === "preCandidate" && this.election.isEarly) {
       // All followers lose the connection at the same moment, and would split the votes. So only the
       // best one goes on. It asks again, since the rival may have heard the leader until now.
       if (this.#outranks(message)) return this.#requestVote(from, "preVote");
-      this.#becomeFollower(this.#term, null);
+      this.#becomeFollower(this.term, null);
     }
-    const isFree = this.#vote === from ||
-      (this.#vote === null && this.#leaderId === null) ||
-      (preVote && message.term > this.#term);
+    const isFree = this.vote === from ||
+      (this.vote === null && this.leader === null) ||
+      (preVote && message.term > this.term);
     const granted = isFree &&
-      this.#log.isUpToDate({ index: lastIndex, term: lastTerm });
+      this.log.isUpToDate({ index: lastIndex, term: lastTerm });
     if (granted && !preVote) {
-      this.#vote = from;
-      this.#election.restartTimer();
+      this.vote = from;
+      this.election.restartTimer();
     }
     const body = { type: "voteReply", preVote, granted } as const;
-    this.#sendWhenDurable(from, body, 0, granted ? message.term : this.#term);
+    this.#sendWhenDurable(from, body, 0, granted ? message.term : this.term);
   }
 
   /** True if this replica has a newer log than the candidate, or the same log and a lower id. */
   #outranks({ from, lastIndex, lastTerm }: Received<"vote">): boolean {
-    const log = this.#log;
+    const log = this.log;
     return lastIndex === log.lastIndex && lastTerm === log.lastTerm
-      ? this.#id < from
+      ? this.id < from
       : !log.isUpToDate({ index: lastIndex, term: lastTerm });
   }
 
   #onVoteReply(message: Received<"voteReply">): void {
     const { from, preVote, granted } = message;
-    if (this.#role !== (preVote ? "preCandidate" : "candidate")) return;
-    const term = this.#term + (preVote && granted ? 1 : 0);
+    if (this.role !== (preVote ? "preCandidate" : "candidate")) return;
+    const term = this.term + (preVote && granted ? 1 : 0);
     if (message.term === term) this.#countVote(from, granted);
   }
 
-  #onReadIndex({ from, id }: Received<"readIndex">): void {
-    if (this.#leader !== null) return this.#leader.read({ from, id });
-    this.#send(from, { type: "readIndexReply", id });
-  }
-
   #onReadIndexReply({ id, index }: Received<"readIndexReply">): void {
-    if (!this.#forwardedReads.take(id)) return;
+    if (!this.forwardedReads.take(id)) return;
     if (index === undefined) this.#emit({ type: "readLost", id });
     else this.#emit({ type: "readReady", id, index });
   }
@@ -573,7 +527,7 @@ export class Replica {
   // Roles.
 
   get #hasLiveLeader(): boolean {
-    return this.#leaderId !== null && this.#election.isWithinMinimumTimeout;
+    return this.leader !== null && this.election.isWithinMinimumTimeout;
   }
 
   #becomeFollower(term: Term, leader: MemberId | null): void {
@@ -586,23 +540,23 @@ export class Replica {
     { term, leader }: { term: Term; leader: MemberId | null },
   ): void {
     assert(
-      term >= this.#term,
-      `Term ${term} is below the current term ${this.#term}`,
+      term >= this.term,
+      `Term ${term} is below the current term ${this.term}`,
     );
-    if (this.#leader !== null) {
-      this.#leader.end();
-      this.#leader = null;
+    if (this.leading !== null) {
+      this.leading.end();
+      this.leading = null;
     }
-    for (const id of this.#forwardedReads.takeAll()) {
+    for (const id of this.forwardedReads.takeAll()) {
       this.#emit({ type: "readLost", id });
     }
-    if (term > this.#term) {
-      this.#term = term;
-      this.#vote = null;
+    if (term > this.term) {
+      this.term = term;
+      this.vote = null;
     }
-    this.#role = role;
-    this.#leaderId = leader;
-    this.#election.reset();
+    this.role = role;
+    this.leader = leader;
+    this.election.reset();
   }
 
   /**
@@ -610,37 +564,37 @@ export class Replica {
    * have to be applied first, because the last one in the log is in effect.
    */
   #campaign(kind: Campaign): void {
-    if (this.#role === "leader" || this.#installing !== null) return;
-    if (!this.#history.mayCampaign(this.#id)) {
+    if (this.role === "leader" || this.installing !== null) return;
+    if (!this.history.mayCampaign(this.id)) {
       // Forget a silent leader anyway. Otherwise, this replica would keep refusing to vote for its
       // successor.
-      if (this.#leaderId !== null && !this.#hasLiveLeader) {
-        this.#becomeFollower(this.#term, null);
+      if (this.leader !== null && !this.#hasLiveLeader) {
+        this.#becomeFollower(this.term, null);
       }
       return;
     }
     const preVote = kind === "preVote";
-    const term = this.#term + 1;
+    const term = this.term + 1;
     if (preVote) {
-      this.#changeRole("preCandidate", { term: this.#term, leader: null });
+      this.#changeRole("preCandidate", { term: this.term, leader: null });
     } else {
       this.#changeRole("candidate", { term, leader: null });
-      this.#vote = this.#id;
+      this.vote = this.id;
     }
     for (const to of membersOf(this.configuration)) {
-      if (to === this.#id || !isVoter(this.configuration, to)) continue;
+      if (to === this.id || !isVoter(this.configuration, to)) continue;
       this.#requestVote(to, kind);
     }
     // This replica's pre-vote counts immediately, since it needn't be durable. Its vote counts once
     // it is durable.
-    if (preVote) this.#countVote(this.#id, true);
+    if (preVote) this.#countVote(this.id, true);
   }
 
   #requestVote(to: MemberId, kind: Campaign): void {
-    const { lastIndex, lastTerm } = this.#log;
+    const { lastIndex, lastTerm } = this.log;
     const preVote = kind === "preVote", transfer = kind === "transfer";
     const body = { preVote, lastIndex, lastTerm, transfer };
-    const term = this.#term + (preVote ? 1 : 0);
+    const term = this.term + (preVote ? 1 : 0);
     // Don't send the request before this replica's vote and log are durable. Otherwise, it could
     // vote for another candidate in the same term after a crash, or campaign with a shorter log.
     this.#sendWhenDurable(to, { type: "vote", ...body }, lastIndex, term);
@@ -648,20 +602,24 @@ export class Replica {
 
   #countVote(from: MemberId, granted: boolean): void {
     const { configuration } = this;
-    const result = this.#election.countVote(from, { granted, configuration });
+    const result = this.election.countVote(from, { granted, configuration });
     if (result === "pending") return;
-    if (result === "lost") return this.#becomeFollower(this.#term, null);
-    if (this.#role === "preCandidate") return this.#campaign("election");
+    if (result === "lost") return this.#becomeFollower(this.term, null);
+    if (this.role === "preCandidate") return this.#campaign("election");
     this.#becomeLeader();
   }
 
   #becomeLeader(): void {
-    this.#changeRole("leader", { term: this.#term, leader: this.#id });
-    this.#leader = new Leader({
-      id: this.#id,
-      log: this.#log,
-      history: this.#history,
-      append: (payload) => this.#appendPayload(payload),
+    this.#changeRole("leader", { term: this.term, leader: this.id });
+    this.leading = new Leader({
+      id: this.id,
+      log: this.log,
+      history: this.history,
+      append: (payload) => {
+        const index = this.log.lastIndex + 1;
+        this.#appendAll([{ index, term: this.term, ...payload }]);
+        return index;
+      },
       commitTo: (index) => this.#commitTo(index),
       send: (to, body) => this.#send(to, body),
       emit: (effect) => this.#emit(effect),
@@ -670,42 +628,36 @@ export class Replica {
 
   // The log.
 
-  #appendPayload(payload: Payload): Index {
-    const index = this.#log.lastIndex + 1;
-    this.#appendAll([{ index, term: this.#term, ...payload }]);
-    return index;
-  }
-
   /** Appends entries, replacing conflicting ones, and updates the configuration in effect. */
   #appendAll(entries: readonly Entry[]): void {
     const from = entries[0]?.index;
     if (from === undefined) return;
-    const isRolledBack = this.#history.truncate(from);
-    this.#log.append(entries);
+    const isRolledBack = this.history.truncate(from);
+    this.log.append(entries);
     if (!this.#pushConfigurations(entries) && !isRolledBack) return;
-    this.#emit({ type: "configuration", ...this.#history.latest });
-    this.#leader?.configurationChanged();
+    this.#emit({ type: "configuration", ...this.history.latest });
+    this.leading?.configurationChanged();
   }
 
   /** Adds the configurations among these entries to the history; false if there are none. */
   #pushConfigurations(entries: readonly Entry[]): boolean {
-    const { latest } = this.#history;
+    const { latest } = this.history;
     for (const entry of entries) {
       if (entry.type !== "configuration") continue;
       const { index, configuration } = entry;
-      this.#history.push({ index, configuration });
+      this.history.push({ index, configuration });
     }
-    return this.#history.latest !== latest;
+    return this.history.latest !== latest;
   }
 
   #commitTo(index: Index): boolean {
-    if (!this.#log.commitTo(index)) return false;
-    this.#history.committed(index);
+    if (!this.log.commitTo(index)) return false;
+    this.history.committed(index);
     return true;
   }
 
   #scanConfigurations(from: Index): void {
-    const log = this.#log;
+    const log = this.log;
     let next = Math.max(from, log.firstIndex);
     while (next <= log.lastIndex) {
       const entries = log.entries(next, log.lastIndex + 1, SCAN_BYTES_MAX);
@@ -720,7 +672,7 @@ export class Replica {
     this.#effects.push(effect);
   }
 
-  #send(to: MemberId, body: MessageBody, term = this.#term): void {
+  #send(to: MemberId, body: MessageBody, term = this.term): void {
     this.#emit({ type: "send", message: this.#messageTo(to, body, term) });
   }
 
@@ -732,22 +684,22 @@ export class Replica {
     to: MemberId,
     body: MessageBody,
     index = 0,
-    term = this.#term,
+    term = this.term,
   ): void {
-    const mustWait = this.#isHardStatePending || index > this.#log.stable ||
-      this.#term !== this.#emittedHardState.term ||
-      this.#vote !== this.#emittedHardState.vote;
+    const mustWait = this.isHardStatePending || index > this.log.stable ||
+      this.term !== this.emittedHardState.term ||
+      this.vote !== this.emittedHardState.vote;
     const message = this.#messageTo(to, body, term);
     this.#emit({ type: mustWait ? "sendAfterPersist" : "send", message });
   }
 
   #messageTo(to: MemberId, body: MessageBody, term: Term): Message {
     // Not a spread, which is slow for objects of many shapes.
-    return Object.assign({ from: this.#id, to, term }, body) as Message;
+    return Object.assign({ from: this.id, to, term }, body) as Message;
   }
 
   get #hardState(): HardState {
-    return { term: this.#term, vote: this.#vote, commit: this.#log.commit };
+    return { term: this.term, vote: this.vote, commit: this.log.commit };
   }
 
   /**
@@ -755,14 +707,14 @@ export class Replica {
    * its term.
    */
   #persist(): void {
-    const unwritten = this.#log.takeUnwritten();
+    const unwritten = this.log.takeUnwritten();
     const hardState = this.#hardState;
-    const { term, vote, commit } = this.#emittedHardState;
+    const { term, vote, commit } = this.emittedHardState;
     const isPromise = hardState.term !== term || hardState.vote !== vote;
     if (unwritten === null && !isPromise) return;
     const isChanged = isPromise || hardState.commit !== commit;
-    if (isChanged) this.#emittedHardState = hardState;
-    if (isPromise) this.#isHardStatePending = true;
+    if (isChanged) this.emittedHardState = hardState;
+    if (isPromise) this.isHardStatePending = true;
     // First, because the other effects of this step may depend on it.
     this.#effects.unshift({
       type: "persist",
@@ -772,32 +724,17 @@ export class Replica {
     });
   }
 
-  /**
-   * Emits the hard state again after a snapshot has replaced the state file, since the new file
-   * must contain this replica's term and vote.
-   */
-  #emitHardState(): void {
-    this.#emittedHardState = this.#hardState;
-    this.#isHardStatePending = true;
-    this.#emit({
-      type: "persist",
-      hardState: this.#emittedHardState,
-      truncateFrom: null,
-      entries: [],
-    });
-  }
-
   #emitRole(): void {
-    const now = { role: this.#role, term: this.#term, leader: this.#leaderId };
-    const { role, term, leader } = this.#emittedRole;
+    const now = { role: this.role, term: this.term, leader: this.leader };
+    const { role, term, leader } = this.emittedRole;
     if (now.role === role && now.term === term && now.leader === leader) return;
-    this.#emittedRole = now;
+    this.emittedRole = now;
     this.#emit({ type: "role", ...now });
   }
 
   #apply(): void {
-    if (this.#installing !== null) return;
-    const entries = this.#log.takeCommitted(this.#options.applyBytesMax);
+    if (this.installing !== null) return;
+    const entries = this.log.takeCommitted(this.#options.applyBytesMax);
     if (entries.length > 0) this.#emit({ type: "apply", entries });
   }
 }

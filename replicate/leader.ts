@@ -46,7 +46,7 @@ import { type Read, type ReadAt, ReadRounds } from "./read_index.ts";
 export const PROMOTION_LAG_MAX = 100;
 
 /** The content of an entry, without index and term. */
-export type Payload =
+type Payload =
   | { readonly type: "empty" }
   | { readonly type: "batch"; readonly data: Uint8Array }
   | { readonly type: "configuration"; readonly configuration: Configuration };
@@ -54,7 +54,7 @@ export type Payload =
 /** What a leader needs from its replica. */
 interface LeaderHost {
   readonly id: MemberId;
-  readonly log: Log;
+  readonly log: Readonly<Log>;
   readonly history: ConfigurationHistory;
   /**
    * Appends an entry of the current term to the log; calls `configurationChanged` if it is a
@@ -81,44 +81,41 @@ export class Leader {
   readonly #host: LeaderHost;
   readonly #options: ReplicaOptions;
   /** All other members of the configuration in effect. */
-  readonly #followers = new Map<MemberId, Progress>();
-  readonly #reads = new ReadRounds();
+  private readonly followers = new Map<MemberId, Progress>();
+  private readonly reads = new ReadRounds();
   /** Sizes of the uncommitted batches that this leader appended. */
-  readonly #uncommitted = new Inflights();
+  private readonly uncommitted = new Inflights();
   /** Index of the empty entry that starts this leader's term. */
-  readonly #termStartIndex: Index;
-  #heartbeatElapsed = 0;
-  #isHeartbeatDue = true;
+  private readonly termStartIndex: Index;
+  private heartbeatElapsed = 0;
+  private isHeartbeatDue = true;
   /** The current leadership transfer. */
-  #transfer:
+  private handover:
     | { target: MemberId; ticks: number; isTimeoutNowSent: boolean }
     | null = null;
   /** Set when this replica must stop leading; it steps down at the end of the step. */
-  #hasResigned = false;
+  hasResigned = false;
 
   constructor(host: LeaderHost, options: ReplicaOptions) {
     this.#host = host;
     this.#options = options;
     // All followers count as active at first, since a majority has just voted.
     this.#updateFollowers(host.log.lastIndex + 1, 0);
-    this.#termStartIndex = host.append({ type: "empty" });
+    this.termStartIndex = host.append({ type: "empty" });
   }
 
-  get hasResigned(): boolean {
-    return this.#hasResigned;
-  }
   get readRound(): number {
-    return this.#reads.round;
+    return this.reads.round;
   }
   get isTransferring(): boolean {
-    return this.#transfer !== null;
+    return this.handover !== null;
   }
   /**
    * True once an entry of this term is committed. Until then, this leader doesn't commit entries of
    * earlier terms either (Raft paper, 5.4.2).
    */
   get hasCommittedInTerm(): boolean {
-    return this.#host.log.commit >= this.#termStartIndex;
+    return this.#host.log.commit >= this.termStartIndex;
   }
 
   /**
@@ -127,19 +124,19 @@ export class Leader {
    */
   tick(): void {
     const { electionTicksMin, heartbeatTicks } = this.#options;
-    for (const follower of this.#followers.values()) follower.tick();
-    this.#heartbeatElapsed += 1;
-    if (this.#heartbeatElapsed >= heartbeatTicks) {
-      this.#heartbeatElapsed = 0;
-      this.#isHeartbeatDue = true;
+    for (const follower of this.followers.values()) follower.tick();
+    this.heartbeatElapsed += 1;
+    if (this.heartbeatElapsed >= heartbeatTicks) {
+      this.heartbeatElapsed = 0;
+      this.isHeartbeatDue = true;
     }
-    if (this.#transfer !== null) {
-      this.#transfer.ticks += 1;
-      if (this.#transfer.ticks >= electionTicksMin) this.#transfer = null;
+    if (this.handover !== null) {
+      this.handover.ticks += 1;
+      if (this.handover.ticks >= electionTicksMin) this.handover = null;
     }
     const { configuration } = this.#host.history.latest;
     if (!hasQuorum(configuration, (id) => this.#isActive(id))) {
-      this.#hasResigned = true;
+      this.hasResigned = true;
     }
   }
 
@@ -147,42 +144,42 @@ export class Leader {
   flush(
     { announceCommit, isThrifty = false }: Input & { type: "flush" },
   ): void {
-    const hasNewRound = this.#reads.begin();
-    const mayWithhold = isThrifty && !this.#isHeartbeatDue;
-    for (const [id, follower] of this.#followers) {
+    const hasNewRound = this.reads.begin();
+    const mayWithhold = isThrifty && !this.isHeartbeatDue;
+    for (const [id, follower] of this.followers) {
       follower.lacksRound ||= hasNewRound;
       if (mayWithhold && !follower.isPrompt) continue;
-      const needsRound = follower.lacksRound && this.#reads.count > 0;
-      if (this.#isHeartbeatDue || needsRound) this.#sendHeartbeat(id, follower);
+      const needsRound = follower.lacksRound && this.reads.count > 0;
+      if (this.isHeartbeatDue || needsRound) this.#sendHeartbeat(id, follower);
       follower.lacksRound = false;
       this.#replicateTo(id, follower, { announceCommit });
     }
-    this.#isHeartbeatDue = false;
+    this.isHeartbeatDue = false;
     this.#answerReads();
   }
 
   /** True if the last flush has left out entries or a read round that a request may need. */
   get isWithholding(): boolean {
     const { lastIndex } = this.#host.log;
-    return this.#followers.values().some((follower) =>
-      follower.lacksRound && this.#reads.count > 0 ||
+    return this.followers.values().some((follower) =>
+      follower.lacksRound && this.reads.count > 0 ||
       follower.due(lastIndex, 0) === "entries"
     );
   }
 
   /** Appends a batch; returns the reason if it is refused. */
   propose(data: Uint8Array): RefusedReason | null {
-    if (this.#transfer !== null) return "TRANSFERRING";
+    if (this.handover !== null) return "TRANSFERRING";
     const payload = { type: "batch", data } as const;
     const bytes = entryBytes({ index: 0, term: 0, type: "batch", data });
     // Accept a single batch of any size. Otherwise, a large one could never be proposed.
     if (
-      this.#uncommitted.count > 0 &&
-      this.#uncommitted.bytes + bytes > this.#options.uncommittedBytesMax
+      this.uncommitted.count > 0 &&
+      this.uncommitted.bytes + bytes > this.#options.uncommittedBytesMax
     ) {
       return "OVERLOADED";
     }
-    this.#uncommitted.add(this.#host.append(payload), bytes);
+    this.uncommitted.add(this.#host.append(payload), bytes);
     return null;
   }
 
@@ -195,7 +192,7 @@ export class Leader {
   ): string | null {
     const { latest } = this.#host.history;
     const { log } = this.#host;
-    if (this.#transfer !== null) return "a leadership transfer is in progress";
+    if (this.handover !== null) return "a leadership transfer is in progress";
     if (!this.hasCommittedInTerm) {
       return "the leader has not committed an entry of its term yet";
     }
@@ -214,7 +211,7 @@ export class Leader {
       .filter((id) => !remove.includes(id) && !demote.includes(id));
     const active = next.filter((id) => this.#isActive(id));
     const unheard = active.filter((id) =>
-      this.#followers.get(id)?.match === 0 && !promote.includes(id)
+      this.followers.get(id)?.match === 0 && !promote.includes(id)
     );
     if (
       unheard.length > 0 && 2 * (active.length - unheard.length) <= next.length
@@ -245,8 +242,8 @@ export class Leader {
     // New members count as inactive until they respond, so that they can't make up a majority.
     this.#updateFollowers(log.lastIndex, this.#options.electionTicksMin);
     const { voters } = history.latest.configuration;
-    if (this.#transfer && !voters.includes(this.#transfer.target)) {
-      this.#transfer = null;
+    if (this.handover && !voters.includes(this.handover.target)) {
+      this.handover = null;
     }
   }
 
@@ -259,8 +256,8 @@ export class Leader {
     const { configuration } = this.#host.history.latest;
     if (to === null || to === this.#host.id) return;
     if (!configuration.voters.includes(to)) return;
-    if (this.#transfer?.target === to) return;
-    this.#transfer = { target: to, ticks: 0, isTimeoutNowSent: false };
+    if (this.handover?.target === to) return;
+    this.handover = { target: to, ticks: 0, isTimeoutNowSent: false };
     this.#sendTimeoutNow();
   }
 
@@ -278,18 +275,12 @@ export class Leader {
       (voter) => voter === id || voter === read.from,
     );
     if (isConfirmed && index !== null) this.#answerRead({ ...read, index });
-    else if (!this.#reads.add(read, index)) this.#loseRead(read);
-  }
-
-  /** Counts the leader's own copy of an entry, once it is durable. */
-  persisted(): void {
-    this.#maybeCommit();
+    else if (!this.reads.add(read, index)) this.#loseRead(read);
   }
 
   appendReply(from: MemberId, index: Index): void {
-    const follower = this.#followers.get(from);
+    const follower = this.#heardFrom(from);
     if (follower === undefined) return;
-    follower.markActive();
     const isProgress = follower.acknowledged(index);
     if (
       follower.state === "snapshot" &&
@@ -297,7 +288,7 @@ export class Leader {
     ) {
       follower.caughtUp();
     }
-    if (isProgress) this.#maybeCommit();
+    if (isProgress) this.maybeCommit();
     this.#sendTimeoutNow();
   }
 
@@ -305,9 +296,8 @@ export class Leader {
     from: MemberId,
     rejected: { index: Index; hintIndex: Index; hintTerm: number },
   ): void {
-    const follower = this.#followers.get(from);
+    const follower = this.#heardFrom(from);
     if (follower === undefined) return;
-    follower.markActive();
     const hint = this.#host.log.findConflictByTerm({
       index: rejected.hintIndex,
       term: rejected.hintTerm,
@@ -316,68 +306,58 @@ export class Leader {
   }
 
   heartbeatReply(from: MemberId, readRound: number): void {
-    const follower = this.#followers.get(from);
+    const follower = this.#heardFrom(from);
     if (follower === undefined) return;
-    follower.markActive();
     follower.heartbeatReplied(this.#host.log.lastIndex);
-    this.#reads.acknowledged(from, readRound);
+    this.reads.acknowledged(from, readRound);
     this.#answerReads();
   }
 
   /** Call when messages to the member may have been lost. */
   unreachable(member: MemberId): void {
-    const follower = this.#followers.get(member);
+    const follower = this.followers.get(member);
     if (follower?.state === "replicate") follower.becomeProbe();
   }
 
   /** Call when the snapshot transfer to the member has ended. */
   snapshotSent(member: MemberId, sent: { ok: boolean; index: Index }): void {
-    this.#followers.get(member)?.snapshotSent(sent.index, sent.ok);
+    this.followers.get(member)?.snapshotSent(sent.index, sent.ok);
   }
 
   /** Ends the leadership and fails all pending reads. */
   end(): void {
-    for (const read of this.#reads.takeAll()) this.#loseRead(read);
+    for (const read of this.reads.takeAll()) this.#loseRead(read);
   }
 
   /** The progress of every member including the leader, for status reports. */
   progress(): Map<MemberId, MemberProgress> {
     const { id, log } = this.#host;
     const own = { match: log.stable, next: log.lastIndex + 1, isActive: true };
-    const all = new Map<MemberId, MemberProgress>([[id, {
-      ...own,
-      state: "replicate",
-    }]]);
-    for (const [member, { match, next, state }] of this.#followers) {
+    const all = new Map<MemberId, MemberProgress>();
+    all.set(id, { ...own, state: "replicate" });
+    for (const [member, { match, next, state }] of this.followers) {
       const isActive = this.#isActive(member);
       all.set(member, { match, next, state, isActive });
     }
     return all;
   }
 
-  /** For {@linkcode Replica.toJSON}. */
-  toJSON() {
-    return {
-      followers: [...this.#followers],
-      reads: this.#reads,
-      uncommitted: this.#uncommitted,
-      termStartIndex: this.#termStartIndex,
-      heartbeatElapsed: this.#heartbeatElapsed,
-      isHeartbeatDue: this.#isHeartbeatDue,
-      transfer: this.#transfer,
-      hasResigned: this.#hasResigned,
-    };
-  }
-
   assertInvariants(): void {
-    for (const follower of this.#followers.values()) {
+    for (const follower of this.followers.values()) {
       follower.assertInvariants();
     }
-    const { count, bytes } = this.#uncommitted;
+    const { count, bytes } = this.uncommitted;
     assert(
       count <= 1 || bytes <= this.#options.uncommittedBytesMax,
       `${bytes} bytes are not committed, at most ${this.#options.uncommittedBytesMax}`,
     );
+  }
+
+  /** Marks the sender of a message as active. Undefined if it is no member. */
+  #heardFrom(id: MemberId): Progress | undefined {
+    const follower = this.followers.get(id);
+    if (follower !== undefined) follower.silentTicks = 0;
+    return follower;
   }
 
   #replicateTo(
@@ -424,26 +404,27 @@ export class Leader {
       type: "heartbeat",
       // At most `match`: after that index, the follower's log may differ from the leader's log.
       commit: Math.min(follower.match, this.#host.log.commit),
-      readRound: this.#reads.round,
+      readRound: this.reads.round,
     });
   }
 
-  #maybeCommit(): void {
+  /** Call when another copy of an entry is durable, also the leader's own copy. */
+  maybeCommit(): void {
     const { id, log, history } = this.#host;
     const index = committedIndex(
       history.latest.configuration,
       (member) =>
-        member === id ? log.stable : this.#followers.get(member)?.match ?? 0,
+        member === id ? log.stable : this.followers.get(member)?.match ?? 0,
     );
     // An entry of an earlier term is not committed by counting its copies (Raft paper, 5.4.2).
-    if (index < this.#termStartIndex) return;
+    if (index < this.termStartIndex) return;
     const hadCommittedInTerm = this.hasCommittedInTerm;
     if (!this.#host.commitTo(index)) return;
-    this.#uncommitted.settle(index);
-    for (const one of this.#followers.values()) {
+    this.uncommitted.settle(index);
+    for (const one of this.followers.values()) {
       one.isPrompt = one.match >= index;
     }
-    if (!hadCommittedInTerm) this.#reads.release(index);
+    if (!hadCommittedInTerm) this.reads.release(index);
     this.#configurationCommitted();
   }
 
@@ -466,17 +447,17 @@ export class Leader {
       if (successor !== null) {
         this.#host.send(successor, { type: "timeoutNow" });
       }
-      this.#hasResigned = true;
+      this.hasResigned = true;
     }
   }
 
   #answerReads(): void {
     const { configuration } = this.#host.history.latest;
-    const ready = this.#reads.takeConfirmed(configuration, this.#host.id);
+    const ready = this.reads.takeConfirmed(configuration, this.#host.id);
     if (ready.length === 0) return;
     for (const read of ready) this.#answerRead(read);
-    for (const [id, follower] of this.#followers) {
-      follower.isPrompt = this.#reads.hasConfirmed(id);
+    for (const [id, follower] of this.followers) {
+      follower.isPrompt = this.reads.hasConfirmed(id);
     }
   }
 
@@ -491,11 +472,11 @@ export class Leader {
   }
 
   #sendTimeoutNow(): void {
-    if (this.#transfer === null || this.#transfer.isTimeoutNowSent) return;
-    const { target } = this.#transfer;
-    const match = this.#followers.get(target)?.match;
+    if (this.handover === null || this.handover.isTimeoutNowSent) return;
+    const { target } = this.handover;
+    const match = this.followers.get(target)?.match;
     if (match !== this.#host.log.lastIndex) return;
-    this.#transfer.isTimeoutNowSent = true;
+    this.handover.isTimeoutNowSent = true;
     this.#host.send(target, { type: "timeoutNow" });
   }
 
@@ -503,7 +484,7 @@ export class Leader {
     let best: MemberId | null = null;
     let bestMatch = -1;
     for (const id of this.#host.history.latest.configuration.voters) {
-      const match = this.#followers.get(id)?.match ?? -1;
+      const match = this.followers.get(id)?.match ?? -1;
       if (match > bestMatch && this.#isActive(id)) {
         best = id;
         bestMatch = match;
@@ -519,11 +500,11 @@ export class Leader {
   /** Ticks since the last message from a member; infinite for an unknown member. */
   #silentTicks(id: MemberId): number {
     if (id === this.#host.id) return 0;
-    return this.#followers.get(id)?.silentTicks ?? Infinity;
+    return this.followers.get(id)?.silentTicks ?? Infinity;
   }
 
   #checkCaughtUp(id: MemberId): void {
-    const follower = this.#followers.get(id);
+    const follower = this.followers.get(id);
     const behind = this.#host.log.lastIndex - (follower?.match ?? 0);
     if (follower?.state !== "replicate" || !this.#isActive(id)) {
       refuse(`${id} is unreachable or not receiving entries yet`);
@@ -537,13 +518,13 @@ export class Leader {
 
   #updateFollowers(next: Index, silentTicks: number): void {
     const members = membersOf(this.#host.history.latest.configuration);
-    for (const id of this.#followers.keys()) {
-      if (!members.includes(id)) this.#followers.delete(id);
+    for (const id of this.followers.keys()) {
+      if (!members.includes(id)) this.followers.delete(id);
     }
     const limits = this.#options;
     for (const id of members) {
-      if (id === this.#host.id || this.#followers.has(id)) continue;
-      this.#followers.set(
+      if (id === this.#host.id || this.followers.has(id)) continue;
+      this.followers.set(
         id,
         new Progress(Math.max(next, 1), { limits, silentTicks }),
       );

@@ -21,6 +21,8 @@ import type {
   Place,
 } from "./message.ts";
 
+type Ids = readonly MemberId[];
+
 /** The result of an election so far. */
 export type VoteResult = "won" | "lost" | "pending";
 
@@ -38,20 +40,25 @@ export const MEMBERS_MAX = 64;
 
 /** Creates a configuration that isn't joint. The ids may be in any order. */
 export function simpleConfiguration(
-  voters: readonly MemberId[],
-  learners: readonly MemberId[] = [],
-  { held = [], places = [] }: {
-    held?: readonly MemberId[] | undefined;
-    places?: readonly Place[] | undefined;
-  } = {},
+  voters: Ids,
+  learners: Ids = [],
 ): Configuration {
+  return normalized({ voters, votersOutgoing: [], learners, learnersNext: [] });
+}
+
+/** Sorts the members, and leaves out empty optional fields and the places of former members. */
+function normalized(draft: Configuration): Configuration {
+  const { learnersHeld: held = [], places: known = [] } = draft;
+  const members = membersOf(draft);
+  const places = known.filter(({ member }) => members.includes(member))
+    .sort((a, b) => a.member < b.member ? -1 : 1);
   const configuration = {
-    voters: sorted(voters),
-    votersOutgoing: [],
-    learners: sorted(learners),
-    learnersNext: [],
-    ...heldField(held),
-    ...placesField(places),
+    voters: sorted(draft.voters),
+    votersOutgoing: draft.votersOutgoing,
+    learners: sorted(draft.learners),
+    learnersNext: sorted(draft.learnersNext),
+    ...held.length > 0 && { learnersHeld: sorted(held) },
+    ...places.length > 0 && { places },
   };
   assertConfiguration(configuration);
   return configuration;
@@ -105,11 +112,9 @@ export function voteResult(
   configuration: Configuration,
   votes: ReadonlyMap<MemberId, boolean>,
 ): VoteResult {
-  const incoming = majorityVote(configuration.voters, votes);
-  if (!isJoint(configuration)) return incoming;
-  const outgoing = majorityVote(configuration.votersOutgoing, votes);
-  if (incoming === "lost" || outgoing === "lost") return "lost";
-  return incoming === "won" && outgoing === "won" ? "won" : "pending";
+  if (hasQuorum(configuration, (id) => votes.get(id) === true)) return "won";
+  const mayWin = hasQuorum(configuration, (id) => votes.get(id) !== false);
+  return mayWin ? "pending" : "lost";
 }
 
 /**
@@ -133,25 +138,13 @@ export function changeConfiguration(
   change: ConfigurationChange,
 ): Configuration {
   assert(!isJoint(current), "Cannot change a joint configuration");
-  const {
-    addLearners = [],
-    promote = [],
-    demote = [],
-    remove = [],
-    hold = [],
-    places = [],
-  } = change;
-  checkChange(current, { addLearners, promote, demote, remove, hold, places });
-  const leaves = new Set([...demote, ...remove]);
-  const voters = sorted([
-    ...current.voters.filter((id) => !leaves.has(id)),
-    ...promote,
-  ]);
-  const moves = new Set([...promote, ...remove]);
-  const learners = sorted([
-    ...current.learners.filter((id) => !moves.has(id)),
-    ...addLearners,
-  ]);
+  checkChange(current, change);
+  const { addLearners = [], promote = [], demote = [], remove = [] } = change;
+  const { hold = [], places = [] } = change;
+  const staying = without(current.voters, [...demote, ...remove]);
+  const voters = [...staying, ...promote];
+  const moves = [...promote, ...remove];
+  const learners = [...without(current.learners, moves), ...addLearners];
   if (voters.length === 0) {
     refuse("the change leaves no voter");
   }
@@ -166,41 +159,35 @@ export function changeConfiguration(
     );
   }
   const touchesVoters = promote.length > 0 ||
-    current.voters.some((id) => leaves.has(id));
-  const next: Configuration = {
+    staying.length < current.voters.length;
+  return normalized({
     voters,
     votersOutgoing: touchesVoters ? current.voters : [],
     learners,
-    learnersNext: sorted(demote),
-    ...heldField([
-      ...(current.learnersHeld ?? []).filter((id) => !moves.has(id)),
-      ...hold,
-    ]),
-  };
-  const all = membersOf(next);
-  const moved = new Set(places.map(({ member }) => member));
-  const placed = {
-    ...next,
-    ...placesField([
-      ...(current.places ?? []).filter(({ member }) =>
-        all.includes(member) && !moved.has(member)
-      ),
-      ...places,
-    ]),
-  };
-  assertConfiguration(placed);
-  return placed;
+    learnersNext: demote,
+    learnersHeld: [...without(current.learnersHeld ?? [], moves), ...hold],
+    places: [...placesBut(current, places.map((at) => at.member)), ...places],
+  });
+}
+
+function without(ids: Ids, gone: Ids): MemberId[] {
+  return ids.filter((id) => !gone.includes(id));
+}
+
+function placesBut({ places = [] }: Configuration, gone: Ids): Place[] {
+  return places.filter(({ member }) => !gone.includes(member));
 }
 
 /** The simple configuration that ends a joint one. */
 export function leaveJoint(joint: Configuration): Configuration {
   assert(isJoint(joint), "Cannot leave a configuration that is not joint");
-  const { voters, learnersHeld: held } = joint;
   const learners = [...joint.learners, ...joint.learnersNext];
-  const places = joint.places?.filter(({ member }) =>
-    voters.includes(member) || learners.includes(member)
-  );
-  return simpleConfiguration(voters, learners, { held, places });
+  return normalized({
+    ...joint,
+    votersOutgoing: [],
+    learners,
+    learnersNext: [],
+  });
 }
 
 /** Throws unless the configuration satisfies every rule stated at {@linkcode Configuration}. */
@@ -228,7 +215,7 @@ export function configurationProblem(
     .find((set) => set.some((id, i) => i > 0 && set[i - 1]! >= id));
   if (unsorted !== undefined) return `Members are not sorted: ${unsorted}`;
   const all = membersOf(configuration);
-  const rules: [readonly MemberId[], (id: MemberId) => boolean, string][] = [
+  const rules: [Ids, (id: MemberId) => boolean, string][] = [
     [learners, (id) => !isVoter(configuration, id), "both voter and learner"],
     [learnersHeld, (id) => learners.includes(id), "held, but no learner"],
     [placed, (id) => all.includes(id), "no member, but has an address"],
@@ -252,16 +239,15 @@ export function configurationProblem(
  */
 export class ConfigurationHistory {
   /** In order of their indexes. The first one is committed and can't be truncated. */
-  #stack: ConfigurationAt[];
+  private stack: ConfigurationAt[] = [];
 
   constructor(base: ConfigurationAt) {
-    assertConfiguration(base.configuration);
-    this.#stack = [base];
+    this.reset(base);
   }
 
   /** The configuration in effect. */
   get latest(): ConfigurationAt {
-    return this.#stack.at(-1)!;
+    return this.stack.at(-1)!;
   }
 
   /**
@@ -274,7 +260,7 @@ export class ConfigurationHistory {
    * ```
    */
   mayCampaign(id: MemberId): boolean {
-    return this.#stack.some((at) => isVoter(at.configuration, id));
+    return this.stack.some((at) => isVoter(at.configuration, id));
   }
 
   /** Adds the configuration of an entry that was appended. */
@@ -284,62 +270,42 @@ export class ConfigurationHistory {
       at.index > this.latest.index,
       `Configuration at ${at.index} does not follow the one at ${this.latest.index}`,
     );
-    this.#stack.push(at);
+    this.stack.push(at);
   }
 
   /**
    * Removes the configurations at `from` and later; returns true if another one is now in effect.
    */
   truncate(from: Index): boolean {
-    const before = this.#stack.length;
+    const before = this.stack.length;
     while (this.latest.index >= from) {
       assert(
-        this.#stack.length > 1,
+        this.stack.length > 1,
         `Truncating from ${from} would remove the committed configuration at ${this.latest.index}`,
       );
-      this.#stack.pop();
+      this.stack.pop();
     }
-    return this.#stack.length !== before;
+    return this.stack.length !== before;
   }
 
   /** Drops the configurations that a truncation can no longer restore. */
   committed(commit: Index): void {
-    while ((this.#stack[1]?.index ?? Infinity) <= commit) this.#stack.shift();
-  }
-
-  /** For {@linkcode Replica.toJSON}. */
-  toJSON() {
-    return this.#stack;
+    while ((this.stack[1]?.index ?? Infinity) <= commit) this.stack.shift();
   }
 
   /** Starts over with the configuration of a snapshot. */
   reset(base: ConfigurationAt): void {
     assertConfiguration(base.configuration);
-    this.#stack = [base];
+    this.stack = [base];
   }
 }
 
-/** The field is absent if empty. */
-function heldField(
-  held: readonly MemberId[],
-): Pick<Configuration, "learnersHeld"> {
-  return held.length === 0 ? {} : { learnersHeld: sorted(held) };
-}
-
-/** The field is absent if empty. */
-function placesField(places: readonly Place[]): Pick<Configuration, "places"> {
-  if (places.length === 0) return {};
-  return {
-    places: places.toSorted((a, b) => a.member < b.member ? -1 : 1),
-  };
-}
-
-function sorted(ids: readonly MemberId[]): MemberId[] {
+function sorted(ids: Ids): MemberId[] {
   return [...new Set(ids)].sort();
 }
 
 function majorityIndex(
-  voters: readonly MemberId[],
+  voters: Ids,
   matchOf: (id: MemberId) => Index,
 ): Index {
   // In descending order, the element at n / 2 is the highest index that more than half have
@@ -348,75 +314,43 @@ function majorityIndex(
   return matches[voters.length >> 1]!;
 }
 
-function majorityVote(
-  voters: readonly MemberId[],
-  votes: ReadonlyMap<MemberId, boolean>,
-): VoteResult {
-  let granted = 0;
-  let refused = 0;
-  for (const id of voters) {
-    const vote = votes.get(id);
-    if (vote === true) granted += 1;
-    else if (vote === false) refused += 1;
-  }
-  const majority = (voters.length >> 1) + 1;
-  if (granted >= majority) return "won";
-  return voters.length - refused < majority ? "lost" : "pending";
-}
-
-type CompleteChange = {
-  [Part in keyof ConfigurationChange]-?: NonNullable<ConfigurationChange[Part]>;
-};
-
 function checkChange(
   current: Configuration,
-  change: CompleteChange,
+  change: ConfigurationChange,
 ): void {
-  const all = [
-    ...change.addLearners,
-    ...change.promote,
-    ...change.demote,
-    ...change.remove,
-  ];
-  const { places } = change;
+  const { addLearners = [], promote = [], demote = [], remove = [] } = change;
+  const { hold = [], places = [] } = change;
+  const all = [...addLearners, ...promote, ...demote, ...remove];
   if (all.length + places.length === 0) refuse("the change is empty");
   if (new Set(all).size !== all.length) {
     refuse("the change names a member twice");
   }
   const members = membersOf(current);
-  for (const id of change.addLearners) {
+  for (const id of addLearners) {
     if (members.includes(id)) refuse(`${id} is already a member`);
   }
-  for (const id of change.hold) {
-    if (!change.addLearners.includes(id)) {
-      refuse(`${id} is not one of the new members`);
-    }
-  }
+  const checkAmong = (ids: Ids, known: Ids, what: string) => {
+    const [other] = without(ids, known);
+    if (other !== undefined) refuse(`${other} is not ${what}`);
+  };
+  checkAmong(hold, addLearners, "one of the new members");
   checkPlaces(current, change);
-  for (const id of change.promote) {
-    if (!current.learners.includes(id)) refuse(`${id} is not a learner`);
-  }
-  for (const id of change.demote) {
-    if (!current.voters.includes(id)) refuse(`${id} is not a voter`);
-  }
-  for (const id of change.remove) {
-    if (!members.includes(id)) refuse(`${id} is not a member`);
-  }
+  checkAmong(promote, current.learners, "a learner");
+  checkAmong(demote, current.voters, "a voter");
+  checkAmong(remove, members, "a member");
 }
 
 /** Refuses addresses that another remaining member has. */
 function checkPlaces(
   current: Configuration,
-  { addLearners, remove, places }: CompleteChange,
+  { addLearners = [], remove = [], places = [] }: ConfigurationChange,
 ): void {
   const members = [...membersOf(current), ...addLearners];
   const moved = places.map(({ member }) => member);
   if (new Set(moved).size !== moved.length) {
     refuse("the change places a member twice");
   }
-  const gone = [...remove, ...moved];
-  const taken = (current.places ?? [])
-    .filter(({ member }) => !gone.includes(member));
+  const taken = placesBut(current, [...remove, ...moved]);
   for (const place of places) {
     const { member, address } = place;
     if (!members.includes(member) || remove.includes(member)) {
@@ -444,12 +378,9 @@ export function describeConfiguration(
   const { voters, votersOutgoing, learners, places = [] } = configuration;
   return {
     voters: voters.join(","),
-    ...(votersOutgoing.length > 0
-      ? { outgoing: votersOutgoing.join(",") }
-      : {}),
-    ...(learners.length > 0 ? { learners: learners.join(",") } : {}),
-    ...(places.length > 0
-      ? { places: places.map((at) => `${at.member}@${at.address}`).join(",") }
-      : {}),
+    ...votersOutgoing.length > 0 && { outgoing: votersOutgoing.join(",") },
+    ...learners.length > 0 && { learners: learners.join(",") },
+    ...places.length > 0 &&
+      { places: places.map((at) => `${at.member}@${at.address}`).join(",") },
   };
 }

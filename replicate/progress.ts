@@ -33,59 +33,37 @@ type InflightLimits = Pick<
 
 /** A queue of sizes, ordered by index: appends in flight, or entries that are not committed yet. */
 export class Inflights {
-  /** In order of their indexes. Items before `#head` are settled. */
-  #queue: { index: Index; bytes: number }[] = [];
-  #head = 0;
-  #bytes = 0;
+  /** The unsettled items, in order of their indexes. */
+  private readonly queue: { index: Index; bytes: number }[] = [];
+  /** The size of all unsettled items. */
+  bytes = 0;
 
   /** The number of unsettled items. */
   get count(): number {
-    return this.#queue.length - this.#head;
-  }
-
-  /** The size of all unsettled items. */
-  get bytes(): number {
-    return this.#bytes;
+    return this.queue.length;
   }
 
   /** The size of the last item; 0 if all are settled. */
   get lastBytes(): number {
-    return this.count > 0 ? this.#queue.at(-1)!.bytes : 0;
+    return this.queue.at(-1)?.bytes ?? 0;
   }
 
   /** Adds an item that is settled once `index` is acknowledged or committed. */
   add(index: Index, bytes: number): void {
-    const last = this.count > 0 ? this.#queue.at(-1)!.index : 0;
+    const last = this.queue.at(-1)?.index ?? 0;
     assert(
       index > last,
       () => `Index ${index} is not above the last one, ${last}`,
     );
-    this.#queue.push({ index, bytes });
-    this.#bytes += bytes;
+    this.queue.push({ index, bytes });
+    this.bytes += bytes;
   }
 
   /** Settles all items up to and including `index`. */
   settle(index: Index): void {
-    while (this.count > 0 && this.#queue[this.#head]!.index <= index) {
-      this.#bytes -= this.#queue[this.#head]!.bytes;
-      this.#head += 1;
+    while (this.count > 0 && this.queue[0]!.index <= index) {
+      this.bytes -= this.queue.shift()!.bytes;
     }
-    if (this.#head * 2 > this.#queue.length) {
-      this.#queue.splice(0, this.#head);
-      this.#head = 0;
-    }
-  }
-
-  /** For {@linkcode Replica.toJSON}. */
-  toJSON() {
-    return this.#queue.slice(this.#head);
-  }
-
-  /** Removes all items. */
-  clear(): void {
-    this.#queue = [];
-    this.#head = 0;
-    this.#bytes = 0;
   }
 }
 
@@ -96,59 +74,41 @@ export class Progress {
   /** True while a thrifty flush has kept the newest round of reads from the follower. */
   lacksRound = false;
   /** The follower's log matches and is durable up to here. Never decreases within a term. */
-  #match: Index = 0;
-  /** The next entry to send; always above `#match`. */
-  #next: Index;
-  #state: ProgressState = "probe";
+  match: Index = 0;
+  /** The next entry to send; always above `match`. */
+  next: Index;
+  state: ProgressState = "probe";
   /** In state `probe`: wait for a reply before the next append. */
-  #paused = false;
+  private paused = false;
   /** Ticks since the last message from the follower. */
-  #silentTicks: number;
+  silentTicks: number;
   /** The highest commit index sent to the follower, limited to the entries sent. */
-  #commitSent: Index = 0;
+  private commitSent: Index = 0;
   /** Send an append even without new entries, to find out whether earlier appends were lost. */
-  #mustSendEmpty = false;
+  private mustSendEmpty = false;
   /** Ticks since the last append. */
-  #ticksSinceAppend = 0;
-  readonly #inflights = new Inflights();
+  private ticksSinceAppend = 0;
+  private readonly inflights = new Inflights();
   readonly #limits: InflightLimits;
 
   constructor(
     next: Index,
     options: { limits: InflightLimits; silentTicks: number },
   ) {
-    this.#next = next;
+    this.next = next;
     this.#limits = options.limits;
-    this.#silentTicks = options.silentTicks;
-  }
-
-  get match(): Index {
-    return this.#match;
-  }
-  get next(): Index {
-    return this.#next;
-  }
-  get state(): ProgressState {
-    return this.#state;
-  }
-  get silentTicks(): number {
-    return this.#silentTicks;
+    this.silentTicks = options.silentTicks;
   }
 
   /** True if no further append with entries may be sent. */
   get isFull(): boolean {
-    return this.#inflights.count >= this.#limits.inflightMessagesMax ||
-      this.#inflights.bytes >= this.#limits.inflightBytesMax;
+    return this.inflights.count >= this.#limits.inflightMessagesMax ||
+      this.inflights.bytes >= this.#limits.inflightBytesMax;
   }
 
   tick(): void {
-    this.#silentTicks += 1;
-    this.#ticksSinceAppend += 1;
-  }
-
-  /** Call when the follower has sent a message. */
-  markActive(): void {
-    this.#silentTicks = 0;
+    this.silentTicks += 1;
+    this.ticksSinceAppend += 1;
   }
 
   /**
@@ -159,45 +119,45 @@ export class Progress {
     lastIndex: Index,
     commit: Index,
   ): "entries" | "empty" | "nothing" {
-    if (this.#state === "snapshot") return "nothing";
-    if (this.#state === "probe") {
-      if (this.#paused) return "nothing";
-      return this.#next <= lastIndex ? "entries" : "empty";
+    if (this.state === "snapshot") return "nothing";
+    if (this.state === "probe") {
+      if (this.paused) return "nothing";
+      return this.next <= lastIndex ? "entries" : "empty";
     }
-    if (this.#next <= lastIndex && !this.isFull) return "entries";
-    if (this.#mustSendEmpty) return "empty";
-    return Math.min(commit, this.#next - 1) > this.#commitSent
+    if (this.next <= lastIndex && !this.isFull) return "entries";
+    if (this.mustSendEmpty) return "empty";
+    return Math.min(commit, this.next - 1) > this.commitSent
       ? "empty"
       : "nothing";
   }
 
   /** Records an append that ended at `last` (`next - 1` if empty) and contained `commit`. */
   sent(last: Index, { bytes, commit }: { bytes: number; commit: Index }): void {
-    assert(this.#state !== "snapshot", "Append sent while a snapshot is due");
+    assert(this.state !== "snapshot", "Append sent while a snapshot is due");
     assert(
-      last >= this.#next - 1,
-      () => `Append up to ${last} sent, but next is ${this.#next}`,
+      last >= this.next - 1,
+      () => `Append up to ${last} sent, but next is ${this.next}`,
     );
-    this.#mustSendEmpty = false;
-    this.#ticksSinceAppend = 0;
-    if (this.#state === "probe") {
-      // `#next` advances only when the append is acknowledged.
-      this.#paused = true;
+    this.mustSendEmpty = false;
+    this.ticksSinceAppend = 0;
+    if (this.state === "probe") {
+      // `next` advances only when the append is acknowledged.
+      this.paused = true;
       return;
     }
-    if (last >= this.#next) this.#inflights.add(last, bytes);
-    this.#next = last + 1;
-    this.#commitSent = Math.max(this.#commitSent, Math.min(commit, last));
+    if (last >= this.next) this.inflights.add(last, bytes);
+    this.next = last + 1;
+    this.commitSent = Math.max(this.commitSent, Math.min(commit, last));
   }
 
   /** The follower's log matches up to `index`; returns true if that is further than before. */
   acknowledged(index: Index): boolean {
-    if (index < this.#match) return false;
-    const isProgress = index > this.#match;
-    this.#match = index;
-    this.#next = Math.max(this.#next, index + 1);
-    if (this.#state === "replicate") this.#inflights.settle(index);
-    else if (this.#state === "probe") this.#becomeReplicate();
+    if (index < this.match) return false;
+    const isProgress = index > this.match;
+    this.match = index;
+    this.next = Math.max(this.next, index + 1);
+    if (this.state === "replicate") this.inflights.settle(index);
+    else if (this.state === "probe") this.#becomeReplicate();
     return isProgress;
   }
 
@@ -206,7 +166,7 @@ export class Progress {
    * needed.
    */
   caughtUp(): void {
-    assert(this.#state === "snapshot", `Caught up while in ${this.#state}`);
+    assert(this.state === "snapshot", `Caught up while in ${this.state}`);
     this.#becomeReplicate();
   }
 
@@ -215,14 +175,14 @@ export class Progress {
    * if the message is out of date, for example because a later append was acknowledged first.
    */
   rejected(rejected: Index, hint: Index): boolean {
-    if (rejected <= this.#match) return false;
-    if (this.#state === "replicate") {
+    if (rejected <= this.match) return false;
+    if (this.state === "replicate") {
       this.becomeProbe();
       return true;
     }
-    if (this.#state === "snapshot" || this.#next - 1 !== rejected) return false;
-    this.#next = Math.max(Math.min(rejected, hint + 1), this.#match + 1);
-    this.#paused = false;
+    if (this.state === "snapshot" || this.next - 1 !== rejected) return false;
+    this.next = Math.max(Math.min(rejected, hint + 1), this.match + 1);
+    this.paused = false;
     return true;
   }
 
@@ -231,15 +191,15 @@ export class Progress {
    * Does nothing right after an append; otherwise each of many read rounds would send another one.
    */
   heartbeatReplied(lastIndex: Index): void {
-    if (this.#ticksSinceAppend === 0) return;
-    this.#paused = false;
-    if (this.#match < lastIndex) this.#mustSendEmpty = true;
+    if (this.ticksSinceAppend === 0) return;
+    this.paused = false;
+    if (this.match < lastIndex) this.mustSendEmpty = true;
   }
 
   /** Starts probing after the last matching entry. */
   becomeProbe(): void {
     this.#reset("probe");
-    this.#next = this.#match + 1;
+    this.next = this.match + 1;
   }
 
   /** Stops appends until a snapshot has been sent. */
@@ -251,41 +211,26 @@ export class Progress {
    * A snapshot up to `index` was sent, or failed. In both cases, wait for a reply before probing.
    */
   snapshotSent(index: Index, ok: boolean): void {
-    if (this.#state !== "snapshot") return;
+    if (this.state !== "snapshot") return;
     this.#reset("probe");
-    this.#next = ok ? Math.max(this.#match, index) + 1 : this.#match + 1;
-    this.#paused = true;
-  }
-
-  /** For {@linkcode Replica.toJSON}. */
-  toJSON() {
-    return {
-      match: this.#match,
-      next: this.#next,
-      state: this.#state,
-      paused: this.#paused,
-      silentTicks: this.#silentTicks,
-      commitSent: this.#commitSent,
-      mustSendEmpty: this.#mustSendEmpty,
-      ticksSinceAppend: this.#ticksSinceAppend,
-      inflights: this.#inflights,
-    };
+    this.next = ok ? Math.max(this.match, index) + 1 : this.match + 1;
+    this.paused = true;
   }
 
   assertInvariants(): void {
     assert(
-      this.#next > this.#match,
-      `Next ${this.#next} is not above match ${this.#match}`,
+      this.next > this.match,
+      `Next ${this.next} is not above match ${this.match}`,
     );
     assert(
-      this.#state === "replicate" || this.#inflights.count === 0,
-      `${this.#inflights.count} appends in flight in ${this.#state}`,
+      this.state === "replicate" || this.inflights.count === 0,
+      `${this.inflights.count} appends in flight in ${this.state}`,
     );
     assert(
-      this.#inflights.count <= this.#limits.inflightMessagesMax,
-      `${this.#inflights.count} appends in flight, at most ${this.#limits.inflightMessagesMax}`,
+      this.inflights.count <= this.#limits.inflightMessagesMax,
+      `${this.inflights.count} appends in flight, at most ${this.#limits.inflightMessagesMax}`,
     );
-    const { bytes, lastBytes, count } = this.#inflights;
+    const { bytes, lastBytes, count } = this.inflights;
     assert(
       count === 0 || bytes - lastBytes < this.#limits.inflightBytesMax,
       `${bytes} bytes in flight, ${lastBytes} of them in the last append, at most ${this.#limits.inflightBytesMax}`,
@@ -294,14 +239,14 @@ export class Progress {
 
   #becomeReplicate(): void {
     this.#reset("replicate");
-    this.#next = this.#match + 1;
+    this.next = this.match + 1;
   }
 
   #reset(state: ProgressState): void {
-    this.#state = state;
-    this.#paused = false;
-    this.#mustSendEmpty = false;
-    this.#commitSent = 0;
-    this.#inflights.clear();
+    this.state = state;
+    this.paused = false;
+    this.mustSendEmpty = false;
+    this.commitSent = 0;
+    this.inflights.settle(Infinity);
   }
 }

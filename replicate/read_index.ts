@@ -42,39 +42,32 @@ export class ReadRounds {
    * The newest round. Never reused, so that a late response can't confirm a read that arrived after
    * its round.
    */
-  #round = 0;
+  round = 0;
   /**
    * Reads that arrived before an entry of the current term was committed. Until then the commit
    * index may be out of date.
    */
-  #postponed: Read[] = [];
+  private postponed: Read[] = [];
   /** Reads that arrived after the last round began. */
-  #unassigned: ReadAt[] = [];
+  private unassigned: ReadAt[] = [];
   /** Reads waiting for a majority, in order of their rounds. */
-  #waiting: { round: number; reads: ReadAt[] }[] = [];
-  #count = 0;
+  private waiting: { round: number; reads: ReadAt[] }[] = [];
+  /** The number of pending reads. */
+  count = 0;
   /** The newest round that a majority has acknowledged. */
   #confirmed = 0;
   /** The newest round that each member has acknowledged. */
-  readonly #acknowledged = new Map<MemberId, number>();
-
-  get round(): number {
-    return this.#round;
-  }
-  /** The number of pending reads. */
-  get count(): number {
-    return this.#count;
-  }
+  private readonly replied = new Map<MemberId, number>();
 
   /**
    * Adds a read; returns false if there are too many. `index` is null until an entry of the current
    * term is committed.
    */
   add(read: Read, index: Index | null): boolean {
-    if (this.#count >= READS_MAX) return false;
-    this.#count += 1;
-    if (index === null) this.#postponed.push(read);
-    else this.#unassigned.push({ ...read, index });
+    if (this.count >= READS_MAX) return false;
+    this.count += 1;
+    if (index === null) this.postponed.push(read);
+    else this.unassigned.push({ ...read, index });
     return true;
   }
 
@@ -83,31 +76,31 @@ export class ReadRounds {
    * round.
    */
   release(index: Index): void {
-    for (const read of this.#postponed) {
-      this.#unassigned.push({ ...read, index });
+    for (const read of this.postponed) {
+      this.unassigned.push({ ...read, index });
     }
-    this.#postponed = [];
+    this.postponed = [];
   }
 
   /**
    * Begins a round if reads are waiting for one; returns true if heartbeats must be sent for it.
    */
   begin(): boolean {
-    if (this.#unassigned.length === 0) return false;
-    this.#round += 1;
-    this.#waiting.push({ round: this.#round, reads: this.#unassigned });
-    this.#unassigned = [];
+    if (this.unassigned.length === 0) return false;
+    this.round += 1;
+    this.waiting.push({ round: this.round, reads: this.unassigned });
+    this.unassigned = [];
     return true;
   }
 
   /** A member has replied to a heartbeat of `round`. */
   acknowledged(member: MemberId, round: number): void {
     assert(
-      round <= this.#round,
-      `Round ${round} acknowledged, but the newest is ${this.#round}`,
+      round <= this.round,
+      `Round ${round} acknowledged, but the newest is ${this.round}`,
     );
-    if (round > (this.#acknowledged.get(member) ?? 0)) {
-      this.#acknowledged.set(member, round);
+    if (round > (this.replied.get(member) ?? 0)) {
+      this.replied.set(member, round);
     }
   }
 
@@ -116,68 +109,55 @@ export class ReadRounds {
    * rounds.
    */
   takeConfirmed(configuration: Configuration, id: MemberId): ReadAt[] {
-    if (this.#waiting.length === 0) return [];
+    if (this.waiting.length === 0) return [];
     this.#confirmed = committedIndex(
       configuration,
-      (member) =>
-        member === id ? this.#round : this.#acknowledged.get(member) ?? 0,
+      (member) => member === id ? this.round : this.replied.get(member) ?? 0,
     );
-    const after = this.#waiting.findIndex((w) => w.round > this.#confirmed);
-    const taken = this.#waiting
-      .splice(0, after === -1 ? this.#waiting.length : after)
+    const after = this.waiting.findIndex((w) => w.round > this.#confirmed);
+    const taken = this.waiting
+      .splice(0, after === -1 ? this.waiting.length : after)
       .flatMap((waiting) => waiting.reads);
-    this.#count -= taken.length;
+    this.count -= taken.length;
     return taken;
   }
 
   /** True if a member belongs to the majority that {@linkcode takeConfirmed} has found last. */
   hasConfirmed(member: MemberId): boolean {
-    return (this.#acknowledged.get(member) ?? 0) >= this.#confirmed;
-  }
-
-  /** For {@linkcode Replica.toJSON}. */
-  toJSON() {
-    return {
-      round: this.#round,
-      postponed: this.#postponed,
-      unassigned: this.#unassigned,
-      waiting: this.#waiting,
-      acknowledged: [...this.#acknowledged],
-    };
+    return (this.replied.get(member) ?? 0) >= this.#confirmed;
   }
 
   /** Removes and returns all reads, because the leadership has ended. */
   takeAll(): Read[] {
     const all = [
-      ...this.#waiting.flatMap((waiting) => waiting.reads),
-      ...this.#unassigned,
-      ...this.#postponed,
+      ...this.waiting.flatMap((waiting) => waiting.reads),
+      ...this.unassigned,
+      ...this.postponed,
     ];
-    this.#waiting = [];
-    this.#unassigned = [];
-    this.#postponed = [];
-    this.#count = 0;
+    this.waiting = [];
+    this.unassigned = [];
+    this.postponed = [];
+    this.count = 0;
     return all;
   }
 }
 
 /** A follower's pending reads, which it has forwarded to the leader. */
 export class ForwardedReads {
-  /** The tick at which each read was forwarded, by id, oldest first. */
-  readonly #sent = new Map<number, number>();
-  #ticks = 0;
+  /** For how many ticks each read has been pending, by id. */
+  private readonly ages = new Map<number, number>();
 
   /** Adds a read; returns false if there are too many. */
   add(id: number): boolean {
-    if (this.#sent.size >= READS_MAX) return false;
-    assert(!this.#sent.has(id), `Read ${id} is already pending`);
-    this.#sent.set(id, this.#ticks);
+    if (this.ages.size >= READS_MAX) return false;
+    assert(!this.ages.has(id), `Read ${id} is already pending`);
+    this.ages.set(id, 0);
     return true;
   }
 
   /** Removes a read; returns false if it is no longer pending. */
   take(id: number): boolean {
-    return this.#sent.delete(id);
+    return this.ages.delete(id);
   }
 
   /**
@@ -185,25 +165,18 @@ export class ForwardedReads {
    * `ticksMax`, because a message was lost.
    */
   tick(ticksMax: number): number[] {
-    this.#ticks += 1;
     const late: number[] = [];
-    for (const [id, since] of this.#sent) {
-      if (this.#ticks - since <= ticksMax) break;
-      late.push(id);
+    for (const [id, age] of this.ages) {
+      if (age < ticksMax) this.ages.set(id, age + 1);
+      else if (this.take(id)) late.push(id);
     }
-    for (const id of late) this.#sent.delete(id);
     return late;
-  }
-
-  /** For {@linkcode Replica.toJSON}: how long each read has been pending. */
-  toJSON() {
-    return [...this.#sent].map(([id, since]) => [id, this.#ticks - since]);
   }
 
   /** Removes and returns all reads, because the leader changed. */
   takeAll(): number[] {
-    const all = [...this.#sent.keys()];
-    this.#sent.clear();
+    const all = [...this.ages.keys()];
+    this.ages.clear();
     return all;
   }
 }

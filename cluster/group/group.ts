@@ -132,7 +132,7 @@ export class Group {
   readonly #options: GroupOptions;
   readonly #out: GroupOutputs;
   readonly #disk: ReplicaStorage;
-  readonly #core: Replica;
+  readonly #core: Readonly<Replica>;
   readonly #proposals: Proposals;
   readonly #reads: PendingReads;
   /** The last reading as the leader. The log has all steps of the clocks before it. */
@@ -255,19 +255,7 @@ export class Group {
 
   // ---------------------------------------------------------------- state
 
-  get core(): Pick<
-    Replica,
-    | "role"
-    | "term"
-    | "leader"
-    | "commit"
-    | "hasCommittedInTerm"
-    | "applied"
-    | "firstIndex"
-    | "lastIndex"
-    | "configuration"
-    | "progress"
-  > {
+  get core(): Omit<Readonly<Replica>, "step"> {
     return this.#core;
   }
 

@@ -1,5 +1,5 @@
 import { assert, assertEquals } from "@std/assert";
-import type { CoreMessage } from "../../replicate.ts";
+import type { CoreMessage } from "../../replicate/effect.ts";
 import { needs } from "../harness/needs.ts";
 import { Random } from "../sim/random.ts";
 import { type Event, Machine } from "./machine.ts";
@@ -59,9 +59,8 @@ function runAtRandom(
   }
 }
 
-/** Fields that `toJSON` leaves out: they never change, or are derived from other fields. */
+/** Fields that JSON leaves out: they never change, are derived from other fields, or cache the disk. */
 const OMITTED: readonly string[] = [
-  "replicate.ts #id",
   "replicate.ts #options",
   "replicate.ts #effects", // Replaced by each step.
   "replicate/election.ts #ticksMin",
@@ -69,34 +68,23 @@ const OMITTED: readonly string[] = [
   "replicate/leader.ts #options",
   "replicate/log.ts #storage",
   "replicate/log.ts #recentBytesMax",
+  "replicate/log.ts #recent",
+  "replicate/log.ts #recentFirst",
   "replicate/log.ts #recentBytes",
-  "replicate/progress.ts #bytes",
   "replicate/progress.ts #limits",
-  "replicate/read_index.ts #count",
   // Only thrifty flushes depend on it. The search has none, because it delays messages itself.
   "replicate/read_index.ts #confirmed",
 ];
 
-needs(["read"], "explore: toJSON has every field of the Raft core", () => {
+needs(["read"], "explore: JSON has every field of the Raft core", () => {
   const files = [...Deno.readDirSync("replicate")].map(({ name }) =>
     `replicate/${name}`
   );
   const omitted: string[] = [];
   for (const path of ["replicate.ts", ...files]) {
     const text = Deno.readTextFileSync(path);
-    for (const declaration of text.split(/^(?=export class )/m).slice(1)) {
-      const [, body = ""] =
-        /^ {2}toJSON\(\) \{(.*?)^ {2}\}/ms.exec(declaration) ??
-          [];
-      const fields = declaration.matchAll(
-        /^ {2}(?:readonly )?(#\w+)(?::| =|;)/gm,
-      );
-      for (const [, field] of fields) {
-        if (!new RegExp(`this\\.${field}\\b`).test(body)) {
-          omitted.push(`${path} ${field}`);
-        }
-      }
-    }
+    const fields = text.matchAll(/^ {2}(?:readonly )?(#\w+)(?::| =|;)/gm);
+    for (const [, field] of fields) omitted.push(`${path} ${field}`);
   }
   assertEquals(omitted.sort(), OMITTED.toSorted());
 });

@@ -14,7 +14,8 @@ import type {
   Term,
 } from "../../replicate/message.ts";
 import { impossibleReason } from "../../replicate/message_check.ts";
-import type { CoreMessage, Effect, Replica } from "../../replicate.ts";
+import type { Replica } from "../../replicate.ts";
+import type { CoreMessage, Effect } from "../../replicate/effect.ts";
 import { type Node, TestCluster } from "../replicate/cluster.ts";
 import { checkPromise } from "../sim/checks/durability.ts";
 import { must } from "../sim/violation.ts";
@@ -136,8 +137,8 @@ export class Machine {
       [id, disk.written.entries, this.replica],
       (name, value) => {
         switch (name) {
-          case "recent":
-          case "recentFirst":
+          case "isPrompt":
+          case "lacksRound":
           case "timeoutTicks":
           case "randomState":
           case "ticks":
@@ -154,7 +155,7 @@ export class Machine {
           case "ticksSinceAppend":
             return value > 0;
           default:
-            return value;
+            return value instanceof Map ? [...value] : value;
         }
       },
     );
@@ -200,7 +201,7 @@ export class Machine {
   #forgetLeader(): void {
     const { leader, role } = this.replica;
     if (leader === null || role === "leader") return;
-    const { elapsedTicks } = this.replica.toJSON().election.toJSON();
+    const elapsedTicks = this.replica["election"]["elapsedTicks"];
     for (let tick = elapsedTicks; tick < ELECTION_TICKS; tick += 1) {
       this.#step({ type: "tick" });
     }

@@ -6,7 +6,7 @@
  */
 
 import type { Message, Term } from "../../replicate/message.ts";
-import type { Role } from "../../replicate.ts";
+import type { Role } from "../../replicate/effect.ts";
 
 /** A set of messages. Each message is the event of receiving it. */
 interface MessageSet {

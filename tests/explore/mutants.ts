@@ -13,21 +13,21 @@ export const CORE_MUTANTS: readonly Mutant[] = [
     what: "a follower commits entries beyond the ones an append has verified",
     file: "replicate.ts",
     find: "this.#commitTo(Math.min(message.commit, verified));",
-    replace: "this.#commitTo(Math.min(message.commit, this.#log.lastIndex));",
+    replace: "this.#commitTo(Math.min(message.commit, this.log.lastIndex));",
   },
   {
     name: "late-append-truncates",
     what: "an append also replaces entries that are equal",
     file: "replicate.ts",
-    find: "this.#appendAll(entries.slice(this.#log.findConflict(entries)));",
+    find: "this.#appendAll(entries.slice(this.log.findConflict(entries)));",
     replace: "this.#appendAll(entries);",
   },
   {
     name: "vote-forgotten",
     what: "a restart forgets the vote",
     file: "replicate.ts",
-    find: "this.#vote = hardState.vote;",
-    replace: "this.#vote = null;",
+    find: "this.vote = hardState.vote;",
+    replace: "this.vote = null;",
   },
   {
     name: "longest-log-wins",
@@ -62,8 +62,9 @@ export const CORE_MUTANTS: readonly Mutant[] = [
     name: "joint-vote-by-new-half",
     what: "during a membership change, the new voters elect a leader alone",
     file: "replicate/members.ts",
-    find: "const outgoing = majorityVote(configuration.votersOutgoing, votes);",
-    replace: "const outgoing = incoming;",
+    find: "hasQuorum(configuration, (id) => votes.get(id) === true)",
+    replace:
+      "hasQuorum({ ...configuration, votersOutgoing: [] }, (id) => votes.get(id) === true)",
   },
   {
     name: "joint-left-early",

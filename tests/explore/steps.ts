@@ -13,7 +13,7 @@ import type {
   MemberId,
   Term,
 } from "../../replicate/message.ts";
-import type { CoreMessage, Role } from "../../replicate.ts";
+import type { CoreMessage, Role } from "../../replicate/effect.ts";
 import { must } from "../sim/violation.ts";
 import { type Event, Machine, type Setup, type Turn } from "./machine.ts";
 import { Messages, stageOf } from "./messages.ts";

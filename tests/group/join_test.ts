@@ -189,13 +189,13 @@ Deno.test("join: nodes of the configuration file become voters up to 7, in odd n
 Deno.test("join: an invited node becomes the eighth voter only when another one leaves", () => {
   const seven = ["a", "b", "c", "d", "e", "f", "g"];
   const places = [{ member: "h", address: ADDRESS }];
-  const full = simpleConfiguration(seven, ["h"], { places });
+  const full = { ...simpleConfiguration(seven, ["h"]), places };
   assertEquals(promoted(full, 5000), []);
   assertThrows(
     () => changeConfiguration(full, { promote: ["h"] }),
     DkvError,
     "8 voters, more than 7",
   );
-  const without = simpleConfiguration(seven.slice(1), ["h"], { places });
+  const without = { ...simpleConfiguration(seven.slice(1), ["h"]), places };
   assertEquals(promoted(without, 5000), ["h"]);
 });

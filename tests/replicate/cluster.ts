@@ -22,12 +22,8 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../replicate/message.ts";
-import {
-  type CoreMessage,
-  type Effect,
-  type Input,
-  Replica,
-} from "../../replicate.ts";
+import { Replica } from "../../replicate.ts";
+import type { CoreMessage, Effect, Input } from "../../replicate/effect.ts";
 
 /**
  * The contents of a disk. Replaced as a whole by each change, so that a crash can restore earlier

@@ -2,7 +2,7 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { Entry, Index, Term } from "../../replicate/message.ts";
 import { READS_MAX } from "../../replicate/read_index.ts";
-import type { Effect } from "../../replicate.ts";
+import type { Effect } from "../../replicate/effect.ts";
 import { testScripts } from "../harness/golden.ts";
 import { scriptHandler } from "./script_commands.ts";
 import { startReplica, TestCluster, THREE } from "./cluster.ts";

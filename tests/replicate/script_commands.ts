@@ -30,7 +30,7 @@ import type {
   Message,
 } from "../../replicate/message.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
-import type { Effect } from "../../replicate.ts";
+import type { Effect } from "../../replicate/effect.ts";
 import type { Command, Handle } from "../harness/golden.ts";
 import { TestCluster, type TestLimits } from "./cluster.ts";
 

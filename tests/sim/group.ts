@@ -5,7 +5,6 @@
  */
 
 import { isInvited } from "../../cluster/peer/identity.ts";
-import type { Replica } from "../../replicate.ts";
 import {
   futureMembersOf,
   hasQuorum,
@@ -268,7 +267,7 @@ export class SimGroup {
     if (!replica.isUp) return result; // It has found damage.
     this.#updateOracle(replica);
     this.states.afterCycle(replica);
-    (core as Replica).assertInvariants();
+    core.assertInvariants();
     for (const watch of this.watches) watch.afterCycle(replica);
     checkBounds(replica, this.clients.length);
     if (replica.group!.store.isPaused) this.#onPause(replica);

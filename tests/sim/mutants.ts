@@ -66,8 +66,8 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a vote is sent before it is durable",
     file: "replicate.ts",
     find:
-      "this.#sendWhenDurable(from, body, 0, granted ? message.term : this.#term);",
-    replace: "this.#send(from, body, granted ? message.term : this.#term);",
+      "this.#sendWhenDurable(from, body, 0, granted ? message.term : this.term);",
+    replace: "this.#send(from, body, granted ? message.term : this.term);",
   },
   {
     name: "acknowledge-before-disk",
@@ -82,7 +82,7 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 8,
     what: "an entry of an earlier term is committed by counting copies",
     file: "replicate/leader.ts",
-    find: "if (index < this.#termStartIndex) return;",
+    find: "if (index < this.termStartIndex) return;",
     replace: "",
   },
   {
@@ -101,8 +101,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 17,
     what: "all read rounds have the same number",
     file: "replicate/read_index.ts",
-    find: "this.#round += 1;",
-    replace: "this.#round = 1;",
+    find: "this.round += 1;",
+    replace: "this.round = 1;",
   },
   {
     name: "pre-vote-raises-term",
@@ -117,9 +117,9 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 17,
     what: "reads need no confirmation by a majority",
     file: "replicate/read_index.ts",
-    find: "if (this.#waiting.length === 0) return [];",
+    find: "if (this.waiting.length === 0) return [];",
     replace:
-      "const all = this.#waiting.splice(0).flatMap((w) => w.reads); this.#count -= all.length; if (all.length >= 0) return all;",
+      "const all = this.waiting.splice(0).flatMap((w) => w.reads); this.count -= all.length; if (all.length >= 0) return all;",
   },
   {
     name: "few-revisions-stay",
@@ -213,7 +213,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a vote is granted to a candidate with a shorter log",
     file: "replicate.ts",
     find:
-      "const granted = isFree &&\n      this.#log.isUpToDate({ index: lastIndex, term: lastTerm });",
+      "const granted = isFree &&\n      this.log.isUpToDate({ index: lastIndex, term: lastTerm });",
     replace: "const granted = isFree && (lastIndex + lastTerm >= 0);",
   },
   {
@@ -221,8 +221,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 6,
     what: "a replica votes for two candidates in one term",
     file: "replicate.ts",
-    find: "const isFree = this.#vote === from ||",
-    replace: "const isFree = this.#vote !== from || this.#vote === from ||",
+    find: "const isFree = this.vote === from ||",
+    replace: "const isFree = this.vote !== from || this.vote === from ||",
   },
   {
     name: "heartbeat-commits-unverified",
@@ -230,9 +230,9 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 5,
     what: "a heartbeat commits everything on disk",
     file: "replicate.ts",
-    find: "if (this.#installing === null) this.#commitTo(message.commit);",
+    find: "if (this.installing === null) this.#commitTo(message.commit);",
     replace:
-      "if (this.#installing === null) this.#commitTo(Math.max(message.commit, this.#log.stable));",
+      "if (this.installing === null) this.#commitTo(Math.max(message.commit, this.log.stable));",
   },
   {
     name: "snapshot-brings-vote",
