@@ -32,7 +32,6 @@ import { type Route, textResponse } from "./service/server/http_routes.ts";
 import type { ProxiedCall } from "./service/server/proxy.ts";
 import { GrpcServer } from "./service/server/server.ts";
 import { BackupService } from "./service/backup_service.ts";
-import { ReplicaReader } from "./service/replica_reader.ts";
 import type { StatusResponse } from "./proto/generated/kvstore.ts";
 import { relayBackup } from "./service/grpc/cluster.ts";
 import { addGrpcServices, type GrpcServices } from "./service/grpc/services.ts";
@@ -411,10 +410,9 @@ export class Node {
   /** Takes part in the cluster as soon as that is possible. */
   async #enter(): Promise<void> {
     if (this.#state !== "starting") return;
-    const decision = await new Promise<FinalDecision | null>((
-      resolve,
-      reject,
-    ) => this.#bootstrap.decide({ resolve, reject }));
+    const decided = Promise.withResolvers<FinalDecision | null>();
+    this.#bootstrap.decide(decided);
+    const decision = await decided.promise;
     if (decision === null) return;
     const { directory } = this.#options;
     if (this.#host === null) {
@@ -536,46 +534,22 @@ export class Node {
     return { admin, router };
   }
 
-  #makeBackups(host: NodeHost<Peers>, admin: AdminService): BackupService {
-    const { config: { settings: { requestTimeoutMs } }, id } = this.#options;
-    const { replicas } = host;
-    const scheduler = this.#scheduler;
-    return new BackupService({
-      nodeId: id,
-      main: host.group,
-      admin,
-      reader: new ReplicaReader({ replicas, scheduler, requestTimeoutMs }),
-      isUp: (hostId) => host.isUp(hostId),
-      relay: (nodeId, call) => {
-        const address = host.addresses.of(nodeId) ?? "";
-        return relayBackup(this.#server.proxy, { ...call, nodeId, address });
-      },
-    });
-  }
-
   #makeServices(host: NodeHost<Peers>): Services {
     const { config, id, logger } = this.#options;
     const { admin, router } = this.#openServices(host);
+    const { proxy } = this.#server;
     const context = {
       admin,
       router,
-      proxy: this.#server.proxy,
+      proxy,
       nodeId: id,
-      backups: this.#makeBackups(host, admin),
+      backups: new BackupService(host, admin, relayBackup.bind(null, proxy)),
       isSecure: this.#credentials.isSecure,
       config,
       onFatalError: (error: unknown) => this.#fail(error),
       log: (text: string, fields: LogFields) => logger.error(text, fields),
     };
-    const etcd = addEtcdServices(this.#server, {
-      ...context,
-      disk: {
-        sizeOf: (group) =>
-          host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
-        defragment: () => host.maintenance.defragment(),
-        writeRefusal: () => host.writeRefusal ?? host.memory.refusal,
-      },
-    });
+    const etcd = addEtcdServices(this.#server, { ...context, host });
     const grpc = addGrpcServices(this.#server, {
       ...context,
       sampler: this.#sampler,

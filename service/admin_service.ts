@@ -256,15 +256,6 @@ export class AdminService {
 
   // ---------------------------------------------------------------- alarms
 
-  /** The ids of the running nodes that have reported a full disk. */
-  nodesWithFullDisk(): string[] {
-    return this.#options.state().nodes
-      .filter(({ isDiskFull, downSinceMs }) =>
-        isDiskFull && downSinceMs === null
-      )
-      .map(({ host }) => nodeOfMember(host));
-  }
-
   /** While an alarm is raised, all databases refuse writes that need space. */
   async setAlarm(
     alarm: { name: string; isRaised: boolean },

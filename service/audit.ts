@@ -18,10 +18,7 @@ const LOGGED_FAILURES = { perSecond: 1, burst: 60 };
 const NAMES: readonly string[] = ["user", "role", "database"];
 
 /** Takes a line and its fields. */
-export type AuditLog = (
-  text: string,
-  fields: Readonly<Record<string, string>>,
-) => void;
+type AuditLog = (text: string, fields: Record<string, string>) => void;
 
 export class Audit {
   readonly #log: AuditLog;

@@ -35,10 +35,9 @@ import { ANONYMOUS, type Caller, unverified } from "../store/caller.ts";
 import type { UserDirectory } from "../store/users.ts";
 import type { Subject } from "../base/tls/subject.ts";
 import { fromName, toName } from "./names.ts";
-import { LoginQueue } from "./login_queue.ts";
+import { type Login, LoginQueue } from "./login_queue.ts";
 import { RecentMap } from "../base/recent_map.ts";
 import type { PasswordHasher } from "./passwords.ts";
-import type { CallHandle } from "../base/call.ts";
 import type { DatabaseAccess } from "../proto/generated/entry.ts";
 
 /** How a client identifies itself: with a token, or with a certificate. */
@@ -63,14 +62,12 @@ export interface AuthenticationOptions {
   readonly passwords: PasswordHasher;
   /** Resolves when `users` has all acknowledged changes. */
   readonly catchUp: () => Promise<void>;
-  /** Unix time. Default: the system's clock. */
-  readonly wallMs?: () => number;
+  /** Unix time. */
+  readonly wallMs: () => number;
 }
 
 export class Authentication {
-  readonly #users: () => UserDirectory;
-  readonly #catchUp: () => Promise<void>;
-  readonly #wallMs: () => number;
+  readonly #options: AuthenticationOptions;
   readonly #logins: LoginQueue;
   readonly #known = new RecentMap<string, KnownToken>(TOKENS_MAX);
   /** See `LIMITS.unknownTokensMax`. */
@@ -78,18 +75,13 @@ export class Authentication {
   /** The secret that signed all `#known` tokens. */
   #secret = "";
 
-  constructor(
-    { users, passwords, catchUp, wallMs = () => Date.now() }:
-      AuthenticationOptions,
-  ) {
-    this.#users = users;
-    this.#catchUp = catchUp;
-    this.#wallMs = wallMs;
-    this.#logins = new LoginQueue(passwords);
+  constructor(options: AuthenticationOptions) {
+    this.#options = options;
+    this.#logins = new LoginQueue(options.passwords);
   }
 
   get isEnabled(): boolean {
-    return this.#users().tokenSecret !== "";
+    return this.#options.users().tokenSecret !== "";
   }
 
   /**
@@ -138,13 +130,10 @@ export class Authentication {
   }
 
   /** Counts a use of the token. Returns one that all nodes accept for as long; undefined if it is invalid. */
-  renew({ token }: Credentials): string | undefined {
+  renew(credentials: Credentials): string | undefined {
+    const { token } = credentials;
     if (token === undefined || !this.isEnabled) return;
-    try {
-      return this.#use(token).signed;
-    } catch (error) {
-      if (!hasCode(error, "AUTH_TOKEN_INVALID")) throw error;
-    }
+    if (this.validCallerOf(credentials)) return this.#known.get(token)?.signed;
   }
 
   /** For a call to another node on behalf of a caller. The caller's own token may expire before it. */
@@ -164,7 +153,9 @@ export class Authentication {
     const { token, user } = credentials;
     if (token === undefined && user === null || !this.isEnabled) return;
     const caller = this.validCallerOf(credentials);
-    if (caller?.type === "user") return this.#users().databaseOf(caller.name);
+    if (caller?.type === "user") {
+      return this.#options.users().databaseOf(caller.name);
+    }
   }
 
   /**
@@ -175,7 +166,7 @@ export class Authentication {
    */
   checkNotRevoked(caller: Caller): void {
     if (caller.type !== "user" || caller.credential === 0) return;
-    const users = this.#users();
+    const users = this.#options.users();
     if (caller.credential > users.revision) return;
     const grant = users.grantOf(caller);
     if ("type" in grant) throw new DkvError(grant.code, grant.message);
@@ -185,7 +176,7 @@ export class Authentication {
   mayUse(credentials: Credentials, name: string): boolean {
     const caller = this.validCallerOf(credentials);
     if (caller === null) return false;
-    const grant = this.#users().grantOf(caller);
+    const grant = this.#options.users().grantOf(caller);
     return !("type" in grant) && grant.mayUse(name.split("#", 1)[0]!);
   }
 
@@ -195,40 +186,34 @@ export class Authentication {
    * @throws {DkvError} AUTH_DISABLED, AUTH_FAILED, CANCELLED, OVERLOADED
    */
   async logIn(
-    { name, password, reader }: {
-      name: string;
-      password: string;
-      reader?: CallHandle | undefined;
-    },
+    login: Omit<Login, "hash">,
   ): Promise<{ token: string; caller: Caller }> {
+    const { name } = login;
     // The password may be new. Without a leader, the known one must do, or nobody could inspect the node.
-    await this.#catchUp().catch(() => {});
+    await this.#options.catchUp().catch(() => {});
     if (!this.isEnabled) {
       throw new DkvError("AUTH_DISABLED", "Authentication is not enabled");
     }
     // Before the queue, which remembers names.
     if (name.length > LIMITS.userNameBytesMax) throw wrongLogin();
-    const known = this.#users().passwordOf(name);
+    const known = this.#options.users().passwordOf(name);
     // An unknown user takes as long, so that the time doesn't reveal which names exist.
     const isCorrect = await this.#logins.verify({
-      name,
-      password,
+      ...login,
       hash: known?.hash,
-      reader,
     });
     // Not the password that was current before the wait: it may have changed meanwhile.
-    const { tokenSecret } = this.#users();
-    const current = this.#users().passwordOf(name);
+    const current = this.#options.users().passwordOf(name);
     if (
-      !isCorrect || tokenSecret === "" || current === null ||
+      !isCorrect || !this.isEnabled || current === null ||
       current.credential !== known?.credential
     ) throw wrongLogin();
-    const { signed: token, caller } = this.#issue({
+    const caller = {
       type: "user",
       name,
-      credential: current.credential,
-    });
-    return { token, caller };
+      credential: known.credential,
+    } as const;
+    return { token: this.#issue(caller).signed, caller };
   }
 
   /**
@@ -237,8 +222,13 @@ export class Authentication {
    * @throws {DkvError} AUTH_DISABLED
    */
   userOfToken(token: string): TokenUser | null {
-    const user = userOfToken(token, this.#users());
-    if (user === null || this.isEnabled) return user;
+    const name = nameInToken(token);
+    const known = this.#options.users().tokenOf(name);
+    const expected = Buffer.from(known?.tokenDigest ?? NO_DIGEST, "latin1");
+    if (!isSameSecret(digestOf(token), expected) || known === null) return null;
+    const { database, isInCatalogue, credential } = known;
+    const caller = { type: "user", name, credential } as const;
+    if (this.isEnabled) return { caller, database, isInCatalogue };
     throw new DkvError(
       "AUTH_DISABLED",
       "Tokens of users are valid only while authentication is enabled. Enable it with: dkv auth enable",
@@ -256,32 +246,32 @@ export class Authentication {
     token: string,
     ready: () => Promise<void> | void,
   ): Promise<TokenUser | null> {
-    await this.#unknownTokens.hold(
-      "unknown access tokens are waiting to be checked",
-      ready,
-    );
+    const what = "unknown access tokens are waiting to be checked";
+    await this.#unknownTokens.hold(what, ready);
     return this.userOfToken(token);
   }
 
   #issue(caller: KnownToken["caller"]): KnownToken {
-    const expiresMs = this.#wallMs() + LIMITS.tokenMs;
-    const claims = [base64url(caller.name), caller.credential, expiresMs].join(
-      ".",
-    );
-    const signed = `${claims}.${sign(claims, this.#users().tokenSecret)}`;
+    const expiresMs = this.#options.wallMs() + LIMITS.tokenMs;
+    const claims = `${
+      base64url(caller.name)
+    }.${caller.credential}.${expiresMs}`;
+    const signed = `${claims}.${
+      sign(claims, this.#options.users().tokenSecret)
+    }`;
     return { caller, expiresMs, signed };
   }
 
   /** Verifies and extends a token. @throws {DkvError} AUTH_TOKEN_INVALID */
   #use(token: string): KnownToken {
-    const { tokenSecret } = this.#users();
+    const { tokenSecret } = this.#options.users();
     if (tokenSecret !== this.#secret) {
       this.#secret = tokenSecret;
       this.#known.clear();
     }
     const known = this.#known.get(token);
     const { caller, expiresMs } = known ?? readToken(token, tokenSecret);
-    const leftMs = expiresMs - this.#wallMs();
+    const leftMs = expiresMs - this.#options.wallMs();
     if (leftMs <= 0) {
       throw new DkvError("AUTH_TOKEN_INVALID", "The login has expired");
     }
@@ -306,16 +296,13 @@ function readToken(token: string, secret: string): KnownToken {
       "authentication was disabled";
     throw new DkvError("AUTH_TOKEN_INVALID", text);
   }
-  const [name = "", credential, expiresMs] = claims.split(".");
-  return {
-    caller: {
-      type: "user",
-      name: Buffer.from(name, "base64url").toString("latin1"),
-      credential: Number(credential),
-    },
-    expiresMs: Number(expiresMs),
-    signed: token,
-  };
+  const [, credential = 0, expiresMs = 0] = claims.split(".").map(Number);
+  const caller = {
+    type: "user",
+    name: nameInToken(token),
+    credential,
+  } as const;
+  return { caller, expiresMs, signed: token };
 }
 
 /** Takes the same time wherever the bytes differ. */
@@ -361,17 +348,6 @@ function nameInToken(token: string): string {
   const [encoded = ""] = token.split(".", 1);
   const name = Buffer.from(encoded, "base64url").toString("latin1");
   return name.length > LIMITS.userNameBytesMax ? "" : name;
-}
-
-/** The user of a token; null if the token isn't valid. */
-function userOfToken(token: string, users: UserDirectory): TokenUser | null {
-  const name = nameInToken(token);
-  const known = users.tokenOf(name);
-  const expected = Buffer.from(known?.tokenDigest ?? NO_DIGEST, "latin1");
-  if (!isSameSecret(digestOf(token), expected) || known === null) return null;
-  const { database, isInCatalogue, credential } = known;
-  const caller = { type: "user", name, credential } as const;
-  return { caller, database, isInCatalogue };
 }
 
 function digestOf(token: string): Buffer {

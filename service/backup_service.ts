@@ -27,32 +27,27 @@ import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { MetricsText } from "../base/metrics.ts";
 import { RELEASE } from "../base/version.ts";
-import type { Group } from "../cluster/group/group.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import { DEFAULT, type HostId } from "../store/catalogue.ts";
 import type { AdminService } from "./admin_service.ts";
 import type { CallOptions } from "./admission.ts";
 import type { Credentials } from "./authentication.ts";
-import type { ReplicaReader } from "./replica_reader.ts";
+import { ReplicaReader } from "./replica_reader.ts";
+import type { NodeHost } from "../cluster/host.ts";
 
 const ACTION = "read a backup";
 /** A full backup waits this long for a group, which is enough for an election. */
 const GROUP_WAIT_MS = 10_000;
 const RETRY_MS = 200;
 
-export interface BackupServiceOptions {
-  readonly nodeId: string;
-  /** The group `default`. */
-  readonly main: Group;
-  readonly admin: AdminService;
-  readonly reader: ReplicaReader;
-  isUp(host: HostId): boolean;
-  /** Calls `Cluster.Backup` on another node, and yields the data of its responses. */
-  relay(
-    nodeId: string,
-    call: { request: BackupRequest } & Pick<Credentials, "token" | "user">,
-  ): AsyncIterable<Frame>;
-}
+/** Calls `Cluster.Backup` on another node, and yields the data of its responses. */
+type Relay = (
+  call: Pick<Credentials, "token" | "user"> & {
+    nodeId: string;
+    address: string;
+  },
+  request: BackupRequest,
+) => AsyncIterable<Frame>;
 
 export interface BackupCall extends CallOptions {
   readonly signal: AbortSignal;
@@ -66,7 +61,10 @@ interface Job extends BackupRequest, BackupCall {
 }
 
 export class BackupService {
-  readonly #options: BackupServiceOptions;
+  readonly #host: NodeHost;
+  readonly #admin: AdminService;
+  readonly #relay: Relay;
+  readonly #reader: ReplicaReader;
   readonly #running = new Budget(LIMITS.backupsMax);
   /** The user of each connection's last entry in the audit log. */
   readonly #audited = new WeakMap<object, string>();
@@ -74,8 +72,11 @@ export class BackupService {
   /** When this node last sent a complete backup of each kind, by `performance.now()`. */
   readonly #sentMs = { full: -Infinity, follow: -Infinity };
 
-  constructor(options: BackupServiceOptions) {
-    this.#options = options;
+  constructor(host: NodeHost, admin: AdminService, relay: Relay) {
+    this.#host = host;
+    this.#admin = admin;
+    this.#relay = relay;
+    this.#reader = new ReplicaReader(host);
   }
 
   writeMetrics(text: MetricsText): void {
@@ -105,7 +106,7 @@ export class BackupService {
     this.#running.charge(1);
     try {
       if (job.group === "") yield* this.#cluster(job);
-      else yield* this.#options.reader.section(this.#nameOf(job.group), job);
+      else yield* this.#reader.section(this.#nameOf(job.group), job);
     } finally {
       this.#running.release(1);
     }
@@ -113,20 +114,19 @@ export class BackupService {
 
   /** A follower calls several times a second, so its calls are audited once per connection. */
   async #authorize(job: Job): Promise<void> {
-    const { admin } = this.#options;
     const connection = job.reader?.output ?? {};
     const user = job.caller.type === "user" ? job.caller.name : "";
     if (job.cursors.size > 0 && this.#audited.get(connection) === user) {
-      return await admin.authorize(ACTION, job);
+      return await this.#admin.authorize(ACTION, job);
     }
-    await admin.administer(ACTION, job);
+    await this.#admin.administer(ACTION, job);
     this.#audited.set(connection, user);
   }
 
   async *#cluster(job: Job): AsyncGenerator<Uint8Array> {
-    const { main, reader } = this.#options;
+    const main = this.#host.group;
     const wallTimeMs = main.wallMs;
-    await reader.catchUp(main);
+    await this.#reader.catchUp(main);
     const { clusterId } = main.store.state;
     if (clusterId === "") {
       throw new DkvError("NO_LEADER", "The cluster is still starting");
@@ -153,7 +153,7 @@ export class BackupService {
   }
 
   async *#sections(job: Job): AsyncGenerator<Frame> {
-    const { main, reader } = this.#options;
+    const main = this.#host.group;
     let groups: GroupName[] = [];
     let hidden: string[] = [];
     // Both lists must match the catalogue in the backup, even if the catalogue changes afterwards.
@@ -161,7 +161,7 @@ export class BackupService {
       groups = this.#groups();
       if (job.cursors.size === 0) hidden = main.store.catalogue.restoring();
     };
-    yield* reader.section(this.#nameOf(DEFAULT), { ...job, onBegin });
+    yield* this.#reader.section(this.#nameOf(DEFAULT), { ...job, onBegin });
     for (const name of hidden) {
       const text = `Database ${name} was left out at ${
         formatTime(main.wallMs)
@@ -177,7 +177,9 @@ export class BackupService {
 
   /** Tries one replica after the other. An incremental backup leaves a failed group to the next one. */
   async *#group(name: GroupName, job: Job): AsyncGenerator<Frame> {
-    const { main, isUp, nodeId } = this.#options;
+    const { group: main } = this.#host;
+    const nodeId = nodeOfMember(main.member);
+    const isUp = (host: HostId) => this.#host.isUp(host);
     let deadlineMs: number | undefined;
     while (!job.signal.aborted) {
       const placement = main.store.catalogue.group(name.group);
@@ -190,7 +192,9 @@ export class BackupService {
         .map((host) => `its replica on ${nodeOfMember(host)} is unreachable`);
       for (const node of up) {
         try {
-          return yield* this.#sectionFrom(node, { name, job });
+          return yield* node === nodeId
+            ? this.#reader.section(name, job)
+            : this.#relayed(node, name, job);
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           reasons.push(`${node}: ${error.message}`);
@@ -211,30 +215,27 @@ export class BackupService {
     throw new DkvError("CANCELLED", "The client has cancelled the backup");
   }
 
-  #sectionFrom(
-    node: string,
-    { name, job }: { name: GroupName; job: Job },
-  ): AsyncIterable<Frame> {
-    const { admin, nodeId, reader, relay } = this.#options;
-    if (node === nodeId) return reader.section(name, job);
-    const { group } = name;
+  #relayed(nodeId: string, { group }: GroupName, job: Job) {
     const since = cursorOf(job, group);
     const cursors = new Map(since && [[group, since]]);
-    return relay(node, {
-      request: { ...job, group, cursors },
-      ...admin.authentication.credentialsOf(job.caller),
+    const address = this.#host.addresses.of(nodeId) ?? "";
+    const login = this.#admin.authentication.credentialsOf(job.caller);
+    return this.#relay({ ...login, nodeId, address }, {
+      ...job,
+      group,
+      cursors,
     });
   }
 
   /** All groups except `default` and the groups of unfinished restores. */
   #groups(): GroupName[] {
-    return this.#options.main.store.catalogue.databases()
+    return this.#host.group.store.catalogue.databases()
       .filter(({ name, isRestoring }) => name !== DEFAULT && !isRestoring)
       .flatMap(groupNames);
   }
 
   #nameOf(group: string): GroupName {
-    const { catalogue } = this.#options.main.store;
+    const { catalogue } = this.#host.group.store;
     const name = catalogue.group(group)?.database ?? DEFAULT;
     return groupNames(catalogue.database(name)!)
       .find((one) => one.group === group) ?? { group, name: group };

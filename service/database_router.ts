@@ -154,10 +154,17 @@ export class DatabaseRouter {
    * The node that serves a request for a database; null for this node, or if {@linkcode serviceOf} throws.
    * `hop` is null for a request that comes from its client.
    *
-   * @throws {DkvError} NO_LEADER if the request needs a newer catalogue
+   * @throws {DkvError} NO_LEADER, after which clients retry, if the request needs a newer catalogue
    */
   proxyTo(name: string, hop: Hop | null): ProxyTarget | null {
-    if (hop !== null) this.#checkEpoch(hop.epoch);
+    const { nodeId, catalogue } = this.#options;
+    const { epoch } = catalogue();
+    // An older catalogue may lack a new database, or have a deleted database with the same name.
+    if (hop !== null && hop.epoch > epoch) {
+      const text =
+        `The catalogue of ${nodeId} is stale: it has epoch ${epoch}, and the request needs ${hop.epoch}`;
+      throw new DkvError("NO_LEADER", text);
+    }
     const group = this.#knownGroup(name);
     if (group === null) return null;
     const service = this.#services.get(group);
@@ -210,29 +217,8 @@ export class DatabaseRouter {
     const via = [...new Set(hop?.via)].filter((id) =>
       addressOf(id) !== undefined
     );
-    return {
-      nodeId: node,
-      address,
-      epoch: replica ? epochOf(replica) : 0,
-      via: [...via, nodeId],
-    };
-  }
-
-  /**
-   * Call for a request that another node has passed on. With an older catalogue, this node would report
-   * that a new database doesn't exist, or serve a deleted one with the same name.
-   *
-   * @throws {DkvError} NO_LEADER, after which clients retry
-   */
-  #checkEpoch(epoch: number): void {
-    const { nodeId, catalogue } = this.#options;
-    const { epoch: own } = catalogue();
-    if (epoch > own) {
-      throw new DkvError(
-        "NO_LEADER",
-        `The catalogue of ${nodeId} is stale: it has epoch ${own}, and the request needs ${epoch}`,
-      );
-    }
+    const epoch = replica ? epochOf(replica) : 0;
+    return { nodeId: node, address, epoch, via: [...via, nodeId] };
   }
 
   /**

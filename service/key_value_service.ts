@@ -94,14 +94,6 @@ import { Buffer } from "node:buffer";
 import { shardOf } from "../proto/formats/shard_key.ts";
 import { refuse } from "./membership.ts";
 
-/** One shard of a database. */
-interface Shard {
-  /** From 0. */
-  readonly number: number;
-  /** How many the database has. */
-  readonly count: number;
-}
-
 export interface KeyValueServiceOptions
   extends AdmissionOptions, Omit<QuotaCheckOptions, "store"> {
   /** True while the disk takes no more log entries. */
@@ -156,7 +148,8 @@ export class KeyValueService {
   readonly quota: QuotaCheck;
   readonly #audit: Audit;
   readonly #sample: Sample;
-  readonly #shard: Shard | null;
+  /** The number of this shard, from 0, and how many the database has. Null without shards. */
+  readonly #shard: { number: number; count: number } | null;
   /** The last write of each client that waits for memory. A write that overtook it would be OUT_OF_ORDER. */
   readonly #waitingWrites = new Map<string, Promise<void>>();
 
@@ -300,7 +293,7 @@ export class KeyValueService {
    */
   #propose(checked: Request, footprint: Footprint, waiter: Waiter): void {
     const { writeId, caller, timeoutMs, deferReads } = waiter;
-    if (this.#shard !== null) this.#checkShard(footprint, this.#shard);
+    if (this.#shard !== null) findIn(footprint, this.#checkShard);
     const request = this.admission.withPermissions(checked, caller);
     const releaseQuota = this.quota.checkWrite(footprint);
     const bytes = deferReads ? 0 : Math.min(
@@ -359,18 +352,25 @@ export class KeyValueService {
    *
    * @throws {DkvError} CROSS_SHARD, DATABASE_INVALID
    */
-  #checkShard(footprint: Footprint, shard: Shard): void {
-    findIn(footprint, (access) => {
-      if (access.type === "useDenoKv") {
-        const text = `Deno KV can't use the sharded database ${this.database}`;
-        throw new DkvError("DATABASE_INVALID", text);
-      }
-      if (access.type === "useQueue") checkShardOf(access.queue, shard);
-      if (access.type !== "store") return null;
-      checkShardOf(access.key, shard);
-      if (access.from !== undefined) checkShardOf(access.from, shard);
-      return null;
-    });
+  readonly #checkShard = (access: Access): null => {
+    if (access.type === "useDenoKv") {
+      const text = `Deno KV can't use the sharded database ${this.database}`;
+      throw new DkvError("DATABASE_INVALID", text);
+    }
+    if (access.type === "useQueue") this.#checkShardOf(access.queue);
+    if (access.type !== "store") return null;
+    this.#checkShardOf(access.key);
+    if (access.from !== undefined) this.#checkShardOf(access.from);
+    return null;
+  };
+
+  #checkShardOf(key: Key): void {
+    const { number, count } = this.#shard!;
+    const isAscii = !/[\x80-\xff]/.test(key);
+    const shard = shardOf(isAscii ? key : Buffer.from(key, "latin1"), count);
+    if (shard === number) return;
+    const text = `belongs to shard ${shard}, not to shard ${number}`;
+    throw new DkvError("CROSS_SHARD", `The key ${printable(key)} ${text}`);
   }
 
   /** A transaction that cannot change anything is a read: it needs no log entry and no write id. */
@@ -580,10 +580,13 @@ export class KeyValueService {
     const check = () => this.admission.check(access, options.caller);
     check();
     this.quota.checkRead();
+    const steps = () => begin(this.group);
     return await this.reads.runSteps(
-      () => begin(this.group),
-      { bytesOf: () => 0, ...options, kind: "range", check },
-    ).finally(this.#pin()).finally(end);
+      steps,
+      { ...options, check },
+      options.bytesOf,
+    )
+      .finally(this.#pin()).finally(end);
   }
 
   /** Counts the keys of a range. Rejects like {@linkcode read}. */
@@ -675,8 +678,7 @@ export class KeyValueService {
   watch(
     options: Omit<WatchOptions, keyof typeof PLAIN> & Partial<WatchOptions>,
   ): Watch {
-    const { range, caller, fromRevision } = options;
-    checkRevision(fromRevision);
+    const { range, caller } = options;
     this.admission.check({ type: "read", range }, caller);
     return this.group.watchers.add({ ...PLAIN, ...options });
   }
@@ -690,6 +692,7 @@ export class KeyValueService {
   ): Promise<LeaseInfo & { keys: () => Steps<Key[]> }> {
     checkLease(lease);
     await this.admission.checkNow({ type: "inspectData" }, options);
+    this.quota.checkRead();
     const keys = () => this.#leaseKeys(lease, options.caller);
     return { ...this.#existingLease(lease), keys };
   }
@@ -733,6 +736,7 @@ export class KeyValueService {
     checkKey(key);
     const range = rangeOf(key);
     await this.admission.checkNow({ type: "read", range }, options);
+    this.quota.checkRead();
     const lease = this.group.store.leaseOfKey(key);
     if (lease === null) {
       throw new DkvError("KEY_NOT_FOUND", `Key not found: ${printable(key)}`);
@@ -751,6 +755,7 @@ export class KeyValueService {
   /** Resolves with a function that lists all leases, the next one to expire first. */
   async leases(options: CallOptions): Promise<() => Steps<bigint[]>> {
     await this.admission.checkNow({ type: "inspectData" }, options);
+    this.quota.checkRead();
     return () => this.#leaseIds(options.caller);
   }
 
@@ -838,16 +843,6 @@ export class KeyValueService {
       "Leadership was not transferred before the deadline, but may still be",
     );
   }
-}
-
-function checkShardOf(key: Key, { number, count }: Shard): void {
-  const isAscii = !/[\x80-\xff]/.test(key);
-  const shard = shardOf(isAscii ? key : Buffer.from(key, "latin1"), count);
-  if (shard === number) return;
-  const text = `The key ${
-    printable(key)
-  } belongs to shard ${shard}, not to shard ${number}`;
-  throw new DkvError("CROSS_SHARD", text);
 }
 
 /** The errors of reads promise that a request had no effect, which is wrong after a write. */

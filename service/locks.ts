@@ -16,6 +16,7 @@
  * @module
  */
 
+import { addAbortListener } from "node:events";
 import { hasCode } from "../base/errors.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import type { WatchEvent } from "../store.ts";
@@ -27,7 +28,6 @@ import {
   rangeOf,
   type StoredEntry,
 } from "../store/range.ts";
-import type { Watch } from "../store/watch.ts";
 import type { KeyValueService, WriteOptions } from "./key_value_service.ts";
 
 /** How much is buffered for a slow client. Each event counts with the overhead. */
@@ -145,13 +145,13 @@ export async function* changesOf(
   },
 ): AsyncGenerator<WatchEvent> {
   const { ranges, fromRevision, signal } = options;
-  let queue: WatchEvent[] = [];
+  const queue: WatchEvent[] = [];
   let bytes = 0;
   let failure: Error | null = null;
   let wake = () => {};
-  const onAbort = () => wake();
-  signal.addEventListener("abort", onAbort);
-  stopping?.addEventListener("abort", onAbort);
+  using cleanup = new DisposableStack();
+  cleanup.use(addAbortListener(signal, () => wake()));
+  cleanup.use(stopping && addAbortListener(stopping, () => wake()));
   const open = (range: KeyRange) =>
     service.watch({
       caller: write.caller,
@@ -172,27 +172,18 @@ export async function* changesOf(
         wake();
       },
     });
-  const watches: Watch[] = [];
-  try {
-    for (const range of ranges) watches.push(open(range));
-    while (!signal.aborted) {
-      if (queue.length > 0) {
-        const events = queue;
-        queue = [];
-        bytes = 0;
-        yield* events;
-        continue;
-      }
-      if (failure !== null) throw failure;
-      stopping?.throwIfAborted();
-      const { promise, resolve } = Promise.withResolvers<void>();
+  for (const range of ranges) cleanup.defer(open(range).stop);
+  while (!signal.aborted) {
+    if (queue.length > 0) {
+      bytes = 0;
+      yield* queue.splice(0);
+      continue;
+    }
+    if (failure !== null) throw failure;
+    stopping?.throwIfAborted();
+    await new Promise<void>((resolve) => {
       wake = resolve;
       service.group.resumeWatches();
-      await promise;
-    }
-  } finally {
-    signal.removeEventListener("abort", onAbort);
-    stopping?.removeEventListener("abort", onAbort);
-    for (const watch of watches) watch.stop();
+    });
   }
 }

@@ -31,7 +31,7 @@ export interface Login {
   readonly password: string;
   /** Of the user's password; undefined if there is none. */
   readonly hash: string | undefined;
-  readonly reader: CallHandle | undefined;
+  readonly reader?: CallHandle | undefined;
 }
 
 type Timers = Pick<Clock, "nowMs" | "after">;

@@ -7,7 +7,13 @@
  */
 
 import { Buffer } from "node:buffer";
-import { randomBytes, scrypt, timingSafeEqual } from "node:crypto";
+import {
+  randomBytes,
+  scrypt,
+  type ScryptOptions,
+  timingSafeEqual,
+} from "node:crypto";
+import { promisify } from "node:util";
 import { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
@@ -43,7 +49,8 @@ export class PasswordHasher {
   hash(password: string): Promise<string> {
     return this.#enqueue(async () => {
       const salt = randomBytes(SALT_BYTES);
-      return format(salt, await derive(password, salt));
+      const key = await derive(password, salt);
+      return `${PREFIX}${salt.toString("base64")}$${key.toString("base64")}`;
     });
   }
 
@@ -99,11 +106,7 @@ export async function withSecrets(
   return { ...change, password: hash };
 }
 
-function format(salt: Buffer, key: Buffer): string {
-  return `${PREFIX}${salt.toString("base64")}$${key.toString("base64")}`;
-}
-
-/** Null unless {@linkcode format} could have made the hash. */
+/** Null unless {@linkcode PasswordHasher.hash} could have made the hash. */
 function parse(hash: string): typeof UNKNOWN | null {
   if (!hash.startsWith(PREFIX)) return null;
   const [salt, key] = hash.slice(PREFIX.length).split("$")
@@ -112,18 +115,9 @@ function parse(hash: string): typeof UNKNOWN | null {
 }
 
 function derive(password: string, salt: Buffer): Promise<Buffer> {
-  const { promise, resolve, reject } = Promise.withResolvers<Buffer>();
-  const options = {
-    N: 2 ** COST_LOG2,
-    r: BLOCK_SIZE,
-    p: 1,
-    maxmem: MEMORY_BYTES_MAX,
-  };
-  scrypt(password, salt, HASH_BYTES, options, (error, key) => {
-    if (error) reject(error);
-    else resolve(key);
-  });
-  return promise;
+  const cost = { N: 2 ** COST_LOG2, r: BLOCK_SIZE, maxmem: MEMORY_BYTES_MAX };
+  const run = promisify<string, Buffer, number, ScryptOptions, Buffer>(scrypt);
+  return run(password, salt, HASH_BYTES, cost);
 }
 
 function matchesBcrypt(password: string, hash: string): Promise<boolean> {

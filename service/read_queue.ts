@@ -134,9 +134,10 @@ export class ReadQueue {
    */
   async runSteps<T>(
     begin: () => Steps<T>,
-    call: ReadCall<T> & { readonly check?: () => void },
+    call: CallLimits & { readonly check?: () => void },
+    bytesOf: (result: T) => number = () => 0,
   ): Promise<T> {
-    const { kind, reader, timeoutMs, check } = call;
+    const { reader, timeoutMs, check } = call;
     const deadline = this.#deadlineOf(call);
     const advance = (steps: Steps<T>) => {
       if (reader?.cancelled) throw cancelled();
@@ -144,10 +145,10 @@ export class ReadQueue {
       return steps.next();
     };
     const first = await this.run(() => advance(begin()), {
-      kind,
+      kind: "range",
       reader,
       timeoutMs,
-      bytesOf: (step) => step.done ? call.bytesOf(step.value) : 0,
+      bytesOf: (step) => step.done ? bytesOf(step.value) : 0,
     });
     if (first.done) return first.value;
     const { scheduler, collectingReads, unsentRangeBytes } = this.resources;

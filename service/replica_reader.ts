@@ -8,16 +8,17 @@ import { setTimeout as delay } from "node:timers/promises";
 import type { Frame, GroupName } from "../cluster/backup/frame.ts";
 import { type BackupRequest, cursorOf } from "../cluster/backup/request.ts";
 import {
+  type Cursor,
   fullSection,
   incrementalSection,
-  type SectionSource,
 } from "../cluster/backup/section.ts";
 import type { Cancel } from "../base/clock.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
-import type { Priority, Scheduler } from "../base/scheduler.ts";
+import type { Priority } from "../base/scheduler.ts";
 import { ALL_ROWS } from "../cluster/group/compaction.ts";
 import type { Group } from "../cluster/group/group.ts";
-import type { GroupId } from "../store/catalogue.ts";
+import type { NodeHost } from "../cluster/host.ts";
+import type { HostedReplica } from "../cluster/hosted_replica.ts";
 
 /** Compacted rows wait this long for a client to read the next page… */
 const STALLED_PIN_MS = 60_000;
@@ -30,23 +31,6 @@ const BUSY_WRITES_PER_SECOND = 200;
 const SAMPLE_MS = 50;
 const PAUSE_POLL_MS = 5;
 
-/** The parts of `HostedReplica` that a backup needs. */
-interface Replica {
-  readonly group: Group;
-  readonly disk: Pick<SectionSource, "rows">;
-  readonly isHalted: boolean;
-  fail(error: unknown): void;
-}
-
-export interface ReplicaReaderOptions {
-  readonly replicas: {
-    get(id: GroupId): Replica | undefined;
-    readonly all: readonly Replica[];
-  };
-  readonly scheduler: Scheduler;
-  readonly requestTimeoutMs: number;
-}
-
 interface SectionRequest extends BackupRequest {
   /** Called at the moment whose state the section has; again if it starts over. */
   onBegin?(): void;
@@ -55,18 +39,17 @@ interface SectionRequest extends BackupRequest {
 interface Reading {
   readonly name: GroupName;
   readonly request: SectionRequest;
-  /** The rows after this revision must stay. */
-  readonly afterRevision: number;
-  frames(source: SectionSource): Generator<Frame, boolean>;
+  /** Absent for a full section. */
+  readonly since?: Cursor;
 }
 
 export class ReplicaReader {
-  readonly #options: ReplicaReaderOptions;
+  readonly #host: NodeHost;
   readonly #followerPins = new WeakMap<Group, Cancel>();
   #load = { sampledMs: 0, commands: 0, isBusy: false };
 
-  constructor(options: ReplicaReaderOptions) {
-    this.#options = options;
+  constructor(host: NodeHost) {
+    this.#host = host;
   }
 
   /** Resolves when a replica has every write that was acknowledged before this call. */
@@ -74,7 +57,7 @@ export class ReplicaReader {
     return new Promise((resolve, reject) =>
       group.read(
         (error) => error === null ? resolve() : reject(error),
-        this.#options.requestTimeoutMs,
+        this.#host.settings.requestTimeoutMs,
       )
     );
   }
@@ -88,30 +71,18 @@ export class ReplicaReader {
     name: GroupName,
     request: SectionRequest,
   ): AsyncGenerator<Frame> {
-    const replica = this.#options.replicas.get(name.group);
+    const replica = this.#host.replicas.get(name.group);
     if (replica === undefined || replica.group.core.leader === null) {
       const lack = replica ? "has no leader" : "is not open";
       throw new DkvError("NO_LEADER", `The replica ${lack}`);
     }
     await this.catchUp(replica.group);
     const since = cursorOf(request, name.group);
-    const isDone = since !== undefined && (yield* this.#read(replica, {
-      name,
-      request,
-      afterRevision: since.revision,
-      frames: (source) => incrementalSection(source, since),
-    }));
-    if (isDone) return;
-    const full = {
-      name,
-      request,
-      afterRevision: ALL_ROWS,
-      frames: fullSection,
-    };
+    if (since && (yield* this.#read(replica, { name, request, since }))) return;
     for (let restarts = 0; restarts <= RESTARTS_MAX; restarts++) {
       const { rowRemoval } = replica.group;
       while (rowRemoval.isForced && !replica.isHalted) await delay(SAMPLE_MS);
-      if (yield* this.#read(replica, full)) return;
+      if (yield* this.#read(replica, { name, request })) return;
     }
     const text = `${name.name} was compacted ${
       RESTARTS_MAX + 1
@@ -121,15 +92,20 @@ export class ReplicaReader {
 
   /** Returns false if the replica lacks rows that the section needs. */
   async *#read(
-    replica: Replica,
-    { name, request, afterRevision, frames }: Reading,
+    replica: HostedReplica,
+    { name, request, since }: Reading,
   ): AsyncGenerator<Frame, boolean> {
     // A section begins at the end of an entry.
     while (replica.group.store.isPaused && !replica.isHalted) {
       await delay(PAUSE_POLL_MS);
     }
     const { group, group: { store }, disk: { rows } } = replica;
-    const steps = frames({ ...name, store, rows });
+    const source = { ...name, store, rows };
+    const steps = since
+      ? incrementalSection(source, since)
+      : fullSection(source);
+    // The rows after this revision must stay.
+    const afterRevision = since?.revision ?? ALL_ROWS;
     let release: Cancel = () => {};
     const step = () => {
       if (replica.isHalted || group.isClosed || group.store !== store) {
@@ -137,13 +113,11 @@ export class ReplicaReader {
         throw new DkvError("UNREACHABLE", text);
       }
       if (store.isRestoring) {
-        throw new DkvError(
-          "DATABASE_RESTORING",
-          `${name.name} is being restored`,
-        );
+        const text = `${name.name} is being restored`;
+        throw new DkvError("DATABASE_RESTORING", text);
       }
       release();
-      release = pin(group, { afterRevision, forMs: STALLED_PIN_MS });
+      release = pin(group, afterRevision, STALLED_PIN_MS);
       return steps.next();
     };
     try {
@@ -152,7 +126,7 @@ export class ReplicaReader {
       let next = step();
       while (!next.done) {
         yield next.value;
-        next = await this.#options.scheduler.complete(
+        next = await this.#host.environment.scheduler.complete(
           { next: () => ({ done: true, value: step() }) },
           { priority: this.#priorityOf(request) },
         );
@@ -171,7 +145,7 @@ export class ReplicaReader {
   /** Otherwise, compacting to the current revision would leave a gap between two rounds. */
   #pinForFollower(group: Group, afterRevision: number): void {
     this.#followerPins.get(group)?.();
-    const release = pin(group, { afterRevision, forMs: FOLLOWER_PIN_MS });
+    const release = pin(group, afterRevision, FOLLOWER_PIN_MS);
     this.#followerPins.set(group, release);
   }
 
@@ -181,7 +155,7 @@ export class ReplicaReader {
     const sampledMs = performance.now();
     const elapsedMs = sampledMs - this.#load.sampledMs;
     if (elapsedMs >= SAMPLE_MS) {
-      const commands = this.#options.replicas.all
+      const commands = this.#host.replicas.all
         .reduce((sum, { group }) => sum + group.commandsApplied, 0);
       const perSecond = 1000 * (commands - this.#load.commands) / elapsedMs;
       const isBusy = perSecond > BUSY_WRITES_PER_SECOND;
@@ -192,10 +166,7 @@ export class ReplicaReader {
 }
 
 /** Keeps compacted rows until the time has passed or the result is called. */
-function pin(
-  group: Group,
-  { afterRevision, forMs }: { afterRevision: number; forMs: number },
-): Cancel {
+function pin(group: Group, afterRevision: number, forMs: number): Cancel {
   const release = group.rowRemoval.pin(afterRevision, group.logTimeMs);
   const timer = setTimeout(release, forMs);
   Deno.unrefTimer(timer);

@@ -64,6 +64,8 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
   ],
   "service/etcd": [
     "store",
+    "cluster",
+    "cluster/peer",
     "cluster/backup",
     "cluster/group",
     "service",

@@ -131,11 +131,8 @@ export function toAtomicWrite(
     const { key, value, sumMin, sumMax, expireAtMs } = mutation;
     // The client has added the TTL to its own clock. Such a write would only delete the key.
     if (expireAtMs > 0 && expireAtMs < nowMs - EXPIRED_MS_MAX) {
-      refuse(
-        `The clock of the client is wrong: its expiry time is ${
-          offsetText(expireAtMs - nowMs)
-        }`,
-      );
+      const offset = offsetText(expireAtMs - nowMs);
+      refuse(`The clock of the client is wrong: its expiry time is ${offset}`);
     }
     bytes += key.length + (value?.data.length ?? 0) + sumMin.length +
       sumMax.length;
@@ -195,12 +192,8 @@ function toValue(
 export function fromEntry(entry: StoredEntry, database: string): kv.Entry {
   const { data, encoding } = decodeStoredValue(entry.value);
   const key = entry.key.slice(entryPrefixLength(database));
-  return {
-    key,
-    value: data,
-    encoding,
-    versionstamp: toVersionstamp(entry.modRevision),
-  };
+  const versionstamp = toVersionstamp(entry.modRevision);
+  return { key, value: data, encoding, versionstamp };
 }
 
 function checkCount(what: string, count: number, max: number): void {

@@ -10,22 +10,19 @@ import { type Config, isBehindProxy, isLocal } from "../../base/config.ts";
 import { ANONYMOUS, type Caller } from "../../store/caller.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import type { TokenUser } from "../authentication.ts";
-import type { DatabaseRouter } from "../database_router.ts";
+import type { ApiOptions } from "../server/handler.ts";
 
 /** The built-in token, for the database `default`. While authentication is enabled, it gives no access. */
 export const DEVELOPMENT_TOKEN = "development";
 
-export interface DenoKvDatabase {
+/** A database of Deno KV, and who uses it. */
+export interface Access {
   /** Part of the keys of the database's entries. */
   readonly name: string;
   /** A UUID that clients compare: the same on all nodes, and constant. */
   readonly id: string;
   /** The database of the catalogue that has its data. */
   readonly home: string;
-}
-
-export interface Access {
-  readonly database: DenoKvDatabase;
   /** Whose permissions count. */
   readonly caller: Caller;
 }
@@ -37,23 +34,17 @@ export interface Access {
 export function developmentAccess(config: Config): Access | null {
   if (!config.nodes.every(isLocal) || isBehindProxy(config)) return null;
   const id = databaseId(config.cluster, DEFAULT);
-  return { database: { name: DEFAULT, id, home: DEFAULT }, caller: ANONYMOUS };
+  return { name: DEFAULT, id, home: DEFAULT, caller: ANONYMOUS };
 }
 
 export function accessOf(
   { caller, database: name, isInCatalogue }: TokenUser,
-  { cluster, router }: {
-    cluster: string;
-    router: Pick<DatabaseRouter, "groupOf">;
-  },
+  { config, router }: Pick<ApiOptions, "config" | "router">,
 ): Access {
   // No other database ever has this group, so a database that is created again gets a new id.
   const group = isInCatalogue ? [router.groupOf(name)] : [];
-  const id = databaseId(cluster, name, ...group);
-  return {
-    database: { name, id, home: isInCatalogue ? name : DEFAULT },
-    caller,
-  };
+  const id = databaseId(config.cluster, name, ...group);
+  return { name, id, home: isInCatalogue ? name : DEFAULT, caller };
 }
 
 /** A version 8 UUID, derived from the names of cluster and database. */

@@ -47,13 +47,13 @@ import { toVersionstamp } from "../../proto/formats/denokv_value.ts";
 import { writeAtomicWriteOutput } from "../../proto/generated/kvconnect.ts";
 import { snapshotRead } from "./snapshot_reads.ts";
 import { KeysWatch } from "./watch.ts";
-import type { TokenUser } from "../authentication.ts";
 import type { CallHandle } from "../../base/call.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { hopOf } from "../server/proxy.ts";
 
 /** Newest first. */
 const VERSIONS = [3, 2, 1];
+const SUPPORTED = "The server supports versions 1 to 3 of KV Connect";
 const DATA_PATH = "/v2/";
 /** Long, because a client whose clock is past the expiry time requests metadata in a tight loop. */
 const METADATA_TTL_MS = 24 * 3_600_000;
@@ -106,26 +106,27 @@ export class KvConnect {
   #metadata(request: HttpRequest): AcceptedRequest {
     const token = tokenOf(request);
     const known = this.#knownAccess(token);
+    const respond = async (body: Uint8Array) => {
+      const { id } = known ?? await this.#logIn(token);
+      const { isSecure, admin } = this.#options;
+      const version = versionFor(body);
+      // Relative, so that clients keep using their current address. Version 1 needs a full URL.
+      const scheme = isSecure ? "https" : "http";
+      const url = version > 1 ? "./v2" : `${scheme}://${request.authority}/v2`;
+      return jsonResponse(200, {
+        version,
+        databaseId: id,
+        endpoints: [{ url, consistency: "strong" }],
+        token,
+        expiresAt: new Date(admin.wallMs() + METADATA_TTL_MS).toISOString(),
+      });
+    };
     return {
       name: "metadata",
       hasLogin: known !== null,
       bytesMax: METADATA_BYTES_MAX,
-      respond: async (body) => {
-        try {
-          const access = known ?? await this.#logIn(token);
-          const { isSecure, admin } = this.#options;
-          const nowMs = admin.wallMs();
-          return metadataResponse(access, {
-            body,
-            request,
-            token,
-            isSecure,
-            nowMs,
-          });
-        } catch (error) {
-          return this.#errorResponse(error, false);
-        }
-      },
+      respond: (body) =>
+        respond(body).catch((error) => this.#errorResponse(error, false)),
     };
   }
 
@@ -134,7 +135,7 @@ export class KvConnect {
     const { authentication } = this.#options.admin;
     if (token !== DEVELOPMENT_TOKEN) {
       const user = authentication.userOfToken(token);
-      return user && this.#accessOf(user);
+      return user && accessOf(user, this.#options);
     }
     // Authentication would refuse the requests of this token anyway, but with a less helpful message.
     if (!authentication.isEnabled) return this.#development;
@@ -144,22 +145,11 @@ export class KvConnect {
 
   /** Gets access for a user whom this node doesn't know yet. */
   async #logIn(token: string): Promise<Access> {
-    const { admin, router } = this.#options;
-    const user = await admin.authentication.checkToken(
-      token,
-      () =>
-        router.serviceOf(DEFAULT).admission.ready({
-          serializable: false,
-          timeoutMs: null,
-        }),
-    );
+    const { authentication, admission } = this.#options.admin;
+    const ready = () => admission.ready({ timeoutMs: null });
+    const user = await authentication.checkToken(token, ready);
     if (user === null) throw unauthorized();
-    return this.#accessOf(user);
-  }
-
-  #accessOf(user: TokenUser): Access {
-    const { config: { cluster }, router } = this.#options;
-    return accessOf(user, { cluster, router });
+    return accessOf(user, this.#options);
   }
 
   #data(request: HttpRequest): AcceptedRequest {
@@ -169,16 +159,20 @@ export class KvConnect {
     const token = tokenOf(request);
     const known = this.#knownAccess(token);
     const isWrite = name === "atomic_write";
-    const respond = async (body: Uint8Array, client: CallHandle) => {
+    const respond = async (body: Uint8Array, reader: CallHandle) => {
       const access = known ?? await this.#logIn(token);
       checkHeaders(request, access);
-      const target = this.#options.router.proxyTo(
-        access.database.home,
-        hopOf(request.header),
-      );
-      return target === null
-        ? await handler(body, this.#callOf(access, client))
-        : await this.#options.proxy.forward(request, { ...target, body });
+      const { router, proxy, config } = this.#options;
+      const target = router.proxyTo(access.home, hopOf(request.header));
+      if (target) return await proxy.forward(request, { ...target, body });
+      return await handler(body, {
+        database: access.name,
+        limits: config.denoKvLimits,
+        service: router.serviceOf(access.home),
+        caller: access.caller,
+        reader,
+        onError: (error) => void toError(error, this.#options),
+      });
     };
     const length = Number(request.header("content-length") ?? 0);
     if (known === null && length > UNVERIFIED_BYTES_MAX) throw unauthorized();
@@ -189,17 +183,6 @@ export class KvConnect {
       respond: (body, client) =>
         respond(body, client)
           .catch((error) => this.#errorResponse(error, isWrite)),
-    };
-  }
-
-  #callOf({ database, caller }: Access, reader: CallHandle): DataCall {
-    return {
-      database: database.name,
-      limits: this.#options.config.denoKvLimits,
-      service: this.#options.router.serviceOf(database.home),
-      caller,
-      reader,
-      onError: (error) => void toError(error, this.#options),
     };
   }
 }
@@ -236,14 +219,11 @@ async function write(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
   }));
 }
 
-async function watch(
-  request: Uint8Array,
-  call: DataCall,
-): Promise<HttpResponse> {
-  const keys = toWatchedKeys(request, call);
-  await call.service.admission.ready({ serializable: false, timeoutMs: null });
-  const body = new KeysWatch(keys, call);
-  return { status: 200, type: "application/octet-stream", body };
+async function watch(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
+  const keys = toWatchedKeys(body, call);
+  await call.service.admission.ready({ timeoutMs: null });
+  const frames = new KeysWatch(keys, call);
+  return { status: 200, type: "application/octet-stream", body: frames };
 }
 
 // ------------------------------------------------------------------ requests
@@ -264,34 +244,11 @@ function unauthorized(): RequestError {
   );
 }
 
-function metadataResponse(
-  { database }: Access,
-  { body, request, token, isSecure, nowMs }: {
-    nowMs: number;
-    token: string;
-    body: Uint8Array;
-    request: HttpRequest;
-    isSecure: boolean;
-  },
-): HttpResponse {
+/** The newest version that the client supports. */
+function versionFor(body: Uint8Array): number {
   const supported = supportedVersions(body);
-  const version = VERSIONS.find((one) => supported.includes(one));
-  if (version === undefined) {
-    refuse(
-      `The server supports versions 1 to 3 of KV Connect, not ${supported}`,
-    );
-  }
-  // Relative, so that clients keep using their current address. Version 1 needs a full URL.
-  const scheme = isSecure ? "https" : "http";
-  const url = version === 1 ? `${scheme}://${request.authority}/v2` : "./v2";
-  const expiresAt = new Date(nowMs + METADATA_TTL_MS).toISOString();
-  return jsonResponse(200, {
-    version,
-    databaseId: database.id,
-    endpoints: [{ url, consistency: "strong" }],
-    token,
-    expiresAt,
-  });
+  return VERSIONS.find((one) => supported.includes(one)) ??
+    refuse(`${SUPPORTED}, not ${supported}`);
 }
 
 function supportedVersions(body: Uint8Array): readonly unknown[] {
@@ -308,13 +265,13 @@ function supportedVersions(body: Uint8Array): readonly unknown[] {
   refuse('The body must be {"supportedVersions": […]}');
 }
 
-function checkHeaders(request: HttpRequest, { database }: Access): void {
+function checkHeaders(request: HttpRequest, database: Access): void {
   const version = request.header("x-denokv-version");
   const id = version === null
     ? request.header("x-transaction-domain-id")
     : request.header("x-denokv-database-id");
   if (version !== null && version !== "2" && version !== "3") {
-    refuse("The server supports versions 1 to 3 of KV Connect");
+    refuse(SUPPORTED);
   }
   // A database of the catalogue gets a new id in a restore, which running programs don't know. Their token
   // is enough, because it is deleted with its database.

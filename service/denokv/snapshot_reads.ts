@@ -50,7 +50,6 @@ export function snapshotRead(
     reader,
     caller,
     timeoutMs: null,
-    serializable: false,
     layout: (at, ranges) =>
       layoutOf(
         operations.map((operation) => () =>

@@ -23,10 +23,9 @@ const PING = new Uint8Array(PREFIX_BYTES);
 export class KeysWatch implements BodySource {
   readonly #keys: readonly string[];
   readonly #options: DataCall;
-  readonly #stops: (() => void)[] = [];
+  readonly #watches = new DisposableStack();
   /** True if the state has changed since the last frame. */
   #isDirty = true;
-  #isEnded = false;
   #wake: (() => void) | null = null;
 
   /**
@@ -61,19 +60,24 @@ export class KeysWatch implements BodySource {
       // The client opens a new watch, which starts with the current state, unless it is refused.
       cancel: () => this.stop(),
     });
-    this.#stops.push(stop);
+    this.#watches.defer(stop);
   }
 
   stop(): void {
-    this.#isEnded = true;
-    for (const stop of this.#stops.splice(0)) stop();
+    this.#watches.dispose();
     this.#wake?.();
   }
 
   /** Waits for the next frame; null at the end. */
   async next(): Promise<Uint8Array | null> {
-    if (!this.#isDirty && !this.#isEnded) await this.#sleep(PING_MS);
-    if (this.#isEnded) return null;
+    if (!this.#isDirty && !this.#watches.disposed) {
+      const { promise, resolve } = Promise.withResolvers<void>();
+      const timer = setTimeout(resolve, PING_MS);
+      this.#wake = resolve;
+      await promise;
+      clearTimeout(timer);
+    }
+    if (this.#watches.disposed) return null;
     if (!this.#isDirty) return PING;
     this.#isDirty = false;
     try {
@@ -88,26 +92,14 @@ export class KeysWatch implements BodySource {
   #frame(): Uint8Array {
     const { service, caller, database } = this.#options;
     const keys = this.#keys.map((key) => {
-      const entry = service.getNow(key, { caller, revision: 0 });
-      return {
-        changed: true,
-        entryIfChanged: entry && fromEntry(entry, database),
-      };
+      const entry = service.getNow(key, { caller });
+      const entryIfChanged = entry && fromEntry(entry, database);
+      return { changed: true, entryIfChanged };
     });
     const message = encode(writeWatchOutput, { status: "readSuccess", keys });
     const frame = new Uint8Array(PREFIX_BYTES + message.length);
     new DataView(frame.buffer).setUint32(0, message.length, true);
     frame.set(message, PREFIX_BYTES);
     return frame;
-  }
-
-  #sleep(ms: number): Promise<void> {
-    return new Promise((resolve) => {
-      const timer = setTimeout(resolve, ms);
-      this.#wake = () => {
-        clearTimeout(timer);
-        resolve();
-      };
-    });
   }
 }

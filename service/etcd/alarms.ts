@@ -10,6 +10,7 @@ import { DkvError } from "../../base/errors.ts";
 import type { AlarmMember, AlarmRequest } from "../../proto/generated/etcd.ts";
 import type { CallOptions } from "../admission.ts";
 import type { EtcdContext } from "./handler.ts";
+import { nodeOfMember } from "../../cluster/peer/identity.ts";
 
 export interface Alarm extends AlarmMember {
   readonly alarm: "nospace" | "corrupt";
@@ -17,42 +18,44 @@ export interface Alarm extends AlarmMember {
   readonly cause: string | null;
 }
 
-/** The alarms that this node knows for the database of a call, at most one per member and type. */
-export function alarmsOf(context: EtcdContext): Alarm[] {
-  const { admin, service, disk, nodeId, memberId } = context;
+/**
+ * The alarms that this node knows for the database of a call, at most one per member and type. Of the other
+ * nodes, only `nodes` count.
+ */
+export function alarmsOf(
+  context: EtcdContext,
+  nodes = context.host.balancing.state.nodes,
+): Alarm[] {
+  const { service, host, nodeId, memberId } = context;
   const alarms = new Map<string, Alarm>();
   const add = (one: Alarm) => alarms.set(`${one.memberID} ${one.alarm}`, one);
   const memberID = memberId(nodeId);
-  for (const other of admin.nodesWithFullDisk()) {
-    if (other === nodeId) continue;
+  for (const node of nodes) {
+    const other = nodeOfMember(node.host);
+    const isFull = node.isDiskFull && node.downSinceMs === null;
+    if (!isFull || other === nodeId) continue;
     const cause = `the disk of ${other} is full`;
     add({ memberID: memberId(other), alarm: "nospace", cause });
   }
-  const cause = disk.writeRefusal() ?? quotaProblem(context);
+  const cause = host.writeRefusal ?? host.memory.refusal ??
+    quotaProblem(context);
   if (cause !== null) add({ memberID, alarm: "nospace", cause });
   if (service.isDiverged) {
     const cause = `the data of ${nodeId} differs from the other nodes' data`;
     add({ memberID, alarm: "corrupt", cause });
   }
-  for (const name of admin.group.store.catalogue.alarms()) {
+  for (const name of host.group.store.catalogue.alarms()) {
     add({ memberID: BigInt(name), alarm: "nospace", cause: null });
   }
   return [...alarms.values()];
 }
 
-/** Like {@linkcode alarmsOf}, without the full disks of other nodes. */
-export function ownAlarmsOf(context: EtcdContext): Alarm[] {
-  const own = context.memberId(context.nodeId);
-  return alarmsOf(context).filter(({ memberID, cause }) =>
-    cause === null || memberID === own
-  );
-}
-
 /** The data never quite reaches the quota, because the write that would exceed it fails. */
-function quotaProblem({ service, disk, config }: EtcdContext): string | null {
+function quotaProblem({ service, host, config }: EtcdContext): string | null {
   const { bytesMax } = service.quota;
   if (bytesMax === 0) return null;
-  const { usedBytes } = disk.sizeOf(service.group.id);
+  const usedBytes = host.replicas.get(service.group.id)?.disk.rows.usedBytes ??
+    0;
   const marginBytes = Math.min(config.settings.requestBytesMax, bytesMax / 4);
   return usedBytes + marginBytes < bytesMax
     ? null
@@ -65,7 +68,7 @@ export async function alarm(
   context: EtcdContext,
   options: CallOptions,
 ): Promise<{ alarms: readonly Alarm[] }> {
-  const name = String(memberID);
+  const [name, kind] = [String(memberID), nameOf(type)];
   const { admin } = context;
   // Every user may list alarms, which `etcdctl endpoint health` does.
   await admin.admission.checkNow(
@@ -85,17 +88,13 @@ export async function alarm(
     return { alarms: [{ memberID, alarm: type, cause: null }] };
   }
   if (action !== "deactivate") {
-    const text = `Unsupported action ${nameOf(action)} for the alarm ${
-      nameOf(type)
-    }`;
+    const text = `Unsupported action ${nameOf(action)} for the alarm ${kind}`;
     throw new DkvError("MALFORMED", text);
   }
   const found = alarms.find((one) => one.memberID === memberID);
   if (found === undefined) return { alarms: [] };
   if (found.cause !== null) {
-    const text = `The alarm ${
-      nameOf(type)
-    } ends only with its cause: ${found.cause}`;
+    const text = `The alarm ${kind} ends only with its cause: ${found.cause}`;
     throw new DkvError("MALFORMED", text);
   }
   await admin.setAlarm({ name, isRaised: false }, options);

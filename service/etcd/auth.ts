@@ -40,7 +40,6 @@ function changing<Request>(
       throw error;
     }
     await admin.changeUsers(change, options);
-    return {};
   };
 }
 
@@ -133,7 +132,7 @@ const AUTH: EtcdHandlers<Omit<Methods, "Authenticate">> = {
     const user = toName(request.name);
     const users = await admin.users({ type: "readUser", user }, options);
     const roles = users.rolesOf(user);
-    if (roles === null) throw new EtcdError("userNotFound");
+    if (roles === null) throw new EtcdError("USER_NOT_FOUND");
     return { roles: roles.map(fromName) };
   },
   RoleList: async (_request, { admin }, options) => {
@@ -144,7 +143,7 @@ const AUTH: EtcdHandlers<Omit<Methods, "Authenticate">> = {
     const role = toName(request.role);
     const users = await admin.users({ type: "readRole", role }, options);
     const perm = users.permissionsOf(role);
-    if (perm === null) throw new EtcdError("roleNotFound");
+    if (perm === null) throw new EtcdError("ROLE_NOT_FOUND");
     const own = perm.filter(({ database }) => database === undefined);
     return { perm: own.map(fromPermission) };
   },

@@ -10,7 +10,6 @@
 
 import { isAddress, isSameAddress } from "../../base/address.ts";
 import { hasCode } from "../../base/errors.ts";
-import { afterChange } from "../../base/outcome.ts";
 import type { CLUSTER_METHODS, Member } from "../../proto/generated/etcd.ts";
 import type { EtcdContext, EtcdHandlers } from "./handler.ts";
 import { EtcdError } from "./errors.ts";
@@ -20,7 +19,7 @@ import type { CallOptions } from "../admission.ts";
 export const CLUSTER: EtcdHandlers<typeof CLUSTER_METHODS> = {
   async MemberList({ linearizable }, context, options) {
     const read = { ...options, serializable: !linearizable };
-    return { members: await membersOf(context, read) };
+    return { members: toMembers(context, await context.admin.members(read)) };
   },
 
   async MemberAdd({ peerURLs, isLearner: hold }, context, options) {
@@ -38,33 +37,25 @@ export const CLUSTER: EtcdHandlers<typeof CLUSTER_METHODS> = {
     );
     const nodeId = known?.id ?? address;
     await admin.changeMember(nodeId, { type: "add", address, hold }, options);
-    const member = toMember({
-      nodeId,
-      isLearner: hold,
-      isStarted: false,
-      address,
-      invitedAs: nodeId,
-    }, context);
-    return { member, members: await changedMembers(context, options) };
+    const invited = { nodeId, address, isLearner: hold, isStarted: false };
+    return { member: toMember(invited, context), members: toMembers(context) };
   },
 
   async MemberRemove({ ID }, context, options) {
     const { nodeId } = await memberOf(ID, context, options);
     await context.admin.changeMember(nodeId, { type: "remove" }, options);
-    return { members: await changedMembers(context, options) };
+    return { members: toMembers(context) };
   },
 
   async MemberUpdate({ ID, peerURLs }, context, options) {
     const { nodeId } = await memberOf(ID, context, options);
     const address = addressIn(peerURLs);
-    const others = (await context.admin.membersToChange(options))
-      .filter((member) => member.nodeId !== nodeId);
-    if (others.some((member) => isAt(member, address))) {
-      throw new EtcdError("peerUrlExists");
-    }
+    const isTaken = context.admin.membership.list()
+      .some((member) => member.nodeId !== nodeId && isAt(member, address));
+    if (isTaken) throw new EtcdError("peerUrlExists");
     const move = { type: "move", address } as const;
     await context.admin.changeMember(nodeId, move, options);
-    return { members: await changedMembers(context, options) };
+    return { members: toMembers(context) };
   },
 
   async MemberPromote({ ID }, context, options) {
@@ -79,30 +70,22 @@ export const CLUSTER: EtcdHandlers<typeof CLUSTER_METHODS> = {
         ? new EtcdError("learnerNotReady")
         : error;
     }
-    return { members: await changedMembers(context, options) };
+    return { members: toMembers(context) };
   },
 };
 
-/** The members in this node's own state, which has the change that the node has just made. */
-function changedMembers(
+/** By default, the members in this node's own state, which has the change that the node has just made. */
+function toMembers(
   context: EtcdContext,
-  options: CallOptions,
-): Promise<Member[]> {
-  const members = membersOf(context, { ...options, serializable: true });
-  return afterChange(members, "The members have changed");
-}
-
-async function membersOf(
-  context: EtcdContext,
-  options: CallOptions & { serializable: boolean },
-): Promise<Member[]> {
-  const members = await context.admin.members(options);
+  members = context.admin.membership.list(),
+): Member[] {
   return members.map((member) => toMember(member, context));
 }
 
-function toMember(member: MemberInfo, context: EtcdContext): Member {
-  const { nodeId, isLearner, isStarted, address } = member;
-  const { memberId, isSecure } = context;
+function toMember(
+  { nodeId, isLearner, isStarted, address }: Omit<MemberInfo, "invitedAs">,
+  { memberId, isSecure }: EtcdContext,
+): Member {
   const scheme = isSecure ? "https" : "http";
   const urls = address === null ? [] : [`${scheme}://${address}`];
   return {

@@ -35,7 +35,7 @@ export function toRange(key: Key, rangeEnd: Key): KeyRange {
 }
 
 function checkKey({ key }: { key: Key }): void {
-  if (key === "") throw new EtcdError("emptyKey");
+  if (key === "") throw new EtcdError("KEY_EMPTY");
 }
 
 /** True for a valid read of one key's current entry. Neither a limit nor an order changes its result. */
@@ -109,7 +109,7 @@ export function toTransact(
   operationsMax: number,
 ): TransactRequest {
   const operations = Math.max(compare.length, success.length, failure.length);
-  if (operations > operationsMax) throw new EtcdError("tooManyOps");
+  if (operations > operationsMax) throw new EtcdError("TOO_MANY_OPERATIONS");
   compare.forEach(checkKey);
   const convert = (one: etcd.RequestOp) =>
     toOperation(one, operationsMax - operations);
@@ -122,7 +122,7 @@ function toOperation(
   { request }: etcd.RequestOp,
   operationsMax: number,
 ): Operation {
-  if (request === null) throw new EtcdError("keyNotFound");
+  if (request === null) throw new EtcdError("KEY_NOT_FOUND");
   switch (request.type) {
     case "requestRange":
       return toRangeOperation(request);

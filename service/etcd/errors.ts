@@ -26,18 +26,13 @@ const {
 /** A gRPC status and a message, without the prefix `etcdserver: ` of most messages. */
 type Row = readonly [code: grpc.status, message: string];
 
-/** The errors that the handlers throw themselves. */
+/** The errors that have no code of dkv, or several codes. */
 const TABLE = {
-  emptyKey: [INVALID_ARGUMENT, "key is not provided"],
-  keyNotFound: [INVALID_ARGUMENT, "key not found"],
   valueProvided: [INVALID_ARGUMENT, "value is provided"],
   leaseProvided: [INVALID_ARGUMENT, "lease is provided"],
-  tooManyOps: [INVALID_ARGUMENT, "too many operations in txn request"],
   invalidSortOption: [INVALID_ARGUMENT, "invalid sort option"],
-  compacted: [OUT_OF_RANGE, "mvcc: required revision has been compacted"],
   noSpace: [RESOURCE_EXHAUSTED, "mvcc: database space exceeded"],
 
-  leaseNotFound: [NOT_FOUND, "requested lease not found"],
   leaseTtlTooLarge: [OUT_OF_RANGE, "too large lease TTL"],
   watchCanceled: [CANCELLED, "watch canceled"],
 
@@ -56,14 +51,11 @@ const TABLE = {
     "grpc: received message larger than max",
   ],
 
-  userNotFound: [FAILED_PRECONDITION, "user name not found"],
-  roleNotFound: [FAILED_PRECONDITION, "role name not found"],
   permissionNotGiven: [INVALID_ARGUMENT, "permission not given"],
   // Only in dkv. After this status, etcd's client for Go logs in again and resumes its watches.
   loginEnded: [UNAVAILABLE, "invalid auth token"],
   invalidAuthManagement: [INVALID_ARGUMENT, "invalid auth management"],
 
-  noLeader: [UNAVAILABLE, "no leader"],
   notLeader: [FAILED_PRECONDITION, "not leader"],
   leaderChanged: [UNAVAILABLE, "leader changed"],
   badLeaderTransferee: [FAILED_PRECONDITION, "bad leader transferee"],
@@ -85,25 +77,10 @@ const TABLE = {
   sessionExpired: [UNKNOWN, "mutex: session is expired"],
 } as const satisfies Record<string, Row>;
 
-/** Messages without the prefix `etcdserver: `. */
-const BARE_REGEXP = /^(election:|mutex:|grpc:|"leader") /;
-
-/** An error of the etcd v3 API. */
-export class EtcdError extends Error {
-  override name = "EtcdError";
-  readonly code: grpc.status;
-
-  constructor(error: keyof typeof TABLE | Row, suffix = "") {
-    const [code, text] = typeof error === "string" ? TABLE[error] : error;
-    super(`${BARE_REGEXP.test(text) ? "" : "etcdserver: "}${text}${suffix}`);
-    this.code = code;
-  }
-}
-
 /** dkv's errors that have an equivalent in etcd. The other errors keep their own status and message. */
-const EQUIVALENTS: Readonly<Partial<Record<ErrorCode, Row>>> = {
-  KEY_EMPTY: TABLE.emptyKey,
-  KEY_NOT_FOUND: TABLE.keyNotFound,
+const EQUIVALENTS = {
+  KEY_EMPTY: [INVALID_ARGUMENT, "key is not provided"],
+  KEY_NOT_FOUND: [INVALID_ARGUMENT, "key not found"],
   KEY_TOO_LARGE: TABLE.requestTooLarge,
   VALUE_TOO_LARGE: TABLE.requestTooLarge,
   REQUEST_TOO_LARGE: TABLE.requestTooLarge,
@@ -111,17 +88,20 @@ const EQUIVALENTS: Readonly<Partial<Record<ErrorCode, Row>>> = {
     OUT_OF_RANGE,
     "mvcc: required revision is a future revision",
   ],
-  REVISION_COMPACTED: TABLE.compacted,
-  LEASE_NOT_FOUND: TABLE.leaseNotFound,
+  REVISION_COMPACTED: [
+    OUT_OF_RANGE,
+    "mvcc: required revision has been compacted",
+  ],
+  LEASE_NOT_FOUND: [NOT_FOUND, "requested lease not found"],
   LEASE_EXISTS: [FAILED_PRECONDITION, "lease already exists"],
-  TOO_MANY_OPERATIONS: TABLE.tooManyOps,
+  TOO_MANY_OPERATIONS: [INVALID_ARGUMENT, "too many operations in txn request"],
   DUPLICATE_KEY: [INVALID_ARGUMENT, "duplicate key given in txn request"],
   DEADLINE_EXCEEDED: [UNAVAILABLE, "request timed out"],
   OUTCOME_UNKNOWN: [
     UNAVAILABLE,
     "request timed out, possibly due to previous leader failure",
   ],
-  NO_LEADER: TABLE.noLeader,
+  NO_LEADER: [UNAVAILABLE, "no leader"],
   // Not etcd's `notLeader`: its status, FAILED_PRECONDITION, would keep clients from retrying.
   NOT_LEADER: TABLE.leaderChanged,
   SHUTTING_DOWN: [UNAVAILABLE, "server stopped"],
@@ -134,10 +114,10 @@ const EQUIVALENTS: Readonly<Partial<Record<ErrorCode, Row>>> = {
   QUOTA_EXCEEDED: TABLE.noSpace,
   USER_NAME_EMPTY: [INVALID_ARGUMENT, "user name is empty"],
   USER_EXISTS: [FAILED_PRECONDITION, "user name already exists"],
-  USER_NOT_FOUND: TABLE.userNotFound,
+  USER_NOT_FOUND: [FAILED_PRECONDITION, "user name not found"],
   ROLE_NAME_EMPTY: [INVALID_ARGUMENT, "role name is empty"],
   ROLE_EXISTS: [FAILED_PRECONDITION, "role name already exists"],
-  ROLE_NOT_FOUND: TABLE.roleNotFound,
+  ROLE_NOT_FOUND: [FAILED_PRECONDITION, "role name not found"],
   ROLE_NOT_GRANTED: [FAILED_PRECONDITION, "role is not granted to the user"],
   PERMISSION_NOT_GRANTED: [
     FAILED_PRECONDITION,
@@ -155,15 +135,32 @@ const EQUIVALENTS: Readonly<Partial<Record<ErrorCode, Row>>> = {
   AUTH_TOKEN_INVALID: [UNAUTHENTICATED, "invalid auth token"],
   PERMISSION_DENIED: [PERMISSION_DENIED, "permission denied"],
   DATA_CORRUPT: [DATA_LOSS, "corrupt cluster"],
-};
+} as const satisfies Partial<Record<ErrorCode, Row>>;
+
+const ROWS = { ...TABLE, ...EQUIVALENTS };
+
+/** Messages without the prefix `etcdserver: `. */
+const BARE_REGEXP = /^(election:|mutex:|grpc:|"leader") /;
+
+/** An error of the etcd v3 API. */
+export class EtcdError extends Error {
+  override name = "EtcdError";
+  readonly code: grpc.status;
+
+  constructor(error: keyof typeof ROWS, suffix = "") {
+    const [code, text] = ROWS[error];
+    super(`${BARE_REGEXP.test(text) ? "" : "etcdserver: "}${text}${suffix}`);
+    this.code = code;
+  }
+}
 
 /** The gRPC status that etcd has for an error. dkv's errors also have their own code in the trailer `dkv-code`. */
 export function etcdStatus(error: DkvError | EtcdError): grpc.ServiceError {
   if (error instanceof EtcdError) return grpcStatus(error);
   const { code, cause } = error;
   if (cause instanceof EtcdError) return grpcStatus(cause, code);
-  const row = EQUIVALENTS[code];
-  return row ? grpcStatus(new EtcdError(row), code) : toStatus(error);
+  if (!(code in ROWS)) return toStatus(error);
+  return grpcStatus(new EtcdError(code as keyof typeof ROWS), code);
 }
 
 /**

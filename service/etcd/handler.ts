@@ -18,6 +18,7 @@ import { EtcdError, etcdStatus } from "./errors.ts";
 import type { BackupService } from "../backup_service.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
+import type { NodeHost } from "../../cluster/host.ts";
 
 /** How many member ids are cached; clusters have fewer members. */
 const MEMBER_IDS_MAX = 256;
@@ -25,15 +26,7 @@ const MEMBER_IDS_MAX = 256;
 /** What the handlers need from the node. */
 export interface EtcdOptions extends ApiOptions {
   readonly backups: BackupService;
-  /** The node's database files. */
-  readonly disk: {
-    /** The size of a group's file, and of the data in it. */
-    sizeOf(group: string): { bytes: number; usedBytes: number };
-    /** Returns the free space in all files to the file system. */
-    defragment(): Promise<void>;
-    /** The reason why the node refuses writes at the moment; null if it accepts them. */
-    writeRefusal(): string | null;
-  };
+  readonly host: NodeHost;
 }
 
 /** The context of every handler of the etcd v3 API. */

@@ -7,7 +7,7 @@
 import { type Encoded, mapErrors } from "../../base/bytes.ts";
 import type { KV_METHODS, RangeRequest } from "../../proto/generated/etcd.ts";
 import type { DeleteOperation, TransactRequest } from "../../store/command.ts";
-import type { CallOptions } from "../admission.ts";
+import type { CallOptions, ReadOptions } from "../admission.ts";
 import type { EncodedResponse } from "../server/call.ts";
 import {
   isPlainGet,
@@ -27,18 +27,15 @@ import {
 
 export const KV: EtcdHandlers<typeof KV_METHODS> = {
   Range(request, context, options) {
-    if (isPlainGet(request)) return readKey(request, { context, options });
-    return readRange(request, { context, options, isStream: false })
+    if (isPlainGet(request)) return readKey(request, context, options);
+    return readRange(request, context, options)
       .then((encoded) => responseOf(encoded, context));
   },
 
   /** From etcd 3.7. Unlike there, all options of `Range` work. */
   async *RangeStream(request, context, options) {
-    const response = await readRange(request, {
-      context,
-      options,
-      isStream: true,
-    });
+    const call = { ...options, isStream: true };
+    const response = await readRange(request, context, call);
     if (!("next" in response)) {
       return yield { encoded: encodeRangeChunk(response) };
     }
@@ -53,11 +50,8 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
 
   async Put(request, { service, header }, options) {
     const operation = toPutOperation(request);
-    // A spread would take several times as long.
-    const { caller, timeoutMs, reader } = options;
-    const write = { caller, timeoutMs, reader, writeId: null };
     if (operation.type === "put") {
-      const { revision, previous } = await service.write(operation, write);
+      const { revision, previous } = await service.write(operation, options);
       return { header: header(revision), prevKv: previous };
     }
     // Only transactions have an operation for puts that keep the current value or lease.
@@ -66,7 +60,7 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
       compares: [],
       then: [operation],
       else: [],
-    }, write).catch(async (error) => {
+    }, options).catch(async (error) => {
       // As in etcd, an unknown lease is reported before an unknown key, except inside a transaction.
       if (error.code === "KEY_NOT_FOUND" && operation.lease) {
         await service.timeToLive(operation.lease, options);
@@ -78,11 +72,7 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
   },
 
   DeleteRange: (request, context, options) =>
-    execute(toDeleteOperation(request), {
-      context,
-      options,
-      serializable: false,
-    }),
+    execute(toDeleteOperation(request), context, options),
 
   Txn(request, context, options) {
     const { transactionOperationsMax } = context.config.settings;
@@ -90,7 +80,7 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
     const serializable = [...request.success, ...request.failure].every(
       ({ request }) => request?.type === "requestRange" && request.serializable,
     );
-    return execute(transact, { context, options, serializable });
+    return execute(transact, context, { ...options, serializable });
   },
 
   async Compact({ revision, physical }, { service, admin }, options) {
@@ -98,36 +88,31 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
     // etcd accepts revision 0 as long as nothing has been compacted.
     const { compactRevision } = service.group.store.state;
     if (revision < 0 || revision === 0 && compactRevision > 0) {
-      throw new EtcdError("compacted");
+      throw new EtcdError("REVISION_COMPACTED");
     }
     if (revision === 0) await service.admission.ready(options);
     else await service.compact({ revision }, options);
     if (physical) await service.waitForCompaction(options);
-    return {};
   },
 };
-
-interface Call {
-  readonly context: EtcdContext;
-  readonly options: CallOptions;
-}
 
 /** The most frequent read needs none of the steps of a range, which would double its cost. */
 function readKey(
   { key, serializable }: RangeRequest,
-  { context, options }: Call,
+  context: EtcdContext,
+  { caller, timeoutMs, reader }: CallOptions,
 ): Promise<EncodedResponse> {
-  const { caller, timeoutMs, reader } = options;
   return context.service.getAs(
     key,
-    { caller, timeoutMs, reader, serializable, revision: 0 },
+    { caller, timeoutMs, reader, serializable },
     (entry) => ({ encoded: encodeKeyResponse(context.header(), entry) }),
   );
 }
 
 function readRange(
   request: RangeRequest,
-  { context, options, isStream }: Call & { isStream: boolean },
+  context: EtcdContext,
+  { isStream = false, ...options }: CallOptions & { isStream?: boolean },
 ): Promise<Encoded> {
   // As in etcd, a negative revision means the current revision, except inside a transaction.
   const asked = toRangeOperation(request);
@@ -146,11 +131,11 @@ function readRange(
 
 async function execute(
   request: TransactRequest | DeleteOperation,
-  { context, options, serializable }: Call & { serializable: boolean },
+  context: EtcdContext,
+  options: ReadOptions,
 ): Promise<EncodedResponse> {
   const encoded = await context.service.execute(request, {
     ...options,
-    serializable,
     layout: (result, ranges) =>
       resultLayout(result, { ranges, header: context.header(result.revision) }),
   });

@@ -47,13 +47,9 @@ export function encodeKeyResponse(
   entry: StoredEntry | null,
 ): Pieces {
   const kvs = entry === null ? [] : [entry];
+  const response = { header, kvs, more: false, count: kvs.length };
   writer.reset();
-  etcd.writeRangeResponse(writer, {
-    header,
-    kvs,
-    more: false,
-    count: kvs.length,
-  });
+  etcd.writeRangeResponse(writer, response);
   return [writer.finish()];
 }
 
@@ -72,11 +68,8 @@ export function* rangeLayout(
   );
   const entries = { length: bytes, pieces: () => pages().map(rangePage) };
   return isStream
-    ? [
-      entries,
-      encode(etcd.writeRangeResponse, { header, kvs: [], more, count }),
-    ]
-    : [headerPiece(header), entries, rangeEnd({ more, count })];
+    ? [entries, rangeFields({ header, more, count })]
+    : [rangeFields({ header }), entries, rangeFields({ more, count })];
 }
 
 /** Makes a `RangeStreamResponse` of pieces of {@linkcode rangeLayout}. */
@@ -131,19 +124,16 @@ function* responseOf(
     }
     case "range":
       return [
-        headerPiece(header),
+        rangeFields({ header }),
         entries(result.entries, rangePage),
-        rangeEnd(selection ?? result),
+        rangeFields(selection ?? result),
       ];
     case "transact": {
       const first = { header, succeeded: result.succeeded, responses: [] };
       const parts: Parts[] = [[encode(etcd.writeTxnResponse, first)]];
       for (const one of result.results) {
-        const response = yield* responseOf(
-          one,
-          headerOf(one, context),
-          context,
-        );
+        const own = headerOf(one, context);
+        const response = yield* responseOf(one, own, context);
         const field = RESPONSE_OP[one.type as keyof typeof RESPONSE_OP];
         parts.push(nested(TXN_RESPONSES, nested(field, response)));
       }
@@ -171,17 +161,11 @@ function hasChanged(result: OperationResult): boolean {
   return result.type === "put" || result.type === "modify";
 }
 
-function headerPiece(header: etcd.ResponseHeader): Uint8Array {
-  return encode(etcd.writeRangeResponse, {
-    header,
-    kvs: [],
-    more: false,
-    count: 0,
-  });
-}
-
-function rangeEnd({ more, count }: { more: boolean; count: number }) {
-  return encode(etcd.writeRangeResponse, { kvs: [], more, count });
+/** A piece of a `RangeResponse` without entries. */
+function rangeFields(
+  { header, more = false, count = 0 }: Partial<etcd.RangeResponse>,
+): Uint8Array {
+  return encode(etcd.writeRangeResponse, { header, kvs: [], more, count });
 }
 
 function rangePage(kvs: Entries): Uint8Array {
@@ -291,17 +275,18 @@ export function splitEvents(
 
 // ------------------------------------------------------------------ Lease
 
-/** Encodes a list that can have a million elements. `write` gets one slice of the list per step. */
-export function* encodeList<T>(
+/** Encodes a list that can have a million elements. Each step writes a message with one slice of the list. */
+export function* encodeList<T, Message>(
   steps: Steps<readonly T[]>,
-  write: (writer: Writer, slice: T[]) => void,
+  write: (writer: Writer, message: Message) => void,
+  messageOf: (slice: T[]) => Message,
 ): Steps<Pieces> {
   const list = yield* steps;
   const pieces: Uint8Array[] = [];
   for (let at = 0; at < list.length; at += KEYS_PER_STEP) {
     if (at > 0) yield;
     writer.reset();
-    write(writer, list.slice(at, at + KEYS_PER_STEP));
+    write(writer, messageOf(list.slice(at, at + KEYS_PER_STEP)));
     pieces.push(writer.finish());
   }
   return pieces;

@@ -5,7 +5,7 @@
  */
 
 import { lengthOf } from "../../base/bytes.ts";
-import { hasCode } from "../../base/errors.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { encode } from "../../base/protobuf.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
@@ -17,8 +17,6 @@ import { EtcdError } from "./errors.ts";
 import type { EtcdHandlers } from "./handler.ts";
 import { encodeList } from "./large_responses.ts";
 
-/** How the read queue treats an encoded list. */
-const LIST = { kind: "range", bytesOf: lengthOf } as const;
 const SECOND_MS = 1000;
 
 /**
@@ -43,20 +41,16 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
       TTL_ELECTIONS_MIN * electionTicksMin * tickMs / SECOND_MS,
     );
     const ttlMs = Math.max(TTL, secondsMin) * SECOND_MS;
-    const granted = await service.write(
-      { type: "grant", lease: ID, ttlMs },
-      options,
-    );
+    const grant = { type: "grant", lease: ID, ttlMs } as const;
+    const granted = await service.write(grant, options);
     return { ID: granted.lease, TTL: toSeconds(granted.ttlMs), error: "" };
   },
 
   async LeaseRevoke({ ID }, { service, header }, options) {
-    if (ID === 0n) await refuseZero(service, options);
-    const { revision } = await service.write(
-      { type: "revoke", lease: ID },
-      options,
-    );
-    return { header: header(revision) };
+    const revoked = await service.write({ type: "revoke", lease: ID }, options)
+      .catch(nullIfMissing(service, options));
+    if (revoked !== null) return { header: header(revoked.revision) };
+    throw new DkvError("LEASE_NOT_FOUND", `Lease ${ID} does not exist`);
   },
 
   /** As in etcd, the response for a lease that does not exist has a TTL of 0. */
@@ -70,11 +64,9 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
       async renew(request) {
         if (request instanceof InvalidRequest) throw request.error;
         const { ID } = request;
-        const lease = await (ID === 0n
-          ? refuseZero(service, options)
-          : service.write({ type: "keepAlive", lease: ID }, options)).catch(
-            nullIfNotFound,
-          );
+        const renewal = { type: "keepAlive", lease: ID } as const;
+        const lease = await service.write(renewal, options)
+          .catch(nullIfMissing(service, options));
         return { header: header(), ID, TTL: toSeconds(lease?.ttlMs ?? 0) };
       },
     });
@@ -83,24 +75,23 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
   /** As in etcd, a lease that does not exist has a TTL of -1. */
   async LeaseTimeToLive({ ID, keys }, context, options) {
     const { service } = context;
-    const lease =
-      await (ID === 0n
-        ? refuseZero(service, options)
-        : service.timeToLive(ID, options)).catch(nullIfNotFound);
+    const lease = await service.timeToLive(ID, options)
+      .catch(nullIfMissing(service, options));
     const missing = { ID, TTL: -1, grantedTTL: 0, keys: [] };
     if (lease === null) return missing;
     const TTL = toSeconds(lease.remainingMs);
     const response = { ...missing, TTL, grantedTTL: toSeconds(lease.ttlMs) };
     if (!keys) return response;
     const write = etcd.writeLeaseTimeToLiveResponse;
-    const steps = () =>
-      encodeList(
-        lease.keys(),
-        (writer, keys) =>
-          write(writer, { ID: 0n, TTL: 0, grantedTTL: 0, keys }),
-      );
-    const list = await service.reads.runSteps(steps, { ...options, ...LIST })
-      .catch(nullIfNotFound);
+    const sliceOf = (keys: string[]) => ({
+      ID: 0n,
+      TTL: 0,
+      grantedTTL: 0,
+      keys,
+    });
+    const steps = () => encodeList(lease.keys(), write, sliceOf);
+    const list = await service.reads.runSteps(steps, options, lengthOf)
+      .catch(nullIfMissing(service, options));
     if (list === null) return missing;
     const header = visibleTo(options.caller, context).header();
     return { encoded: [encode(write, { header, ...response }), ...list] };
@@ -110,32 +101,24 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
     const { service } = context;
     const ids = await service.leases(options);
     const write = etcd.writeLeaseLeasesResponse;
-    const steps = () =>
-      encodeList(
-        ids(),
-        (writer, slice) =>
-          write(writer, { leases: slice.map((ID) => ({ ID })) }),
-      );
-    const list = await service.reads.runSteps(steps, { ...options, ...LIST });
+    const sliceOf = (some: bigint[]) => ({
+      leases: some.map((ID) => ({ ID })),
+    });
+    const steps = () => encodeList(ids(), write, sliceOf);
+    const list = await service.reads.runSteps(steps, options, lengthOf);
     const header = visibleTo(options.caller, context).header();
     return { encoded: [encode(write, { header, leases: [] }), ...list] };
   },
 };
 
-/** No lease has the id 0, but the response to a request for that id needs a permission, too. */
-async function refuseZero(
-  service: KeyValueService,
-  options: CallOptions,
-): Promise<never> {
-  await service.admission.authorize({ type: "inspect" }, options);
-  throw new EtcdError("leaseNotFound");
-}
-
-function nullIfNotFound(error: unknown): null {
-  if (error instanceof EtcdError || hasCode(error, "LEASE_NOT_FOUND")) {
+/** Catches the error for a missing lease. No lease has the id 0, but the response to that id needs a permission, too. */
+function nullIfMissing(service: KeyValueService, options: CallOptions) {
+  return async (error: unknown) => {
+    if (hasCode(error, "LEASE_INVALID")) {
+      await service.admission.authorize({ type: "inspect" }, options);
+    } else if (!hasCode(error, "LEASE_NOT_FOUND")) throw error;
     return null;
-  }
-  throw error;
+  };
 }
 
 function toSeconds(ms: number): number {

@@ -13,6 +13,7 @@ import { isLease } from "../../proto/formats/deadline.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
 import type {
   Compare,
+  DeleteOperation,
   Key,
   Operation,
   StoredEntry,
@@ -72,17 +73,12 @@ function clientOf(
 
 export const LOCK: EtcdHandlers<typeof etcd.LOCK_METHODS> = {
   async Lock(request, context, options) {
-    const { key } = await acquire(
-      { ...request, value: null },
-      context,
-      options,
-    );
-    return { key };
+    const place = await acquire({ ...request, value: null }, context, options);
+    return { key: place.key };
   },
 
   async Unlock({ key }, { service }, options) {
     await service.write(deletionOf(key), options);
-    return {};
   },
 };
 
@@ -99,24 +95,15 @@ export const ELECTION: EtcdHandlers<typeof etcd.ELECTION_METHODS> = {
 
   async Proclaim({ leader, value }, context, options) {
     if (leader === null) throw new EtcdError("missingLeaderKey");
-    const { key, rev, lease } = leader;
-    await proclaim(clientOf(context, options), {
-      key,
-      createRevision: rev,
-      lease,
-    }, value);
-    return {};
+    const position = { ...leader, createRevision: leader.rev };
+    await proclaim(clientOf(context, options), position, value);
   },
 
   async Resign({ leader }, context, options) {
     if (leader === null) throw new EtcdError("missingLeaderKey");
     const { key, rev } = leader;
-    await writeIf(
-      clientOf(context, options),
-      createdAt(key, rev),
-      deletionOf(key),
-    );
-    return {};
+    const client = clientOf(context, options);
+    await writeIf(client, createdAt(key, rev), deletionOf(key));
   },
 
   async Leader({ name }, context, options) {
@@ -208,17 +195,11 @@ async function acquire(
   const client = clientOf(context, call);
   const { service, write } = client;
   const prefix = prefixOf(request.name);
-  await service.admission.authorize(
-    { type: "read", range: rangeWith(prefix) },
-    write,
-  );
+  const access = { type: "read", range: rangeWith(prefix) } as const;
+  await service.admission.authorize(access, write);
   const isOwnLease = request.lease === 0n;
-  const lease = isOwnLease
-    ? (await service.write(
-      { type: "grant", lease: 0n, ttlMs: SESSION_TTL_MS },
-      write,
-    )).lease
-    : request.lease;
+  const grant = { type: "grant", lease: 0n, ttlMs: SESSION_TTL_MS } as const;
+  const { lease } = isOwnLease ? await service.write(grant, write) : request;
   // If a renewal fails, the lease lasts for two more attempts.
   const renew = () =>
     service.write({ type: "keepAlive", lease }, write).catch(() => {});
@@ -235,10 +216,8 @@ async function acquire(
       return persist(attempt, signal);
     });
     mayBeQueued = true;
-    const end = await persist(
-      () => waitUntilFirst(client, place, signal),
-      signal,
-    );
+    const wait = () => waitUntilFirst(client, place, signal);
+    const end = await persist(wait, signal);
     if (signal.aborted) throw new EtcdError("watchCanceled");
     if (end === "lost") throw new EtcdError("sessionExpired");
     return place;
@@ -321,15 +300,19 @@ async function enqueue(
   return place;
 }
 
-/** Changes the value of a key. Throws if the key has left the queue. */
+/**
+ * Changes the value of a key. Throws if the key has left the queue. With the lease 0, the key keeps its lease:
+ * otherwise it would leave the queue, and a second leader would be elected.
+ */
 async function proclaim(
   client: LockClient,
-  position: Position,
+  { key, lease, createRevision }: Position,
   value: Uint8Array,
 ): Promise<void> {
-  const isQueued = createdAt(position.key, position.createRevision);
-  const { succeeded } = await writeIf(client, isQueued, putOf(position, value));
-  if (!succeeded) throw new EtcdError("electionNotLeader");
+  const flags = { ignoreLease: !lease, ignoreValue: false, prevKv: false };
+  const put = toPutOperation({ key, value, lease, ...flags });
+  const result = await writeIf(client, createdAt(key, createRevision), put);
+  if (!result.succeeded) throw new EtcdError("electionNotLeader");
 }
 
 async function firstOf(
@@ -354,29 +337,9 @@ function prefixOf(name: Key): Key {
 
 function writeIf(client: LockClient, compare: Compare, then: Operation) {
   const branches = { compares: [compare], then: [then], else: [] };
-  return client.service.write(
-    { type: "transact", ...branches },
-    client.write,
-  );
+  return client.service.write({ type: "transact", ...branches }, client.write);
 }
 
-/** With the lease 0, the key keeps its lease: otherwise it would leave the queue, and a second leader would be elected. */
-function putOf(
-  { key, lease }: Pick<Ticket, "key" | "lease">,
-  value: Uint8Array,
-) {
-  const flags = {
-    ignoreLease: lease === 0n,
-    ignoreValue: false,
-    prevKv: false,
-  };
-  return toPutOperation({ key, value, lease, ...flags });
-}
-
-function deletionOf(key: Key) {
-  return {
-    type: "delete",
-    range: rangeOf(key),
-    returnPrevious: false,
-  } as const;
+function deletionOf(key: Key): DeleteOperation {
+  return { type: "delete", range: rangeOf(key), returnPrevious: false };
 }

@@ -21,17 +21,17 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
 
   /** Needs the role root, as in etcd 3.5.30. Monitoring calls it all the time, so it isn't audited. */
   async Status(_request, context, options) {
-    const { service, admin, memberId, disk } = context;
+    const { service, admin, memberId, host } = context;
     await admin.authorize("read the status", options);
     const { id, core, store, configuration, member } = service.group;
-    const { bytes, usedBytes } = disk.sizeOf(id);
+    const { bytes = 0, usedBytes = 0 } = host.replicas.get(id)?.disk.rows ?? {};
     const errors = alarmsOf(context).map(({ memberID, alarm, cause }) => {
       // etcd prints the message in protobuf's text format, which omits zeros.
       const member = memberID === 0n ? "" : `memberID:${memberID} `;
       return `${member}alarm:${alarm.toUpperCase()} ${cause ?? ""}`;
     });
     if (service.leader === "") {
-      errors.unshift(new EtcdError("noLeader").message);
+      errors.unshift(new EtcdError("NO_LEADER").message);
     }
     return {
       header: context.header(),
@@ -51,10 +51,9 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
     };
   },
 
-  async Defragment(_request, { admin, disk }, options) {
+  async Defragment(_request, { admin, host }, options) {
     await admin.administer("defragment the store", options);
-    await disk.defragment();
-    return {};
+    await host.maintenance.defragment();
   },
 
   /** dkv cannot be downgraded to an older etcd, so no version is a valid target. */
@@ -122,19 +121,13 @@ export const ON_A_REPLICA: EtcdHandlers<Pick<Methods, ReplicaMethod>> = {
     };
   },
 
-  async MoveLeader(
-    { targetID },
-    { service, admin, nodeId, memberId },
-    options,
-  ) {
+  async MoveLeader({ targetID }, { service, admin, memberId }, options) {
     await admin.authorize("transfer the leadership", options);
-    if (service.leader !== nodeId) throw new EtcdError("notLeader");
-    const members = await admin.members({ ...options, serializable: true });
-    const target = members.find((member) =>
+    if (!service.isLeader) throw new EtcdError("notLeader");
+    const target = admin.membership.list().find((member) =>
       memberId(member.nodeId) === targetID && !member.isLearner
     );
     if (target === undefined) throw new EtcdError("badLeaderTransferee");
     await service.transferLeadership(target.nodeId, options);
-    return {};
   },
 };

@@ -12,7 +12,7 @@ import * as etcd from "../../proto/generated/etcd.ts";
 import { addService, loadProtos } from "../grpc/proto.ts";
 import { serve } from "../server/handler.ts";
 import type { Route } from "../server/http_routes.ts";
-import { ownAlarmsOf } from "./alarms.ts";
+import { alarmsOf } from "./alarms.ts";
 import { serveAuth } from "./auth.ts";
 import { CLUSTER } from "./cluster.ts";
 import { asLockStatus } from "./errors.ts";
@@ -23,7 +23,7 @@ import { LEASE } from "./lease.ts";
 import { ELECTION, LOCK } from "./lock_election.ts";
 import { ON_A_REPLICA, ON_ANY_NODE } from "./maintenance.ts";
 import { withSizeLimits } from "./request_size.ts";
-import { resumable, WATCH } from "./watch.ts";
+import { resumable, serveWatch } from "./watch.ts";
 import AUTH_PROTO from "../../proto/etcd/auth.proto" with { type: "text" };
 import ELECTION_PROTO from "../../proto/etcd/election.proto" with {
   type: "text",
@@ -64,7 +64,7 @@ export function addEtcdServices(
   const { requestBytesMax } = options.config.settings;
   addService(server, [
     ...serve(etcd.KV_METHODS, context, KV),
-    ...serve(etcd.WATCH_METHODS, forWatches, WATCH),
+    ...serve(etcd.WATCH_METHODS, forWatches, { Watch: serveWatch }),
     ...serve(etcd.LEASE_METHODS, context, LEASE),
     // As in etcd, the headers of this service have no revision.
     ...serve(etcd.CLUSTER_METHODS, memberContext(context, 0), CLUSTER),
@@ -78,7 +78,7 @@ export function addEtcdServices(
   return {
     definitions,
     gateway: gatewayRoute(services),
-    alarms: () => ownAlarmsOf(context).map(({ alarm }) => alarm.toUpperCase()),
+    alarms: () => alarmsOf(context, []).map(({ alarm }) => alarm.toUpperCase()),
     stop: () =>
       stopping.abort(
         new DkvError("SHUTTING_DOWN", "The node is shutting down"),

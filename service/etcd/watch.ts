@@ -25,8 +25,7 @@ import { EtcdError, etcdStatus } from "./errors.ts";
 import { EMPTY_WATCH_RESPONSE } from "./large_responses.ts";
 import { toRange } from "./convert.ts";
 import { interrupted, type Receiver, WatchWriter } from "./watch_writer.ts";
-import type { WatchEvent } from "../../store.ts";
-import type { Watch } from "../../store/watch.ts";
+import { RecentMap } from "../../base/recent_map.ts";
 
 type WatchCall = DuplexStream<etcd.WatchRequest, etcd.WatchResponse>;
 /** Chosen by the client or the node: a number if it is a safe integer, otherwise a bigint. */
@@ -61,8 +60,6 @@ const REFUSALS: Readonly<Partial<Record<ErrorCode, string>>> = {
 };
 const DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream";
 
-export const WATCH = { Watch: serveStream };
-
 /** etcd's client for Go gives up a watch after "no leader", and resumes it after "leader changed". */
 export function resumable(error: unknown): unknown {
   const isResumed = hasCode(error, "NO_LEADER") &&
@@ -78,11 +75,11 @@ function cancelReasonOf(error: unknown): string {
   }`;
 }
 
-function serveStream(
+export function serveWatch(
   call: WatchCall,
-  options: { context: EtcdContext; caller: Caller },
+  { context, caller }: { context: EtcdContext; caller: Caller },
 ): void {
-  const stream = new EtcdWatchStream(call, options);
+  const stream = new EtcdWatchStream(call, context, caller);
   const begin = limitInFlight(call);
   let last = Promise.resolve();
   call.on("data", (request) => {
@@ -102,7 +99,7 @@ class EtcdWatchStream {
   readonly #writer: WatchWriter;
   readonly #watches = new Map<WatchId, Entry>();
   /** Ids of watches that the node has ended. As in etcd, they stay in use until canceled. */
-  readonly #ended = new Set<WatchId>();
+  readonly #ended = new RecentMap<WatchId, true>(ENDED_IDS_MAX);
   /** The id of the next watch whose client chooses no id, unless the id is in use. */
   #nextId = 0;
   /** When the node last began to catch up for a new watch. */
@@ -112,16 +109,12 @@ class EtcdWatchStream {
   #progressPoll: ReturnType<typeof setTimeout> | undefined;
   #progressTimer: ReturnType<typeof setInterval> | undefined;
 
-  constructor(
-    call: WatchCall,
-    { context, caller }: { context: EtcdContext; caller: Caller },
-  ) {
+  constructor(call: WatchCall, context: EtcdContext, caller: Caller) {
     this.#call = call;
     this.#caller = caller;
     this.#requiresLeader = requiresLeader(call);
     this.#context = context;
-    const fail = (error: Error) => this.fail(error);
-    this.#writer = new WatchWriter(call, { context, fail });
+    this.#writer = new WatchWriter(call, context, (error) => this.fail(error));
   }
 
   /** Resolves when the response has been sent. */
@@ -134,7 +127,9 @@ class EtcdWatchStream {
       );
     } else if (request?.type === "cancelRequest") {
       this.#writer.whenFree(() => this.#cancel(request.watchId));
-    } else if (request?.type === "progressRequest") this.#requestProgress();
+    } else if (request?.type === "progressRequest") {
+      if (this.#progressPoll === undefined) this.#pollProgress();
+    }
     // As in etcd, any other request is ignored.
   }
 
@@ -153,7 +148,7 @@ class EtcdWatchStream {
     // A client that requires a leader gives up only when its new stream finds none either.
     const givesUp = hasCode(error, "NO_LEADER") && this.#watches.size === 0 &&
       this.#requiresLeader;
-    const reason = givesUp ? new EtcdError("noLeader") : resumable(error);
+    const reason = givesUp ? new EtcdError("NO_LEADER") : resumable(error);
     this.stop();
     this.#call.emit("error", this.#context.toStatus(reason));
   }
@@ -161,7 +156,7 @@ class EtcdWatchStream {
   async #create(request: etcd.WatchCreateRequest): Promise<void> {
     const { startRevision: fromRevision, fragment, progressNotify } = request;
     if (fromRevision < 0) {
-      return this.#refuse(new EtcdError("compacted").message);
+      return this.#refuse(new EtcdError("REVISION_COMPACTED").message);
     }
     const unknown = request.filters.find((one) => typeof one === "number");
     if (unknown !== undefined) {
@@ -185,7 +180,7 @@ class EtcdWatchStream {
     const watchId = this.#chooseId(request.watchId);
     if (watchId === null) return this.#refuse(DUPLICATE_ID);
     // No event is delivered before this function returns, so the response below is sent first.
-    const watch = this.#open(watchId, { request, range });
+    const watch = this.#open(watchId, request, range);
     this.#watches.set(watchId, {
       watchId,
       watch,
@@ -214,18 +209,7 @@ class EtcdWatchStream {
     return this.#watches.has(watchId) || this.#ended.has(watchId);
   }
 
-  /** Keeps the id of a watch that the node has ended; drops the oldest id beyond a limit. */
-  #keepEnded(watchId: WatchId): void {
-    this.#watches.delete(watchId);
-    this.#ended.add(watchId);
-    const [oldest] = this.#ended;
-    if (this.#ended.size > ENDED_IDS_MAX) this.#ended.delete(oldest!);
-  }
-
-  #open(
-    watchId: WatchId,
-    { request, range }: { request: etcd.WatchCreateRequest; range: KeyRange },
-  ): Watch {
+  #open(watchId: WatchId, request: etcd.WatchCreateRequest, range: KeyRange) {
     return this.#context.service.watch({
       caller: this.#caller,
       range,
@@ -234,7 +218,14 @@ class EtcdWatchStream {
       noPuts: request.filters.includes("noput"),
       noDeletes: request.filters.includes("nodelete"),
       hasRoom: () => this.#writer.hasRoom(watchId),
-      deliver: (events, through) => this.#deliver(watchId, { events, through }),
+      deliver: (events, through) => {
+        const entry = this.#watches.get(watchId)!;
+        if (!this.#writer.deliver(entry, events, through)) return false;
+        entry.isQuiet = false;
+        const last = events.at(-1);
+        if (last !== undefined) entry.resumeRevision = last.modRevision + 1;
+        return true;
+      },
       progressed: (revision) => {
         // etcd sends no progress that a client didn't ask for, and programs may take it for a change.
         // So only a watch that would otherwise end at its next reconnect gets it.
@@ -247,42 +238,29 @@ class EtcdWatchStream {
         if (isNeeded) this.#reportProgress(watchId, revision);
       },
       isPatient: !this.#requiresLeader,
-      cancel: (error, compactRevision) =>
-        this.#onEnded(watchId, { error, compactRevision }),
+      cancel: (error, revision) => this.#onEnded(watchId, error, revision),
     });
   }
 
-  #onEnded(
-    watchId: WatchId,
-    { error, compactRevision }: { error: DkvError; compactRevision: number },
-  ): void {
+  #onEnded(watchId: WatchId, error: DkvError, compactRevision: number): void {
     if (this.#writer.isSending(watchId)) return this.fail(interrupted());
-    const response = { watchId, canceled: true };
-    switch (error.code) {
-      case "REVISION_COMPACTED":
-        this.#keepEnded(watchId);
-        return this.#write({ ...response, compactRevision }, 0);
-      case "PERMISSION_DENIED":
-        this.#keepEnded(watchId);
-        return this.#write(
-          { ...response, cancelReason: cancelReasonOf(error) },
-          0,
-        );
-      case "AUTH_REQUIRED":
-      case "AUTH_TOKEN_INVALID":
-        return this.fail(new EtcdError("loginEnded"));
-      default:
-        this.fail(error);
+    const { code } = error;
+    if (code === "AUTH_REQUIRED" || code === "AUTH_TOKEN_INVALID") {
+      return this.fail(new EtcdError("loginEnded"));
     }
+    const isCompacted = code === "REVISION_COMPACTED";
+    if (!isCompacted && code !== "PERMISSION_DENIED") return this.fail(error);
+    this.#watches.delete(watchId);
+    this.#ended.set(watchId, true);
+    const reason = isCompacted
+      ? { compactRevision }
+      : { cancelReason: cancelReasonOf(error) };
+    this.#write({ watchId, canceled: true, ...reason }, 0);
   }
 
   #refuse(cancelReason: string): void {
-    this.#write({
-      watchId: NO_WATCH,
-      created: true,
-      canceled: true,
-      cancelReason,
-    });
+    const refused = { created: true, canceled: true, cancelReason };
+    this.#write({ watchId: NO_WATCH, ...refused });
   }
 
   #cancel(watchId: WatchId): void {
@@ -293,20 +271,6 @@ class EtcdWatchStream {
     this.#write({ watchId, canceled: true });
   }
 
-  // ---------------------------------------------------------------- events
-
-  #deliver(
-    watchId: WatchId,
-    { events, through }: { events: readonly WatchEvent[]; through: number },
-  ): boolean {
-    const entry = this.#watches.get(watchId)!;
-    if (!this.#writer.deliver(entry, { events, through })) return false;
-    entry.isQuiet = false;
-    const last = events.at(-1);
-    if (last !== undefined) entry.resumeRevision = last.modRevision + 1;
-    return true;
-  }
-
   // ---------------------------------------------------------------- progress
 
   /**
@@ -314,10 +278,6 @@ class EtcdWatchStream {
    * there is no response without a watch, or before the start revision of a watch: a client that resumed from
    * the reported revision would get changes that it didn't ask for.
    */
-  #requestProgress(): void {
-    if (this.#progressPoll === undefined) this.#pollProgress();
-  }
-
   #pollProgress(): void {
     this.#progressPoll = undefined;
     let revision = this.#context.service.revision;
@@ -326,10 +286,8 @@ class EtcdWatchStream {
       if (revision < fromRevision) return;
       const progress = watch.progress();
       if (progress === null) {
-        this.#progressPoll = setTimeout(
-          () => this.#pollProgress(),
-          PROGRESS_POLL_MS,
-        );
+        const poll = () => this.#pollProgress();
+        this.#progressPoll = setTimeout(poll, PROGRESS_POLL_MS);
         return;
       }
       revision = Math.min(revision, progress);

@@ -28,6 +28,8 @@ import {
   splitEvents,
 } from "./large_responses.ts";
 
+type Events = readonly WatchEvent[];
+
 /** A watch on the stream. */
 export interface Receiver {
   readonly watchId: etcd.WatchResponse["watchId"];
@@ -50,7 +52,8 @@ export class WatchWriter {
 
   constructor(
     call: DuplexStream<unknown, etcd.WatchResponse>,
-    { context, fail }: { context: EtcdContext; fail: (error: Error) => void },
+    context: EtcdContext,
+    fail: (error: Error) => void,
   ) {
     this.#call = call;
     this.#context = context;
@@ -84,16 +87,13 @@ export class WatchWriter {
   }
 
   /** See `WatchOptions.deliver`. */
-  deliver(
-    to: Receiver,
-    { events, through }: { events: readonly WatchEvent[]; through: number },
-  ): boolean {
+  deliver(to: Receiver, events: Events, through: number): boolean {
     const { watchId } = to;
     if (!this.hasRoom(watchId)) return false;
     const hasMore = isPart(events, through);
     const header = this.#context.header(hasMore ? through + 1 : through);
     if (!to.fragment && (hasMore || to.large !== undefined)) {
-      return this.#deliverPiece(to, { events, header, hasMore });
+      return this.#deliverPiece(to, events, { header, hasMore });
     }
     const fragments = to.fragment
       ? splitEvents(events, this.#context.config.settings.requestBytesMax)
@@ -111,11 +111,8 @@ export class WatchWriter {
   /** A message of gRPC begins with its size. So the parts are first only measured, and then read again. */
   #deliverPiece(
     to: Receiver,
-    { events, header, hasMore }: {
-      events: readonly WatchEvent[];
-      header: etcd.ResponseHeader;
-      hasMore: boolean;
-    },
+    events: Events,
+    { header, hasMore }: { header: etcd.ResponseHeader; hasMore: boolean },
   ): boolean {
     const large = to.large ??= { bytes: 0, isMeasured: false };
     const pieces = encodeEvents(events, EMPTY_WATCH_RESPONSE);

@@ -12,7 +12,6 @@ import {
 } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { isName, LIMITS } from "../../base/limits.ts";
-import { afterChange } from "../../base/outcome.ts";
 import { printable } from "../../store/operations/validate.ts";
 import type { CallOptions } from "../admission.ts";
 import { encode, NO_BYTES, Reader } from "../../base/protobuf.ts";
@@ -32,7 +31,7 @@ import {
   writeTopRequest,
 } from "../../proto/generated/kvstore.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
-import type { MemberInfo } from "../membership.ts";
+import { type MemberInfo, refuse } from "../membership.ts";
 import { joinTops, type Top } from "../top.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
 import type { CallProxy, OwnCall } from "../server/proxy.ts";
@@ -93,10 +92,8 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
     const { admin, service, sampler, nodeId } = context;
     const { caller } = options;
     const members = await admin.members({ ...options, serializable: true });
-    const own = await service.reads.runSteps(
-      () => sampler.top((use) => admin.mayRead(caller, use)),
-      { ...options, kind: "range", bytesOf: () => 0 },
-    );
+    const steps = () => sampler.top((use) => admin.mayRead(caller, use));
+    const own = await service.reads.runSteps(steps, options);
     if (onlyThisNode) return { ...own, missingNodes: [] };
     const others = members.filter((one) =>
       one.isStarted && one.nodeId !== nodeId
@@ -119,10 +116,7 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
 
   ChangeMembers: changeMembers,
 
-  async FinalizeUpgrade(_request, { admin }, options) {
-    await admin.finalizeUpgrade(options);
-    return {};
-  },
+  FinalizeUpgrade: (_, { admin }, options) => admin.finalizeUpgrade(options),
 };
 
 /** The handler that serves the client's database. */
@@ -135,10 +129,8 @@ export const LEADERSHIP: Pick<Handlers, "TransferLeadership"> = {
 export const DATABASES: HandlersOf<typeof DATABASES_METHODS, Context> = {
   ListDatabases: (_request, { admin }, options) => admin.listDatabases(options),
 
-  async ChangeDatabases(request, { admin }, options) {
-    await admin.changeDatabases(request, options);
-    return {};
-  },
+  ChangeDatabases: (request, { admin }, options) =>
+    admin.changeDatabases(request, options),
 };
 
 /**
@@ -148,7 +140,8 @@ export const DATABASES: HandlersOf<typeof DATABASES_METHODS, Context> = {
  */
 export async function* relayBackup(
   proxy: CallProxy,
-  { request, ...call }: Omit<OwnCall, "message"> & { request: BackupRequest },
+  call: Omit<OwnCall, "message">,
+  request: BackupRequest,
 ): AsyncGenerator<Uint8Array> {
   const message = encodeBackupRequest(request);
   const { path } = CLUSTER_METHODS.Backup;
@@ -194,14 +187,9 @@ async function changeMembers(
     await admin.changeMember(nodeId, { type: "remove" }, options);
     return { nodeOptions: [], httpPort: 0, httpHosts: [] };
   } else throw new DkvError("MALFORMED", "The request changes nothing");
-  const members = await afterChange(
-    admin.members({ ...options, serializable: true }),
-    "The members have changed",
-  );
   // A node that etcd's API has invited by its address has no id yet.
-  const nodes = members.filter((one) =>
-    one.address !== null && isName(one.nodeId)
-  )
+  const nodes = admin.membership.list()
+    .filter((one) => one.address !== null && isName(one.nodeId))
     .map((one) => `${one.nodeId}=${one.address}`);
   return {
     nodeOptions: [`--nodes=${nodes}`, ...sharedOptions(config)],
@@ -213,12 +201,9 @@ async function changeMembers(
 function checkId(nodeId: string): void {
   const max = LIMITS.nameCharactersMax;
   if (isName(nodeId)) return;
-  throw new DkvError(
-    "MEMBERSHIP_REFUSED",
-    `${
-      printable(nodeId)
-    } is not a valid id: use 1 to ${max} of a-z 0-9 . _ - and start with a letter or a digit`,
-  );
+  const rule =
+    `use 1 to ${max} of a-z 0-9 . _ - and start with a letter or a digit`;
+  refuse(`${printable(nodeId)} is not a valid id: ${rule}`);
 }
 
 /** The options of `dkv node` for the parts of the configuration that all nodes have in common. */

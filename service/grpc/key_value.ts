@@ -129,8 +129,7 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
       const { ttlMs, keys, ...rest } = await service.timeToLive(lease, options);
       const info = { ...rest, grantedTtlMs: ttlMs, keys: [] };
       if (!withKeys) return info;
-      const call = { ...options, kind: "range", bytesOf: () => 0 } as const;
-      return { ...info, keys: await service.reads.runSteps(keys, call) };
+      return { ...info, keys: await service.reads.runSteps(keys, options) };
     }
     if (withKeys || lease !== 0n) {
       throw new DkvError(
@@ -142,10 +141,7 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
     return { ...info, grantedTtlMs: info.ttlMs, keys: [] };
   },
 
-  async Compact(request, { service }, options) {
-    await service.compact(request, options);
-    return {};
-  },
+  Compact: (request, { service }, options) => service.compact(request, options),
 
   async Restore(request, { admin, service }, options) {
     // Decoding takes time, so the permission comes first.
@@ -154,7 +150,6 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
     const step = readRestoreStep(reader.strict());
     const target = service.database === DEFAULT ? admin : service;
     await target.restore(step, options);
-    return {};
   },
 };
 

@@ -102,8 +102,8 @@ interface RunningOperation {
   readonly startedMs: number;
 }
 
-interface PendingGet extends RunningOperation, GetRequest {
-  readonly type: "get";
+interface PendingGet extends RunningOperation {
+  readonly get: GetRequest;
   /** Null means the node's default. */
   readonly timeoutMs: number | null;
 }
@@ -305,21 +305,11 @@ class PipelineStream {
       throw new DkvError("MALFORMED", `The operation ${id} is empty`);
     }
     if (operation.type === "get" && received.after === 0) {
-      const { type, key, revision, serializable } = operation;
-      checkKey(key);
-      checkRevision(revision);
+      checkKey(operation.key);
+      checkRevision(operation.revision);
       const timeoutMs = received.timeoutMs || null;
       const { startedMs } = sender;
-      return {
-        type,
-        id,
-        bytes,
-        startedMs,
-        timeoutMs,
-        key,
-        revision,
-        serializable,
-      };
+      return { type: "get", id, bytes, startedMs, timeoutMs, get: operation };
     }
     const request: Request = operation.type === "atomicWrite"
       ? toAtomicWrite(operation, service.group.wallMs || Date.now())
@@ -349,9 +339,9 @@ class PipelineStream {
    * because this replica is stale takes the usual way.
    */
   #runParallel(read: PendingGet): boolean {
-    if (read.revision !== 0 || !this.#writer.hasRoom) return false;
+    if (read.get.revision !== 0 || !this.#writer.hasRoom) return false;
     const { group } = this.#context.service;
-    const keys = [read.key];
+    const keys = [read.get.key];
     if (group.hasExpired(keys) || group.hasExpiredLease(keys)) return false;
     const statements = confirmingStatements(group);
     if (statements.length > 0) this.#runGet(read, statements.join(" "));
@@ -364,7 +354,7 @@ class PipelineStream {
     const { caller } = this;
     const byTimeout = new Map<number | null, PendingGet[]>();
     for (const read of gets) {
-      const { key, timeoutMs, serializable } = read;
+      const { timeoutMs, get: { key, serializable } } = read;
       const others = byTimeout.get(timeoutMs);
       const access = { type: "read", range: rangeOf(key) } as const;
       const isEmpty = serializable && !group.isFilled;
@@ -378,7 +368,7 @@ class PipelineStream {
     }
     this.#runGets();
     for (const [timeoutMs, reads] of byTimeout) {
-      const keys = reads.map(({ key }) => key);
+      const keys = reads.map(({ get }) => get.key);
       this.#runWhen(() => admission.ready({ timeoutMs }, keys), reads);
     }
   }
@@ -409,7 +399,7 @@ class PipelineStream {
     try {
       const refusal = this.#bytesRefusal() ?? this.#nodeRefusal();
       if (refusal !== null) throw refusal;
-      const { id, key, revision, serializable } = read;
+      const { id, get: { key, revision, serializable } } = read;
       const entry = this.#context.service.getNow(key, {
         revision,
         serializable,

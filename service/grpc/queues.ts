@@ -26,7 +26,6 @@ import {
 import { readListener, runningRange } from "../../store/queue_listeners.ts";
 import * as reads from "../../store/queue_reads.ts";
 import { type Key, type KeyRange, rangeOf } from "../../store/range.ts";
-import type { Watch } from "../../store/watch.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import type { Context, HandlersOf, StreamCall } from "../server/handler.ts";
@@ -126,7 +125,7 @@ class ListenerStream implements Disposable {
   readonly #base: Key;
   /** Tells this stream from other streams of the same listener. */
   readonly #id = randomInt(1, 2 ** 48);
-  readonly #watches: Watch[] = [];
+  readonly #watches = new DisposableStack();
   /** The revisions of the running keys whose messages are still to be sent, the oldest first. */
   readonly #unsent = new Map<Key, number>();
   /** The delivery of the last message that was sent. */
@@ -206,7 +205,7 @@ class ListenerStream implements Disposable {
   }
 
   #watch(range: KeyRange, onEvent: (event: WatchEvent) => void): void {
-    this.#watches.push(this.#service.watch({
+    const watch = this.#service.watch({
       caller: this.#call.caller,
       range,
       fromRevision: 0,
@@ -221,7 +220,8 @@ class ListenerStream implements Disposable {
             ? new DkvError("UNREACHABLE", "The node was behind. Listen again")
             : error,
         ),
-    }));
+    });
+    this.#watches.defer(watch.stop);
   }
 
   /** Ends the stream if its listener has left, was lost, or has another stream. */
@@ -264,7 +264,7 @@ class ListenerStream implements Disposable {
 
   /** Keeps further messages from a program that may be dead. If that fails, the end of its lease frees them. */
   [Symbol.dispose](): void {
-    for (const watch of this.#watches) watch.stop();
+    this.#watches.dispose();
     const { queue, lease } = this.#request;
     if (!this.#mayBeListening) return;
     const [stream, sentThrough] = [this.#id, this.#sentThrough];

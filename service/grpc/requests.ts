@@ -123,16 +123,12 @@ export function writeIdOf(
 
 /** The log has deadlines in place of TTLs, which count from the Unix time `nowMs`. */
 export function toAtomicWrite(
-  { database, checks, mutations, enqueues }: api.AtomicWriteRequest,
+  request: api.AtomicWriteRequest,
   nowMs: number,
 ): AtomicWriteRequest {
-  return {
-    type: "atomicWrite",
-    database,
-    checks,
-    mutations: mutations.map((one) => toMutation(one, nowMs)),
-    enqueues,
-  };
+  const { database, checks, enqueues } = request;
+  const mutations = request.mutations.map((one) => toMutation(one, nowMs));
+  return { type: "atomicWrite", database, checks, mutations, enqueues };
 }
 
 function toMutation(mutation: api.AtomicMutation, nowMs: number): Mutation {

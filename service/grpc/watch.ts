@@ -98,7 +98,7 @@ class WatchStream {
   /** Opens a watch once this node has applied all writes acknowledged before the request. */
   async #open(request: CreateWatch, isOpening: () => boolean): Promise<void> {
     const { service } = this.#context;
-    const { watchId, fromRevision, withPrevious, noPuts, noDeletes } = request;
+    const { watchId, fromRevision } = request;
     checkTarget(request);
     checkRevision(fromRevision);
     checkCount("number of events to skip", request.skipEvents);
@@ -114,13 +114,11 @@ class WatchStream {
       if (request.andConfirm) queueMicrotask(() => this.confirm(watchId));
     };
     const watch = service.watch({
+      ...request,
       caller,
       range,
       fromRevision,
       skip: request.skipEvents,
-      withPrevious,
-      noPuts,
-      noDeletes,
       hasRoom: () => this.#writer.hasRoom,
       deliver: (events, through) => this.#deliver(watchId, events, through),
       progressed,

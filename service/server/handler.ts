@@ -112,6 +112,7 @@ export interface StreamCall extends HandlerOptions {
 
 /** A response without a header gets the header of the context, with the current revision. */
 export type Reply<Response> =
+  | (keyof Response extends "header" ? void : never)
   | Omit<Response, "header"> & Partial<Response>
   | EncodedResponse;
 
@@ -271,7 +272,7 @@ function unaryHandler<Request, C extends UnaryContext>(
         INSPECT,
         options.caller,
       );
-      const fields = await handler(call.request as Request, own, options);
+      const fields = await handler(call.request as Request, own, options) ?? {};
       if ("header" in fields || "encoded" in fields) {
         return callback(null, fields);
       }

@@ -10,7 +10,7 @@ function config(node: object = {}, more: object = {}): Config {
 
 Deno.test("databases: the id of a database never changes, and differs between clusters", () => {
   const idIn = (cluster: string) =>
-    developmentAccess(config({}, { cluster }))?.database.id;
+    developmentAccess(config({}, { cluster }))?.id;
   // A different id would break running clients.
   assertEquals(idIn("dkv"), "7c622c6d-8187-84da-b031-735a0bf5b244");
   assertNotEquals(idIn("other"), idIn("dkv"));
@@ -19,7 +19,7 @@ Deno.test("databases: the id of a database never changes, and differs between cl
 Deno.test("databases: the built-in token is valid on loopback addresses only", () => {
   for (const http of ["127.0.0.1:8051", "localhost:8051", "[::1]:8051"]) {
     assertEquals(
-      developmentAccess(config({ http }))?.database.name,
+      developmentAccess(config({ http }))?.name,
       "default",
       http,
     );

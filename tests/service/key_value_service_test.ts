@@ -460,3 +460,23 @@ Deno.test("service: the keys of a lease never show a part of a delete", async ()
   await cycled(deleted);
   assertEquals(allSteps(steps), keptKeys.sort());
 });
+
+Deno.test("service: reads of leases and TTLs count for the quota of requests, but renewals don't", async () => {
+  const { service, admin } = startSingle();
+  await service.write(grant(1n, 60_000), WRITE);
+  await put(service, "a");
+  const quota = { bytes: 0, keys: 0, requestsPerSecond: 1 };
+  await admin.changeDatabases(
+    { type: "setQuota", name: "default", quota },
+    WRITE,
+  );
+  const often = (call: () => Promise<unknown>) => () =>
+    Promise.all(Array.from({ length: 100 }, call));
+  const reads = [
+    () => service.leases(NOW),
+    () => service.timeToLive(1n, NOW),
+    () => service.keyTimeToLive("a", NOW),
+  ];
+  for (const read of reads) await assertRefuses(often(read), "QUOTA_EXCEEDED");
+  await often(() => service.write({ type: "keepAlive", lease: 1n }, WRITE))();
+});
