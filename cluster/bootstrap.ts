@@ -6,20 +6,16 @@
  */
 
 import type { Clock } from "../base/clock.ts";
-import { type Config, nodeOf } from "../base/config.ts";
+import type { Config } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import {
-  CLUSTER_VERSION_MIN,
-  RELEASE,
-  RESTORE_ADVICE,
-} from "../base/version.ts";
-import { clusterVersionsOf, protocolVersionsAt } from "./peer/frame.ts";
+import { CLUSTER_VERSION_MIN, RESTORE_ADVICE } from "../base/version.ts";
+import { clusterVersionsOf } from "./peer/frame.ts";
 import type { Hello, Report } from "../proto/generated/peer.ts";
 import { withDigest } from "./peer/handshake.ts";
 import { digestOf, type Identity, type KnownMembers } from "./peer/identity.ts";
 import type { Ask, Question } from "./peer/questions.ts";
 import { membersOf } from "../replicate/members.ts";
-import type { NodeHost } from "./host.ts";
+import { helloOf, type NodeHost } from "./host.ts";
 import {
   type Answer,
   decideStart,
@@ -273,21 +269,8 @@ export class Bootstrap {
   }
 
   #hello(): Hello {
-    const { config, host } = this.#options;
-    const identity = this.#options.identity();
-    const { address } = nodeOf(config, identity.nodeId);
-    return {
-      ...protocolVersionsAt(host()?.version.current ?? identity.format),
-      clusterName: config.cluster,
-      fingerprint: identity.fingerprint,
-      clusterId: host()?.group.store.state.clusterId ?? "",
-      nodeId: identity.nodeId,
-      memberId: identity.memberId ?? "",
-      incarnation: identity.incarnation,
-      softwareVersion: RELEASE,
-      address,
-      position: host()?.position ?? 0,
-    };
+    const { config, host, identity } = this.#options;
+    return helloOf(host(), { config, identity: identity() });
   }
 
   /** Answers the question of another node. */

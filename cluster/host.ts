@@ -13,6 +13,7 @@ import { TokenBucket } from "../base/token_bucket.ts";
 import type { Logger } from "../base/log.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import {
+  type Identity,
   isRejoined,
   type KnownMembers,
   type MemberIdentity,
@@ -20,7 +21,8 @@ import {
 } from "./peer/identity.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 import type { MemberId } from "../replicate/message.ts";
-import { clusterVersionsOf } from "./peer/frame.ts";
+import type { Hello } from "../proto/generated/peer.ts";
+import { clusterVersionsOf, protocolVersionsAt } from "./peer/frame.ts";
 import { ClusterVersion } from "./cluster_version.ts";
 import { Balancing } from "./balancing.ts";
 import type { Group } from "./group/group.ts";
@@ -345,26 +347,19 @@ export class NodeHost<N extends Network = Network> {
 
   #makePeers(): N {
     const { config, identity, known, logger } = this.options;
-    const { id: nodeId, address, zone } = nodeOf(config, identity.nodeId);
+    const { zone } = nodeOf(config, identity.nodeId);
     return this.environment.connect({
-      identity: {
-        clusterName: config.cluster,
-        fingerprint: identity.fingerprint,
-        clusterId: () => this.group.store.state.clusterId,
-        nodeId,
-        memberId: identity.memberId,
-        incarnation: identity.incarnation,
-        softwareVersion: RELEASE,
-        clusterVersion: () => this.version.current,
-        address,
+      hello: () => ({
+        ...helloOf(this, this.options),
         ...zone !== null && { zone },
-        position: () => this.position,
-      },
+      }),
+      clusterVersion: () => this.version.current,
+      position: () => this.position,
       credentials: this.options.credentials,
       addresses: this.addresses.current(),
       invites: (hello) => this.addresses.mayJoin(hello),
       mayReach: this.environment.mayReach,
-      log: (level, text, fields) => logger[level](text, fields),
+      logger,
       onMessages: (hello, { envelopes, position, clusterVersion, wallMs }) => {
         const { memberId } = hello;
         const isFromLeader = memberId === this.group.core.leader;
@@ -403,4 +398,23 @@ export class NodeHost<N extends Network = Network> {
       },
     });
   }
+}
+
+/** How a node introduces itself. `host` is null while its data directory is empty. */
+export function helloOf(
+  host: NodeHost | null,
+  { config, identity }: { config: Config; identity: Identity },
+): Hello {
+  return {
+    ...protocolVersionsAt(host?.version.current ?? identity.format),
+    clusterName: config.cluster,
+    fingerprint: identity.fingerprint,
+    clusterId: host?.group.store.state.clusterId ?? "",
+    nodeId: identity.nodeId,
+    memberId: identity.memberId ?? "",
+    incarnation: identity.incarnation,
+    softwareVersion: RELEASE,
+    address: nodeOf(config, identity.nodeId).address,
+    position: host?.position ?? 0,
+  };
 }

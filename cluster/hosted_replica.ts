@@ -16,7 +16,7 @@ import { Group } from "./group/group.ts";
 import type { GroupOptions, GroupOutputs } from "./group/group_options.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import { membersOf } from "../replicate/members.ts";
-import type { Configuration, MemberId, Message } from "../replicate/message.ts";
+import type { Configuration, MemberId } from "../replicate/message.ts";
 import type { SnapshotTransfers } from "./environment.ts";
 import type { NodeHost } from "./host.ts";
 
@@ -141,7 +141,8 @@ export class HostedReplica {
         host.slowDisk.isSlow || host.maintenance.isFilling || host.isStopping,
       refusalToRemove: (hosts) => host.redundancy.refusalToRemove(hosts),
       usersChanged: () => host.replicas.checkPermissions(),
-      send: (message) => this.#send(message),
+      send: (message) =>
+        host.peers.send(nodeOfMember(message.to), options.id, message),
       runJob: (step, priority) =>
         environment.scheduler.run(() => !this.isHalted && step(), {
           priority,
@@ -170,13 +171,5 @@ export class HostedReplica {
       diskExhausted: () => disk.exhausted,
       log: (level, text, fields) => logger[level](text, fields),
     };
-  }
-
-  #send(message: Message): void {
-    const nodeId = nodeOfMember(message.to);
-    const { peers } = this.#host;
-    // Some members have no connection: members with an unknown address, and this node's former member,
-    // which stays in the configuration until the new member has replaced it.
-    if (peers.has(nodeId)) peers.send(nodeId, this.group.id, message);
   }
 }

@@ -27,7 +27,8 @@ import {
   type MemberIdentity,
   nodeOfMember,
 } from "./peer/identity.ts";
-import type { NodeId, Peers } from "./peer/peers.ts";
+import type { NodeId } from "./peer/handshake.ts";
+import type { Peers } from "./peer/peers.ts";
 import { MEMBERS_MAX, membersOf, placeOf } from "../replicate/members.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
 import type { Group } from "./group/group.ts";

@@ -10,43 +10,25 @@ import {
   CLUSTER_VERSION_MIN,
   RESTORE_ADVICE,
 } from "../../base/version.ts";
-import { clusterVersionsOf, protocolVersionsAt } from "./frame.ts";
+import { clusterVersionsOf } from "./frame.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
 import { digestOf, isRejoined } from "./identity.ts";
 
 /** The id of a node in the configuration file. */
 export type NodeId = string;
 
-/** How a node introduces itself. The fields of a `Hello` that can change are functions. */
-export interface PeerIdentity
-  extends Omit<Hello, "protocolVersion" | "clusterId" | "position"> {
-  readonly clusterId: () => string;
-  readonly clusterVersion: () => number;
-  readonly position: () => number;
-}
-
 /** The requirements that {@linkcode refusalOf} checks in a hello. */
 export interface Expectation {
-  readonly identity: PeerIdentity;
+  /** The hello of this node. */
+  readonly own: Hello;
   /** The acceptable ids: the id of the dialed node, or for incoming calls, the ids of all other nodes. */
-  readonly nodes: ReadonlySet<NodeId>;
+  readonly nodes: readonly NodeId[];
   /** The last check: returns a reason to refuse, or null. The hello has only the digest. */
   readonly admit: (hello: Hello) => string | null;
 }
 
 /** Longer texts from other nodes are cut in messages. */
 const QUOTED_CHARACTERS_MAX = 64;
-
-/** The hello of this node. */
-export function helloOf(identity: PeerIdentity): Hello {
-  const { clusterId, clusterVersion, position, ...rest } = identity;
-  return {
-    ...protocolVersionsAt(clusterVersion()),
-    ...rest,
-    clusterId: clusterId(),
-    position: position(),
-  };
-}
 
 /**
  * Replaces the incarnation with its digest: in responses, because anyone can ask, and in what others
@@ -63,39 +45,45 @@ export function withDigest(hello: Hello): Hello {
  * Returns null if the two nodes may connect, otherwise a sentence that names both and the reason.
  */
 export function refusalOf(hello: Hello, expected: Expectation): string | null {
-  const { identity } = expected;
-  const mismatch = firstMismatch(hello, expected) ?? expected.admit(hello);
+  const { own, admit } = expected;
+  const mismatch = firstMismatch(hello, expected) ?? admit(hello);
   if (mismatch === null) return null;
-  return `${identity.nodeId} refuses ${quote(hello.nodeId)}: ${mismatch}`;
+  return `${own.nodeId} refuses ${quote(hello.nodeId)}: ${mismatch}`;
 }
 
-function firstMismatch(hello: Hello, expected: Expectation): string | null {
-  const { identity, nodes } = expected;
-  const version = versionMismatch(hello, identity);
+function firstMismatch(
+  hello: Hello,
+  { own, nodes }: Expectation,
+): string | null {
+  const differs = (
+    what: string,
+    field: "clusterName" | "fingerprint" | "clusterId",
+  ) => `its ${what} is ${quote(hello[field])}, not ${quote(own[field])}. `;
+  const version = versionMismatch(hello, own);
   if (version !== null) return version;
-  const { clusterName: theirs } = hello;
-  const { clusterName: ours } = identity;
-  if (theirs !== ours) {
-    const text = differs("cluster", { theirs, ours });
-    return `${text}. Correct the configuration file of the node that is wrong`;
+  if (hello.clusterName !== own.clusterName) {
+    return differs("cluster", "clusterName") +
+      "Correct the configuration file of the node that is wrong";
   }
-  const initial = fingerprintMismatch(hello, identity);
-  if (initial !== null) return initial;
-  const clusterId = identity.clusterId();
-  if (hello.clusterId !== "" && clusterId !== "") {
-    if (hello.clusterId !== clusterId) {
-      return `${
-        differs("cluster id", { theirs: hello.clusterId, ours: clusterId })
-      }. One of the two data directories belongs to another cluster: ` +
-        "start that node with the right one, or move this one aside";
-    }
+  // Initial members must agree on the list of initial members, or they would disagree on what a majority is.
+  // A node that joined later learned the voters from the cluster, so its configuration file may differ.
+  const areInitial = !isRejoined(hello.memberId) && !isRejoined(own.memberId);
+  if (areInitial && hello.fingerprint !== own.fingerprint) {
+    return differs("fingerprint of the initial members", "fingerprint") +
+      "List the same node ids in both configuration files, or, if one of the nodes is " +
+      "new, add it to the cluster and start it with a new data directory";
   }
-  if (hello.nodeId === identity.nodeId) {
+  if (hello.clusterId && own.clusterId && hello.clusterId !== own.clusterId) {
+    return differs("cluster id", "clusterId") +
+      "One of the two data directories belongs to another cluster: " +
+      "start that node with the right one, or move this one aside";
+  }
+  if (hello.nodeId === own.nodeId) {
     return "it has the same id. Either two nodes run with one id, or an address is wrong";
   }
-  if (!nodes.has(hello.nodeId)) {
+  if (!nodes.includes(hello.nodeId)) {
     return `expected ${
-      [...nodes].map(quote).join(" or ") || "no other node"
+      nodes.map(quote).join(" or ") || "no other node"
     }. Check the addresses in the configuration files, or add the node to the cluster`;
   }
   if (hello.incarnation === "") return "it sent no id of its data directory";
@@ -103,51 +91,26 @@ function firstMismatch(hello: Hello, expected: Expectation): string | null {
 }
 
 /** Each node must support the cluster version of the other one. */
-function versionMismatch(hello: Hello, identity: PeerIdentity): string | null {
+function versionMismatch(hello: Hello, own: Hello): string | null {
   const { current, max } = clusterVersionsOf(hello);
-  const own = identity.clusterVersion();
-  if (own <= max && current <= CLUSTER_VERSION_MAX) return null;
+  const isOlder = max < clusterVersionsOf(own).current;
+  if (!isOlder && current <= CLUSTER_VERSION_MAX) return null;
   const speaks = ({ protocolVersion, softwareVersion }: Hello) =>
     `speaks version ${protocolVersion} of the peer protocol (dkv ${
       quote(softwareVersion)
     })`;
-  const older = own > max ? quote(hello.nodeId) : identity.nodeId;
+  const older = isOlder ? quote(hello.nodeId) : own.nodeId;
   const advice = max < CLUSTER_VERSION_MIN
     ? `These releases can't form a cluster. ${RESTORE_ADVICE}`
     : `The cluster no longer supports the older release: upgrade dkv on ${older}`;
-  const ours = speaks(helloOf(identity));
-  return `it ${speaks(hello)}, ${identity.nodeId} ${ours}. ${advice}`;
-}
-
-/**
- * Initial members must agree on the list of initial members, or they would disagree on what a majority is. A node
- * that joined later learned the voters from the cluster, so its configuration file may differ.
- */
-function fingerprintMismatch(
-  hello: Hello,
-  identity: PeerIdentity,
-): string | null {
-  if (isRejoined(hello.memberId) || isRejoined(identity.memberId)) return null;
-  const { fingerprint: theirs } = hello;
-  const { fingerprint: ours } = identity;
-  if (theirs === ours) return null;
-  const text = differs("fingerprint of the initial members", { theirs, ours });
-  return `${text}. List the same node ids in both configuration files, or, if one of the nodes is ` +
-    "new, add it to the cluster and start it with a new data directory";
-}
-
-function differs(
-  what: string,
-  { theirs, ours }: { theirs: string; ours: string },
-): string {
-  return `its ${what} is ${quote(theirs)}, not ${quote(ours)}`;
+  return `it ${speaks(hello)}, ${own.nodeId} ${speaks(own)}. ${advice}`;
 }
 
 /** A text from another node in quotes, cut if it is long. */
 export function quote(text: string): string {
   const characters = [...text];
-  if (characters.length <= QUOTED_CHARACTERS_MAX) return JSON.stringify(text);
-  return `${
-    JSON.stringify(characters.slice(0, QUOTED_CHARACTERS_MAX).join(""))
-  }…`;
+  const kept = JSON.stringify(
+    characters.splice(0, QUOTED_CHARACTERS_MAX).join(""),
+  );
+  return characters.length === 0 ? kept : `${kept}…`;
 }

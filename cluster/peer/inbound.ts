@@ -12,25 +12,23 @@ import {
   type Frame,
   type FrameReply,
   type Hello,
-  type Messages,
   writeFrameReply,
 } from "../../proto/generated/peer.ts";
 import { decodeFrame, encodeForPeer } from "./frame.ts";
-import { type PeerLimits, refuse } from "./rpc.ts";
+import type { PeerContext } from "./peers.ts";
+import { statusOfError } from "./rpc.ts";
 
 /** The accepting end of a call from another node. */
 export type ServerCall = grpc.ServerDuplexStream<Buffer, Buffer>;
 
 /** What the accepting end of a call needs from its node. */
-export interface AcceptOptions {
-  readonly limits: PeerLimits;
-  /** How this node introduces itself. */
-  readonly hello: () => Hello;
+export interface AcceptOptions
+  extends
+    Pick<PeerContext, "limits" | "hello" | "onMessages" | "snapshotSink"> {
   /** A reason to refuse the other node, or null. */
   readonly refusalOf: (hello: Hello) => string | null;
   /** Called when both nodes have accepted each other. */
   readonly onOpen: (accepted: AcceptedCall, dialer: Hello) => void;
-  readonly onMessages: (from: Hello, messages: Messages) => void;
   /** Called once. The error is null if the call is complete, or if the other node has ended it. */
   readonly onEnd: (accepted: AcceptedCall, error: DkvError | null) => void;
 }
@@ -68,9 +66,9 @@ export abstract class AcceptedCall {
   /** Called when the dialer has ended its side of the call. */
   protected abstract onInputEnd(): void;
 
-  /** Ends the call and sends the error to the dialer. */
+  /** Ends the call and sends the error to the dialer. Everything written before still arrives. */
   end(error: DkvError): void {
-    if (this.close(error)) refuse(this.call, error);
+    if (this.close(error)) this.call.emit("error", statusOfError(error));
   }
 
   /** Accepts the dialer, or ends the call and returns false. */
@@ -101,8 +99,7 @@ export abstract class AcceptedCall {
 export class Inbound extends AcceptedCall {
   /** Size of all delivered frames after the hello. */
   #bytes = 0;
-  /** The value of `#bytes` in the last acknowledgement. */
-  #acknowledgedBytes = 0;
+  #unacknowledgedBytes = 0;
   #unacknowledgedFrames = 0;
 
   get silenceMsMax(): number {
@@ -119,26 +116,20 @@ export class Inbound extends AcceptedCall {
     let frame: Frame;
     try {
       frame = decodeFrame(bytes);
-      this.#checkFrame(frame);
+      if ((frame.type === "hello") !== (this.dialer === null)) {
+        const text = frame.type === "hello"
+          ? "The stream has a second hello"
+          : "The first frame of the stream is not a hello";
+        throw new DkvError("MALFORMED", text);
+      }
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       return this.end(error);
     }
     // Outside of `try`: errors from here on are bugs in this node, not the dialer.
     this.#handle(frame);
-    if (frame.type === "hello") return;
-    this.#bytes += bytes.length;
-    this.#acknowledge(frame.type === "ping");
-  }
-
-  #checkFrame(frame: Frame): void {
-    if ((frame.type === "hello") === (this.dialer === null)) return;
-    throw new DkvError(
-      "MALFORMED",
-      frame.type === "hello"
-        ? "The stream has a second hello"
-        : "The first frame of the stream is not a hello",
-    );
+    if (frame.type === "hello" || this.isEnded) return;
+    this.#acknowledge(bytes.length, frame.type === "ping");
   }
 
   #handle(frame: Frame): void {
@@ -162,17 +153,14 @@ export class Inbound extends AcceptedCall {
    * Acknowledges pings immediately, and other frames only from time to time: two nodes exchange a
    * small frame for each log entry, and acknowledging each one would double the number of packets.
    */
-  #acknowledge(isPing: boolean): void {
-    if (this.isEnded) return;
-    this.#unacknowledgedFrames += 1;
-    const unackedBytes = this.#bytes - this.#acknowledgedBytes;
+  #acknowledge(bytes: number, isPing: boolean): void {
     const { peerAcknowledgeBytes, peerAcknowledgeFrames } = this.options.limits;
-    if (
-      !isPing && unackedBytes < peerAcknowledgeBytes &&
-      this.#unacknowledgedFrames < peerAcknowledgeFrames
-    ) return;
-    this.#unacknowledgedFrames = 0;
-    this.#acknowledgedBytes = this.#bytes;
+    this.#bytes += bytes;
+    this.#unacknowledgedBytes += bytes;
+    const isDue = isPing || this.#unacknowledgedBytes >= peerAcknowledgeBytes ||
+      ++this.#unacknowledgedFrames >= peerAcknowledgeFrames;
+    if (!isDue) return;
+    this.#unacknowledgedFrames = this.#unacknowledgedBytes = 0;
     this.#write({ type: "acknowledge", bytes: this.#bytes });
   }
 

@@ -16,9 +16,8 @@
  */
 
 import type { Buffer } from "node:buffer";
-import type * as grpc from "@grpc/grpc-js";
-
 import { assert, DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { Histogram, NETWORK_BOUNDS_S } from "../../base/metrics.ts";
 import { Reader } from "../../base/protobuf.ts";
 import {
@@ -29,51 +28,49 @@ import {
   readFrameReply,
 } from "../../proto/generated/peer.ts";
 import { encodeFrame, messageBytes } from "./frame.ts";
-import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
-import type { NodeId } from "./handshake.ts";
-import {
-  type Dial,
-  dial,
-  errorOf,
-  type LogFunction,
-  type PeerLimits,
-} from "./rpc.ts";
-
-/** How to make an {@linkcode Outbound}. */
-export interface OutboundOptions {
-  readonly nodeId: NodeId;
-  /** `host:port`. {@linkcode Outbound.moveTo} changes it. */
-  readonly address: string;
-  readonly limits: PeerLimits;
-  readonly credentials: PeerCredentials;
-  readonly log: LogFunction;
-  /** How this node introduces itself. */
-  readonly hello: () => Hello;
-  /** How far the journal of this node has come. */
-  readonly position: () => number;
-  readonly clusterVersion: () => number;
-  /** A reason to refuse the node that responded, or null. */
-  readonly refusalOf: (welcome: Hello) => string | null;
-  /**
-   * Called when messages were dropped, or may have been lost in flight. Never called from within
-   * `send`.
-   */
-  readonly onUnreachable: () => void;
-}
+import { type NodeId, refusalOf } from "./handshake.ts";
+import type { PeerContext } from "./peers.ts";
+import { type Dial, dial } from "./rpc.ts";
 
 /** One attempt to connect, and the connection that results from it. */
-interface Attempt {
+class Attempt {
   readonly dial: Dial;
-  readonly startedMs: number;
+  isOpen = false;
+  /** When the attempt began, and then when the other node last responded, as `performance.now()`. */
+  movedMs = performance.now();
   /** Set once this node has sent a goodbye and is waiting for the other one to end the call. */
-  leaving: DkvError | null;
-  /** Resolves when gRPC reports the end of the call. */
-  readonly ended: PromiseWithResolvers<void>;
+  leaving: DkvError | null = null;
+  /** Messages for the next flush. */
+  queue: Envelope[] = [];
+  queueBytes = 0;
+  /** In the order in which they were sent. */
+  readonly inFlight: SentFrame[] = [];
+  /** The number of messages that are sent or queued, and not acknowledged. */
+  messages = 0;
+  /** Size of all frames after the hello. */
+  sentBytes = 0;
+  acknowledgedBytes = 0;
+
+  constructor(dial: Dial) {
+    this.dial = dial;
+  }
+
+  /** Writes a frame that is acknowledged, which the hello and the goodbye are not. */
+  write(frame: Frame): void {
+    const bytes = encodeFrame(frame);
+    this.sentBytes += bytes.length;
+    this.inFlight.push({
+      endBytes: this.sentBytes,
+      messages: frame.type === "messages" ? frame.envelopes.length : 0,
+      pingMs: frame.type === "ping" ? performance.now() : 0,
+    });
+    this.dial.call.write(bytes);
+  }
 }
 
 /** A frame that is not acknowledged yet. */
 interface SentFrame {
-  /** The value of `#sentBytes` after this frame. */
+  /** The value of `sentBytes` after this frame. */
   readonly endBytes: number;
   readonly messages: number;
   /** For a ping: when it was sent, as `performance.now()`. Otherwise 0. */
@@ -90,7 +87,8 @@ export class Outbound {
   refusal: string | null = null;
   /** The address that was dialed last, as `host:port`. */
   dialed: string;
-  readonly #options: OutboundOptions;
+  readonly #nodeId: NodeId;
+  readonly #context: PeerContext;
   /** The configured address. */
   #address: string;
   /**
@@ -103,7 +101,7 @@ export class Outbound {
    * permanently, so the same report is ignored from then on.
    */
   #knownReport = "";
-  #state: "waiting" | "dialing" | "open" | "stopped" = "waiting";
+  #isStopped = false;
   /** Null while waiting or stopped. */
   #attempt: Attempt | null = null;
   #timer: ReturnType<typeof setTimeout> | undefined;
@@ -113,43 +111,31 @@ export class Outbound {
   #disconnectedMs = 0;
   /** The last failure that was logged. The same failure is not logged again. */
   #reason = "";
-
-  /** Messages for the next {@linkcode flush}. Empty unless open. */
-  #queue: Envelope[] = [];
-  #queueBytes = 0;
-  /** In the order in which they were sent. */
-  readonly #inFlight: SentFrame[] = [];
-  #inFlightMessages = 0;
-  /** Size of all frames after the hello. */
-  #sentBytes = 0;
-  #acknowledgedBytes = 0;
   /** True if a message has been dropped since the last flush. */
   #dropped = false;
 
-  /** When the other node last responded, as `performance.now()`. */
-  #receivedMs = 0;
-
-  constructor(options: OutboundOptions) {
-    this.#options = options;
-    this.#address = options.address;
-    this.#reported = options.address;
-    this.dialed = options.address;
+  constructor(nodeId: NodeId, address: string, context: PeerContext) {
+    this.#nodeId = nodeId;
+    this.#context = context;
+    this.#address = this.#reported = this.dialed = address;
   }
 
   /** True while messages can be sent. */
   get open(): boolean {
-    return this.#state === "open";
+    return this.#attempt?.isOpen ?? false;
   }
 
   /** False as soon as the response to a ping is overdue, which is long before the connection ends. */
   get isResponsive(): boolean {
-    const silentMs = performance.now() - this.#receivedMs;
-    return this.open && silentMs < 1.5 * this.#options.limits.peerPingMs;
+    const { peerPingMs } = this.#context.limits;
+    return this.open &&
+      performance.now() - this.#attempt!.movedMs < 1.5 * peerPingMs;
   }
 
   /** Bytes that are sent or queued, and not acknowledged. */
   get unackedBytes(): number {
-    return this.#sentBytes - this.#acknowledgedBytes + this.#queueBytes;
+    const one = this.#attempt;
+    return one ? one.sentBytes - one.acknowledgedBytes + one.queueBytes : 0;
   }
 
   /** Starts to connect. */
@@ -163,44 +149,28 @@ export class Outbound {
    */
   send(group: string, message: Message): void {
     const bytes = messageBytes(message);
-    const { limits } = this.#options;
     assert(
-      bytes <= limits.peerFrameBytesMax,
+      bytes <= LIMITS.peerFrameBytesMax,
       () =>
-        `Message is too large: ${bytes} bytes, at most ${limits.peerFrameBytesMax}`,
+        `Message is too large: ${bytes} bytes, at most ${LIMITS.peerFrameBytesMax}`,
     );
-    if (this.#state !== "open" || !this.#hasRoom(bytes)) {
+    const attempt = this.#attempt;
+    if (!attempt?.isOpen || !this.#hasRoom(attempt, bytes)) {
       this.#dropped = true;
       this.dropped++;
       return;
     }
-    this.#queue.push({ group, message });
-    this.#queueBytes += bytes;
+    attempt.queue.push({ group, message });
+    attempt.queueBytes += bytes;
+    attempt.messages++;
   }
 
   /** Sends the queue. Calls `onUnreachable` if a message was dropped since the last flush. */
   flush(): void {
-    const queue = this.#queue;
-    if (queue.length > 0) {
-      this.#queue = [];
-      this.#queueBytes = 0;
-      let start = 0;
-      let bytes = 0;
-      for (const [i, { message }] of queue.entries()) {
-        const size = messageBytes(message);
-        if (i > start && bytes + size > this.#options.limits.peerFrameBytes) {
-          this.#sendMessages(queue.slice(start, i));
-          start = i;
-          bytes = 0;
-        }
-        bytes += size;
-      }
-      this.#sendMessages(start === 0 ? queue : queue.slice(start));
-    }
-    if (this.#dropped) {
-      this.#dropped = false;
-      if (this.#state !== "stopped") this.#options.onUnreachable();
-    }
+    if (this.#attempt?.queue.length) this.#sendQueue(this.#attempt);
+    if (!this.#dropped) return;
+    this.#dropped = false;
+    if (!this.#isStopped) this.#context.onUnreachable(this.#nodeId);
   }
 
   /**
@@ -211,7 +181,7 @@ export class Outbound {
   retryNow(reported = this.#address): void {
     this.#reported = reported === this.#knownReport ? this.#address : reported;
     this.#isReportedNext = false;
-    if (this.#state !== "waiting") return;
+    if (this.#attempt !== null || this.#isStopped) return;
     this.#failures = 0;
     this.#dial();
   }
@@ -222,7 +192,7 @@ export class Outbound {
     this.#address = address;
     this.#knownReport = "";
     const attempt = this.#attempt;
-    if (this.#state === "dialing" && attempt !== null) {
+    if (attempt?.isOpen === false) {
       this.#lose(attempt, new DkvError("UNREACHABLE", "its address changed"));
     }
     this.retryNow();
@@ -230,119 +200,95 @@ export class Outbound {
 
   /** Sends a ping, and ends the connection after a timeout. Called every `peerPingMs`. */
   tick({ wasPaused }: { wasPaused: boolean }): void {
-    const now = performance.now();
-    const { limits } = this.#options;
-    // If this process was paused, responses may be waiting in the socket.
-    if (wasPaused) this.#receivedMs = now;
     const attempt = this.#attempt;
     if (attempt === null) return;
-    if (this.#state === "open") {
-      const silentMs = now - this.#receivedMs;
-      if (silentMs > limits.peerSilenceMsMax) {
-        this.#lose(attempt, unreachableAfter("no response", silentMs));
-      } else {
-        this.#write(attempt, { type: "ping" });
-      }
-    } else if (now - attempt.startedMs > limits.peerHandshakeMsMax) {
-      const ms = now - attempt.startedMs;
-      this.#lose(
-        attempt,
-        attempt.leaving ?? unreachableAfter("no handshake", ms),
-      );
-    }
+    const { isOpen, leaving } = attempt;
+    const { peerSilenceMsMax, peerHandshakeMsMax } = this.#context.limits;
+    // If this process was paused, responses may be waiting in the socket.
+    if (wasPaused && isOpen) attempt.movedMs = performance.now();
+    const silentMs = Math.round(performance.now() - attempt.movedMs);
+    if (silentMs > (isOpen ? peerSilenceMsMax : peerHandshakeMsMax)) {
+      const text = `no ${isOpen ? "response" : "handshake"} for ${silentMs} ms`;
+      this.#lose(attempt, leaving ?? new DkvError("UNREACHABLE", text));
+    } else if (isOpen) attempt.write({ type: "ping" });
   }
 
   /** Ends the connection permanently. Resolves when gRPC reports the end of the call. */
   async stop(): Promise<void> {
-    this.#state = "stopped";
+    this.#isStopped = true;
     clearTimeout(this.#timer);
-    this.#discard();
     const attempt = this.#attempt;
     this.#attempt = null;
-    if (attempt === null) return;
-    attempt.dial.close();
-    await attempt.ended.promise;
+    await attempt?.dial.close();
   }
 
-  #hasRoom(bytes: number): boolean {
-    const { limits } = this.#options;
-    const messages = this.#inFlightMessages + this.#queue.length;
+  #hasRoom({ messages }: Attempt, bytes: number): boolean {
+    const { limits } = this.#context;
     // A message that exceeds the limit is sent if nothing else is in flight.
     if (messages === 0) return true;
     return messages < limits.peerQueueMessagesMax &&
       this.unackedBytes + bytes <= limits.peerUnackedBytesMax;
   }
 
-  #sendMessages(envelopes: readonly Envelope[]): void {
-    assert(this.#attempt !== null, "Messages are queued only while connected");
-    this.#write(this.#attempt, {
-      type: "messages",
-      envelopes,
-      position: this.#options.position(),
-      clusterVersion: this.#options.clusterVersion(),
-      wallMs: Date.now(),
-    });
-    this.#inFlightMessages += envelopes.length;
-  }
-
-  /** Writes a frame that is acknowledged, which the hello and the goodbye are not. */
-  #write(attempt: Attempt, frame: Frame): void {
-    const bytes = encodeFrame(frame);
-    this.#sentBytes += bytes.length;
-    this.#inFlight.push({
-      endBytes: this.#sentBytes,
-      messages: frame.type === "messages" ? frame.envelopes.length : 0,
-      pingMs: frame.type === "ping" ? performance.now() : 0,
-    });
-    attempt.dial.call.write(bytes);
+  #sendQueue(attempt: Attempt): void {
+    const { limits, position, clusterVersion } = this.#context;
+    const { queue } = attempt;
+    attempt.queue = [];
+    attempt.queueBytes = 0;
+    for (let start = 0, end = 1; start < queue.length; start = end++) {
+      let bytes = messageBytes(queue[start]!.message);
+      for (; end < queue.length; end++) {
+        bytes += messageBytes(queue[end]!.message);
+        if (bytes > limits.peerFrameBytes) break;
+      }
+      attempt.write({
+        type: "messages",
+        envelopes: end - start < queue.length ? queue.slice(start, end) : queue,
+        position: position(),
+        clusterVersion: clusterVersion(),
+        wallMs: Date.now(),
+      });
+    }
   }
 
   #dial(): void {
     clearTimeout(this.#timer);
-    this.#state = "dialing";
-    const { nodeId, limits, hello } = this.#options;
-    const credentials = this.#options.credentials.to(nodeId);
+    const credentials = this.#context.credentials.to(this.#nodeId);
     this.dialed = this.#isReportedNext ? this.#reported : this.#address;
     this.#isReportedNext = !this.#isReportedNext;
-    const attempt: Attempt = {
-      dial: dial(this.dialed, { method: "Exchange", limits, credentials }),
-      startedMs: performance.now(),
-      leaving: null,
-      ended: Promise.withResolvers(),
-    };
-    this.#attempt = attempt;
-    const { call } = attempt.dial;
+    const attempt = this.#attempt = new Attempt(
+      dial(this.dialed, { method: "Exchange", credentials }),
+    );
+    const { call, ended } = attempt.dial;
     call.on("data", (bytes: Buffer) => this.#receive(attempt, bytes));
-    call.on("status", (status: grpc.StatusObject) => {
-      attempt.ended.resolve();
-      this.#lose(attempt, attempt.leaving ?? errorOf(status));
-    });
-    call.write(encodeFrame({ ...hello(), type: "hello" }));
+    ended.then((error) => this.#lose(attempt, attempt.leaving ?? error));
+    call.write(encodeFrame({ ...this.#context.hello(), type: "hello" }));
   }
 
   #receive(attempt: Attempt, bytes: Buffer): void {
     if (attempt !== this.#attempt || attempt.leaving !== null) return;
     try {
       const reply = readFrameReply(new Reader(bytes, "FrameReply"));
-      if (this.#state === "dialing") {
-        if (reply.type !== "welcome") {
-          throw new DkvError("MALFORMED", "it sent no welcome");
-        }
-        return this.#welcome(attempt, reply);
+      if ((reply.type === "welcome") === attempt.isOpen) {
+        const text = `it sent ${attempt.isOpen ? "a second" : "no"} welcome`;
+        throw new DkvError("MALFORMED", text);
       }
-      if (reply.type !== "acknowledge") {
-        throw new DkvError("MALFORMED", "it sent a second welcome");
-      }
-      this.#acknowledge(reply.bytes);
+      if (reply.type === "welcome") this.#welcome(attempt, reply);
+      else this.#acknowledge(attempt, reply.bytes);
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       this.#lose(attempt, error);
     }
   }
 
+  /** A reason to refuse the node that has responded to a call of this node, or null. */
+  refusalOf(welcome: Hello): string | null {
+    const { hello, admit } = this.#context;
+    return refusalOf(welcome, { own: hello(), nodes: [this.#nodeId], admit });
+  }
+
   #welcome(attempt: Attempt, welcome: Hello): void {
-    const { nodeId, refusalOf, log } = this.#options;
-    const refusal = refusalOf(welcome);
+    const refusal = this.refusalOf(welcome);
     if (refusal !== null) {
       // The other node has accepted the connection. It logs the reason and ends the call.
       attempt.leaving = new DkvError("IDENTITY_MISMATCH", refusal);
@@ -351,39 +297,37 @@ export class Outbound {
       call.end();
       return;
     }
-    this.#state = "open";
+    attempt.isOpen = true;
     if (this.dialed === this.#address) this.#knownReport = welcome.address;
     this.#failures = 0;
     this.#reason = "";
     this.refusal = null;
-    this.#receivedMs = performance.now();
+    attempt.movedMs = performance.now();
     // Tells the other node that this node has accepted it.
-    this.#write(attempt, { type: "ping" });
-    log("info", `connected to ${nodeId}`, {
+    attempt.write({ type: "ping" });
+    this.#context.logger.info(`connected to ${this.#nodeId}`, {
       address: this.dialed,
       version: welcome.softwareVersion,
     });
   }
 
-  #acknowledge(bytes: number): void {
-    if (bytes < this.#acknowledgedBytes || bytes > this.#sentBytes) {
+  #acknowledge(attempt: Attempt, bytes: number): void {
+    const { acknowledgedBytes, sentBytes, inFlight } = attempt;
+    if (bytes < acknowledgedBytes || bytes > sentBytes) {
       throw new DkvError(
         "MALFORMED",
-        `it acknowledged ${bytes} bytes, after ${this.#acknowledgedBytes} of ${this.#sentBytes}`,
+        `it acknowledged ${bytes} bytes, after ${acknowledgedBytes} of ${sentBytes}`,
       );
     }
-    this.#receivedMs = performance.now();
-    this.#acknowledgedBytes = bytes;
-    let done = 0;
-    for (const frame of this.#inFlight) {
-      if (frame.endBytes > bytes) break;
-      this.#inFlightMessages -= frame.messages;
-      if (frame.pingMs > 0) {
-        this.roundTrips.observe((this.#receivedMs - frame.pingMs) / 1000);
+    attempt.movedMs = performance.now();
+    attempt.acknowledgedBytes = bytes;
+    const count = inFlight.findLastIndex((one) => one.endBytes <= bytes) + 1;
+    for (const { messages, pingMs } of inFlight.splice(0, count)) {
+      attempt.messages -= messages;
+      if (pingMs > 0) {
+        this.roundTrips.observe((attempt.movedMs - pingMs) / 1000);
       }
-      done++;
     }
-    if (done > 0) this.#inFlight.splice(0, done);
   }
 
   /**
@@ -391,15 +335,12 @@ export class Outbound {
    */
   #lose(attempt: Attempt, error: DkvError): void {
     if (attempt !== this.#attempt) return;
-    const wasOpen = this.#state === "open";
     this.#attempt = null;
-    this.#state = "waiting";
-    this.#discard();
     attempt.dial.close();
     const isRefusal = error.code === "IDENTITY_MISMATCH";
     this.refusal = isRefusal ? error.message : null;
-    this.#report(error, wasOpen);
-    const { limits, onUnreachable } = this.#options;
+    this.#report(error, attempt.isOpen);
+    const { limits, onUnreachable } = this.#context;
     const ceiling = Math.min(
       limits.peerBackoffMsMax,
       limits.peerBackoffMsMin * 2 ** Math.min(this.#failures, 30),
@@ -408,47 +349,31 @@ export class Outbound {
     // Half of the time is random, so that nodes that lost each other don't dial at the same moment.
     const waitMs = ceiling * (0.5 + Math.random() / 2);
     this.#timer = setTimeout(() => this.#dial(), waitMs);
-    if (wasOpen) onUnreachable();
-  }
-
-  /** Discards the state of the connection. */
-  #discard(): void {
-    this.#queue = [];
-    this.#queueBytes = 0;
-    this.#inFlight.length = 0;
-    this.#inFlightMessages = 0;
-    this.#sentBytes = 0;
-    this.#acknowledgedBytes = 0;
+    if (attempt.isOpen) onUnreachable(this.#nodeId);
   }
 
   #report(error: DkvError, wasOpen: boolean): void {
-    const { nodeId, limits, log } = this.#options;
+    const { limits, logger } = this.#context;
+    const nodeId = this.#nodeId;
     const fields = { address: this.dialed, code: error.code };
     const isRefusal = error.code === "IDENTITY_MISMATCH";
     const now = performance.now();
     if (wasOpen) {
       this.#disconnectedMs = now;
       if (error.code === "SHUTTING_DOWN") {
-        return log("info", `${nodeId} is shutting down`, {});
+        return logger.info(`${nodeId} is shutting down`);
       }
-      return log(
-        "warn",
-        `lost the connection to ${nodeId}: ${error.message}`,
-        fields,
-      );
+      const text = `lost the connection to ${nodeId}: ${error.message}`;
+      return logger.warn(text, fields);
     }
     const text = `cannot connect to ${nodeId}: ${error.message}`;
     if (!isRefusal && now - this.#disconnectedMs < limits.peerQuietMs) {
-      return log("debug", text, fields);
+      return logger.debug(text, fields);
     }
     // Numbers, such as times, don't make a failure different.
     const reason = `${error.code}: ${error.message.replace(/\d+/g, "")}`;
     if (reason === this.#reason) return;
     this.#reason = reason;
-    log(isRefusal ? "error" : "warn", text, fields);
+    logger[isRefusal ? "error" : "warn"](text, fields);
   }
-}
-
-function unreachableAfter(what: string, ms: number): DkvError {
-  return new DkvError("UNREACHABLE", `${what} for ${Math.round(ms)} ms`);
 }

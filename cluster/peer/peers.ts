@@ -19,20 +19,15 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type { Message } from "../../replicate/message.ts";
-import { assert, DkvError } from "../../base/errors.ts";
+import type { IncomingSnapshot } from "../../base/files.ts";
+import type { Logger, LogLevel } from "../../base/log.ts";
+import type { Message, SnapshotMeta } from "../../replicate/message.ts";
+import { DkvError } from "../../base/errors.ts";
 import type { Hello, Messages } from "../../proto/generated/peer.ts";
-import {
-  helloOf,
-  type NodeId,
-  type PeerIdentity,
-  quote,
-  refusalOf,
-  withDigest,
-} from "./handshake.ts";
+import { type NodeId, quote, refusalOf, withDigest } from "./handshake.ts";
 import {
   certificateRefusal,
-  type LogFunction,
+  dial,
   PEER_LIMITS,
   PEER_SERVICE,
   type PeerLimits,
@@ -48,14 +43,8 @@ import { Outbound } from "./outbound.ts";
 import {
   SnapshotReceiver,
   SnapshotSender,
-  type SnapshotSink,
   type SnapshotSource,
 } from "./snapshot_transfer.ts";
-
-export type { Envelope, Hello } from "../../proto/generated/peer.ts";
-export type { NodeId, PeerIdentity } from "./handshake.ts";
-export type { SnapshotSource } from "./snapshot_transfer.ts";
-export { type LogFunction, PEER_LIMITS, type PeerLimits } from "./rpc.ts";
 
 /** How many reasons to close connections are logged in a minute. Each is logged only once. */
 const REASONS_MAX = 32;
@@ -63,41 +52,53 @@ const MINUTE_MS = 60_000;
 
 /** How to make {@linkcode Peers}. No callback is called from within `send`. */
 export interface PeersOptions {
-  readonly identity: PeerIdentity;
+  /** How this node introduces itself. */
+  readonly hello: () => Hello;
+  /** How far the journal of this node has come. */
+  readonly position: () => number;
+  readonly clusterVersion: () => number;
   /** `host:port` of every other node. {@linkcode Peers.setAddresses} changes them. */
   readonly addresses: ReadonlyMap<NodeId, string>;
-  /** Whether a node without an address above may connect. Default: no node may. */
-  readonly invites?: (hello: Hello) => boolean;
+  /** Whether a node without an address above may connect. */
+  readonly invites: (hello: Hello) => boolean;
   /** Overrides some of {@linkcode PEER_LIMITS}. */
   readonly limits?: Partial<PeerLimits>;
   /** For the connections that this node opens. Default: not encrypted. */
   readonly credentials?: PeerCredentials | undefined;
-  readonly log: LogFunction;
+  readonly logger: Pick<Logger, LogLevel>;
   /** Whether this node is permitted to connect to an address that another node has reported. */
-  readonly mayReach?: (address: string) => boolean;
+  readonly mayReach: (address: string) => boolean;
   /**
    * Receives the messages from another node, in order. They are acknowledged after this returns. The
    * handshake has verified its hello, but not the `from` of each message.
    */
   readonly onMessages: (from: Hello, messages: Messages) => void;
   /** Called when the other node no longer has a stream to this node. */
-  readonly onInboundClosed?: (nodeId: NodeId) => void;
+  readonly onInboundClosed: (nodeId: NodeId) => void;
   /** Called when messages to the node were dropped, or may have been lost in flight. */
   readonly onUnreachable: (nodeId: NodeId) => void;
   /**
    * The last check of a handshake: a reason to refuse the node, for example a new disk, or null.
    */
   readonly admit: (hello: Hello) => string | null;
-  readonly snapshotSink: SnapshotSink;
+  /** Opens the destination of an incoming snapshot. Throws a {@linkcode DkvError} to refuse it. */
+  readonly snapshotSink: (
+    group: string,
+    meta: SnapshotMeta,
+  ) => IncomingSnapshot;
 }
+
+/** The options with their defaults. */
+export type PeerContext = PeersOptions & {
+  readonly limits: PeerLimits;
+  readonly credentials: PeerCredentials;
+};
 
 /** All connections of one node. */
 export class Peers {
-  readonly #options: PeersOptions;
-  readonly #limits: PeerLimits;
-  readonly #credentials: PeerCredentials;
-  /** To each other node. */
-  readonly #outbound = new Map<NodeId, Outbound>();
+  readonly #options: PeerContext;
+  /** To each other node. Only this class changes the map. */
+  readonly outbound = new Map<NodeId, Outbound>();
   /** The accepted calls. After the handshake, each node has at most one call in each set. */
   readonly #streams = new Set<AcceptedCall>();
   readonly #receivers = new Set<AcceptedCall>();
@@ -115,9 +116,11 @@ export class Peers {
   #stopped = false;
 
   constructor(options: PeersOptions) {
-    this.#options = options;
-    this.#limits = { ...PEER_LIMITS, ...options.limits };
-    this.#credentials = options.credentials ?? new PeerCredentials(null);
+    this.#options = {
+      ...options,
+      limits: { ...PEER_LIMITS, ...options.limits },
+      credentials: options.credentials ?? new PeerCredentials(null),
+    };
     this.setAddresses(options.addresses);
   }
 
@@ -133,8 +136,11 @@ export class Peers {
   /** Connects to every other node. */
   start(): void {
     this.#tickedMs = performance.now();
-    this.#ticking = setInterval(() => this.#tick(), this.#limits.peerPingMs);
-    for (const outbound of this.#outbound.values()) outbound.start();
+    this.#ticking = setInterval(
+      () => this.#tick(),
+      this.#options.limits.peerPingMs,
+    );
+    for (const outbound of this.outbound.values()) outbound.start();
   }
 
   /**
@@ -144,23 +150,23 @@ export class Peers {
   setAddresses(addresses: ReadonlyMap<NodeId, string>): void {
     if (this.#stopped) return;
     for (const [nodeId, address] of addresses) {
-      const known = this.#outbound.get(nodeId);
+      const known = this.outbound.get(nodeId);
       if (known !== undefined) {
         known.moveTo(address);
         continue;
       }
-      const outbound = this.#newOutbound(nodeId, address);
-      this.#outbound.set(nodeId, outbound);
+      const outbound = new Outbound(nodeId, address, this.#options);
+      this.outbound.set(nodeId, outbound);
       if (this.#ticking !== undefined) outbound.start();
     }
-    for (const nodeId of [...this.#outbound.keys()]) {
+    for (const nodeId of [...this.outbound.keys()]) {
       if (!addresses.has(nodeId)) this.#remove(nodeId);
     }
   }
 
   #remove(nodeId: NodeId): void {
-    this.#track(this.#outboundTo(nodeId).stop());
-    this.#outbound.delete(nodeId);
+    this.#track(this.outbound.get(nodeId)!.stop());
+    this.outbound.delete(nodeId);
     const text = `${nodeId} is no longer a node of this cluster`;
     const removed = new DkvError("UNREACHABLE", text);
     this.#senders.get(nodeId)?.cancel(removed);
@@ -179,19 +185,14 @@ export class Peers {
     return [...this.#streams, ...this.#receivers];
   }
 
-  /** True if the node has an address. Only then can messages be sent to it. */
-  has(nodeId: NodeId): boolean {
-    return this.#outbound.has(nodeId);
-  }
-
   /**
    * Queues a message for another node. It is sent with the next {@linkcode flush}, or at the latest
-   * at the end of this iteration of the event loop. It is dropped if the node is not connected or
-   * too far behind.
+   * at the end of this iteration of the event loop. It is dropped if the node has no address, is not
+   * connected, or is too far behind.
    */
   send(nodeId: NodeId, group: string, message: Message): void {
     if (this.#stopped) return;
-    this.#outboundTo(nodeId).send(group, message);
+    this.outbound.get(nodeId)?.send(group, message);
     this.#flushing ??= setImmediate(() => this.flush());
   }
 
@@ -199,7 +200,7 @@ export class Peers {
   flush(): void {
     clearImmediate(this.#flushing);
     this.#flushing = undefined;
-    for (const outbound of this.#outbound.values()) outbound.flush();
+    for (const outbound of this.outbound.values()) outbound.flush();
   }
 
   /**
@@ -210,26 +211,24 @@ export class Peers {
    * `UNREACHABLE` if the node has no address; otherwise as {@linkcode SnapshotSender.run}.
    */
   async sendSnapshot(nodeId: NodeId, snapshot: SnapshotSource): Promise<void> {
-    const address = this.#outbound.get(nodeId)?.dialed;
-    if (address === undefined) {
-      throw new DkvError(
-        "UNREACHABLE",
-        `${nodeId} is not another node of this cluster`,
-      );
+    const outbound = this.outbound.get(nodeId);
+    if (outbound === undefined) {
+      const text = `${nodeId} is not another node of this cluster`;
+      throw new DkvError("UNREACHABLE", text);
     }
     if (this.#stopped) throw shuttingDown();
     if (this.#senders.has(nodeId)) {
-      throw new DkvError(
-        "OVERLOADED",
-        `A snapshot is already being sent to ${nodeId}, at most 1`,
-      );
+      const text = `A snapshot is already being sent to ${nodeId}, at most 1`;
+      throw new DkvError("OVERLOADED", text);
     }
-    const sender = new SnapshotSender(snapshot, {
-      address,
-      limits: this.#limits,
-      credentials: this.#credentials.to(nodeId),
-      hello: helloOf(this.#options.identity),
-      refusalOf: (welcome) => this.#refusalOf(welcome, new Set([nodeId])),
+    const credentials = this.#options.credentials.to(nodeId);
+    const call = dial(outbound.dialed, {
+      method: "InstallSnapshot",
+      credentials,
+    });
+    const sender = new SnapshotSender(call, snapshot, {
+      ...this.#options,
+      refusalOf: (welcome) => outbound.refusalOf(welcome),
     });
     this.#senders.set(nodeId, sender);
     await this.#track(sender.run()).finally(() => this.#senders.delete(nodeId));
@@ -242,27 +241,22 @@ export class Peers {
 
   /** True if this node can send to the other one. False for ids without an address. */
   connected(nodeId: NodeId): boolean {
-    return this.#outbound.get(nodeId)?.open ?? false;
+    return this.outbound.get(nodeId)?.open ?? false;
   }
 
   /** True if the other node is connected, and has responded to the last ping. Only for messages. */
   isResponsive(nodeId: NodeId): boolean {
-    return this.#outbound.get(nodeId)?.isResponsive ?? false;
+    return this.outbound.get(nodeId)?.isResponsive ?? false;
   }
 
   /** Why this node and the other one refuse each other; null if they don't. */
   refusalOf(nodeId: NodeId): string | null {
-    return this.#outbound.get(nodeId)?.refusal ?? null;
+    return this.outbound.get(nodeId)?.refusal ?? null;
   }
 
   /** True if the other node can send to this node. */
   isReachedBy(nodeId: NodeId): boolean {
     return callsOf(nodeId, this.#streams).some(({ isOpen }) => isOpen);
-  }
-
-  /** The connections to the other nodes, for metrics. */
-  get outbound(): ReadonlyMap<NodeId, Outbound> {
-    return this.#outbound;
   }
 
   /** Ends all streams and transfers. The caller shuts down the server. */
@@ -273,62 +267,26 @@ export class Peers {
     clearImmediate(this.#flushing);
     for (const sender of this.#senders.values()) sender.cancel(shuttingDown());
     for (const call of this.#accepted) call.end(shuttingDown());
-    for (const outbound of this.#outbound.values()) {
+    for (const outbound of this.outbound.values()) {
       this.#track(outbound.stop());
     }
     await Promise.all(this.#ending);
   }
 
-  #newOutbound(nodeId: NodeId, address: string): Outbound {
-    const { identity, log } = this.#options;
-    const only = new Set([nodeId]);
-    return new Outbound({
-      nodeId,
-      address,
-      log,
-      limits: this.#limits,
-      credentials: this.#credentials,
-      hello: () => helloOf(identity),
-      position: identity.position,
-      clusterVersion: identity.clusterVersion,
-      refusalOf: (welcome) => this.#refusalOf(welcome, only),
-      onUnreachable: () => this.#options.onUnreachable(nodeId),
-    });
-  }
-
-  #outboundTo(nodeId: NodeId): Outbound {
-    const outbound = this.#outbound.get(nodeId);
-    assert(
-      outbound !== undefined,
-      `${nodeId} is not another node of this cluster`,
-    );
-    return outbound;
-  }
-
-  /** A reason to refuse a node that this node has connected to, or null. */
-  #refusalOf(welcome: Hello, nodes: ReadonlySet<NodeId>): string | null {
-    const { identity, admit } = this.#options;
-    return refusalOf(welcome, { identity, nodes, admit });
-  }
-
   /** A reason to refuse a node that connects to this node, or null. */
-  #refusalOfDialer(hello: Hello): string | null {
-    const nodes = new Set(this.#outbound.keys());
-    if (this.#options.invites?.(hello)) nodes.add(hello.nodeId);
-    const { identity, admit } = this.#options;
-    return refusalOf(hello, {
-      identity,
-      nodes,
-      admit: (dialer) => admit(withDigest(dialer)),
-    });
+  #refusalOfDialer(dialer: Hello): string | null {
+    const { hello, invites, admit } = this.#options;
+    const nodes = [...this.outbound.keys()];
+    if (invites(dialer)) nodes.push(dialer.nodeId);
+    return refusalOf(withDigest(dialer), { own: hello(), nodes, admit });
   }
 
   /** `calls` are the other calls of the same kind. */
   #acceptOptions(call: ServerCall, calls: Set<AcceptedCall>): AcceptOptions {
     const isStream = calls === this.#streams;
     return {
-      limits: this.#limits,
-      hello: () => withDigest(helloOf(this.#options.identity)),
+      ...this.#options,
+      hello: () => withDigest(this.#options.hello()),
       refusalOf: (hello) =>
         certificateRefusal(call, hello.nodeId) ?? this.#refusalOfDialer(hello),
       onOpen: (opened, { nodeId, address }) => {
@@ -340,8 +298,8 @@ export class Peers {
           if (other !== opened && other.isOpen) other.end(error);
         }
         if (!isStream) return;
-        const mayReach = this.#options.mayReach?.(address) ?? true;
-        this.#outbound.get(nodeId)?.retryNow(mayReach ? address : undefined);
+        const mayReach = this.#options.mayReach(address);
+        this.outbound.get(nodeId)?.retryNow(mayReach ? address : undefined);
       },
       onMessages: (from, messages) => {
         // Not before this point: after the welcome, the other node may still refuse this node.
@@ -352,7 +310,7 @@ export class Peers {
         calls.delete(ended);
         const nodeId = isStream ? ended.dialer?.nodeId : undefined;
         if (nodeId !== undefined && callsOf(nodeId, calls).length === 0) {
-          this.#options.onInboundClosed?.(nodeId);
+          this.#options.onInboundClosed(nodeId);
         }
         if (error !== null) this.#logEnd(ended.claimedId, error);
       },
@@ -364,10 +322,10 @@ export class Peers {
     const options = this.#acceptOptions(call, calls);
     const accepted = calls === this.#streams
       ? new Inbound(call, options)
-      : new SnapshotReceiver(call, options, this.#options.snapshotSink);
+      : new SnapshotReceiver(call, options);
     calls.add(accepted);
     if (this.#stopped) return accepted.end(shuttingDown());
-    const max = this.#limits.peerHandshakesMax;
+    const max = this.#options.limits.peerHandshakesMax;
     const count = this.#accepted.filter(({ isOpen }) => !isOpen).length;
     if (count <= max) return;
     const text =
@@ -377,9 +335,10 @@ export class Peers {
 
   #tick(): void {
     const now = performance.now();
-    const wasPaused = now - this.#tickedMs > 2 * this.#limits.peerPingMs;
+    const wasPaused =
+      now - this.#tickedMs > 2 * this.#options.limits.peerPingMs;
     this.#tickedMs = now;
-    for (const one of this.#outbound.values()) one.tick({ wasPaused });
+    for (const one of this.outbound.values()) one.tick({ wasPaused });
     for (const call of this.#accepted) {
       if (wasPaused) call.movedMs = now;
       const silentMs = Math.round(now - call.movedMs);
@@ -392,10 +351,10 @@ export class Peers {
   #logEnd(claimedId: string, { code, message }: DkvError): void {
     if (code === "SHUTTING_DOWN" || !this.#isNews(claimedId, message)) return;
     if (code === "IDENTITY_MISMATCH") {
-      return this.#options.log("error", message, { code });
+      return this.#options.logger.error(message, { code });
     }
     const text = `closed a connection from ${quote(claimedId)}`;
-    this.#options.log("warn", text, { code, reason: message });
+    this.#options.logger.warn(text, { code, reason: message });
   }
 
   /**

@@ -18,9 +18,10 @@ import {
 } from "../../proto/generated/peer.ts";
 import { decodeFrame, encodeForPeer, encodeFrame } from "./frame.ts";
 import {
-  ask,
   certificateRefusal,
-  PEER_LIMITS,
+  clientOf,
+  closeLater,
+  errorOf,
   PEER_SERVICE,
   statusOfError,
   toDkvError,
@@ -41,15 +42,22 @@ export type Ask = (
 ) => void;
 
 export function askWith(credentials: PeerCredentials): Ask {
-  return ({ nodeId, address }, { hello, timeoutMs, respond }) =>
-    ask(address, {
-      request: encodeFrame({ ...hello, type: "hello" }),
-      timeoutMs,
-      limits: PEER_LIMITS,
-      credentials: credentials.to(nodeId),
-    }).then((bytes) => readReport(new Reader(bytes, "Report"))).catch(
-      toDkvError,
-    ).then(respond);
+  return ({ nodeId, address }, { hello, timeoutMs, respond }) => {
+    const client = clientOf(address, credentials.to(nodeId));
+    const { promise, resolve, reject } = Promise.withResolvers<Buffer>();
+    const { path, requestSerialize, responseDeserialize } = PEER_SERVICE.Ask;
+    client.makeUnaryRequest(
+      path,
+      requestSerialize,
+      responseDeserialize,
+      encodeFrame({ ...hello, type: "hello" }),
+      { deadline: Date.now() + timeoutMs },
+      (error, bytes) => bytes ? resolve(bytes) : reject(errorOf(error!)),
+    );
+    promise.finally(() => closeLater(client))
+      .then((bytes) => readReport(new Reader(bytes, "Report")))
+      .catch(toDkvError).then(respond);
+  };
 }
 
 /** Adds the method to a server. */

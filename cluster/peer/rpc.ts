@@ -17,8 +17,8 @@ import { DkvError, isErrorCode } from "../../base/errors.ts";
 import { SERVER_NAME } from "../../base/tls/peer_credentials.ts";
 import type { Subject } from "../../base/tls/subject.ts";
 
-/** How much larger an encoded frame can be than its estimated size. */
-const FRAME_SLACK_BYTES = 64 * KIB;
+/** An encoded frame can be a little larger than its estimated size. */
+const MESSAGE_BYTES_MAX = LIMITS.peerFrameBytesMax + 64 * KIB;
 /** The trailer with the error code of dkv. */
 const CODE_TRAILER = "dkv-code";
 /** A status text is sent as a header, so it is cut at this length. */
@@ -26,8 +26,6 @@ const REASON_CHARACTERS_MAX = 1000;
 
 /** Limits of the connections between nodes. Tests use shorter times. */
 export const PEER_LIMITS = {
-  /** The size of the largest message. */
-  peerFrameBytesMax: LIMITS.peerFrameBytesMax,
   /** Messages are combined into frames of about this size. */
   peerFrameBytes: 1 * MIB,
   /** The maximum number of unacknowledged bytes, sent or queued. Beyond it, messages are dropped. */
@@ -52,8 +50,6 @@ export const PEER_LIMITS = {
   peerBackoffMsMax: 1000,
   /** Failures to connect are logged as warnings after this time: a restart is shorter. */
   peerQuietMs: 3000,
-  /** The size of the pieces in which a snapshot is sent. */
-  snapshotChunkBytes: LIMITS.snapshotChunkBytes,
   /** The maximum number of bytes of a snapshot that are sent but not yet written by the receiver. */
   snapshotUnackedBytesMax: 4 * MIB,
   /** A transfer ends after this time without progress. */
@@ -63,13 +59,6 @@ export const PEER_LIMITS = {
 };
 
 export type PeerLimits = Readonly<Record<keyof typeof PEER_LIMITS, number>>;
-
-/** Writes a line to the log. */
-export type LogFunction = (
-  level: "debug" | "info" | "warn" | "error",
-  text: string,
-  fields: Readonly<Record<string, string | number | boolean>>,
-) => void;
 
 /**
  * Turns off the log of grpc-js, which repeats errors that it also returns, unless an environment
@@ -82,14 +71,12 @@ export function quietGrpc(): void {
   grpc.setLogVerbosity(grpc.logVerbosity.NONE);
 }
 
-const PACKAGE = "kvstore.peer.v1";
-
 function methodOf(
   name: string,
   { isStream }: { isStream: boolean },
 ): grpc.MethodDefinition<Buffer, Buffer> {
   return {
-    path: `/${PACKAGE}.Peer/${name}`,
+    path: `/kvstore.peer.v1.Peer/${name}`,
     requestStream: isStream,
     responseStream: isStream,
     requestSerialize: itself,
@@ -106,20 +93,15 @@ export const PEER_SERVICE = {
   Ask: methodOf("Ask", { isStream: false }),
 } as const;
 
-/** The certificate of a client, as the server of `service/server/server.ts` provides it. */
-interface CertifiedCall {
-  readonly credentials?: Pick<Subject, "nodeId">;
-}
-
 /**
  * A reason to refuse a node that claims an id, because its certificate belongs to another node; null if
- * it doesn't. Without TLS, nodes have no certificates.
+ * it doesn't. `service/server/server.ts` provides the credentials. Without TLS, nodes have no certificates.
  */
 export function certificateRefusal(
-  call: object,
+  call: object & { readonly credentials?: Pick<Subject, "nodeId"> },
   nodeId: string,
 ): string | null {
-  const certified = (call as CertifiedCall).credentials?.nodeId ?? null;
+  const certified = call.credentials?.nodeId ?? null;
   return certified === null || certified === nodeId
     ? null
     : `the certificate belongs to ${certified}, not to ${nodeId}`;
@@ -128,22 +110,19 @@ export function certificateRefusal(
 /** A call to another node, on its own connection. */
 export interface Dial {
   readonly call: grpc.ClientDuplexStream<Buffer, Buffer>;
-  /** Ends the call immediately, and closes the connection shortly after. */
-  readonly close: () => void;
-}
-
-interface DialOptions {
-  readonly limits: PeerLimits;
-  readonly credentials: grpc.ChannelCredentials;
+  /** Resolves when gRPC reports the end of the call, with the reason. */
+  readonly ended: Promise<DkvError>;
+  /** Ends the call immediately, and closes the connection shortly after. Returns `ended`. */
+  readonly close: () => Promise<DkvError>;
 }
 
 /** A new connection, so that a call never waits for the backoff of an earlier one. */
-function clientOf(
+export function clientOf(
   address: string,
-  { limits, credentials }: DialOptions,
+  credentials: grpc.ChannelCredentials,
 ): grpc.Client {
   return new grpc.Client(targetOf(address), credentials, {
-    ...messageOptions(limits),
+    ...MESSAGE_OPTIONS,
     ...SERVER_NAME,
     "grpc.use_local_subchannel_pool": 1,
     // A failed connection isn't retried; the caller dials again. With a longer backoff, grpc-js
@@ -161,68 +140,43 @@ function clientOf(
 /** Starts a call on a new connection. */
 export function dial(
   address: string,
-  { method, ...options }: DialOptions & {
+  { method, credentials }: {
     method: "Exchange" | "InstallSnapshot";
+    credentials: grpc.ChannelCredentials;
   },
 ): Dial {
-  const client = clientOf(address, options);
+  const client = clientOf(address, credentials);
   const { path } = PEER_SERVICE[method];
   const call = client.makeBidiStreamRequest(path, itself, itself);
   // Each end of the call is also reported as its status. An "error" without a listener would throw.
   call.on("error", () => {});
+  const ended = new Promise<DkvError>((resolve) =>
+    call.on("status", (status: grpc.StatusObject) => resolve(errorOf(status)))
+  );
   return {
     call,
+    ended,
     close() {
       call.cancel();
       closeLater(client);
+      return ended;
     },
   };
-}
-
-/**
- * Makes a unary call on a new connection.
- *
- * @throws {DkvError} UNREACHABLE, or the error of the other node.
- */
-export async function ask(
-  address: string,
-  { request, timeoutMs, ...options }: DialOptions & {
-    request: Buffer;
-    timeoutMs: number;
-  },
-): Promise<Buffer> {
-  const client = clientOf(address, options);
-  const { promise, resolve, reject } = Promise.withResolvers<Buffer>();
-  client.makeUnaryRequest(
-    PEER_SERVICE.Ask.path,
-    itself,
-    itself,
-    request,
-    { deadline: Date.now() + timeoutMs },
-    (error, response) => {
-      if (response !== undefined) resolve(response);
-      else reject(errorOf(error!));
-    },
-  );
-  return await promise.finally(() => closeLater(client));
 }
 
 /**
  * Not in the same iteration of the event loop as the dial: grpc-js 1.14 resolves the address in the
  * next one, and would then try to connect forever, although the client was closed.
  */
-function closeLater(client: grpc.Client): void {
+export function closeLater(client: grpc.Client): void {
   setImmediate(() => client.close());
 }
 
-/** Options for a server with {@linkcode PEER_SERVICE}, in addition to the options for its clients. */
-export function messageOptions(limits: PeerLimits = PEER_LIMITS) {
-  const bytesMax = limits.peerFrameBytesMax + FRAME_SLACK_BYTES;
-  return {
-    "grpc.max_receive_message_length": bytesMax,
-    "grpc.max_send_message_length": bytesMax,
-  };
-}
+/** For both ends of a connection. */
+export const MESSAGE_OPTIONS = {
+  "grpc.max_receive_message_length": MESSAGE_BYTES_MAX,
+  "grpc.max_send_message_length": MESSAGE_BYTES_MAX,
+};
 
 /** The gRPC status that tells another node about an error. */
 export function statusOfError(
@@ -232,14 +186,6 @@ export function statusOfError(
   metadata.set(CODE_TRAILER, code);
   const details = message.slice(0, REASON_CHARACTERS_MAX);
   return { code: ERROR_TABLE[code].grpc, details, metadata };
-}
-
-/** Ends a call from another node with an error. Everything written before still arrives. */
-export function refuse(
-  call: grpc.ServerDuplexStream<Buffer, Buffer>,
-  error: DkvError,
-): void {
-  call.emit("error", statusOfError(error));
 }
 
 /** The error with which a call ended, from the other node or from the connection. */

@@ -19,13 +19,11 @@
 
 import { createHash } from "node:crypto";
 import type { Buffer } from "node:buffer";
-import type * as grpc from "@grpc/grpc-js";
-import type { SnapshotMeta } from "../../replicate/message.ts";
 import type { IncomingSnapshot } from "../../base/files.ts";
-import { assert, AssertionError, DkvError } from "../../base/errors.ts";
+import { AssertionError, DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { Reader } from "../../base/protobuf.ts";
 import {
-  type Hello,
   readSnapshotChunk,
   readSnapshotReply,
   type SnapshotChunk,
@@ -36,12 +34,8 @@ import {
   writeSnapshotReply,
 } from "../../proto/generated/peer.ts";
 import { encodeForPeer, type SnapshotMessage } from "./frame.ts";
-import { dial, errorOf, type PeerLimits, toDkvError } from "./rpc.ts";
-import {
-  AcceptedCall,
-  type AcceptOptions,
-  type ServerCall,
-} from "./inbound.ts";
+import { type Dial, toDkvError } from "./rpc.ts";
+import { AcceptedCall, type AcceptOptions } from "./inbound.ts";
 
 /** How much larger the encoded chunks in flight can be than their data. */
 const HEADERS_BYTES_MAX = 64 * 1024;
@@ -57,51 +51,33 @@ export interface SnapshotSource {
   readonly bytes: number;
 }
 
-/** Where to send a snapshot, and how. */
-export interface SendOptions {
-  readonly address: string;
-  readonly limits: PeerLimits;
-  readonly credentials: grpc.ChannelCredentials;
-  readonly hello: Hello;
-  /** A reason to refuse the node that responded, or null. */
-  readonly refusalOf: (welcome: Hello) => string | null;
-}
-
 /** The sender of one snapshot. */
 export class SnapshotSender {
   readonly #snapshot: SnapshotSource;
-  readonly #options: SendOptions;
-  readonly #dial: ReturnType<typeof dial>;
-  /** Rejects when the transfer fails; never resolves. */
-  readonly #failure = Promise.withResolvers<never>();
-  /** Resolves when gRPC reports the end of the call. */
-  readonly #ended = Promise.withResolvers<void>();
+  readonly #options: Pick<AcceptOptions, "limits" | "hello" | "refusalOf">;
+  readonly #dial: Dial;
+  /** Settles when the transfer ends, even if its source hangs. */
+  readonly #result = Promise.withResolvers<void>();
   /** Resolves with the next reply, and is then replaced. */
   #reply = Promise.withResolvers<void>();
-  #welcomed = false;
-  #done = false;
+  #timer: ReturnType<typeof setTimeout> | undefined;
+  #state: "dialing" | "sending" | "sent" = "dialing";
   #sentBytes = 0;
   /** How many bytes the receiver has written, according to its last reply. */
   #writtenBytes = 0;
 
-  constructor(snapshot: SnapshotSource, options: SendOptions) {
+  constructor(
+    dial: Dial,
+    snapshot: SnapshotSource,
+    options: Pick<AcceptOptions, "limits" | "hello" | "refusalOf">,
+  ) {
+    this.#dial = dial;
     this.#snapshot = snapshot;
     this.#options = options;
-    this.#failure.promise.catch(() => {});
-    const method = "InstallSnapshot";
-    this.#dial = dial(options.address, { ...options, method });
-    const { call } = this.#dial;
-    call.on("data", (bytes: Buffer) => this.#receive(bytes));
-    call.on("status", (status: grpc.StatusObject) => {
-      this.#ended.resolve();
-      this.#failure.reject(errorOf(status));
-    });
   }
 
   /** Makes {@linkcode run} fail. */
-  cancel(error: DkvError): void {
-    this.#failure.reject(error);
-  }
+  readonly cancel = this.#result.reject;
 
   /**
    * Resolves when the receiver has stored the snapshot and delivered its message.
@@ -110,232 +86,168 @@ export class SnapshotSender {
    * `IDENTITY_MISMATCH`; or the receiver's error.
    */
   async run(): Promise<void> {
+    const { call, ended, close } = this.#dial;
+    call.on("data", this.#receive);
+    ended.then(this.cancel);
+    this.#expectReply(this.#options.limits.snapshotStallMsMax);
+    this.#send().catch(this.cancel);
     try {
-      await this.#send();
+      await this.#result.promise;
     } finally {
-      this.#dial.close();
-      await this.#ended.promise;
+      call.off("data", this.#receive);
+      clearTimeout(this.#timer);
+      await close();
     }
   }
 
   async #send(): Promise<void> {
     const { group, message, bytes, source } = this.#snapshot;
     const { limits, hello } = this.#options;
-    this.#write({ type: "header", hello, group, message, bytes });
-    await this.#until(() => this.#welcomed);
+    this.#write({ type: "header", hello: hello(), group, message, bytes });
+    await this.#until(() => this.#state === "sending");
     const hash = createHash("sha256");
-    const iterator = source[Symbol.asyncIterator]();
-    try {
-      while (true) {
-        const next = await this.#within(iterator.next());
-        if (next.done) break;
-        hash.update(next.value);
-        await this.#sendPiece(next.value);
+    for await (const piece of source) {
+      hash.update(piece);
+      for (let at = 0; at < piece.length; at += LIMITS.snapshotChunkBytes) {
+        const data = piece.subarray(at, at + LIMITS.snapshotChunkBytes);
+        const endBytes = this.#sentBytes + data.length;
+        await this.#until(() =>
+          endBytes - this.#writtenBytes <= limits.snapshotUnackedBytesMax
+        );
+        this.#write({ type: "data", offset: this.#sentBytes, data });
+        this.#sentBytes = endBytes;
       }
-    } finally {
-      // Not awaited, because a source that hangs would delay the end of the transfer.
-      iterator.return?.().catch(() => {});
     }
-    if (this.#sentBytes !== bytes) {
-      throw new DkvError(
-        "INTERNAL",
-        `The snapshot has ${this.#sentBytes} bytes, but ${bytes} were announced`,
-      );
-    }
+    // The receiver compares the size with the header.
     this.#write({ type: "end", sha256: hash.digest() });
-    await this.#until(() => this.#writtenBytes === bytes || this.#done);
-    await this.#until(() => this.#done, limits.snapshotFinishMsMax);
-  }
-
-  async #sendPiece(piece: Uint8Array): Promise<void> {
-    const { limits } = this.#options;
-    for (let at = 0; at < piece.length; at += limits.snapshotChunkBytes) {
-      const data = piece.subarray(at, at + limits.snapshotChunkBytes);
-      await this.#until(
-        () =>
-          this.#sentBytes - this.#writtenBytes + data.length <=
-            limits.snapshotUnackedBytesMax,
-      );
-      this.#write({ type: "data", offset: this.#sentBytes, data });
-      this.#sentBytes += data.length;
-    }
+    this.#state = "sent";
   }
 
   #write(chunk: SnapshotChunk): void {
     this.#dial.call.write(encodeForPeer(writeSnapshotChunk, chunk));
   }
 
-  #receive(bytes: Buffer): void {
+  readonly #receive = (bytes: Buffer): void => {
+    const { snapshotStallMsMax, snapshotFinishMsMax } = this.#options.limits;
     try {
       this.#take(readSnapshotReply(new Reader(bytes, "SnapshotReply")));
     } catch (error) {
-      this.#failure.reject(error);
+      return this.cancel(error);
     }
-  }
+    const isWritten = this.#writtenBytes === this.#snapshot.bytes;
+    this.#expectReply(isWritten ? snapshotFinishMsMax : snapshotStallMsMax);
+    this.#reply.resolve();
+    this.#reply = Promise.withResolvers();
+  };
 
   #take(reply: SnapshotReply): void {
     if (reply.type === "welcome") {
       const refusal = this.#options.refusalOf(reply);
       if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
-      this.#welcomed = true;
-    } else {
-      if (reply.bytes < this.#writtenBytes || reply.bytes > this.#sentBytes) {
-        throw new DkvError(
-          "MALFORMED",
-          `The receiver reports ${reply.bytes} written bytes, after ${this.#writtenBytes} of ${this.#sentBytes}`,
-        );
-      }
-      this.#writtenBytes = reply.bytes;
-      this.#done ||= reply.done;
+      if (this.#state === "dialing") this.#state = "sending";
+      return;
     }
-    this.#reply.resolve();
-    this.#reply = Promise.withResolvers();
+    if (reply.bytes < this.#writtenBytes || reply.bytes > this.#sentBytes) {
+      throw new DkvError(
+        "MALFORMED",
+        `The receiver reports ${reply.bytes} written bytes, after ${this.#writtenBytes} of ${this.#sentBytes}`,
+      );
+    }
+    this.#writtenBytes = reply.bytes;
+    if (reply.done && this.#state === "sent") this.#result.resolve();
   }
 
-  /** Waits for replies until the condition holds. The time limit applies to each reply. */
-  async #until(condition: () => boolean, msMax?: number): Promise<void> {
-    // Throws if the transfer has failed, even if the condition already holds.
-    await this.#within(Promise.resolve(), msMax);
-    while (!condition()) await this.#within(this.#reply.promise, msMax);
+  /** Waits for replies until the condition holds. Throws if the transfer has failed, even if it holds. */
+  async #until(holds: () => boolean): Promise<void> {
+    do await Promise.race([
+      this.#result.promise,
+      holds() || this.#reply.promise,
+    ]); while (!holds());
   }
 
-  async #within<Value>(
-    promise: Promise<Value>,
-    msMax = this.#options.limits.snapshotStallMsMax,
-  ): Promise<Value> {
-    const timer = setTimeout(() => {
+  #expectReply(msMax: number): void {
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => {
       const text = `The snapshot made no progress for ${msMax} ms: ` +
         `${this.#writtenBytes} of ${this.#snapshot.bytes} bytes are written`;
-      this.#failure.reject(new DkvError("DEADLINE_EXCEEDED", text));
+      this.cancel(new DkvError("DEADLINE_EXCEEDED", text));
     }, msMax);
-    try {
-      return await Promise.race([this.#failure.promise, promise]);
-    } finally {
-      clearTimeout(timer);
-    }
   }
 }
 
-/** Opens the destination of an incoming snapshot. Throws a {@linkcode DkvError} to refuse it. */
-export type SnapshotSink = (
-  group: string,
-  meta: SnapshotMeta,
-) => IncomingSnapshot;
-
 /** The receiver of one snapshot. It delivers the snapshot's message once the snapshot is stored. */
 export class SnapshotReceiver extends AcceptedCall {
-  readonly #openSink: SnapshotSink;
   readonly #hash = createHash("sha256");
-  /** Chunks that are not handled yet. */
-  readonly #queue: { chunk: SnapshotChunk; bytes: number }[] = [];
-  /** Encoded size of the chunks in the queue and of the one that is being handled. */
+  /** Resolves when all chunks so far are handled. */
+  #handled: Promise<void> = Promise.resolve();
+  /** Encoded size of the chunks that are not handled yet. */
   #queueBytes = 0;
-  #draining = false;
   #header: SnapshotHeader | null = null;
-  /** Null before the header, and after the sink has finished or was aborted. */
+  /** Null before the header, and after the sink has finished. */
   #sink: IncomingSnapshot | null = null;
   #receivedBytes = 0;
   /** True while the sink stores the complete snapshot. There is no time limit for this here. */
   #finishing = false;
-  /** True if the sender has ended its side of the call. */
-  #inputEnded = false;
-
-  constructor(call: ServerCall, options: AcceptOptions, sink: SnapshotSink) {
-    super(call, options);
-    this.#openSink = sink;
-  }
 
   get silenceMsMax(): number {
     return this.#finishing ? Infinity : this.options.limits.snapshotStallMsMax;
   }
 
   protected onInputEnd(): void {
-    this.#inputEnded = true;
-    if (!this.#draining) this.#drain();
+    this.#enqueue(() => {
+      throw malformed(`ends early, after ${this.#receivedBytes} bytes`);
+    });
   }
 
   protected receive(bytes: Buffer): void {
-    try {
+    this.#queueBytes += bytes.length;
+    // A correct sender stays below this limit, because it waits for the written bytes.
+    const max = this.options.limits.snapshotUnackedBytesMax + HEADERS_BYTES_MAX;
+    if (this.#queueBytes > max) {
+      const text =
+        `The snapshot is ${this.#queueBytes} bytes ahead of the disk, at most ${max}`;
+      return this.end(new DkvError("OVERLOADED", text));
+    }
+    this.#enqueue(async () => {
       const chunk = readSnapshotChunk(new Reader(bytes, "SnapshotChunk"));
-      const { limits } = this.options;
-      this.#queueBytes += bytes.length;
-      // A correct sender stays below this limit, because it waits for the written bytes.
-      const max = limits.snapshotUnackedBytesMax + HEADERS_BYTES_MAX;
-      if (this.#queueBytes > max) {
-        throw new DkvError(
-          "OVERLOADED",
-          `The snapshot is ${this.#queueBytes} bytes ahead of the disk, at most ${max}`,
-        );
+      if ((chunk.type === "header") !== (this.#header === null)) {
+        throw malformed(`has its ${chunk.type} out of order`);
       }
-      this.#queue.push({ chunk, bytes: bytes.length });
-    } catch (error) {
-      return this.end(toDkvError(error));
-    }
-    if (!this.#draining) this.#drain();
+      if (chunk.type === "header") this.#open(chunk);
+      else if (chunk.type === "data") await this.#take(chunk);
+      else await this.#complete(chunk.sha256);
+      this.#queueBytes -= bytes.length;
+      this.movedMs = performance.now();
+    });
   }
 
-  /**
-   * Handles all queued chunks. An {@linkcode AssertionError} is not caught, so that it stops the
-   * node.
-   */
-  async #drain(): Promise<void> {
-    this.#draining = true;
-    try {
-      while (!this.isEnded) {
-        const next = this.#queue.shift();
-        if (next === undefined) {
-          if (!this.#inputEnded) break;
-          throw new DkvError(
-            "MALFORMED",
-            `The snapshot ends early, after ${this.#receivedBytes} bytes`,
-          );
-        }
-        await this.#handle(next.chunk);
-        this.#queueBytes -= next.bytes;
-        this.movedMs = performance.now();
-      }
-    } catch (error) {
-      if (error instanceof AssertionError) throw error;
-      this.end(toDkvError(error));
-    } finally {
-      this.#draining = false;
-      if (this.isEnded) await this.#abortSink();
-    }
-  }
-
-  async #handle(chunk: SnapshotChunk): Promise<void> {
-    if ((chunk.type === "header") !== (this.#header === null)) {
-      throw new DkvError(
-        "MALFORMED",
-        `The snapshot's ${chunk.type} is out of order`,
-      );
-    }
-    if (chunk.type === "header") this.#open(chunk);
-    else if (chunk.type === "data") await this.#take(chunk);
-    else await this.#complete(chunk.sha256);
+  /** Runs a step after the earlier ones. An {@linkcode AssertionError} is not caught, so that it stops the node. */
+  #enqueue(step: () => Promise<void>): void {
+    this.#handled = this.#handled
+      .then(() => this.isEnded ? undefined : step())
+      .catch((error) => {
+        if (error instanceof AssertionError) throw error;
+        this.end(toDkvError(error));
+      });
   }
 
   #open(header: SnapshotHeader): void {
     const { group, message } = header;
     if (message.type !== "snapshot") {
-      throw new DkvError(
-        "MALFORMED",
-        `The header of a snapshot has the message ${message.type}`,
-      );
+      throw malformed(`has the message ${message.type} in its header`);
     }
     if (!this.admit(header.hello)) return;
     this.open();
-    this.#sink = this.#openSink(group, message.meta);
+    this.#sink = this.options.snapshotSink(group, message.meta);
     this.#header = header;
     this.#write({ ...this.options.hello(), type: "welcome" });
   }
 
   async #take({ offset, data }: SnapshotData): Promise<void> {
-    const bytes = this.#header?.bytes ?? 0;
+    const { bytes } = this.#header!;
     if (offset !== this.#receivedBytes || offset + data.length > bytes) {
-      throw new DkvError(
-        "MALFORMED",
-        `The snapshot continues with ${data.length} bytes at ${offset}, ` +
+      throw malformed(
+        `continues with ${data.length} bytes at ${offset}, ` +
           `but ${this.#receivedBytes} of ${bytes} bytes were received`,
       );
     }
@@ -346,24 +258,17 @@ export class SnapshotReceiver extends AcceptedCall {
   }
 
   async #complete(sha256: Uint8Array): Promise<void> {
-    const header = this.#header;
-    assert(header !== null, "A transfer is completed after its header");
-    if (this.#receivedBytes !== header.bytes) {
-      throw new DkvError(
-        "MALFORMED",
-        `The snapshot ends after ${this.#receivedBytes} of ${header.bytes} bytes`,
-      );
+    const { hello, group, message, bytes } = this.#header!;
+    if (this.#receivedBytes !== bytes) {
+      throw malformed(`ends after ${this.#receivedBytes} of ${bytes} bytes`);
     }
     if (!this.#hash.digest().equals(sha256)) {
-      throw new DkvError(
-        "DATA_CORRUPT",
-        `The snapshot of ${header.bytes} bytes fails its checksum`,
-      );
+      const text = `The snapshot of ${bytes} bytes fails its checksum`;
+      throw new DkvError("DATA_CORRUPT", text);
     }
     this.#finishing = true;
     await this.#sink?.finish();
     this.#sink = null;
-    const { hello, group, message } = header;
     const envelopes = [{ group, message }];
     this.options.onMessages(hello, { envelopes, position: 0 });
     this.#write({ type: "written", bytes: this.#receivedBytes, done: true });
@@ -378,15 +283,12 @@ export class SnapshotReceiver extends AcceptedCall {
 
   protected override close(error: DkvError | null): boolean {
     if (!super.close(error)) return false;
-    this.#queue.length = 0;
-    // Otherwise `#drain` aborts the sink, after the chunk that is being written.
-    if (!this.#draining) this.#abortSink();
+    // Not before the end of the chunk that is being written.
+    this.#handled.then(() => this.#sink?.abort());
     return true;
   }
+}
 
-  async #abortSink(): Promise<void> {
-    const sink = this.#sink;
-    this.#sink = null;
-    await sink?.abort();
-  }
+function malformed(how: string): DkvError {
+  return new DkvError("MALFORMED", `The snapshot ${how}`);
 }

@@ -4,7 +4,6 @@ import { SYSTEM_CLOCK } from "../../base/clock.ts";
 import type { FinalDecision } from "../../cluster/bootstrap.ts";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
-import { encodeFrame } from "../../cluster/peer/frame.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { freeAddresses } from "../harness/ports.ts";
@@ -68,18 +67,21 @@ needs(
   NODE_NEEDS,
   "bootstrap: false initial members don't keep a cluster from starting",
   async () => {
-    const grpc = await import("@grpc/grpc-js");
-    const { ask, PEER_LIMITS } = await import("../../cluster/peer/rpc.ts");
+    const { askWith } = await import("../../cluster/peer/questions.ts");
+    const { PeerCredentials } = await import(
+      "../../base/tls/peer_credentials.ts"
+    );
     await using dir = await tempDir();
     const addresses = freeAddresses(IDS.length);
     const start = (id: string) => startNode(id, { dir, addresses });
     const hello = helloOf("node2", { clusterName: "c", memberId: "" });
-    const request = encodeFrame({ ...hello, type: "hello" });
-    const credentials = grpc.credentials.createInsecure();
-    const limits = PEER_LIMITS;
+    const ask = askWith(new PeerCredentials(null));
+    const to = { nodeId: "node1", address: addresses[0]! };
     const claim = () =>
-      ask(addresses[0]!, { request, timeoutMs: 5000, limits, credentials })
-        .then(() => "accepted", (error) => error.message as string);
+      new Promise((respond) => ask(to, { hello, timeoutMs: 5000, respond }))
+        .then((answer) =>
+          answer instanceof Error ? answer.message : "accepted"
+        );
 
     const first = await start("node1");
     const others = [await start("node2"), await start("node3")];

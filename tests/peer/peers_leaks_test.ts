@@ -83,9 +83,9 @@ checkClean(
     await until(() => silent.hellos() > 0);
     n1.peers.setAddresses(new Map([["n2", n2.address]]));
     await until(() => n1.peers.connected("n2"));
-    assert(n1.peers.has("n2"));
+    assert(n1.peers.outbound.has("n2"));
     n1.peers.setAddresses(new Map());
-    assert(!n1.peers.has("n2") && !n1.peers.connected("n2"));
+    assert(!n1.peers.outbound.has("n2") && !n1.peers.connected("n2"));
     await assertRejects(
       () => n1.peers.sendSnapshot("n2", snapshotOf(randomBytes(10), 10)),
       DkvError,

@@ -25,7 +25,7 @@ import {
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { encodeForPeer, encodeFrame } from "../../cluster/peer/frame.ts";
 import { digestOf } from "../../cluster/peer/identity.ts";
-import type { PeerLimits, PeersOptions } from "../../cluster/peer/peers.ts";
+import type { PeerLimits } from "../../cluster/peer/rpc.ts";
 import { type Need, needs } from "../harness/needs.ts";
 import { plain } from "../harness/bytes.ts";
 import { Proxy } from "../harness/proxy.ts";
@@ -341,7 +341,7 @@ check(
     await using invited = await rawCall(n1.port, "Exchange");
     invited.write(hello("n7"));
     await until(() => invited.replies.length === 1);
-    assert(!n1.peers.has("n7"));
+    assert(!n1.peers.outbound.has("n7"));
     n1.peers.setAddresses(new Map([["n7", NOWHERE]]));
     assertStringIncludes(
       (await known.status).details,
@@ -355,10 +355,10 @@ check(
 
 // ---------------------------------------------------------------- refusals
 
-const REFUSALS: [string, Partial<PeersOptions["identity"]>, string][] = [
+const REFUSALS: [string, Partial<Hello>, string][] = [
   ["cluster name", { clusterName: "other" }, "cluster"],
   ["fingerprint", { fingerprint: "other" }, "fingerprint"],
-  ["cluster id", { clusterId: () => "two" }, "cluster id"],
+  ["cluster id", { clusterId: "two" }, "cluster id"],
   ["data directory", { incarnation: "" }, "data directory"],
 ];
 
@@ -366,7 +366,7 @@ for (const [name, changed, text] of REFUSALS) {
   check(
     `peers: a node with another ${name} is refused, and both nodes log the reason`,
     async () => {
-      await using nodes = await pair({ identity: { clusterId: () => "one" } }, {
+      await using nodes = await pair({ identity: { clusterId: "one" } }, {
         identity: changed,
       });
       const { n1, n2 } = nodes;

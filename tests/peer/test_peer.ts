@@ -6,6 +6,7 @@
 
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import {
+  type Envelope,
   type FrameReply,
   type Hello,
   readFrameReply,
@@ -25,12 +26,9 @@ import {
 } from "../../cluster/peer/frame.ts";
 import type { Message } from "../../replicate/message.ts";
 import type { IncomingSnapshot } from "../../base/files.ts";
-import type {
-  Envelope,
-  PeerLimits,
-  PeersOptions,
-  SnapshotSource,
-} from "../../cluster/peer/peers.ts";
+import type { PeersOptions } from "../../cluster/peer/peers.ts";
+import type { PeerLimits } from "../../cluster/peer/rpc.ts";
+import type { SnapshotSource } from "../../cluster/peer/snapshot_transfer.ts";
 import { eventually } from "../harness/cluster.ts";
 
 /** An address at which nothing listens. */
@@ -47,11 +45,11 @@ const QUICK: Partial<PeerLimits> = {
 export type TestPeer = Awaited<ReturnType<typeof testPeer>>;
 
 export interface TestPeerOptions
-  extends Partial<Omit<PeersOptions, "addresses" | "identity">> {
+  extends Partial<Omit<PeersOptions, "addresses">> {
   /** Default: a free port. */
   readonly bound?: Bound;
   readonly addresses?: Readonly<Record<string, string>>;
-  readonly identity?: Partial<PeersOptions["identity"]>;
+  readonly identity?: Partial<Hello>;
 }
 
 /** A server that listens, but has no services yet. */
@@ -63,8 +61,8 @@ export interface Bound {
 
 export async function bind(port = 0): Promise<Bound> {
   const grpc = await import("@grpc/grpc-js");
-  const { messageOptions } = await import("../../cluster/peer/rpc.ts");
-  const server = new grpc.Server(messageOptions());
+  const { MESSAGE_OPTIONS } = await import("../../cluster/peer/rpc.ts");
+  const server = new grpc.Server(MESSAGE_OPTIONS);
   const bound = await new Promise<number>((resolve, reject) =>
     server.bindAsync(
       `127.0.0.1:${port}`,
@@ -86,22 +84,28 @@ export async function testPeer(
   const received: { from: string; envelopes: readonly Envelope[] }[] = [];
   const logs: { level: string; text: string }[] = [];
   const unreachable: string[] = [];
+  const log = (level: string) => (text: string) =>
+    void logs.push({ level, text });
   const peers = new Peers({
+    invites: () => false,
+    mayReach: () => true,
+    onInboundClosed: () => {},
     admit: () => null,
     snapshotSink: () => {
       throw new DkvError("INTERNAL", "no snapshot is expected");
     },
     ...options,
-    identity: {
-      ...helloOf(id, { address }),
-      clusterId: () => "",
-      clusterVersion: () => CLUSTER_VERSION_MIN,
-      position: () => 0,
-      ...options.identity,
-    },
+    hello: () => helloOf(id, { address, ...options.identity }),
+    clusterVersion: () => CLUSTER_VERSION_MIN,
+    position: () => 0,
     addresses: new Map(Object.entries(options.addresses ?? {})),
     limits: { ...QUICK, ...options.limits },
-    log: (level, text) => logs.push({ level, text }),
+    logger: {
+      debug: log("debug"),
+      info: log("info"),
+      warn: log("warn"),
+      error: log("error"),
+    },
     onMessages: ({ nodeId: from }, { envelopes }) =>
       received.push({ from, envelopes }),
     onUnreachable: (nodeId) => unreachable.push(nodeId),
@@ -231,10 +235,9 @@ export async function rawCall(
   credentials?: Grpc.ChannelCredentials,
 ) {
   const grpc = await import("@grpc/grpc-js");
-  const { dial, PEER_LIMITS } = await import("../../cluster/peer/rpc.ts");
+  const { dial } = await import("../../cluster/peer/rpc.ts");
   const { call, close } = dial(`127.0.0.1:${port}`, {
     method,
-    limits: PEER_LIMITS,
     credentials: credentials ?? grpc.credentials.createInsecure(),
   });
   const replies: FrameReply[] = [];

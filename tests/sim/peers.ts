@@ -11,11 +11,7 @@ import type { Network, SnapshotTransfers } from "../../cluster/environment.ts";
 import type { HostedReplica } from "../../cluster/hosted_replica.ts";
 import { decodeFrame, encodeFrame } from "../../cluster/peer/frame.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
-import {
-  helloOf,
-  refusalOf,
-  withDigest,
-} from "../../cluster/peer/handshake.ts";
+import { refusalOf, withDigest } from "../../cluster/peer/handshake.ts";
 import { nodeOfMember } from "../../cluster/peer/identity.ts";
 import type { PeersOptions } from "../../cluster/peer/peers.ts";
 import type { MemberId, Message, Term } from "../../replicate/message.ts";
@@ -59,7 +55,6 @@ export class SimPeers implements Network {
     this.#addresses = options.addresses;
   }
 
-  has = (nodeId: string) => this.#addresses.has(nodeId);
   connected = (nodeId: string) => this.#outbound.has(nodeId);
   isResponsive = this.connected;
   isReachedBy = (nodeId: string) => this.#inbound.has(nodeId);
@@ -113,7 +108,7 @@ export class SimPeers implements Network {
     const refusal = to.#refusalOf(this) ?? this.#refusalOf(to);
     this.#refusals.set(to.#name, refusal);
     if (refusal !== null) return;
-    const hello = helloOf(this.#options.identity);
+    const hello = this.#options.hello();
     const workedMs = this.#cluster.clock.nowMs;
     const connection = { from: this, to, hello, workedMs };
     this.#outbound.set(to.#name, connection);
@@ -121,28 +116,33 @@ export class SimPeers implements Network {
   }
 
   #refusalOf(other: SimPeers): string | null {
-    const hello = withDigest(helloOf(other.#options.identity));
-    const nodes = new Set(this.#addresses.keys());
-    if (this.#options.invites?.(hello)) nodes.add(hello.nodeId);
-    return refusalOf(hello, { ...this.#options, nodes });
+    const hello = withDigest(other.#options.hello());
+    const nodes = [...this.#addresses.keys()];
+    if (this.#options.invites(hello)) nodes.push(hello.nodeId);
+    return refusalOf(hello, {
+      ...this.#options,
+      own: this.#options.hello(),
+      nodes,
+    });
   }
 
   #close({ from, to }: Connection): void {
     from.#outbound.delete(to.#name);
     from.#dropped.add(to.#name);
     to.#inbound.delete(from.#name);
-    to.#options.onInboundClosed?.(from.#name);
+    to.#options.onInboundClosed(from.#name);
   }
 
   send(nodeId: string, group: string, message: Message): void {
+    if (!this.#addresses.has(nodeId)) return;
     const { machine, spentMs } = this.#process;
     this.#cluster.groups.get(group)!.sent(machine, message);
     const connection = this.#outbound.get(nodeId);
     if (connection === undefined) return void this.#dropped.add(nodeId);
     const { to, hello } = connection;
-    const position = this.#options.identity.position();
+    const position = this.#options.position();
     const envelopes = [{ group, message }];
-    const clusterVersion = this.#options.identity.clusterVersion();
+    const clusterVersion = this.#options.clusterVersion();
     let frame = {
       type: "messages",
       envelopes,

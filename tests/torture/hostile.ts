@@ -89,14 +89,13 @@ async function impersonate(
   random: Random,
 ): Promise<Disposable> {
   const grpc = await import("@grpc/grpc-js");
-  const { dial, PEER_LIMITS } = await import("../../cluster/peer/rpc.ts");
+  const { dial } = await import("../../cluster/peer/rpc.ts");
   const nodeId = random.pick(
     ["node1", "node2", "node3"].filter((one) => one !== id),
   );
   const memberId = random.pick([nodeId, `${nodeId}/0badc0de0000`]);
   const { call, close } = dial(address, {
     method: "Exchange",
-    limits: PEER_LIMITS,
     credentials: grpc.credentials.createInsecure(),
   });
   const hello: Hello = {
