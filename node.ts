@@ -47,7 +47,7 @@ import { checkRuntime } from "./cluster/runtime_check.ts";
 import { KeyValueService } from "./service/key_value_service.ts";
 import { replicaStatus, statusOf } from "./cluster/status.ts";
 import {
-  becomeMember,
+  asMember,
   type Identity,
   KnownMembers,
   type MemberIdentity,
@@ -419,11 +419,12 @@ export class Node {
       const isInitialMember = decision.type === "bootstrap";
       // Saved before the first vote: so an initial member that loses its disk is recognized.
       if (isInitialMember) this.#known.bootstrap(decision.founders);
-      const identity = this.#identity = becomeMember(directory, {
-        identity: this.#identity,
+      const identity = asMember(this.#identity, {
         isInitialMember,
         clusterVersion: this.#bootstrap.clusterVersion,
       });
+      saveIdentity(directory, identity);
+      this.#identity = identity;
       this.#bootstrap.announce();
       this.#host = this.#open(identity);
       this.#logEntry(decision);

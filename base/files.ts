@@ -4,7 +4,14 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
+import { statSync } from "node:fs";
+import { dirname } from "node:path";
+import type { ZodType } from "zod";
 import { DkvError } from "./errors.ts";
+
+/** Creates a file that only this user may read. */
+export const NEW_FILE = { createNew: true, write: true, mode: 0o600 } as const;
 
 /**
  * The contents of a file; undefined if it doesn't exist.
@@ -26,6 +33,14 @@ export function readJson(path: string): unknown {
   }
 }
 
+/** @throws {DkvError} DATA_CORRUPT if the contents of a file don't have this shape */
+export function checked<T>(path: string, json: unknown, schema: ZodType<T>): T {
+  const { data, error } = schema.safeParse(json);
+  if (error === undefined) return data;
+  const field = error.issues[0]!.path.join(".") || "content";
+  throw damaged(path, `its ${field} is missing or invalid`);
+}
+
 /** Replaces a file durably. After a crash, it has either the old or the new contents. */
 export function writeJson(path: string, value: unknown): void {
   const draft = `${path}.new`;
@@ -44,7 +59,7 @@ export function writeJson(path: string, value: unknown): void {
     file.syncSync();
   }
   Deno.renameSync(draft, path);
-  syncDirectory(parentDirectory(path));
+  syncDirectory(dirname(path));
 }
 
 /** The error for a file with unexpected contents. */
@@ -69,17 +84,31 @@ export function syncDirectory(directory: string): void {
   file.syncSync();
 }
 
-/** The directory that contains a file. */
-export function parentDirectory(path: string): string {
-  const slash = path.lastIndexOf("/");
-  return slash < 0 ? "." : path.slice(0, slash) || "/";
-}
-
 /** Recognizes a full disk: ENOSPC or EDQUOT. Deno has no error class for them. */
 export function isNoSpace(error: unknown): boolean {
   const { code, message } = error as { code?: string; message?: string };
   return code === "ENOSPC" || code === "EDQUOT" ||
     /os error (28|122)/.test(message ?? "");
+}
+
+/** Runs a function that writes. Returns false if the disk is full. */
+export function unlessFull(write: () => void): boolean {
+  try {
+    write();
+    return true;
+  } catch (error) {
+    if (isNoSpace(error)) return false;
+    throw error;
+  }
+}
+
+/** The first bytes of a file, filled up with zeros. Only zeros if the path isn't a regular file. */
+export function headOf(path: string, bytes: number): Buffer {
+  const head = Buffer.alloc(bytes);
+  if (!statSync(path, { throwIfNoEntry: false })?.isFile()) return head;
+  using file = Deno.openSync(path);
+  file.readSync(head);
+  return head;
 }
 
 /** Reads a file, or its bytes from `start` to `end`, in new buffers of at most `pieceBytes`. */

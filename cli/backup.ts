@@ -4,9 +4,9 @@
  * @module
  */
 
+import { dirname } from "node:path";
 import { format as formatBytes } from "@std/fmt/bytes";
 import { DkvError } from "../base/errors.ts";
-import { parentDirectory } from "../base/files.ts";
 import { counted, formatCount } from "../base/text.ts";
 import { after } from "../base/timer.ts";
 import { type ClientCall, noResponse } from "../client/channel.ts";
@@ -83,7 +83,7 @@ export async function saveDirectories(
   const { offlineBackup } = await import("../cluster/backup/offline.ts");
   // Next to the backup, because the system's temporary directory is often small.
   using scratch = scratchDirectory(
-    path === "-" ? {} : { dir: parentDirectory(path) },
+    path === "-" ? {} : { dir: dirname(path) },
   );
   async function* chunks() {
     for await (const chunk of offlineBackup(directories, scratch.path)) {

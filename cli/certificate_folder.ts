@@ -10,11 +10,11 @@
  * @module
  */
 
+import { dirname } from "node:path";
 import { X509Certificate } from "node:crypto";
 import { existsSync, statSync } from "node:fs";
 import { isIpAddress } from "../base/address.ts";
 import type { Config } from "../base/config.ts";
-import { parentDirectory } from "../base/files.ts";
 import {
   certificatesIn,
   certificateWithKey,
@@ -69,7 +69,7 @@ export async function provideCertificate(
   const own = cli.connecting(IDENTITY_FLAGS).certs;
   const path = own === undefined
     ? DEFAULT_CERTIFICATES
-    : parentDirectory(own.replace(/\/+$/, ""));
+    : dirname(own.replace(/\/+$/, ""));
 
   if (
     !existsSync(`${path}/${CA_KEY}`) ||

@@ -11,9 +11,9 @@
  * @module
  */
 
+import { dirname } from "node:path";
 import { existsSync } from "node:fs";
 import { assert, DkvError } from "../base/errors.ts";
-import { parentDirectory } from "../base/files.ts";
 import { readVariable } from "./terminal.ts";
 
 /** Deno refuses TypeScript in packages, so `deno task pack` bundles it to JavaScript. */
@@ -162,7 +162,7 @@ function pathOf(name: string): string {
  * has no certificate, and so no TLS.
  */
 export function certificatesBeside(dataDir: string, id: string): string | null {
-  const folder = `${parentDirectory(dataDir)}/certs/${id}`;
+  const folder = `${dirname(dataDir)}/certs/${id}`;
   try {
     return Deno.statSync(folder).isDirectory ? folder : null;
   } catch (error) {

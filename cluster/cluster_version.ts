@@ -11,7 +11,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { isNoSpace } from "../base/files.ts";
+import { unlessFull } from "../base/files.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import { clusterVersionsOf } from "./peer/frame.ts";
 import type { NodeHost } from "./host.ts";
@@ -47,12 +47,10 @@ export class ClusterVersion {
   save(): void {
     if (this.#saved === this.#current) return;
     const { identity, saveIdentity } = this.#host.options;
-    try {
+    unlessFull(() => {
       saveIdentity({ ...identity, format: this.#current });
       this.#saved = this.#current;
-    } catch (error) {
-      if (!isNoSpace(error)) throw error;
-    }
+    });
   }
 
   /**

@@ -42,7 +42,6 @@ import { DiskMaintenance } from "./disk_maintenance.ts";
 import type { Environment, Network } from "./environment.ts";
 import type { HostedReplica } from "./hosted_replica.ts";
 import { NodeMemory } from "./node_memory.ts";
-import { changeCatalogue } from "./moves.ts";
 import { Replicas } from "./replicas.ts";
 import { ReadyCycles } from "./ready_cycles.ts";
 
@@ -111,7 +110,7 @@ export class NodeHost<N extends Network = Network> {
   /** @throws {DkvError} DATA_CORRUPT, IDENTITY_MISMATCH */
   constructor(options: NodeHostOptions, environment: Environment<N>) {
     const { config: { settings }, identity, logger } = options;
-    const { clock, mayReach } = environment;
+    const { clock } = environment;
     this.options = options;
     this.environment = environment;
     this.settings = settings;
@@ -140,18 +139,7 @@ export class NodeHost<N extends Network = Network> {
       votesIn: (id) => this.replicas.votesIn(id),
     });
     this.balancing = new Balancing(this);
-    this.addresses = new PeerAddresses({
-      ...options,
-      group: this.group,
-      isConnected: (nodeId) => this.peers.connected(nodeId),
-      mayReach,
-      onReturn: (node) =>
-        changeCatalogue(this.group, {
-          type: "drainNode",
-          node,
-          isDraining: false,
-        }),
-    });
+    this.addresses = new PeerAddresses(this);
     this.peers = this.#makePeers();
     const process = environment.memory;
     this.memory = new NodeMemory({ settings, process, logger });
@@ -303,13 +291,13 @@ export class NodeHost<N extends Network = Network> {
     this.maintenance.tick();
     // After a restart, the store is ahead if the disk was too full to save the version.
     this.version.observe(this.group.store.clusterVersion);
-    this.addresses.update(this.peers);
+    this.addresses.update();
     this.replicas.tick();
     if (this.#isHalted) return;
     this.balancing.tick();
     this.memory.tick();
     if (this.group.ticks % CHECK_TICKS === 0) {
-      this.addresses.joinConnected(this.peers);
+      this.addresses.joinConnected();
       this.memory.measure(this.replicas.all);
       this.health.obstacle = this.options.problem();
     }

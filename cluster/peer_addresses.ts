@@ -14,53 +14,26 @@
  */
 
 import { isAddress, isSameAddress } from "../base/address.ts";
-import { type Config, nodeOf } from "../base/config.ts";
+import { nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import type { Logger } from "../base/log.ts";
 import type { Hello } from "../proto/generated/peer.ts";
 import {
   invitedMember,
   isInvited,
   isInvitedByAddress,
   isRejoined,
-  type KnownMembers,
-  type MemberIdentity,
   nodeOfMember,
 } from "./peer/identity.ts";
 import type { NodeId } from "./peer/handshake.ts";
-import type { Peers } from "./peer/peers.ts";
 import { MEMBERS_MAX, membersOf, placeOf } from "../replicate/members.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
-import type { Group } from "./group/group.ts";
-import type { CatalogueReader } from "../store/catalogue.ts";
+import type { NodeHost } from "./host.ts";
+import { changeCatalogue } from "./moves.ts";
 import { invitationAt } from "./group/join.ts";
-
-/** What {@linkcode PeerAddresses} needs from the node. */
-export interface PeerAddressesOptions {
-  readonly config: Config;
-  readonly identity: MemberIdentity;
-  /** The data directory, for messages. */
-  readonly directory: string;
-  readonly known: Pick<KnownMembers, "refusalOf" | "remember">;
-  readonly group: Pick<Group, "configuration" | "isFilled" | "join"> & {
-    readonly core: Pick<Group["core"], "role" | "leader" | "configuration">;
-    readonly store: {
-      readonly state: { readonly clusterId: string };
-      readonly catalogue: Pick<CatalogueReader, "isDraining">;
-    };
-  };
-  readonly logger: Pick<Logger, "warn" | "error">;
-  /** Whether this node has a connection to another one. */
-  readonly isConnected: (nodeId: NodeId) => boolean;
-  /** Whether this process may connect to `host:port`. */
-  readonly mayReach: (address: string) => boolean;
-  /** Called on the leader with a node that an operator has added again after its removal. */
-  readonly onReturn: (nodeId: NodeId) => void;
-}
 
 /** The other nodes of the cluster, and the nodes that may join it. */
 export class PeerAddresses {
-  readonly #options: PeerAddressesOptions;
+  readonly #host: NodeHost;
   /** The addresses in the configuration file. */
   readonly #file: ReadonlyMap<NodeId, string>;
   /** The latest hello of each connected node. */
@@ -79,10 +52,10 @@ export class PeerAddresses {
   /** The last result of {@linkcode current}. */
   #current: ReadonlyMap<NodeId, string> = new Map();
 
-  constructor(options: PeerAddressesOptions) {
-    this.#options = options;
+  constructor(host: NodeHost) {
+    this.#host = host;
     this.#file = new Map(
-      options.config.nodes.map(({ id, address }) => [id, address]),
+      host.options.config.nodes.map(({ id, address }) => [id, address]),
     );
   }
 
@@ -93,7 +66,8 @@ export class PeerAddresses {
    * @throws {DkvError} IDENTITY_MISMATCH
    */
   checkMembers(): void {
-    const { identity: { memberId, cluster }, directory, group } = this.#options;
+    const { group, options: { identity: { memberId, cluster }, directory } } =
+      this.#host;
     if (isRejoined(memberId)) return;
     const { configuration } = group.core;
     const unknown = membersOf(configuration).find((member) =>
@@ -113,11 +87,11 @@ export class PeerAddresses {
    * connect to keeps its previous address, where it may still be running.
    */
   current(): Map<NodeId, string> {
-    const { config, group, logger, mayReach } = this.#options;
+    const { group, environment, options: { config, logger } } = this.#host;
     this.#configurations = [group.configuration, group.core.configuration];
     const current = this.#resolve(this.#configurations);
     for (const [nodeId, address] of current) {
-      if (mayReach(address)) continue;
+      if (environment.mayReach(address)) continue;
       const previous = this.#current.get(nodeId) ?? this.#file.get(nodeId);
       if (previous === undefined) current.delete(nodeId);
       else current.set(nodeId, previous);
@@ -138,19 +112,20 @@ export class PeerAddresses {
   /** The zone that a node has reported, or else the one in the configuration file. */
   zoneOf(nodeId: NodeId): string | null {
     return this.#zones.get(nodeId) ??
-      this.#options.config.nodes.find(({ id }) => id === nodeId)?.zone ?? null;
+      this.#host.options.config.nodes.find(({ id }) => id === nodeId)?.zone ??
+      null;
   }
 
   /** True if the node of another member is connected, and runs with that member's data directory. */
   isRunning(member: MemberId): boolean {
     const nodeId = nodeOfMember(member);
     return this.#hellos.get(nodeId)?.memberId === member &&
-      this.#options.isConnected(nodeId);
+      this.#host.peers.connected(nodeId);
   }
 
   /** The hello of every other member and every connected node, by node id; null for a member that is down. */
   get hellos(): ReadonlyMap<NodeId, Hello | null> {
-    const { group, identity } = this.#options;
+    const { group, options: { identity } } = this.#host;
     const hellos = new Map<NodeId, Hello | null>(this.#hellos);
     for (const member of membersOf(group.core.configuration)) {
       if (member === identity.memberId || isInvited(member)) continue;
@@ -160,8 +135,8 @@ export class PeerAddresses {
   }
 
   /** Updates the connections after a change; call it on every tick. */
-  update(peers: Pick<Peers, "setAddresses">): void {
-    const { group } = this.#options;
+  update(): void {
+    const { group, peers } = this.#host;
     const [applied, inForce] = this.#configurations;
     const hasApplied = applied !== group.configuration;
     if (!hasApplied && inForce === group.core.configuration) return;
@@ -176,7 +151,7 @@ export class PeerAddresses {
    * the nodes in its file, and could overlook the cluster.
    */
   #warnIfOutgrown(): void {
-    const { config, group, identity, logger } = this.#options;
+    const { group, options: { config, identity, logger } } = this.#host;
     const { voters, votersOutgoing } = group.configuration;
     if (!voters.includes(identity.memberId) || votersOutgoing.length > 0) {
       return;
@@ -194,7 +169,7 @@ export class PeerAddresses {
   }
 
   #warnIfMoved(): void {
-    const { config, group, identity, logger } = this.#options;
+    const { group, options: { config, identity, logger } } = this.#host;
     const place = placeOf(group.configuration, identity.memberId);
     const { address } = nodeOf(config, identity.nodeId);
     if (place === undefined || isSameAddress(place.address, address)) return;
@@ -209,7 +184,7 @@ export class PeerAddresses {
   /** Whether a node that isn't in {@linkcode current} may connect anyway. */
   mayJoin(hello: Hello): boolean {
     if (!isRejoined(hello.memberId)) return false;
-    const { configuration } = this.#options.group.core;
+    const { configuration } = this.#host.group.core;
     return invitationAt(configuration, hello.address) !== undefined ||
       this.#mayBeMember(hello);
   }
@@ -219,7 +194,7 @@ export class PeerAddresses {
    * the leader, and the only one that can send this node the current configuration.
    */
   #mayBeMember({ clusterId }: Hello): boolean {
-    const { group, identity } = this.#options;
+    const { group, options: { identity } } = this.#host;
     // A node that is still joining doesn't know the nodes that join with it.
     if (isRejoined(identity.memberId) && !group.isFilled) return true;
     // With a leader, this node knows the current members.
@@ -232,7 +207,7 @@ export class PeerAddresses {
    * Checks a node that connects. Returns null if it may, otherwise the reason. Remembers its hello.
    */
   admit(hello: Hello): string | null {
-    const { group, identity, isConnected, known } = this.#options;
+    const { group, peers, options: { identity, known } } = this.#host;
     const { nodeId, memberId } = hello;
     if (nodeOfMember(memberId) !== nodeId) {
       return `node ${nodeId} cannot be member ${memberId}`;
@@ -249,7 +224,7 @@ export class PeerAddresses {
     const refusal = known.refusalOf(memberId, { ...hello, position });
     if (refusal !== null) return refusal;
     const running = last?.memberId ?? "";
-    if (!isMember && members.includes(running) && isConnected(nodeId)) {
+    if (!isMember && members.includes(running) && peers.connected(nodeId)) {
       return `${running} is still running, so ${memberId} cannot replace it`;
     }
     if (isMember) known.remember(memberId, hello);
@@ -263,7 +238,7 @@ export class PeerAddresses {
 
   /** Remembers an address that isn't in the configuration yet. Returns false if it is known. */
   #learnAddress({ nodeId, memberId, address }: Hello): boolean {
-    const { configuration } = this.#options.group.core;
+    const { configuration } = this.#host.group.core;
     const invitation = isRejoined(memberId)
       ? invitationAt(configuration, address)
       : undefined;
@@ -296,8 +271,8 @@ export class PeerAddresses {
    *
    * A node that was removed is draining for good, so it can't return by itself.
    */
-  joinConnected(peers: Pick<Peers, "connected">): void {
-    const { group, onReturn } = this.#options;
+  joinConnected(): void {
+    const { group, peers } = this.#host;
     const { role, configuration } = group.core;
     if (role !== "leader") return;
     const members = membersOf(configuration);
@@ -308,7 +283,11 @@ export class PeerAddresses {
       const isListed = this.#file.has(nodeId) && !isDraining;
       const hasInvitation = members.includes(invitedMember(nodeId)) ||
         invitationAt(configuration, address) !== undefined;
-      if (isDraining && hasInvitation) onReturn(nodeId);
+      // An operator has added the node again after its removal.
+      if (isDraining && hasInvitation) {
+        const change = { node: nodeId, isDraining: false };
+        changeCatalogue(group, { type: "drainNode", ...change });
+      }
       group.join({ member, address, isListed });
     }
   }
@@ -350,7 +329,7 @@ export class PeerAddresses {
         [...found.values()].some((other) => isSameAddress(other, address));
       if (!isTaken) found.set(nodeId, address);
     }
-    found.delete(this.#options.identity.nodeId);
+    found.delete(this.#host.options.identity.nodeId);
     return found;
   }
 }

@@ -5,9 +5,9 @@
  * @module
  */
 
+import { dirname } from "node:path";
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { DkvError } from "../errors.ts";
-import { parentDirectory } from "../files.ts";
 
 /** A file that has been read. */
 export interface PemFile {
@@ -32,7 +32,7 @@ export const ROOT_NAMES_FILE = "root-names";
 
 /** @param ca The path of the trusted CAs. */
 export function rootNamesPath(ca: string): string {
-  return `${parentDirectory(ca)}/${ROOT_NAMES_FILE}`;
+  return `${dirname(ca)}/${ROOT_NAMES_FILE}`;
 }
 
 /** The files in a folder of `dkv certs`, or in a mounted TLS Secret of Kubernetes. */

@@ -5,8 +5,8 @@
  * @module
  */
 
+import { dirname } from "node:path";
 import { existsSync, statSync } from "node:fs";
-import { parentDirectory } from "../../base/files.ts";
 import { command, type Commands } from "../command.ts";
 import { CLIENT_FLAGS } from "../connection.ts";
 import { UsageError } from "../exit.ts";
@@ -74,7 +74,7 @@ function checkTarget(path: string, { out }: Invocation): void {
     if (!out.isTerminal) return;
     throw new UsageError("A backup is binary: name a FILE, or use a pipe");
   }
-  const folder = parentDirectory(path);
+  const folder = dirname(path);
   if (!existsSync(folder)) {
     throw new UsageError(
       `Cannot write ${path}: there is no directory ${folder}`,

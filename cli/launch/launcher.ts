@@ -11,9 +11,9 @@
  * @module
  */
 
+import { dirname } from "node:path";
 import type { Config } from "../../base/config.ts";
 import { assert, DkvError } from "../../base/errors.ts";
-import { parentDirectory } from "../../base/files.ts";
 import {
   type CertificatePaths,
   rootNamesPath,
@@ -411,7 +411,7 @@ function realPath(path: string): string {
   try {
     return Deno.realPathSync(path);
   } catch (error) {
-    const parent = parentDirectory(path);
+    const parent = dirname(path);
     if (!(error instanceof Deno.errors.NotFound) || parent === path) {
       throw error;
     }

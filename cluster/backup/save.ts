@@ -4,7 +4,8 @@
  * @module
  */
 
-import { parentDirectory, syncDirectory, writeAll } from "../../base/files.ts";
+import { dirname } from "node:path";
+import { syncDirectory, writeAll } from "../../base/files.ts";
 import { randomHex } from "../../base/random.ts";
 import { FrameReader } from "./frame_reader.ts";
 import { type Contents, type OnProgress, scan } from "./scan.ts";
@@ -54,6 +55,6 @@ export async function saveBackup(
     await Deno.remove(partial);
     throw error;
   }
-  syncDirectory(parentDirectory(path));
+  syncDirectory(dirname(path));
   return saved;
 }

@@ -12,12 +12,14 @@
  * @module
  */
 
+import { rmSync } from "node:fs";
+import { z } from "zod";
 import { type DkvError, hasCode } from "../../base/errors.ts";
 import {
-  damaged,
-  isNoSpace,
+  checked,
   readJson,
   syncDirectory,
+  unlessFull,
   writeJson,
 } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -27,7 +29,7 @@ import type { MemberId } from "../../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import { CheckpointThread } from "./checkpointer.ts";
 import { NodeDamageError, translateErrors } from "./errors.ts";
-import { availableBytes, fileBytes, removeIfPresent } from "./free_space.ts";
+import { availableBytes, fileBytes } from "./free_space.ts";
 import { Journal } from "./journal.ts";
 import { SegmentFiles } from "./journal_segments.ts";
 import {
@@ -36,7 +38,7 @@ import {
 } from "./replica_storage.ts";
 import { DiskReserve } from "./reserve.ts";
 import { checkFileFormat } from "./schema.ts";
-import { Snapshots, SnapshotWorkers } from "./snapshots.ts";
+import { removeOldSnapshots, SnapshotWorkers } from "./snapshots.ts";
 import { SqliteRows } from "./sqlite.ts";
 import { ValueCache } from "./value_cache.ts";
 
@@ -119,7 +121,7 @@ export class DataDirectory implements ReplicaFiles {
       LIMITS.commitReserveBytes,
     );
     this.journal = this.#openJournal();
-    Snapshots.removeOld(path);
+    removeOldSnapshots(path);
     this.#checkpoints = new CheckpointThread({
       onProblem: (error, file) => this.#onFailure.get(file)?.(error),
       onLost: (reason) =>
@@ -136,20 +138,17 @@ export class DataDirectory implements ReplicaFiles {
   loadList(): Map<GroupId, MemberId> | null {
     const json = readJson(this.#listPath);
     if (json === undefined) return null;
-    const isValid = typeof json === "object" && json !== null &&
-      Object.values(json).every((id) => typeof id === "string");
-    if (!isValid) throw damaged(this.#listPath, "it has no replicas");
-    return new Map(Object.entries(json as Record<string, string>));
+    const list = checked(
+      this.#listPath,
+      json,
+      z.record(z.string(), z.string()),
+    );
+    return new Map(Object.entries(list));
   }
 
   saveList(created: ReadonlyMap<GroupId, MemberId>): boolean {
-    try {
-      writeJson(this.#listPath, Object.fromEntries(created));
-      return true;
-    } catch (error) {
-      if (isNoSpace(error)) return false;
-      throw error;
-    }
+    const list = Object.fromEntries(created);
+    return unlessFull(() => writeJson(this.#listPath, list));
   }
 
   exists(id: GroupId): boolean {
@@ -270,5 +269,7 @@ export class DataDirectory implements ReplicaFiles {
 }
 
 function removeSqliteFile(path: string): void {
-  for (const suffix of ["", "-wal", "-shm"]) removeIfPresent(path + suffix);
+  for (const suffix of ["", "-wal", "-shm"]) {
+    rmSync(path + suffix, { force: true });
+  }
 }

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { statfsSync } from "node:fs";
+import { rmSync, statfsSync, statSync } from "node:fs";
 import { isNoSpace } from "../../base/files.ts";
 
 /** More than SQLite writes at a time. */
@@ -20,12 +20,7 @@ export function availableBytes(path: string): number {
 
 /** 0 if the file doesn't exist. */
 export function fileBytes(path: string): number {
-  try {
-    return Deno.statSync(path).size;
-  } catch (error) {
-    if (error instanceof Deno.errors.NotFound) return 0;
-    throw error;
-  }
+  return statSync(path, { throwIfNoEntry: false })?.size ?? 0;
 }
 
 /** True if a small file next to `path` finds no space: the disk is full, or a quota is used up. */
@@ -34,18 +29,10 @@ export function lacksSpace(path: string): boolean {
     try {
       Deno.writeFileSync(`${path}-probe`, new Uint8Array(PROBE_BYTES));
     } finally {
-      removeIfPresent(`${path}-probe`);
+      rmSync(`${path}-probe`, { force: true });
     }
     return false;
   } catch (error) {
     return isNoSpace(error);
-  }
-}
-
-export function removeIfPresent(path: string): void {
-  try {
-    Deno.removeSync(path);
-  } catch (error) {
-    if (!(error instanceof Deno.errors.NotFound)) throw error;
   }
 }

@@ -14,7 +14,7 @@ import { type EntryLocation, readEntry } from "./journal_frame.ts";
 /** What the last commit of a group's SQLite file recorded about the journal. */
 export interface JournalMark {
   /** The entries up to this index were dropped from the log. */
-  readonly start: Index;
+  readonly index: Index;
   /**
    * The last frame at that time. It must exist. A term and vote in a later frame are newer than the
    * term and vote in the SQLite file.
@@ -79,7 +79,7 @@ export class GroupLog {
     this.mark = options.mark;
     this.#options = options;
     for (const record of records) this.#replay(record);
-    this.#dropAgain(options.mark.start);
+    this.#dropAgain(options.mark.index);
   }
 
   // ---------------------------------------------------------------- reading
@@ -185,7 +185,7 @@ export class GroupLog {
   /** Discards all entries: a snapshot has replaced the log. */
   reset(mark: JournalMark): void {
     this.mark = mark;
-    this.#first = mark.start + 1;
+    this.#first = mark.index + 1;
     this.#slots = [];
     this.#bytes = 0;
     this.#hardState = null;

@@ -599,11 +599,7 @@ export class Journal {
     let next = 0;
     for (const record of records) {
       const { group } = record;
-      let replayed = this.#unopened.get(group);
-      if (replayed === undefined) {
-        replayed = [];
-        this.#unopened.set(group, replayed);
-      }
+      const replayed = this.#unopened.getOrInsertComputed(group, () => []);
       if (record.type === "lastUse") {
         this.#lastUses.set(group, record);
         if (live === this.#live[0]) this.#releasedUses.set(group, record);
@@ -630,5 +626,5 @@ export class Journal {
 /** True if a SQLite file with this mark doesn't need these records. */
 function covers(mark: JournalMark, { frame, index }: SegmentUse): boolean {
   return frame <= mark.frame &&
-    (index <= mark.start || frame <= mark.voidFrame);
+    (index <= mark.index || frame <= mark.voidFrame);
 }

@@ -12,7 +12,6 @@
  * @module
  */
 
-import type { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
 import { toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
@@ -80,8 +79,9 @@ export function decodeFrame(
   at: number,
 ): JournalFrame | null {
   const buffer = toBuffer(bytes);
-  const number = numberAt(buffer, at);
-  if (number === null) return null;
+  if (at + HEADER_BYTES > buffer.length) return null;
+  const number = buffer.readDoubleLE(at + AT.number);
+  if (!Number.isSafeInteger(number) || number <= 0) return null;
   const length = buffer.readUInt32LE(at + AT.length);
   if (length < HEADER_BYTES || at + length > buffer.length) return null;
   const crc = crc32(buffer.subarray(at + AT.length, at + length));
@@ -151,13 +151,6 @@ export function hasLaterFrame(
     if (decodeFrame(bytes, at) !== null) return true;
   }
   return false;
-}
-
-/** The number of the frame at `at`; null if there can't be a frame at that offset. */
-function numberAt(buffer: Buffer, at: number): number | null {
-  if (at + HEADER_BYTES > buffer.length) return null;
-  const number = buffer.readDoubleLE(at + AT.number);
-  return Number.isSafeInteger(number) && number > 0 ? number : null;
 }
 
 function aligned(bytes: number): number {

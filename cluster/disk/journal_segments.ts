@@ -4,8 +4,9 @@
  * @module
  */
 
+import { basename, dirname } from "node:path";
 import { DkvError } from "../../base/errors.ts";
-import { isNoSpace, parentDirectory, syncDirectory } from "../../base/files.ts";
+import { isNoSpace, syncDirectory } from "../../base/files.ts";
 
 /**
  * Handing a sync to another thread makes a single write an eighth slower on a disk that syncs in 0.5
@@ -51,18 +52,15 @@ export class SegmentFiles implements Segments {
 
   constructor(path: string, { isReadOnly = false } = {}) {
     this.#access = { read: true, write: !isReadOnly, create: !isReadOnly };
-    this.#folder = parentDirectory(path);
-    this.#name = `${path.slice(path.lastIndexOf("/") + 1)}-log.`;
+    this.#folder = dirname(path);
+    this.#name = `${basename(path)}-log.`;
   }
 
   list(): number[] {
-    const numbers: number[] = [];
-    for (const { name } of Deno.readDirSync(this.#folder)) {
-      if (!name.startsWith(this.#name)) continue;
-      const number = Number(name.slice(this.#name.length));
-      if (Number.isSafeInteger(number)) numbers.push(number);
-    }
-    return numbers.sort((a, b) => a - b);
+    return [...Deno.readDirSync(this.#folder)]
+      .filter(({ name }) => name.startsWith(this.#name))
+      .map(({ name }) => Number(name.slice(this.#name.length)))
+      .filter(Number.isSafeInteger).sort((a, b) => a - b);
   }
 
   open(number: number): Segment {

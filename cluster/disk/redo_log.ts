@@ -6,6 +6,8 @@
  * @module
  */
 
+import { joinBytes } from "../../base/bytes.ts";
+
 type ColumnValue = number | string | Uint8Array;
 
 /** A statement that changes rows. */
@@ -58,8 +60,11 @@ export class RedoLog {
 
   /** Runs all statements again, in a new transaction. */
   replay(): void {
+    const blobs = joinBytes(this.#chunks);
+    const load = (value: LoggedValue) =>
+      typeof value === "object" ? blobs.slice(value.start, value.end) : value;
     for (const { statement, values } of this.#steps) {
-      statement.run(...values.map((value) => this.#load(value)));
+      statement.run(...values.map(load));
     }
   }
 
@@ -88,21 +93,5 @@ export class RedoLog {
       at += room;
     }
     return { start, end: this.#blobBytes += value.length };
-  }
-
-  #load(value: LoggedValue): ColumnValue {
-    if (typeof value !== "object") return value;
-    const { start, end } = value;
-    const blob = new Uint8Array(end - start);
-    for (let at = start; at < end;) {
-      const offset = at % CHUNK_BYTES;
-      const part = this.#chunks[(at - offset) / CHUNK_BYTES]!.subarray(
-        offset,
-        offset + end - at,
-      );
-      blob.set(part, at - start);
-      at += part.length;
-    }
-    return blob;
   }
 }

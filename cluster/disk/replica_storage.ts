@@ -42,13 +42,9 @@ import { DEFAULT } from "../../store/catalogue.ts";
 /**
  * Where the log begins, and how far the SQLite file covers the journal. Saved in the SQLite file.
  */
-interface LogStart {
-  readonly index: Index;
+interface LogStart extends JournalMark {
+  /** The term of the entry at `index`. */
   readonly term: Term;
-  /** The last frame of the journal at the time of the commit. */
-  readonly frame: number;
-  /** The frames up to this number are void, because a snapshot replaced them. */
-  readonly voidFrame: number;
   /** See {@linkcode ReplicaStorage.wasOutvoted}. It is here because a snapshot replaces this record. */
   readonly wasOutvoted?: boolean;
 }
@@ -109,7 +105,6 @@ export class ReplicaStorage implements LogStorage {
   isInEntry = false;
   readonly #options: ReplicaStorageOptions;
   readonly #commitBytes: number;
-  readonly #group: string;
   readonly #journal: Journal;
   readonly #log: GroupLog;
   #hardState = EMPTY_HARD_STATE;
@@ -140,7 +135,6 @@ export class ReplicaStorage implements LogStorage {
     this.path = path;
     this.#commitBytes = options.commitBytes ?? COMMIT_BYTES;
     this.#configuration = { index: 0, configuration: options.bootstrap };
-    this.#group = options.group ?? DEFAULT;
     this.#journal = options.journal;
     this.rows = new SqliteRows(options);
     try {
@@ -216,7 +210,7 @@ export class ReplicaStorage implements LogStorage {
    * there is none.
    */
   outdatedIndex(bytesMax: number): Index {
-    return this.#journal.outdated(this.#group, bytesMax);
+    return this.#journal.outdated(this.#log.group, bytesMax);
   }
 
   /** Drops the entries up to `index` from the log. */
@@ -427,7 +421,7 @@ export class ReplicaStorage implements LogStorage {
     }
     this.#loadRows();
     this.#committedMark = null;
-    this.#log.reset(this.#mark);
+    this.#log.reset(this.#start);
   }
 
   // ---------------------------------------------------------------- private
@@ -448,7 +442,7 @@ export class ReplicaStorage implements LogStorage {
     this.#uncommittedBytes = 0;
     this.#isCommitWanted = false;
     this.#commitCalls = 0;
-    this.#committedMark = this.#mark;
+    this.#committedMark = this.#start;
     this.#run(() => this.#releaseCommitted());
   }
 
@@ -471,20 +465,15 @@ export class ReplicaStorage implements LogStorage {
     this.#journal.release();
   }
 
-  get #mark(): JournalMark {
-    const { index: start, frame, voidFrame } = this.#start;
-    return { start, frame, voidFrame };
-  }
-
   /** Loads everything from the files. */
   #load(): GroupLog {
     this.#loadRows();
     if (this.rows.saved("start") === undefined) this.#begin();
-    const { isCopy = false } = this.#options;
+    const { isCopy = false, group = DEFAULT } = this.#options;
     const mark = isCopy
-      ? { ...this.#mark, frame: 0, voidFrame: 0 }
-      : this.#mark;
-    const log = this.#journal.open(this.#group, mark, this.path);
+      ? { ...this.#start, frame: 0, voidFrame: 0 }
+      : this.#start;
+    const log = this.#journal.open(group, mark, this.path);
     this.#hardState = log.hardState ?? this.#hardState;
     const { appliedIndex } = this.#storeState;
     if (!isCopy && log.lastIndex < appliedIndex) {

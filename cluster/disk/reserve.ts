@@ -8,7 +8,7 @@
  * @module
  */
 
-import { isNoSpace } from "../../base/files.ts";
+import { unlessFull } from "../../base/files.ts";
 import { fileBytes } from "./free_space.ts";
 
 const ZEROS = new Uint8Array(1024 * 1024);
@@ -47,7 +47,7 @@ export class DiskReserve {
   /** Opens the file each time, because an operator may have deleted it to free space. */
   #resize(bytes: number): void {
     this.#bytes = 0;
-    try {
+    unlessFull(() => {
       const options = { write: true, create: true, mode: 0o600 };
       using file = Deno.openSync(this.#path, options);
       this.#bytes = Math.min(bytes, file.statSync().size);
@@ -56,8 +56,6 @@ export class DiskReserve {
       while (this.#bytes < bytes) {
         this.#bytes += file.writeSync(ZEROS.subarray(0, bytes - this.#bytes));
       }
-    } catch (error) {
-      if (!isNoSpace(error)) throw error;
-    }
+    });
   }
 }

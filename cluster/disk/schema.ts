@@ -8,6 +8,7 @@
 import { RECORD_TABLES } from "./row_codec.ts";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../base/errors.ts";
+import { headOf } from "../../base/files.ts";
 import {
   CLUSTER_VERSION_MAX,
   CLUSTER_VERSION_MIN,
@@ -92,13 +93,9 @@ export function imageOf(db: DatabaseSync): Uint8Array {
  * @throws {DkvError} FORMAT_UNSUPPORTED
  */
 export function checkFileFormat(path: string, { readsWal = true } = {}): void {
-  const header = new Uint8Array(HEADER.versionOffset + 4);
-  {
-    using file = Deno.openSync(path);
-    file.readSync(header);
-  }
-  if (!String.fromCharCode(...header).startsWith(HEADER.magic)) return;
-  let format = new DataView(header.buffer).getUint32(HEADER.versionOffset);
+  const header = headOf(path, HEADER.versionOffset + 4);
+  if (!header.toString("latin1").startsWith(HEADER.magic)) return;
+  let format = header.readUInt32BE(HEADER.versionOffset);
   // After a crash, the newest header may be in the write-ahead log.
   if (readsWal && fileBytes(`${path}-wal`) > 0) {
     try {

@@ -7,6 +7,8 @@
  * @module
  */
 
+import { rmSync } from "node:fs";
+import { dirname } from "node:path";
 import type { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
 import {
@@ -35,7 +37,7 @@ import {
   VersionTable,
 } from "./version_table.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
-import { parentDirectory, syncDirectory } from "../../base/files.ts";
+import { syncDirectory } from "../../base/files.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import type { CatalogueRow } from "../../store/catalogue.ts";
 import type { LeaseRow } from "../../store/leases.ts";
@@ -49,7 +51,6 @@ import type {
 import type { SessionRow } from "../../store/sessions.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 import { corruptError, isFull, translateError } from "./errors.ts";
-import { removeIfPresent } from "./free_space.ts";
 import type { OnDurable } from "./journal.ts";
 import { RedoLog } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
@@ -63,6 +64,7 @@ import {
   type Statements,
 } from "./schema.ts";
 import type { ValueCache } from "./value_cache.ts";
+import { scannedOf } from "./version_block.ts";
 import { type Checkpointer, WriteAheadLog } from "./wal.ts";
 
 export interface SqliteFile {
@@ -160,7 +162,9 @@ export class SqliteRows implements Rows {
   }
 
   scanVersions(from: number, limit: number): ScannedVersion[] {
-    return this.#run(() => this.#versions.scan(from, limit));
+    const versions: ScannedVersion[] = [];
+    this.visitVersions(from, limit, (row) => versions.push(scannedOf(row)) > 0);
+    return versions;
   }
 
   visitVersions(
@@ -443,10 +447,10 @@ export class SqliteRows implements Rows {
       this.#wal.close();
       this.#db.close();
       if (image !== undefined) return;
-      removeIfPresent(`${this.#path}-wal`);
-      removeIfPresent(`${this.#path}-shm`);
+      rmSync(`${this.#path}-wal`, { force: true });
+      rmSync(`${this.#path}-shm`, { force: true });
       Deno.renameSync(other.#path, this.#path);
-      syncDirectory(parentDirectory(this.#path));
+      syncDirectory(dirname(this.#path));
     });
     this.#open(image);
   }

@@ -18,14 +18,9 @@ import {
   blocksOf,
   isIntact,
   packedBlocks,
-  scannedOf,
 } from "./version_block.ts";
 import { assert } from "../../base/errors.ts";
-import type {
-  ScannedVersion,
-  VersionRow,
-  VersionView,
-} from "../../store/rows.ts";
+import type { VersionRow, VersionView } from "../../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import type { Statements } from "./schema.ts";
 import type { CachedValues, ValueCache } from "./value_cache.ts";
@@ -205,13 +200,6 @@ export class VersionTable {
       bytes += block.valueBytes;
     }
     return at;
-  }
-
-  /** Up to `limit` versions from position `from` on, in order and without their values. */
-  scan(from: number, limit: number): ScannedVersion[] {
-    const versions: ScannedVersion[] = [];
-    this.visit(from, limit, (row) => versions.push(scannedOf(row)) > 0);
-    return versions;
   }
 
   /** Visits up to `limit` versions from position `from` on, until `visit` returns false. */

@@ -25,10 +25,17 @@
  */
 
 import { createHash } from "node:crypto";
+import { z } from "zod";
 import { randomHex } from "../../base/random.ts";
 import { fingerprint } from "../../base/config.ts";
-import { DkvError, isErrorCode } from "../../base/errors.ts";
-import { damaged, isNoSpace, readJson, writeJson } from "../../base/files.ts";
+import { DkvError, type ErrorCode, isErrorCode } from "../../base/errors.ts";
+import {
+  checked,
+  damaged,
+  readJson,
+  unlessFull,
+  writeJson,
+} from "../../base/files.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import {
   checkDirectoryFormat,
@@ -39,23 +46,27 @@ import {
 /** Only this user may read the data. */
 const DIRECTORY_MODE = 0o700;
 
+const TEXT = z.string().min(1);
+
 /** The contents of `identity.json`. */
-export interface Identity {
+const IDENTITY = z.object({
   /** The cluster version that the node knows. No file in the directory has a newer format. */
-  readonly format: number;
-  readonly cluster: string;
+  format: z.int(),
+  cluster: TEXT,
   /** Hash of the cluster's name and initial members. */
-  readonly fingerprint: string;
+  fingerprint: TEXT,
   /** The initial members in the configuration file at the time the directory was created. */
-  readonly founders: readonly string[];
-  readonly nodeId: string;
+  founders: z.array(TEXT).readonly(),
+  nodeId: TEXT,
   /** Null until the node has bootstrapped a cluster or joined one. */
-  readonly memberId: MemberId | null;
+  memberId: TEXT.nullable(),
   /** The random id of this data directory: 32 hexadecimal digits. */
-  readonly incarnation: string;
+  incarnation: TEXT,
   /** True if another node had data while this directory was empty. Then it never bootstraps a cluster. */
-  readonly hasSeenData: boolean;
-}
+  hasSeenData: z.boolean().default(false),
+});
+
+export type Identity = Readonly<z.infer<typeof IDENTITY>>;
 
 /** The identity of a data directory with data. */
 export type MemberIdentity = Identity & { readonly memberId: MemberId };
@@ -131,16 +142,13 @@ export function openIdentity(options: IdentityOptions): Identity {
   Deno.mkdirSync(directory, { recursive: true, mode: DIRECTORY_MODE });
   refuseRetired(directory);
   const path = `${directory}/identity.json`;
-  const known = readJson(path);
-  const isEmpty = isRecord(known) && known["memberId"] === null;
+  const json = readJson(path);
+  const { format, memberId, incarnation, hasSeenData } = Object(json);
+  const isEmpty = json === undefined || memberId === null;
   // Checked first, because another format may have other fields.
-  if (isRecord(known) && !isEmpty) {
-    checkDirectoryFormat(directory, known["format"]);
-  }
+  if (!isEmpty) checkDirectoryFormat(directory, format);
   keepOthersOut(directory);
-  if (known !== undefined && !isEmpty) {
-    return checkIdentity(known, { ...options, path });
-  }
+  if (!isEmpty) return checkIdentity(checked(path, json, IDENTITY), options);
   for (const { name } of Deno.readDirSync(directory)) {
     if (DATA_REGEXP.test(name)) {
       throw new DkvError(
@@ -152,11 +160,10 @@ export function openIdentity(options: IdentityOptions): Identity {
   }
   // An empty directory keeps its incarnation, which other initial members may have saved. The rest may
   // have been corrected in the configuration file.
-  const incarnation = isEmpty && isText(known["incarnation"])
-    ? known["incarnation"]
-    : randomHex(16);
-  const hasSeenData = isEmpty && known["hasSeenData"] === true;
-  const identity = { ...newIdentity(options, incarnation), hasSeenData };
+  const identity = {
+    ...newIdentity(options, TEXT.safeParse(incarnation).data ?? randomHex(16)),
+    hasSeenData: hasSeenData === true,
+  };
   writeJson(path, identity);
   return identity;
 }
@@ -184,26 +191,13 @@ export function saveIdentity(directory: string, identity: Identity): void {
   writeJson(`${directory}/identity.json`, identity);
 }
 
-interface MemberOptions {
-  readonly isInitialMember: boolean;
-  /** Default: the newest. */
-  readonly clusterVersion?: number;
-}
-
 /** Makes the node a member of a cluster: an initial member, or a new member in place of its former one. */
-export function becomeMember(
-  directory: string,
-  { identity, ...options }: MemberOptions & { identity: Identity },
-): MemberIdentity {
-  const member = asMember(identity, options);
-  saveIdentity(directory, member);
-  return member;
-}
-
-/** The identity that {@linkcode becomeMember} saves. */
 export function asMember(
   identity: Identity,
-  { isInitialMember, clusterVersion = CLUSTER_VERSION_MAX }: MemberOptions,
+  { isInitialMember, clusterVersion = CLUSTER_VERSION_MAX }: {
+    isInitialMember: boolean;
+    clusterVersion?: number;
+  },
 ): MemberIdentity {
   const { nodeId, incarnation } = identity;
   const memberId = isInitialMember
@@ -212,42 +206,17 @@ export function asMember(
   return { ...identity, memberId, format: clusterVersion };
 }
 
-const IDENTITY_TEXTS = [
-  "cluster",
-  "fingerprint",
-  "nodeId",
-  "memberId",
-  "incarnation",
-] as const;
-
-function checkIdentity(
-  json: unknown,
-  options: IdentityOptions & { path: string },
-): MemberIdentity {
-  const { directory, nodeId, cluster, path } = options;
-  if (!isRecord(json) || !Number.isInteger(json["format"])) {
-    throw damaged(path, "it has no format");
-  }
+function checkIdentity(known: Identity, options: IdentityOptions): Identity {
+  const { directory, nodeId, cluster } = options;
+  const path = `${directory}/identity.json`;
   const refusal = (reason: string) =>
     new DkvError(
       "IDENTITY_MISMATCH",
       `Cannot use data directory ${directory}: ${reason}`,
     );
-  for (const name of IDENTITY_TEXTS) {
-    if (isText(json[name])) continue;
-    throw damaged(path, `it has no ${name}`);
-  }
-  const { founders } = json;
-  if (!Array.isArray(founders) || !founders.every(isText)) {
-    throw damaged(path, "it has no founders");
-  }
-  const known = json as unknown as MemberIdentity;
-  const { memberId } = known;
-  if (nodeOfMember(memberId) !== known.nodeId) {
-    throw damaged(
-      path,
-      `member ${memberId} does not run on node ${known.nodeId}`,
-    );
+  if (nodeOfMember(known.memberId!) !== known.nodeId) {
+    const how = `member ${known.memberId} does not run on node ${known.nodeId}`;
+    throw damaged(path, how);
   }
   if (known.nodeId !== nodeId) {
     throw refusal(
@@ -278,25 +247,32 @@ function refuseRetired(directory: string): void {
   const path = `${directory}/RETIRED`;
   const json = readJson(path);
   if (json === undefined) return;
-  const { code, message } = isRecord(json) ? json : {};
-  if (!isText(code) || !isErrorCode(code) || !isText(message)) {
-    throw damaged(path, "it has no code and message");
-  }
+  const schema = z.object({
+    code: z.custom<ErrorCode>((code) => isErrorCode(String(code))),
+    message: TEXT,
+  });
+  const { code, message } = checked(path, json, schema);
   throw new DkvError(code, message);
 }
 
-/** What a node remembers of another member's data directory. */
-interface KnownDirectory {
-  /** The digest of its incarnation. */
-  readonly incarnation: string;
-  /** How far its journal has come, at least. */
-  position: number;
-}
+/** What a node remembers of the other members' data directories. */
+const KNOWN = z.record(
+  z.string(),
+  z.object({
+    /** The digest of the incarnation. */
+    digest: TEXT,
+    /** How far the journal has come, at least. */
+    position: z.int(),
+  }),
+);
+
+/** The hello of a member, with the digest in place of the incarnation. */
+type Claim = { readonly incarnation: string; readonly position: number };
 
 /** The data directories of the other members, saved in `peers.json`. */
 export class KnownMembers {
   readonly #path: string;
-  readonly #known: Map<MemberId, KnownDirectory>;
+  readonly #known: Map<MemberId, z.infer<typeof KNOWN>[string]>;
   readonly #writeJson: typeof writeJson;
   #isSaved = true;
 
@@ -304,24 +280,15 @@ export class KnownMembers {
     this.#writeJson = files.writeJson;
     this.#path = `${directory}/peers.json`;
     const saved = files.readJson(this.#path);
-    const json = saved === undefined ? {} : saved;
-    if (!isRecord(json)) throw damaged(this.#path, "it is not an object");
-    this.#known = new Map(
-      Object.entries(json).map(([member, value]) => {
-        const { digest, position } = isRecord(value) ? value : {};
-        if (!isText(digest) || !Number.isSafeInteger(position)) {
-          throw damaged(this.#path, `${member} has no digest`);
-        }
-        return [member, { incarnation: digest, position: Number(position) }];
-      }),
-    );
+    const known = saved === undefined ? {} : checked(this.#path, saved, KNOWN);
+    this.#known = new Map(Object.entries(known));
   }
 
   /** Replaces everything with the initial members of a new cluster. */
   bootstrap(founders: ReadonlyMap<string, string>): void {
     this.#known.clear();
-    for (const [nodeId, incarnation] of founders) {
-      this.#known.set(nodeId, { incarnation, position: 0 });
+    for (const [nodeId, digest] of founders) {
+      this.#known.set(nodeId, { digest, position: 0 });
     }
     this.#isSaved = false;
     this.#write();
@@ -331,14 +298,14 @@ export class KnownMembers {
   get founders(): ReadonlyMap<string, string> {
     return new Map(
       [...this.#known].filter(([member]) => !isRejoined(member))
-        .map(([member, { incarnation }]) => [member, incarnation]),
+        .map(([member, { digest }]) => [member, digest]),
     );
   }
 
   /** How far the journal of a data directory has come, at least; 0 if it is not known. */
   positionOf(incarnation: string): number {
     const found = [...this.#known.values()]
-      .find((known) => known.incarnation === incarnation);
+      .find((known) => known.digest === incarnation);
     return found?.position ?? 0;
   }
 
@@ -353,11 +320,11 @@ export class KnownMembers {
   /** A reason to refuse a member because of its data directory, or null. */
   refusalOf(
     member: MemberId,
-    { incarnation, position }: KnownDirectory,
+    { incarnation, position }: Claim,
   ): string | null {
     const known = this.#known.get(member);
     if (known === undefined) return null;
-    if (known.incarnation !== incarnation) {
+    if (known.digest !== incarnation) {
       return `${member} has a new data directory, so the votes and acknowledgements in its old one ` +
         "are lost. Restore the old directory, or move the new one aside and start the node again";
     }
@@ -371,38 +338,21 @@ export class KnownMembers {
   /** Remembers the first incarnation of a member. */
   remember(
     member: MemberId,
-    { incarnation, position }: KnownDirectory,
+    { incarnation, position }: Claim,
   ): void {
     if (this.#known.has(member)) return;
-    this.#known.set(member, { incarnation, position });
+    this.#known.set(member, { digest: incarnation, position });
     this.#isSaved = false;
-    this.#write();
+    this.save();
   }
 
   /** Saves what is new, unless the disk is full: then, a later call does it. */
   save(): void {
-    try {
-      this.#write();
-    } catch (error) {
-      if (!isNoSpace(error)) throw error;
-    }
+    if (!this.#isSaved) unlessFull(() => this.#write());
   }
 
   #write(): void {
-    if (this.#isSaved) return;
-    const saved = [...this.#known].map(([member, known]) => {
-      const { incarnation: digest, position } = known;
-      return [member, { digest, position }];
-    });
-    this.#writeJson(this.#path, Object.fromEntries(saved));
+    this.#writeJson(this.#path, Object.fromEntries(this.#known));
     this.#isSaved = true;
   }
-}
-
-function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
-
-function isText(value: unknown): value is string {
-  return typeof value === "string" && value !== "";
 }

@@ -20,21 +20,21 @@ async function openHost(directory: string) {
     "../../base/tls/peer_credentials.ts"
   );
   const { NodeMetrics } = await import("../../cluster/metrics.ts");
-  const { becomeMember, KnownMembers, openIdentity } = await import(
+  const { asMember, KnownMembers, openIdentity } = await import(
     "../../cluster/peer/identity.ts"
   );
   const [address = ""] = freeAddresses(1);
   const nodes = [{ id: "node1", address }];
   const config = parseConfig(JSON.stringify({ cluster: "c", nodes }), "test");
-  const identity = becomeMember(directory, {
-    identity: openIdentity({
+  const identity = asMember(
+    openIdentity({
       directory,
       cluster: "c",
       founders: ["node1"],
       nodeId: "node1",
     }),
-    isInitialMember: true,
-  });
+    { isInitialMember: true },
+  );
   const logger = new Logger({ node: "node1", sink: () => {} });
   const metrics = new NodeMetrics(config.settings);
   const { processEnvironment } = await import("../../cluster/environment.ts");

@@ -2,6 +2,7 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { JoinRequest } from "../../cluster/group/join.ts";
+import type { NodeHost } from "../../cluster/host.ts";
 import { newIdentity } from "../../cluster/peer/identity.ts";
 import { PeerAddresses } from "../../cluster/peer_addresses.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
@@ -43,6 +44,7 @@ class Fixture {
   readonly draining = new Set<string>();
   readonly joining: JoinRequest[] = [];
   readonly logged: string[] = [];
+  readonly peers = { connected: () => false, setAddresses: () => {} };
   readonly group = {
     core: {
       role: "leader" as const,
@@ -56,6 +58,8 @@ class Fixture {
       catalogue: { isDraining: (nodeId: string) => this.draining.has(nodeId) },
     },
     join: (request: JoinRequest) => void this.joining.push(request),
+    proposeOwn: ({ change }: { change: { node: string } }) =>
+      this.draining.delete(change.node),
   };
 
   constructor(inForce: Configuration = THREE, memberId = "node1") {
@@ -65,17 +69,21 @@ class Fixture {
       { cluster: "dkv", founders: [], nodeId: "node1" },
       "aa",
     );
-    this.addresses = new PeerAddresses({
-      config: CONFIG,
-      identity: { ...empty, memberId },
-      directory: "data/node1",
-      known: { refusalOf: () => null, remember: () => {} },
-      isConnected: () => false,
+    const host = {
+      options: {
+        config: CONFIG,
+        identity: { ...empty, memberId },
+        directory: "data/node1",
+        known: { refusalOf: () => null, remember: () => {} },
+        logger: { warn: log, error: log },
+      },
       group: this.group,
-      logger: { warn: log, error: log },
-      onReturn: (nodeId) => void this.draining.delete(nodeId),
-      mayReach: (address) => !this.forbidden.has(address),
-    });
+      peers: this.peers,
+      environment: {
+        mayReach: (address: string) => !this.forbidden.has(address),
+      },
+    };
+    this.addresses = new PeerAddresses(host as unknown as NodeHost);
   }
 
   change(inForce: Configuration, applied: Configuration = inForce): void {
@@ -96,7 +104,8 @@ class Fixture {
     this.ports();
     assertEquals(this.addresses.admit(one), null);
     let isNew = false;
-    this.addresses.update({ setAddresses: () => isNew = true });
+    this.peers.setAddresses = () => isNew = true;
+    this.addresses.update();
     return isNew;
   }
 }
@@ -166,7 +175,7 @@ Deno.test("peer addresses: a node warns if its file lacks a majority of the vote
   const warningsWith = (voters: string[]) => {
     const fixture = new Fixture();
     fixture.change(simpleConfiguration(voters));
-    fixture.addresses.update({ setAddresses() {} });
+    fixture.addresses.update();
     return fixture.logged.length;
   };
   assertEquals(warningsWith(["node1", "node2", "node5"]), 0);
@@ -264,7 +273,8 @@ Deno.test("peer addresses: an initial member refuses members whose address is un
 /** Whether node1, as the leader, lets a connected node join as one that the file lists. */
 function isListed(fixture: Fixture, nodeId: string): boolean | undefined {
   fixture.joining.length = 0;
-  fixture.addresses.joinConnected({ connected: () => true });
+  fixture.peers.connected = () => true;
+  fixture.addresses.joinConnected();
   const { length } = fixture.joining;
   assert(length <= 1, `${length} nodes join`);
   const [request] = fixture.joining;

@@ -10,8 +10,8 @@
  * @module
  */
 
+import { dirname } from "node:path";
 import { assertEquals } from "@std/assert";
-import { parentDirectory } from "../../base/files.ts";
 import { run } from "../harness/programs.ts";
 
 /** Deno creates links only with unlimited permissions. */
@@ -29,7 +29,7 @@ export async function writeSecretVolume(
   const version = `..${crypto.randomUUID()}`;
   for (const [name, text] of Object.entries(files)) {
     const path = `${volume}/${version}/${name}`;
-    Deno.mkdirSync(parentDirectory(path), { recursive: true });
+    Deno.mkdirSync(dirname(path), { recursive: true });
     Deno.writeTextFileSync(path, text, { mode });
   }
   const { code } = await run("bash", ["-ec", SWAP, version], { cwd: volume });

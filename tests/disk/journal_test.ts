@@ -24,7 +24,7 @@ import { SegmentsInMemory } from "./segments_in_memory.ts";
 import { plain } from "../harness/bytes.ts";
 import { directoryTest } from "../harness/needs.ts";
 
-const NEW: JournalMark = { start: 0, frame: 0, voidFrame: 0 };
+const NEW: JournalMark = { index: 0, frame: 0, voidFrame: 0 };
 /** Large segments, two of them allocated in advance. */
 const RESERVED = { segmentBytes: 4 * MIB, reserveBytes: 8 * MIB };
 
@@ -69,7 +69,7 @@ function fill(
 
 /** What a commit of the SQLite file does after the entries up to `start` were dropped. */
 function release({ journal, log }: OneGroup, start: number): void {
-  log.mark = { start, frame: journal.frame, voidFrame: 0 };
+  log.mark = { index: start, frame: journal.frame, voidFrame: 0 };
   journal.release();
 }
 
@@ -266,7 +266,7 @@ Deno.test("journal: each group has a list of entries through truncation, crashes
     const groups = GROUPS.slice(0, groupCount).map((group) => {
       const model: GroupModel = { entries: [], vote: null };
       const log = journal.open(group, NEW);
-      return { group, log, mark: NEW, start: 0, model, synced: model };
+      return { group, log, mark: NEW, index: 0, model, synced: model };
     });
     let term = 1;
     const sync = () => {
@@ -308,7 +308,7 @@ Deno.test("journal: each group has a list of entries through truncation, crashes
         case "commit": {
           sync();
           const { start } = target;
-          target.mark = { start, frame: journal.frame, voidFrame: 0 };
+          target.mark = { index: start, frame: journal.frame, voidFrame: 0 };
           log.mark = target.mark;
           journal.release();
           seen.released = Math.max(seen.released, segments.list()[0]! - 1);
@@ -323,7 +323,7 @@ Deno.test("journal: each group has a list of entries through truncation, crashes
           for (const each of groups) {
             each.log = journal.open(each.group, each.mark);
             each.model = each.synced;
-            each.start = each.mark.start;
+            each.start = each.mark.index;
             // Null if the mark covers it, because then the SQLite file has it.
             const { hardState } = each.log;
             if (hardState !== null) {
@@ -404,7 +404,7 @@ Deno.test("journal: a broken frame before an intact one is damage, never ignored
 Deno.test("journal: the frames before the last commit must exist", () => {
   const segments = new SegmentsInMemory();
   const { journal, ends } = framesOf(segments, [1, 1, 1]);
-  const mark = { start: 0, frame: journal.frame, voidFrame: 0 };
+  const mark = { index: 0, frame: journal.frame, voidFrame: 0 };
   assertEquals(open(segments, { mark }).log.lastIndex, 3);
   segments.open(1).write(ends[1]!, new Uint8Array(100));
   assertThrows(
@@ -432,7 +432,7 @@ Deno.test("journal: returns a term and vote only if they are newer than the last
   const { journal, log } = open(segments);
   log.saveHardState({ term: 1, vote: "a", commit: 0 });
   journal.sync();
-  const mark = { start: 0, frame: journal.frame, voidFrame: 0 };
+  const mark = { index: 0, frame: journal.frame, voidFrame: 0 };
   assertEquals(open(segments, { mark }).log.hardState, null);
   log.saveHardState({ term: 2, vote: "b", commit: 0 });
   journal.sync();
@@ -445,7 +445,7 @@ Deno.test("journal: after a snapshot, no old entry comes back", () => {
   log.saveHardState({ term: 3, vote: "a", commit: 0 });
   log.append(batch(9));
   journal.sync();
-  const mark = { start: 20, frame: journal.frame, voidFrame: journal.frame };
+  const mark = { index: 20, frame: journal.frame, voidFrame: journal.frame };
   // The mark decides, whether the crash comes before or after the reset.
   assertEquals(open(segments, { mark }).log.lastIndex, 20);
   log.reset(mark);
@@ -467,7 +467,7 @@ Deno.test("journal: reuses the segments of a log that a snapshot has replaced", 
   const segments = new SegmentsInMemory();
   const { journal, log } = open(segments);
   fill({ journal, log }, { count: 40 });
-  log.reset({ start: 20, frame: journal.frame, voidFrame: journal.frame });
+  log.reset({ index: 20, frame: journal.frame, voidFrame: journal.frame });
   journal.release();
   assert(segments.list().length <= 3, `${segments.list()}`);
 });
@@ -500,7 +500,7 @@ Deno.test("journal: reuses the segments of dropped entries, but not before the c
   assert(after.length <= 5 && after[0]! > before[0]!, `${after}`);
   assert(after.at(-1)! > before.at(-1)!, "some are spare");
   // The spare segments contain old frames. The journal must not continue into them.
-  const mark = { start: 90, frame: journal.frame, voidFrame: 0 };
+  const mark = { index: 90, frame: journal.frame, voidFrame: 0 };
   assertEquals(logOf(open(segments, { mark }), 91).length, 10);
   fill({ journal, log }, { count: 20 });
   assertEquals(segments.list().length <= 8, true);
@@ -524,7 +524,7 @@ Deno.test("journal: under steady load it writes each byte once, and gives surplu
   journal.trim();
   assert(disk.list().length < before && !journal.lacksReserve);
   const start = log.lastIndex;
-  const mark = { start, frame: journal.frame, voidFrame: 0 };
+  const mark = { index: start, frame: journal.frame, voidFrame: 0 };
   for (let count = 0; count < 40; count++) {
     log.append(batch(log.lastIndex + 1, 1, 500 * KIB));
   }
@@ -651,7 +651,7 @@ directoryTest(
       journal.close();
     }
     for (const [at, path] of paths.entries()) {
-      const mark = { start: 30, frame: 40, voidFrame: 0 };
+      const mark = { index: 30, frame: 40, voidFrame: 0 };
       const again = open(new SegmentFiles(path), { mark });
       assertEquals(
         logOf(again, 31).map(([, term]) => term),
@@ -697,7 +697,7 @@ Deno.test("journal: a removed group keeps no segments, and its records don't com
   assert(!journal.dirty);
   // A later replica of the same group begins after these records.
   const { frame } = journal;
-  const mark = { start: 0, frame, voidFrame: frame };
+  const mark = { index: 0, frame, voidFrame: frame };
   const next = journal.open("g1", mark);
   next.append(batch(1, 7));
   journal.sync();
@@ -734,7 +734,7 @@ Deno.test("journal: a group that has lost commits is refused, even if its record
   const first = openJournal(segments);
   first.open("g1", NEW).append(batch(1));
   first.sync();
-  const committed = { ...NEW, start: 1, frame: 1 };
+  const committed = { ...NEW, index: 1, frame: 1 };
   let busy = NEW;
   for (let restarts = 0; restarts < 3; restarts++) {
     const journal = openJournal(segments);
@@ -743,7 +743,7 @@ Deno.test("journal: a group that has lost commits is refused, even if its record
     fill({ journal, log }, { count: 30 });
     release({ journal, log }, log.lastIndex);
     busy = log.mark;
-    for (const older of [NEW, { ...committed, start: 0 }]) {
+    for (const older of [NEW, { ...committed, index: 0 }]) {
       const reopen = () => openJournal(segments).open("g1", older);
       assertThrows(reopen, DkvError, "has lost its last commits");
     }

@@ -1,15 +1,13 @@
 /** Commits on a real, full file system. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { SYSTEM_CLOCK } from "../../base/clock.ts";
-import { Scheduler } from "../../base/scheduler.ts";
 import { Journal } from "../../cluster/disk/journal.ts";
 import { journalInMemory, SegmentsInMemory } from "./segments_in_memory.ts";
 import { MIB } from "../../base/limits.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { fileBytes } from "../../cluster/disk/free_space.ts";
 import { DiskReserve } from "../../cluster/disk/reserve.ts";
-import { Snapshots, SnapshotWorkers } from "../../cluster/disk/snapshots.ts";
+import { SnapshotWorkers } from "../../cluster/disk/snapshots.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { needs, tempDir } from "../harness/needs.ts";
@@ -162,11 +160,10 @@ smallDiskTest(
   "full disk: a snapshot that would fill the disk isn't started",
   async ({ path }) => {
     new ReplicaStorage({ path, bootstrap, journal: journalInMemory() }).close();
-    const snapshots = new Snapshots(path.replace(/\/data$/, ""), {
-      bootstrap,
-      workers: new SnapshotWorkers(),
-      scheduler: new Scheduler(SYSTEM_CLOCK),
-    });
-    await assertRejects(() => snapshots.make(path), Error, "free bytes");
+    await assertRejects(
+      () => new SnapshotWorkers().copy(path, bootstrap),
+      Error,
+      "free bytes",
+    );
   },
 );

@@ -16,11 +16,11 @@
  * @module
  */
 
+import { dirname } from "node:path";
 import type { PemTls } from "./grpc_client.ts";
 import type { KeyPair } from "../../base/tls/issuer.ts";
 import { assert } from "@std/assert";
 import { readConfig, type Settings } from "../../base/config.ts";
-import { parentDirectory } from "../../base/files.ts";
 import { fetchPackages } from "../../cli/installation.ts";
 import {
   ClusterLauncher,
@@ -253,7 +253,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
         authority,
       );
       const folder = isNode
-        ? `${parentDirectory(this.dataDir(id))}/certs/${id}`
+        ? `${dirname(this.dataDir(id))}/certs/${id}`
         : this.path("data/certs/admin");
       const kind = isNode ? "node" : "client";
       await Deno.mkdir(folder, { recursive: true });

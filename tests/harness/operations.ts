@@ -21,8 +21,8 @@
  * @module
  */
 
+import { dirname } from "node:path";
 import { assert, assertEquals } from "@std/assert";
-import { parentDirectory } from "../../base/files.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
@@ -137,7 +137,7 @@ export class OperationsPage {
       pairs.push(["/var/lib/dkv/data", cluster.dataDir(machine)]);
       pairs.push([
         "/etc/dkv/certs",
-        `${parentDirectory(cluster.dataDir(machine))}/certs/${machine}`,
+        `${dirname(cluster.dataDir(machine))}/certs/${machine}`,
       ]);
     }
     return pairs.reduce((all, [from, to]) => all.replaceAll(from, to), text);

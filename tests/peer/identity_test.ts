@@ -10,12 +10,13 @@ import {
 } from "@std/assert";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import {
-  becomeMember,
+  asMember,
   type IdentityOptions,
   KnownMembers,
   type MemberIdentity,
   openIdentity,
   retire,
+  saveIdentity,
 } from "../../cluster/peer/identity.ts";
 import { NodeProcess, type NodeSpec } from "../../cli/launch/launcher.ts";
 import { parseConfig } from "../../base/config.ts";
@@ -38,7 +39,9 @@ function options(
 /** The identity of a new directory whose node has bootstrapped a cluster. */
 function bootstrap(directory: string): MemberIdentity {
   const identity = openIdentity(options(directory));
-  return becomeMember(directory, { identity, isInitialMember: true });
+  const member = asMember(identity, { isInitialMember: true });
+  saveIdentity(directory, member);
+  return member;
 }
 
 /** Asserts that `run` throws an error with this code, whose message contains all of `says`. */
@@ -127,7 +130,8 @@ directoryTest(
   "identity: a node that joins gets a member id of its own, and keeps it",
   (directory) => {
     const identity = openIdentity(options(directory));
-    const first = becomeMember(directory, { identity, isInitialMember: false });
+    const first = asMember(identity, { isInitialMember: false });
+    saveIdentity(directory, first);
     assertEquals(first.memberId, `node1/${first.incarnation.slice(0, 12)}`);
     assertEquals(openIdentity(options(directory)), first);
   },
@@ -218,6 +222,24 @@ directoryTest(
     }
   },
 );
+
+Deno.test("identity: a node with a full disk admits a new member, and saves it once it has space", () => {
+  let isFull = true;
+  let saved: unknown;
+  const files = {
+    readJson: () => saved,
+    writeJson(_path: string, json: unknown) {
+      if (isFull) throw Object.assign(new Error("full"), { code: "ENOSPC" });
+      saved = json;
+    },
+  };
+  const known = new KnownMembers("data", files);
+  known.remember("node4/aa", { incarnation: "aa", position: 3 });
+  assertEquals(known.positionOf("aa"), 3);
+  isFull = false;
+  known.save();
+  assertEquals(new KnownMembers("data", files).positionOf("aa"), 3);
+});
 
 // ------------------------------------------------------------------ real nodes
 

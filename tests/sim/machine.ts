@@ -136,7 +136,7 @@ export class Process implements Clock {
     this.#metrics = new NodeMetrics(cluster.config.settings);
     this.#known = new KnownMembers(name, {
       readJson: () => directory.peers,
-      writeJson: (_path, peers) => directory.peers = peers,
+      writeJson: (_path, peers) => directory.peers = structuredClone(peers),
     });
     this.#bootstrap = new Bootstrap({
       config: cluster.config,

@@ -1,0 +1,200 @@
+/**
+ * The snapshots of one replica in a real process: outgoing files, which a worker copies from the replica's
+ * SQLite file, and incoming files, which replace it once they are complete.
+ *
+ * @module
+ */
+
+import { setTimeout as delay } from "node:timers/promises";
+import { Budget } from "../base/budget.ts";
+import { assert, DkvError, type ErrorCode, hasCode } from "../base/errors.ts";
+import {
+  type IncomingSnapshot,
+  NEW_FILE,
+  readPieces,
+  writeAll,
+} from "../base/files.ts";
+import { LIMITS } from "../base/limits.ts";
+import { randomHex } from "../base/random.ts";
+import type { Scheduler } from "../base/scheduler.ts";
+import type {
+  Index,
+  MemberId,
+  SnapshotMeta,
+  Term,
+} from "../replicate/message.ts";
+import { KeyLoader } from "../store/index/key_loader.ts";
+import type { DataDirectory } from "./disk/data_directory.ts";
+import { removeSnapshot } from "./disk/snapshots.ts";
+import { metaOf, SqliteRows } from "./disk/sqlite.ts";
+import type { SnapshotTransfers } from "./environment.ts";
+import type { HostedReplica, HostedReplicaOptions } from "./hosted_replica.ts";
+import { nodeOfMember } from "./peer/identity.ts";
+import type { Peers } from "./peer/peers.ts";
+
+/** The pause after a snapshot that had no space. */
+const SPACE_RETRY_MS = 5000;
+/** The sender waits for a minute. The keys that are left after this time are loaded in one step. */
+const LOAD_MS_MAX = 30_000;
+/** These errors of a receiver say nothing about the snapshot. */
+const OWN_FAILURES: readonly ErrorCode[] = ["DISK_FULL", "SHUTTING_DOWN"];
+
+interface Options extends Pick<HostedReplicaOptions, "bootstrap" | "logger"> {
+  readonly files: DataDirectory;
+  readonly scheduler: Scheduler;
+  readonly peers: () => Peers;
+  /** By node, for all groups: another node accepts one snapshot at a time. */
+  readonly slots: Map<string, Budget>;
+}
+
+export class Snapshots implements SnapshotTransfers {
+  readonly #replica: HostedReplica;
+  readonly #options: Options;
+  /** Members whose snapshot waits for its slot, or is being sent. */
+  readonly #sending = new Set<MemberId>();
+  /** Complete incoming files that haven't been installed yet, by term and index. */
+  readonly #arrived = new Map<string, { path: string; index: Index }>();
+  /** The keys of the file that arrived last. */
+  #loaded: { path: string; loader: KeyLoader } | null = null;
+
+  constructor(replica: HostedReplica, options: Options) {
+    this.#replica = replica;
+    this.#options = options;
+  }
+
+  send(to: MemberId, term: Term): void {
+    if (this.#sending.has(to)) return;
+    this.#sending.add(to);
+    const { slots } = this.#options;
+    const slot = slots.getOrInsert(nodeOfMember(to), new Budget(1));
+    slot.acquire(1, async () => {
+      const index = await this.#send(to, term)
+        .finally(() => slot.release(1))
+        .catch((error) => this.#report(to, error));
+      // First, because the core may request the next snapshot immediately.
+      this.#sending.delete(to);
+      this.#replica.group.snapshotSent(to, {
+        ok: index !== null,
+        index: index ?? 0,
+      });
+    });
+  }
+
+  /** Returns the index of the snapshot; null if this node no longer leads in `term`. */
+  async #send(to: MemberId, term: Term): Promise<Index | null> {
+    const { peers, logger, bootstrap, files: { workers } } = this.#options;
+    const { group, disk, isHalted } = this.#replica;
+    if (isHalted || group.core.term !== term) return null;
+    const { path, meta, bytes } = await workers.copy(disk.path, bootstrap);
+    try {
+      const message = group.snapshotMessage(to, { term, meta });
+      if (message === null) return null;
+      logger.info("sending a snapshot", { to, index: meta.index, bytes });
+      const source = readPieces(path, LIMITS.snapshotChunkBytes);
+      const snapshot = { group: group.id, message, bytes, source };
+      await peers().sendSnapshot(nodeOfMember(to), snapshot)
+        .catch(async (cause) => {
+          // The receiver has refused the copy, so its source may be damaged.
+          if (hasCode(cause, "MALFORMED")) await workers.verify(disk.path);
+          // Whatever its code, the receiver's error says nothing about this node's disk.
+          throw new Error(cause.message, { cause });
+        });
+      return meta.index;
+    } finally {
+      await removeSnapshot(path);
+    }
+  }
+
+  async #report(to: MemberId, error: Error): Promise<null> {
+    if (this.#replica.isHalted) return null; // Its file may have been deleted during the copy.
+    const { message: reason, cause } = error;
+    this.#options.logger.warn("cannot send a snapshot", { to, reason });
+    if (hasCode(error, "DATA_CORRUPT")) this.#replica.fail(error);
+    else if (hasCode(cause ?? error, "DISK_FULL")) {
+      await delay(SPACE_RETRY_MS, undefined, { ref: false });
+    }
+    return null;
+  }
+
+  receive(meta: SnapshotMeta): IncomingSnapshot {
+    const path = `${this.#options.files.path}/incoming-${randomHex(8)}.db`;
+    const file = Deno.openSync(path, NEW_FILE);
+    return {
+      write: (bytes) => writeAll(file, bytes),
+      finish: async () => {
+        // Closing the file earlier would release SQLite's locks on it.
+        const [synced, loaded] = await Promise.allSettled([
+          file.sync(),
+          this.#verifyAndLoad(path, meta),
+        ]);
+        file.close();
+        if (synced.status === "rejected") throw synced.reason;
+        if (loaded.status === "rejected") {
+          await removeSnapshot(path);
+          const { reason } = loaded;
+          if (OWN_FAILURES.includes(reason.code)) throw reason;
+          const text = `The snapshot is unusable: ${reason.message}`;
+          throw new DkvError("MALFORMED", text);
+        }
+        const loader = loaded.value;
+        this.#loaded = { path, loader };
+        const before = this.#arrived.get(nameOf(meta));
+        this.#arrived.set(nameOf(meta), { path, index: meta.index });
+        if (before !== undefined) await removeSnapshot(before.path);
+      },
+      abort: async () => {
+        file[Symbol.dispose](); // It may be closed already.
+        await removeSnapshot(path);
+      },
+    };
+  }
+
+  /** A file from another node must not make this node stop when it is installed. */
+  async #verifyAndLoad(path: string, meta: SnapshotMeta): Promise<KeyLoader> {
+    const { bootstrap, files: { workers }, scheduler } = this.#options;
+    const rows = new SqliteRows({ path });
+    try {
+      const found = nameOf(metaOf(rows, bootstrap));
+      if (found !== nameOf(meta)) {
+        throw new Error(`it contains ${found}, not ${nameOf(meta)}`);
+      }
+      const loading = scheduler.complete(loadKeys(rows), { priority: "bulk" });
+      const verifying = workers.verify(path);
+      await Promise.allSettled([loading, verifying]);
+      await verifying;
+      return await loading;
+    } finally {
+      rows.abandon();
+    }
+  }
+
+  install(meta: SnapshotMeta): KeyLoader {
+    const arrived = this.#arrived.get(nameOf(meta));
+    assert(
+      arrived !== undefined,
+      `No snapshot arrived for index ${meta.index}`,
+    );
+    this.#arrived.delete(nameOf(meta));
+    this.#replica.disk.installSnapshot({ path: arrived.path }, meta);
+    // Older files are obsolete. A newer one may be installed later in the same cycle.
+    for (const [name, { path, index }] of this.#arrived) {
+      if (index > meta.index) continue;
+      this.#arrived.delete(name);
+      void removeSnapshot(path);
+    }
+    const loaded = this.#loaded;
+    this.#loaded = null;
+    return loaded?.path === arrived.path ? loaded.loader : new KeyLoader();
+  }
+}
+
+function* loadKeys(rows: SqliteRows): Generator<void, KeyLoader> {
+  const loader = new KeyLoader();
+  const endMs = performance.now() + LOAD_MS_MAX;
+  while (loader.step(rows) && performance.now() < endMs) yield;
+  return loader;
+}
+
+function nameOf({ index, term }: SnapshotMeta): string {
+  return `${term}/${index}`;
+}
