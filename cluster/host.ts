@@ -40,7 +40,6 @@ import { Ticker } from "./ticker.ts";
 import type { BalancerOptions } from "./placement/balancer.ts";
 import { DiskMaintenance } from "./disk_maintenance.ts";
 import type { Environment, Network } from "./environment.ts";
-import type { HostedReplica } from "./hosted_replica.ts";
 import { NodeMemory } from "./node_memory.ts";
 import { Replicas } from "./replicas.ts";
 import { ReadyCycles } from "./ready_cycles.ts";
@@ -85,7 +84,7 @@ export class NodeHost<N extends Network = Network> {
   /** Limits the log lines about slow requests. */
   readonly slowLines: TokenBucket;
   readonly version: ClusterVersion;
-  readonly cycles: ReadyCycles<HostedReplica>;
+  readonly cycles: ReadyCycles = new ReadyCycles(this);
   readonly replicas: Replicas;
   readonly maintenance: DiskMaintenance = new DiskMaintenance(this);
   readonly slowDisk: SlowDisk = new SlowDisk(this);
@@ -123,13 +122,6 @@ export class NodeHost<N extends Network = Network> {
     this.clocks = new PeerClocks(clock, { ...identity, ...settings });
     this.slowLines = new TokenBucket(clock, { perSecond: 1, burst: 10 });
     this.version = new ClusterVersion(this);
-    this.cycles = new ReadyCycles({
-      clock,
-      flush: () => this.peers.flush(),
-      hasIdleWork: (replicas) => this.maintenance.hasIdleWork(replicas),
-      onIdle: (replicas) => this.maintenance.onIdle(replicas),
-      onFailure: (error) => this.fail(error),
-    });
     this.replicas = new Replicas(this);
     this.users = new KnownUsers(this.group, () => clock.nowMs());
     this.redundancy = new Redundancy({

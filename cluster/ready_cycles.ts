@@ -12,30 +12,12 @@
  * @module
  */
 
-import type { Cancel, Clock } from "../base/clock.ts";
-import type { Group } from "./group/group.ts";
+import type { Cancel } from "../base/clock.ts";
+import type { NodeHost } from "./host.ts";
+import type { HostedReplica } from "./hosted_replica.ts";
 
-/** A replica that takes part in the cycles. */
-interface Participant {
-  readonly group: Pick<Group, "beginCycle" | "endCycle">;
-  /** Runs a function unless the replica has halted. An error halts at least this replica. */
-  guard(run: () => void): void;
-}
-
-export interface ReadyCyclesOptions<T> {
-  readonly clock: Pick<Clock, "nextIteration">;
-  /** Sends the queued messages to the other nodes. */
-  readonly flush: () => void;
-  /** False if `onIdle` would do nothing, which saves two iterations of the event loop. */
-  readonly hasIdleWork: (replicas: readonly T[]) => boolean;
-  /** Called between cycles, with the replicas of the last one. */
-  readonly onIdle: (replicas: readonly T[]) => void;
-  /** Called if `flush` or `onIdle` throws. Then, no more cycles may run. */
-  readonly onFailure: (error: unknown) => void;
-}
-
-export class ReadyCycles<T extends Participant> {
-  readonly #options: ReadyCyclesOptions<T>;
+export class ReadyCycles {
+  readonly #host: NodeHost;
   /** Cancels the next part of the cycle. */
   #cancelPart: Cancel = () => {};
   /** Cancels the maintenance between cycles. */
@@ -44,14 +26,14 @@ export class ReadyCycles<T extends Participant> {
   #isInCycle = false;
   #isHalted = false;
   /** The groups of the next cycle. */
-  #woken = new Set<T>();
+  #woken = new Set<HostedReplica>();
 
-  constructor(options: ReadyCyclesOptions<T>) {
-    this.#options = options;
+  constructor(host: NodeHost) {
+    this.#host = host;
   }
 
   /** Includes a group in the next cycle. */
-  wake(group: T): void {
+  wake(group: HostedReplica): void {
     this.#woken.add(group);
     if (!this.#isInCycle) this.#start();
   }
@@ -78,33 +60,34 @@ export class ReadyCycles<T extends Participant> {
     }
     if (!isUrgent) return this.#end(replicas);
     if (this.#isHalted) return;
-    this.#options.flush();
+    this.#host.peers.flush();
     this.#cancelPart = this.#schedule(() => this.#end(replicas));
   }
 
-  #end(replicas: readonly T[]): void {
+  #end(replicas: readonly HostedReplica[]): void {
     for (const one of replicas) one.guard(() => one.group.endCycle());
     if (this.#isHalted) return;
-    this.#options.flush();
+    this.#host.peers.flush();
     this.#isInCycle = false;
     if (this.#woken.size > 0) return this.#start();
-    if (!this.#options.hasIdleWork(replicas)) return;
+    // Skipping the idle work saves two iterations of the event loop.
+    if (!this.#host.maintenance.hasIdleWork(replicas)) return;
     // Wait for two callbacks, because the next callback sends responses.
     this.#cancelIdleWork();
     this.#cancelIdleWork = this.#schedule(() => {
       this.#cancelIdleWork = this.#schedule(() =>
-        this.#options.onIdle(replicas)
+        this.#host.maintenance.onIdle(replicas)
       );
     });
   }
 
   #schedule(run: () => void): Cancel {
-    return this.#options.clock.nextIteration(() => {
+    return this.#host.environment.clock.nextIteration(() => {
       if (this.#isHalted) return;
       try {
         run();
       } catch (error) {
-        this.#options.onFailure(error);
+        this.#host.fail(error);
       }
     });
   }

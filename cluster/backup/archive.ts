@@ -12,8 +12,12 @@
  */
 
 import type { GroupId } from "../../store/catalogue.ts";
-import { type Header, invalidBackup } from "./frame.ts";
-import { FrameReader, TruncatedError } from "./frame_reader.ts";
+import {
+  FrameReader,
+  type Header,
+  invalidBackup,
+  TruncatedError,
+} from "./frame.ts";
 import {
   type Contents,
   type OnProgress,

@@ -11,7 +11,7 @@ import {
   type GroupId,
   UNLIMITED,
 } from "../../store/catalogue.ts";
-import type { VersionRow } from "../../store/rows.ts";
+import type { SettingRow, VersionRow } from "../../store/rows.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 
 /**
@@ -83,15 +83,18 @@ export const PAGE_BYTES = 256 * 1024;
 const RECORD_OVERHEAD_BYTES = 48;
 
 /** Data of another store, as the only database. `versions` and `leases` may be called repeatedly. */
-export function importedDatabase(
-  { versions, leases, ...state }:
-    & Pick<BackupGroup, "revision" | "keys" | "wallTimeMs">
+export function importedBackup(
+  { versions, leases, revision, keys, ...backup }:
+    & Omit<Backup, "databases">
+    & Pick<BackupGroup, "revision" | "keys">
     & { versions(): Iterable<BackupVersion>; leases(): Iterable<BackupLease> },
-): BackupDatabase {
+): Backup {
   const group: BackupGroup = {
-    ...state,
     id: DEFAULT,
-    newestRevision: state.revision,
+    revision,
+    newestRevision: revision,
+    keys,
+    wallTimeMs: backup.wallTimeMs,
     async *versions() {
       yield* divide(versions(), PAGE_BYTES, versionBytes);
     },
@@ -99,11 +102,15 @@ export function importedDatabase(
       yield* divide(leases(), PAGE_BYTES);
     },
   };
-  return { ...DEFAULT_DATABASE, groups: [group] };
+  return { ...backup, databases: [{ ...DEFAULT_DATABASE, groups: [group] }] };
 }
 
 export function versionBytes({ key, value }: BackupVersion): number {
   return key.length + value.length;
+}
+
+export function settingBytes({ name, data }: SettingRow): number {
+  return name.length + data.length;
 }
 
 /** Divides records into parts of at most `bytesMax`. A larger record gets a part of its own. */

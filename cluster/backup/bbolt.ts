@@ -16,8 +16,9 @@
  */
 
 import { Buffer } from "node:buffer";
-import { statSync } from "node:fs";
 import { DkvError } from "../../base/errors.ts";
+import { headOf } from "../../base/files.ts";
+import { damagedBackup, invalidBackup } from "./frame.ts";
 
 const MAGIC = 0xED0CDAED;
 const FORMAT = 2;
@@ -46,11 +47,7 @@ export interface BoltEntry {
 
 /** True if the path is a file that begins like one of bbolt. */
 export function isBolt(path: string): boolean {
-  if (!statSync(path, { throwIfNoEntry: false })?.isFile()) return false;
-  const head = Buffer.alloc(META.end);
-  using file = Deno.openSync(path);
-  file.readSync(head);
-  return head.readUInt32LE(META.magic) === MAGIC;
+  return headOf(path, META.end).readUInt32LE(META.magic) === MAGIC;
 }
 
 /**
@@ -68,10 +65,8 @@ export function* readBucket(path: string, name: string): Generator<BoltEntry> {
       root === 0n ? value.subarray(UNIT_BYTES) : pages.read(root),
     );
   }
-  throw new DkvError(
-    "BACKUP_INVALID",
-    `${path} is damaged, or not from etcd: it has no bucket ${name}`,
-  );
+  const problem = `is damaged, or not from etcd: it has no bucket ${name}`;
+  throw invalidBackup(path, problem);
 }
 
 function isIntactMeta(page: Buffer): boolean {
@@ -183,6 +178,6 @@ class Pages {
   }
 
   #fail(reason: string): never {
-    throw new DkvError("BACKUP_INVALID", `${this.#path} is damaged: ${reason}`);
+    throw damagedBackup(this.#path, reason);
   }
 }

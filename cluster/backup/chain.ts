@@ -21,7 +21,7 @@ import type { LeaseRow } from "../../store/leases.ts";
 import { isQueueKey } from "../../store/queue_keys.ts";
 import type { VersionRow } from "../../store/rows.ts";
 import type { ArchivedSection } from "./archive.ts";
-import { FrameReader } from "./frame_reader.ts";
+import { FrameReader } from "./frame.ts";
 import type { DataType } from "./scan.ts";
 
 const PAGE_LEASES = 4096;

@@ -14,8 +14,7 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
-import { statSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
 import { deserialize } from "node:v8";
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
@@ -28,10 +27,11 @@ import {
 } from "../../proto/formats/denokv_value.ts";
 import { toLatin1 } from "../../base/latin1.ts";
 import { DkvError } from "../../base/errors.ts";
+import { headOf } from "../../base/files.ts";
 import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
-import { type Backup, type BackupVersion, importedDatabase } from "./backup.ts";
+import { type Backup, type BackupVersion, importedBackup } from "./backup.ts";
 import { versionsOfMessage } from "./foreign_messages.ts";
 import { checkSqliteFile, rowsOf } from "./sqlite_file.ts";
 
@@ -67,11 +67,7 @@ interface MessageRow {
 }
 
 export function isSqlite(path: string): boolean {
-  if (!statSync(path, { throwIfNoEntry: false })?.isFile()) return false;
-  const head = Buffer.alloc(SQLITE_MAGIC.length);
-  using file = Deno.openSync(path);
-  file.readSync(head);
-  return head.toString("latin1") === SQLITE_MAGIC;
+  return headOf(path, SQLITE_MAGIC.length).toString("latin1") === SQLITE_MAGIC;
 }
 
 /**
@@ -93,13 +89,9 @@ export async function openDenoKvFile(
   // The log is beside the file itself, not beside a link to it.
   const real = await Deno.realPath(path);
   for (const suffix of ["", "-wal"]) {
-    if (statSync(real + suffix, { throwIfNoEntry: false }) === undefined) {
-      continue;
-    }
-    await Deno.writeFile(
-      copy + suffix,
-      (await Deno.open(real + suffix)).readable,
-    );
+    if (!existsSync(real + suffix)) continue;
+    const { readable } = await Deno.open(real + suffix);
+    await Deno.writeFile(copy + suffix, readable);
   }
   const warnings = [NO_CHECKSUMS];
   let keys = 0;
@@ -118,21 +110,17 @@ export async function openDenoKvFile(
       `If there was a file ${path}-wal, it belongs beside it`;
     throw new DkvError("BACKUP_INVALID", text, { cause });
   }
-  const database = importedDatabase({
+  return importedBackup({
     revision,
     keys,
     wallTimeMs,
     versions: () => versionsOf(copy, { revision, wallTimeMs, skip: () => {} }),
     leases: () => [],
-  });
-  return {
     clusterId: "denokv",
-    wallTimeMs,
     isAuthEnabled: false,
     users: [],
-    databases: [database],
     warnings,
-  };
+  });
 }
 
 /**

@@ -28,10 +28,10 @@ import {
   type Backup,
   type BackupLease,
   type BackupVersion,
-  importedDatabase,
+  importedBackup,
 } from "./backup.ts";
 import { readBucket } from "./bbolt.ts";
-import { invalidBackup, paddingBytes } from "./frame.ts";
+import { damagedBackup, paddingBytes } from "./frame.ts";
 
 const DIGEST_BYTES = 32;
 const REVISION_BYTES = 17;
@@ -58,7 +58,7 @@ export async function openEtcdSnapshot(
   const wallTimeMs = mtime?.getTime() ?? Date.now();
   const auth = settingsOf(path, "auth");
   const leases = new Set(leasesOf(path).map(({ lease }) => lease)).add(0n);
-  const database = importedDatabase({
+  return importedBackup({
     ...survey(path),
     wallTimeMs,
     // etcd keeps a key whose lease is missing, and it never expires.
@@ -67,15 +67,11 @@ export async function openEtcdSnapshot(
         leases.has(one.lease) ? one : { ...one, lease: 0n }
       ),
     leases: () => leasesOf(path),
-  });
-  return {
     clusterId: `etcd-${digest.slice(0, 16)}`,
-    wallTimeMs,
     isAuthEnabled: auth.get("authEnabled")?.[0] === 1,
     users: [...usersOf(path)],
-    databases: [database],
     warnings: isBare ? [UNVERIFIED] : [],
-  };
+  });
 }
 
 async function verifiedDigest(path: string): Promise<string> {
@@ -114,10 +110,7 @@ function survey(path: string): { revision: number; keys: number } {
       one.revision < revision ||
       one.revision > Math.max(revision, scheduled) + 1
     ) {
-      throw invalidBackup(
-        path,
-        `is damaged: revision ${one.revision} follows ${revision}`,
-      );
+      throw damagedBackup(path, `revision ${one.revision} follows ${revision}`);
     }
     revision = one.revision;
     // etcd accepts more with a higher --max-request-bytes.
@@ -151,10 +144,7 @@ function* versionsOf(path: string): Generator<BackupVersion> {
     const isValid = type === "delete" || modRevision === revision &&
         [one.createRevision, one.version].every((n) => n >= 1 && n <= revision);
     if (!isValid || one.key === "") {
-      throw invalidBackup(
-        path,
-        `is damaged: a record of revision ${revision} is invalid`,
-      );
+      throw damagedBackup(path, `a record of revision ${revision} is invalid`);
     }
     yield { revision, type, ...one };
   }
@@ -186,7 +176,7 @@ function* leasesOf(path: string): Generator<BackupLease> {
       readerOf(path, value).strict(),
     );
     if (key.length !== 8 || key.readBigInt64BE() !== lease || ttlSeconds <= 0) {
-      throw invalidBackup(path, `is damaged: lease ${lease} is invalid`);
+      throw damagedBackup(path, `lease ${lease} is invalid`);
     }
     const remainingMs = 1000 * (remainingSeconds || ttlSeconds);
     yield { lease, ttlMs: 1000 * ttlSeconds, remainingMs };

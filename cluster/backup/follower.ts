@@ -7,12 +7,12 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
-import { syncDirectory } from "../../base/files.ts";
+import { NEW_FILE, syncDirectory } from "../../base/files.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import { Archive, archiveFiles, archivePath } from "./archive.ts";
 import { formatTime } from "./frame.ts";
 import { type BackupRequest, FULL_BACKUP } from "./request.ts";
-import { copyBackup, FILE_MODE, saveBackup, type Saved } from "./save.ts";
+import { copyBackup, saveBackup, type Saved } from "./save.ts";
 import type { Cursor } from "./section.ts";
 
 /** The pause between two rounds. It grows with their duration, which grows with the number of groups. */
@@ -86,9 +86,8 @@ class Follower implements AsyncDisposable {
   readonly #directory: string;
   readonly #options: FollowOptions;
   readonly #clusterId: string;
-  readonly #cursors = new Map<GroupId, Cursor>();
-  /** The cluster forgets the name of a deleted group. */
-  readonly #names = new Map<GroupId, string>();
+  /** With the names, because the cluster forgets the name of a deleted group. */
+  readonly #cursors = new Map<GroupId, Cursor & { name: string }>();
   readonly #disposed = new AbortController();
   #round: number;
   /** The file that gets the changes, its number, and the size of its complete backups. */
@@ -109,8 +108,7 @@ class Follower implements AsyncDisposable {
     this.#options = options;
     ({ clusterId: this.#clusterId, round: this.#round } = archive.header!);
     for (const [group, { name, end }] of archive.heads) {
-      this.#cursors.set(group, end);
-      this.#names.set(group, name);
+      this.#cursors.set(group, { ...end, name });
     }
     const files = archiveFiles(archive.path);
     const last = files.at(-1)!;
@@ -181,18 +179,15 @@ class Follower implements AsyncDisposable {
             }`,
         );
       }
-      this.#cursors.set(group, end);
-      this.#names.set(group, name);
+      this.#cursors.set(group, { ...end, name });
     }
     for (const { group, isDeleted } of missing) {
       const cursor = this.#cursors.get(group);
       if (!isDeleted || cursor === undefined) continue;
-      const name = this.#names.get(group);
       this.#options.log(
-        `${name} was deleted. It is saved up to revision ${cursor.revision}`,
+        `${cursor.name} was deleted. It is saved up to revision ${cursor.revision}`,
       );
       this.#cursors.delete(group);
-      this.#names.delete(group);
     }
   }
 
@@ -260,7 +255,11 @@ class Follower implements AsyncDisposable {
 }
 
 function openForAppend(path: string): Deno.FsFile {
-  return Deno.openSync(path, { create: true, append: true, mode: FILE_MODE });
+  return Deno.openSync(path, {
+    create: true,
+    append: true,
+    mode: NEW_FILE.mode,
+  });
 }
 
 /** A base must not seem old because the clock of this machine was behind when it wrote the base. */

@@ -16,18 +16,20 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
-import { toBuffer } from "../../base/bytes.ts";
+import { joinBytes, toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
+import { readPieces } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { Writer } from "../../base/protobuf.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 
 /** Every later format must keep the magic, the header frame and its `format`. dkv 0.2.0 wrote format 1. */
 export const FORMAT = 2;
 export const MAGIC: Uint8Array = new TextEncoder().encode("dkv backup\n");
-export const PREFIX_BYTES = 13;
+const PREFIX_BYTES = 13;
+const CHUNK_BYTES = 1024 * 1024;
 /** Offsets in the prefix. It has its own checksum, so that a damaged length never looks like a truncation. */
 const AT = { type: 0, length: 1, bodyCrc: 5, prefixCrc: 9 } as const;
 /**
@@ -104,24 +106,19 @@ export type FrameType = typeof TYPES[number];
 export type Frame = Uint8Array;
 
 const BLANK_PREFIX = new Uint8Array(PREFIX_BYTES);
-const writer = new Writer();
-const encoder = new TextEncoder();
 
 export function describe<Type extends keyof Descriptions>(
   type: Type,
   description: Descriptions[Type],
 ): Frame {
-  return frameOf(type, encoder.encode(JSON.stringify(description)));
+  return frameOf(type, Buffer.from(JSON.stringify(description)));
 }
 
 export function frameOf(type: FrameType, body: Uint8Array): Frame {
-  writer.reset(PREFIX_BYTES + body.length);
-  writer.raw(BLANK_PREFIX);
-  writer.raw(body);
-  const frame = toBuffer(writer.finish());
+  const frame = Buffer.concat([BLANK_PREFIX, body]);
   frame.writeUInt8(TYPES.indexOf(type), AT.type);
-  frame.writeUInt32BE(frame.length - PREFIX_BYTES, AT.length);
-  frame.writeUInt32BE(crc32(frame.subarray(PREFIX_BYTES)), AT.bodyCrc);
+  frame.writeUInt32BE(body.length, AT.length);
+  frame.writeUInt32BE(crc32(body), AT.bodyCrc);
   frame.writeUInt32BE(prefixCrc(frame), AT.prefixCrc);
   return frame;
 }
@@ -131,18 +128,88 @@ export function prefixCrc(frame: Frame, earlier = 0): number {
   return crc32(frame.subarray(0, AT.prefixCrc), earlier);
 }
 
-/** Null if the prefix is damaged. */
-export function decodePrefix(
-  bytes: Uint8Array,
-): { type: FrameType; bodyBytes: number; bodyCrc: number } | null {
-  const prefix = toBuffer(bytes);
-  const type = TYPES[prefix.readUInt8(AT.type)];
-  const bodyBytes = prefix.readUInt32BE(AT.length);
-  const isValid = type !== undefined &&
-    bodyBytes <= LIMITS.backupFrameBytesMax &&
-    prefixCrc(prefix) === prefix.readUInt32BE(AT.prefixCrc);
-  if (!isValid) return null;
-  return { type, bodyBytes, bodyCrc: prefix.readUInt32BE(AT.bodyCrc) };
+/** The stream ends inside a backup. That is normal only for a file that `--follow` is appending to. */
+export class TruncatedError extends DkvError {
+  constructor(path: string, bytes: number) {
+    super(
+      "BACKUP_INVALID",
+      `${path} is truncated: it ends after ${bytes} bytes, before the end of the backup`,
+    );
+  }
+}
+
+/** Splits a stream of bytes into frames, and verifies their checksums. */
+export class FrameReader implements AsyncDisposable {
+  /** For messages. */
+  readonly path: string;
+  /** The number of bytes that have been consumed. */
+  offset = 0;
+  readonly #chunks: AsyncIterator<Uint8Array>;
+  #chunk: Uint8Array = new Uint8Array(0);
+
+  /** The chunks must not change afterwards: frames are views of them. */
+  constructor(chunks: AsyncIterable<Uint8Array>, path: string) {
+    this.#chunks = chunks[Symbol.asyncIterator]();
+    this.path = path;
+  }
+
+  /** Reads a file, or a part of it. */
+  static open(path: string, { start = 0, end = Infinity } = {}): FrameReader {
+    const chunks = readPieces(path, CHUNK_BYTES, { start, end });
+    const reader = new FrameReader(chunks, path);
+    reader.offset = start;
+    return reader;
+  }
+
+  async hasMore(): Promise<boolean> {
+    while (this.#chunk.length === 0) {
+      const { done, value } = await this.#chunks.next();
+      if (done) return false;
+      this.#chunk = value;
+    }
+    return true;
+  }
+
+  /** @throws {TruncatedError} */
+  async bytes(length: number): Promise<Uint8Array> {
+    const parts: Uint8Array[] = [];
+    for (const end = this.offset + length; this.offset < end;) {
+      if (!await this.hasMore()) {
+        throw new TruncatedError(this.path, this.offset);
+      }
+      const part = this.#chunk.subarray(0, end - this.offset);
+      this.#chunk = this.#chunk.subarray(part.length);
+      this.offset += part.length;
+      parts.push(part);
+    }
+    return parts.length === 1 ? parts[0]! : joinBytes(parts);
+  }
+
+  /** @throws {DkvError} BACKUP_INVALID */
+  async frame(): Promise<
+    { type: FrameType; prefix: Uint8Array; body: Uint8Array }
+  > {
+    const start = this.offset;
+    const prefix = toBuffer(await this.bytes(PREFIX_BYTES));
+    const type = TYPES[prefix.readUInt8(AT.type)];
+    const length = prefix.readUInt32BE(AT.length);
+    const isValid = type !== undefined &&
+      length <= LIMITS.backupFrameBytesMax &&
+      prefixCrc(prefix) === prefix.readUInt32BE(AT.prefixCrc);
+    const body = isValid && await this.bytes(length);
+    if (body && crc32(body) === prefix.readUInt32BE(AT.bodyCrc)) {
+      return { type, prefix, body };
+    }
+    throw this.damaged(`the frame at byte ${start} fails its checksum`);
+  }
+
+  damaged(how: string): DkvError {
+    return damagedBackup(this.path, how);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#chunks.return?.();
+  }
 }
 
 /** The bytes of a backup with these frames, without etcd's digest. */
@@ -180,6 +247,10 @@ export function groupNames(
 /** `problem` completes a sentence that begins with the path. */
 export function invalidBackup(path: string, problem: string): DkvError {
   return new DkvError("BACKUP_INVALID", `${path} ${problem}`);
+}
+
+export function damagedBackup(path: string, how: string): DkvError {
+  return invalidBackup(path, `is damaged: ${how}`);
 }
 
 /** A Unix time as `--at` takes it. */

@@ -28,14 +28,14 @@ import {
 import { databasesIn } from "./open.ts";
 import { fullSection, settingsFrames } from "./section.ts";
 import {
+  replay,
   type ReplicaCopy,
   type Settings,
   StoppedNode,
 } from "./stopped_node.ts";
 
 /** The newest copy of a group, after its replay. */
-interface Newest extends Disposable {
-  readonly copy: ReplicaCopy;
+interface Newest extends ReplicaCopy {
   readonly store: Store;
   /** The hosts whose copies have their logs. */
   readonly witnesses: readonly string[];
@@ -107,11 +107,6 @@ class Salvage {
     groups: readonly GroupName[],
     { main, settings }: { main: Newest | null; settings: Settings },
   ): Generator<Frame> {
-    const placements = new Map(
-      settings.rows.filter(({ kind }) => kind === "group").map((
-        row,
-      ) => [row.name, row.data]),
-    );
     for (const name of groups) {
       const isMain = name.group === DEFAULT;
       using other = isMain ? null : this.#newest(name.group);
@@ -123,11 +118,11 @@ class Salvage {
         yield* this.#lost({ ...name, reason }, isMain ? settings : null);
         continue;
       }
-      const { store, copy: { storage } } = newest;
+      const { store, storage } = newest;
       const { voters, votersOutgoing } = storage.configuration.configuration;
       const hosts = isMain
         ? [voters, votersOutgoing]
-        : hostsOf(placements.get(name.group));
+        : hostsOf(name.group, settings);
       this.#checkWitnesses(newest, { ...name, hosts });
       const source = { ...name, store, rows: storage.rows };
       yield* fullSection(source, isMain ? settings.rows : []);
@@ -150,15 +145,12 @@ class Salvage {
       if (isNewer) best = copy;
       if (older !== null) checkSameCluster(older, best!);
     }
-    if (best === null) return null;
-    const copy = best;
-    const dispose = () => copy[Symbol.dispose]();
-    return { copy, store: copy.replay(), witnesses, [Symbol.dispose]: dispose };
+    return best && Object.assign(best, { store: replay(best), witnesses });
   }
 
   #settingsOf(main: Newest | null): Settings {
     if (main !== null) {
-      const { rows } = main.copy.storage;
+      const { rows } = main.storage;
       const { state } = main.store;
       return { rows: [...rows.users(), ...rows.catalogueRows()], state };
     }
@@ -174,11 +166,11 @@ class Salvage {
 
   /** A database for each group that is newer than the catalogue. Older unlisted ones were deleted. */
   #orphans({ rows, state }: Settings): SettingRow[] {
-    const listed = rows.filter(({ kind }) => kind === "group").map(({ name }) =>
-      name
-    );
-    const unlisted = new Set(this.#nodes.flatMap(({ groups }) => groups))
-      .difference(new Set([DEFAULT, ...listed]));
+    const unlisted = new Set(this.#nodes.flatMap(({ groups }) => groups));
+    for (const { kind, name } of rows) {
+      if (kind === "group") unlisted.delete(name);
+    }
+    // `default` has no number.
     return [...unlisted].filter((id) => Number(id.slice(1)) > state.lastGroup)
       .map((id) => {
         const name = `recovered-${id}`;
@@ -210,7 +202,7 @@ class Salvage {
 
   /** Warns if the absent replicas were a majority, which could acknowledge writes by itself. */
   #checkWitnesses(
-    { store, copy, witnesses }: Newest,
+    { store, node, witnesses }: Newest,
     { name, hosts }: GroupName & { hosts: readonly (readonly string[])[] },
   ): void {
     const absent = new Set(hosts.flat()).difference(new Set(witnesses));
@@ -220,16 +212,17 @@ class Salvage {
     const time = wallTimeMs === 0 ? "" : ` (${formatTime(wallTimeMs)})`;
     const others = [...absent].sort().join(", ") || "other nodes";
     this.#warnings.add(
-      `${name} may lack writes after revision ${revision}${time}: ${copy.node.path} ends there, ` +
+      `${name} may lack writes after revision ${revision}${time}: ${node.path} ends there, ` +
         `and the logs of ${others} are not available`,
     );
   }
 }
 
 /** The current and the former hosts in the row of a group. */
-function hostsOf(row: Uint8Array | undefined): string[][] {
+function hostsOf(group: GroupId, { rows }: Settings): string[][] {
+  const row = rows.find(({ kind, name }) => kind === "group" && name === group);
   if (row === undefined) return [];
-  const { replicas, former } = decodeRow(readGroupPlacement, row);
+  const { replicas, former } = decodeRow(readGroupPlacement, row.data);
   return [replicas, former].map((some) => some.map(({ host }) => host));
 }
 

@@ -13,11 +13,7 @@ import { pathOf } from "../../proto/formats/bookkeeping.ts";
 import { swapDatabases } from "../../proto/formats/denokv_keys.ts";
 import { decodeRow } from "../../store/records.ts";
 import { encodeVersions } from "../../store/restore_block.ts";
-import {
-  readUser,
-  type RestoreStep,
-  type UserRow,
-} from "../../proto/generated/entry.ts";
+import { readUser, type RestoreStep } from "../../proto/generated/entry.ts";
 import type { StepOf } from "../../store/restore.ts";
 import {
   type Backup,
@@ -26,6 +22,7 @@ import {
   type BackupVersion,
   divide,
   PAGE_BYTES,
+  settingBytes,
   versionBytes,
 } from "./backup.ts";
 
@@ -110,7 +107,6 @@ function withSwappedKeys(
 ): BackupGroup {
   return {
     ...group,
-    leases: () => group.leases(),
     async *versions() {
       for await (const page of group.versions()) {
         yield page.map((one) => {
@@ -165,7 +161,7 @@ export async function restoreBackup(
   if (main) {
     await load(main, { to: cluster, id, onProgress, contents: leaseBlocks });
   }
-  const users = [...divide(backup.users, USER_BYTES_PER_STEP, userBytes)];
+  const users = [...divide(backup.users, USER_BYTES_PER_STEP, settingBytes)];
   for (const some of users.slice(0, -1)) {
     await cluster.send({ type: "addUsers", users: some });
   }
@@ -259,8 +255,4 @@ async function* leaseBlocks(group: BackupGroup): Blocks {
       yield { value: new Uint8Array(0), leases, versions: 0 };
     }
   }
-}
-
-function userBytes({ name, data }: UserRow): number {
-  return name.length + data.length;
 }

@@ -5,13 +5,10 @@
  */
 
 import { dirname } from "node:path";
-import { syncDirectory, writeAll } from "../../base/files.ts";
+import { NEW_FILE, syncDirectory, writeAll } from "../../base/files.ts";
 import { randomHex } from "../../base/random.ts";
-import { FrameReader } from "./frame_reader.ts";
+import { FrameReader } from "./frame.ts";
 import { type Contents, type OnProgress, scan } from "./scan.ts";
-
-/** A backup contains all data, and the hashes of passwords. */
-export const FILE_MODE = 0o600;
 
 export interface Saved extends Contents {
   readonly bytes: number;
@@ -34,18 +31,17 @@ export async function copyBackup(
   return { ...await scan(reader, onProgress), bytes: reader.offset };
 }
 
-/** Like {@linkcode copyBackup}, into a file that gets its name once it is complete and durable. */
+/**
+ * Like {@linkcode copyBackup}, into a file that gets its name once it is complete and durable.
+ * Only this user may read it: a backup contains all data, and the hashes of passwords.
+ */
 export async function saveBackup(
   chunks: AsyncIterable<Uint8Array>,
   { path, onProgress }: { path: string; onProgress?: OnProgress },
 ): Promise<Saved> {
   // A new name each time: two overlapping jobs must not write into one file.
   const partial = `${path}.${randomHex(4)}.partial`;
-  using sink = await Deno.open(partial, {
-    createNew: true,
-    write: true,
-    mode: FILE_MODE,
-  });
+  using sink = await Deno.open(partial, NEW_FILE);
   let saved: Saved;
   try {
     saved = await copyBackup(chunks, { sink, onProgress });

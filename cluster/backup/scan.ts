@@ -12,6 +12,8 @@ import { packedBlocks } from "../disk/version_block.ts";
 import {
   type Descriptions,
   FORMAT,
+  type FrameReader,
+  type FrameType,
   type Header,
   invalidBackup,
   MAGIC,
@@ -20,7 +22,6 @@ import {
   prefixCrc,
   type Section,
 } from "./frame.ts";
-import type { DecodedFrame, FrameReader } from "./frame_reader.ts";
 
 const SHA256_BYTES = 32;
 
@@ -31,7 +32,7 @@ export interface StoredSection extends Section {
   readonly extents: Partial<Record<DataType, number[]>>;
 }
 
-export type DataType = Exclude<DecodedFrame["type"], keyof Descriptions>;
+export type DataType = Exclude<FrameType, keyof Descriptions>;
 
 export interface Contents {
   readonly header: Header;

@@ -14,10 +14,10 @@ import {
   encodeEvents,
   type Point,
   type SettingRow,
-  type TimelineEvent,
 } from "../disk/timeline_block.ts";
 import type { Store } from "../../store.ts";
 import type { StoreState } from "../../store/rows.ts";
+import { divide, settingBytes } from "./backup.ts";
 import { describe, type Frame, frameOf, type GroupName } from "./frame.ts";
 
 /** A replica to read from. */
@@ -31,7 +31,6 @@ export type Cursor = Pick<Point, "appliedIndex" | "position" | "revision">;
 
 /** Each page takes about a millisecond. With its prefixes, it fits a receiver's buffer of 256 KiB. */
 const PAGE_BYTES = 240 * 1024;
-const PAGE_LEASES = 4096;
 
 /**
  * The state of the replica at the first step. Returns false, and leaves the section void, if the replica
@@ -55,12 +54,10 @@ export function* fullSection(
     store.state.physicalPosition === state.physicalPosition;
   const range = { after: 0, last: state.position, isIntact: isUnchanged };
   if (!(yield* versionFrames(rows, range))) return false;
-  const page: TimelineEvent[] = [];
-  for (const row of leases) {
-    if (page.push({ type: "putLease", row }) < PAGE_LEASES) continue;
-    yield frameOf("leases", encodeEvents(page.splice(0)));
+  for (const page of divide(leases, PAGE_BYTES)) {
+    const events = page.map((row) => ({ type: "putLease", row } as const));
+    yield frameOf("leases", encodeEvents(events));
   }
-  if (page.length > 0) yield frameOf("leases", encodeEvents(page));
   yield describe("sectionEnd", null);
   return true;
 }
@@ -107,17 +104,12 @@ export function* settingsFrames(
   rows: readonly SettingRow[],
   state: StoreState,
 ): Generator<Frame> {
-  const page: TimelineEvent[] = [];
-  let bytes = 0;
-  for (const row of rows) {
-    page.push({ type: "putRow", row });
-    bytes += row.name.length + row.data.length;
-    if (bytes < PAGE_BYTES) continue;
-    yield frameOf("settings", encodeEvents(page.splice(0)));
-    bytes = 0;
+  for (const page of divide(rows, PAGE_BYTES, settingBytes)) {
+    const events = page.map((row) => ({ type: "putRow", row } as const));
+    yield frameOf("settings", encodeEvents(events));
   }
-  page.push({ type: "auth", isEnabled: state.tokenSecret !== "" });
-  yield frameOf("settings", encodeEvents(page));
+  const isEnabled = state.tokenSecret !== "";
+  yield frameOf("settings", encodeEvents([{ type: "auth", isEnabled }]));
 }
 
 function begin(

@@ -36,6 +36,16 @@ export interface StoppedNodeOptions {
   warn(text: string): void;
 }
 
+/** A verified, temporary copy of a replica. */
+export interface ReplicaCopy extends Disposable {
+  readonly storage: ReplicaStorage;
+  readonly node: StoppedNode;
+  /** False if the entries after the file's last commit are lost. */
+  readonly hasLog: boolean;
+  /** The last entry. Raft elects by the same two numbers, so the highest copy has the most. */
+  readonly last: { readonly term: number; readonly index: number };
+}
+
 export class StoppedNode implements Disposable {
   readonly path: string;
   /** Its member id in `default`; empty if that is unknown. */
@@ -110,20 +120,18 @@ export class StoppedNode implements Disposable {
       (isIntact ? this.#unlessDamaged(withoutLog) : null);
     if (storage === null) return null;
     cleanup.defer(() => storage.abandon());
-    if (storage.lastIndex + storage.storeState.appliedIndex === 0) return null;
-    return new ReplicaCopy(storage, {
-      node: this,
-      hasLog: withLog !== null,
-      cleanup: cleanup.move(),
-    });
+    const { lastIndex, storeState: { appliedIndex, appliedTerm } } = storage;
+    if (lastIndex + appliedIndex === 0) return null;
+    const hasLog = withLog !== null;
+    const last = hasLog
+      ? { term: storage.term(lastIndex), index: lastIndex }
+      : { term: appliedTerm, index: appliedIndex };
+    return Object.assign(cleanup.move(), { storage, node: this, hasLog, last });
   }
 
   /** Unix time of the last write to a file with data. */
   get writtenMs(): number {
-    return dataFilesOf(this.path).reduce(
-      (max, { timeMs }) => Math.max(max, timeMs),
-      0,
-    );
+    return Math.max(0, ...dataFilesOf(this.path).map(({ timeMs }) => timeMs));
   }
 
   /** True if another node has seen a later state of this directory: it is an older copy. */
@@ -212,56 +220,23 @@ export class StoppedNode implements Disposable {
   }
 }
 
-/** A verified, temporary copy of a replica. */
-export class ReplicaCopy implements Disposable {
-  readonly storage: ReplicaStorage;
-  readonly node: StoppedNode;
-  /** False if the entries after the file's last commit are lost. */
-  readonly hasLog: boolean;
-  /** The last entry. Raft elects by the same two numbers, so the highest copy has the most. */
-  readonly last: { readonly term: number; readonly index: number };
-  readonly #cleanup: Disposable;
-
-  constructor(
-    storage: ReplicaStorage,
-    parts: { node: StoppedNode; hasLog: boolean; cleanup: Disposable },
-  ) {
-    this.storage = storage;
-    this.node = parts.node;
-    this.hasLog = parts.hasLog;
-    this.#cleanup = parts.cleanup;
-    const { lastIndex, storeState } = storage;
-    this.last = this.hasLog
-      ? { term: storage.term(lastIndex), index: lastIndex }
-      : { term: storeState.appliedTerm, index: storeState.appliedIndex };
-  }
-
-  /**
-   * Applies the whole log. The leader may have acknowledged entries before this replica learned that they
-   * were committed, so the commit index is not a safe place to stop.
-   */
-  replay(): Store {
-    const { storage, storage: { rows } } = this;
-    const store = Store.load(rows, storage.storeState, LIMITS);
-    for (
-      let index = store.appliedIndex + 1;
-      index <= this.last.index;
-      index++
-    ) {
-      const entry = storage.entries(index, index + 1, Infinity)[0]!;
-      if (entry.type === "configuration") {
-        storage.saveConfiguration(entry.configuration, index);
-      }
-      store.apply(toAppliedEntry(entry));
-      // `storage.commit` would release segments of the journal.
-      if (rows.isCommitOverdue) rows.commit();
+/**
+ * Applies the whole log. The leader may have acknowledged entries before this replica learned that they
+ * were committed, so the commit index is not a safe place to stop.
+ */
+export function replay({ storage, last }: ReplicaCopy): Store {
+  const { rows } = storage;
+  const store = Store.load(rows, storage.storeState, LIMITS);
+  for (let index = store.appliedIndex + 1; index <= last.index; index++) {
+    const entry = storage.entries(index, index + 1, Infinity)[0]!;
+    if (entry.type === "configuration") {
+      storage.saveConfiguration(entry.configuration, index);
     }
-    return store;
+    store.apply(toAppliedEntry(entry));
+    // `storage.commit` would release segments of the journal.
+    if (rows.isCommitOverdue) rows.commit();
   }
-
-  [Symbol.dispose](): void {
-    this.#cleanup[Symbol.dispose]();
-  }
+  return store;
 }
 
 /** The SQLite files and the journal. */

@@ -12,10 +12,10 @@ import {
   encodeBackup,
   FORMAT,
   type Frame,
+  FrameReader,
   type Header,
 } from "../../cluster/backup/frame.ts";
 import { follow } from "../../cluster/backup/follower.ts";
-import { FrameReader } from "../../cluster/backup/frame_reader.ts";
 import { openBackup } from "../../cluster/backup/open.ts";
 import { scan } from "../../cluster/backup/scan.ts";
 import {

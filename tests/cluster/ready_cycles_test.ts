@@ -1,24 +1,22 @@
 /** The cycles that all groups of a node take together. */
 
 import { assertEquals } from "@std/assert";
+import type { NodeHost } from "../../cluster/host.ts";
+import type { HostedReplica } from "../../cluster/hosted_replica.ts";
 import { ReadyCycles } from "../../cluster/ready_cycles.ts";
 
 Deno.test("cycles: a group that is closed in the middle of a cycle doesn't continue it", () => {
   const callbacks: (() => void)[] = [];
-  const cycles = new ReadyCycles({
-    flush: () => {},
-    hasIdleWork: () => true,
-    onIdle: () => {},
-    onFailure: (error) => {
-      throw error;
-    },
-    clock: {
-      nextIteration: (run) => {
-        callbacks.push(run);
-        return () => {};
-      },
-    },
-  });
+  const nextIteration = (run: () => void) => {
+    callbacks.push(run);
+    return () => {};
+  };
+  const host = {
+    environment: { clock: { nextIteration } },
+    peers: { flush() {} },
+    maintenance: { hasIdleWork: () => true, onIdle() {} },
+  };
+  const cycles = new ReadyCycles(host as unknown as NodeHost);
   const steps: string[] = [];
   const newGroup = (name: string) => ({
     isHalted: false,
@@ -29,7 +27,7 @@ Deno.test("cycles: a group that is closed in the middle of a cycle doesn't conti
       beginCycle: () => steps.push(`${name} begins`) > 0,
       endCycle: () => void steps.push(`${name} continues`),
     },
-  });
+  } as HostedReplica);
   const [deleted, other] = [newGroup("deleted"), newGroup("other")];
   cycles.wake(deleted);
   cycles.wake(other);

@@ -266,7 +266,7 @@ Deno.test("journal: each group has a list of entries through truncation, crashes
     const groups = GROUPS.slice(0, groupCount).map((group) => {
       const model: GroupModel = { entries: [], vote: null };
       const log = journal.open(group, NEW);
-      return { group, log, mark: NEW, index: 0, model, synced: model };
+      return { group, log, mark: NEW, start: 0, model, synced: model };
     });
     let term = 1;
     const sync = () => {
