@@ -195,9 +195,7 @@ export class NodeHealth {
     this.#warning = this.#findWarning();
     this.#wasRestoring = group.store.restoring.length > 0;
     if (this.#isComplete) return;
-    const opening = [...replicas.unavailable].filter(([, { state }]) =>
-      state !== "damaged"
-    ).map(([id]) => id);
+    const { opening = [] } = replicas.unavailable;
     // Only an operator repairs wrong data, and needs the warning to do so.
     const groups = [...new Set([...opening, ...redundancy.awaitedGroups()])]
       .filter((id) => !replicas.get(id)?.group.stateCheck.isDiverged);
@@ -225,9 +223,7 @@ export class NodeHealth {
       return `${redundancy.namesOf(undecided)}: ${UNDECIDED}`;
     }
     const { weakest } = redundancy;
-    const damaged = [...replicas.unavailable].filter(([, { state }]) =>
-      state === "damaged"
-    ).map(([id]) => id);
+    const { damaged = [] } = replicas.unavailable;
     return [
       weakest !== null && weakest.spareReplicas < 0 &&
       `no majority for ${weakest.name}`,

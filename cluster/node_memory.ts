@@ -45,7 +45,7 @@ export interface ProcessMemory {
   collectGarbage(): void;
 }
 
-export interface NodeMemoryOptions {
+interface NodeMemoryOptions {
   readonly settings: Pick<Settings, "indexBytesMax">;
   /** Default: no limits. */
   readonly process?: ProcessMemory | undefined;

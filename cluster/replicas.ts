@@ -60,11 +60,6 @@ export interface ReplicaObserver {
   readsOf(group: Group): number;
 }
 
-/** Why the cluster can't count on a replica that belongs on this node. */
-export type Unavailability =
-  | { readonly state: "opening" | "verifying" }
-  | { readonly state: "damaged"; readonly reason: string };
-
 type ReplicaSpec =
   & Omit<HostedReplicaOptions, "disk" | "onFailure">
   & Required<Pick<ReplicaStorageOptions, "ifEmpty">>;
@@ -156,17 +151,13 @@ export class Replicas {
     return running;
   }
 
-  /** The replicas that belong here, but don't run, or run while a worker still verifies their file. */
-  get unavailable(): Map<GroupId, Unavailability> {
-    const found = new Map<GroupId, Unavailability>();
-    for (const { id } of [this.main.group, ...this.#placements]) {
-      const slot = this.#slots.get(id);
-      if (slot?.damage) {
-        found.set(id, { state: "damaged", reason: slot.damage.message });
-      } else if (!slot?.replica) found.set(id, { state: "opening" });
-      else if (!slot.isVerified) found.set(id, { state: "verifying" });
-    }
-    return found;
+  /** The groups whose replica belongs here, but can't be counted on. `opening` includes the verification of its file. */
+  get unavailable(): { opening?: GroupId[]; damaged?: GroupId[] } {
+    const ids = [DEFAULT, ...this.#placements.map(({ id }) => id)];
+    return Object.groupBy(ids, (id) => {
+      const { damage, replica, isVerified } = this.#slots.get(id) ?? {};
+      return damage ? "damaged" : replica && isVerified ? "running" : "opening";
+    });
   }
 
   /** True if the cluster can count on this node's replica of a group. */

@@ -12,16 +12,23 @@ import {
 } from "../../base/errors.ts";
 import { lacksSpace } from "./free_space.ts";
 
-const SQLITE_BUSY = 5;
-const SQLITE_READONLY = 8;
 const SQLITE_IOERR = 10;
-const SQLITE_CORRUPT = 11;
-const SQLITE_FULL = 13;
-const SQLITE_CANTOPEN = 14;
-const SQLITE_NOTADB = 26;
 const SQLITE_IOERR_WRITE = 10 + (3 << 8);
 /** No space for the index of the write-ahead log. */
 const SQLITE_IOERR_SHMSIZE = 10 + (19 << 8);
+
+/**
+ * What the errors of SQLite mean, by their primary codes (https://sqlite.org/rescode.html), or else by their
+ * texts: in Deno, errors of `exec` and of opening a file have no code.
+ */
+const FAULTS = [
+  ["damaged", [11], /malformed|corrupt|unsupported file format/],
+  ["damaged", [26], /not a database/],
+  ["full", [13], /is full/],
+  ["unwritable", [8, 14], /readonly|unable to open/],
+  ["failed", [SQLITE_IOERR], /disk I\/O/],
+  ["busy", [5], /is locked|busy/],
+] as const;
 
 /** The error for a damaged file. `what` completes the sentence "FILE is damaged: …". */
 export function corruptError(
@@ -74,27 +81,25 @@ export function translateError(path: string, cause: unknown): Error {
   const { message = String(cause) } = cause as Error;
   const error = (code: ErrorCode, text: string) =>
     new DkvError(code, text, { cause });
-  switch (codeOf(path, cause)) {
-    case SQLITE_CORRUPT:
-    case SQLITE_NOTADB:
+  switch (faultOf(path, cause)) {
+    case "damaged":
       return corruptError(path, message, cause);
-    case SQLITE_FULL:
+    case "full":
       return error(
         "DISK_FULL",
         `No space left to write ${path}: free some space on its disk`,
       );
-    case SQLITE_BUSY:
+    case "busy":
       return error(
         "CONFIG_INVALID",
         `${path} is in use by another process: each node needs its own data directory`,
       );
-    case SQLITE_READONLY:
-    case SQLITE_CANTOPEN:
+    case "unwritable":
       return error(
         "CONFIG_INVALID",
         `Cannot write ${path}: check its permissions, and how its disk is mounted`,
       );
-    case SQLITE_IOERR:
+    case "failed":
       return error(
         "DISK_FAILED",
         `The disk of ${path} has failed: ${message}. Check the disk and the kernel's log`,
@@ -106,38 +111,24 @@ export function translateError(path: string, cause: unknown): Error {
 
 /** True if SQLite found no space to write the file at `path`. */
 export function isFull(path: string, error: unknown): boolean {
-  return codeOf(path, error) === SQLITE_FULL;
+  return faultOf(path, error) === "full";
 }
 
-function codeOf(path: string, error: unknown): number {
-  const { message = "", errcode = codeOfMessage(message) } = error as {
-    errcode?: number;
-    message?: string;
-  };
+function faultOf(path: string, error: unknown) {
+  const { message = "", errcode } = error as Error & { errcode?: number };
   // The statements are fixed, so they fail in this way only if the schema in the file is damaged.
-  if (/no such (table|column)|has \d+ columns/.test(message)) {
-    return SQLITE_CORRUPT;
-  }
-  if (errcode === SQLITE_IOERR_SHMSIZE) return SQLITE_FULL;
-  if (/Input\/output error/.test(message)) return SQLITE_IOERR;
+  if (/no such (table|column)|has \d+ columns/.test(message)) return "damaged";
+  if (errcode === SQLITE_IOERR_SHMSIZE) return "full";
+  if (/Input\/output error/.test(message)) return "failed";
+  const [fault] =
+    FAULTS.find(([, codes, text]) =>
+      errcode === undefined
+        ? text.test(message)
+        : codes.some((code) => code === (errcode & 0xff))
+    ) ?? [];
   // Without a code, a log index that can't grow looks like any other I/O error, and so does an exceeded
   // quota. Only the file system can tell them apart.
-  const isUnclear = errcode === SQLITE_IOERR || errcode === SQLITE_IOERR_WRITE;
-  return isUnclear && lacksSpace(path) ? SQLITE_FULL : errcode & 0xff;
-}
-
-/**
- * In Deno, errors of `exec` and of opening a file have no code, only the text of sqlite3_errstr.
- */
-function codeOfMessage(message: string): number {
-  if (/malformed|corrupt|unsupported file format/.test(message)) {
-    return SQLITE_CORRUPT;
-  }
-  if (/not a database/.test(message)) return SQLITE_NOTADB;
-  if (/is full/.test(message)) return SQLITE_FULL;
-  if (/readonly/.test(message)) return SQLITE_READONLY;
-  if (/unable to open/.test(message)) return SQLITE_CANTOPEN;
-  if (/disk I\/O/.test(message)) return SQLITE_IOERR;
-  if (/is locked|busy/.test(message)) return SQLITE_BUSY;
-  return 0;
+  const isUnclear = fault === "failed" &&
+    [undefined, SQLITE_IOERR, SQLITE_IOERR_WRITE].includes(errcode);
+  return isUnclear && lacksSpace(path) ? "full" : fault;
 }

@@ -38,7 +38,6 @@ import type { Histogram } from "../../base/metrics.ts";
 import {
   decodeFrame,
   encodeFrame,
-  type EntryLocation,
   hasLaterFrame,
   type JournalFrame,
   locateEntries,
@@ -98,8 +97,7 @@ const SPARES_MIN = 2;
 export class Journal {
   /** The format of new frames, which is the cluster version. */
   format = CLUSTER_VERSION_MIN;
-  readonly #path: string;
-  readonly #segments: Segments;
+  readonly #options: JournalOptions;
   readonly #segmentBytes: number;
   readonly #reserveBytes: number;
   /** In ascending order; the last one is being written. */
@@ -130,16 +128,12 @@ export class Journal {
   #failure: { readonly error: unknown } | null = null;
   #isFull = false;
   #isClosed = false;
-  readonly #syncTimes: Histogram | undefined;
 
   /** @throws {DkvError} DATA_CORRUPT if frames are damaged or missing; FORMAT_UNSUPPORTED */
   constructor(options: JournalOptions) {
-    const { path, segments, segmentBytes, reserveBytes } = options;
-    this.#path = path;
-    this.#segments = segments;
-    this.#segmentBytes = segmentBytes ?? SEGMENT_BYTES;
-    this.#reserveBytes = reserveBytes ?? 0;
-    this.#syncTimes = options.syncTimes;
+    this.#options = options;
+    this.#segmentBytes = options.segmentBytes ?? SEGMENT_BYTES;
+    this.#reserveBytes = options.reserveBytes ?? 0;
     this.#load();
     // A killed process may have left its last frame in the cache of the operating system.
     this.#syncWritten();
@@ -153,7 +147,7 @@ export class Journal {
    *
    * @throws {DkvError} DATA_CORRUPT if frames are missing
    */
-  open(group: string, mark: JournalMark, path = this.#path): GroupLog {
+  open(group: string, mark: JournalMark, path = this.#options.path): GroupLog {
     const fail = (what: string) => {
       throw corruptError(path, what);
     };
@@ -248,7 +242,7 @@ export class Journal {
       this.#failure = { error };
       throw error;
     }
-    this.#syncTimes?.observe((performance.now() - beganMs) / 1000);
+    this.#options.syncTimes?.observe((performance.now() - beganMs) / 1000);
     this.#durableFrame = this.#lastFrame;
   }
 
@@ -281,7 +275,7 @@ export class Journal {
     this.#current.segment.startSync((error, durationMs) => {
       if (error === null && this.#durableFrame < frame) {
         this.#durableFrame = frame;
-        this.#syncTimes?.observe(durationMs / 1000);
+        this.#options.syncTimes?.observe(durationMs / 1000);
       }
       this.#endSync(error);
     });
@@ -324,10 +318,18 @@ export class Journal {
     segment.write(end, frame);
     live.end += frame.length;
     this.#lastFrame++;
-    this.#noteLocations(
-      records,
-      locateEntries(frame, { records: all, segment, start: end }),
-    );
+    const locations = locateEntries(frame, {
+      records: all,
+      segment,
+      start: end,
+    });
+    let next = 0;
+    for (const record of records) {
+      this.#noteUse(live, record);
+      if (record.type !== "entry") continue;
+      const location = locations[next++]!;
+      this.#logs.get(record.group)?.written(record.entry, location);
+    }
     // While clients are always waiting, nobody calls `reserve`.
     const lowBytes = this.#reserveBytes * 3 / 4;
     while (!this.#isFull && this.#allocatedBytes < lowBytes) this.reserve();
@@ -469,7 +471,7 @@ export class Journal {
     const last = this.#spares.at(-1) ?? this.#current;
     if (last.segment.bytes < this.#segmentBytes) return last.segment;
     const number = last.number + 1;
-    const segment = this.#segments.open(number);
+    const segment = this.#options.segments.open(number);
     this.#spares.push({ number, segment });
     return segment;
   }
@@ -486,29 +488,14 @@ export class Journal {
       this.#spares.length > 1 && this.#spares[0]!.segment.bytes < frameBytes
     ) this.#discard(this.#spares.shift()!);
     const next = this.#spares.shift() ??
-      { number: number + 1, segment: this.#segments.open(number + 1) };
+      { number: number + 1, segment: this.#options.segments.open(number + 1) };
     this.#live.push({ ...next, end: 0, uses: new Map() });
     return this.#current;
   }
 
-  /** Records where the entries of the last frame were written. */
-  #noteLocations(
-    records: readonly JournalRecord[],
-    locations: readonly EntryLocation[],
-  ): void {
-    let next = 0;
-    for (const record of records) {
-      const use = this.#noteUse(this.#current, record.group);
-      if (record.type !== "entry") continue;
-      const { index } = record.entry;
-      const location = locations[next++]!;
-      this.#logs.get(record.group)?.written(record.entry, location);
-      use.index = Math.max(use.index, index);
-    }
-  }
-
   /** Records that a group has written to the last frame. */
-  #noteUse({ uses }: LiveSegment, group: string): Mutable<SegmentUse> {
+  #noteUse({ uses }: LiveSegment, record: JournalRecord): void {
+    const { group } = record;
     let use = uses.get(group);
     if (use === undefined) {
       use = { frame: 0, index: 0 };
@@ -516,12 +503,14 @@ export class Journal {
       this.#lastUses.set(group, use);
     }
     use.frame = this.#lastFrame;
-    return use;
+    if (record.type === "entry") {
+      use.index = Math.max(use.index, record.entry.index);
+    }
   }
 
   #discard({ number, segment }: NumberedSegment): void {
     segment.close();
-    this.#segments.remove(number);
+    this.#options.segments.remove(number);
   }
 
   #recycle({ number, segment }: NumberedSegment): void {
@@ -531,7 +520,7 @@ export class Journal {
       return this.#discard({ number, segment });
     }
     const next = (this.#spares.at(-1) ?? this.#current).number + 1;
-    this.#segments.renumber(number, next);
+    this.#options.segments.renumber(number, next);
     this.#spares.push({ number: next, segment });
   }
 
@@ -539,9 +528,9 @@ export class Journal {
 
   /** Reads all segments and verifies every frame. */
   #load(): void {
-    const numbers = this.#segments.list();
+    const numbers = this.#options.segments.list();
     for (const number of numbers.length > 0 ? numbers : [1]) {
-      const segment = this.#segments.open(number);
+      const segment = this.#options.segments.open(number);
       const bytes = segment.read(0, segment.bytes);
       if (this.#isSpare(bytes)) this.#spares.push({ number, segment });
       else this.#loadSegment({ number, segment }, bytes);
@@ -565,15 +554,9 @@ export class Journal {
       const isNext = frame !== null &&
         (this.#lastFrame === 0 || frame.number === this.#lastFrame + 1);
       if (!isNext) break;
-      const start = live.end;
-      live.end += frame.bytes;
       this.#lastFrame = frame.number;
-      const locations = locateEntries(bytes.subarray(start), {
-        records: frame.records,
-        segment,
-        start,
-      });
-      this.#replay(frame, { locations, live });
+      this.#replay(frame, bytes.subarray(live.end));
+      live.end += frame.bytes;
     }
     this.#checkInterrupted(bytes, live.end);
   }
@@ -589,13 +572,10 @@ export class Journal {
   }
 
   /** Keeps the records until their group is opened. */
-  #replay(
-    { number: frame, records }: JournalFrame,
-    { locations, live }: {
-      locations: readonly EntryLocation[];
-      live: LiveSegment;
-    },
-  ): void {
+  #replay({ number: frame, records }: JournalFrame, data: Uint8Array): void {
+    const live = this.#current;
+    const { segment, end: start } = live;
+    const locations = locateEntries(data, { records, segment, start });
     let next = 0;
     for (const record of records) {
       const { group } = record;
@@ -605,7 +585,7 @@ export class Journal {
         if (live === this.#live[0]) this.#releasedUses.set(group, record);
         continue;
       }
-      const use = this.#noteUse(live, group);
+      this.#noteUse(live, record);
       if (record.type !== "entry") {
         replayed.push({ ...record, frame });
         continue;
@@ -614,12 +594,11 @@ export class Journal {
       const bytes = entryBytes(record.entry);
       const location = locations[next++]!;
       replayed.push({ type: "entry", frame, index, term, bytes, location });
-      use.index = Math.max(use.index, index);
     }
   }
 
   #corrupt(what: string): DkvError {
-    return new NodeDamageError(corruptError(this.#path, what));
+    return new NodeDamageError(corruptError(this.#options.path, what));
   }
 }
 

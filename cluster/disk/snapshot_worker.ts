@@ -14,7 +14,7 @@ import { translateError } from "./errors.ts";
 import { metaOf, SqliteRows, verifyDatabase } from "./sqlite.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 
-export interface CopyRequest {
+interface CopyRequest {
   readonly source: string;
   readonly target: string;
   /** As in {@linkcode ReplicaStorageOptions}. */

@@ -339,7 +339,6 @@ export class SqliteRows implements Rows {
    * space of the log, and some free pages, to the other files.
    */
   checkpoint(): void {
-    const { reserve } = this.#options;
     this.#run(() => {
       if (!this.#isCommitPostponed && this.freeBytes > 0) {
         this.#sql.shrink.run();
@@ -348,7 +347,7 @@ export class SqliteRows implements Rows {
         this.#wal.truncate();
         this.#sql.begin.run();
       }
-      reserve?.refill();
+      this.#options.reserve?.refill();
     });
   }
 
@@ -458,15 +457,10 @@ export class SqliteRows implements Rows {
   // ---------------------------------------------------------------- private
 
   #open(image: Uint8Array | undefined): void {
-    const { walBytes: limitBytes, checkpointer = null } = this.#options;
     this.#run(() => {
       this.#db = openDatabase(this.#path, { ...this.#options, image });
-      const sql = this.#sql = prepareStatements(this.#db, this.#redo);
-      this.#wal = new WriteAheadLog(this.#path, {
-        sql,
-        limitBytes,
-        checkpointer,
-      });
+      this.#sql = prepareStatements(this.#db, this.#redo);
+      this.#wal = new WriteAheadLog(this.#sql, this.#options);
       // A killed process may have left its last commit in the cache of the operating system.
       this.#wal.sync();
     });

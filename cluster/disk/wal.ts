@@ -18,6 +18,7 @@ import { hasCode } from "../../base/errors.ts";
 import { translateErrors } from "./errors.ts";
 import type { OnDurable } from "./journal.ts";
 import { PAGE_BYTES, type Statements } from "./schema.ts";
+import type { SqliteRowsOptions } from "./sqlite.ts";
 
 /** Makes checkpoints while commits continue. */
 export interface Checkpointer {
@@ -55,7 +56,7 @@ export class WriteAheadLog {
   #file: Deno.FsFile | null;
   readonly #sql: Statements;
   readonly #limitBytes: number;
-  readonly #checkpointer: Checkpointer | null;
+  readonly #checkpointer: Checkpointer | undefined;
   /** Size of the log since SQLite last restarted it. */
   #bytes = 0;
   #restBytes = 0;
@@ -64,17 +65,11 @@ export class WriteAheadLog {
   /** True if the last checkpoint failed because the file couldn't grow. */
   #full = false;
 
-  constructor(
-    path: string,
-    { sql, limitBytes = LIMIT_BYTES, checkpointer }: {
-      readonly sql: Statements;
-      readonly limitBytes: number | undefined;
-      readonly checkpointer: Checkpointer | null;
-    },
-  ) {
+  constructor(sql: Statements, options: SqliteRowsOptions) {
+    const { path, walBytes = LIMIT_BYTES, checkpointer } = options;
     this.#path = path;
     this.#sql = sql;
-    this.#limitBytes = limitBytes;
+    this.#limitBytes = walBytes;
     this.#checkpointer = checkpointer;
     // If `path` is a symbolic link, the log is next to its target.
     const [, , file] = sql.location.get()!;

@@ -99,7 +99,7 @@ interface Move {
 export class Balancer {
   readonly #options: BalancerOptions;
   /** Nodes with too much or too little, and since when. */
-  readonly #unevenSinceMs = new Map<HostId, number>();
+  #unevenSinceMs = new Map<HostId, number>();
   /** Groups that were balanced, and until when they rest. */
   readonly #restUntilMs = new Map<GroupId, number>();
 
@@ -131,10 +131,7 @@ export class Balancer {
     const nodes = cluster.available.filter((node) => mayLead(node, planned))
       .sort((a, b) => cost(a) - cost(b));
     const target = nodes.find((node) => replicas.includes(node));
-    if (target !== undefined) {
-      cluster.transfer(planned, target);
-      return { type: "transferLeadership", group, target: target.host };
-    }
+    if (target !== undefined) return cluster.transfer(planned, target);
     const { copiesMax, copiesPerNodeMax } = this.#options;
     if (!this.#mayBalance(planned) || cluster.copies >= copiesMax) return null;
     for (const to of nodes.filter((one) => one.incoming < copiesPerNodeMax)) {
@@ -179,26 +176,18 @@ export class Balancer {
 
   /** The nodes that have been uneven for long enough, the worst first. */
   #unevenNodes(cluster: PlannedCluster, timeMs: number): PlannedNode[] {
-    const { available, evenness, nodes } = cluster;
-    const found: { node: PlannedNode; distance: number }[] = [];
-    for (const host of this.#unevenSinceMs.keys()) {
-      if (nodes.get(host)?.isAvailable !== true) {
-        this.#unevenSinceMs.delete(host);
-      }
-    }
-    for (const node of available) {
-      const distance = evenness.distance(node.amounts);
-      if (distance === 0) {
-        this.#unevenSinceMs.delete(node.host);
-        continue;
-      }
-      const sinceMs = this.#unevenSinceMs.getOrInsert(node.host, timeMs);
-      if (timeMs - sinceMs >= this.#options.unevenMs) {
-        found.push({ node, distance });
-      }
-    }
-    return found.sort((a, b) => b.distance - a.distance)
-      .map(({ node }) => node);
+    const { available, evenness } = cluster;
+    const uneven = available
+      .map((node) => ({ node, distance: evenness.distance(node.amounts) }))
+      .filter(({ distance }) => distance > 0)
+      .sort((a, b) => b.distance - a.distance).map(({ node }) => node);
+    const sinceMs = (host: HostId) => this.#unevenSinceMs.get(host) ?? timeMs;
+    this.#unevenSinceMs = new Map(
+      uneven.map(({ host }) => [host, sinceMs(host)]),
+    );
+    return uneven.filter(({ host }) =>
+      timeMs - sinceMs(host) >= this.#options.unevenMs
+    );
   }
 
   #mayBalance({ group, replicas, leader, isMoving }: PlannedGroup): boolean {
@@ -218,10 +207,7 @@ export class Balancer {
     const { evenness } = cluster;
     const transfer = bestTransfer(node, evenness);
     if (transfer !== null) {
-      const { planned, to } = transfer;
-      cluster.transfer(planned, to);
-      const group = planned.group.id;
-      return { type: "transferLeadership", group, target: to.host };
+      return cluster.transfer(transfer.planned, transfer.to);
     }
     const { copiesMax, copiesPerNodeMax } = this.#options;
     if (cluster.copies >= copiesMax) return "later";
@@ -321,11 +307,12 @@ const REASONS = ["lost", "count", "drain", "apart"] as const;
 type RepairReason = typeof REASONS[number];
 
 /** A replica that must be replaced, added (`from` is null) or removed. */
-interface Need {
-  readonly planned: PlannedGroup;
+interface Problem {
   readonly reason: RepairReason;
   readonly from: HostId | null;
 }
+
+type Need = Problem & { readonly planned: PlannedGroup };
 
 /** Decides on the most urgent repairs, as many as the limits allow. */
 function repairReplicas(
@@ -384,25 +371,21 @@ function withoutTarget(
 function needsOf(cluster: PlannedCluster): Need[] {
   /** For each number of replicas, the conflicts that can't be avoided. */
   const unavoidable = new Map<number, number>();
+  const fewest = (count: number) =>
+    conflictsAmong(chooseNodes(cluster.available, { count, cost: () => 0 }));
   const isTooClose = ({ replicas }: PlannedGroup): boolean => {
     const conflicts = conflictsAmong(replicas);
-    if (conflicts === 0) return false;
-    const count = replicas.length;
-    return conflicts >
-      unavoidable.getOrInsertComputed(
-        count,
-        () =>
-          conflictsAmong(
-            chooseNodes(cluster.available, { count, cost: () => 0 }),
-          ),
-      );
+    return conflicts > 0 &&
+      conflicts > unavoidable.getOrInsertComputed(replicas.length, fewest);
   };
   const needs: Need[] = [];
   for (const planned of cluster.groups) {
     const need = planned.isMoving
       ? failedMove(cluster, planned)
       : needOf(cluster, planned, isTooClose);
-    if (need !== null && hasMajority(cluster, planned)) needs.push(need);
+    if (need !== null && hasMajority(cluster, planned)) {
+      needs.push({ ...need, planned });
+    }
   }
   return needs;
 }
@@ -411,7 +394,7 @@ function needsOf(cluster: PlannedCluster): Need[] {
 function failedMove(
   { nodes }: PlannedCluster,
   planned: PlannedGroup,
-): Need | null {
+): Problem | null {
   const { hosts, voters } = planned.group;
   const from = hosts.find((host) => {
     if (voters.includes(host)) return false;
@@ -420,20 +403,15 @@ function failedMove(
     return node === undefined || node.mustLeave ||
       node.isUp && !node.isAvailable;
   });
-  return from === undefined ? null : { planned, reason: "lost", from };
+  return from === undefined ? null : { reason: "lost", from };
 }
 
 function needOf(
   cluster: PlannedCluster,
   planned: PlannedGroup,
   isTooClose: (planned: PlannedGroup) => boolean,
-): Need | null {
+): Problem | null {
   const { group: { hosts, replicasWanted }, replicas } = planned;
-  const need = (reason: RepairReason, from: HostId | null): Need => ({
-    planned,
-    reason,
-    from,
-  });
   if (replicas.length < hosts.length) {
     const lost = hosts.filter((host) =>
       replicas.every((node) => node.host !== host)
@@ -441,19 +419,21 @@ function needOf(
     // Replicas of nodes that have a new disk or were removed come first: the others may have no node to go to.
     const first = lost.find((host) => cluster.storingNodeOf(host)) ??
       lost.find((host) => cluster.isRemoved(host));
-    return need("lost", first ?? lost[0]!);
+    return { reason: "lost", from: first ?? lost[0]! };
   }
   const dead = replicas.find(({ isUp, mustLeave }) => !isUp && mustLeave);
-  if (dead !== undefined) return need("lost", dead.host);
+  if (dead !== undefined) return { reason: "lost", from: dead.host };
   // Everything else can wait until a node that has just gone down returns.
   if (replicas.some(({ isUp }) => !isUp)) return null;
   const draining = replicas.find(({ mustLeave }) => mustLeave);
   if (hosts.length > replicasWanted) {
-    return need("count", (draining ?? closest(planned)).host);
+    return { reason: "count", from: (draining ?? closest(planned)).host };
   }
-  if (hosts.length < replicasWanted) return need("count", null);
-  if (draining !== undefined) return need("drain", draining.host);
-  return isTooClose(planned) ? need("apart", closest(planned).host) : null;
+  if (hosts.length < replicasWanted) return { reason: "count", from: null };
+  if (draining !== undefined) return { reason: "drain", from: draining.host };
+  return isTooClose(planned)
+    ? { reason: "apart", from: closest(planned).host }
+    : null;
 }
 
 /** The replica with the most conflicts; a follower if possible. */

@@ -203,12 +203,14 @@ export class PlannedCluster {
     return hosts;
   }
 
-  /** Transfers the leadership of a group. */
-  transfer(planned: PlannedGroup, to: PlannedNode): void {
+  /** Transfers the leadership of a group, and returns that decision. */
+  transfer(planned: PlannedGroup, to: PlannedNode) {
     const moved = leadershipAmounts(planned);
     if (planned.leader !== null) add(planned.leader, moved, -1);
     add(to, moved);
     planned.isFixed = true;
+    const group = planned.group.id;
+    return { type: "transferLeadership", group, target: to.host } as const;
   }
 }
 
@@ -284,28 +286,20 @@ export type Amounts = readonly [
 
 /** The mean of each measure, and with it the scale on which nodes are compared. */
 export class Evenness {
-  readonly #means: readonly number[];
-  readonly #units: readonly number[];
-  /** What a difference counts, by measure: the weight, divided by the square of the unit. */
-  readonly #factors: readonly number[];
-  /** What each unit of a move must gain at least. */
-  readonly #margins: readonly number[];
+  readonly #scales;
 
   constructor(nodes: readonly Amounts[]) {
-    const count = Math.max(1, nodes.length);
-    this.#means = MEASURES.map((_, at) =>
-      nodes.reduce((sum, amounts) => sum + amounts[at]!, 0) / count
-    );
-    this.#units = MEASURES.map(({ unitMin }, at) =>
-      Math.max(this.#means[at]!, unitMin)
-    );
-    this.#factors = MEASURES.map(({ weight }, at) =>
-      weight / this.#units[at]! ** 2
-    );
-    // Without a margin, two nodes could exchange their roles again and again.
-    this.#margins = MEASURES.map(({ weight, shareMin }, at) =>
-      weight * shareMin / 2 / this.#units[at]!
-    );
+    this.#scales = MEASURES.map((measure, at) => {
+      const { weight, unitMin, shareMin } = measure;
+      const sum = nodes.reduce((sum, amounts) => sum + amounts[at]!, 0);
+      const mean = sum / Math.max(1, nodes.length);
+      const unit = Math.max(mean, unitMin);
+      // What a difference counts.
+      const factor = weight / unit ** 2;
+      // What each unit of a move must gain at least. Otherwise, two nodes could exchange their roles again and again.
+      const margin = weight * shareMin / 2 / unit;
+      return { ...measure, mean, unit, factor, margin };
+    });
   }
 
   /**
@@ -313,14 +307,13 @@ export class Evenness {
    * all measures are close enough.
    */
   distance(node: Amounts): number {
-    let farthest = 0;
-    for (const [at, { shareMin, amountMin }] of MEASURES.entries()) {
-      const difference = Math.abs(node[at]! - this.#means[at]!);
-      const share = difference / this.#units[at]!;
-      if (difference < amountMin || share < shareMin) continue;
-      farthest = Math.max(farthest, share);
-    }
-    return farthest;
+    return Math.max(
+      ...this.#scales.map(({ mean, unit, shareMin, amountMin }, at) => {
+        const difference = Math.abs(node[at]! - mean);
+        const share = difference / unit;
+        return difference < amountMin || share < shareMin ? 0 : share;
+      }),
+    );
   }
 
   /** How much more even two nodes get if `moved` goes from one to the other; negative if less. */
@@ -328,25 +321,26 @@ export class Evenness {
     let gain = 0;
     for (let at = 0; at < moved.length; at++) {
       const amount = moved[at]!;
-      gain += this.#factors[at]! * amount * (from[at]! - to[at]! - amount) -
-        this.#margins[at]! * Math.abs(amount);
+      const { factor, margin } = this.#scales[at]!;
+      gain += factor * amount * (from[at]! - to[at]! - amount) -
+        margin * Math.abs(amount);
     }
     return gain;
   }
 
   /** How much less even the cluster gets if `added` comes to a node. */
   cost(node: Amounts, added: Amounts): number {
-    return added.reduce(
-      (sum, amount, at) =>
-        sum + this.#factors[at]! * amount * (2 * node[at]! + amount),
+    return this.#scales.reduce(
+      (sum, { factor }, at) =>
+        sum + factor * added[at]! * (2 * node[at]! + added[at]!),
       0,
     );
   }
 
   /** How much a node has to do and to store, where 1 in each measure is the mean. */
   fullness(node: Amounts): number {
-    return MEASURES.reduce(
-      (sum, { weight }, at) => sum + weight * node[at]! / this.#units[at]!,
+    return this.#scales.reduce(
+      (sum, { weight, unit }, at) => sum + weight * node[at]! / unit,
       0,
     );
   }

@@ -86,18 +86,13 @@ export class Redundancy {
   /** Call on every tick. Returns true if a node has connected, which then needs a report. */
   tick(): boolean {
     const { isUp } = this.#options;
-    for (const host of this.#running.keys()) {
-      if (isUp(host)) continue;
-      this.#running.delete(host);
-      this.#cached = null;
-    }
+    const gone = [...this.#running.keys()].filter((host) => !isUp(host));
     const connected = this.#hosts.filter((host) =>
       !this.#running.has(host) && isUp(host)
     );
-    for (const host of connected) {
-      this.#running.set(host, null);
-      this.#cached = null;
-    }
+    for (const host of gone) this.#running.delete(host);
+    for (const host of connected) this.#running.set(host, null);
+    if (gone.length + connected.length > 0) this.#cached = null;
     return connected.length > 0;
   }
 

@@ -67,7 +67,7 @@ function readinessOf(condition: NodeCondition) {
       isReachedBy: (id: string) => !silentVoters.includes(id),
       refusalOf: () => refusal,
     },
-    replicas: { all: [], unavailable: new Map() },
+    replicas: { all: [], unavailable: {} },
     redundancy: { weakest: null, awaitedGroups: () => [] },
   };
   const health = new NodeHealth(host as unknown as NodeHost);

@@ -263,5 +263,5 @@ Deno.test("replicas: a restored file never runs without its part of the journal"
   a.crash("its file is restored", 0);
   a.directory.files.set("g1", file);
   until(() => a.isReady);
-  assertEquals(a.host!.replicas.unavailable.get("g1")?.state, "damaged");
+  assertEquals(a.host!.replicas.unavailable.damaged, ["g1"]);
 });

@@ -70,12 +70,12 @@ export class Placements {
       );
     }
     for (const { host, directory, name } of machines) {
-      for (const [id, one] of host?.replicas.unavailable ?? []) {
+      for (const id of host?.replicas.unavailable.damaged ?? []) {
         must(
-          one.state !== "damaged" || directory.isDamaged ||
+          directory.isDamaged ||
             groups.get(id)!.damaged.has(directory.list!.get(id)!),
           "only faults damage files",
-          () => `${id} on ${name}: ${JSON.stringify(one)}`,
+          () => `${id} on ${name} is damaged`,
         );
       }
     }
