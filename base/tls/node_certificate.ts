@@ -127,31 +127,27 @@ export class NodeCertificate {
    */
   refresh(hosts: Iterable<string> = []): boolean {
     try {
-      const isNew = this.#replace(hosts);
+      const old = this.#current;
+      const contents = read(this.#source);
       this.#refusal = "";
-      return isNew;
+      if (JSON.stringify(contents) === JSON.stringify(old.contents)) {
+        return false;
+      }
+      const next = check(contents, this.#nodeId);
+      for (const host of hosts) {
+        if (!isValidFor(old, host) || isValidFor(next, host)) continue;
+        throw unusable(
+          contents.cert,
+          `it is no longer valid for ${host}. If you intend that, restart the node`,
+        );
+      }
+      this.#current = next;
+      return true;
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       this.#refusal = error.message;
       return false;
     }
-  }
-
-  /** @throws {DkvError} CONFIG_INVALID */
-  #replace(hosts: Iterable<string>): boolean {
-    const old = this.#current;
-    const contents = read(this.#source);
-    if (JSON.stringify(contents) === JSON.stringify(old.contents)) return false;
-    const next = check(contents, this.#nodeId);
-    for (const host of hosts) {
-      if (!isValidFor(old, host) || isValidFor(next, host)) continue;
-      throw unusable(
-        contents.cert,
-        `it is no longer valid for ${host}. If you intend that, restart the node`,
-      );
-    }
-    this.#current = next;
-    return true;
   }
 }
 

@@ -14,7 +14,7 @@ import { NodeResources } from "../../base/resources.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Histogram, MetricsText } from "../../base/metrics.ts";
 import { CallStatistics } from "./call_statistics.ts";
-import { HttpRoutes } from "./http_routes.ts";
+import type { HttpRoutes } from "./http_routes.ts";
 import { Listener } from "./listener.ts";
 import {
   ServerConnection,
@@ -63,18 +63,10 @@ export interface GrpcServerOptions
 
 /** What a server offers on one port. */
 export interface PortOptions {
-  /** Default: none. */
-  readonly routes?: HttpRoutes;
+  readonly routes: HttpRoutes;
   /** For a port without the gRPC services: the address that has them. */
   readonly grpcAddress?: string;
 }
-
-const NO_ROUTES = new HttpRoutes({
-  routes: [],
-  hostNames: new Set(),
-  notFound: "Not found",
-  onFatalError: () => {},
-});
 
 export class GrpcServer {
   readonly #options: GrpcServerOptions;
@@ -161,7 +153,7 @@ export class GrpcServer {
    */
   async listen(
     address: Address,
-    { routes = NO_ROUTES, grpcAddress }: PortOptions = {},
+    { routes, grpcAddress }: PortOptions,
   ): Promise<number> {
     const offer = {
       methods: this.#methods,
@@ -203,30 +195,25 @@ export class GrpcServer {
     for (const listener of this.#listeners) listener.renew();
   }
 
-  /**
-   * Stops listening, sends the clients elsewhere, and waits up to `graceMs` for their calls. The
-   * connections of other nodes stay open, because the clients' calls need Raft.
-   */
-  drain(graceMs: number): Promise<void> {
-    return this.#drain(graceMs, ({ isPeer }) => !isPeer);
-  }
-
   /** Drains all connections, and closes the connections that are left after `graceMs`. */
   async close(graceMs: number): Promise<void> {
-    await this.#drain(graceMs, () => true);
+    await this.drain(graceMs, { withPeers: true });
     this.destroy();
   }
 
-  async #drain(
-    graceMs: number,
-    includes: (connection: ServerConnection) => boolean,
-  ): Promise<void> {
+  /**
+   * Stops listening, sends the clients elsewhere, and waits up to `graceMs` for their calls. By default,
+   * the connections of other nodes stay open, because the clients' calls need Raft.
+   */
+  async drain(graceMs: number, { withPeers = false } = {}): Promise<void> {
     for (const listener of this.#listeners) listener.close();
     this.setNotReady(this.#notReady);
     const endMs = performance.now() + graceMs;
     while (true) {
       const nowMs = performance.now();
-      const open = [...this.#connections].filter(includes);
+      const open = [...this.#connections].filter(({ isPeer }) =>
+        withPeers || !isPeer
+      );
       for (const connection of open) connection.drain(nowMs);
       if (open.length === 0 || nowMs >= endMs) return;
       await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));

@@ -9,6 +9,7 @@ import { Rpc } from "../harness/rpc.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { needs, NODE_NEEDS, type TempDir, tempDir } from "../harness/needs.ts";
 import { helloOf } from "../peer/test_peer.ts";
+import { NO_ROUTES } from "../harness/no_routes.ts";
 
 const IDS = ["node1", "node2", "node3"];
 
@@ -52,7 +53,7 @@ async function startNode(
   });
   const server = new GrpcServer();
   serveQuestions(server, bootstrap);
-  await server.listen(config.nodes.find((node) => node.id === id)!);
+  await server.listen(config.nodes.find((node) => node.id === id)!, NO_ROUTES);
   return {
     bootstrap,
     server,

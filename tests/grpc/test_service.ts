@@ -11,6 +11,7 @@
 import type * as Grpc from "@grpc/grpc-js";
 import { Buffer } from "node:buffer";
 import type { ServerCall } from "../../service/server/server_call.ts";
+import { NO_ROUTES } from "../harness/no_routes.ts";
 
 /** The message of all requests and responses. */
 export interface Note {
@@ -114,7 +115,7 @@ export async function startTestServer() {
   const handlers: object = handlersOf(grpc, events);
   server.addService(definition, { ...handlers });
   const host = "127.0.0.1";
-  const port = await server.listen({ address: host, host, port: 0 });
+  const port = await server.listen({ address: host, host, port: 0 }, NO_ROUTES);
   return {
     address: `${host}:${port}`,
     definition,

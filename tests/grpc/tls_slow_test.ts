@@ -8,6 +8,7 @@ import { ENHANCE_YOUR_CALM } from "../../base/http2/frame.ts";
 import { eventually } from "../harness/cluster.ts";
 import { needs, type TempDir, tempDir } from "../harness/needs.ts";
 import { RawClient } from "../harness/raw_http2.ts";
+import { NO_ROUTES } from "../harness/no_routes.ts";
 
 /** As in `service/server/listener.ts`. */
 const HANDSHAKES_MAX = LIMITS.handshakesMax;
@@ -34,7 +35,10 @@ async function startServer(dir: TempDir) {
   await use(["127.0.0.1"]);
   const tls = new NodeCertificate(dir.path, "n1");
   const server = new GrpcServer({ tls });
-  const port = await server.listen({ address: "", host: "127.0.0.1", port: 0 });
+  const port = await server.listen(
+    { address: "", host: "127.0.0.1", port: 0 },
+    NO_ROUTES,
+  );
   return { server, port, tls, use, authority };
 }
 
@@ -66,7 +70,7 @@ needs(
     const other = await createAuthority("other");
     const plain = new GrpcServer();
     const address = { address: "", host: "127.0.0.1", port: 0 };
-    const plainPort = await plain.listen(address);
+    const plainPort = await plain.listen(address, NO_ROUTES);
     const ca = authority.certificate;
     const foreign = await createCertificate(
       { type: "user", name: "x" },

@@ -4,6 +4,7 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { tempDir } from "../harness/needs.ts";
 import { type Program, programTest, run } from "../harness/programs.ts";
 import { rawMethod } from "../harness/raw_http2.ts";
+import { NO_ROUTES } from "../harness/no_routes.ts";
 
 const PATH = "/test.Echo/Echo";
 const MESSAGE_BYTES = 100_000;
@@ -40,7 +41,7 @@ async function runOnServer(
     ) => callback(null, call.request),
   });
   const host = "127.0.0.1";
-  const port = await server.listen({ address: host, host, port: 0 });
+  const port = await server.listen({ address: host, host, port: 0 }, NO_ROUTES);
   try {
     const url = `http://${host}:${port}${PATH}`;
     const { stdout } = await run(program, argsOf({ port, url }));

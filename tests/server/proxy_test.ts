@@ -10,6 +10,7 @@ import type { ProxyRoute } from "../../service/server/proxy.ts";
 import type { ServerCall } from "../../service/server/server_call.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { RawClient, rawMethod } from "../harness/raw_http2.ts";
+import { NO_ROUTES } from "../harness/no_routes.ts";
 
 const itself = (bytes: Buffer) => bytes;
 
@@ -25,7 +26,7 @@ async function start(handlers: object, proxyTo: ProxyRoute) {
   const server = new GrpcServer({ proxyTo });
   server.addService(SERVICE, { ...handlers });
   const host = "127.0.0.1";
-  const port = await server.listen({ address: host, host, port: 0 });
+  const port = await server.listen({ address: host, host, port: 0 }, NO_ROUTES);
   return {
     address: `${host}:${port}`,
     [Symbol.dispose]: () => server.destroy(),
