@@ -79,6 +79,27 @@ export function* lastChange(
   return low > oldest ? low : 0;
 }
 
+/** For each two neighbours among rising revisions, how many keys of a range have changed between them. */
+export function* countChanges(
+  store: () => Store,
+  { range, bounds }: { range: KeyRange; bounds: readonly number[] },
+): Steps<number[]> {
+  const counts = bounds.slice(1).fill(0);
+  // A busy key takes a search for each count.
+  const options = { after: bounds[0]!, keysMax: KEYS_PER_STEP / 4 };
+  for (let rest: KeyRange | null = range; rest; yield) {
+    rest = store().ranges.visitChanged(rest, options, (revisionAt) => {
+      let revision = revisionAt(bounds.at(-1)!);
+      for (let at = counts.length - 1; at >= 0; at--) {
+        if (revision <= bounds[at]!) continue;
+        counts[at]!++;
+        revision = revisionAt(bounds[at]!);
+      }
+    });
+  }
+  return counts;
+}
+
 /** A key that differs between two revisions. An entry is null where the key didn't exist. */
 export interface Difference {
   readonly key: Key;

@@ -567,27 +567,36 @@ export class Mvcc {
     return record ? this.#keys.records.revisionAt(record.id, revision) : 0;
   }
 
+  /**
+   * Visits the first `keysMax` keys of a range that may have changed after a revision, and returns the rest of
+   * the range. `visit` gets the {@linkcode revisionAt} of each key.
+   */
+  visitChanged(
+    range: KeyRange,
+    { after, keysMax }: { after: number; keysMax: number },
+    visit: (revisionAt: (revision: number) => number, id: number) => void,
+  ): KeyRange | null {
+    const { order, records } = this.#keys;
+    let rest: KeyRange | null = null;
+    let visited = 0;
+    order.visit(range, (id) => {
+      if (visited++ === keysMax) {
+        rest = { ...range, start: records.keys.key(id) };
+      } else visit((revision) => records.revisionAt(id, revision), id);
+      return rest === null;
+    }, { changedFrom: after + 1 });
+    return rest;
+  }
+
   /** Of the first `keysMax` candidates in a range, the last change up to `through`; at least `after`. */
   lastChange(
     range: KeyRange,
-    { after, through, keysMax }: Record<
-      "after" | "through" | "keysMax",
-      number
-    >,
+    options: Record<"after" | "through" | "keysMax", number>,
   ): { revision: number; rest: KeyRange | null } {
-    const index = this.#keys;
-    let revision = after;
-    let rest: KeyRange | null = null;
-    let visited = 0;
-    index.order.visit(range, (id) => {
-      if (visited++ === keysMax) {
-        rest = { ...range, start: index.records.keys.key(id) };
-      } else {revision = Math.max(
-          revision,
-          index.records.revisionAt(id, through),
-        );}
-      return rest === null;
-    }, { changedFrom: after + 1 });
+    let revision = options.after;
+    const rest = this.visitChanged(range, options, (revisionAt) => {
+      revision = Math.max(revision, revisionAt(options.through));
+    });
     return { revision, rest };
   }
 
@@ -603,18 +612,12 @@ export class Mvcc {
   ): { keys: Key[]; rest: KeyRange | null } {
     const index = this.#keys;
     const [a, b] = revisions;
-    const first = this.#readable(Math.min(a, b));
+    const after = this.#readable(Math.min(a, b));
     const keys: Key[] = [];
-    let rest: KeyRange | null = null;
-    let visited = 0;
-    index.order.visit(range, (id) => {
-      if (visited++ === keysMax) {
-        rest = { ...range, start: index.records.keys.key(id) };
-      } else if (index.positionAt(id, a) !== index.positionAt(id, b)) {
-        keys.push(index.records.keys.key(id));
-      }
-      return rest === null;
-    }, { changedFrom: first + 1 });
+    const rest = this.visitChanged(range, { after, keysMax }, (_, id) => {
+      if (index.positionAt(id, a) === index.positionAt(id, b)) return;
+      keys.push(index.records.keys.key(id));
+    });
     return { keys, rest };
   }
 

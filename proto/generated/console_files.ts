@@ -81,6 +81,7 @@ import service_console_live_ts from "../../service/console/live.ts" with { type:
 import service_console_location_ts from "../../service/console/location.ts" with { type: "text" };
 import service_console_overview_ts from "../../service/console/overview.ts" with { type: "text" };
 import service_console_queues_ts from "../../service/console/queues.ts" with { type: "text" };
+import service_console_timeline_ts from "../../service/console/timeline.ts" with { type: "text" };
 import service_console_top_ts from "../../service/console/top.ts" with { type: "text" };
 import service_console_units_ts from "../../service/console/units.ts" with { type: "text" };
 import service_console_v8_text_ts from "../../service/console/v8_text.ts" with { type: "text" };
@@ -127,6 +128,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "service/console/location.ts": service_console_location_ts,
   "service/console/overview.ts": service_console_overview_ts,
   "service/console/queues.ts": service_console_queues_ts,
+  "service/console/timeline.ts": service_console_timeline_ts,
   "service/console/top.ts": service_console_top_ts,
   "service/console/units.ts": service_console_units_ts,
   "service/console/v8_text.ts": service_console_v8_text_ts,

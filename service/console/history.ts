@@ -6,7 +6,7 @@
  */
 
 import { type ComponentChildren, h, type VNode } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import type { ClientMethod } from "../../base/protobuf.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
@@ -15,7 +15,6 @@ import {
   type DiffRequest,
   HISTORY_METHODS,
   KEY_VALUE_METHODS,
-  type LocateResponse,
   type Range,
   type RevertRequest,
 } from "../../proto/generated/console.ts";
@@ -37,7 +36,8 @@ import {
   preview,
   withOptions,
 } from "./display.ts";
-import { durationText, timeText } from "./units.ts";
+import { type Ends, Timeline } from "./timeline.ts";
+import { timeText } from "./units.ts";
 import { href, hrefWith } from "./location.ts";
 import { ValueDiff, ValueView } from "./value.ts";
 import {
@@ -55,36 +55,7 @@ import {
   when,
 } from "./view.ts";
 
-const {
-  a,
-  button,
-  code,
-  details,
-  div,
-  input,
-  label,
-  output,
-  p,
-  section,
-  span,
-  summary,
-} = tags;
-
-/** Two states of some keys. */
-interface Span {
-  readonly range: Range;
-  /** For each shard, its revisions at both moments. */
-  readonly shards: readonly {
-    database: string;
-    fromRevision: number;
-    toRevision: number;
-  }[];
-  /** The keys and the first moment, as the page displays them. */
-  readonly keysText: string;
-  readonly fromText: string;
-  /** The arguments of `dkv diff` and `dkv revert`. */
-  readonly words: readonly string[];
-}
+const { a, button, code, details, div, p, section, span, summary } = tags;
 
 const PAGE_KEYS = 100;
 
@@ -102,13 +73,23 @@ interface Selection {
   readonly untilMs: number;
 }
 
-type Bounds = Pick<LocateResponse, "oldestMs" | "nowMs">;
+/** Two states of some keys. */
+interface Span extends Selection {
+  /** For each shard, its revisions at both moments. */
+  readonly revisions: readonly {
+    database: string;
+    fromRevision: number;
+    toRevision: number;
+  }[];
+  /** The time of the second state, also if that is now. */
+  readonly untilMs: number;
+}
 
 function locate(
   shards: readonly string[],
   timeMs: number,
   signal: AbortSignal,
-): Promise<LocateResponse[]> {
+) {
   return callShards(HISTORY_METHODS.Locate, { timeMs }, { shards, signal });
 }
 
@@ -118,14 +99,11 @@ export function History(
   const { key, prefix = "", view } = parameters;
   const range = key === undefined ? folderRange(prefix) : keyRange(key);
   const shards = shardsOf(database, range);
-  const bounds = useLoad(async (signal): Promise<Bounds> => {
+  const bounds = useLoad(async (signal): Promise<Ends> => {
     const all = await locate(shards, 0, signal);
-    return {
-      oldestMs: Math.max(...all.map((one) => one.oldestMs)),
-      nowMs: all[0]!.nowMs,
-    };
+    return [Math.max(...all.map((one) => one.oldestMs)), all[0]!.nowMs];
   }, [range]);
-  const { nowMs = 0 } = bounds.data ?? {};
+  const [, nowMs = 0] = bounds.data ?? [];
   const hasMoment = !!(parameters["at"] ?? parameters["revision"]);
   const selection: Selection = {
     ...{ key, prefix, range, shards },
@@ -137,14 +115,10 @@ export function History(
     if (bounds.data === undefined) return;
     const span = await spanOf(selection, signal);
     // If the URL names no moment, the page shows the last change.
-    return !hasMoment && await stepBack(span, signal) ? undefined : span;
+    return !hasMoment && await stepBack(span, { signal }) ? undefined : span;
   }, [selection, nowMs, hasMoment]);
-  const main = bounds.data &&
-    when(
-      loaded,
-      (span) =>
-        span && h(view === "state" ? State : Changes, { span, selected: key }),
-    );
+  const View = view === "state" ? State : Changes;
+  const main = bounds.data && when(loaded, (span) => span && h(View, { span }));
   return [
     controls(selection, { bounds, span: loaded.data }),
     key === undefined ? main : div(
@@ -159,51 +133,34 @@ async function spanOf(
   selection: Selection,
   signal: AbortSignal,
 ): Promise<Span> {
-  const { key, prefix, range, shards, atMs, revision, untilMs } = selection;
-  const [from, to] = await Promise.all(
-    [revision ? 0 : atMs, untilMs].map((timeMs) =>
-      locate(shards, timeMs, signal)
-    ),
-  );
-  return {
-    range,
-    shards: shards.map((database, at) => (
-      {
-        database,
-        fromRevision: revision || from![at]!.revision,
-        toRevision: to![at]!.revision,
-      }
-    )),
-    keysText: `${
-      key !== undefined
-        ? keyText(key)
-        : prefix
-        ? `the keys that start with ${keyText(prefix)}`
-        : "all keys"
-    } in ${shards[0]!.split("#")[0]}`,
-    fromText: revision ? `revision ${revision}` : timeText(atMs),
-    words: withOptions(key === undefined ? [] : [keyWord(key)], [
-      ...key === undefined ? [`--prefix=${keyWord(prefix)}`] : [],
-      ...revision
-        ? ["--revision", String(revision)]
-        : ["--at", new Date(atMs).toJSON()],
-      ...["--until", new Date(untilMs || to![0]!.nowMs).toJSON()],
-      ...databaseOption(shards[0]!),
-    ]),
-  };
+  const { shards, atMs, revision, untilMs } = selection;
+  const [from, to] = await Promise.all([
+    locate(shards, revision ? 0 : atMs, signal),
+    locate(shards, untilMs, signal),
+  ]);
+  const revisions = shards.map((database, at) => ({
+    database,
+    fromRevision: revision || from[at]!.revision,
+    toRevision: to[at]!.revision,
+  }));
+  return { ...selection, revisions, untilMs: untilMs || to[0]!.nowMs };
+}
+
+function fromText({ revision, atMs }: Span): string {
+  return revision ? `revision ${revision}` : timeText(atMs);
 }
 
 /** Moves the first moment to just before the previous change of the keys. False if there is none. */
 async function stepBack(
-  { range, shards }: Span,
-  signal = new AbortController().signal,
+  { range, shards, revisions }: Span,
+  options: { signal?: AbortSignal } = {},
 ): Promise<boolean> {
   const changes = await Promise.all(
-    shards.map(({ database, fromRevision: revision }) =>
-      call(HISTORY_METHODS.LastChange, {
-        range,
-        revision,
-      }, { database, signal })
+    revisions.map(({ database, fromRevision: revision }) =>
+      call(HISTORY_METHODS.LastChange, { range, revision }, {
+        ...options,
+        database,
+      })
     ),
   );
   const { revision, timeMs } = changes.sort((a, b) => b.timeMs - a.timeMs)[0]!;
@@ -232,19 +189,12 @@ function EarlierButton({ span }: { span: Span | undefined }): VNode {
 }
 
 function controls(
-  { key, prefix, atMs, revision, untilMs }: Selection,
-  { bounds, span }: { bounds: Loaded<Bounds>; span: Span | undefined },
+  { key, prefix, atMs, untilMs, ...rest }: Selection,
+  { bounds, span }: { bounds: Loaded<Ends>; span: Span | undefined },
 ): VNode {
+  const none = { key: undefined, prefix: undefined, revision: undefined };
   const go = (name: string) => (text: string) =>
-    location.assign(
-      hrefWith({
-        key: undefined,
-        prefix: undefined,
-        at: undefined,
-        revision: undefined,
-        [name]: keyOf(text),
-      }),
-    );
+    location.assign(hrefWith({ ...none, at: undefined, [name]: keyOf(text) }));
   return section(
     { class: "card", "aria-label": "Selection" },
     div(
@@ -260,61 +210,11 @@ function controls(
         onEnter: go("key"),
       }),
     ),
-    when(bounds, (bounds) => [
-      h(Slider, { ...bounds, parameter: "at", valueMs: atMs, exact: revision }),
-      h(Slider, {
-        ...bounds,
-        parameter: "until",
-        valueMs: untilMs || bounds.nowMs,
-      }),
+    when(bounds, (whole) => [
+      whole[0] > 0 &&
+      h(Timeline, { ...rest, whole, picked: [atMs, untilMs || whole[1]] }),
       h(EarlierButton, { span }),
     ]),
-  );
-}
-
-interface SliderProps extends Bounds {
-  readonly parameter: "at" | "until";
-  readonly valueMs: number;
-  /** The revision that is selected instead of a time, if any. */
-  readonly exact?: number;
-}
-
-function Slider(
-  { parameter, valueMs, oldestMs, nowMs, exact }: SliderProps,
-): VNode {
-  const name = parameter === "at" ? "From" : "Until";
-  const [draggedMs, drag] = useState<number | null>(null);
-  useEffect(() => drag(null), [valueMs]);
-  const shownMs = draggedMs ?? valueMs;
-  const read = ({ target }: Event) =>
-    Math.round(Number((target as HTMLInputElement).value));
-  const onChange = (event: Event) => {
-    const isNow = parameter === "until" && read(event) >= nowMs;
-    const at = { [parameter]: isNow ? undefined : String(read(event)) };
-    location.replace(
-      hrefWith(parameter === "at" ? { ...at, revision: undefined } : at),
-    );
-  };
-  const text = exact && draggedMs === null
-    ? `revision ${exact}`
-    : shownMs >= nowMs
-    ? "now"
-    : `${timeText(shownMs)}, ${durationText(nowMs - shownMs)} ago`;
-  return label(
-    { class: "slider" },
-    span(null, name),
-    input({
-      type: "range",
-      min: oldestMs || nowMs,
-      max: nowMs,
-      step: "any",
-      value: shownMs,
-      "aria-label": name,
-      "aria-valuetext": text,
-      onInput: (event) => drag(read(event)),
-      onChange,
-    }),
-    output(null, text),
   );
 }
 
@@ -339,7 +239,7 @@ async function* pagesOf<Page extends { next: Bytes }>(
   method: ClientMethod<DiffRequest & RevertRequest, Page>,
   { span, signal, ...fields }: Paging,
 ): AsyncGenerator<Page> {
-  for (const { database, ...revisions } of span.shards) {
+  for (const { database, ...revisions } of span.revisions) {
     let { start } = span.range;
     do {
       const range = { ...span.range, start };
@@ -351,15 +251,9 @@ async function* pagesOf<Page extends { next: Bytes }>(
   }
 }
 
-interface SpanProps {
-  readonly span: Span;
-  /** The key, if the page is about only one. */
-  readonly selected: Bytes | undefined;
-}
-
-function Changes({ span, selected }: SpanProps): VNode {
+function Changes({ span }: { span: Span }): VNode {
   const [limit, setLimit] = useState(PAGE_KEYS);
-  const inputs = [span.range, span.shards];
+  const inputs = [span.range, span.revisions];
   const list = useLoad(async (signal) => {
     const all: Difference[] = [];
     for await (const page of pagesOf(HISTORY_METHODS.Diff, { span, signal })) {
@@ -372,7 +266,7 @@ function Changes({ span, selected }: SpanProps): VNode {
     inputs,
   );
   const total = counts ? counts.created + counts.changed + counts.deleted : 0;
-  if (span.shards.some((one) => one.fromRevision > one.toRevision)) {
+  if (span.revisions.some((one) => one.fromRevision > one.toRevision)) {
     return card("Changes", null, empty("From must not be later than Until."));
   }
   const tools = [
@@ -380,16 +274,14 @@ function Changes({ span, selected }: SpanProps): VNode {
     total > 0 && actionButton("Revert", revertAction(span), "primary"),
   ];
   return card(
-    `Changes since ${span.fromText}`,
+    `Changes since ${fromText(span)}`,
     tools,
     when({ ...list, error: list.error ?? error }, (all) => {
       if (all.length === 0) {
-        return empty(
-          "Nothing differs between these moments.",
-        );
+        return empty("Nothing differs between these moments.");
       }
       return [
-        counts && selected === undefined &&
+        counts && span.key === undefined &&
         note(
           Object.entries(counts).map(([name, count]) =>
             `${formatCount(count)} ${name}`
@@ -447,13 +339,22 @@ function DifferenceRow(
 }
 
 function revertAction(span: Span): Action {
+  const { key, prefix, shards, atMs, revision, untilMs } = span;
+  const words = withOptions(key === undefined ? [] : [keyWord(key)], [
+    ...key === undefined ? [`--prefix=${keyWord(prefix)}`] : [],
+    ...revision
+      ? ["--revision", String(revision)]
+      : ["--at", new Date(atMs).toJSON()],
+    ...["--until", new Date(untilMs).toJSON()],
+    ...databaseOption(shards[0]!),
+  ]);
   return {
-    title: `Revert to ${span.fromText}`,
+    title: `Revert to ${fromText(span)}`,
     verb: "Revert",
     about: h(RevertPreview, { span }),
     isDestructive: true,
     ...span.range.start === "" && { confirmation: "all" },
-    command: () => commandText("revert", span.words),
+    command: () => commandText("revert", words),
     run: (_, { signal, report }) => revert({ span, signal }, report),
   };
 }
@@ -465,7 +366,12 @@ function RevertPreview({ span }: { span: Span }): ComponentChildren {
     [],
   );
   const text = error?.message ?? data ?? `counting… ${progress}`;
-  return `For ${span.keysText}: ${text}`;
+  const { key, prefix, shards } = span;
+  const folder = prefix
+    ? `the keys that start with ${keyText(prefix)}`
+    : "all keys";
+  const keys = key === undefined ? folder : keyText(key);
+  return `For ${keys} in ${shards[0]!.split("#")[0]}: ${text}`;
 }
 
 /** Reverts all pages, or only tries that. Returns the outcome in words. */
@@ -488,13 +394,13 @@ async function revert(
   ].filter(Boolean).join(" ");
 }
 
-function State({ span, selected }: SpanProps): VNode {
+function State({ span }: { span: Span }): VNode {
   const [limit, setLimit] = useState(PAGE_KEYS);
   const loaded = useLoad(async (signal) => {
-    const { range, shards } = span;
-    const query = { range, limit: limit + 1, keysOnly: selected === undefined };
+    const { range, revisions } = span;
+    const query = { range, limit: limit + 1, keysOnly: span.key === undefined };
     const lists = await Promise.all(
-      shards.map(({ database, fromRevision: revision }) =>
+      revisions.map(({ database, fromRevision: revision }) =>
         Array.fromAsync(
           stream(KEY_VALUE_METHODS.List, { ...query, revision }, {
             database,
@@ -505,19 +411,19 @@ function State({ span, selected }: SpanProps): VNode {
       ),
     );
     return lists.flat(2).sort((a, b) => a.key < b.key ? -1 : 1);
-  }, [span.range, span.shards, limit]);
+  }, [span.range, span.revisions, limit]);
   return card(
-    `As it was at ${span.fromText}`,
+    `As it was at ${fromText(span)}`,
     viewSwitch("state"),
     when(loaded, (all) => {
       if (all.length === 0) {
         return empty(
-          selected === undefined
+          span.key === undefined
             ? "There were no such keys."
             : "The key didn't exist.",
         );
       }
-      if (selected !== undefined) return h(ValueView, { entry: all[0]! });
+      if (span.key !== undefined) return h(ValueView, { entry: all[0]! });
       const rows = all.slice(0, limit).map(({ key, version, modRevision }) => [
         a(
           { href: hrefWith({ key, prefix: undefined }) },

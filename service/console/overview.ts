@@ -23,6 +23,7 @@ import {
   nodeStatusOf,
 } from "../../proto/formats/node_status.ts";
 import {
+  type ActivityEvent,
   type ActivityResponse,
   type ActivitySample,
   CLUSTER_METHODS,
@@ -327,25 +328,35 @@ function replicaMap(
   );
 }
 
-function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
-  const events = [...known].flatMap(([nodeId, { events }]) =>
+type NodeEvent = ActivityEvent & { readonly nodeId: string };
+
+/** The newest first. */
+function eventsOf(known: ReadonlyMap<string, Activity>): NodeEvent[] {
+  return [...known].flatMap(([nodeId, { events }]) =>
     events.map((event) => ({ nodeId, ...event }))
   )
     .sort((a, b) => b.timeMs - a.timeMs).slice(0, EVENTS_MAX);
-  const marks = events.filter(({ level, text }) =>
-    level !== "info" || /^became leader|\bmov(e|ed|ing)\b/.test(text)
-  )
-    .map(({ timeMs }) => timeMs / 1000);
+}
+
+function isNotable({ level, text }: ActivityEvent): boolean {
+  return level !== "info" || /^became leader|\bmov(e|ed|ing)\b/.test(text);
+}
+
+/** The elections, moves and warnings of the nodes that respond. Rejects for users without the role root. */
+export async function notableEvents(signal: AbortSignal): Promise<NodeEvent[]> {
+  const known = new Map<string, Activity>();
+  const { members } = await statusOf({ database: "default", signal });
+  await Promise.all(
+    members.map(({ nodeId }) => addActivity(known, { nodeId, signal })),
+  );
+  return eventsOf(known).filter(isNotable);
+}
+
+function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
+  const events = eventsOf(known);
+  const marks = events.filter(isNotable).map(({ timeMs }) => timeMs / 1000);
   const { times, rates, medians, slow } = curvesOf([...known.values()]);
   const median = medians.at(-1);
-  const lines = events.map(({ timeMs, nodeId, level, text }) =>
-    li(
-      { class: level },
-      time(null, timeText(timeMs)),
-      strong(null, nodeId),
-      span(null, text),
-    )
-  );
   return [
     div(
       { class: "columns" },
@@ -381,9 +392,9 @@ function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
         { class: "note" },
         "Dashed lines above mark elections, moves and warnings",
       ),
-      lines.length === 0
-        ? empty("Nothing has happened yet.")
-        : ol({ class: "events", tabIndex: 0 }, lines),
+      events.length > 0
+        ? eventList(events)
+        : empty("Nothing has happened yet."),
     ),
   ];
 }
@@ -391,6 +402,18 @@ function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
 function latencyText(us: number): string {
   const [unitUs, unit] = us < 1e6 ? [1e3, "ms"] : [1e6, "s"];
   return `${Number((us / unitUs).toPrecision(3))} ${unit}`;
+}
+
+export function eventList(events: readonly NodeEvent[]): VNode {
+  const lines = events.map(({ timeMs, nodeId, level, text }) =>
+    li(
+      { class: level },
+      time(null, timeText(timeMs)),
+      strong(null, nodeId),
+      span(null, text),
+    )
+  );
+  return ol({ class: "events", tabIndex: 0 }, lines);
 }
 
 /** For each second: the sum of the nodes' rates, the weighted mean of their medians, and their worst percentile. */

@@ -27,6 +27,7 @@ import {
 import { checkRequest } from "../../store/operations/table.ts";
 import { steadyMs } from "../../store/eras.ts";
 import {
+  countChanges,
   diff,
   type Difference,
   differenceBytes,
@@ -48,6 +49,7 @@ import { checkRange } from "./requests.ts";
 const PAGE_KEYS = 100;
 /** Finding the time of a version takes about a millisecond. */
 const VERSIONS_PER_STEP = 4;
+const DENSITY_PARTS = 60;
 /** The most that the origin, the id and the write id add to a command. */
 const COMMAND_IDS_BYTES = 128;
 
@@ -67,6 +69,13 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
       return { revision, timeMs: revision && timeOf(group, revision) };
     });
   },
+
+  Density: (query, { service }, options) =>
+    service.inspect(
+      { type: "read", range: checkRange(query.range) },
+      options,
+      (group) => densitySteps(group, query),
+    ),
 
   Versions(query, { service }, options) {
     checkRevision(query.revision);
@@ -169,6 +178,22 @@ function timeOf(group: Group, revision: number): number {
   const { before, after } = group.timeline((one) => one.revision >= revision);
   const isKnown = after?.appliedIndex === (before?.appliedIndex ?? 0) + 1;
   return isKnown ? after.wallTimeMs : 0;
+}
+
+/** The parts are in steady time, so a jump of the clocks leaves no gap. */
+function* densitySteps(
+  group: Group,
+  { range, fromMs, untilMs }: api.DensityRequest,
+) {
+  const { shiftMs, compactRevision } = group.store.state;
+  const bounds: number[] = [];
+  for (let at = 0; at <= DENSITY_PARTS; at++) {
+    const timeMs = fromMs + (untilMs - fromMs) * at / DENSITY_PARTS - shiftMs;
+    const { before, after } = group.timeline((one) => steadyMs(one) > timeMs);
+    bounds.push(Math.max(compactRevision, (before ?? after)?.revision ?? 0));
+    if (at % VERSIONS_PER_STEP === 0) yield;
+  }
+  return { keys: yield* countChanges(() => group.store, { range, bounds }) };
 }
 
 /** A page of the versions of a key, the newest first. */

@@ -232,6 +232,18 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see("0 created, 0 changed, 449 deleted");
     await tab.page.getByRole("slider", { name: "From" }).press("End");
     await tab.see("Nothing differs between these moments.");
+    await tab.page.getByTitle(/^\d{3} keys changed$/).first().waitFor();
+    await tab.page.getByTitle(/became leader/).first().waitFor();
+    const timeline = tab.page.locator(".timeline");
+    const { x, y, width } = (await timeline.boundingBox())!;
+    await tab.page.mouse.move(x + width / 2, y + 9);
+    await tab.page.mouse.down();
+    await tab.page.mouse.move(x - 9, y + 9);
+    await tab.page.mouse.up();
+    await tab.page.waitForURL(/at=\d+&until=\d+/);
+    await tab.see(/events? of the cluster/);
+    await timeline.click({ position: { x: width / 4, y: 9 } });
+    await tab.see(/\d to now$/);
     const [, put] = (await dkv("dkv history many/449 --json")).trim().split(
       "\n",
     ).map((line) => JSON.parse(line));
@@ -380,6 +392,8 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.press("Save");
     await tab.see(/permission/);
     await tab.go("history?prefix=shop/items/");
+    await tab.page.getByTitle(/^[1-9] keys? changed$/).first().waitFor();
+    assertEquals(await tab.page.locator(".timeline .mark").count(), 0);
     await tab.press(/^Revert/);
     await tab.see(/permission/, tab.dialog);
     await tab.press("Revert", tab.dialog);

@@ -162,6 +162,18 @@ async function checkVersions(
     ),
     [...versions.map(({ revision }) => revision), 0],
   );
+  if (versions.length === 0) return;
+  // With parts of a whole number of milliseconds, each time is in exactly one part.
+  const fromMs = versions.at(-1)!.timeMs - 1;
+  const partMs = Math.ceil((versions[0]!.timeMs - fromMs) / 60);
+  const period = { range, fromMs, untilMs: fromMs + 60 * partMs };
+  const parts = versions.map(({ timeMs }) =>
+    Math.ceil((timeMs - fromMs) / partMs) - 1
+  );
+  assertEquals(
+    (await kv.request(HISTORY_METHODS.Density, period)).keys,
+    Array.from({ length: 60 }, (_, at) => Number(parts.includes(at))),
+  );
   for (const { revision, timeMs, entry } of versions) {
     assertEquals(
       entry ? toLatin1(entry.value) : undefined,
