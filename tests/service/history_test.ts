@@ -133,6 +133,14 @@ async function checkDiff(
   );
 }
 
+/** The number of keys that have changed from a time until now, each counted once per part of that period. */
+async function densitySince(kv: Client, fromMs: number): Promise<number> {
+  const range = { start: NONE, end: NONE };
+  const period = { range, fromMs, untilMs: (await kv.status()).timeMs + 1 };
+  const { keys } = await kv.request(HISTORY_METHODS.Density, period);
+  return keys.reduce((sum, count) => sum + count);
+}
+
 /** Each version has the value of its revision, and its time leads back to it. */
 async function checkVersions(
   kv: Client,
@@ -366,6 +374,7 @@ clusterTest(
         before.revision,
         after.revision,
       ]);
+      assertLess(0, await densitySince(kv, before.timeMs));
     }
   },
 );
@@ -398,6 +407,10 @@ clusterTest(
       DkvError,
     );
     assertEquals(error.code, "REVISION_COMPACTED");
+    assertEquals(await densitySince(kv, timeMs), 1);
+    await kv.compact((await kv.put("b", "")).revision);
+    await kv.put("c", "");
+    assertEquals(await densitySince(kv, startMs), 1);
   },
 );
 
