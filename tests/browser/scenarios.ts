@@ -226,6 +226,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.act("Delete this folder", "Delete 450 keys");
     await tab.press("Close");
     assertEquals(await kv.count({ prefix: "many/" }), 0);
+    await kv.transferLeadership();
     await tab.go("history?prefix=many/");
     await tab.see("0 created, 0 changed, 450 deleted");
     await tab.press("One change earlier");
@@ -329,6 +330,16 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
       await tab.act("Grant a role to ann", "Grant"),
       "dkv user grant ann shopper",
     );
+    const quota = await tab.act("Quota of events", "Save", { Keys: "5000" });
+    await tab.see("5,000 keys");
+    await dkv(quota.replace("5000", "6000"));
+    await tab.see("6,000 keys");
+    assertEquals(
+      await tab.act("Drain node3", "Drain"),
+      "dkv member drain node3",
+    );
+    await tab.see("draining");
+    await dkv(await tab.act("Undrain node3", "Undrain"));
     await tab.assertAccessible();
     await using events = await connect(cluster.addresses, {
       tls: cluster.tls,
@@ -518,13 +529,10 @@ export async function runScenarios(browser: Browser): Promise<void> {
     try {
       await scenario({ cluster, kv, tab, open, dkv });
     } catch (cause) {
-      const text = await tab.page.innerText("body");
-      throw new Error(
-        `${name}\n${text.replace(/\s+/g, " ").slice(0, 2000)}\n${
-          tab.problems.join("\n")
-        }`,
-        { cause },
-      );
+      const text = (await tab.page.innerText("body")).replace(/\s+/g, " ");
+      // If the tab kept its problems, its error would hide this error.
+      const lines = [name, text.slice(0, 2000), ...tab.problems.splice(0)];
+      throw new Error(lines.join("\n"), { cause });
     }
     console.log(`ok ${name}`);
   }
