@@ -6,7 +6,7 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { focus, labeled, problemLine, reload, tags } from "./view.ts";
+import { focus, labeled, reload, tags, useAttempt } from "./view.ts";
 
 const { button, code, dialog, div, form, h2, input, p, select, span } = tags;
 
@@ -30,6 +30,7 @@ export interface Action {
   /** The user must type this to confirm. */
   readonly confirmation?: string;
   readonly questions?: readonly Question[];
+  /** Gets a placeholder such as `NAME` for each missing answer. */
   command(answers: Answers): string;
   /** The dialog stays open to show a result other than undefined. `signal` is aborted when it closes. */
   run(
@@ -47,11 +48,8 @@ export function actionButton(
   style = "quiet",
 ): VNode {
   const isShort = !action.title.startsWith(`${text} `);
-  return button({
-    class: style,
-    "aria-label": isShort ? undefined : action.title,
-    onClick: () => open(action),
-  }, text);
+  const name = isShort ? {} : { "aria-label": action.title };
+  return button({ class: style, ...name, onClick: () => open(action) }, text);
 }
 
 export function commandLine(command: string): VNode {
@@ -69,92 +67,70 @@ export function Dialog(): ComponentChildren {
   return action && h(OpenDialog, { action, onClosed: () => setAction(null) });
 }
 
-/** Empty until the user has confirmed. */
-interface Outcome {
-  readonly progress?: string;
-  readonly error?: string;
-  readonly result?: ComponentChildren;
-}
-
 function OpenDialog(
   { action, onClosed }: { action: Action; onClosed: () => void },
 ): VNode {
-  const [outcome, show] = useState<Outcome>({});
+  const [result, show] = useState<ComponentChildren>(undefined);
   const element = useRef<HTMLDialogElement>(null);
   const [stop] = useState(() => new AbortController());
   useLayoutEffect(() => element.current!.showModal(), []);
-  const close = () => element.current!.close();
-  const onClose = () => {
-    stop.abort();
-    onClosed();
-  };
-  const run = async (answers: Answers) => {
-    const { signal } = stop;
-    const report = (progress: string) => show({ progress });
-    report("Working…");
-    const next = await action.run(answers, { signal, report })
-      .then((result) => ({ result }), (error) => ({ error: error.message }));
-    reload();
-    if (signal.aborted) return;
-    if ("result" in next && next.result === undefined) close();
-    else show(next as Outcome);
-  };
+  const onClose = () => (stop.abort(), onClosed());
+  const onDone = (result: ComponentChildren | void) =>
+    result ? show(result) : element.current?.close();
+  const closer = button({ onClick: () => onDone(), ref: focus }, "Close");
   return dialog(
     { ref: element, onClose, "aria-label": action.title },
     h2(null, action.title),
-    outcome.result === undefined
-      ? h(Questions, { action, outcome, run, close })
-      : [
-        div({ role: "status" }, outcome.result),
-        div(
-          { class: "buttons" },
-          button({ onClick: close, ref: focus }, "Close"),
-        ),
-      ],
+    result
+      ? [div({ role: "status" }, result), div({ class: "buttons" }, closer)]
+      : h(Questions, { action, signal: stop.signal, onDone }),
   );
 }
 
 interface QuestionsProps {
   readonly action: Action;
-  readonly outcome: Outcome;
-  run(answers: Answers): void;
-  close(): void;
+  readonly signal: AbortSignal;
+  /** Gets the result of the action; nothing if the user has cancelled. */
+  onDone(result: ComponentChildren | void): void;
 }
 
-function Questions({ action, outcome, run, close }: QuestionsProps): VNode {
+function Questions({ action, signal, onDone }: QuestionsProps): VNode {
   const [answers, setAnswers] = useState<Record<string, string>>({});
+  const [progress, report] = useState("");
+  const { handler, alert, isBusy } = useAttempt();
   const { about, verb, confirmation = "", isDestructive } = action;
   const typed = `Type ${confirmation} to confirm`;
   const questions: Question[] = [
     ...action.questions ?? [],
     ...confirmation ? [{ name: typed }] : [],
   ];
+  const questionOf = (name: string) =>
+    questions.find((one) => one.name === name);
   const answer = (name: string) => {
-    const { value, kind } = questions.find((one) => one.name === name) ?? {};
+    const { value, kind } = questionOf(name) ?? {};
     return answers[name] ?? value ?? (typeof kind === "object" ? kind[0]! : "");
   };
-  const onSubmit = (event: Event) => {
-    event.preventDefault();
-    run(answer);
-  };
-  const disabled = outcome.progress !== undefined ||
-    answer(typed) !== confirmation;
+  const shown = (name: string) =>
+    answer(name) || questionOf(name)?.isOptional
+      ? answer(name)
+      : name.toUpperCase().replaceAll(" ", "_");
+  const onSubmit = handler(() => {
+    report("Working…");
+    return action.run(answer, { signal, report }).finally(reload).then(onDone);
+  });
+  const onText = (name: string) => (text: string) =>
+    setAnswers((all) => ({ ...all, [name]: text }));
+  const disabled = isBusy || answer(typed) !== confirmation;
   return form(
     { onSubmit },
     about && p(null, about),
-    questions.map((one) =>
-      field(
-        one,
-        answer(one.name),
-        (text) => setAnswers((all) => ({ ...all, [one.name]: text })),
-      )
-    ),
-    commandLine(action.command(answer)),
-    outcome.error && problemLine(outcome.error),
+    questions.map((one) => field(one, answer(one.name), onText(one.name))),
+    commandLine(action.command(shown)),
+    alert,
     div(
       { class: "buttons" },
-      span({ class: "note", role: "status" }, outcome.progress),
-      button({ type: "button", onClick: close }, "Cancel"),
+      span({ class: "note", role: "status" }, isBusy && progress),
+      button({ type: "button", onClick: () => onDone() }, "Cancel"),
       button({ class: isDestructive ? "danger" : "primary", disabled }, verb),
     ),
   );

@@ -4,13 +4,13 @@
  * @module
  */
 
-import { type ComponentChildren, h, type VNode } from "preact";
+import type { ComponentChildren, VNode } from "preact";
 import { fromLatin1, prefixEnd } from "../../base/latin1.ts";
 import type { ClientMethod } from "../../base/protobuf.ts";
 import { counted, formatCount } from "../../base/text.ts";
-import {
-  type MemberCondition,
-  membersOf,
+import type {
+  MemberCondition,
+  Row,
 } from "../../proto/formats/cluster_summary.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
 import {
@@ -18,28 +18,25 @@ import {
   type Database,
   DATABASES_METHODS,
   type ListUsersResponse,
+  type Permission,
   USERS_METHODS,
 } from "../../proto/generated/console.ts";
-import {
-  type Action,
-  actionButton,
-  type Answers,
-  commandLine,
-} from "./action.ts";
-import { call, stream } from "./api.ts";
-import { bytesOf, commandText, databaseOption, lineOf } from "./display.ts";
-import { sizeText } from "./units.ts";
+import { type Action, actionButton, commandLine } from "./action.ts";
+import { call, type CallOptions, stream } from "./api.ts";
+import { bytesOf, commandText, lineOf, quoted } from "./display.ts";
+import { capitalized, sizeText } from "./units.ts";
 import { href } from "./location.ts";
-import { leaderOf, POLL, pollMembers, stateBadge } from "./overview.ts";
+import { leaderOf, nodeTable, POLL, pollMembers } from "./overview.ts";
 import {
   badge,
   card,
+  columns,
   download,
   grid,
-  gridOr,
   note,
   type PageProps,
   tags,
+  useCall,
   useLoad,
   when,
 } from "./view.ts";
@@ -49,56 +46,44 @@ const { a, code, div, p } = tags;
 export function Administration(
   { databases, drainingNodes }: PageProps,
 ): ComponentChildren {
-  const users = useLoad(
-    (signal) => call(USERS_METHODS.ListUsers, {}, { signal }),
-    [],
-  );
+  const members = useLoad(pollMembers, [], POLL);
+  const memberTable = (rows: readonly Row[]) =>
+    nodeTable(rows, (member) => memberActions(member, { rows, drainingNodes }));
+  const users = useCall(USERS_METHODS.ListUsers, {});
+  const adder = (action: Action) => actionButton(action.title, action, "");
+  const about =
+    "One file with all databases, users and roles. dkv restore loads it into any cluster.";
   return [
-    databaseCard(databases),
-    h(Members, { drainingNodes }),
-    div(
-      { class: "columns" },
-      card(
-        "Users",
-        users.data && actionButton("New user", ADD_USER, ""),
-        when(users, userTable),
-      ),
+    card("Databases", adder(CREATE_DATABASE), databaseTable(databases)),
+    card("Members", adder(ADD_MEMBER), when(members, memberTable)),
+    columns(
+      card("Users", users.data && adder(ADD_USER), when(users, userTable)),
       card(
         "Roles",
-        users.data && actionButton("New role", ADD_ROLE, ""),
+        users.data && adder(ADD_ROLE),
         when(users, (list) => roleTable(list, databases)),
       ),
     ),
-    card(
-      "Backup",
-      actionButton("Download", BACKUP, ""),
-      note(
-        "One file with all databases, users and roles. dkv restore loads it into any cluster.",
-      ),
-    ),
+    card("Backup", actionButton("Download", BACKUP, ""), note(about)),
   ];
 }
 
-/** The parts of an action that makes one call. */
-function change<const Request extends object>(
+/** A function that calls a method, and drops the response: the dialog has nothing to show. */
+function changer<Request extends object>(
   method: ClientMethod<Request, unknown>,
-  describe: (
-    answer: Answers,
-  ) => [command: Parameters<typeof commandText>, request: NoInfer<Request>],
-): Pick<Action, "command" | "run"> {
-  return {
-    command: (answer) => commandText(...describe(answer)[0]),
-    run: async (answer) => void await call(method, describe(answer)[1]),
-  };
+  options: CallOptions = {},
+): (request: Request) => Promise<void> {
+  return async (request) => void await call(method, request, options);
 }
 
-function flag(name: string, value: string): string[] {
-  return value === "" ? [] : [`--${name}`, value];
-}
+const changeDatabases = changer(DATABASES_METHODS.ChangeDatabases);
+const changeMembers = changer(CLUSTER_METHODS.ChangeMembers);
+const changeUsers = changer(USERS_METHODS.ChangeUsers);
+const transfer = changer(CLUSTER_METHODS.TransferLeadership, {
+  database: "default",
+});
 
 // ------------------------------------------------------------------ databases
-
-const CHANGE_DATABASES = DATABASES_METHODS.ChangeDatabases;
 
 const CREATE_DATABASE: Action = {
   title: "New database",
@@ -108,61 +93,50 @@ const CREATE_DATABASE: Action = {
     { name: "Shards", kind: "number", isOptional: true },
     { name: "Replicas", kind: "number", isOptional: true },
   ],
-  ...change(CHANGE_DATABASES, (answer) => [
-    [
-      "database",
-      "create",
-      answer("Name") || "NAME",
-      flag("shards", answer("Shards")),
-      flag("replicas", answer("Replicas")),
-    ],
-    {
+  command: (answer) =>
+    commandText("database create", [answer("Name")], {
+      shards: answer("Shards") || false,
+      replicas: answer("Replicas") || false,
+    }),
+  run: (answer) =>
+    changeDatabases({
       type: "create",
       name: answer("Name"),
       shards: Number(answer("Shards")),
       replicas: Number(answer("Replicas")),
-    },
-  ]),
+    }),
 };
 
-/** The question, the field and the option of each limit. */
-const LIMITS = [
-  ["Bytes", "bytes", "max-bytes"],
-  ["Keys", "keys", "max-keys"],
-  ["Requests per second", "requestsPerSecond", "max-requests"],
-] as const;
+const RATE = "Requests per second";
 
 function quotaAction({ name, quota }: Database): Action {
+  const limits = {
+    Bytes: quota.bytes,
+    Keys: quota.keys,
+    [RATE]: quota.requestsPerSecond,
+  };
   return {
     title: `Quota of ${name}`,
     verb: "Save",
     about: "An empty field means no limit.",
-    questions: LIMITS.map(([name, field]) => ({
-      name,
-      kind: "number",
-      value: String(quota[field] || ""),
-      isOptional: true,
-    })),
-    ...change(CHANGE_DATABASES, (answer) => [
-      [
-        "database",
-        "quota",
-        name,
-        LIMITS.flatMap(([name, , option]) => flag(option, answer(name) || "0")),
-      ],
-      {
-        type: "setQuota",
-        name,
-        quota: LIMITS.reduce(
-          (all, [name, field]) => ({ ...all, [field]: Number(answer(name)) }),
-          quota,
-        ),
-      },
-    ]),
+    questions: Object.entries(limits).map(([name, limit]) => (
+      { name, kind: "number", value: String(limit || ""), isOptional: true }
+    )),
+    command: (answer) =>
+      commandText("database quota", [name], {
+        "max-bytes": answer("Bytes") || "0",
+        "max-keys": answer("Keys") || "0",
+        "max-requests": answer(RATE) || "0",
+      }),
+    run(answer) {
+      const [bytes, keys] = [Number(answer("Bytes")), Number(answer("Keys"))];
+      const quota = { bytes, keys, requestsPerSecond: Number(answer(RATE)) };
+      return changeDatabases({ type: "setQuota", name, quota });
+    },
   };
 }
 
-function databaseCard(databases: readonly Database[]): VNode {
+function databaseTable(databases: readonly Database[]): VNode {
   const rows = databases.map((database) => {
     const { name, shards, quota } = database;
     const size = sizeText(shards.reduce((sum, { bytes }) => sum + bytes, 0));
@@ -179,13 +153,8 @@ function databaseCard(databases: readonly Database[]): VNode {
         `This removes all keys of ${name} (${size}) and their history. Only a backup can bring them back.`,
       isDestructive: true,
       confirmation: name,
-      ...change(
-        CHANGE_DATABASES,
-        () => [["database", "del", name, "--yes"], {
-          type: "delete",
-          value: name,
-        }],
-      ),
+      command: () => commandText("database del", [name], { yes: true }),
+      run: () => changeDatabases({ type: "delete", value: name }),
     };
     return [
       a({ href: href("keys", { database: name }) }, name),
@@ -199,11 +168,8 @@ function databaseCard(databases: readonly Database[]): VNode {
       ],
     ];
   });
-  return card(
-    "Databases",
-    actionButton("New database", CREATE_DATABASE, ""),
-    grid(["Name", "#Shards", "#Replicas", "#Size", "Quota", "_Actions"], rows),
-  );
+  const headings = ["Name", "#Shards", "#Replicas", "#Size", "Quota"];
+  return grid([...headings, "_Actions"], rows);
 }
 
 // ------------------------------------------------------------------ members
@@ -215,49 +181,42 @@ const ADD_MEMBER: Action = {
     "With TLS, the node also needs a certificate. The command creates one; the console can't.",
   questions: [{ name: "Id" }, { name: "Host and port" }],
   command: (answer) =>
-    commandText(
-      "member",
-      "add",
-      answer("Id") || "ID",
-      answer("Host and port") || "HOST:PORT",
-    ),
+    commandText("member add", [answer("Id"), answer("Host and port")]),
   async run(answer) {
     const request = { nodeId: answer("Id"), add: answer("Host and port") };
-    const { nodeOptions } = await call(
-      CLUSTER_METHODS.ChangeMembers,
-      request,
-    );
+    const { nodeOptions } = await call(CLUSTER_METHODS.ChangeMembers, request);
     return [
       p(null, "The node joins when you start it:"),
-      commandLine(commandText("node", "--id", request.nodeId, nodeOptions)),
+      commandLine(`dkv node --id ${quoted([request.nodeId, ...nodeOptions])}`),
     ];
   },
 };
 
 function memberActions(
   { nodeId, isRunning }: MemberCondition,
-  { isLeader, isDraining }: Record<string, boolean>,
+  { rows, drainingNodes }: {
+    rows: readonly Row[];
+    drainingNodes: readonly string[];
+  },
 ): ComponentChildren {
+  const isDraining = drainingNodes.includes(nodeId);
+  const verb = isDraining ? "Undrain" : "Drain";
   const lead: Action = {
     title: `Make ${nodeId} the leader`,
     verb: "Transfer",
     about: "Writes to the database default pause for a moment.",
-    command: () => commandText("transfer-leader", nodeId),
-    run: async () =>
-      void await call(CLUSTER_METHODS.TransferLeadership, { nodeId }, {
-        database: "default",
-      }),
+    command: () => commandText("transfer-leader", [nodeId]),
+    run: () => transfer({ nodeId }),
   };
   const drain: Action = {
-    title: `${isDraining ? "Undrain" : "Drain"} ${nodeId}`,
-    verb: isDraining ? "Undrain" : "Drain",
+    title: `${verb} ${nodeId}`,
+    verb,
     about: isDraining
       ? "The node can get replicas again."
       : "The replicas of all databases except default move to other nodes, if there are enough of them.",
-    ...change(CHANGE_DATABASES, () => [
-      ["member", "drain", nodeId, !!isDraining && "--undo"],
-      { type: "drain", node: nodeId, isDraining: !isDraining },
-    ]),
+    command: () => commandText("member drain", [nodeId], { undo: isDraining }),
+    run: () =>
+      changeDatabases({ type: "drain", node: nodeId, isDraining: !isDraining }),
   };
   const remove: Action = {
     title: `Remove ${nodeId}`,
@@ -266,137 +225,103 @@ function memberActions(
       `${nodeId} leaves the cluster with all its replicas. Drain a running node first: the command does that by itself. Its own console stops, too, and may not report the outcome.`,
     isDestructive: true,
     confirmation: nodeId,
-    ...change(
-      CLUSTER_METHODS.ChangeMembers,
-      () => [["member", "remove", nodeId], { nodeId, remove: true }],
-    ),
+    command: () => commandText("member remove", [nodeId]),
+    run: () => changeMembers({ nodeId, remove: true }),
   };
   return [
-    isRunning && !isLeader && actionButton("Make leader", lead),
-    actionButton(drain.verb, drain),
+    isDraining && badge("draining", "warn"),
+    isRunning && nodeId !== leaderOf(rows) && actionButton("Make leader", lead),
+    actionButton(verb, drain),
     actionButton("Remove", remove),
   ];
 }
 
-function Members({ drainingNodes }: Pick<PageProps, "drainingNodes">): VNode {
-  const loaded = useLoad(pollMembers, [], POLL);
-  return card(
-    "Members",
-    actionButton("Add a node", ADD_MEMBER, ""),
-    when(loaded, (rows) => {
-      const cells = membersOf(rows).map((member) => {
-        const { nodeId, address } = member;
-        const isLeader = nodeId === leaderOf(rows);
-        const isDraining = drainingNodes.includes(nodeId);
-        return [
-          nodeId,
-          address,
-          [stateBadge(member, rows), isDraining && badge("draining", "warn")],
-          memberActions(member, { isLeader, isDraining }),
-        ];
-      });
-      return gridOr("Only users of the database default may see the nodes.", [
-        "Node",
-        "Address",
-        "State",
-        "_Actions",
-      ], cells);
-    }),
-  );
-}
-
 // ------------------------------------------------------------------ users and roles
-
-const CHANGE_USERS = USERS_METHODS.ChangeUsers;
 
 const ADD_USER: Action = {
   title: "New user",
   verb: "Create",
   questions: [{ name: "Name" }, { name: "Password", kind: "password" }],
-  ...change(CHANGE_USERS, (answer) => [
-    ["user", "add", answer("Name") || "NAME"],
-    { type: "addUser", user: answer("Name"), password: answer("Password") },
-  ]),
+  command: (answer) => commandText("user add", [answer("Name")]),
+  run: (answer) =>
+    changeUsers({
+      type: "addUser",
+      user: answer("Name"),
+      password: answer("Password"),
+    }),
 };
 
 const ADD_ROLE: Action = {
   title: "New role",
   verb: "Create",
   questions: [{ name: "Name" }],
-  ...change(CHANGE_USERS, (answer) => [
-    ["role", "add", answer("Name") || "NAME"],
-    { type: "addRole", value: answer("Name") },
-  ]),
+  command: (answer) => commandText("role add", [answer("Name")]),
+  run: (answer) => changeUsers({ type: "addRole", value: answer("Name") }),
 };
 
-function removal(kind: "user" | "role", name: string): Action {
-  return {
+function deleteButton(kind: "user" | "role", name: string): VNode {
+  const type = kind === "user" ? "deleteUser" : "deleteRole";
+  return actionButton("Delete", {
     title: `Delete the ${kind} ${name}`,
     verb: "Delete",
     about: kind === "user"
       ? `Programs that sign in as ${name} stop working.`
       : `All users lose what ${name} allows.`,
     isDestructive: true,
-    ...change(CHANGE_USERS, () => [
-      [kind, "del", name],
-      { type: kind === "user" ? "deleteUser" : "deleteRole", value: name },
-    ]),
-  };
+    command: () => commandText(`${kind} del`, [name]),
+    run: () => changeUsers({ type, value: name }),
+  });
+}
+
+/** Null if there is no role to choose. */
+function roleButton(
+  verb: "grant" | "revoke",
+  { user, roles }: { user: string; roles: readonly string[] },
+): VNode | null {
+  const text = capitalized(verb);
+  return roles.length === 0 ? null : actionButton(text, {
+    title: `${text} a role ${verb === "grant" ? "to" : "from"} ${user}`,
+    verb: text,
+    ...verb === "revoke" && { isDestructive: true },
+    questions: [{ name: "Role", kind: roles }],
+    command: (answer) => commandText(`user ${verb}`, [user, answer("Role")]),
+    run: (answer) =>
+      changeUsers({ type: `${verb}Role`, user, role: answer("Role") }),
+  });
 }
 
 function userTable(
   { users, roles, isAuthEnabled }: ListUsersResponse,
 ): ComponentChildren {
+  const all = [...new Set([...roles.map(({ name }) => name), "root"])];
   const rows = users.map(({ name: user, roles: own, denoKvDatabase }) => {
-    const others = [...new Set([...roles.map(({ name }) => name), "root"])]
-      .filter((role) => !own.includes(role));
-    const membership = (
-      verb: "grant" | "revoke",
-      choices: readonly string[],
-    ): Action => ({
-      title: verb === "grant"
-        ? `Grant a role to ${user}`
-        : `Revoke a role from ${user}`,
-      verb: verb === "grant" ? "Grant" : "Revoke",
-      ...verb === "revoke" && { isDestructive: true },
-      questions: [{ name: "Role", kind: choices }],
-      ...change(CHANGE_USERS, (answer) => [
-        ["user", verb, user, answer("Role")],
-        { type: `${verb}Role`, user, role: answer("Role") },
-      ]),
-    });
+    const remove = deleteButton("user", user);
+    if (denoKvDatabase) return [user, `token for ${denoKvDatabase}`, remove];
+    const name = "New password";
     const password: Action = {
       title: `Password of ${user}`,
       verb: "Change",
       about: `All logins of ${user} end.`,
-      questions: [{ name: "New password", kind: "password" }],
-      ...change(CHANGE_USERS, (answer) => [
-        ["user", "password", user],
-        { type: "setPassword", user, password: answer("New password") },
-      ]),
+      questions: [{ name, kind: "password" }],
+      command: () => commandText("user password", [user]),
+      run: (answer) =>
+        changeUsers({ type: "setPassword", user, password: answer(name) }),
     };
-    const actions = denoKvDatabase ? [] : [
-      others.length > 0 && actionButton("Grant", membership("grant", others)),
-      own.length > 0 && actionButton("Revoke", membership("revoke", own)),
+    return [user, own.join(", ") || "none", [
+      roleButton("grant", {
+        user,
+        roles: all.filter((one) => !own.includes(one)),
+      }),
+      roleButton("revoke", { user, roles: own }),
       actionButton("Password", password),
-    ];
-    const access = denoKvDatabase
-      ? `token for ${denoKvDatabase}`
-      : own.join(", ") || "none";
-    return [user, access, [
-      ...actions,
-      actionButton("Delete", removal("user", user)),
+      remove,
     ]];
   });
+  const off =
+    "Authentication is off, so permissions have no effect. To turn it on:";
   return [
-    gridOr("There are no users.", ["Name", "Roles", "_Actions"], rows),
-    !isAuthEnabled &&
-    [
-      note(
-        "Authentication is off, so permissions have no effect. To turn it on:",
-      ),
-      commandLine("dkv auth enable"),
-    ],
+    grid(["Name", "Roles", "_Actions"], rows),
+    !isAuthEnabled && [note(off), commandLine("dkv auth enable")],
   ];
 }
 
@@ -412,25 +337,43 @@ function grantAction(role: string, databases: readonly Database[]): Action {
       { name: "Database", kind: databases.map(({ name }) => name) },
       { name: "Prefix of the keys", isOptional: true },
     ],
-    ...change(CHANGE_USERS, (answer) => {
+    command: (answer) =>
+      commandText("role grant", [role, answer("Access")], {
+        prefix: answer("Prefix of the keys"),
+        database: answer("Database"),
+      }),
+    run(answer) {
       const access = answer("Access");
-      const database = answer("Database");
-      const prefix = answer("Prefix of the keys");
       const permission = {
         access: access === "read" || access === "write" ? access : "readWrite",
-        database,
-        range: folderRange(bytesOf(prefix)),
+        database: answer("Database"),
+        range: folderRange(bytesOf(answer("Prefix of the keys"))),
       } as const;
-      return [[
-        "role",
-        "grant",
-        role,
-        access,
-        `--prefix=${prefix}`,
-        databaseOption(database),
-      ], { type: "grantPermission", role, permission }];
-    }),
+      return changeUsers({ type: "grantPermission", role, permission });
+    },
   };
+}
+
+function permissionLine(role: string, given: Permission): VNode {
+  const permission = { ...given, database: given.database || "default" };
+  const { access, database, range: { start, end } } = permission;
+  const [from, to] = [lineOf(start), lineOf(end)];
+  const [text, keys] = end === prefixEnd(start)
+    ? [`${from}…`, { prefix: from }]
+    : end === `${start}\0`
+    ? [from, { key: from }]
+    : [`${from} to ${to}`, { from: from || false, to: to || false }];
+  const revoke = actionButton("Revoke", {
+    title: `Revoke a permission from ${role}`,
+    verb: "Revoke",
+    about:
+      `The users of ${role} lose their access to ${text} in the database ${database}.`,
+    isDestructive: true,
+    command: () => commandText("role revoke", [role], { ...keys, database }),
+    run: () => changeUsers({ type: "revokePermission", role, permission }),
+  });
+  const place = database === "default" ? " " : ` in ${database} `;
+  return div(null, `${ACCESS_WORDS[access]} `, code(null, text), place, revoke);
 }
 
 function roleTable(
@@ -438,49 +381,13 @@ function roleTable(
   databases: readonly Database[],
 ): VNode {
   const rows = roles.map(({ name: role, permissions }) => {
-    const lines = permissions.map((permission) => {
-      const { start, end } = permission.range;
-      const database = permission.database || "default";
-      const [text, ...words] = end === prefixEnd(start)
-        ? [`${lineOf(start)}…`, `--prefix=${lineOf(start)}`]
-        : end === `${start}\0`
-        ? [lineOf(start), "--key", lineOf(start)]
-        : [
-          `${lineOf(start)} to ${lineOf(end)}`,
-          ...flag("from", lineOf(start)),
-          ...flag("to", lineOf(end)),
-        ];
-      const revoke: Action = {
-        title: `Revoke a permission from ${role}`,
-        verb: "Revoke",
-        about:
-          `The users of ${role} lose their access to ${text} in the database ${database}.`,
-        isDestructive: true,
-        ...change(CHANGE_USERS, () => [
-          ["role", "revoke", role, words, databaseOption(database)],
-          {
-            type: "revokePermission",
-            role,
-            permission: { ...permission, database },
-          },
-        ]),
-      };
-      return div(
-        null,
-        `${ACCESS_WORDS[permission.access]} `,
-        code(null, text),
-        database !== "default" && ` in ${database}`,
-        " ",
-        actionButton("Revoke", revoke),
-      );
-    });
     if (role === "root") return [role, "everything", null];
-    return [role, lines.length > 0 ? lines : "nothing", [
-      actionButton("Grant", grantAction(role, databases)),
-      actionButton("Delete", removal("role", role)),
-    ]];
+    const lines = permissions.map((one) => permissionLine(role, one));
+    const grant = actionButton("Grant", grantAction(role, databases));
+    const actions = [grant, deleteButton("role", role)];
+    return [role, lines.length > 0 ? lines : "nothing", actions];
   });
-  return gridOr("There are no roles.", ["Name", "Allows", "_Actions"], rows);
+  return grid(["Name", "Allows", "_Actions"], rows);
 }
 
 // ------------------------------------------------------------------ backup
@@ -495,11 +402,8 @@ const BACKUP: Action = {
     // A browser can move blobs to its disk.
     const parts: Blob[] = [];
     let bytes = 0;
-    for await (
-      const { data } of stream(CLUSTER_METHODS.Backup, { cursors: [] }, {
-        signal,
-      })
-    ) {
+    const chunks = stream(CLUSTER_METHODS.Backup, { cursors: [] }, { signal });
+    for await (const { data } of chunks) {
       parts.push(new Blob([fromLatin1(data)]));
       report(sizeText(bytes += data.length));
     }
@@ -507,7 +411,7 @@ const BACKUP: Action = {
     download(name, parts);
     return [
       p(null, `The backup has ${sizeText(bytes)}. To check it:`),
-      commandLine(commandText("backup", "--verify", name)),
+      commandLine(`dkv backup --verify ${name}`),
     ];
   },
 };

@@ -48,12 +48,9 @@ export const session = {
 };
 
 /** A proxy may serve the console below a path. */
-const channel = new FetchChannel(
-  new URL(".", location.href).href.slice(0, -1),
-  {
-    connecting: { tls: null, token: sessionStorage.getItem("token") ?? "" },
-  },
-);
+const url = new URL(".", location.href).href.slice(0, -1);
+const token = sessionStorage.getItem("token") ?? "";
+const channel = new FetchChannel(url, { connecting: { tls: null, token } });
 
 const WRITE_REGEXP = /\/(Change\w+|Delete|Transact|Revert|TransferLeadership)$/;
 
@@ -99,13 +96,8 @@ export async function* stream<Request extends object, Response>(
     call.pause();
     wake();
   };
-  const call = channel.call({ path }, { onMessage: add, onEnd: add }, {
-    database,
-    nodeId,
-    signal,
-    timeoutMs,
-    ...writeId,
-  });
+  const settings = { database, nodeId, signal, timeoutMs, ...writeId };
+  const call = channel.call({ path }, { onMessage: add, onEnd: add }, settings);
   call.send(encode(writeRequest, request));
   try {
     while (true) {
@@ -134,11 +126,13 @@ export function inTurn<T>(work: () => Promise<T>): Promise<T> {
   return done;
 }
 
+export type ShardOptions = CallOptions & { readonly shards: readonly string[] };
+
 /** Makes the same call in each shard. */
 export function callShards<Request extends object, Response>(
   method: ClientMethod<Request, Response>,
   request: NoInfer<Request>,
-  { shards, ...options }: CallOptions & { shards: readonly string[] },
+  { shards, ...options }: ShardOptions,
 ): Promise<Response[]> {
   return Promise.all(
     shards.map((database) =>
@@ -150,12 +144,9 @@ export function callShards<Request extends object, Response>(
 function lost(isWrite: boolean, { message }: DkvError): DkvError {
   const text =
     `This node doesn't respond. Every other node has the same console. ${message}`;
-  return isWrite
-    ? new DkvError(
-      "OUTCOME_UNKNOWN",
-      `The change may or may not have happened. ${text}`,
-    )
-    : new DkvError("UNREACHABLE", text);
+  const doubt = `The change may or may not have happened. ${text}`;
+  if (isWrite) return new DkvError("OUTCOME_UNKNOWN", doubt);
+  return new DkvError("UNREACHABLE", text);
 }
 
 /** Runs operations if all comparisons hold. Otherwise, it throws an error with the text `refusal`. */
@@ -165,10 +156,8 @@ export async function writeIf(
   { database, refusal }: { database: string; refusal: string },
 ): Promise<void> {
   const request = { compares, then, else: [] };
-  const { succeeded } = await call(KEY_VALUE_METHODS.Transact, request, {
-    database,
-  });
-  if (!succeeded) throw new Error(refusal);
+  const result = await call(KEY_VALUE_METHODS.Transact, request, { database });
+  if (!result.succeeded) throw new Error(refusal);
 }
 
 export function keyRange(key: Bytes): Range {

@@ -22,53 +22,55 @@ import {
 import { Dialog } from "./action.ts";
 import { call, session } from "./api.ts";
 import { currentPlace, href, type Place } from "./location.ts";
-import { Overview, soon, statusOf } from "./overview.ts";
+import { Overview, statusOf } from "./overview.ts";
 import { timeText } from "./units.ts";
 import {
-  choice,
   empty,
   labeled,
   type Loaded,
   type PageProps,
-  problemLine,
   quietButton,
   tags,
+  useAttempt,
+  useCall,
   useLoad,
   when,
 } from "./view.ts";
 
-const { a, button, div, form, h1, header, img, input, main, nav, p, span } =
-  tags;
+const {
+  a,
+  button,
+  div,
+  form,
+  h1,
+  header,
+  img,
+  input,
+  main,
+  nav,
+  option,
+  p,
+  select,
+  span,
+} = tags;
 
-interface Page {
-  readonly title: string;
-  readonly hasDatabase?: true;
-  load(): Promise<FunctionComponent<PageProps>>;
-}
-
-/** By their part of the URL. The first view doesn't wait for the other pages. */
-const PAGES = new Map<string, Page>([
-  ["", { title: "Overview", load: () => Promise.resolve(Overview) }],
-  ["keys", {
-    title: "Keys",
-    hasDatabase: true,
-    load: async () => (await import("./keys.ts")).Keys,
-  }],
-  ["history", {
-    title: "History",
-    hasDatabase: true,
-    load: async () => (await import("./history.ts")).History,
-  }],
-  ["live", {
-    title: "Live",
-    hasDatabase: true,
-    load: async () => (await import("./live.ts")).Live,
-  }],
-  ["admin", {
-    title: "Administration",
-    load: async () => (await import("./admin.ts")).Administration,
-  }],
+/** The titles of the pages, by their part of the URL. */
+const TITLES = new Map([
+  ["", "Overview"],
+  ["keys", "Keys"],
+  ["history", "History"],
+  ["live", "Live"],
+  ["admin", "Administration"],
 ]);
+
+/** The first view doesn't wait for the other pages. */
+async function loadPage(page: string): Promise<FunctionComponent<PageProps>> {
+  if (page === "keys") return (await import("./keys.ts")).Keys;
+  if (page === "history") return (await import("./history.ts")).History;
+  if (page === "live") return (await import("./live.ts")).Live;
+  if (page === "admin") return (await import("./admin.ts")).Administration;
+  return Overview;
+}
 
 const DEFAULT: Database = {
   name: "default",
@@ -77,55 +79,42 @@ const DEFAULT: Database = {
   shards: [],
 };
 
+const STATUS_POLL = { everyMs: 3000 };
+
 function App(): VNode {
   const [place, setPlace] = useState(currentPlace);
   useEffect(
     () => addEventListener("hashchange", () => setPlace(currentPlace())),
     [],
   );
-  const status = useLoad((signal) => statusOf({ signal: soon(signal) }), [], {
-    everyMs: 3000,
-  });
-  const list = useLoad(
-    (signal) => call(DATABASES_METHODS.ListDatabases, {}, { signal }),
-    [],
-    { everyMs: 5000 },
-  );
+  const status = useLoad((signal) => statusOf({ signal }), [], STATUS_POLL);
+  const list = useCall(DATABASES_METHODS.ListDatabases, {}, { everyMs: 5000 });
   const { cluster = "", nodeId = "", notReady = "" } = status.data ?? {};
   const needsLogin = hasCode(list.error, "AUTH_REQUIRED", "AUTH_TOKEN_INVALID");
-  const page = PAGES.get(place.page);
-  document.title = `${needsLogin ? "Sign in" : page?.title ?? "Not found"} · ${
-    cluster || "dkv"
-  }`;
+  const title = needsLogin ? "Sign in" : TITLES.get(place.page);
+  document.title = `${title ?? "Not found"} · ${cluster || "dkv"}`;
   const content = needsLogin
     ? h(SignIn, { refusal: list.error!, notReady })
-    : page === undefined
+    : title === undefined
     ? [h1(null, "Not found"), empty("The console has no such page.")]
-    : h(Content, { key: place.page, page, place, status, list });
-  return div(
-    null,
-    topBar(needsLogin ? null : place.page, nodeId),
-    main(null, content),
-    h(Dialog, null),
-  );
+    : h(Content, { key: place.page, ...place, status, list });
+  const bar = topBar(needsLogin ? null : place.page, nodeId);
+  return div(null, bar, main(null, content), h(Dialog, null));
 }
 
 type DatabaseList = Pick<PageProps, "databases" | "drainingNodes">;
 
-interface ContentProps {
-  readonly page: Page;
-  readonly place: Place;
+interface ContentProps extends Place {
   /** The status of the node that has served the console. */
   readonly status: Loaded<NodeStatus>;
   readonly list: Loaded<DatabaseList>;
 }
 
 function Content(
-  { page, place, status, list }: ContentProps,
+  { page, parameters, status, list }: ContentProps,
 ): ComponentChildren {
-  const view = useLoad(page.load, []);
+  const view = useLoad(() => loadPage(page), []);
   const { notReady = "", database: own } = status.data ?? {};
-  const { parameters } = place;
   const name = parameters["database"] ?? (own || DEFAULT.name);
   // A node lists the databases only while it reaches a majority.
   const { databases: listed = [DEFAULT], drainingNodes = [] } = list.data ?? {};
@@ -140,21 +129,23 @@ function Content(
     database: database ?? DEFAULT,
     isStale: notReady !== "",
   };
-  if (place.page === "") return [banner, h(Overview, props)];
+  if (page === "") return [banner, h(Overview, props)];
+  const hasDatabase = page !== "admin";
+  const onChange = ({ target }: Event) =>
+    location.assign(
+      href(page, { database: (target as HTMLSelectElement).value }),
+    );
+  const options = databases.map(({ name }) => option({ value: name }, name));
+  const choice = labeled(
+    "Database",
+    select({ value: name, onChange }, options),
+  );
   return [
     banner,
-    div(
-      { class: "head" },
-      h1(null, page.title),
-      page.hasDatabase && choice("Database", {
-        value: name,
-        all: databases.map(({ name }) => name),
-        hrefOf: (database) => href(place.page, { database }),
-      }),
-    ),
+    div({ class: "head" }, h1(null, TITLES.get(page)), hasDatabase && choice),
     status.data === undefined
       ? when(status, () => null)
-      : page.hasDatabase && database === undefined
+      : hasDatabase && database === undefined
       ? when(list, () => empty(`There is no database ${name}.`))
       : when(view, (view) => h(view, { ...props, key: name })),
   ];
@@ -184,25 +175,17 @@ function withoutLeaders(database: Database): Database {
 }
 
 function topBar(current: string | null, nodeId: string): VNode {
-  const links = Array.from(
-    PAGES,
-    ([page, { title }]) =>
-      a({
-        href: href(page),
-        "aria-current": page === current ? "page" : undefined,
-      }, title),
+  const links = [...TITLES].map(([page, title]) =>
+    a({ href: href(page), "aria-current": page === current && "page" }, title)
   );
   const signOut = () => {
     session.end();
     location.reload();
   };
+  const icon = img({ src: "static/icon.svg", alt: "", width: 22, height: 22 });
   return header(
     null,
-    span(
-      { class: "brand" },
-      img({ src: "static/icon.svg", alt: "", width: 22, height: 22 }),
-      "dkv",
-    ),
+    span({ class: "brand" }, icon, "dkv"),
     current !== null && nav({ "aria-label": "Pages" }, links),
     div(
       { class: "who" },
@@ -216,42 +199,30 @@ function topBar(current: string | null, nodeId: string): VNode {
 function SignIn(
   { refusal, notReady }: { refusal: Error; notReady: string },
 ): VNode {
-  const [problem, setProblem] = useState(
+  const { handler, alert } = useAttempt(
     session.user && "Your login has ended.",
   );
-  const onSubmit = async (event: Event) => {
-    event.preventDefault();
-    const fields = new FormData(event.target as HTMLFormElement);
+  const onSubmit = handler(async ({ target }) => {
+    const fields = new FormData(target as HTMLFormElement);
     const user = String(fields.get("user"));
     const password = String(fields.get("password"));
-    try {
-      const { token } = await call(USERS_METHODS.LogIn, { user, password });
-      session.begin(user, token);
-      // Nothing of the previous user stays in memory.
-      location.reload();
-    } catch (error) {
-      setProblem(
-        (hasCode(error, "AUTH_DISABLED") ? refusal : error as Error).message,
+    const { token } = await call(USERS_METHODS.LogIn, { user, password })
+      .catch((error) =>
+        Promise.reject(hasCode(error, "AUTH_DISABLED") ? refusal : error)
       );
-    }
-  };
+    session.begin(user, token);
+    // Nothing of the previous user stays in memory.
+    location.reload();
+  });
+  const user = { name: "user", required: true, autocomplete: "username" };
+  const password = { name: "password", autocomplete: "current-password" };
   return form(
     { class: "card sign-in", onSubmit },
     h1(null, "Sign in"),
     notReady && p({ class: "banner" }, `This node is not ready: ${notReady}.`),
-    labeled(
-      "User",
-      input({ name: "user", required: true, autocomplete: "username" }),
-    ),
-    labeled(
-      "Password",
-      input({
-        name: "password",
-        type: "password",
-        autocomplete: "current-password",
-      }),
-    ),
-    problem && problemLine(problem),
+    labeled("User", input(user)),
+    labeled("Password", input({ ...password, type: "password" })),
+    alert,
     button({ class: "primary" }, "Sign in"),
   );
 }

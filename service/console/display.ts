@@ -1,9 +1,10 @@
 /**
- * Keys, values and commands as text.
+ * How the pages show keys, values and commands, and how people enter keys.
  *
  * @module
  */
 
+import type { VNode } from "preact";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { keyText as partsText } from "../../proto/formats/denokv_key.ts";
 import {
@@ -17,8 +18,10 @@ import { parseEntryKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvParts } from "../../proto/formats/folder.ts";
 import type { Entry } from "../../proto/generated/console.ts";
 import type { Bytes } from "./api.ts";
+import { currentPlace, href, hrefWith } from "./location.ts";
 import { durationText } from "./units.ts";
 import { v8Text } from "./v8_text.ts";
+import { labeled, tags } from "./view.ts";
 
 const KEY_CHARACTERS_MAX = 300;
 const PREVIEW_CHARACTERS_MAX = 100;
@@ -59,6 +62,33 @@ export function keyText(key: Bytes, folder: Bytes = ""): string {
   return shortened(text, KEY_CHARACTERS_MAX);
 }
 
+/** {@linkcode keyText} as an element. With a URL, it is a link. */
+export function keyView(key: Bytes, href?: string): VNode {
+  const text = tags.code(null, keyText(key));
+  return href === undefined ? text : tags.a({ href }, text);
+}
+
+/** A field for the key or prefix in a parameter of the URL. Enter applies it, and drops the other parameters by default. */
+export function keyField(
+  name: string,
+  parameter: string,
+  { hint = "", keepsOthers = false } = {},
+): VNode {
+  const { page, parameters } = currentPlace();
+  const shown = keyText(parameters[parameter] ?? "");
+  const onSubmit = (event: Event) => {
+    event.preventDefault();
+    const { value } = (event.target as Element).querySelector("input")!;
+    const entered = { [parameter]: keyOf(value) };
+    // The text of a binary key isn't that key.
+    if (value === shown) return;
+    location.assign(keepsOthers ? hrefWith(entered) : href(page, entered));
+  };
+  const field = { key: shown, defaultValue: shown, placeholder: hint };
+  const input = tags.input({ ...field, spellcheck: false });
+  return tags.form({ class: "field", onSubmit }, labeled(name, input));
+}
+
 /** Formats a key or prefix as a command-line argument. Returns the placeholder `KEY` for a binary or very long key. */
 export function keyWord(key: Bytes): string {
   const text = keyText(key);
@@ -79,9 +109,9 @@ export function denoKvText(
     return `KvU64 ${toDenoKvNumber(stored)?.value}n`;
   }
   const { data } = stored;
-  return `Uint8Array(${data.length}) [ ${data.subarray(0, 100).join(", ")}${
-    data.length > 100 ? ", …" : ""
-  } ]`;
+  const more = data.length > 100 ? ", …" : "";
+  const bytes = data.subarray(0, 100).join(", ");
+  return `Uint8Array(${data.length}) [ ${bytes}${more} ]`;
 }
 
 /** The beginning of a value in one line. */
@@ -100,31 +130,32 @@ export function expiryText(lease: bigint): string {
   return lease === 0n ? "" : "lease";
 }
 
-/** A command for a shell. Words that are false are left out. */
+/** Words for a shell. */
+export function quoted(words: readonly string[]): string {
+  return words.map((word) =>
+    /^[\w./:@=,+-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+  ).join(" ");
+}
+
+/**
+ * A `dkv` command. An option that is false is left out, and an option that is true has no value. The option
+ * `database` may name a shard. Pass it even for `default`: a user may have another home.
+ */
 export function commandText(
-  ...words: (string | false | readonly (string | false)[])[]
-): string {
-  const quoted = words.flat().flatMap((word) =>
-    word === false
-      ? []
-      : /^[\w./:@=,+-]+$/.test(word)
-      ? word
-      : `'${word.replaceAll("'", "'\\''")}'`
-  );
-  return ["dkv", ...quoted].join(" ");
-}
-
-/** The option for a database, or for a shard's database. Even `default` needs it: a user may have another home. */
-export function databaseOption(shard: string): string[] {
-  return ["--database", shard.split("#")[0]!];
-}
-
-/** Arguments and options in the order in which the command line can tell them apart. */
-export function withOptions(
+  name: string,
   operands: readonly string[],
-  options: readonly string[],
-): string[] {
-  return operands.some((one) => one.startsWith("-"))
-    ? [...options, "--", ...operands]
-    : [...operands, ...options];
+  options: Readonly<Record<string, string | boolean>> = {},
+): string {
+  const flags = Object.entries(options).flatMap(([name, given]) => {
+    if (typeof given === "boolean") return given ? `--${name}` : [];
+    const value = name === "database" ? databaseOf(given) : given;
+    return /^[^-]/.test(value) ? [`--${name}`, value] : `--${name}=${value}`;
+  });
+  const isAmbiguous = operands.some((one) => one.startsWith("-"));
+  const words = isAmbiguous ? [flags, "--", operands] : [operands, flags];
+  return `dkv ${name} ${quoted(words.flat())}`;
+}
+
+export function databaseOf(shard: string): string {
+  return shard.split("#")[0]!;
 }

@@ -28,11 +28,8 @@ export function editable(value: string): Editable {
   if (!/[^\P{Cc}\n\t]/u.test(shown) && decode(shown) === value) {
     return { form: "text", text: shown, decode };
   }
-  return {
-    form: "hex",
-    text: rowsOf(value).map(hexOf).join("\n"),
-    decode: parseHex,
-  };
+  const hex = rowsOf(value).map(hexOf).join("\n");
+  return { form: "hex", text: hex, decode: parseHex };
 }
 
 function parseHex(text: string): string {
@@ -92,11 +89,8 @@ export function indentedJson(text: string): string | null {
     (token) => {
       if (token === "{" || token === "[") return depth++, token + newLine();
       if (token === "}" || token === "]") return depth--, newLine() + token;
-      return token === ","
-        ? `,${newLine()}`
-        : token === ":"
-        ? ": "
-        : token.trim();
+      if (token === ",") return token + newLine();
+      return token === ":" ? ": " : token.trim();
     },
   );
 }
@@ -106,9 +100,9 @@ export type DiffLine = readonly [mark: " " | "-" | "+", text: string];
 /** Above this product of the numbers of lines, all lines between the first and last change count as changed. */
 const DIFF_CELLS_MAX = 250_000;
 
-/** The lines of both texts, by their longest common subsequence. */
-export function diffLines(before: string, after: string): DiffLine[] {
-  const [a, b] = [before.split("\n"), after.split("\n")];
+/** The lines of both texts, by their longest common subsequence. A missing text has no lines. */
+export function diffLines(before?: string, after?: string): DiffLine[] {
+  const [a, b] = [before?.split("\n") ?? [], after?.split("\n") ?? []];
   const head: DiffLine[] = [];
   const tail: DiffLine[] = [];
   while (a.length > 0 && a.at(-1) === b.at(-1)) {

@@ -29,12 +29,12 @@ import {
 } from "./api.ts";
 import {
   commandText,
-  databaseOption,
-  keyOf,
+  databaseOf,
+  keyField,
   keyText,
+  keyView,
   keyWord,
   preview,
-  withOptions,
 } from "./display.ts";
 import { type Ends, Timeline } from "./timeline.ts";
 import { timeText } from "./units.ts";
@@ -43,19 +43,24 @@ import { ValueDiff, ValueView } from "./value.ts";
 import {
   badge,
   card,
+  cardOf,
+  columns,
   empty,
-  entryField,
   grid,
   type Loaded,
   note,
   type PageProps,
   quietButton,
   tags,
+  useAttempt,
+  useCall,
   useLoad,
   when,
 } from "./view.ts";
 
-const { a, button, code, details, div, p, section, span, summary } = tags;
+const { a, button, code, details, div, section, span, summary } = tags;
+const { Diff, LastChange, Locate, Revert, Versions } = HISTORY_METHODS;
+const { List } = KEY_VALUE_METHODS;
 
 const PAGE_KEYS = 100;
 
@@ -85,14 +90,6 @@ interface Span extends Selection {
   readonly untilMs: number;
 }
 
-function locate(
-  shards: readonly string[],
-  timeMs: number,
-  signal: AbortSignal,
-) {
-  return callShards(HISTORY_METHODS.Locate, { timeMs }, { shards, signal });
-}
-
 export function History(
   { parameters, database }: PageProps,
 ): ComponentChildren {
@@ -100,7 +97,7 @@ export function History(
   const range = key === undefined ? folderRange(prefix) : keyRange(key);
   const shards = shardsOf(database, range);
   const bounds = useLoad(async (signal): Promise<Ends> => {
-    const all = await locate(shards, 0, signal);
+    const all = await callShards(Locate, { timeMs: 0 }, { shards, signal });
     return [Math.max(...all.map((one) => one.oldestMs)), all[0]!.nowMs];
   }, [range]);
   const [, nowMs = 0] = bounds.data ?? [];
@@ -119,13 +116,11 @@ export function History(
   }, [selection, nowMs, hasMoment]);
   const View = view === "state" ? State : Changes;
   const main = bounds.data && when(loaded, (span) => span && h(View, { span }));
+  const versions = key !== undefined &&
+    h(KeyVersions, { key, selected: key, shard: shards[0]! });
   return [
     controls(selection, { bounds, span: loaded.data }),
-    key === undefined ? main : div(
-      { class: "columns" },
-      h(Versions, { selected: key, shard: shards[0]! }),
-      main,
-    ),
+    versions ? columns(versions, main) : main,
   ];
 }
 
@@ -134,10 +129,10 @@ async function spanOf(
   signal: AbortSignal,
 ): Promise<Span> {
   const { shards, atMs, revision, untilMs } = selection;
-  const [from, to] = await Promise.all([
-    locate(shards, revision ? 0 : atMs, signal),
-    locate(shards, untilMs, signal),
-  ]);
+  const locate = (timeMs: number) =>
+    callShards(Locate, { timeMs }, { shards, signal });
+  const from = await locate(revision ? 0 : atMs);
+  const to = await locate(untilMs);
   const revisions = shards.map((database, at) => ({
     database,
     fromRevision: revision || from[at]!.revision,
@@ -157,10 +152,7 @@ async function stepBack(
 ): Promise<boolean> {
   const changes = await Promise.all(
     revisions.map(({ database, fromRevision: revision }) =>
-      call(HISTORY_METHODS.LastChange, { range, revision }, {
-        ...options,
-        database,
-      })
+      call(LastChange, { range, revision }, { ...options, database })
     ),
   );
   const { revision, timeMs } = changes.sort((a, b) => b.timeMs - a.timeMs)[0]!;
@@ -173,43 +165,30 @@ async function stepBack(
 }
 
 function EarlierButton({ span }: { span: Span | undefined }): VNode {
-  const [problem, setProblem] = useState("");
-  const onClick = () =>
-    span &&
-    stepBack(span).then(
-      (isFound) =>
-        setProblem(isFound ? "" : "The history has no earlier change."),
-      (error) => setProblem(error.message),
-    );
+  const { handler, alert } = useAttempt();
+  const onClick = handler(async () => {
+    if (span === undefined || await stepBack(span)) return;
+    throw new Error("The history has no earlier change.");
+  });
   return div(
     { class: "tools" },
     button({ onClick }, "One change earlier"),
-    p({ class: "note", role: "status" }, problem),
+    alert,
   );
 }
 
 function controls(
-  { key, prefix, atMs, untilMs, ...rest }: Selection,
+  { key, atMs, untilMs, ...rest }: Selection,
   { bounds, span }: { bounds: Loaded<Ends>; span: Span | undefined },
 ): VNode {
-  const none = { key: undefined, prefix: undefined, revision: undefined };
-  const go = (name: string) => (text: string) =>
-    location.assign(hrefWith({ ...none, at: undefined, [name]: keyOf(text) }));
+  const hint = key === undefined ? "all keys" : "";
+  const fields = [
+    keyField("Prefix", "prefix", { hint }),
+    keyField("Or one key", "key"),
+  ];
   return section(
     { class: "card", "aria-label": "Selection" },
-    div(
-      { class: "bar fields" },
-      entryField("Prefix", {
-        value: keyText(prefix),
-        hint: key === undefined ? "all keys" : "",
-        onEnter: go("prefix"),
-      }),
-      entryField("Or one key", {
-        value: keyText(key ?? ""),
-        hint: "",
-        onEnter: go("key"),
-      }),
-    ),
+    div({ class: "bar fields" }, fields),
     when(bounds, (whole) => [
       whole[0] > 0 &&
       h(Timeline, { ...rest, whole, picked: [atMs, untilMs || whole[1]] }),
@@ -221,11 +200,8 @@ function controls(
 function viewSwitch(current: "state" | undefined): VNode {
   const link = (text: string, view: typeof current) =>
     a({ href: hrefWith({ view }), "aria-current": view === current }, text);
-  return div(
-    { class: "switch" },
-    link("Changes", undefined),
-    link("As it was", "state"),
-  );
+  const links = [link("Changes", undefined), link("As it was", "state")];
+  return div({ class: "switch" }, links);
 }
 
 /** The fields of a request besides its keys and revisions, and the signal of the call. */
@@ -256,7 +232,7 @@ function Changes({ span }: { span: Span }): VNode {
   const inputs = [span.range, span.revisions];
   const list = useLoad(async (signal) => {
     const all: Difference[] = [];
-    for await (const page of pagesOf(HISTORY_METHODS.Diff, { span, signal })) {
+    for await (const page of pagesOf(Diff, { span, signal })) {
       if (all.push(...page.differences) >= limit) break;
     }
     return all;
@@ -273,41 +249,32 @@ function Changes({ span }: { span: Span }): VNode {
     viewSwitch(undefined),
     total > 0 && actionButton("Revert", revertAction(span), "primary"),
   ];
-  return card(
-    `Changes since ${fromText(span)}`,
-    tools,
-    when({ ...list, error: list.error ?? error }, (all) => {
-      if (all.length === 0) {
-        return empty("Nothing differs between these moments.");
-      }
-      return [
-        counts && span.key === undefined &&
-        note(
-          Object.entries(counts).map(([name, count]) =>
-            `${formatCount(count)} ${name}`
-          ).join(", "),
-        ),
-        all.map((one, at) =>
-          h(DifferenceRow, {
-            ...one,
-            key: (one.from ?? one.to)!.key,
-            isOpen: at === 0,
-          })
-        ),
-        total > all.length &&
-        quietButton("Show more", () => setLimit(all.length + PAGE_KEYS)),
-      ];
-    }),
-  );
+  const title = `Changes since ${fromText(span)}`;
+  const loaded = { ...list, error: list.error ?? error };
+  return cardOf({ title, tools }, loaded, (all) => {
+    if (all.length === 0) {
+      return empty("Nothing differs between these moments.");
+    }
+    const sums = Object.entries(counts ?? {})
+      .map(([name, count]) => `${formatCount(count)} ${name}`);
+    return [
+      span.key === undefined && note(sums.join(", ")),
+      all.map((one, at) => {
+        const { key } = (one.from ?? one.to)!;
+        return h(DifferenceRow, { ...one, key, isOpen: at === 0 });
+      }),
+      total > all.length &&
+      quietButton("Show more", () => setLimit(all.length + PAGE_KEYS)),
+    ];
+  });
 }
 
 async function countChanges(span: Span, signal: AbortSignal) {
   const sums = { created: 0, changed: 0, deleted: 0 };
-  const paging = { span, signal, countOnly: true };
-  for await (const page of pagesOf(HISTORY_METHODS.Diff, paging)) {
-    for (const name of ["created", "changed", "deleted"] as const) {
-      sums[name] += page[name];
-    }
+  for await (const page of pagesOf(Diff, { span, signal, countOnly: true })) {
+    sums.created += page.created;
+    sums.changed += page.changed;
+    sums.deleted += page.deleted;
   }
   return sums;
 }
@@ -317,22 +284,19 @@ function DifferenceRow(
 ): VNode {
   const [open, setOpen] = useState(isOpen);
   const entry = (to ?? from)!;
+  const kind = from && to
+    ? badge("changed", "warn")
+    : badge(to ? "created" : "deleted", to ? "good" : "bad");
+  const text = mayRevert
+    ? preview(entry)
+    : "can't be reverted: it has a lease or an ended TTL, or is too large";
   return details(
     { open, onToggle: (event) => setOpen(event.currentTarget.open) },
     summary(
       null,
-      from === null
-        ? badge("created", "good")
-        : to === null
-        ? badge("deleted", "bad")
-        : badge("changed", "warn"),
-      code(null, keyText(entry.key)),
-      span(
-        { class: "note preview" },
-        mayRevert
-          ? preview(entry)
-          : "can't be reverted: it has a lease or an ended TTL, or is too large",
-      ),
+      kind,
+      keyView(entry.key),
+      span({ class: "note preview" }, text),
     ),
     open && h(ValueDiff, { from, to }),
   );
@@ -340,21 +304,21 @@ function DifferenceRow(
 
 function revertAction(span: Span): Action {
   const { key, prefix, shards, atMs, revision, untilMs } = span;
-  const words = withOptions(key === undefined ? [] : [keyWord(key)], [
-    ...key === undefined ? [`--prefix=${keyWord(prefix)}`] : [],
-    ...revision
-      ? ["--revision", String(revision)]
-      : ["--at", new Date(atMs).toJSON()],
-    ...["--until", new Date(untilMs).toJSON()],
-    ...databaseOption(shards[0]!),
-  ]);
+  const operands = key === undefined ? [] : [keyWord(key)];
+  const options = {
+    prefix: key === undefined && keyWord(prefix),
+    revision: revision > 0 && String(revision),
+    at: revision === 0 && new Date(atMs).toJSON(),
+    until: new Date(untilMs).toJSON(),
+    database: shards[0]!,
+  };
   return {
     title: `Revert to ${fromText(span)}`,
     verb: "Revert",
     about: h(RevertPreview, { span }),
     isDestructive: true,
     ...span.range.start === "" && { confirmation: "all" },
-    command: () => commandText("revert", words),
+    command: () => commandText("revert", operands, options),
     run: (_, { signal, report }) => revert({ span, signal }, report),
   };
 }
@@ -371,7 +335,7 @@ function RevertPreview({ span }: { span: Span }): ComponentChildren {
     ? `the keys that start with ${keyText(prefix)}`
     : "all keys";
   const keys = key === undefined ? folder : keyText(key);
-  return `For ${keys} in ${shards[0]!.split("#")[0]}: ${text}`;
+  return `For ${keys} in ${databaseOf(shards[0]!)}: ${text}`;
 }
 
 /** Reverts all pages, or only tries that. Returns the outcome in words. */
@@ -380,7 +344,7 @@ async function revert(
   report: (progress: string) => void,
 ): Promise<string> {
   let [reverted, conflicts, skipped] = [0, 0, 0];
-  for await (const page of pagesOf(HISTORY_METHODS.Revert, paging)) {
+  for await (const page of pagesOf(Revert, paging)) {
     reverted += page.reverted;
     conflicts += page.conflicts;
     skipped += page.skipped;
@@ -399,86 +363,56 @@ function State({ span }: { span: Span }): VNode {
   const loaded = useLoad(async (signal) => {
     const { range, revisions } = span;
     const query = { range, limit: limit + 1, keysOnly: span.key === undefined };
-    const lists = await Promise.all(
-      revisions.map(({ database, fromRevision: revision }) =>
-        Array.fromAsync(
-          stream(KEY_VALUE_METHODS.List, { ...query, revision }, {
-            database,
-            signal,
-          }),
-          (page) => page.entries,
-        )
-      ),
-    );
-    return lists.flat(2).sort((a, b) => a.key < b.key ? -1 : 1);
+    const lists = revisions.map(({ database, fromRevision: revision }) => {
+      const pages = stream(List, { ...query, revision }, { database, signal });
+      return Array.fromAsync(pages, (page) => page.entries);
+    });
+    const entries = (await Promise.all(lists)).flat(2);
+    return entries.sort((a, b) => a.key < b.key ? -1 : 1);
   }, [span.range, span.revisions, limit]);
-  return card(
-    `As it was at ${fromText(span)}`,
-    viewSwitch("state"),
-    when(loaded, (all) => {
-      if (all.length === 0) {
-        return empty(
-          span.key === undefined
-            ? "There were no such keys."
-            : "The key didn't exist.",
-        );
-      }
-      if (span.key !== undefined) return h(ValueView, { entry: all[0]! });
-      const rows = all.slice(0, limit).map(({ key, version, modRevision }) => [
-        a(
-          { href: hrefWith({ key, prefix: undefined }) },
-          code(null, keyText(key)),
-        ),
-        formatCount(version),
-        modRevision,
-      ]);
-      return [
-        grid(["Key", "#Version", "#Revision"], rows),
-        all.length > limit &&
-        quietButton("Show more", () => setLimit(limit + PAGE_KEYS)),
-      ];
-    }),
-  );
+  const title = `As it was at ${fromText(span)}`;
+  return cardOf({ title, tools: viewSwitch("state") }, loaded, (all) => {
+    if (span.key !== undefined) {
+      const [entry] = all;
+      return entry ? h(ValueView, { entry }) : empty("The key didn't exist.");
+    }
+    const rows = all.slice(0, limit).map(({ key, version, modRevision }) => {
+      const link = keyView(key, hrefWith({ key, prefix: undefined }));
+      return [link, formatCount(version), modRevision];
+    });
+    const none = "There were no such keys.";
+    return [
+      grid(["Key", "#Version", "#Revision"], rows, { none }),
+      all.length > limit &&
+      quietButton("Show more", () => setLimit(limit + PAGE_KEYS)),
+    ];
+  });
 }
 
-function Versions(
+function KeyVersions(
   { selected: key, shard: database }: { selected: Bytes; shard: string },
 ): VNode {
-  const [first, setFirst] = useState({ key, revision: 0 });
-  const revision = first.key === key ? first.revision : 0;
-  const loaded = useLoad(
-    (signal) =>
-      call(HISTORY_METHODS.Versions, { key, revision }, { database, signal }),
-    [key, revision],
-  );
+  const [revision, showFrom] = useState(0);
+  const loaded = useCall(Versions, { key, revision }, { database });
   const tools = a(
     { class: "button", href: href("keys", { key }) },
     "Current value",
   );
-  return card(
-    "Versions",
-    tools,
-    when(loaded, ({ versions, more }) => {
-      if (versions.length === 0) return empty("The history has no such key.");
-      const rows = versions.map(({ revision, timeMs, entry }) => [
-        a({
-          href: hrefWith({
-            revision: String(revision),
-            at: timeMs ? String(timeMs) : undefined,
-          }),
-        }, revision),
-        timeMs ? timeText(timeMs) : "earlier",
-        entry
-          ? code({ class: "preview" }, preview(entry))
-          : badge("deleted", "bad"),
-      ]);
-      const page = (text: string, revision: number) =>
-        quietButton(text, () => setFirst({ key, revision }));
+  return cardOf({ title: "Versions", tools }, loaded, ({ versions, more }) => {
+    const rows = versions.map(({ revision, timeMs, entry }) => {
+      const at = timeMs ? String(timeMs) : undefined;
       return [
-        grid(["Revision", "Time", "Value"], rows),
-        revision > 0 && page("Newest", 0),
-        more && page("Older", versions.at(-1)!.revision - 1),
+        a({ href: hrefWith({ revision: String(revision), at }) }, revision),
+        timeMs ? timeText(timeMs) : "earlier",
+        entry ? code(null, preview(entry)) : badge("deleted", "bad"),
       ];
-    }),
-  );
+    });
+    const none = "The history has no such key.";
+    return [
+      grid(["Revision", "Time", "Value"], rows, { none }),
+      revision > 0 && quietButton("Newest", () => showFrom(0)),
+      more &&
+      quietButton("Older", () => showFrom(versions.at(-1)!.revision - 1)),
+    ];
+  });
 }

@@ -18,6 +18,7 @@ import {
   type Database,
   type Entry,
   KEY_VALUE_METHODS,
+  type Range,
   type TreeNode,
   USERS_METHODS,
 } from "../../proto/generated/console.ts";
@@ -29,19 +30,21 @@ import {
   inTurn,
   keyRange,
   session,
+  type ShardOptions,
   shardsOf,
   writeIf,
 } from "./api.ts";
 import {
   bytesOf,
   commandText,
-  databaseOption,
+  databaseOf,
   expiryText,
+  keyField,
   keyOf,
   keyText,
+  keyView,
   keyWord,
   lineOf,
-  withOptions,
 } from "./display.ts";
 import { sizeText } from "./units.ts";
 import { href, hrefWith } from "./location.ts";
@@ -49,8 +52,8 @@ import { EDITED_BYTES_MAX, ValueEditor, ValueView } from "./value.ts";
 import {
   badge,
   card,
+  cardOf,
   empty,
-  entryField,
   focus,
   type Loaded,
   note,
@@ -62,6 +65,7 @@ import {
 } from "./view.ts";
 
 const { a, button, code, dd, div, dl, dt, li, p, section, span, ul } = tags;
+const { Browse, Count, Delete, Get, List } = KEY_VALUE_METHODS;
 
 interface Query {
   readonly prefix: Bytes;
@@ -80,7 +84,7 @@ function idOf({ isFolder, key }: TreeNode): string {
 }
 
 /** One page of a level of the tree, from all shards. `next` is empty after the last page. */
-export async function browse(
+async function browse(
   { database, isStale }: Pick<PageProps, "database" | "isStale">,
   query: Query,
   signal: AbortSignal,
@@ -90,9 +94,7 @@ export async function browse(
       let page = { nodes: [] as readonly TreeNode[], next: query.start ?? "" };
       do {
         const request = { ...query, start: page.next, serializable: isStale };
-        page = await inTurn(() =>
-          call(KEY_VALUE_METHODS.Browse, request, { database, signal })
-        );
+        page = await inTurn(() => call(Browse, request, { database, signal }));
       } while (page.nodes.length === 0 && page.next !== "");
       return page;
     }),
@@ -114,9 +116,8 @@ async function permitted(
   { name }: Database,
   signal: AbortSignal,
 ): Promise<TreeNode[]> {
-  const { roles } = await call(USERS_METHODS.ListUsers, {
-    user: session.user,
-  }, { signal });
+  const { user } = session;
+  const { roles } = await call(USERS_METHODS.ListUsers, { user }, { signal });
   const ranges = roles.flatMap(({ permissions }) => permissions)
     .filter(({ access, database }) =>
       access !== "write" && (database || "default") === name
@@ -132,34 +133,23 @@ async function permitted(
 
 export function Keys(props: PageProps): ComponentChildren {
   const { prefix = "", search = "", key, folder } = props.parameters;
-  const go = (name: string) => (text: string) =>
-    location.assign(hrefWith({ [name]: keyOf(text) }));
+  const keepsOthers = true;
+  const fields = [
+    keyField("Prefix", "prefix", { hint: "all keys", keepsOthers }),
+    keyField("Search", "search", { hint: "part of a key", keepsOthers }),
+    actionButton(
+      "New key",
+      createAction(props.database, folder ?? prefix),
+      "primary",
+    ),
+  ];
+  const top = h(Level, { ...props, prefix, search, isTop: true });
   return div(
     { class: "columns browser" },
     section(
       { class: "card", "aria-label": "Tree" },
-      div(
-        { class: "bar fields" },
-        entryField("Prefix", {
-          value: keyText(prefix),
-          hint: "all keys",
-          onEnter: go("prefix"),
-        }),
-        entryField("Search", {
-          value: lineOf(search),
-          hint: "part of a key",
-          onEnter: go("search"),
-        }),
-        actionButton(
-          "New key",
-          createAction(props.database, folder ?? prefix),
-          "primary",
-        ),
-      ),
-      div(
-        { class: "tree" },
-        ul(null, h(Level, { ...props, prefix, search, isTop: true })),
-      ),
+      div({ class: "bar fields" }, fields),
+      div({ class: "tree" }, ul(null, top)),
     ),
     key !== undefined
       ? h(KeyPanel, { ...props, key, selected: key })
@@ -176,27 +166,18 @@ type LevelProps = PageProps & Query & { readonly isTop?: boolean };
 
 /** One page of the children of a folder, and the next pages once the user asks for them. */
 function Level(props: LevelProps): ComponentChildren {
-  const { prefix, search = "", start = "", isTop = false, database, isStale } =
-    props;
+  const { prefix, search = "", start = "", isTop, database, isStale } = props;
   const id = JSON.stringify([prefix, search]);
   const [extended, extend] = useState("");
-  const page = useLoad(
-    async (signal) => {
-      try {
-        return await browse(props, { prefix, search, start }, signal);
-      } catch (error) {
-        if (
-          !hasCode(error, "PERMISSION_DENIED") || prefix + search !== "" ||
-          session.user === ""
-        ) throw error;
-        const nodes = await permitted(database, signal);
-        if (nodes.length === 0) throw error;
-        return { nodes, next: "" };
-      }
-    },
-    [id, start, isStale],
-    search === "" ? POLL : SEARCH_POLL,
-  );
+  const load = (signal: AbortSignal) =>
+    browse(props, { prefix, search, start }, signal).catch(async (error) => {
+      const isForbiddenTop = hasCode(error, "PERMISSION_DENIED") &&
+        prefix + search === "" && session.user !== "";
+      const nodes = isForbiddenTop ? await permitted(database, signal) : [];
+      if (nodes.length === 0) throw error;
+      return { nodes, next: "" };
+    });
+  const page = useLoad(load, [id, start, isStale], search ? SEARCH_POLL : POLL);
   if (page.error || !page.data) return li(null, when(page, () => null));
   const { nodes, next } = page.data;
   if (nodes.length === 0 && next === "") {
@@ -207,15 +188,9 @@ function Level(props: LevelProps): ComponentChildren {
       : "This database has no keys yet.";
     return li(null, empty(text));
   }
+  const parent = isTop ? "" : prefix;
   return [
-    nodes.map((node) =>
-      h(Branch, {
-        ...props,
-        key: idOf(node),
-        node,
-        parent: isTop ? "" : prefix,
-      })
-    ),
+    nodes.map((node) => h(Branch, { ...props, key: idOf(node), node, parent })),
     next !== "" &&
     (extended === id
       ? h(Level, { ...props, start: next })
@@ -232,37 +207,23 @@ function Branch(
   );
   const name = keyText(node.key, parent) || "(this prefix)";
   const expiry = expiryText(node.lease);
+  const kind = node.isFolder ? "folder" : "key";
+  const count = node.isFolder && node.keys > 0 && counted(node.keys, "key");
+  const size = `${node.isEstimate ? "~" : ""}${sizeText(node.bytes)}`;
   const row = a(
     {
-      href: hrefWith({
-        key: undefined,
-        folder: undefined,
-        [node.isFolder ? "folder" : "key"]: node.key,
-      }),
-      "aria-current": node.key === (node.isFolder ? folder : key),
+      href: hrefWith({ key: undefined, folder: undefined, [kind]: node.key }),
+      "aria-current": node.key === props.parameters[kind],
       ...node.isFolder &&
         { "aria-expanded": isOpen, onClick: () => setOpen(!isOpen) },
     },
     code(null, name),
     expiry && badge(expiry),
-    span(
-      { class: "note count" },
-      node.isFolder && node.keys > 0 && counted(node.keys, "key"),
-    ),
-    span(
-      { class: "note size" },
-      node.keys > 0 && `${node.isEstimate ? "~" : ""}${sizeText(node.bytes)}`,
-    ),
+    span({ class: "note count" }, count),
+    span({ class: "note size" }, node.keys > 0 && size),
   );
-  return li(
-    null,
-    row,
-    isOpen &&
-      ul(
-        null,
-        h(Level, { ...props, prefix: node.key, start: "", isTop: false }),
-      ),
-  );
+  const below = { ...props, prefix: node.key, start: "", isTop: false };
+  return li(null, row, isOpen && ul(null, h(Level, below)));
 }
 
 /** Follows a key; null while it doesn't exist. A value may have megabytes, so it is loaded only after a change. */
@@ -276,11 +237,11 @@ function useEntry(
     if (last.current !== null) {
       const { value, modRevision } = last.current;
       const list = { range: keyRange(key), keysOnly: true, serializable };
-      const [now] = (await call(KEY_VALUE_METHODS.List, list, options)).entries;
+      const [now] = (await call(List, list, options)).entries;
       if (now?.modRevision === modRevision) return { ...now, value };
     }
     const get = { key, serializable };
-    const { entry } = await call(KEY_VALUE_METHODS.Get, get, options);
+    const { entry } = await call(Get, get, options);
     return last.current = entry;
   };
   return useLoad(load, [database], POLL);
@@ -295,12 +256,9 @@ function KeyPanel(
   const loaded = useEntry(key, { database: shard, serializable: isStale });
   const entry = loaded.data;
   const isLarge = (entry?.value.length ?? 0) > EDITED_BYTES_MAX;
+  const ref = edited === false ? focus : null;
   const tools = [
-    entry && !isLarge &&
-    button({
-      onClick: () => edit(entry),
-      ref: edited === false ? focus : null,
-    }, "Edit"),
+    entry && !isLarge && button({ onClick: () => edit(entry), ref }, "Edit"),
     a({ class: "button", href: href("history", { key }) }, "History"),
     entry && [
       actionButton("TTL", expireAction(entry, shard), ""),
@@ -308,80 +266,58 @@ function KeyPanel(
       actionButton("Delete", deleteKeyAction(entry, shard), ""),
     ],
   ];
-  const title = code(null, keyText(key));
+  const title = keyView(key);
+  const onClose = () => edit(false);
   if (edited) {
-    return card(
-      title,
-      null,
-      h(ValueEditor, { entry: edited, shard, onClose: () => edit(false) }),
-    );
+    return card(title, null, h(ValueEditor, { entry: edited, shard, onClose }));
   }
-  return card(
-    title,
-    tools,
-    when(loaded, (entry) => {
-      if (entry === null) {
-        return empty("This key doesn't exist. Its history may still have it.");
-      }
-      const facts = {
-        Size: sizeText(entry.value.length),
-        Version: formatCount(entry.version),
-        Revision: String(entry.modRevision),
-        Expiry:
-          expiryText(entry.lease).replace(/^lease$/, `lease ${entry.lease}`) ||
-          "never",
-      };
-      return [
-        dl(
-          { class: "facts" },
-          Object.entries(facts).map(([name, text]) =>
-            div(null, dt(null, name), dd(null, text))
-          ),
-        ),
-        h(ValueView, { entry }),
-        isLarge &&
-        note("To change a value of this size, use dkv put --file."),
-      ];
-    }),
-  );
+  return cardOf({ title, tools }, loaded, (entry) => {
+    if (entry === null) {
+      return empty("This key doesn't exist. Its history may still have it.");
+    }
+    const expiry = expiryText(entry.lease) || "never";
+    const facts = Object.entries({
+      Size: sizeText(entry.value.length),
+      Version: formatCount(entry.version),
+      Revision: String(entry.modRevision),
+      Expiry: expiry === "lease" ? `lease ${entry.lease}` : expiry,
+    }).map(([name, text]) => div(null, dt(null, name), dd(null, text)));
+    return [
+      dl({ class: "facts" }, facts),
+      h(ValueView, { entry }),
+      isLarge && note("To change a value of this size, use dkv put --file."),
+    ];
+  });
 }
 
 async function countKeys(
-  prefix: Bytes,
-  { database, isStale, signal }: Pick<PageProps, "database" | "isStale"> & {
-    signal: AbortSignal;
+  range: Range,
+  { serializable = false, ...options }: ShardOptions & {
+    serializable?: boolean;
   },
 ): Promise<number> {
-  const range = folderRange(prefix);
-  const request = { range, serializable: isStale };
-  const options = { shards: shardsOf(database, range), signal };
-  const counts = await callShards(KEY_VALUE_METHODS.Count, request, options);
+  const request = { range, serializable };
+  const counts = await callShards(Count, request, options);
   return counts.reduce((sum, { count }) => sum + count, 0);
 }
 
 function FolderPanel(
   { database, isStale, selected: prefix }: PageProps & { selected: Bytes },
 ): VNode {
-  const loaded = useLoad(
-    (signal) => countKeys(prefix, { database, isStale, signal }),
-    [prefix, isStale],
-    POLL,
-  );
+  const range = folderRange(prefix);
+  const shards = shardsOf(database, range);
+  const load = (signal: AbortSignal) =>
+    countKeys(range, { shards, serializable: isStale, signal });
+  const loaded = useLoad(load, [prefix, isStale], POLL);
+  const { data: keys = 0 } = loaded;
   const tools = [
     a({ class: "button", href: href("history", { prefix }) }, "History"),
     a({ class: "button", href: href("live", { prefix }) }, "Live"),
-    !!loaded.data &&
-    actionButton(
-      "Delete",
-      deleteFolderAction(prefix, { database, keys: loaded.data }),
-      "",
-    ),
+    keys > 0 &&
+    actionButton("Delete", deleteFolderAction(prefix, { shards, keys }), ""),
   ];
-  return card(
-    code(null, keyText(prefix)),
-    tools,
-    when(loaded, (keys) => empty(`This folder has ${counted(keys, "key")}.`)),
-  );
+  const text = `This folder has ${counted(keys, "key")}.`;
+  return cardOf({ title: keyView(prefix), tools }, loaded, () => empty(text));
 }
 
 const TTL: Question = {
@@ -404,29 +340,20 @@ function createAction(database: Database, prefix: Bytes): Action {
       { name: "Value", kind: "lines", isOptional: true },
       TTL,
     ],
-    command: (answer) => {
-      const seconds = answer(TTL.name);
-      const options = [
-        ...seconds ? ["--ttl", `${seconds}s`] : [],
-        ...databaseOption(database.name),
-      ];
-      const operands = answer("Key")
-        ? [answer("Key"), answer("Value")]
-        : ["KEY", "VALUE"];
-      return commandText("put", withOptions(operands, options));
-    },
+    command: (answer) =>
+      commandText("put", [answer("Key"), answer("Value")], {
+        ttl: answer(TTL.name) !== "" && `${answer(TTL.name)}s`,
+        database: database.name,
+      }),
     async run(answer) {
       const key = bytesOf(answer("Key"));
       const ttlMs = ttlMsOf(answer(TTL.name));
       const value = bytesOf(answer("Value"));
-      await writeIf(
-        [{ key, version: 0 }],
-        [{ type: "put", key, value, ttlMs }],
-        {
-          database: shardsOf(database, keyRange(key))[0]!,
-          refusal: "This key already exists. Select it to edit its value.",
-        },
-      );
+      const put = { type: "put", key, value, ttlMs } as const;
+      await writeIf([{ key, version: 0 }], [put], {
+        database: shardsOf(database, keyRange(key))[0]!,
+        refusal: "This key already exists. Select it to edit its value.",
+      });
       location.assign(hrefWith({ key, folder: undefined }));
     },
   };
@@ -443,7 +370,7 @@ function expireAction({ key, modRevision }: Entry, database: string): Action {
     questions: [TTL],
     command(answer) {
       const time = answer(TTL.name) ? `${answer(TTL.name)}s` : "never";
-      return keyCommand("expire", [keyWord(key), time], database);
+      return commandText("expire", [keyWord(key), time], { database });
     },
     run(answer) {
       const ttlMs = ttlMsOf(answer(TTL.name));
@@ -462,7 +389,7 @@ function renameAction({ key, modRevision }: Entry, database: string): Action {
     about: "The value keeps its TTL or lease.",
     questions: [{ name, value: keyWord(key) }],
     command: (answer) =>
-      keyCommand("rename", [keyWord(key), answer(name)], database),
+      commandText("rename", [keyWord(key), answer(name)], { database }),
     async run(answer) {
       const isDenoKv = denoKvParts(key).length > 0;
       const to = isDenoKv && keyOf(answer(name)) || bytesOf(answer(name));
@@ -477,18 +404,15 @@ function renameAction({ key, modRevision }: Entry, database: string): Action {
   };
 }
 
-function deleteKeyAction(
-  { key, modRevision }: Entry,
-  database: string,
-): Action {
+function deleteKeyAction(entry: Entry, database: string): Action {
+  const { key, modRevision } = entry;
+  const place = `the database ${databaseOf(database)}`;
   return {
     title: "Delete this key",
     verb: "Delete",
-    about: `This removes ${keyText(key)} from the database ${
-      database.split("#")[0]
-    }.`,
+    about: `This removes ${keyText(key)} from ${place}.`,
     isDestructive: true,
-    command: () => keyCommand("del", [keyWord(key)], database),
+    command: () => commandText("del", [keyWord(key)], { database }),
     run: () =>
       writeIf([{ key, modRevision }], [{ type: "delete", key }], {
         database,
@@ -497,57 +421,37 @@ function deleteKeyAction(
   };
 }
 
-function keyCommand(name: string, operands: string[], shard: string): string {
-  return commandText(name, withOptions(operands, databaseOption(shard)));
-}
-
 /** The nodes delete a large range in steps, which can take longer than their default timeout. */
 const DELETE_TIMEOUT_MS = 600_000;
 
 function deleteFolderAction(
   prefix: Bytes,
-  { database, keys }: { database: Database; keys: number },
+  { shards, keys }: { shards: readonly string[]; keys: number },
 ): Action {
   const range = folderRange(prefix);
-  const shards = shardsOf(database, range);
+  const database = databaseOf(shards[0]!);
+  const which = `all keys that start with ${keyText(prefix)}`;
   return {
     title: "Delete this folder",
     verb: `Delete ${counted(keys, "key")}`,
-    about: `This removes all keys that start with ${
-      keyText(prefix)
-    } from the database ${database.name}.`,
+    about: `This removes ${which} from the database ${database}.`,
     isDestructive: true,
     command: () =>
-      commandText(
-        "del",
-        `--prefix=${keyWord(prefix)}`,
-        databaseOption(database.name),
-      ),
+      commandText("del", [], { prefix: keyWord(prefix), database }),
     async run(_, { signal }) {
-      const now = await countKeys(prefix, { database, isStale: false, signal });
-      if (now > 2 * keys) {
-        throw new Error(
-          `Not deleted: the folder has grown to ${counted(now, "key")}.`,
-        );
-      }
-      const results = await callShards(KEY_VALUE_METHODS.Delete, { range }, {
-        shards,
-        timeoutMs: DELETE_TIMEOUT_MS,
-      });
+      const now = await countKeys(range, { shards, signal });
+      const refusal = `Not deleted: the folder has grown to ${
+        counted(now, "key")
+      }.`;
+      if (now > 2 * keys) throw new Error(refusal);
+      const options = { shards, timeoutMs: DELETE_TIMEOUT_MS };
+      const results = await callShards(Delete, { range }, options);
       const deleted = results.reduce((sum, { deleted }) => sum + deleted, 0);
-      const revision = shards.length === 1
-        ? String(results[0]!.revision - 1)
-        : undefined;
-      const link = a(
-        { href: href("history", { prefix, revision }) },
-        "the history",
-      );
-      return p(
-        null,
-        `${counted(deleted, "key")} deleted. You can bring them back from `,
-        link,
-        ".",
-      );
+      const before = String(results[0]!.revision - 1);
+      const place = { prefix, ...shards.length === 1 && { revision: before } };
+      const link = a({ href: href("history", place) }, "the history");
+      const text = `${counted(deleted, "key")} deleted.`;
+      return p(null, text, " You can bring them back from ", link, ".");
     },
   };
 }

@@ -14,25 +14,25 @@ import {
   type Range,
 } from "../../proto/generated/console.ts";
 import { inTurn, shardsOf, stream } from "./api.ts";
-import { keyOf, keyText, preview } from "./display.ts";
+import { keyField, keyText, keyView, preview } from "./display.ts";
 import { timeText } from "./units.ts";
 import { href } from "./location.ts";
 import { Messages, type Props, Queues, useList } from "./queues.ts";
 import {
   badge,
   card,
-  entryField,
+  cardOf,
+  columns,
   failure,
-  gridOr,
+  grid,
   isPassing,
   note,
   type PageProps,
   tags,
   useLoad,
-  when,
 } from "./view.ts";
 
-const { a, button, code, div } = tags;
+const { button, code, div } = tags;
 
 const CHANGES_MAX = 100;
 /** After more bytes from one shard in one round, the page skips changes: reading all would slow down the node. */
@@ -44,24 +44,12 @@ const SHARD_PAUSE_MS = 50;
 
 export function Live(props: PageProps): ComponentChildren {
   const { prefix = "", queue } = props.parameters;
-  const onEnter = (text: string) =>
-    location.assign(href("live", { prefix: keyOf(text) }));
+  const own = { ...props, prefix };
   return [
-    div(
-      { class: "card" },
-      entryField("Prefix", {
-        value: keyText(prefix),
-        hint: "all keys",
-        onEnter,
-      }),
-    ),
-    div(
-      { class: "columns" },
-      h(Locks, { ...props, prefix }),
-      h(Queues, { ...props, prefix }),
-    ),
+    div({ class: "card" }, keyField("Prefix", "prefix", { hint: "all keys" })),
+    columns(h(Locks, own), h(Queues, own)),
     queue !== undefined && h(Messages, { ...props, queue }),
-    h(Changes, { ...props, prefix, key: prefix }),
+    h(Changes, { ...own, key: prefix }),
   ];
 }
 
@@ -104,9 +92,8 @@ async function catchUp(
   const skip = () =>
     feed.hasSkipped = feed.cursors.delete(database) || feed.hasSkipped;
   let bytes = 0;
-  for await (
-    const { response } of stream(KEY_VALUE_METHODS.Watch, request, options)
-  ) {
+  const responses = stream(KEY_VALUE_METHODS.Watch, request, options);
+  for await (const { response } of responses) {
     if (response?.type === "confirmed") return;
     if (response?.type === "cancelled") {
       const error = errorOf(response.error!);
@@ -137,7 +124,7 @@ function rowOf({ kind, entry }: KeyEvent): ComponentChildren[] {
   return [
     timeText(Date.now()),
     modRevision,
-    a({ href: before }, code(null, keyText(key))),
+    keyView(key, before),
     kind === "put" ? code(null, preview(entry)) : badge("deleted", "bad"),
   ];
 }
@@ -151,39 +138,30 @@ function Changes({ database, prefix }: Props): VNode {
   const [isPaused, setPaused] = useState(false);
   const range = folderRange(prefix);
   const shards = shardsOf(database, range);
-  const { data, error } = useLoad(
-    async (signal) => {
-      // A shard that fails must not hold up the others.
-      const outcomes = await Promise.allSettled(
-        (isPaused ? [] : shards).map((database) =>
-          inTurn(() => catchUp(feed, { range, database, signal }))
-        ),
-      );
-      for (const one of outcomes) {
-        if (one.status === "rejected") throw one.reason;
-      }
-      return isPaused ? "Paused." : "Waiting for changes.";
-    },
-    [isPaused],
-    { everyMs: Math.max(PAUSE_MS_MIN, SHARD_PAUSE_MS * shards.length) },
-  );
+  const load = async (signal: AbortSignal) => {
+    if (isPaused) return "Paused.";
+    const rounds = shards.map((database) =>
+      inTurn(() => catchUp(feed, { range, database, signal }))
+    );
+    // A shard that fails must not end the round of the others.
+    await Promise.allSettled(rounds);
+    await Promise.all(rounds);
+    return "Waiting for changes.";
+  };
+  const everyMs = Math.max(PAUSE_MS_MIN, SHARD_PAUSE_MS * shards.length);
+  const { data = "Connecting…", error } = useLoad(load, [isPaused], {
+    everyMs,
+  });
+  const onClick = () => setPaused(!isPaused);
+  const skipped =
+    "Some changes may be missing. To see all, choose a longer prefix, or use dkv watch.";
   return card(
     "Changes",
-    button(
-      { onClick: () => setPaused(!isPaused) },
-      isPaused ? "Resume" : "Pause",
-    ),
+    button({ onClick }, isPaused ? "Resume" : "Pause"),
     error && failure(error),
-    feed.hasSkipped &&
-      note(
-        "Some changes may be missing. To see all, choose a longer prefix, or use dkv watch.",
-      ),
+    feed.hasSkipped && note(skipped),
     (!error || feed.changes.length > 0) &&
-      gridOr(
-        data ?? "Connecting…",
-        ["Seen", "Revision", "Key", "Value"],
-        feed.changes,
-      ),
+      grid(["Seen", "Revision", "Key", "Value"], feed.changes, { none: data }),
   );
 }
 
@@ -191,29 +169,21 @@ function Changes({ database, prefix }: Props): VNode {
 
 function Locks(props: Props): VNode {
   const loaded = useList(KEY_VALUE_METHODS.ListLocks, props);
-  return card(
-    "Locks and elections",
-    null,
-    when(loaded, (lists) => {
-      const rows = lists.flatMap(({ locks }) => locks).flatMap((
-        { name, candidates },
-      ) =>
-        candidates.map(({ lease, revision, holder }, at) => [
-          code(null, keyText(name)),
-          at === 0 ? badge("holds", "good") : badge("waits"),
-          holder === "" ? code(null, `lease ${lease}`) : keyText(holder),
-          revision,
-        ])
-      );
-      return [
-        gridOr(
-          "No lock is held.",
-          ["Name", "State", "Program", "#Revision"],
-          rows,
-        ),
-        lists.some(({ more }) => more) &&
-        note("This list is incomplete. Choose a longer prefix."),
-      ];
-    }),
-  );
+  return cardOf({ title: "Locks and elections" }, loaded, (lists) => {
+    const all = lists.flatMap(({ locks }) => locks);
+    const rows = all.flatMap(({ name, candidates }) =>
+      candidates.map(({ lease, revision, holder }, at) => [
+        keyView(name),
+        at === 0 ? badge("holds", "good") : badge("waits"),
+        holder === "" ? code(null, `lease ${lease}`) : keyText(holder),
+        revision,
+      ])
+    );
+    const none = "No lock is held.";
+    return [
+      grid(["Name", "State", "Program", "#Revision"], rows, { none }),
+      lists.some(({ more }) => more) &&
+      note("This list is incomplete. Choose a longer prefix."),
+    ];
+  });
 }

@@ -8,7 +8,7 @@
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useRef } from "preact/hooks";
 import { hasCode } from "../../base/errors.ts";
-import { formatCount } from "../../base/text.ts";
+import { formatCount, listed } from "../../base/text.ts";
 import {
   isLimited,
   type MemberCondition,
@@ -33,12 +33,20 @@ import {
 import { call, type CallOptions } from "./api.ts";
 import { Chart } from "./chart.ts";
 import { Top } from "./top.ts";
-import { durationText, sizeText, timeText } from "./units.ts";
+import {
+  capitalized,
+  durationText,
+  latencyText,
+  sizeText,
+  timeText,
+} from "./units.ts";
 import {
   badge,
   card,
+  columns,
   empty,
   grid,
+  note,
   type PageProps,
   tags,
   useLoad,
@@ -58,34 +66,31 @@ const EVENTS_MAX = 200;
 /** A sample is older only if its node was down or stalled. */
 const SAMPLE_AGE_MS_MAX = 2500;
 
-export async function statusOf(options: CallOptions): Promise<NodeStatus> {
-  return nodeStatusOf(await call(CLUSTER_METHODS.Status, {}, options));
+function soon(signal: AbortSignal): AbortSignal {
+  return AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]);
 }
 
-export function soon(signal: AbortSignal): AbortSignal {
-  return AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]);
+export async function statusOf(
+  { signal, ...target }: CallOptions & { signal: AbortSignal },
+): Promise<NodeStatus> {
+  const options = { ...target, signal: soon(signal) };
+  return nodeStatusOf(await call(CLUSTER_METHODS.Status, {}, options));
 }
 
 /** The status of all members, as `dkv status` polls it. */
 export async function pollMembers(signal: AbortSignal): Promise<Row[]> {
-  const database = "default";
-  const own = await statusOf({ database, signal: soon(signal) });
+  const options = { database: "default", signal };
+  const own = await statusOf(options);
   const rows = await Promise.all(
     own.members.map(async ({ nodeId, address, connected }) => {
       if (nodeId === own.nodeId) return { address, status: own };
+      if (!connected) return { address, error: UNREACHABLE };
       try {
-        if (connected) {
-          return {
-            address,
-            status: await statusOf({ database, nodeId, signal: soon(signal) }),
-          };
-        }
+        return { address, status: await statusOf({ ...options, nodeId }) };
       } catch (error) {
-        if (hasCode(error, "NO_LEADER")) {
-          return { address, error: error.message };
-        }
+        const isWaiting = hasCode(error, "NO_LEADER");
+        return { address, error: isWaiting ? error.message : UNREACHABLE };
       }
-      return { address, error: UNREACHABLE };
     }),
   );
   return rows.some(({ status }) => status)
@@ -108,40 +113,20 @@ export function Overview({ databases }: PageProps): ComponentChildren {
   const running = rows.flatMap(({ status }) => status?.nodeId ?? []);
   // The page keeps the events of a node that has gone down, because they often explain why.
   const known = useRef(new Map<string, Activity>()).current;
-  const activity = useLoad(
-    async (signal) => {
-      await Promise.all(
-        running.map((nodeId) => addActivity(known, { nodeId, signal })),
-      );
-      return known;
-    },
-    [running.length > 0],
-    POLL,
-  );
+  const load = (signal: AbortSignal) => addActivity(known, running, signal);
+  const activity = useLoad(load, [running.length > 0], POLL);
   if (members.error) {
-    return verdict(
-      "bad",
-      hasCode(members.error, "NO_LEADER")
-        ? "This node is not ready."
-        : "No response from this node.",
-      [
-        members.error.message,
-      ],
-    );
+    const title = hasCode(members.error, "NO_LEADER")
+      ? "This node is not ready."
+      : "No response from this node.";
+    return verdict("bad", title, [members.error.message]);
   }
   if (members.data === undefined) return verdict("plain", "Loading…", []);
   const mayLook = rows.some(({ status }) => status && !isLimited(status));
   return [
     headline(rows, mayLook),
-    div(
-      { class: "columns" },
-      card(
-        "Nodes",
-        null,
-        mayLook
-          ? nodeTable(rows)
-          : empty("Only users of the database default may see the nodes."),
-      ),
+    columns(
+      card("Nodes", null, nodeTable(rows)),
       mayLook && card("Replicas", legend(), replicaMap(rows, databases)),
     ),
     activity.error
@@ -151,27 +136,29 @@ export function Overview({ databases }: PageProps): ComponentChildren {
   ];
 }
 
+/** Adds what is new at some nodes to `known`, and returns `known`. */
 async function addActivity(
   known: Map<string, Activity>,
-  { nodeId, signal }: { nodeId: string; signal: AbortSignal },
-): Promise<void> {
-  const { samples = [], events = [] } = known.get(nodeId) ?? {};
-  const sinceMs = samples.at(-1)?.timeMs ?? 0;
-  const older = <T extends { timeMs: number }>(all: readonly T[]) =>
-    all.filter(({ timeMs }) => timeMs < sinceMs);
-  try {
-    const added = await call(CLUSTER_METHODS.Activity, { sinceMs }, {
-      nodeId,
-      signal: soon(signal),
-    });
+  nodeIds: readonly string[],
+  signal: AbortSignal,
+): Promise<Map<string, Activity>> {
+  const add = async (nodeId: string) => {
+    const { samples = [], events = [] } = known.get(nodeId) ?? {};
+    const sinceMs = samples.at(-1)?.timeMs ?? 0;
+    const isOlder = ({ timeMs }: { timeMs: number }) => timeMs < sinceMs;
+    const options = { nodeId, signal: soon(signal) };
+    const added = await call(CLUSTER_METHODS.Activity, { sinceMs }, options);
     known.set(nodeId, {
-      samples: [...older(samples), ...added.samples].slice(-WINDOW_S),
-      events: [...older(events), ...added.events].slice(-EVENTS_MAX),
+      samples: [...samples.filter(isOlder), ...added.samples].slice(-WINDOW_S),
+      events: [...events.filter(isOlder), ...added.events].slice(-EVENTS_MAX),
     });
-  } catch (error) {
-    // The table of nodes shows all other failures.
+  };
+  // The table of nodes shows all other failures.
+  const ifForbidden = (error: unknown) => {
     if (hasCode(error, "PERMISSION_DENIED")) throw error;
-  }
+  };
+  await Promise.all(nodeIds.map((nodeId) => add(nodeId).catch(ifForbidden)));
+  return known;
 }
 
 function verdict(tone: string, title: string, notes: readonly string[]): VNode {
@@ -197,31 +184,24 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
   const down = downOf(rows);
   // One node can't tell whether the others are down, or it is cut off.
   const advice = acceptsWrites
-    ? `Start ${
-      down.join(" and ")
-    }. If a machine is lost, run: dkv member replace ${down[0]}`
-    : `This node can't reach ${
-      down.join(" or ")
-    }. If they are running, the network has failed: look at their consoles. ` +
+    ? `Start ${listed(down)}. ` +
+      `If a machine is lost, run: dkv member replace ${down[0]}`
+    : `This node can't reach ${down.join(" or ")}. ` +
+      "If they are running, the network has failed: look at their consoles. " +
       "Otherwise start them. If their disks are lost, see docs/operations.md.";
+  const warnings = statuses.flatMap((one) =>
+    [one.diskWarning, one.clockWarning, one.certificateWarning]
+      .flatMap((text) => text ? `${one.nodeId}: ${text}` : [])
+  );
   const notes = [
-    down.length > 0 && advice,
-    ...statuses.flatMap((
-      { nodeId, diskWarning, clockWarning, certificateWarning },
-    ) =>
-      [diskWarning, clockWarning, certificateWarning].map((text) =>
-        text && `${nodeId}: ${text}`
-      )
-    ),
-    upgrade.isPending && upgrade.summary,
-  ].filter((note) => !!note) as string[];
+    ...down.length > 0 ? [advice] : [],
+    ...warnings,
+    ...upgrade.isPending ? [upgrade.summary] : [],
+  ];
   const isHealthy = text.startsWith("survives") && notes.length === 0 &&
     membersOf(rows).every(({ problem }) => problem === "");
   // A text that begins with the id of a node keeps its spelling.
-  const sentence = `${
-    text.replace(/^(survives|cannot|no) /, (word) =>
-      word[0]!.toUpperCase() + word.slice(1))
-  }.`;
+  const sentence = `${text.replace(/^(survives|cannot|no) /, capitalized)}.`;
   if (isHealthy) return verdict("good", `Healthy. ${sentence}`, []);
   if (!acceptsWrites && notes.length === 0) {
     notes.push(
@@ -231,47 +211,40 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
   return verdict(acceptsWrites ? "warn" : "bad", sentence, notes);
 }
 
-/** The problem of a member in short, or else its role. */
-export function stateBadge(
-  { nodeId, problem, isRunning }: MemberCondition,
+/** With `actionsOf`, it has a column for buttons. */
+export function nodeTable(
   rows: readonly Row[],
+  actionsOf?: (member: MemberCondition) => ComponentChildren,
 ): VNode {
-  const short = problem.replace(/ \(.*|, as .*/, "");
-  if (short) return badge(short, isRunning ? "warn" : "bad");
-  const own = rows.find(({ status }) => status?.nodeId === nodeId)?.status;
-  return badge(
-    own?.role ?? "running",
-    own?.role === "leader" ? "good" : "plain",
-  );
-}
-
-function nodeTable(rows: readonly Row[]): VNode {
   // Only a leader knows what is committed.
   const isLed = leaderOf(rows) !== undefined;
-  const newest = Math.max(
-    ...rows.map(({ status }) => status?.commitIndex ?? 0),
-  );
-  return grid(
-    ["Node", "State", "#Lag", "#Size", "#Up for"],
-    membersOf(rows).map((member) => {
-      const { nodeId, address, reason } = member;
-      const status = rows.find(({ status }) => status?.nodeId === nodeId)
-        ?.status;
-      const detail = reason ?? status?.notReady;
-      return [
-        [
-          strong(null, nodeId),
-          div({ class: "note" }, address, status && ` · ${status.version}`),
-        ],
-        [stateBadge(member, rows), detail && div({ class: "note" }, detail)],
-        status && isLed
-          ? formatCount(Math.max(0, newest - status.appliedIndex))
-          : "–",
-        status ? sizeText(status.diskBytes) : "–",
-        status ? durationText(status.uptimeMs) : "–",
-      ];
-    }),
-  );
+  const newest = Math.max(...rows.map((row) => row.status?.commitIndex ?? 0));
+  const cells = membersOf(rows).map((member) => {
+    const { nodeId, address, reason, problem, isRunning } = member;
+    const { status } = rows.find((row) => row.status?.nodeId === nodeId) ?? {};
+    const role = status?.role ?? "running";
+    const state = problem
+      ? badge(problem.replace(/ \(.*|, as .*/, ""), isRunning ? "warn" : "bad")
+      : badge(role, role === "leader" ? "good" : "plain");
+    const detail = reason ?? status?.notReady;
+    const lag = status && isLed && Math.max(0, newest - status.appliedIndex);
+    return [
+      [
+        strong(null, nodeId),
+        note(address + (status ? ` · ${status.version}` : "")),
+      ],
+      [state, detail && note(detail)],
+      typeof lag === "number" ? formatCount(lag) : "–",
+      status ? sizeText(status.diskBytes) : "–",
+      status ? durationText(status.uptimeMs) : "–",
+      ...actionsOf ? [actionsOf(member)] : [],
+    ];
+  });
+  const headings = ["Node", "State", "#Lag", "#Size", "#Up for"];
+  const none = "Only users of the database default may see the nodes.";
+  return grid(actionsOf ? [...headings, "_Actions"] : headings, cells, {
+    none,
+  });
 }
 
 function legend(): ComponentChildren {
@@ -287,19 +260,14 @@ function replicaMap(
 ): VNode {
   const nodes = membersOf(rows).map(({ nodeId }) => nodeId);
   const down = downOf(rows);
-  const voters = membersOf(rows).flatMap((one) =>
+  const replicas = membersOf(rows).flatMap((one) =>
     one.isVoter ? one.nodeId : []
   );
-  const main = {
-    replicas: voters,
-    unavailable: down,
-    leader: leaderOf(rows) ?? "",
-  };
+  const main = { replicas, unavailable: down, leader: leaderOf(rows) ?? "" };
   type Group = Pick<Shard, keyof typeof main>;
   const kindOf = ({ replicas, unavailable, leader }: Group, node: string) => {
-    const up = replicas.filter((one) =>
-      ![...down, ...unavailable].includes(one)
-    );
+    const missing = [...down, ...unavailable];
+    const up = replicas.filter((one) => !missing.includes(one));
     if (!up.includes(node)) return "missing";
     if (!up.includes(leader) || 2 * up.length <= replicas.length) {
       return "unknown";
@@ -344,11 +312,9 @@ function isNotable({ level, text }: ActivityEvent): boolean {
 
 /** The elections, moves and warnings of the nodes that respond. Rejects for users without the role root. */
 export async function notableEvents(signal: AbortSignal): Promise<NodeEvent[]> {
-  const known = new Map<string, Activity>();
   const { members } = await statusOf({ database: "default", signal });
-  await Promise.all(
-    members.map(({ nodeId }) => addActivity(known, { nodeId, signal })),
-  );
+  const nodeIds = members.map(({ nodeId }) => nodeId);
+  const known = await addActivity(new Map(), nodeIds, signal);
   return eventsOf(known).filter(isNotable);
 }
 
@@ -357,54 +323,33 @@ function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
   const marks = events.filter(isNotable).map(({ timeMs }) => timeMs / 1000);
   const { times, rates, medians, slow } = curvesOf([...known.values()]);
   const median = medians.at(-1);
-  return [
-    div(
-      { class: "columns" },
-      card(
-        "Throughput",
-        null,
-        h(Chart, {
-          description: `${rates.at(-1) ?? 0} requests per second`,
-          names: ["Requests per second"],
-          data: [times, rates],
-          marks,
-          format: formatCount,
-        }),
-      ),
-      card(
-        "Latency",
-        null,
-        h(Chart, {
-          description: median
-            ? `Half of the requests take at most ${latencyText(median)}`
-            : "No requests",
-          names: ["Median", "99th percentile"],
-          data: [times, medians, slow],
-          marks,
-          format: latencyText,
-          isLogarithmic: true,
-        }),
-      ),
-    ),
-    card(
-      "Events",
-      span(
-        { class: "note" },
-        "Dashed lines above mark elections, moves and warnings",
-      ),
-      events.length > 0
-        ? eventList(events)
-        : empty("Nothing has happened yet."),
-    ),
+  const throughput = h(Chart, {
+    description: `${rates.at(-1) ?? 0} requests per second`,
+    names: ["Requests per second"],
+    data: [times, rates],
+    marks,
+    format: formatCount,
+  });
+  const latency = h(Chart, {
+    description: median
+      ? `Half of the requests take at most ${latencyText(median)}`
+      : "No requests",
+    names: ["Median", "99th percentile"],
+    data: [times, medians, slow],
+    marks,
+    format: latencyText,
+    isLogarithmic: true,
+  });
+  const charts = [
+    card("Throughput", null, throughput),
+    card("Latency", null, latency),
   ];
-}
-
-function latencyText(us: number): string {
-  const [unitUs, unit] = us < 1e6 ? [1e3, "ms"] : [1e6, "s"];
-  return `${Number((us / unitUs).toPrecision(3))} ${unit}`;
+  const hint = note("Dashed lines above mark elections, moves and warnings");
+  return [columns(charts), card("Events", hint, eventList(events))];
 }
 
 export function eventList(events: readonly NodeEvent[]): VNode {
+  if (events.length === 0) return empty("Nothing has happened yet.");
   const lines = events.map(({ timeMs, nodeId, level, text }) =>
     li(
       { class: level },
@@ -418,39 +363,28 @@ export function eventList(events: readonly NodeEvent[]): VNode {
 
 /** For each second: the sum of the nodes' rates, the weighted mean of their medians, and their worst percentile. */
 function curvesOf(nodes: readonly Activity[]) {
-  const lastS = Math.ceil(
-    Math.max(0, ...nodes.map(({ samples }) => samples.at(-1)?.timeMs ?? 0)) /
-      1000,
+  const allS = nodes.flatMap(({ samples }) =>
+    samples.map(({ timeMs }) => Math.ceil(timeMs / 1000))
   );
-  const firstS = Math.ceil(
-    Math.min(...nodes.map(({ samples }) => samples[0]?.timeMs ?? Infinity)) /
-      1000,
+  const lastS = Math.max(0, ...allS) || Math.ceil(Date.now() / 1000);
+  const length = Math.max(
+    30,
+    Math.min(WINDOW_S, lastS - Math.min(...allS) + 1),
   );
-  const length = Math.max(30, Math.min(WINDOW_S, lastS - firstS + 1));
-  const times = Array.from(
-    { length },
-    (_, at) => (lastS || Math.ceil(Date.now() / 1000)) - length + 1 + at,
-  );
-  const seconds = times.map((timeS) => {
+  const times = Array.from({ length }, (_, at) => lastS - length + 1 + at);
+  const column = (): (number | null)[] => times.map(() => null);
+  const [rates, medians, slow] = [column(), column(), column()];
+  for (const [at, timeS] of times.entries()) {
     const all = nodes.flatMap(({ samples }) =>
       samples.findLast(({ timeMs }) => timeMs <= 1000 * timeS) ?? []
-    )
-      .filter(({ timeMs }) => 1000 * timeS - timeMs <= SAMPLE_AGE_MS_MAX);
+    ).filter(({ timeMs }) => 1000 * timeS - timeMs <= SAMPLE_AGE_MS_MAX);
     const sum = (part: (one: ActivitySample) => number) =>
       all.reduce((sum, one) => sum + part(one), 0);
     const rate = sum((one) => one.requestsPerSecond);
-    return {
-      rate: all.length === 0 ? null : rate,
-      median: rate === 0
-        ? null
-        : sum((one) => one.medianUs * one.requestsPerSecond) / rate,
-      slow: rate === 0 ? null : Math.max(...all.map(({ slowUs }) => slowUs)),
-    };
-  });
-  return {
-    times,
-    rates: seconds.map(({ rate }) => rate),
-    medians: seconds.map(({ median }) => median),
-    slow: seconds.map(({ slow }) => slow),
-  };
+    if (all.length > 0) rates[at] = rate;
+    if (rate === 0) continue;
+    medians[at] = sum((one) => one.medianUs * one.requestsPerSecond) / rate;
+    slow[at] = Math.max(...all.map(({ slowUs }) => slowUs));
+  }
+  return { times, rates, medians, slow };
 }

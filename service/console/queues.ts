@@ -23,29 +23,25 @@ import {
 } from "../../proto/generated/console.ts";
 import { actionButton } from "./action.ts";
 import { type Bytes, call, callShards, shardsOf } from "./api.ts";
-import {
-  bytesOf,
-  commandText,
-  databaseOption,
-  lineOf,
-  withOptions,
-} from "./display.ts";
+import { bytesOf, commandText, lineOf } from "./display.ts";
 import { hrefWith, type Parameters } from "./location.ts";
-import { timeText } from "./units.ts";
+import { capitalized, timeText } from "./units.ts";
 import { v8Text } from "./v8_text.ts";
 import {
-  card,
+  cardOf,
   empty,
-  gridOr,
+  grid,
   type Loaded,
   note,
   type PageProps,
   tags,
+  useCall,
   useLoad,
-  when,
 } from "./view.ts";
 
 const { a, code, pre } = tags;
+
+const { GetMessage, GetQueue, ListMessages, ListQueues } = QUEUES_METHODS;
 
 const POLL = { everyMs: 3000 };
 const QUEUES_MAX = 50;
@@ -83,29 +79,25 @@ export function useList<List>(
 }
 
 export function Queues(props: Props) {
-  const loaded = useList(QUEUES_METHODS.ListQueues, props);
+  const loaded = useList(ListQueues, props);
   const headings = MESSAGE_STATES.map((state) => `#${capitalized(state)}`);
-  return card(
-    "Queues",
-    null,
-    when(loaded, (pages) => {
-      const all = pages.flatMap(({ queues }) => queues);
-      const rows = all.slice(0, QUEUES_MAX).map(({ queue, ...counts }) => [
-        code(null, nameOf(queue)),
-        ...MESSAGE_STATES.map((state) =>
-          counts[state] === 0 ? "0" : a({
-            href: hrefWith({ queue, state, start: undefined, id: undefined }),
-            "aria-label": `${counts[state]} ${state} messages`,
-          }, formatCount(counts[state]))
-        ),
-      ]);
-      return [
-        gridOr("No queue is in use.", ["Name", ...headings], rows),
-        (all.length > QUEUES_MAX || pages.some(({ next }) => next !== "")) &&
-        note("This list is incomplete. Choose a prefix, such as queue:m."),
-      ];
-    }),
-  );
+  return cardOf({ title: "Queues" }, loaded, (pages) => {
+    const all = pages.flatMap(({ queues }) => queues);
+    const rows = all.slice(0, QUEUES_MAX).map(({ queue, ...counts }) => [
+      code(null, nameOf(queue)),
+      ...MESSAGE_STATES.map((state) =>
+        counts[state] === 0 ? "0" : a({
+          href: hrefWith({ queue, state, start: undefined, id: undefined }),
+          "aria-label": `${counts[state]} ${state} messages`,
+        }, formatCount(counts[state]))
+      ),
+    ]);
+    return [
+      grid(["Name", ...headings], rows, { none: "No queue is in use." }),
+      (all.length > QUEUES_MAX || pages.some(({ next }) => next !== "")) &&
+      note("This list is incomplete. Choose a prefix, such as queue:m."),
+    ];
+  });
 }
 
 export function Messages(props: PageProps & { queue: Bytes }) {
@@ -114,14 +106,8 @@ export function Messages(props: PageProps & { queue: Bytes }) {
   const [database = ""] = shardsOf(props.database, folderRange(queue));
   const place = { queue, database };
   const page = { start, limit: PAGE_MESSAGES, valueBytesMax: PREVIEW_BYTES };
-  const loaded = useLoad(
-    (signal) =>
-      call(QUEUES_METHODS.ListMessages, { queue, state, ...page }, {
-        database,
-        signal,
-      }),
-    [queue, state, start],
-  );
+  const request = { queue, state, ...page };
+  const loaded = useCall(ListMessages, request, { database });
   const tools = [
     VERBS[state].map((verb) => changeButton(verb, place)),
     start !== "" && link("First page", { start: undefined }),
@@ -137,16 +123,13 @@ export function Messages(props: PageProps & { queue: Bytes }) {
   ];
   const time = state === "dead" ? "Died" : "Due";
   const about = state === "running" ? "Holder" : "Last error";
+  const headings = ["Id", time, "Message", about, "_Actions"];
+  const title = `${capitalized(state)} messages of ${nameOf(queue)}`;
   return [
-    card(
-      `${capitalized(state)} messages of ${nameOf(queue)}`,
-      tools,
-      when(loaded, ({ messages }) =>
-        gridOr(
-          "There are none.",
-          ["Id", time, "Message", about, "_Actions"],
-          messages.map(rowOf),
-        )),
+    cardOf(
+      { title, tools },
+      loaded,
+      ({ messages }) => grid(headings, messages.map(rowOf)),
     ),
     id &&
     h(Message, { ...place, id: new TextDecoder().decode(fromLatin1(id)) }),
@@ -154,33 +137,26 @@ export function Messages(props: PageProps & { queue: Bytes }) {
 }
 
 function Message({ queue, database, id }: Place & { id: string }): VNode {
-  const loaded = useLoad(
-    (signal) =>
-      call(QUEUES_METHODS.GetMessage, { queue, id }, { database, signal }),
-    [queue, id],
-  );
+  const loaded = useCall(GetMessage, { queue, id }, { database });
   const block = (text: string) => pre({ class: "value", tabIndex: 0 }, text);
-  return card(
-    `Message ${id}`,
-    link("Hide", { id: undefined }),
-    when(loaded, ({ message }) => {
-      if (message === null) return empty("This message is gone.");
-      const { state, attempt, priority, orderKey, holder, errors } = message;
-      const facts = [
-        `${capitalized(state)}${holder && ` on ${holder}`}`,
-        `enqueued at ${timeText(message.enqueuedAtMs)}`,
-        `deliveries: ${state === "running" ? attempt : attempt - 1}`,
-        `priority: ${priority}`,
-        `key: ${orderKey || "none"}`,
-      ];
-      const stacks = errors.map(({ stack, message }) => stack || message);
-      return [
-        note(facts.join("; ")),
-        block(valueText(queue, message)),
-        stacks.length > 0 && block(stacks.join("\nCaused by: ")),
-      ];
-    }),
-  );
+  const tools = link("Hide", { id: undefined });
+  return cardOf({ title: `Message ${id}`, tools }, loaded, ({ message }) => {
+    if (message === null) return empty("This message is gone.");
+    const { state, attempt, priority, orderKey, holder, errors } = message;
+    const facts = [
+      `${capitalized(state)}${holder && ` on ${holder}`}`,
+      `enqueued at ${timeText(message.enqueuedAtMs)}`,
+      `deliveries: ${state === "running" ? attempt : attempt - 1}`,
+      `priority: ${priority}`,
+      `key: ${orderKey || "none"}`,
+    ];
+    const stacks = errors.map(({ stack, message }) => stack || message);
+    return [
+      note(facts.join("; ")),
+      block(valueText(queue, message)),
+      stacks.length > 0 && block(stacks.join("\nCaused by: ")),
+    ];
+  });
 }
 
 /** Without an id, the button changes all messages that `verb` applies to. */
@@ -188,31 +164,23 @@ function changeButton(verb: Verb, { queue, database }: Place, id = ""): VNode {
   const { prefix, name } = shownQueue(queue);
   const kind = verb === "cancel" ? "ready, blocked and delayed" : "dead";
   const effect = verb === "retry" ? "enqueues again" : "removes";
+  const target = id ? `the message ${id}` : `all ${kind} messages`;
   const text = capitalized(verb) + (id ? "" : " all");
   return actionButton(text, {
     title: `${text} ${id ? "this message" : `${kind} messages`}`,
     // The dialog has a button "Cancel" already.
     verb: verb === "cancel" ? "Remove" : capitalized(verb),
-    about: `This ${effect} ${
-      id ? `the message ${id}` : `all ${kind} messages`
-    }.`,
+    about: `This ${effect} ${target}.`,
     ...verb !== "retry" && { isDestructive: true },
     command: () =>
-      commandText(
-        ["queue", verb],
-        withOptions([lineOf(name), ...id ? [id] : []], [
-          ...id ? [] : ["--all"],
-          ...prefix ? ["--prefix", lineOf(prefix)] : [],
-          ...databaseOption(database),
-        ]),
-      ),
+      commandText(`queue ${verb}`, [lineOf(name), ...id ? [id] : []], {
+        all: !id,
+        prefix: lineOf(prefix) || false,
+        database,
+      }),
     async run(_, { signal }) {
       const options = { database, signal };
-      const { header } = await call(
-        QUEUES_METHODS.GetQueue,
-        { queue },
-        options,
-      );
+      const { header } = await call(GetQueue, { queue }, options);
       const which = id ? { id } : { allThroughRevision: header?.revision ?? 0 };
       const change = { type: "changeMessages", queue, action: verb } as const;
       for (let start: Bytes | undefined = ""; start !== undefined;) {
@@ -241,8 +209,4 @@ function nameOf(queue: Bytes): string {
 function valueText(queue: Bytes, { value }: QueueMessage): string {
   const isDenoKv = shownQueue(queue).name === DENO_KV_QUEUE;
   return isDenoKv && v8Text(fromLatin1(value)) || lineOf(value);
-}
-
-function capitalized(word: string): string {
-  return word.charAt(0).toUpperCase() + word.slice(1);
 }

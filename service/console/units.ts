@@ -1,5 +1,5 @@
 /**
- * Sizes and times as text.
+ * Sizes, times and words as the pages show them.
  *
  * @module
  */
@@ -9,9 +9,8 @@ export function sizeText(bytes: number): string {
   const power = Math.floor(Math.log2(Math.max(1, bytes)) / 10);
   const number = bytes / 1024 ** power;
   const digits = power === 0 || number >= 100 ? 0 : 1;
-  return `${number.toFixed(digits)} ${
-    ["B", "KiB", "MiB", "GiB", "TiB"][power]
-  }`;
+  const unit = ["B", "KiB", "MiB", "GiB", "TiB"][power];
+  return `${number.toFixed(digits)} ${unit}`;
 }
 
 /** `45 s`, `12 min`, `3 h`, `2 d`. */
@@ -34,4 +33,14 @@ export function timeText(timeMs: number): string {
   return date.toDateString() === new Date().toDateString()
     ? time
     : `${date.toLocaleDateString()} ${time}`;
+}
+
+/** `0.25 ms`, `1.5 s`. */
+export function latencyText(us: number): string {
+  const [unitUs, unit] = us < 1e6 ? [1e3, "ms"] : [1e6, "s"];
+  return `${Number((us / unitUs).toPrecision(3))} ${unit}`;
+}
+
+export function capitalized(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
 }

@@ -17,7 +17,6 @@ import { type Bytes, call } from "./api.ts";
 import {
   bytesOf,
   commandText,
-  databaseOption,
   denoKvText,
   keyText,
   wholeCharacters,
@@ -35,10 +34,10 @@ import {
   download,
   empty,
   note,
-  problemLine,
   quietButton,
   reload,
   tags,
+  useAttempt,
   useLoad,
   when,
 } from "./view.ts";
@@ -52,6 +51,7 @@ const SHOWN_BYTES_MAX = 64 * 1024;
 export const EDITED_BYTES_MAX = 256 * 1024;
 const CONTEXT_LINES = 3;
 const DIFF_LINES_MAX = 400;
+const STYLES = { " ": "", "-": "removed", "+": "added" };
 
 /** The forms that suit a value, the best first. */
 function formsOf(
@@ -76,35 +76,25 @@ export function ValueView({ entry }: { entry: Value }): VNode {
   if (entry.value === "") return empty("The value is empty.");
   const forms = formsOf(entry);
   const shown = forms.has(chosen) ? chosen : [...forms.keys()][0]!;
-  const tabs = Array.from(
-    forms.keys(),
-    (name) =>
-      button(
-        { "aria-pressed": name === shown, onClick: () => choose(name) },
-        name,
-      ),
+  const tabs = [...forms.keys()].map((name) =>
+    button(
+      { "aria-pressed": name === shown, onClick: () => choose(name) },
+      name,
+    )
   );
-  const save = () => download("value", [fromLatin1(entry.value)]);
+  const group = { role: "group", "aria-label": "Show the value as" } as const;
+  const saver = quietButton(
+    "Download",
+    () => download("value", [fromLatin1(entry.value)]),
+  );
+  const style = shown === "Bytes" ? "value dump" : "value";
+  const sizes = [SHOWN_BYTES_MAX, entry.value.length].map(sizeText);
   return div(
     null,
-    div(
-      { class: "bar" },
-      div(
-        { class: "switch", role: "group", "aria-label": "Show the value as" },
-        tabs,
-      ),
-      quietButton("Download", save),
-    ),
-    pre(
-      { class: shown === "Bytes" ? "value dump" : "value", tabIndex: 0 },
-      forms.get(shown),
-    ),
+    div({ class: "bar" }, div({ class: "switch", ...group }, tabs), saver),
+    pre({ class: style, tabIndex: 0 }, forms.get(shown)),
     entry.value.length > SHOWN_BYTES_MAX &&
-      note(
-        `These are the first ${sizeText(SHOWN_BYTES_MAX)} of ${
-          sizeText(entry.value.length)
-        }.`,
-      ),
+      note(`These are the first ${sizes.join(" of ")}.`),
   );
 }
 
@@ -123,25 +113,17 @@ export function ValueDiff(
         : `The values differ after the first ${sizeText(EDITED_BYTES_MAX)}.`,
     );
   }
-  const all = a && b
-    ? diffLines(a.get(name)!, b.get(name)!)
-    : (a ?? b)!.get(name)!.split("\n").map((
-      text,
-    ): DiffLine => [a ? "-" : "+", text]);
+  const all = diffLines(a?.get(name), b?.get(name));
   const isNear = (at: number) =>
-    all.slice(Math.max(0, at - CONTEXT_LINES), at + CONTEXT_LINES + 1).some((
-      [mark],
-    ) => mark !== " ");
+    all.slice(Math.max(0, at - CONTEXT_LINES), at + CONTEXT_LINES + 1)
+      .some(([mark]) => mark !== " ");
   const lines = all.flatMap((line, at): DiffLine[] =>
     isNear(at) ? [line] : isNear(at - 1) ? [[" ", "…"]] : []
   );
   return pre(
     { class: "value diff", tabIndex: 0 },
     lines.slice(0, DIFF_LINES_MAX).map(([mark, text]) =>
-      span(
-        { class: { " ": "", "-": "removed", "+": "added" }[mark] },
-        `${mark} ${text}`,
-      )
+      span({ class: STYLES[mark] }, `${mark} ${text}`)
     ),
     lines.length > DIFF_LINES_MAX &&
       span(null, `  and ${lines.length - DIFF_LINES_MAX} more lines`),
@@ -162,27 +144,23 @@ interface EditorProps {
   readonly onClose: () => void;
 }
 
-/** Writes a value unless the key has changed since it was read, which it returns; null for a missing key. */
+/** Writes a value, unless the key has changed since it was `seen`. */
 async function save(
-  { key, value }: Value,
-  { seen, shard }: { seen: Entry | null; shard: string },
-) {
+  mine: Value,
+  { seen, database }: { seen: Entry | null; database: string },
+): Promise<Conflict | null> {
+  const { key, value } = mine;
+  const compares = [{ key, modRevision: seen?.modRevision ?? 0 }];
   // Unlike a put, this keeps the lease or the TTL.
   const write = seen
     ? { type: "modify", key, function: "set", operand: value } as const
     : { type: "put", key, value } as const;
-  const { succeeded, results: [read] } = await call(
+  const { results: [read] } = await call(
     KEY_VALUE_METHODS.Transact,
-    {
-      compares: [{ key, modRevision: seen?.modRevision ?? 0 }],
-      then: [write],
-      else: [{ type: "get", key }],
-    },
-    { database: shard },
+    { compares, then: [write], else: [{ type: "get", key }] },
+    { database },
   );
-  return succeeded
-    ? null
-    : { current: read?.type === "get" ? read.entry : null };
+  return read?.type === "get" ? { current: read.entry, mine } : null;
 }
 
 export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
@@ -190,36 +168,27 @@ export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
   const [original] = useState(() => editable(entry.value));
   const [text, setText] = useState(original.text);
   const [conflict, setConflict] = useState<Conflict | null>(null);
-  const [problem, setProblem] = useState("");
+  const { handler, alert, isBusy: disabled } = useAttempt();
   /** The invalid JSON that the user has been warned of. */
   const [warned, setWarned] = useState<string | null>(null);
-  const [disabled, setSaving] = useState(false);
   const seen = conflict ? conflict.current : entry;
   const isText = original.form === "text";
   const isJson = isText && jsonProblem(original.text) === null;
   const isWarned = warned === text;
   const close = () => (reload(), onClose());
-  const onSubmit = async (event: Event) => {
-    event.preventDefault();
-    setProblem("");
+  const onSubmit = handler(async () => {
     if (isJson && !isWarned && jsonProblem(text)) return setWarned(text);
-    try {
-      setSaving(true);
-      const mine = { key: entry.key, value: original.decode(text) };
-      checkDenoKv(entry, mine);
-      const refusal = await save(mine, { seen, shard });
-      if (refusal === null) close();
-      else setConflict({ ...refusal, mine });
-    } catch (error) {
-      setProblem((error as Error).message);
-    } finally {
-      setSaving(false);
-    }
-  };
-  const format = () => {
-    setProblem(jsonProblem(text) ?? "");
-    setText(indentedJson(text) ?? text);
-  };
+    const mine = { key: entry.key, value: original.decode(text) };
+    checkDenoKv(entry, mine);
+    const refusal = await save(mine, { seen, database: shard });
+    if (refusal === null) close();
+    else setConflict(refusal);
+  });
+  const format = handler(() => {
+    const indented = indentedJson(text);
+    if (indented === null) throw new Error(jsonProblem(text)!);
+    setText(indented);
+  });
   const label = isText ? "Value" : "Value, as hexadecimal bytes";
   const value = isText && text.length < 60 ? text : "VALUE";
   const warning =
@@ -235,7 +204,7 @@ export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
     isWarned &&
       p({ class: "banner", role: "alert" }, warning, jsonProblem(text)),
     conflict && conflictView(conflict),
-    problem && problemLine(problem),
+    alert,
     commandLine(saveCommand(entry.key, { value, seen, shard })),
     div(
       { class: "buttons" },
@@ -267,28 +236,21 @@ function saveCommand(
     /^[\w./:-]+$/.test(text) ? text : JSON.stringify(text);
   // Unlike other commands, txn doesn't know the keys of Deno KV.
   const name = bytesOf(keyText(key)) === key ? word(keyText(key)) : "KEY";
-  return commandText(
-    ["txn", "--if", `modRevision(${name}) = ${seen?.modRevision ?? 0}`],
-    [
-      "--then",
-      `put ${name} ${word(value)}${
-        seen?.lease ? ` --lease ${seen.lease}` : ""
-      }`,
-    ],
-    databaseOption(shard),
-  );
+  const lease = seen?.lease ? ` --lease ${seen.lease}` : "";
+  return commandText("txn", [], {
+    if: `modRevision(${name}) = ${seen?.modRevision ?? 0}`,
+    then: `put ${name} ${word(value)}${lease}`,
+    database: shard,
+  });
 }
 
 function conflictView({ current, mine }: Conflict): VNode {
+  const text = current === null
+    ? "Somebody has deleted this key meanwhile."
+    : `Somebody has changed this key meanwhile, in revision ${current.modRevision}. Their value is marked with −, and yours with +.`;
   return div(
     { class: "conflict", role: "alert" },
-    p(
-      null,
-      strong(null, "Not saved. "),
-      current === null
-        ? "Somebody has deleted this key meanwhile."
-        : `Somebody has changed this key meanwhile, in revision ${current.modRevision}. Their value is marked with −, and yours with +.`,
-    ),
+    p(null, strong(null, "Not saved. "), text),
     current && h(ValueDiff, { from: current, to: mine }),
   );
 }

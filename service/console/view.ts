@@ -16,7 +16,9 @@ import {
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { hasCode } from "../../base/errors.ts";
+import type { ClientMethod } from "../../base/protobuf.ts";
 import type { Database } from "../../proto/generated/console.ts";
+import { call } from "./api.ts";
 import { currentPlace, type Parameters } from "./location.ts";
 
 type Tag<Name extends keyof JSX.IntrinsicElements> = (
@@ -26,13 +28,10 @@ type Tag<Name extends keyof JSX.IntrinsicElements> = (
 
 /** A function for each element, such as `tags.a({ href }, "text")`. Unlike JSX, they need no compiler. */
 export const tags = new Proxy({}, {
-  get:
-    (_, name: string) =>
-    (attributes: object | null, ...children: ComponentChildren[]) =>
-      h(name, attributes, ...children),
+  get: (_, name: string) => h.bind(null, name),
 }) as { readonly [Name in keyof JSX.IntrinsicElements]: Tag<Name> };
 
-const { button, div, form, h2, input, label, p, section, span, strong } = tags;
+const { button, div, h2, label, p, section, span, strong } = tags;
 
 /** The properties of every page. */
 export interface PageProps {
@@ -88,22 +87,15 @@ export function useLoad<T>(
         ? document.addEventListener("visibilitychange", again, { signal })
         : again();
     changes.addEventListener("change", again, { signal });
+    const settle = (outcome: Loaded<T>) => {
+      if (signal.aborted) return;
+      setState((old) => ({ ...old.id === id && old, id, ...outcome }));
+      const waitMs = everyMs ?? (isPassing(outcome.error) && RETRY_MS);
+      if (waitMs) timer = setTimeout(poll, waitMs);
+    };
     load(signal).then(
-      (data) => ({ data, atMs: Date.now() }),
-      (error) => ({ error }),
-    ).then(
-      (outcome) => {
-        if (signal.aborted) return;
-        setState((old) => ({
-          ...old.id === id && old,
-          id,
-          error: undefined,
-          ...outcome,
-        }));
-        const waitMs = everyMs ??
-          ("error" in outcome && isPassing(outcome.error) && RETRY_MS);
-        if (waitMs) timer = setTimeout(poll, waitMs);
-      },
+      (data) => settle({ data, error: undefined, atMs: Date.now() }),
+      (error) => settle({ error }),
     );
     return () => {
       stop.abort();
@@ -111,6 +103,31 @@ export function useLoad<T>(
     };
   }, [id, round]);
   return state.id === id ? state : {};
+}
+
+/** Makes a call whenever the request or its options change. */
+export function useCall<Request extends object, Response>(
+  method: ClientMethod<Request, Response>,
+  request: NoInfer<Request>,
+  options: { database?: string; everyMs?: number } = {},
+): Loaded<Response> {
+  const load = (signal: AbortSignal) =>
+    call(method, request, { ...options, signal });
+  return useLoad(load, [request, options], options);
+}
+
+/** For forms and buttons: `handler` makes the handler of their event from the work that the event starts. */
+export function useAttempt(firstProblem = "") {
+  /** Null during the work. */
+  const [problem, setProblem] = useState<string | null>(firstProblem);
+  const handler = (work: (event: Event) => unknown) => (event: Event) => {
+    event.preventDefault();
+    setProblem(null);
+    Promise.resolve(event).then(work)
+      .then(() => setProblem(""), (error) => setProblem(error.message));
+  };
+  const alert = problem && p({ class: "state failed", role: "alert" }, problem);
+  return { handler, alert, isBusy: problem === null };
 }
 
 /** Shows the data, or that it is loading, forbidden or has failed. */
@@ -126,19 +143,15 @@ export function when<T>(
 
 export function failure(error: Error): VNode {
   const isForbidden = hasCode(error, "PERMISSION_DENIED", "AUTH_REQUIRED");
+  const verdict = isForbidden ? "Not allowed. " : "This has failed. ";
+  const advice =
+    "Choose another database or a longer prefix. The page Keys shows the keys that you may read.";
   return div(
     { class: isForbidden ? "state" : "state failed", role: "alert" },
-    p(
-      null,
-      strong(null, isForbidden ? "Not allowed. " : "This has failed. "),
-      error.message,
-    ),
-    isForbidden && ["history", "live"].includes(currentPlace().page) &&
-      p(
-        null,
-        "Choose another database or a longer prefix. The page Keys shows the keys that you may read.",
-      ),
-    !isForbidden && button({ onClick: reload }, "Try again"),
+    p(null, strong(null, verdict), error.message),
+    isForbidden
+      ? ["history", "live"].includes(currentPlace().page) && p(null, advice)
+      : button({ onClick: reload }, "Try again"),
   );
 }
 
@@ -150,33 +163,12 @@ export function note(text: string): VNode {
   return p({ class: "note" }, text);
 }
 
-/** Why the input of a form was refused. */
-export function problemLine(text: string): VNode {
-  return p({ class: "state failed", role: "alert" }, text);
-}
-
 export function quietButton(text: string, onClick: () => void): VNode {
   return button({ class: "quiet", onClick }, text);
 }
 
 export function labeled(name: string, control: VNode): VNode {
   return label(null, span(null, name), control);
-}
-
-/** A list to choose from, beside its name. */
-export function choice(
-  name: string,
-  { value, all, hrefOf }: {
-    value: string;
-    all: readonly string[];
-    hrefOf: (chosen: string) => string;
-  },
-): VNode {
-  const onChange = ({ target }: Event) =>
-    location.assign(hrefOf((target as HTMLSelectElement).value));
-  const options = all.map((one) => tags.option({ value: one }, one));
-  const list = tags.select({ value, onChange }, options);
-  return label({ class: "inline" }, span(null, name), list);
 }
 
 /** A part of a page, with buttons or notes beside its title. */
@@ -192,14 +184,30 @@ export function card(
   );
 }
 
+/** Two cards, side by side if the window is wide. */
+export function columns(...cards: ComponentChildren[]): VNode {
+  return div({ class: "columns" }, ...cards);
+}
+
+/** A {@linkcode card} with what {@linkcode when} shows. */
+export function cardOf<T>(
+  { title, tools }: { title: ComponentChild; tools?: ComponentChildren },
+  loaded: Loaded<T>,
+  show: (data: T) => ComponentChildren,
+): VNode {
+  return card(title, tools, when(loaded, show));
+}
+
 /**
  * A heading that begins with `#` is for numbers, and a heading that begins with `_` only for screen readers.
- * Where the table is too narrow for columns, each cell shows its heading.
+ * Where the table is too narrow for columns, each cell shows its heading. Without rows, it shows `none`.
  */
 export function grid(
   headings: readonly string[],
   rows: readonly ComponentChildren[][],
+  { none = "There are none." } = {},
 ): VNode {
+  if (rows.length === 0) return empty(none);
   const { table, tbody, td, th, thead, tr } = tags;
   const columns = headings.map((text) => ({
     class: { "#": "number", _: "actions" }[text[0]!],
@@ -215,49 +223,11 @@ export function grid(
   );
 }
 
-/** A {@linkcode grid}, or `emptyText` if it has no rows. */
-export function gridOr(
-  emptyText: string,
-  headings: readonly string[],
-  rows: readonly ComponentChildren[][],
-): VNode {
-  return rows.length === 0 ? empty(emptyText) : grid(headings, rows);
-}
-
 export function badge(
   text: string,
   tone: "good" | "warn" | "bad" | "plain" = "plain",
 ): VNode {
   return span({ class: `badge ${tone}` }, text);
-}
-
-/** A field that reports its text after Enter. */
-export function entryField(
-  name: string,
-  { value, hint, onEnter }: {
-    value: string;
-    hint: string;
-    onEnter: (text: string) => void;
-  },
-): VNode {
-  const onSubmit = (event: Event) => {
-    event.preventDefault();
-    const { value: text } = (event.target as HTMLFormElement).querySelector(
-      "input",
-    )!;
-    // The text of a binary key isn't that key.
-    if (text !== value) onEnter(text);
-  };
-  const field = input({
-    key: value,
-    defaultValue: value,
-    placeholder: hint,
-    spellcheck: false,
-  });
-  return form(
-    { class: "field", onSubmit },
-    labeled(name, field),
-  );
 }
 
 /** As the `ref` of an element, gives it the focus when it appears. */
