@@ -68,7 +68,7 @@ export function keyView(key: Bytes, href?: string): VNode {
   return href === undefined ? text : tags.a({ href }, text);
 }
 
-/** A field for the key or prefix in a parameter of the URL. Enter applies it, and drops the other parameters by default. */
+/** A field for the key or prefix in a parameter of the URL. By default, Enter drops the other parameters. */
 export function keyField(
   name: string,
   parameter: string,
