@@ -152,6 +152,14 @@ export const HISTORY_LAST_CHANGE: pb.ClientMethod<LastChangeRequest, LastChangeR
   readResponse: readLastChangeResponse,
 };
 
+/** Returns how many keys of a range have changed in each part of a period. */
+export const HISTORY_DENSITY: pb.ClientMethod<DensityRequest, DensityResponse, "unary"> = {
+  path: "/kvstore.v1.History/Density",
+  kind: "unary",
+  writeRequest: writeDensityRequest,
+  readResponse: readDensityResponse,
+};
+
 /** Returns the puts and deletes of a key, the newest first. */
 export const HISTORY_VERSIONS: pb.ClientMethod<VersionsRequest, VersionsResponse, "unary"> = {
   path: "/kvstore.v1.History/Versions",
@@ -180,12 +188,14 @@ export const HISTORY_REVERT: pb.ClientMethod<RevertRequest, RevertResponse, "una
 export const HISTORY_METHODS: {
   readonly Locate: typeof HISTORY_LOCATE;
   readonly LastChange: typeof HISTORY_LAST_CHANGE;
+  readonly Density: typeof HISTORY_DENSITY;
   readonly Versions: typeof HISTORY_VERSIONS;
   readonly Diff: typeof HISTORY_DIFF;
   readonly Revert: typeof HISTORY_REVERT;
 } = {
   Locate: HISTORY_LOCATE,
   LastChange: HISTORY_LAST_CHANGE,
+  Density: HISTORY_DENSITY,
   Versions: HISTORY_VERSIONS,
   Diff: HISTORY_DIFF,
   Revert: HISTORY_REVERT,
@@ -3184,6 +3194,66 @@ export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
     }
   }
   return { header: $header, revision: $revision, timeMs: $timeMs };
+}
+
+export interface DensityRequest {
+  /** Absent for all keys. */
+  readonly range?: Range | undefined;
+  /** The start of the period, as Unix time by the current clocks of the nodes. */
+  readonly fromMs?: number | undefined;
+  /** Its end. */
+  readonly untilMs?: number | undefined;
+}
+
+export function writeDensityRequest(writer: pb.Writer, message: DensityRequest): void {
+  if (message.range !== undefined) {
+    const opened = writer.open(1, message.range.start.length + 2 + message.range.end.length + 2);
+    writeRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.fromMs !== undefined) {
+    writer.int64(2, message.fromMs);
+  }
+  if (message.untilMs !== undefined) {
+    writer.int64(3, message.untilMs);
+  }
+}
+
+export interface DensityResponse {
+  readonly header: Header | null;
+  /** For 60 equal parts of the period, the number of keys that were put or deleted in the part. Compacted changes don't count. */
+  readonly keys: readonly (number)[];
+}
+
+export function readDensityResponse(reader: pb.Reader): DensityResponse {
+  let $header: DensityResponse["header"] | null = null;
+  const $keys: DensityResponse["keys"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        reader.countElement($keys);
+        $keys.push(reader.int64("keys"));
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($keys);
+          $keys.push(reader.int64("keys"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { header: $header, keys: $keys };
 }
 
 export interface VersionsRequest {

@@ -252,6 +252,14 @@ export const HISTORY_LAST_CHANGE: pb.ServerMethod<LastChangeRequest, LastChangeR
   writeResponse: writeLastChangeResponse,
 };
 
+/** Returns how many keys of a range have changed in each part of a period. */
+export const HISTORY_DENSITY: pb.ServerMethod<DensityRequest, DensityResponse, "unary"> = {
+  path: "/kvstore.v1.History/Density",
+  kind: "unary",
+  readRequest: readDensityRequest,
+  writeResponse: writeDensityResponse,
+};
+
 /** Returns the puts and deletes of a key, the newest first. */
 export const HISTORY_VERSIONS: pb.ServerMethod<VersionsRequest, VersionsResponse, "unary"> = {
   path: "/kvstore.v1.History/Versions",
@@ -280,12 +288,14 @@ export const HISTORY_REVERT: pb.ServerMethod<RevertRequest, RevertResponse, "una
 export const HISTORY_METHODS: {
   readonly Locate: typeof HISTORY_LOCATE;
   readonly LastChange: typeof HISTORY_LAST_CHANGE;
+  readonly Density: typeof HISTORY_DENSITY;
   readonly Versions: typeof HISTORY_VERSIONS;
   readonly Diff: typeof HISTORY_DIFF;
   readonly Revert: typeof HISTORY_REVERT;
 } = {
   Locate: HISTORY_LOCATE,
   LastChange: HISTORY_LAST_CHANGE,
+  Density: HISTORY_DENSITY,
   Versions: HISTORY_VERSIONS,
   Diff: HISTORY_DIFF,
   Revert: HISTORY_REVERT,
@@ -7685,6 +7695,108 @@ export function writeLastChangeResponse(writer: pb.Writer, message: LastChangeRe
   }
   if (message.timeMs !== 0) {
     writer.int64(3, message.timeMs);
+  }
+}
+
+export interface DensityRequest {
+  /** Absent for all keys. */
+  readonly range: Range;
+  /** The start of the period, as Unix time by the current clocks of the nodes. */
+  readonly fromMs: number;
+  /** Its end. */
+  readonly untilMs: number;
+}
+
+export function readDensityRequest(reader: pb.Reader): DensityRequest {
+  let $range: DensityRequest["range"] | null = null;
+  let $fromMs: DensityRequest["fromMs"] = 0;
+  let $untilMs: DensityRequest["untilMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = readRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $fromMs = reader.int64("fromMs");
+        break;
+      }
+      case 24: {
+        $untilMs = reader.int64("untilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  $range ??= reader.absent(readRange);
+  return { range: $range, fromMs: $fromMs, untilMs: $untilMs };
+}
+
+export function writeDensityRequest(writer: pb.Writer, message: DensityRequest): void {
+  if (message.range !== null) {
+    const opened = writer.open(1, message.range.start.length + 2);
+    writeRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.fromMs !== 0) {
+    writer.int64(2, message.fromMs);
+  }
+  if (message.untilMs !== 0) {
+    writer.int64(3, message.untilMs);
+  }
+}
+
+export interface DensityResponse {
+  readonly header?: Header | undefined;
+  /** For 60 equal parts of the period, the number of keys that were put or deleted in the part. Compacted changes don't count. */
+  readonly keys: readonly (number)[];
+}
+
+export function readDensityResponse(reader: pb.Reader): DensityResponse {
+  let $header: DensityResponse["header"];
+  const $keys: DensityResponse["keys"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        reader.countElement($keys);
+        $keys.push(reader.int64("keys"));
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($keys);
+          $keys.push(reader.int64("keys"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { header: $header, keys: $keys };
+}
+
+export function writeDensityResponse(writer: pb.Writer, message: DensityResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.keys.length !== 0) {
+    const opened = writer.open(2);
+    for (const one of message.keys) {
+      writer.packedInt64(one);
+    }
+    writer.close(opened);
   }
 }
 
