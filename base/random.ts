@@ -4,7 +4,9 @@
  * @module
  */
 
-/** Returns random bytes as hexadecimal digits, two for each byte. */
+import { Buffer } from "node:buffer";
+
+/** Returns random bytes as hexadecimal digits, two for each byte. The npm package's command runs it on Node 20. */
 export function randomHex(bytes: number): string {
-  return crypto.getRandomValues(new Uint8Array(bytes)).toHex();
+  return crypto.getRandomValues(Buffer.alloc(bytes)).toString("hex");
 }
