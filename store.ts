@@ -12,7 +12,7 @@ import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
 import { Catalogue, type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
 import type { Command, CommandBatch } from "./store/command.ts";
-import { Digest, RecentHashes } from "./store/digest.ts";
+import { Digest } from "./store/digest.ts";
 import { stepBefore } from "./store/eras.ts";
 import type { Footprint } from "./store/footprint.ts";
 import { KeyLoader } from "./store/index/key_loader.ts";
@@ -50,6 +50,8 @@ export type { Rows, StoreState } from "./store/rows.ts";
 /** How many leases can expire with one log entry; the others expire with the next entries. */
 const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
+/** With the hashes of this many entries, replicas can compare theirs although some have applied more. */
+const HASHES_MAX = 4096;
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
 export interface AppliedEntry {
@@ -95,7 +97,9 @@ export class Store {
   readonly #leases: Leases;
   readonly #renewals: Renewals;
   readonly #state: StoreParts["state"];
-  readonly #recentHashes: RecentHashes;
+  /** The hash after each of the last entries since `#loadedIndex`, at its index modulo the length. */
+  readonly #hashes = new Float64Array(HASHES_MAX);
+  readonly #loadedIndex: number;
 
   /** Loads the store from its rows and the state that was committed with them. */
   static load(rows: Rows, state: StoreState, limits: StoreLimits): Store {
@@ -133,8 +137,8 @@ export class Store {
       this.isRestoring || this.#leases.missing === 0,
       "Keys are attached to unknown leases",
     );
-    const { appliedIndex: index, hash } = state;
-    this.#recentHashes = new RecentHashes({ index, hash });
+    this.#loadedIndex = state.appliedIndex;
+    this.#hashes[state.appliedIndex % HASHES_MAX] = state.hash;
   }
 
   /** Must be committed together with the rows, after each `apply` and each `removeCompacted`. */
@@ -196,7 +200,10 @@ export class Store {
    * has applied.
    */
   hashAt(index: number): number | null {
-    return this.#recentHashes.after(index);
+    const last = this.appliedIndex;
+    const first = Math.max(this.#loadedIndex, last - HASHES_MAX + 1);
+    const isKnown = index >= first && index <= last;
+    return isKnown ? this.#hashes[index % HASHES_MAX]! : null;
   }
 
   get users(): UserDirectory {
@@ -309,7 +316,7 @@ export class Store {
     this.#state.appliedIndex = index;
     this.#state.appliedTerm = term;
     this.#state.hash = this.#parts.digest.seal();
-    this.#recentHashes.add(this.#state.hash);
+    this.#hashes[index % HASHES_MAX] = this.#state.hash;
     return results;
   }
 
@@ -491,10 +498,5 @@ export class Store {
   /** Removes compacted rows from the disk. Returns true if there are more to remove. */
   removeCompacted(rowsMax: number, pinnedRevision?: number): boolean {
     return this.#mvcc.removeCompacted(rowsMax, pinnedRevision);
-  }
-
-  /** Throws if an invariant is violated. For tests, since it checks everything in memory. */
-  assertInvariants(): void {
-    this.#mvcc.assertInvariants();
   }
 }

@@ -36,13 +36,11 @@ import {
   readDatabase,
   readGroupPlacement,
   type Replica,
-  type SetAlarm,
   type SettleGroup,
   writeDatabase,
   writeGroupPlacement,
 } from "../proto/generated/entry.ts";
 import type {
-  DrainNode,
   PlaceLeaders,
   Quota,
   SetQuota,
@@ -97,6 +95,11 @@ const DIGEST_KIND = {
 const SETTLED = { former: [], incoming: "" } as const;
 /** etcd's clients raise one per member. */
 const ALARMS_MAX = 1000;
+/** What errors call the rows that have only a name. */
+const MARKS = {
+  alarm: { name: "name of the alarm", many: "alarms" },
+  drainingNode: { name: "id of the node", many: "nodes are draining" },
+} as const;
 const HOST_REGEXP = /^([^/]+)(?:\/[a-z0-9]{1,64})?$/;
 
 export class Catalogue {
@@ -197,13 +200,13 @@ export class Catalogue {
       case "placeLeaders":
         return this.#placeLeaders(change);
       case "setAlarm":
-        return this.#setAlarm(change);
+        return this.#mark("alarm", change.name, change.isRaised);
       case "placeGroup":
         return this.#place(change);
       case "settleGroup":
         return this.#settle(change);
       case "drainNode":
-        return this.#drain(change);
+        return this.#mark("drainingNode", change.node, change.isDraining);
     }
   }
 
@@ -226,8 +229,7 @@ export class Catalogue {
     const { databasesMax, groupsMax, replicasMax, shardsMax } =
       this.#store.limits;
     if (!isName(name)) {
-      return errorResult(
-        "DATABASE_INVALID",
+      return invalid(
         "Database name is invalid: use 1 to 64 of a-z 0-9 . _ - and start with a letter or a digit",
       );
     }
@@ -236,14 +238,12 @@ export class Catalogue {
     }
     const limit = isSharded ? shardsMax : 1;
     if (hosts.length < 1 || hosts.length > limit) {
-      return errorResult(
-        "DATABASE_INVALID",
+      return invalid(
         `Database ${name} can't have ${hosts.length} shards, only 1 to ${limit}`,
       );
     }
     if (replicas < 1 || replicas > replicasMax) {
-      return errorResult(
-        "DATABASE_INVALID",
+      return invalid(
         `Database ${name} can't have ${replicas} replicas, only 1 to ${replicasMax}`,
       );
     }
@@ -287,10 +287,7 @@ export class Catalogue {
     const database = this.#databases.get(name);
     if (database === undefined) return unknownDatabase(name);
     if (name === DEFAULT) {
-      return errorResult(
-        "DATABASE_INVALID",
-        `Database ${DEFAULT} can't be deleted`,
-      );
+      return invalid(`Database ${DEFAULT} can't be deleted`);
     }
     for (const group of database.groups) {
       this.#unlist(group);
@@ -388,42 +385,23 @@ export class Catalogue {
     );
   }
 
-  #drain(
-    { node, isDraining }: DrainNode,
-  ): Result {
-    if (isDraining === this.#drainingNodes.has(node)) return DONE;
-    if (!isDraining) {
-      this.#drainingNodes.delete(node);
-      this.#remove("drainingNode", node);
-      return this.#changed();
-    }
-    if (!isName(node)) return refused("The id of the node is invalid");
+  /** Adds or removes a row that has only a name. */
+  #mark(kind: keyof typeof MARKS, name: string, isSet: boolean): Result {
+    const names = kind === "alarm" ? this.#alarms : this.#drainingNodes;
     const { drainingNodesMax } = this.#store.limits;
-    if (this.#drainingNodes.size >= drainingNodesMax) {
-      return refused(
-        `Too many nodes are draining: at most ${drainingNodesMax}`,
-      );
-    }
-    this.#drainingNodes.add(node);
-    this.#put({ kind: "drainingNode", name: node, data: NO_BYTES });
-    return this.#changed();
-  }
-
-  #setAlarm(
-    { name, isRaised }: SetAlarm,
-  ): Result {
-    if (isRaised === this.#alarms.has(name)) return DONE;
-    if (!isRaised) {
-      this.#alarms.delete(name);
-      this.#remove("alarm", name);
+    const max = kind === "alarm" ? ALARMS_MAX : drainingNodesMax;
+    if (isSet === names.has(name)) return DONE;
+    if (!isSet) {
+      names.delete(name);
+      this.#remove(kind, name);
       return this.#changed();
     }
-    if (!isName(name)) return refused("The name of the alarm is invalid");
-    if (this.#alarms.size >= ALARMS_MAX) {
-      return refused(`Too many alarms: at most ${ALARMS_MAX}`);
+    if (!isName(name)) return refused(`The ${MARKS[kind].name} is invalid`);
+    if (names.size >= max) {
+      return refused(`Too many ${MARKS[kind].many}: at most ${max}`);
     }
-    this.#alarms.add(name);
-    this.#put({ kind: "alarm", name, data: NO_BYTES });
+    names.add(name);
+    this.#put({ kind, name, data: NO_BYTES });
     return this.#changed();
   }
 
@@ -481,9 +459,8 @@ export class Catalogue {
     this.#unlist(group.id);
     this.#groups.set(group.id, group);
     for (const host of hostsOf(group)) {
-      const ids = this.#groupsByHost.get(host);
-      if (ids === undefined) this.#groupsByHost.set(host, new Set([group.id]));
-      else ids.add(group.id);
+      const ids = this.#groupsByHost.get(host) ?? new Set();
+      this.#groupsByHost.set(host, ids.add(group.id));
     }
   }
 
@@ -564,7 +541,7 @@ function checkQuota(quota: Quota): ErrorResult | null {
   const isValid = quota.bytes >= 0 && quota.keys >= 0 &&
     quota.requestsPerSecond >= 0;
   if (isValid) return null;
-  return errorResult("DATABASE_INVALID", "A quota can't be negative");
+  return invalid("A quota can't be negative");
 }
 
 function isSameQuota(a: Quota, b: Quota): boolean {
@@ -582,4 +559,8 @@ export function unknownDatabase(name: string): ErrorResult {
 
 function refused(message: string): ErrorResult {
   return errorResult("MEMBERSHIP_REFUSED", message);
+}
+
+function invalid(message: string): ErrorResult {
+  return errorResult("DATABASE_INVALID", message);
 }

@@ -86,36 +86,3 @@ export class Digest {
     this.#high = Math.imul(high << 7 | high >>> 25, 0x9e3779b1) ^ low;
   }
 }
-
-const HASHES_MAX = 4096;
-
-/**
- * Remembers the hash of the state after each of the last log entries, so that replicas can compare
- * theirs although some have applied more entries than others.
- */
-export class RecentHashes {
-  /** The hash after each entry, at its index modulo the length. */
-  readonly #hashes = new Float64Array(HASHES_MAX);
-  readonly #first: number;
-  #last: number;
-
-  /** Begins with the hash after an entry. */
-  constructor({ index, hash }: { index: number; hash: number }) {
-    this.#first = index;
-    this.#last = index;
-    this.#hashes[index % HASHES_MAX] = hash;
-  }
-
-  /** Adds the hash after the next entry. */
-  add(hash: number): void {
-    this.#last++;
-    this.#hashes[this.#last % HASHES_MAX] = hash;
-  }
-
-  /** The hash after an entry; null if it isn't remembered. */
-  after(index: number): number | null {
-    const oldest = Math.max(this.#first, this.#last - HASHES_MAX + 1);
-    const isKnown = index >= oldest && index <= this.#last;
-    return isKnown ? this.#hashes[index % HASHES_MAX]! : null;
-  }
-}

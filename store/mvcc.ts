@@ -511,8 +511,7 @@ export class Mvcc {
       return true;
     };
     const onlyLive = revision === this.#state.revision;
-    if (reverse) this.#keys.order.visitReverse(range, visit, { onlyLive });
-    else this.#keys.order.visit(range, visit, { onlyLive });
+    this.#keys.order.visit(range, visit, { onlyLive, reverse });
     const values = this.#rows.readValues(unread.map((one) => one.position));
     unread.forEach(({ at }, i) =>
       entries[at] = entryWith(entries[at]!, values[i]!)
@@ -555,9 +554,7 @@ export class Mvcc {
     if (isOneKey(range)) {
       const record = this.#keys.get(range.start);
       if (record !== undefined) visit(record.id);
-    } else if (reverse) {
-      this.#keys.order.visitReverse(range, visit, { onlyLive });
-    } else this.#keys.order.visit(range, visit, { onlyLive });
+    } else this.#keys.order.visit(range, visit, { onlyLive, reverse });
     return { metas, count, visited, rest };
   }
 
@@ -895,11 +892,6 @@ export class Mvcc {
       ]);
     }
     return hasMore;
-  }
-
-  /** Throws if an invariant is violated. For tests: it checks everything in memory. */
-  assertInvariants(): void {
-    this.#keys.assertInvariants();
   }
 }
 

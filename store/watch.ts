@@ -262,7 +262,10 @@ export class Watchers {
       compactRevision <= Math.max(this.#reported.revision, this.#checkpointed)
     ) return;
     this.#checkpointed = this.#published;
-    for (const watcher of this.#all()) this.#checkpoint(watcher);
+    for (const { state, options } of this.#all()) {
+      if (state !== "live" || !options.hasRoom()) continue;
+      options.checkpoint?.(this.#published);
+    }
   }
 
   #drop(): void {
@@ -288,12 +291,6 @@ export class Watchers {
       if (last < range.start || end !== null && end <= first) continue;
       this.#makeLate(watcher, revision);
       if (watcher.nextRevision === revision) watcher.nextPosition = position;
-    }
-  }
-
-  #checkpoint({ state, options }: Watcher): void {
-    if (state === "live" && options.hasRoom()) {
-      options.checkpoint?.(this.#published);
     }
   }
 
@@ -370,13 +367,8 @@ export class Watchers {
     let moved = false;
     for (const watcher of this.#late) {
       if (turns-- === 0) break;
-      const { compactRevision } = this.#store;
-      if (
-        !this.#store.ranges.hasChangesFrom(
-          watcher.options.range,
-          watcher.nextRevision,
-        )
-      ) {
+      const { compactRevision, ranges } = this.#store;
+      if (!ranges.hasChangesFrom(watcher.options.range, watcher.nextRevision)) {
         this.#cancelCompacted(watcher, compactRevision);
         continue;
       }
@@ -433,14 +425,11 @@ export class Watchers {
    */
   checkPermissions(of?: DatabaseUsers): void {
     for (const watcher of this.#all()) {
-      if (watcher.state === "ended") continue;
-      const { range, caller, cancel } = watcher.options;
+      const { range, caller } = watcher.options;
       const access = { type: "read", range } as const;
       const refusal = this.#store.refusalOf(access, caller, of);
       if (refusal === null) continue;
-      this.#remove(watcher);
-      const { code, message } = refusal;
-      cancel(new DkvError(code, message), this.#store.compactRevision);
+      this.#cancel(watcher, new DkvError(refusal.code, refusal.message));
     }
   }
 
@@ -482,10 +471,10 @@ export class Watchers {
       LEADERLESS_TIMEOUTS_MAX * electionTicksMin;
     if (overdue !== 0 && overdue !== Math.ceil(PATIENCE_MS / tickMs)) return;
     const text = "Node has no leader and does not receive changes";
-    this.#cancel(
-      this.#all().filter(({ options }) => overdue > 0 || !options.isPatient),
-      new DkvError("NO_LEADER", text),
-    );
+    const error = new DkvError("NO_LEADER", text);
+    for (const one of this.#all()) {
+      if (overdue > 0 || !one.options.isPatient) this.#cancel(one, error);
+    }
   }
 
   #reportProgress(): void {
@@ -520,27 +509,25 @@ export class Watchers {
 
   /** Ends all watches with this error. */
   cancelAll(error: DkvError): void {
-    this.#cancel(this.#all(), error);
+    for (const watcher of this.#all()) this.#cancel(watcher, error);
   }
 
-  #cancel(watchers: readonly Watcher[], error: DkvError): void {
-    for (const watcher of watchers) {
-      if (watcher.state === "ended") continue;
-      this.#remove(watcher);
-      watcher.options.cancel(error, this.#store.compactRevision);
-    }
+  /** The callback of another watcher may have ended this watcher already. */
+  #cancel(
+    watcher: Watcher,
+    error: DkvError,
+    compactRevision = this.#store.compactRevision,
+  ): void {
+    if (watcher.state === "ended") return;
+    this.#remove(watcher);
+    watcher.options.cancel(error, compactRevision);
   }
 
   #cancelCompacted(watcher: Watcher, compactRevision: number): void {
-    this.#remove(watcher);
-    watcher.options.cancel(
-      new DkvError(
-        "REVISION_COMPACTED",
-        `Cannot watch from revision ${watcher.nextRevision}: ` +
-          `compacted up to revision ${compactRevision}`,
-      ),
-      compactRevision,
-    );
+    const text =
+      `Cannot watch from revision ${watcher.nextRevision}: compacted up to revision ${compactRevision}`;
+    const error = new DkvError("REVISION_COMPACTED", text);
+    this.#cancel(watcher, error, compactRevision);
   }
 
   #remove(watcher: Watcher): void {

@@ -39,6 +39,8 @@ export class ForwardedProposals {
   readonly #bytes: Budget;
   /** By origin: the ids accepted or refused. The sender has settled all ids below `floor`. */
   readonly #seen = new Map<number, { floor: number; ids: Set<number> }>();
+  /** The queues take turns at being first, so that neither has to wait for the other to end. */
+  #isOwnFirst = false;
 
   constructor(bytes: Budget) {
     this.#bytes = bytes;
@@ -58,7 +60,13 @@ export class ForwardedProposals {
     { isFull }: { isFull: boolean },
   ): Refusal[] {
     const { origin, settledBelow } = message;
-    const seen = this.#seenOf(origin, settledBelow);
+    const seen = this.#seen.get(origin) ?? { floor: 0, ids: new Set() };
+    this.#seen.set(origin, seen);
+    seen.floor = Math.max(seen.floor, settledBelow);
+    for (const id of seen.ids) {
+      if (id >= seen.floor) break;
+      seen.ids.delete(id);
+    }
     const refused = new Map<RefusalCode, number[]>();
     for (const proposal of message.commands) {
       const { id, data } = proposal;
@@ -92,36 +100,33 @@ export class ForwardedProposals {
     return this.#bytes.lacking(data.length) === null ? null : "overloaded";
   }
 
-  /** The {@linkcode oldest} queued proposals. They stay queued. */
-  next(bytesMax: number): ForwardedCommand[] {
-    return oldest(this.#queue, bytesMax);
+  /**
+   * The writes of the next entry, from this queue and the leader's own queue. They stay queued. An entry must
+   * fit into one message to a follower, so it has at most `batchBytesMax` of commands and one more command.
+   */
+  nextWith(
+    proposals: Proposals,
+  ): { own: Proposal[]; forwarded: ForwardedCommand[] } {
+    const { batchBytesMax: bytesMax } = LIMITS;
+    this.#isOwnFirst = !this.#isOwnFirst;
+    if (this.#isOwnFirst) {
+      const own = proposals.next(bytesMax);
+      return { own, forwarded: oldest(this.#queue, bytesMax - bytesOf(own)) };
+    }
+    const forwarded = oldest(this.#queue, bytesMax);
+    return { own: proposals.next(bytesMax - bytesOf(forwarded)), forwarded };
   }
 
-  /** Removes the proposals that {@linkcode next} returned, once they are in the log. */
-  appended(proposals: readonly ForwardedCommand[]): void {
+  /** Removes the proposals that {@linkcode nextWith} returned, once they are in the log. */
+  remove(proposals: readonly ForwardedCommand[]): void {
     this.#queue = this.#queue.slice(proposals.length);
-    for (const { data } of proposals) this.#bytes.release(data.length);
+    this.#bytes.release(bytesOf(proposals));
   }
 
   /** Call when the role or the term changes: the senders submit their proposals again. */
   clear(): void {
-    for (const { data } of this.#queue) this.#bytes.release(data.length);
-    this.#queue = [];
+    this.remove(this.#queue);
     this.#seen.clear();
-  }
-
-  #seenOf(
-    origin: number,
-    settledBelow: number,
-  ): { floor: number; ids: Set<number> } {
-    const seen = this.#seen.get(origin) ?? { floor: 0, ids: new Set() };
-    this.#seen.set(origin, seen);
-    seen.floor = Math.max(seen.floor, settledBelow);
-    for (const id of seen.ids) {
-      if (id >= seen.floor) break;
-      seen.ids.delete(id);
-    }
-    return seen;
   }
 }
 
@@ -145,36 +150,6 @@ export function refusalError(code: RefusalCode): DkvError {
         "The leader does not accept the write, for example because it runs another version of dkv. " +
           "Nothing was changed",
       );
-  }
-}
-
-// ------------------------------------------------------------------ batches
-// Chooses the writes of a leader's next log entry from its own queue and the queue of forwarded writes.
-//
-// An entry must fit into one message to a follower. It has at most `batchBytesMax` of commands and one
-// more command, because none is added once that size is reached.
-
-export class Batches {
-  readonly #own: Proposals;
-  readonly #forwarded: ForwardedProposals;
-  /** The queues take turns at being first, so that neither has to wait for the other to end. */
-  #isOwnFirst = false;
-
-  constructor(own: Proposals, forwarded: ForwardedProposals) {
-    this.#own = own;
-    this.#forwarded = forwarded;
-  }
-
-  /** The writes of the next entry. They stay queued. */
-  next(): { own: Proposal[]; forwarded: ForwardedCommand[] } {
-    const { batchBytesMax: bytesMax } = LIMITS;
-    this.#isOwnFirst = !this.#isOwnFirst;
-    if (this.#isOwnFirst) {
-      const own = this.#own.next(bytesMax);
-      return { own, forwarded: this.#forwarded.next(bytesMax - bytesOf(own)) };
-    }
-    const forwarded = this.#forwarded.next(bytesMax);
-    return { own: this.#own.next(bytesMax - bytesOf(forwarded)), forwarded };
   }
 }
 

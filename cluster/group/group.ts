@@ -35,14 +35,9 @@ import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import { nextOccurrence } from "../../base/cron.ts";
 import { assert, DkvError, unreachable } from "../../base/errors.ts";
-import {
-  Batches,
-  ForwardedProposals,
-  refusalError,
-} from "./forwarded_proposals.ts";
+import { ForwardedProposals, refusalError } from "./forwarded_proposals.ts";
 import { placesReplicas, toAppliedEntry } from "../disk/applied_entry.ts";
 import { CLOCK_ERROR_MS_MAX } from "../../store/eras.ts";
-import { FullDisks } from "./full_disks.ts";
 import { CompactionPolicy, hasHistory, RowRemoval } from "./compaction.ts";
 import { EndedSessions } from "./ended_sessions.ts";
 import {
@@ -182,20 +177,13 @@ export class Group {
 
   // ---- leader only; reset when the role changes
   readonly #forwarded: ForwardedProposals;
-  readonly fullDisks = new FullDisks(() => this.#out.writeRefusal() !== null);
   /** True if the quota has no room for another message. The service of the group replaces it. */
   isQuotaUsedUp = (): boolean => false;
-  readonly #batches: Batches;
   /** True if this leader has proposed the id of the cluster. */
   #hasIdentified = false;
   /** The cluster version in the last entry of this leader; 0 before its first one. */
   #writtenVersion = 0;
-  readonly leadership: Leadership = new Leadership(
-    this,
-    () =>
-      this.#out.writeRefusal() !== null || this.stateCheck.isDiverged ||
-      this.#out.isUnfit?.() === true,
-  );
+  readonly leadership: Leadership;
   readonly #compaction: CompactionPolicy;
   readonly #logRetention = new LogRetention();
 
@@ -226,16 +214,13 @@ export class Group {
       commandBytesMax: settings.requestBytesMax,
     });
     this.#forwarded = new ForwardedProposals(budgets.forwardedBytes);
-    this.#batches = new Batches(this.#proposals, this.#forwarded);
+    this.leadership = new Leadership(this, options.outputs);
     // Responses to an earlier process must not confirm reads of this process, or refuse its changes.
     const firstId = (origin % 2 ** 20) * 2 ** 32;
     this.#reads = new PendingReads({ budget: budgets.reads, firstId });
     this.#lastChange = { id: firstId };
-    this.#store = new Store(disk.rows, {
-      state: disk.storeState,
-      limits: LIMITS,
-      loader,
-    });
+    const { rows, storeState: state } = disk;
+    this.#store = new Store(rows, { state, limits: LIMITS, loader });
     this.watchers = new Watchers(
       this.#store,
       { ...LIMITS, ...settings },
@@ -393,7 +378,6 @@ export class Group {
   receive(message: Message): void {
     if (message.to !== this.member || message.type === "load") return;
     this.quiescence.received(message);
-    this.fullDisks.received(message, this.#core.configuration);
     this.leadership.received(message);
     const isRequest = message.type === "forward" ||
       message.type === "readIndex";
@@ -404,8 +388,7 @@ export class Group {
     if (clientsWait) this.#pacing.clientsWait();
     switch (message.type) {
       case "forward":
-        this.#inbox.push({ type: "forward", message });
-        return this.#out.wake();
+        return this.#input({ type: "forward", message });
       case "forwardRefused":
         if (message.origin !== this.#options.origin) return;
         return this.#proposals.refused(message, refusalError(message.code));
@@ -694,7 +677,7 @@ export class Group {
   }
 
   #send(message: Message): void {
-    this.#out.send(this.leadership.report(this.fullDisks.report(message)));
+    this.#out.send(this.leadership.report(message));
   }
 
   /** False for a message that no correct replica sends. */
@@ -886,12 +869,12 @@ export class Group {
     const wallMs = this.#majorityWallMs();
     if (wallMs === null) return;
     while (this.#proposals.queued > 0 || this.#forwarded.size > 0) {
-      const { own, forwarded } = this.#batches.next();
+      const { own, forwarded } = this.#forwarded.nextWith(this.#proposals);
       const commands = [...own, ...forwarded].map(({ data }) => data);
       if (!this.#proposeBatch(commands, wallMs)) return;
       const { term } = this.#core;
       this.#proposals.submitted(own, { term, tick: this.#ticks });
-      this.#forwarded.appended(forwarded);
+      this.#forwarded.remove(forwarded);
     }
   }
 
@@ -912,7 +895,7 @@ export class Group {
     const clockStepMs = clocks ? stepBetween(this.#clocks, clocks) : 0;
     // Only an entry in which a timer expires enqueues occurrences.
     const isFull = this.#store.nextKeyDeadlineMs <= wallTimeMs &&
-      (this.fullDisks.mustRefuse(this.#core.configuration) ||
+      (this.leadership.lacksSpace ||
         this.isQuotaUsedUp());
     const stamp = { clusterVersion, wallTimeMs, clockStepMs, isFull };
     const data = encodeCommandBatch(timeMs, commands, stamp);
@@ -950,7 +933,7 @@ export class Group {
   #onForward(message: Message & { type: "forward" }): void {
     const { role, term, canPropose } = this.#core;
     if (role !== "leader" || message.term !== term || !canPropose) return;
-    const isFull = this.fullDisks.mustRefuse(this.#core.configuration);
+    const isFull = this.leadership.lacksSpace;
     const { from: to, origin } = message;
     const head = { type: "forwardRefused", from: this.member, to } as const;
     for (const refusal of this.#forwarded.accept(message, { isFull })) {
@@ -960,7 +943,7 @@ export class Group {
 
   /** If the disk is full, refuses the proposals that need space, but not deletes, for example. */
   #refuseGrowth(): void {
-    if (!this.fullDisks.mustRefuse(this.#core.configuration)) return;
+    if (!this.leadership.lacksSpace) return;
     for (const { id, grows } of this.#proposals.next(Infinity)) {
       if (grows) this.#proposals.settle(id, refusalError("diskFull"));
     }
@@ -1279,7 +1262,6 @@ export class Group {
   #onRole({ role, term, leader }: Effect & { type: "role" }): void {
     this.#hasKnownLeader ||= leader !== null;
     this.#forwarded.clear();
-    this.fullDisks.clear();
     this.leadership.roleChanged();
     this.#compaction.reset();
     this.#logRetention.clear();

@@ -1,5 +1,5 @@
 /**
- * Decides when a leader hands its group to another replica.
+ * Decides when a leader hands its group to another replica, and when it refuses writes for lack of space.
  *
  * A replica is _unfit_ to lead if its disk is full, filling up or slow, or if its data is wrong. Followers
  * say so in their responses to heartbeats. An unfit leader steps down in favor of a fit follower, and a leader
@@ -9,8 +9,10 @@
  */
 
 import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
+import { hasQuorum, isVoter } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
 import type { Group } from "./group.ts";
+import type { GroupOutputs } from "./group_options.ts";
 
 /** The pause between two transfers, each of which holds up writes. */
 const PAUSE_TICKS_MIN = 40;
@@ -25,40 +27,59 @@ const RESIGN_TICKS = 10;
 
 export class Leadership {
   readonly #group: Group;
-  readonly #isUnfit: () => boolean;
+  readonly #out: GroupOutputs;
   /** The voters that have told this leader that they could lead. */
   readonly #fit = new Set<MemberId>();
+  /** The voters that have reported a full disk to this leader. */
+  readonly #full = new Set<MemberId>();
   /** When this replica became the leader, or last tried a transfer. */
   #sinceTick = 0;
   /** The last transfer, and the pause before the next one to the same replica. */
   #last = { target: "", tick: -Infinity, pauseTicks: 0 };
 
-  constructor(group: Group, isUnfit: () => boolean) {
+  constructor(group: Group, out: GroupOutputs) {
     this.#group = group;
-    this.#isUnfit = isUnfit;
+    this.#out = out;
+  }
+
+  #isUnfit(): boolean {
+    return this.#out.writeRefusal() !== null ||
+      this.#group.stateCheck.isDiverged || this.#out.isUnfit?.() === true;
+  }
+
+  /**
+   * True if the leader must refuse writes that need space: its own disk is full, or full disks of
+   * followers leave no majority that could store them.
+   */
+  get lacksSpace(): boolean {
+    const full = this.#full;
+    return this.#out.writeRefusal() !== null || full.size > 0 &&
+        !hasQuorum(this.#group.core.configuration, (id) => !full.has(id));
   }
 
   /** Call for every message to another member: adds this replica's fitness if it belongs there. */
   report(message: Message): Message {
-    return message.type === "heartbeatReply" && this.#isUnfit()
-      ? { ...message, unfit: true }
-      : message;
+    if (message.type !== "heartbeatReply" || !this.#isUnfit()) return message;
+    const isFull = this.#out.writeRefusal() !== null;
+    return { ...message, ...isFull && { diskFull: true }, unfit: true };
   }
 
   /** Call for every message from another member. */
   received(message: Message): void {
     if (message.type !== "heartbeatReply") return;
     const { from, unfit, diskFull } = message;
+    const { configuration } = this.#group.core;
+    if (diskFull && isVoter(configuration, from)) this.#full.add(from);
+    else this.#full.delete(from);
     // A follower that has just restarted may not know yet that its data is wrong.
     const isWrong = this.#group.stateCheck.isOutvoted(from);
     if (unfit || diskFull || isWrong) this.#fit.delete(from);
-    else if (this.#group.core.configuration.voters.includes(from)) {
-      this.#fit.add(from);
-    }
+    else if (configuration.voters.includes(from)) this.#fit.add(from);
   }
 
   roleChanged(): void {
     this.#fit.clear();
+    this.#full.clear();
     this.#sinceTick = this.#group.ticks;
   }
 

@@ -15,7 +15,10 @@
 import type { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { Index } from "../../replicate/message.ts";
-import { SlidingMap } from "../../base/sliding_map.ts";
+
+const NOT_CONFIRMED =
+  "The read was not confirmed before its deadline: this node cannot reach a leader. " +
+  "Serializable reads work without one";
 
 /** Called once: with null when this replica's state may be read, or with an error. */
 export type ReadCallback = (error: DkvError | null) => void;
@@ -29,8 +32,11 @@ interface Read {
 
 /** The reads that share one request for a read index. */
 interface Round {
-  readonly reads: Read[];
+  readonly id: number;
+  reads: Read[];
   readonly startedTick: number;
+  /** Infinity until the read index has arrived. */
+  index: Index;
 }
 
 /** The linearizable reads that wait for a read index, or for this replica to apply it. */
@@ -38,10 +44,8 @@ export class PendingReads {
   readonly #budget: Budget;
   /** The reads that will share the next round. */
   #waiting: Read[] = [];
-  /** Rounds without a response, by id. */
-  readonly #rounds = new SlidingMap<Round>();
-  /** Reads whose index is not applied yet. */
-  #confirmed: { index: Index; reads: Read[] }[] = [];
+  /** The oldest first. */
+  #rounds: Round[] = [];
   #lastId: number;
   #size = 0;
 
@@ -74,90 +78,69 @@ export class PendingReads {
    * Starts a round for all waiting reads and returns its id. Ids are never reused: a late response
    * to an older round has an index that may be too old for these reads.
    */
-  start(tick: number): number {
+  start(startedTick: number): number {
     const id = ++this.#lastId;
-    this.#rounds.set(id, { reads: this.#waiting, startedTick: tick });
+    const reads = this.#waiting;
+    this.#rounds.push({ id, reads, startedTick, index: Infinity });
     this.#waiting = [];
     return id;
   }
 
   /** Call when the read index of a round has arrived. */
   confirm(id: number, index: Index): void {
-    const round = this.#rounds.get(id);
-    if (round === undefined) return;
-    this.#rounds.delete(id);
-    this.#confirmed.push({ index, reads: round.reads });
+    const round = this.#rounds.findLast((one) => one.id === id);
+    if (round?.index === Infinity) round.index = index;
   }
 
   /** Call when a round has failed: its reads wait for the next one. */
   lose(id: number): void {
-    const round = this.#rounds.get(id);
-    if (round === undefined) return;
-    this.#rounds.delete(id);
-    this.#waiting = [...round.reads, ...this.#waiting];
+    this.#repeat((round) => round.id === id);
   }
 
   /** Gives up on the rounds that started before `tick`: a message was probably lost. */
   loseBefore(tick: number): void {
-    const lost: number[] = [];
-    this.#rounds.forEach(({ startedTick }, id) => {
-      if (startedTick < tick) lost.push(id);
-    });
-    for (const id of lost) this.lose(id);
+    this.#repeat(({ startedTick }) => startedTick < tick);
+  }
+
+  #repeat(isLost: (round: Round) => boolean): void {
+    const lost = this.#take((one) => one.index === Infinity && isLost(one));
+    for (const { reads } of lost) this.#waiting = [...reads, ...this.#waiting];
   }
 
   /** Call when this replica has applied the log up to `index`. */
   applied(index: Index): void {
-    if (this.#confirmed.length === 0) return;
-    const ready = this.#confirmed.filter((group) => group.index <= index);
-    this.#confirmed = this.#confirmed.filter((group) => group.index > index);
-    for (const { reads } of ready) {
+    if (this.#rounds.length === 0) return;
+    for (const { reads } of this.#take((round) => round.index <= index)) {
       for (const read of reads) this.#end(read, null);
     }
   }
 
+  /** Removes and returns the rounds that pass a test. */
+  #take(test: (round: Round) => boolean): Round[] {
+    const taken = this.#rounds.filter(test);
+    if (taken.length > 0) {
+      this.#rounds = this.#rounds.filter((one) => !test(one));
+    }
+    return taken;
+  }
+
   /** Ends the reads whose deadline has passed. */
-  expire(tick: number): void {
+  expire(tick: number, error?: DkvError): void {
     if (this.#size === 0) return;
-    this.#waiting = this.#unexpired(this.#waiting, tick);
-    this.#rounds.forEach((round, id) => {
-      const reads = this.#unexpired(round.reads, tick);
-      this.#rounds.set(id, { ...round, reads });
-    });
-    this.#confirmed = this.#confirmed.map(({ index, reads }) => ({
-      index,
-      reads: this.#unexpired(reads, tick),
-    }));
+    const expired: Read[] = [];
+    const isLeft = (read: Read) =>
+      read.deadlineTick > tick || !expired.push(read);
+    this.#waiting = this.#waiting.filter(isLeft);
+    for (const round of this.#rounds) round.reads = round.reads.filter(isLeft);
+    // The callbacks come last, because they may add reads.
+    for (const read of expired) {
+      this.#end(read, error ?? new DkvError("NO_LEADER", NOT_CONFIRMED));
+    }
   }
 
   /** Ends all reads, because this replica serves no more requests. */
   close(error = new DkvError("SHUTTING_DOWN", "The node is stopping")): void {
-    const all = [
-      ...this.#waiting,
-      ...this.#rounds.values().flatMap(({ reads }) => reads),
-      ...this.#confirmed.flatMap(({ reads }) => reads),
-    ];
-    this.#waiting = [];
-    this.#rounds.clear();
-    this.#confirmed = [];
-    for (const read of all) this.#end(read, error);
-  }
-
-  /** Ends the expired reads and returns the rest. */
-  #unexpired(reads: Read[], tick: number): Read[] {
-    if (!reads.some((read) => read.deadlineTick <= tick)) return reads;
-    return reads.filter((read) => {
-      if (read.deadlineTick > tick) return true;
-      this.#end(
-        read,
-        new DkvError(
-          "NO_LEADER",
-          "The read was not confirmed before its deadline: this node cannot reach a leader. " +
-            "Serializable reads work without one",
-        ),
-      );
-      return false;
-    });
+    this.expire(Infinity, error);
   }
 
   #end(read: Read, error: DkvError | null): void {

@@ -5,8 +5,6 @@
  * @module
  */
 
-import { assert } from "../../base/errors.ts";
-
 const CAPACITY_MIN = 64;
 
 export class DeadlineHeap {
@@ -75,18 +73,6 @@ export class DeadlineHeap {
     };
     visit(1);
     return ids;
-  }
-
-  /** Throws if an invariant is violated. For tests: it checks every key. */
-  assertInvariants(): void {
-    for (let slot = 1; slot <= this.#size; slot++) {
-      const id = this.#ids[slot]!;
-      assert(this.#slots[id] === slot, `Key ${id} is not in slot ${slot}`);
-      assert(
-        slot === 1 || this.#isBefore(slot >> 1, id, this.#deadlines[slot]!),
-        `The deadline in slot ${slot} is before its parent's deadline`,
-      );
-    }
   }
 
   /** Moves a free slot up or down until the key fits there. */

@@ -15,7 +15,6 @@
  */
 import { assert } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { BOOKKEEPING } from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf, isLease } from "../../proto/formats/deadline.ts";
 import { DeadlineHeap } from "./deadline_heap.ts";
 import { inSteps, sortByKey } from "./key_sort.ts";
@@ -89,7 +88,10 @@ class Records {
   /** The head of the free list, or 0. */
   #free = 0;
   #size = 0;
-  /** The sum of {@linkcode bytesOf} for all keys. */
+  /**
+   * A key whose only version is a delete is about to be removed, and doesn't count. A compaction keeps the
+   * deletes of its own revision, and must still make room: a full node has no later revisions.
+   */
   #keyBytes = 0;
 
   get size(): number {
@@ -115,7 +117,7 @@ class Records {
     this.#size++;
     this.keys.add(id, key);
     this.#write(id, row);
-    this.#keyBytes += this.bytesOf(id);
+    if (!this.#isGone(id)) this.#keyBytes += this.#bytesOfKey(id);
     return id;
   }
 
@@ -138,14 +140,6 @@ class Records {
     });
     this.#table.set(id, OLDER, link);
     this.#write(id, row);
-  }
-
-  /**
-   * A key whose only version is a delete is about to be removed, and doesn't count. A compaction keeps the
-   * deletes of its own revision, and must still make room: a full node has no later revisions.
-   */
-  bytesOf(id: number): number {
-    return this.#isGone(id) ? 0 : this.#bytesOfKey(id);
   }
 
   /** Forgets the next version that was replaced up to a revision. Returns its place, or 0 if there is none. */
@@ -251,23 +245,6 @@ class Records {
     }
   }
 
-  /** Throws if an invariant is violated. For tests: it visits every free id, and the versions of `ids`. */
-  assertInvariants(ids: readonly number[]): void {
-    let keyBytes = 0;
-    for (const id of ids) {
-      this.#older.assertInvariants(this.#link(id), this.revision(id));
-      keyBytes += this.bytesOf(id);
-    }
-    assert(
-      keyBytes === this.#keyBytes,
-      `${this.#keyBytes} bytes counted, ${keyBytes} found`,
-    );
-    let found = this.#size;
-    for (let id = this.#free; id !== 0; id = this.revision(id)) found++;
-    const made = this.#table.end - 1;
-    assert(found === made, `${found} ids found, ${made} in use or free`);
-  }
-
   #link(id: number): Link {
     return this.#table.get(id, OLDER);
   }
@@ -350,10 +327,8 @@ export class KeyIndex {
     "get" | "keys" | "revisionAt" | "visitLeased"
   > = this.#records;
   /** For reads of ranges. Visits include deleted keys; with `onlyLive`, only some of them. */
-  readonly order: Pick<
-    KeyOrder,
-    "visit" | "visitReverse" | "count" | "countChanged"
-  > = this.#order;
+  readonly order: Pick<KeyOrder, "visit" | "count" | "countChanged"> =
+    this.#order;
   readonly deadlines = new DeadlineHeap((id) => this.#records.position(id));
   /** The number of keys whose newest version is a put. */
   #live = 0;
@@ -396,11 +371,6 @@ export class KeyIndex {
   /** The number of keys that exist now. */
   get live(): number {
     return this.#live;
-  }
-
-  /** The number of keys with any version, including deleted keys. */
-  get size(): number {
-    return this.#order.size;
   }
 
   /** About how much memory the keys and their versions take. The memory of removed keys is reused. */
@@ -532,41 +502,5 @@ export class KeyIndex {
     if (id !== 0 || this.#hashIndex.overflow === 0) return id;
     const next = this.#order.firstFrom(key);
     return next !== 0 && this.#records.keys.compare(next, key) === 0 ? next : 0;
-  }
-
-  /** Throws if an invariant is violated. For tests: it checks every version. */
-  assertInvariants(): void {
-    const records = this.#records;
-    let live = 0;
-    const ids: number[] = [];
-    this.#order.assertInvariants();
-    this.#hashIndex.assertInvariants();
-    this.deadlines.assertInvariants();
-    const check = (id: number) => {
-      const key = records.keys.key(id);
-      assert(
-        this.#find(sought.ofString(key)) === id,
-        `Cannot be found: ${key}`,
-      );
-      if (this.isLive(id)) live++;
-      return ids.push(id) > 0;
-    };
-    this.#order.visit({ start: "", end: null }, check);
-    this.#order.visit({ start: BOOKKEEPING, end: null }, check);
-    records.assertInvariants(ids);
-    assert(
-      live === this.#live,
-      `${this.#live} existing keys counted, ${live} found`,
-    );
-    const { size } = this.#order;
-    const found = this.#hashIndex.size;
-    assert(
-      found === size,
-      `${size} keys in order, ${found} in the hash index`,
-    );
-    assert(
-      records.size === size,
-      `${size} keys in order, ${records.size} records`,
-    );
   }
 }

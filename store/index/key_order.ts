@@ -14,7 +14,6 @@
  * @module
  */
 
-import { assert } from "../../base/errors.ts";
 import { endOf, type KeyRange } from "../range.ts";
 import { type KeyArena, KeyView } from "./key_arena.ts";
 
@@ -57,8 +56,10 @@ export type VisitId = (id: number) => boolean;
 export interface VisitOptions {
   /** Skip leaves in which no key exists now, of which there are many after a large delete. */
   readonly onlyLive?: boolean;
-  /** Skip leaves in which no key has changed at this revision or later. Only in ascending order. */
+  /** Skip leaves in which no key has changed at this revision or later. */
   readonly changedFrom?: number;
+  /** In descending order. */
+  readonly reverse?: boolean;
 }
 
 const sought = new KeyView();
@@ -72,16 +73,11 @@ export class KeyOrder {
   readonly #unusedLeaves: Leaf[] = [];
   /** The number of the leaf of each id. */
   readonly #leafOf: Int32Array[] = [];
-  #size = 0;
   /** The place after the id that was added last. Other changes may have made it invalid. */
   readonly #afterAdded = { leaf: 0, at: 0 };
 
   constructor(options: KeyOrderOptions) {
     this.#options = options;
-  }
-
-  get size(): number {
-    return this.#size;
   }
 
   /** Adds an id, whose key must not exist yet. */
@@ -108,7 +104,6 @@ export class KeyOrder {
     leaf.size++;
     if (this.#options.isLive(id)) leaf.live++;
     this.#setLeaf(id, leaf);
-    this.#size++;
   }
 
   /**
@@ -120,7 +115,6 @@ export class KeyOrder {
     if (leaf.size >= PUSHED_IDS_MAX) this.#leaves.push(leaf = this.#newLeaf());
     leaf.ids[leaf.size++] = id;
     this.#setLeaf(id, leaf);
-    this.#size++;
   }
 
   /** Deletes an id, whose key must not be live. */
@@ -129,7 +123,6 @@ export class KeyOrder {
     const at = leaf.ids.indexOf(id);
     leaf.ids.copyWithin(at, at + 1, leaf.size);
     leaf.size--;
-    this.#size--;
     if (leaf.size > 0 || this.#leaves.length === 1) return;
     this.#leaves.splice(this.#leaves.indexOf(leaf), 1);
     this.#unusedLeaves.push(leaf);
@@ -168,30 +161,18 @@ export class KeyOrder {
   visit(
     range: KeyRange,
     visit: VisitId,
-    { onlyLive = false, changedFrom = 0 }: VisitOptions = {},
+    { onlyLive = false, changedFrom = 0, reverse = false }: VisitOptions = {},
   ): void {
     const { first, end } = this.#places(range);
-    for (let { leaf, at } = first; leaf <= end.leaf; leaf++, at = 0) {
+    for (let step = first.leaf; step <= end.leaf; step++) {
+      const leaf = reverse ? first.leaf + end.leaf - step : step;
       const { ids, size, live, revision } = this.#leaves[leaf]!;
       if (onlyLive && live === 0 || revision < changedFrom) continue;
+      const start = leaf === first.leaf ? first.at : 0;
       const stop = leaf === end.leaf ? end.at : size;
-      for (; at < stop; at++) if (!visit(ids[at]!)) return;
-    }
-  }
-
-  /** Like {@linkcode KeyOrder.visit}, in descending order. */
-  visitReverse(
-    range: KeyRange,
-    visit: VisitId,
-    { onlyLive = false }: VisitOptions = {},
-  ): void {
-    const { first, end } = this.#places(range);
-    for (let { leaf } = end; leaf >= first.leaf; leaf--) {
-      const { ids, size, live } = this.#leaves[leaf]!;
-      if (onlyLive && live === 0) continue;
-      const stop = leaf === first.leaf ? first.at : 0;
-      let at = leaf === end.leaf ? end.at : size;
-      while (at > stop) if (!visit(ids[--at]!)) return;
+      for (let at = start; at < stop; at++) {
+        if (!visit(ids[reverse ? start + stop - 1 - at : at]!)) return;
+      }
     }
   }
 
@@ -287,28 +268,5 @@ export class KeyOrder {
   #setLeaf(id: number, leaf: Leaf): void {
     const chunk = this.#leafOf[id >>> CHUNK_BITS] ??= new Int32Array(CHUNK_IDS);
     chunk[id % CHUNK_IDS] = leaf.number;
-  }
-
-  /** Throws if an invariant is violated. For tests: it visits every key. */
-  assertInvariants(): void {
-    const { keys, isLive } = this.#options;
-    let size = 0;
-    let previous: string | null = null;
-    for (const leaf of this.#leaves) {
-      const ids = leaf.ids.subarray(0, leaf.size);
-      assert(ids.length > 0 || this.#leaves.length === 1, "An empty leaf");
-      assert(
-        ids.reduce((live, id) => live + (isLive(id) ? 1 : 0), 0) === leaf.live,
-        `A leaf counts ${leaf.live} existing keys`,
-      );
-      for (const id of ids) {
-        const key = keys.key(id);
-        assert(previous === null || previous < key, `Out of order: ${key}`);
-        assert(this.#leaf(id) === leaf, `In another leaf: ${key}`);
-        previous = key;
-      }
-      size += ids.length;
-    }
-    assert(size === this.#size, `${this.#size} keys counted, ${size} found`);
   }
 }

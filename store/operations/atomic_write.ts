@@ -27,7 +27,6 @@ import {
 import { DkvError } from "../../base/errors.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import type { AtomicWrite, Mutation } from "../../proto/generated/entry.ts";
-import type { EnqueueRequest } from "../../proto/generated/kvstore.ts";
 import type { Access } from "../footprint.ts";
 import type { StoreParts } from "../parts.ts";
 import { type Key, rangeOf } from "../range.ts";
@@ -36,16 +35,16 @@ import type { CommandDefinition } from "./definition.ts";
 import { ENQUEUE } from "./queue.ts";
 import { checkCount, checkKey, printable } from "./validate.ts";
 
-/** The state of a key of Deno KV during the write. */
+/** A key of Deno KV after the mutations so far. */
 interface Slot {
-  /** Empty if the store doesn't have the key. */
-  readonly versionstamp: string;
-  /** The value after the mutations so far; null if there is none. Only set if `isChanged`. */
-  current: DenoKvValue | null;
-  /** Unix time at which a changed value expires; 0 for never. */
-  expireAtMs: number;
-  isChanged: boolean;
+  /** Null if the key is deleted. */
+  readonly value: DenoKvValue | null;
+  /** Unix time; 0 for never. */
+  readonly expireAtMs: number;
 }
+
+/** By the key of the store, in the order in which the write first mentions them. Null for an unchanged key. */
+type Overlay = Map<Key, Slot | null>;
 
 /** A longer bigint takes every node too long to decode, add and encode. */
 const SUM_BYTES_MAX = 1024;
@@ -90,17 +89,22 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
     ],
   }),
 
-  apply({ database, checks, mutations, enqueues = [] }, { store }) {
-    const overlay = new Overlay(database, store);
-    const failedChecks = checks.flatMap(({ key, versionstamp }, at) =>
-      overlay.slot(key).versionstamp === versionstamp ? [] : [at]
-    );
+  apply(request, { store }) {
+    const { database, checks, mutations } = request;
+    const overlay: Overlay = new Map();
+    const failedChecks = checks.flatMap((check, at) => {
+      const key = entryKey(database, check.key);
+      overlay.set(key, null);
+      const record = store.mvcc.find(key);
+      const current = record ? toVersionstamp(record.modRevision) : "";
+      return current === check.versionstamp ? [] : [at];
+    });
     if (failedChecks.length === 0) {
       for (const mutation of mutations) {
-        const error = overlay.mutate(mutation);
+        const error = mutate(mutation, { database, overlay, store });
         if (error !== null) return error;
       }
-      overlay.commit(enqueues);
+      commit(request, { overlay, store });
     }
     return { type: "atomicWrite", revision: store.mvcc.revision, failedChecks };
   },
@@ -114,107 +118,60 @@ function accessOf(mutation: Mutation, database: string): Access {
     : { type: "store", key, valueBytes: mutation.value.data.length, lease: 0n };
 }
 
-class Overlay {
-  readonly #database: string;
-  readonly #store: StoreParts;
-  /** The revision of the write. */
-  readonly #revision: number;
-  readonly #slots = new Map<Key, Slot>();
-
-  constructor(database: string, store: StoreParts) {
-    this.#database = database;
-    this.#store = store;
-    this.#revision = store.mvcc.revision + 1;
-  }
-
-  slot(key: Key): Slot {
-    const known = this.#slots.get(key);
-    if (known !== undefined) return known;
-    const record = this.#store.mvcc.find(entryKey(this.#database, key));
-    const slot = {
-      versionstamp: record ? toVersionstamp(record.modRevision) : "",
-      current: null,
-      expireAtMs: 0,
-      isChanged: false,
-    };
-    this.#slots.set(key, slot);
-    return slot;
-  }
-
-  /** Only arithmetic reads a stored value, and it fails at the first large value. So a write reads few bytes. */
-  #valueOf(key: Key): DenoKvValue | null {
-    const { isChanged, current } = this.slot(key);
-    if (isChanged) return current;
-    const entry = this.#store.mvcc.get(entryKey(this.#database, key), 0);
-    return entry && decodeStoredValue(entry.value);
-  }
-
-  mutate(mutation: Mutation): ErrorResult | null {
-    switch (mutation.type) {
-      case "set": {
-        const { key, value, expireAtMs } = mutation;
-        this.#put(key, value, expireAtMs);
-        return null;
-      }
-      case "setSuffixed": {
-        const { value, expireAtMs } = mutation;
-        const key = mutation.key + versionSuffix(this.#revision);
-        this.#put(key, value, expireAtMs);
-        return null;
-      }
-      case "delete":
-        this.#put(mutation.key, null);
-        return null;
-      case "sum":
-      case "min":
-      case "max": {
-        const current = this.#valueOf(mutation.key);
-        const value = mutation.type === "sum"
-          ? sum(current, mutation)
-          : extreme(current, mutation);
-        if ("code" in value) return value;
-        const { valueBytesMax } = this.#store.limits;
-        if (value.data.length > valueBytesMax) {
-          return errorResult(
-            "VALUE_TOO_LARGE",
-            `The result of a ${mutation.type} mutation is too large: ${value.data.length} ` +
-              `bytes, at most ${valueBytesMax}`,
-          );
-        }
-        this.#put(mutation.key, value);
-        return null;
-      }
+function mutate(
+  mutation: Mutation,
+  { database, overlay, store: { mvcc, limits } }: {
+    database: string;
+    overlay: Overlay;
+    store: StoreParts;
+  },
+): ErrorResult | null {
+  let key = entryKey(database, mutation.key);
+  if (mutation.type === "setSuffixed") key += versionSuffix(mvcc.revision + 1);
+  if (mutation.type === "delete") {
+    overlay.set(key, { value: null, expireAtMs: 0 });
+  } else if (mutation.type === "set" || mutation.type === "setSuffixed") {
+    overlay.set(key, mutation);
+  } else {
+    // Only arithmetic reads a stored value, and it fails at the first large value. So a write reads few bytes.
+    const entry = overlay.get(key) ? null : mvcc.get(key, 0);
+    const current = overlay.get(key)?.value ??
+      (entry && decodeStoredValue(entry.value));
+    const value = mutation.type === "sum"
+      ? sum(current, mutation)
+      : computeU64(current, mutation);
+    if ("code" in value) return value;
+    if (value.data.length > limits.valueBytesMax) {
+      return errorResult(
+        "VALUE_TOO_LARGE",
+        `The result of a ${mutation.type} mutation is too large: ${value.data.length} ` +
+          `bytes, at most ${limits.valueBytesMax}`,
+      );
     }
+    overlay.set(key, { value, expireAtMs: 0 });
   }
+  return null;
+}
 
-  #put(key: Key, current: DenoKvValue | null, expireAtMs = 0): void {
-    const slot = this.slot(key);
-    slot.current = current;
-    slot.expireAtMs = expireAtMs;
-    slot.isChanged = true;
+/** Makes the changes in the store. A write that changes no entry gets its own revision, too. */
+function commit(
+  { database, enqueues = [] }: AtomicWrite,
+  { overlay, store }: { overlay: Overlay; store: StoreParts },
+): void {
+  const { keys, mvcc, queues } = store;
+  const revision = mvcc.revision + 1;
+  for (const [key, slot] of overlay) {
+    if (slot === null) continue;
+    const { value, expireAtMs } = slot;
+    const lease = expireAtMs === 0 ? 0n : leaseOfDeadline(expireAtMs);
+    if (value === null) keys.delete(key, revision);
+    else keys.put({ key, value: encodeStoredValue(value), lease }, revision);
   }
-
-  /** Makes the changes in the store. A write that changes no entry gets its own revision, too. */
-  commit(enqueues: readonly EnqueueRequest[]): void {
-    const { keys, mvcc, queues } = this.#store;
-    const revision = this.#revision;
-    for (const [name, { current, expireAtMs, isChanged }] of this.#slots) {
-      if (!isChanged) continue;
-      const key = entryKey(this.#database, name);
-      const lease = expireAtMs === 0 ? 0n : leaseOfDeadline(expireAtMs);
-      if (current === null) keys.delete(key, revision);
-      else {keys.put(
-          { key, value: encodeStoredValue(current), lease },
-          revision,
-        );}
-    }
-    // Enqueues only create keys, so they stay in this revision.
-    queues.writer.begin(revision);
-    for (const one of enqueues) queues.messages.enqueue(one);
-    if (mvcc.revision === revision) return;
-    const key = commitKey(this.#database);
-    keys.put({ key, value: NO_BYTES, lease: 0n }, revision);
-  }
+  // Enqueues only create keys, so they stay in this revision.
+  queues.writer.begin(revision);
+  for (const one of enqueues) queues.messages.enqueue(one);
+  if (mvcc.revision === revision) return;
+  keys.put({ key: commitKey(database), value: NO_BYTES, lease: 0n }, revision);
 }
 
 /** The versionstamp in hexadecimal, encoded as a string part of a Deno KV key. */
@@ -240,33 +197,26 @@ const TYPE_NAMES = {
   u64: "KvU64",
 } as const;
 
-/** Computes `min` and `max`, which only support KvU64. */
-function extreme(
-  current: DenoKvValue | null,
-  mutation: Extract<Mutation, { type: "min" | "max" }>,
-): DenoKvValue | ErrorResult {
-  const { type, value } = mutation;
-  const pair = u64Pair(current, mutation);
-  if ("code" in pair) return pair;
-  const { present, operand } = pair;
-  if (present === null) return value;
-  const isSmaller = operand < present;
-  const isTaken = type === "min" ? isSmaller : !isSmaller;
-  return fromDenoKvNumber({ type: "u64", value: isTaken ? operand : present });
-}
+const U64_FUNCTIONS = {
+  sum: (a: bigint, b: bigint) => BigInt.asUintN(64, a + b),
+  min: (a: bigint, b: bigint) => a < b ? a : b,
+  max: (a: bigint, b: bigint) => a > b ? a : b,
+} as const;
 
-function u64Pair(
+/** Computes with KvU64, the only type that `min` and `max` support. */
+function computeU64(
   current: DenoKvValue | null,
   { type, value }: Extract<Mutation, { type: "sum" | "min" | "max" }>,
-): { present: bigint | null; operand: bigint } | ErrorResult {
+): DenoKvValue | ErrorResult {
   const refuse = (what: string) =>
     invalid(`Failed to perform '${type}' mutation on a non-U64 ${what}`);
   const operand = toDenoKvNumber(value);
   if (operand?.type !== "u64") return refuse("operand");
-  if (current === null) return { present: null, operand: operand.value };
+  if (current === null) return value;
   const present = toDenoKvNumber(current);
   if (present?.type !== "u64") return refuse("value in the database");
-  return { present: present.value, operand: operand.value };
+  const result = U64_FUNCTIONS[type](present.value, operand.value);
+  return fromDenoKvNumber({ type: "u64", value: result });
 }
 
 function sum(
@@ -274,12 +224,7 @@ function sum(
   mutation: Extract<Mutation, { type: "sum" }>,
 ): DenoKvValue | ErrorResult {
   const { value, clamp } = mutation;
-  if (value.encoding === "u64") {
-    const pair = u64Pair(current, mutation);
-    if ("code" in pair) return pair;
-    const total = (pair.present ?? 0n) + pair.operand;
-    return fromDenoKvNumber({ type: "u64", value: BigInt.asUintN(64, total) });
-  }
+  if (value.encoding === "u64") return computeU64(current, mutation);
   const operand = toDenoKvNumber(value);
   const min = toLimit(mutation.min);
   const max = toLimit(mutation.max);
@@ -303,7 +248,14 @@ function sum(
     );
   }
   const isBounded = min !== undefined || max !== undefined || clamp;
-  return fromSum(add(present, { operand, isBounded }), { min, max, clamp });
+  const total = add(present, { operand, isBounded });
+  if ("code" in total) return total;
+  let bounded = total;
+  if (min !== undefined && bounded.value < min.value) bounded = min;
+  if (max !== undefined && bounded.value > max.value) bounded = max;
+  return bounded === total || clamp
+    ? fromDenoKvNumber(bounded)
+    : invalid("The result of a Sum operation would exceed its range limit");
 }
 
 /** Decodes a limit: undefined if there is none, null if it is invalid. */
@@ -331,24 +283,4 @@ function add(
   }
   const [a, b] = [TYPE_NAMES[present.type], TYPE_NAMES[operand.type]];
   return invalid(`Cannot sum ${a} with ${b}`);
-}
-
-function fromSum(
-  total: DenoKvNumber | ErrorResult,
-  { min, max, clamp }: {
-    min: DenoKvNumber | undefined;
-    max: DenoKvNumber | undefined;
-    clamp: boolean;
-  },
-): DenoKvValue | ErrorResult {
-  if ("code" in total) return total;
-  let bounded = total;
-  if (min !== undefined && bounded.value < min.value) bounded = min;
-  if (max !== undefined && bounded.value > max.value) bounded = max;
-  if (bounded !== total && !clamp) {
-    return invalid(
-      "The result of a Sum operation would exceed its range limit",
-    );
-  }
-  return fromDenoKvNumber(bounded);
 }

@@ -104,3 +104,13 @@ Deno.test("PendingReads: limits the pending reads", () => {
   fixture.reads.applied(1);
   fixture.add("c");
 });
+
+Deno.test("PendingReads: keeps a read that the callback of an expired read adds", () => {
+  const fixture = new Fixture();
+  const { reads, results } = fixture;
+  reads.add(() => fixture.add("next"), 5);
+  reads.expire(5);
+  reads.confirm(reads.start(6), 1);
+  reads.applied(1);
+  assertEquals([results, reads.size], [["next ready"], 0]);
+});

@@ -381,8 +381,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 15,
     what: "a linearizable read doesn't wait for its read index to be applied",
     file: "cluster/group/pending_reads.ts",
-    find: "this.#confirmed.push({ index, reads: round.reads });",
-    replace: "this.#confirmed.push({ index: index * 0, reads: round.reads });",
+    find: "round.index = index;",
+    replace: "round.index = index * 0;",
   },
   {
     name: "snapshot-in-later-term",

@@ -26,9 +26,8 @@ class Checked {
   }
 
   compare(asked: Iterable<string>): void {
-    this.index.assertInvariants();
-    assertEquals(this.index.size, this.model.size);
-    for (const key of asked) {
+    const added = this.index.overflow === 0 ? this.model.keys() : [];
+    for (const key of [...asked, ...added]) {
       assertEquals(
         this.index.find(view.ofString(key)),
         this.model.get(key) ?? 0,

@@ -16,7 +16,7 @@ Deno.test("key index: a deleted key takes no bytes once its last put is compacte
   for (const lease of [0n, null]) pair.append("k", { lease });
   assert(pair.keys.bytes > 0);
   pair.compact(2);
-  assertEquals([pair.keys.size, pair.keys.bytes], [1, 0]);
+  assertEquals([pair.keys.get("k")?.version, pair.keys.bytes], [0, 0]);
 });
 
 Deno.test("key index: finds each of the many versions of a key, while the oldest ones are dropped", () => {
@@ -84,12 +84,12 @@ class Pair {
 
   compare(asked: readonly string[]): void {
     const { keys, model } = this;
-    keys.assertInvariants();
     const order = [...model.keys()].sort();
     const live = new Set(
       order.filter((key) => model.get(key)!.at(-1)!.version > 0),
     );
-    assertEquals([keys.size, keys.live], [order.length, live.size]);
+    assertEquals(keys.live, live.size);
+    assertEquals(this.#visited({ start: "", end: null }), order);
     for (const key of asked) this.#compareKey(key);
     const leased: [string, bigint][] = [];
     Array.from(
@@ -107,12 +107,12 @@ class Pair {
         const inside = order.filter((key) =>
           key >= start && (end === null || key < end)
         );
-        assertEquals(this.#visited("visit", { start, end }), inside);
+        assertEquals(this.#visited({ start, end }), inside);
         const count = inside.filter((key) => live.has(key)).length;
         assertEquals(keys.order.count({ start, end }), count);
         this.#comparePositions({ start, end }, inside);
         inside.reverse();
-        assertEquals(this.#visited("visitReverse", { start, end }), inside);
+        assertEquals(this.#visited({ start, end }, { reverse: true }), inside);
       }
     }
   }
@@ -166,18 +166,18 @@ class Pair {
   }
 
   #visited(
-    way: "visit" | "visitReverse",
-    range: { start: string; end: string | null },
+    range: KeyRange,
+    { reverse = false } = {},
   ): string[] {
     const { keys } = this;
     const visited: string[] = [];
-    keys.order[way](range, (id) => {
+    keys.order.visit(range, (id) => {
       const key = keys.records.keys.key(id);
       const record = keys.get(key)!;
       assertEquals(keys.records.get(id), record);
       assertEquals(keys.isLive(id), record.version > 0);
       return visited.push(key) > 0;
-    });
+    }, { reverse });
     return visited;
   }
 }
@@ -209,6 +209,13 @@ Deno.test("key index: behaves like a map of lists, even if the hashes of many ke
           else pair.append(name, { lease });
         }
         pair.compare([...names, ...COLLIDING]);
+        // An index that never had the compacted versions counts the same bytes.
+        pair.compact(pair.revision);
+        const fresh = new KeyIndex();
+        for (const row of [...pair.model.values()].flat()) {
+          fresh.append({ ...row, value: EMPTY }, fresh.get(row.key));
+        }
+        assertEquals(pair.keys.bytes, fresh.bytes);
       },
     ),
     runs(30),
@@ -261,11 +268,18 @@ Deno.test("key index: loading gives the same index as adding the versions one by
   const key = fc.tuple(prefix, latin1(3)).map((parts) => parts.join(""));
   const ALL = { start: "", end: null };
   const contentsOf = (keys: KeyIndex, changedFrom: number) => {
-    keys.assertInvariants();
     const records: unknown[] = [];
-    keys.order.visit(ALL, (id) => records.push(keys.records.get(id)) > 0);
+    keys.order.visit(
+      ALL,
+      (id) => records.push(keys.get(keys.records.keys.key(id))) > 0,
+    );
     const from = { revision: changedFrom, position: 0, count: 10_000 };
-    return [records, keys.order.count(ALL), keys.positionsFrom(ALL, from)];
+    return [
+      records,
+      keys.bytes,
+      keys.order.count(ALL),
+      keys.positionsFrom(ALL, from),
+    ];
   };
   fc.assert(
     fc.property(

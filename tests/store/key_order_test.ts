@@ -19,7 +19,9 @@ Deno.test("key order: counts a range without visiting all of its keys", () => {
   });
   // The ids are added in a different order than the keys have.
   for (let at = 0; at < size; at++) order.add(at * 7919 % size + 1);
-  order.assertInvariants();
+  const ids: number[] = [];
+  order.visit({ start: "", end: null }, (id) => ids.push(id) > 0);
+  assertEquals(ids, Array.from({ length: size }, (_, at) => at + 1));
   for (const [from, to] of [[1, size + 1], [5000, 15_000], [17, 18], [9, 9]]) {
     const range = { start: keyOf(from!), end: keyOf(to!) };
     let expected = 0;
@@ -39,11 +41,12 @@ Deno.test("key order: skips most deleted keys if only existing ones are needed",
   });
   for (let id = 1; id <= size; id++) order.add(id);
   const range = { start: "", end: null };
-  for (const way of ["visit", "visitReverse"] as const) {
+  for (const reverse of [false, true]) {
     const visited = { all: new Set<number>(), some: new Set<number>() };
-    order[way](range, (id) => visited.all.add(id).size > 0);
-    order[way](range, (id) => visited.some.add(id).size > 0, {
+    order.visit(range, (id) => visited.all.add(id).size > 0, { reverse });
+    order.visit(range, (id) => visited.some.add(id).size > 0, {
       onlyLive: true,
+      reverse,
     });
     assertEquals(visited.all.size, size);
     assert(visited.some.size <= 1024, `${visited.some.size} keys visited`);

@@ -37,6 +37,7 @@ import {
   LIST,
   transact,
 } from "./requests.ts";
+import { checkIndex } from "./index_check.ts";
 
 const key = fc.constantFrom("a", "ab", "b", "b\0", "c", "\xff");
 const bound = fc.constantFrom("", "a", "aa", "b", "b\0", "c", "\xff");
@@ -393,7 +394,7 @@ class Pair {
 
   check(): void {
     const { model, store, twin } = this;
-    store.assertInvariants();
+    checkIndex(store);
     assertEquals(store.revision, model.revision);
     const unremoved = {
       physicalRevision: 0,
@@ -628,7 +629,7 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
       if (at % 4 === cut % 5) store = Store.load(rows, store.state, LIMITS);
     }
     while (store.removeCompacted(3));
-    store.assertInvariants();
+    checkIndex(store);
     const { now, leases } = pair.model;
     assertEquals([rows.size, store.leaseIds().length], [now.size, leases.size]);
     for (const [key, entry] of now) {

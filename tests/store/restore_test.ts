@@ -37,6 +37,7 @@ import {
   put,
   transact,
 } from "./requests.ts";
+import { checkIndex } from "./index_check.ts";
 
 const REVISION = 2e14;
 const BEGIN = {
@@ -279,7 +280,7 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
         }
         store.removeCompacted(3);
         store = Store.load(rows, store.state, TEST_LIMITS);
-        store.assertInvariants();
+        checkIndex(store);
         assertEquals([store.state.hash, store.state.restore, store.metrics], [
           twin.state.hash,
           twin.state.restore,
