@@ -12,7 +12,6 @@ import {
   TestCluster,
 } from "./harness/cluster.ts";
 import { createDatabase } from "./harness/kinds.ts";
-import { diverge } from "./harness/diverge.ts";
 import { bytes } from "./harness/load.ts";
 import { needs, ROOT } from "./harness/needs.ts";
 import { missingProgram, programTest } from "./harness/programs.ts";
@@ -212,12 +211,12 @@ programTest(
   ["promtool"],
   "alerts: fire if one database has no majority",
   async () => {
-    await using cluster = await TestCluster.start();
+    await using cluster = await TestCluster.start({ inProcess: true });
     const database = await createDatabase(cluster, {
       name: "orders",
       replicas: 1,
     });
-    await cluster.kill(await database.leaderOf(""));
+    await cluster.stop(await database.leaderOf(""));
     const fired = await alertsWhen(
       cluster,
       (values) =>
@@ -228,56 +227,35 @@ programTest(
   },
 );
 
-programTest(["promtool"], "alerts: fire if the data differs", async () => {
-  await using cluster = await TestCluster.start();
-  await diverge(cluster);
-  const fired = await alertsWhen(
-    cluster,
-    (values) => values("dkv_data_differs").includes(1),
-  );
-  assertFired(fired, "different data");
-});
-
+// The tests of these features show that nodes export such values.
 programTest(
   ["promtool"],
-  "alerts: fire if a certificate expires soon",
+  "alerts: fire at the limits of single metrics",
   async () => {
-    const expected = EXPECTED["an old certificate"];
-    for (const [days, fired] of [[31, []], [29, expected]] as const) {
-      const series = `dkv_certificate_expires_seconds{job="dkv",instance="a"}`;
-      const scraped = new Map([[series, days * 24 * 3600]]);
+    const daySeconds = 24 * 3600;
+    const backup = (kind: string) => `dkv_backup_age_seconds{kind="${kind}",`;
+    for (
+      const [start, value, fired] of [
+        ["dkv_data_differs{", 1, EXPECTED["different data"]],
+        ["dkv_certificate_expires_seconds{", 31 * daySeconds, []],
+        [
+          "dkv_certificate_expires_seconds{",
+          29 * daySeconds,
+          EXPECTED["an old certificate"],
+        ],
+        [backup("follow"), 1, []],
+        [backup("follow"), 600, EXPECTED["a stopped follower"]],
+        [backup("full"), 600, []],
+        [backup("full"), 2 * daySeconds, EXPECTED["an old backup"]],
+        ["dkv_clock_offset_seconds{", -18_000, EXPECTED["a wrong clock"]],
+      ] as const
+    ) {
+      const scraped = new Map([[`${start}job="dkv",instance="a"}`, value]]);
       const alerts = await firing(RULES, { before: scraped, after: scraped });
-      assertEquals(alerts, [...fired]);
+      assertEquals(alerts, [...fired], `${start}} ${value}`);
     }
   },
 );
-
-programTest(["promtool"], "alerts: fire if backups stop", async () => {
-  for (
-    const [kind, ageSeconds, fired] of [
-      ["follow", 1, []],
-      ["follow", 600, EXPECTED["a stopped follower"]],
-      ["full", 600, []],
-      ["full", 2 * 24 * 3600, EXPECTED["an old backup"]],
-    ] as const
-  ) {
-    const series = `dkv_backup_age_seconds{job="dkv",kind="${kind}"}`;
-    const scraped = new Map([[series, ageSeconds]]);
-    const alerts = await firing(RULES, { before: scraped, after: scraped });
-    assertEquals(alerts, [...fired]);
-  }
-});
-
-programTest(["promtool"], "alerts: fire if a clock is wrong", async () => {
-  const scraped = new Map([[
-    `dkv_clock_offset_seconds{job="dkv",instance="a"}`,
-    -18_000,
-  ]]);
-  assertFired(
-    await firing(RULES, { before: scraped, after: scraped }),
-    "a wrong clock",
-  );
-});
 
 programTest(
   ["promtool"],

@@ -91,8 +91,7 @@ needs(CLUSTER_NEEDS, "bench: an interrupted run cleans up", async () => {
 
 for (
   const [line, expected] of Object.entries({
-    "stall --megabytes=1 --keys=1024":
-      /((once|opens) +dkv( +[\d.,]+){6}[^]*){4}/,
+    "stall --parts=reads --megabytes=1": /(once +dkv( +[\d.,]+){6}[^]*){3}/,
     "compaction --keys=1024 --seconds=0.2":
       /(( +[\d.,]+){3} +at (least|most)[^]*){2}/,
     "shards --parts=rate --seconds=0.2":

@@ -39,7 +39,7 @@ terminalTest(
 
 clusterTest(
   "scaling: the client library sends no requests to a node without a replica",
-  { nodes: 4 },
+  { nodes: 4, inProcess: true },
   async (cluster) => {
     const database = "orders";
     await using admin = await connect(cluster.addresses);

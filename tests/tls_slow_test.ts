@@ -1,6 +1,7 @@
 /** Nodes with certificates: encrypted connections, logins and permissions. */
 
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
+import { setTimeout as delay } from "node:timers/promises";
 import {
   clusterTest,
   eventually,
@@ -10,6 +11,9 @@ import {
 import { run, runHere, type RunOptions } from "./harness/dkv.ts";
 import { operationsTest } from "./harness/operations.ts";
 import { connect, Users } from "../mod.ts";
+
+/** Between the writes of a client, so that the commands get CPU time. */
+const PAUSE_MS = 50;
 
 clusterTest(
   "tls: users log in, and may do what their roles allow",
@@ -118,6 +122,7 @@ operationsTest(
     const load = async (write: () => Promise<void>) => {
       while (!isDone) {
         await write().then(() => writes++, (error) => failures.push(error));
+        await delay(PAUSE_MS);
       }
     };
     const loads = [

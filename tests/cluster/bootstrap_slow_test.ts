@@ -14,11 +14,12 @@ import {
 const PUT = { key: bytes("a"), value: bytes("1") };
 const WAIT_MS = 20_000;
 
-/** The output of a node that must exit with 1. */
+/** The error of a node that must refuse to start, or its log if it stops soon afterwards. */
 async function refusal(cluster: TestCluster, id: string): Promise<string> {
-  await cluster.restart(id).catch(() => {});
-  assertEquals((await cluster.node(id).exited).code, 1);
-  return cluster.node(id).lines.join("\n");
+  const error = await cluster.restart(id).then(() => "", String);
+  await eventually(`${id} stops`, () => !cluster.running().includes(id));
+  assertEquals((await cluster.stop(id)).code, 1);
+  return [error, ...cluster.linesOf(id)].join("\n");
 }
 
 async function remove(cluster: TestCluster, id: string): Promise<void> {
@@ -129,17 +130,14 @@ clusterTest(
 
 clusterTest(
   "bootstrap: a node that was started with a wrong directory says so, and can go back",
-  {},
+  { inProcess: true },
   async (cluster) => {
     await cluster.call("node1", "KeyValue.Put", PUT, { timeoutMs: WAIT_MS });
     const directory = cluster.dataDir("node3");
     await cluster.stop("node3");
     await Deno.rename(directory, `${directory}-right`);
     await cluster.restart("node3");
-    await cluster.node("node3").waitForLine(
-      `${directory} has no data of node3`,
-      WAIT_MS,
-    );
+    await cluster.logLine("node3", `${directory} has no data of node3`);
     await hasValue(cluster, "node3");
     await cluster.ready("node3"); // It serves reads before it votes.
     await cluster.stop("node3");
@@ -155,7 +153,7 @@ clusterTest(
 
 clusterTest(
   "bootstrap: a node that was removed while it was down, or gets an older copy of its data, stops",
-  { nodes: 4 },
+  { nodes: 4, inProcess: true },
   async (cluster) => {
     // The older copy. The others have received acknowledgements since.
     const directory = cluster.dataDir("node4");
@@ -164,7 +162,7 @@ clusterTest(
     await cluster.restart("node4");
     await cluster.call("node4", "KeyValue.Put", PUT, { timeoutMs: WAIT_MS });
     await cluster.agreed();
-    await cluster.kill("node4");
+    await cluster.stop("node4");
     await Deno.rename(directory, `${directory}-new`);
     await Deno.rename(`${directory}-old`, directory);
     assertStringIncludes(await refusal(cluster, "node4"), "an older copy");

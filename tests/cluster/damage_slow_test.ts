@@ -8,6 +8,7 @@ import { connect } from "../../client/client.ts";
 import {
   clusterTest,
   eventually,
+  ONE_NODE,
   type TestCluster,
 } from "../harness/cluster.ts";
 import {
@@ -124,7 +125,7 @@ clusterTest(
 
 clusterTest(
   "damage: a read that finds it gets the right value from another replica",
-  {},
+  { inProcess: true },
   async (cluster) => {
     const database = await createDatabase(cluster, { name: "plain" });
     const value = MARK.repeat(5000); // More than SQLite caches.
@@ -143,7 +144,7 @@ clusterTest(
 
 clusterTest(
   "damage: a damaged snapshot is never installed, and its sender stops",
-  { settings: { catchUpEntries: 10 } },
+  { settings: { catchUpEntries: 10 }, inProcess: true },
   async (cluster) => {
     {
       await using kv = await connect(cluster.addresses);
@@ -165,19 +166,19 @@ clusterTest(
     // Either may lead by the time that the snapshot is due.
     for (const id of others) flipValue(`${cluster.dataDir(id)}/default.db`);
     await cluster.restart(wiped);
-    await cluster.node(wiped).waitForLine("The snapshot is unusable");
+    await cluster.logLine(wiped, "The snapshot is unusable");
     const sender = await eventually(
       "the sender stops",
       () => others.find((id) => !cluster.running().includes(id)),
     );
-    await cluster.node(sender).waitForLine("default.db is damaged");
+    await cluster.logLine(sender, "default.db is damaged");
     assertEquals((await cluster.status(wiped)).keys, 0);
   },
 );
 
 clusterTest(
   "damage: a follower gets the snapshot of a database from the intact replica, and the damaged one is replaced",
-  { settings: { catchUpEntries: 10 } },
+  { settings: { catchUpEntries: 10 }, inProcess: true },
   async (cluster) => {
     const database = await createDatabase(cluster, { name: "plain" });
     await fill(database, MARK.repeat(100));
@@ -203,7 +204,7 @@ clusterTest(
       60_000,
     );
     const hasLogged = (text: string) =>
-      cluster.node("node3").lines.some((line) => line.includes(text));
+      cluster.linesOf("node3").some((line) => line.includes(text));
     // After an election on a busy machine, the intact replica may have sent the first snapshot.
     if (hasLogged("The snapshot is unusable")) {
       await eventually(
@@ -225,7 +226,7 @@ clusterTest(
 
 clusterTest(
   "damage: the only copy stays in place, and works again once it is repaired",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     const only = await createDatabase(cluster, { name: "only", replicas: 1 });
     const other = await createDatabase(cluster, { name: "other", replicas: 1 });
@@ -235,7 +236,7 @@ clusterTest(
     const intact = Deno.readFileSync(path);
     flipValue(path);
     await cluster.restart("node1");
-    await cluster.node("node1").waitForLine("g1.db is damaged");
+    await cluster.logLine("node1", "g1.db is damaged");
     await fill(other, MARK);
     await cluster.stop("node1");
     Deno.writeFileSync(path, intact, { create: false });
@@ -249,7 +250,7 @@ clusterTest(
 
 clusterTest(
   "damage: a newer format of any file stops the start, and changes nothing",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     const databases = await createKinds(cluster);
     for (const database of databases) await fill(database, MARK);
@@ -283,7 +284,7 @@ clusterTest(
 
 clusterTest(
   "damage: replicas that are newer than the file with the catalogue are kept",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     await fill(await createDatabase(cluster, { name: "default" }), MARK);
     await cluster.stop("node1");

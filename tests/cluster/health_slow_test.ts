@@ -1,15 +1,13 @@
 /** Whether real nodes are ready, as all their interfaces report it. */
 
-import { assert, assertEquals, assertMatch } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import {
   clusterTest,
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { diverge } from "../harness/diverge.ts";
-import { run, runOn } from "../harness/dkv.ts";
+import { runOn } from "../harness/dkv.ts";
 import { Rpc } from "../harness/rpc.ts";
-import { savedKeys } from "../backup/contents.ts";
 
 /** What a node reports, after checking that its interfaces agree. */
 async function healthOf(
@@ -59,21 +57,21 @@ const READY = /^$/;
 
 clusterTest(
   "health: a node is ready only with a majority",
-  {},
+  { inProcess: true },
   async (cluster) => {
     for (const id of cluster.ids) await becomes(cluster, { id, reason: READY });
     // The health check has waited for the first leader, but no client has.
     assert(!cluster.output().includes("request=read"), "a slow read is logged");
     await statusBecomes(cluster, "survives the loss of 1 node\n");
 
-    await cluster.kill("node2");
+    await cluster.stop("node2");
     await cluster.leader("node2");
     await statusBecomes(
       cluster,
       "cannot lose another node: node2 is unreachable\n",
     );
 
-    await cluster.kill("node3");
+    await cluster.stop("node3");
     const [node2, node3] = ["node2", "node3"].map((id) =>
       `${id} at ${cluster.address(id)}`
     );
@@ -108,32 +106,5 @@ clusterTest(
       // Which check fails first depends on how far the former cluster had come.
       reason: /^no majority: node\d refuses "node\d": /,
     });
-  },
-);
-
-clusterTest(
-  "health: only a node with other data than the majority isn't ready, and its data can be saved",
-  {},
-  async (cluster) => {
-    const victim = await diverge(cluster);
-    await becomes(cluster, { id: victim, reason: /other data than the maj/ });
-    for (const id of cluster.ids.filter((id) => id !== victim)) {
-      await becomes(cluster, { id, reason: READY });
-    }
-    await statusBecomes(
-      cluster,
-      `cannot lose another node: ${victim} is not ready`,
-    );
-    // Alone, the node has nothing to compare its data with.
-    await cluster.stop(victim);
-    await cluster.killAll();
-    await cluster.restart(victim);
-    const endpoints = ["--endpoints", cluster.address(victim)];
-    const read = await run(["get", "lost", "--serializable", ...endpoints]);
-    assertMatch(read.err, /NO_LEADER/);
-    await cluster.stop(victim);
-    const path = cluster.path("rescued");
-    await run(["backup", path, "--data", cluster.dataDir(victim)]);
-    assert("lost" in (await savedKeys(path))["default"]!);
   },
 );

@@ -16,7 +16,7 @@ import {
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { run as dkv } from "../harness/dkv.ts";
+import { runHere as dkv } from "../harness/dkv.ts";
 import { connect, Users } from "../../mod.ts";
 import { Balancer } from "./balancer.ts";
 import {
@@ -40,7 +40,7 @@ function withoutBuiltin(transcript: string): string {
 
 clusterTest(
   "kv connect: all clients behave like a local database, each with a token for its own",
-  { kvConnect: {} },
+  { kvConnect: {}, inProcess: true },
   async (cluster) => {
     const name = "transcript.js";
     const memory = await run(name, { args: [":memory:"] });
@@ -290,6 +290,9 @@ async function testWatches(cluster: TestCluster): Promise<void> {
   }
 }
 
+/** Between the increments of a client, so that starting nodes and programs get CPU time. */
+const PAUSE_MS = 150;
+
 /** Starts 16 clients that increment a key, in one program for each type of client. */
 async function incrementers(
   kind: "add" | "check",
@@ -298,7 +301,7 @@ async function incrementers(
   const names = await clients();
   const programs = names.map((client, at) => {
     const count = Math.floor((16 + at) / names.length);
-    const args = [kind, String(count), kind, ...urls];
+    const args = [kind, String(count), String(PAUSE_MS), ...urls];
     return start("load.js", { args, token, client });
   });
   await Promise.all(programs.map((program) => program.printed("begun\n")));

@@ -1,16 +1,17 @@
 /**
  * Puts load on a cluster through a client of Deno KV, and prints the result as a line of JSON.
  *
- *     load.js set SECONDS LOOPS URL      measures the rate of `kv.set`
- *     load.js add CLIENTS KEY URL…       increments a key with `sum`
- *     load.js check CLIENTS KEY URL…     increments a key with `get`, `check` and `set`
+ *     load.js set SECONDS LOOPS URL         measures the rate of `kv.set`
+ *     load.js add CLIENTS PAUSE_MS URL…     increments the key `add` with `sum`
+ *     load.js check CLIENTS PAUSE_MS URL…   increments the key `check` with `get`, `check` and `set`
  *
  * The last two run until their input is closed, and print `begun` when the first increment is
- * acknowledged. The clients are distributed over the URLs.
+ * acknowledged. The clients are distributed over the URLs, and pause between their increments.
  *
  * @module
  */
 
+import { setTimeout as delay } from "node:timers/promises";
 import { args, inputEnd, open } from "./open.js";
 
 const [mode, first, second, ...urls] = args;
@@ -50,7 +51,8 @@ async function attempt({ kv, KvU64 }, key) {
 
 /** Increments the key until the input is closed. */
 async function increment() {
-  const key = [second];
+  const key = [mode];
+  const pauseMs = Number(second);
   let isOver = false;
   void inputEnd().then(() => isOver = true);
   let [acknowledged, attempted, errors, longestMs] = [0, 0, 0, 0];
@@ -67,6 +69,7 @@ async function increment() {
         errors++;
       }
       longestMs = Math.max(longestMs, performance.now() - started);
+      if (pauseMs > 0) await delay(2 * pauseMs * Math.random());
     }
     client.kv.close();
   }));

@@ -89,7 +89,7 @@ async function increments(
 ): Promise<boolean> {
   await using balancer = new Balancer(urls);
   const targets = kind === "add" ? [balancer.url] : urls;
-  const args = [kind, String(CLIENTS), kind, ...targets];
+  const args = [kind, String(CLIENTS), "0", ...targets];
   const load = start("load.js", { args });
   let kills = 0;
   const end = performance.now() + seconds * 1000;

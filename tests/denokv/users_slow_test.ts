@@ -6,7 +6,7 @@ import {
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { run as runDkv, runOn } from "../harness/dkv.ts";
+import { runHere, runOn } from "../harness/dkv.ts";
 import { type Client, clients, run, start, TOKEN } from "./process.ts";
 
 const SET = ["set", ["city"], "Oslo"];
@@ -25,7 +25,7 @@ class Shop {
 
   /** Runs a command as the administrator, and returns its output. */
   async admin(line: string): Promise<string> {
-    const { out, err } = await runDkv([
+    const { out, err } = await runHere([
       ...`${line} --timeout 30s`.split(" "),
       ...["--certs", this.cluster.path("data/certs/admin")],
       ...["--endpoints", this.cluster.addresses.join()],
@@ -95,7 +95,7 @@ async function checkDatabase(shop: Shop, token: string): Promise<string> {
 
 clusterTest(
   "denokv: a token opens one database on all nodes, until its user or its database is deleted",
-  { nodes: 4, secure: true, kvConnect: {} },
+  { nodes: 4, secure: true, kvConnect: {}, inProcess: true },
   async (cluster) => {
     const shop = new Shop(cluster);
     const add = (line: string) => shop.admin(`user add ${line}`);
@@ -143,7 +143,7 @@ clusterTest(
 
 clusterTest(
   "denokv: the built-in token ends with authentication, also for open watches",
-  { nodes: 1, kvConnect: {} },
+  { nodes: 1, kvConnect: {}, inProcess: true },
   async (cluster) => {
     const args = [cluster.httpUrl("node1")];
     const watcher = start("watcher.js", { args });
@@ -152,11 +152,11 @@ clusterTest(
     const refused = await runOn(cluster, "auth", "enable");
     assertMatch(refused.err, /no password.* dkv user add root/);
     const env = { DKV_ENDPOINTS: cluster.addresses.join() };
-    await runDkv(["user", "add", "root", "--no-password"], { env });
+    await runHere(["user", "add", "root", "--no-password"], { env });
     const still = await runOn(cluster, "auth", "enable");
     assertMatch(still.err, /no password.* dkv user password root/);
     const input = "secret";
-    await runDkv(["user", "password", "root"], { env, input });
+    await runHere(["user", "password", "root"], { env, input });
     assertEquals((await runOn(cluster, "auth", "enable")).code, 0);
     await assertRejects(() => watcher.output, Error, ADVICE);
   },

@@ -1,10 +1,15 @@
 /** A replica on a real node has other data than the others. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { savedKeys } from "../backup/contents.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
-import { eventually, type TestCluster } from "../harness/cluster.ts";
+import {
+  eventually,
+  eventuallyMatches,
+  type TestCluster,
+} from "../harness/cluster.ts";
 import { diverge } from "../harness/diverge.ts";
-import { runOn } from "../harness/dkv.ts";
+import { runHere, runOn } from "../harness/dkv.ts";
 import { kindsTest, type TestDatabase } from "../harness/kinds.ts";
 import { bytes } from "../harness/load.ts";
 
@@ -49,6 +54,18 @@ async function groupOf(kind: TestDatabase, part: string): Promise<string> {
   return shards[kind.parts.indexOf(part)]?.group ?? "default";
 }
 
+/** Alone after a restart, the node has nothing to compare its data with. A backup still saves that data. */
+async function rescue(cluster: TestCluster, id: string): Promise<void> {
+  await cluster.restart(id);
+  const endpoints = ["--endpoints", cluster.address(id)];
+  const read = await runHere(["get", "lost", "--serializable", ...endpoints]);
+  assertMatch(read.err, /NO_LEADER/);
+  await cluster.stop(id);
+  const path = cluster.path("rescued");
+  await runOn(cluster, "backup", path, "--data", cluster.dataDir(id));
+  assert("lost" in (await savedKeys(path))["default"]!);
+}
+
 kindsTest(
   "state check: a replica with other data is reported, serves no reads, and can be copied again",
   {},
@@ -84,6 +101,10 @@ kindsTest(
     );
     if (group === "default") {
       assertEquals((await cluster.page(id, "/readyz")).status, 503);
+      await eventuallyMatches(
+        async () => (await cluster.status(id)).notReady,
+        /other data than the majority/,
+      );
     } else {
       await eventually(
         `${id} is ready`,
@@ -104,6 +125,7 @@ kindsTest(
 
     // As the node advises.
     await cluster.stop(id);
+    if (group === "default") await rescue(cluster, id);
     await Deno.rename(
       cluster.dataDir(id) + (group === "default" ? "" : `/${group}.db`),
       cluster.path(`aside-${group}`),

@@ -497,11 +497,16 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     return states;
   }
 
+  /** What a node has logged since its last start. */
+  linesOf(id: string): readonly string[] {
+    return this.#nodes.get(id)?.lines ?? [];
+  }
+
   /** Waits until a node has logged a line with this text since its last start, and returns the line. */
   logLine(id: string, text: string): Promise<string> {
     return eventually(
       `${id} logs "${text}"`,
-      () => this.#nodes.get(id)?.lines.find((line) => line.includes(text)),
+      () => this.linesOf(id).find((line) => line.includes(text)),
     );
   }
 

@@ -5,6 +5,7 @@ import { bytes } from "../harness/load.ts";
 import { operationsTest } from "../harness/operations.ts";
 
 operationsTest("operations: writes work again after an alarm", {
+  inProcess: true,
   programs: ["etcdctl"],
 }, async (page) => {
   const { cluster } = page;

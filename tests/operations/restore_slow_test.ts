@@ -95,7 +95,7 @@ async function prepare(
 
 operationsTest(
   "operations: restore one database, a moment, and everything into a smaller cluster",
-  {},
+  { inProcess: true },
   async (page) => {
     const { cluster } = page;
     await using follower = page.start("dkv backup archive --follow");
@@ -129,6 +129,7 @@ operationsTest(
 
     await using target = await TestCluster.start({
       nodes: 1,
+      inProcess: true,
       secure: true,
       kvConnect: {},
     });

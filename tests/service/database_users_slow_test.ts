@@ -46,7 +46,7 @@ async function outcomeOf(run: () => Promise<unknown>): Promise<string> {
 
 clusterTest(
   "database users: a user uses its own database unless it names another one",
-  { secure: true },
+  { secure: true, inProcess: true },
   async (cluster) => {
     const { root, users, login } = await setUp(cluster);
     await using _root = root;
@@ -144,7 +144,7 @@ clusterTest(
 
 clusterTest(
   "database users: a node that is behind lets nobody revoke a lease with the keys of others",
-  { secure: true, proxied: true },
+  { secure: true, proxied: true, inProcess: true },
   async (cluster) => {
     const { root, login } = await setUp(cluster);
     await using _root = root;
@@ -175,7 +175,7 @@ clusterTest(
 
 clusterTest(
   "database users: the client logs in again when the nodes no longer accept its token",
-  { secure: true, nodes: 1 },
+  { secure: true, nodes: 1, inProcess: true },
   async (cluster) => {
     const { root, users, login } = await setUp(cluster);
     await using _root = root;
@@ -195,7 +195,7 @@ clusterTest(
 
 clusterTest(
   "database users: the database of a user can have shards",
-  { secure: true, nodes: 1 },
+  { secure: true, nodes: 1, inProcess: true },
   async (cluster) => {
     const { root, users, login } = await setUp(cluster);
     await using _root = root;
@@ -212,7 +212,7 @@ clusterTest(
 
 clusterTest(
   "database users: without permissions for a database, a user can't use its leases or its quota",
-  { secure: true, nodes: 1 },
+  { secure: true, nodes: 1, inProcess: true },
   async (cluster) => {
     const { root, users, login } = await setUp(cluster);
     await using _root = root;
@@ -250,7 +250,7 @@ clusterTest(
 
 clusterTest(
   "database users: a user imports into its empty database, and is told that revisions can recur",
-  { secure: true, nodes: 1 },
+  { secure: true, nodes: 1, inProcess: true },
   async (cluster) => {
     await using _root = (await setUp(cluster)).root;
     const ca = cluster.path("ann-ca.crt");

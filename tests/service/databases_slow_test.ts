@@ -128,16 +128,18 @@ clusterTest(
 
 clusterTest(
   "databases: a node that has lost groups.json stops, and returns with an empty directory",
-  {},
+  { inProcess: true },
   async (cluster) => {
     await createOrders(cluster);
     await cluster.agreed(database);
-    await cluster.kill("node1");
+    await cluster.stop("node1");
     const directory = cluster.dataDir("node1");
     await Deno.remove(`${directory}/groups.json`);
-    const node = cluster.launch("node1");
-    await node.waitForLine("groups.json is damaged");
-    await node.exited;
+    await assertRejects(
+      () => cluster.restart("node1"),
+      Error,
+      "groups.json is damaged",
+    );
     await Deno.remove(directory, { recursive: true });
     await cluster.restart("node1");
     await cluster.agreed(database);
@@ -165,7 +167,7 @@ clusterTest(
 
 clusterTest(
   "databases: a node that returns gets the snapshots of its shards one after the other",
-  { settings: { catchUpEntries: 10 } },
+  { settings: { catchUpEntries: 10 }, inProcess: true },
   async (cluster) => {
     const { parts } = await createDatabase(cluster, {
       name: "events",
@@ -186,7 +188,7 @@ clusterTest(
     );
     await cluster.restart("node3");
     for (const database of parts) await cluster.agreed(database);
-    const lines = cluster.ids.flatMap((id) => cluster.node(id).lines);
+    const lines = cluster.ids.flatMap((id) => cluster.linesOf(id));
     const linesWith = (text: string) =>
       lines.filter((one) => one.includes(text));
     assert(linesWith("installing a snapshot").length >= parts.length);

@@ -36,7 +36,7 @@ clusterTest(
 
 clusterTest(
   "membership: a node that was down follows leaders that moved or joined meanwhile",
-  { spares: 2 },
+  { spares: 2, inProcess: true },
   async (cluster) => {
     using client = await EtcdClient.open(cluster.address("node1"));
     const [moved, away] = ["node2", "node3"];

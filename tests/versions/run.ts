@@ -1,6 +1,6 @@
 /**
- * Runs a cluster and a client on another version of Deno, from npm: with a restart under load, a node
- * that is killed, and clients that leave with calls in flight. Then upgrades a cluster to this version.
+ * Upgrades a cluster to another version of Deno, from npm. Then runs a cluster and a client on that version:
+ * with a restart under load, a node that is killed, and clients that leave with calls in flight.
  *
  *     deno run -A tests/versions/run.ts 2.9.6
  *
@@ -15,6 +15,7 @@ import { fileURLToPath } from "node:url";
 import { connect } from "../../mod.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { Writers } from "../harness/load.ts";
+import { tempDir } from "../harness/needs.ts";
 
 export const CANNOT_INSTALL = 9;
 const INSTALL_MS_MAX = 20_000;
@@ -25,10 +26,17 @@ const CALL_MS = 20_000;
 async function runOn(version: string): Promise<number> {
   const program = await install(version);
   if (program === null) return CANNOT_INSTALL;
-  const flags = ["run", "-q", "-A", "--no-check", "--lock", "--frozen"];
+  // With permission for all programs, the launcher would start this version instead of the `deno` in PATH.
+  const run = `--allow-run=${program},${Deno.execPath()}`;
+  const flags = ["run", "-q", "-RWNES", run, "--lock", "--frozen"];
   const args = [...flags, fileURLToPath(import.meta.url), version];
-  // The nodes run on this version, too.
-  const env = { PATH: `${dirname(program)}:${Deno.env.get("PATH")}` };
+  await using cache = await tempDir();
+  const env = {
+    // The nodes run on this version, too.
+    PATH: `${dirname(program)}:${Deno.env.get("PATH")}`,
+    // Each version discards what another one has compiled, which would slow down all other tests.
+    DENO_DIR: cache.path,
+  };
   return (await new Deno.Command(program, { args, env }).spawn().status).code;
 }
 
@@ -96,6 +104,6 @@ async function testUpgrade(): Promise<void> {
 if (import.meta.main) {
   const [version = ""] = Deno.args;
   if (Deno.version.deno !== version) Deno.exit(await runOn(version));
-  for (const secure of [false, true]) await testCluster(secure);
   await testUpgrade();
+  for (const secure of [false, true]) await testCluster(secure);
 }
