@@ -14,10 +14,11 @@ import { stripVTControlCharacters } from "node:util";
 
 const SLOW = "**/*_slow_test.ts";
 /**
- * Ordinary tests wait for about half of their time: for elections, leases and disks. Each slow test runs
- * several nodes: more jobs would starve the nodes, and leaders would lose their majority.
+ * Tests wait for elections, leases and disks: ordinary tests for about half of their time, and slow tests for a
+ * quarter. Each slow test runs several nodes: more jobs would starve the nodes, and leaders would lose their
+ * majority.
  */
-const JOBS_PER_CORE = Deno.args[0] === "slow" ? 1 : 2;
+const JOBS_PER_CORE = Deno.args[0] === "slow" ? 1.5 : 2;
 const SLOWEST_SHOWN = 3;
 /** `deno test` names a test that has been running for this long. */
 const HANG_SECONDS = 240;
@@ -93,7 +94,7 @@ async function main(): Promise<number> {
   Deno.mkdirSync(".tmp", { recursive: true });
   const shared = Deno.realPathSync(Deno.makeTempDirSync({ dir: ".tmp" }));
   const jobs = Deno.env.get("DENO_JOBS") ??
-    String(JOBS_PER_CORE * navigator.hardwareConcurrency);
+    String(Math.floor(JOBS_PER_CORE * navigator.hardwareConcurrency));
   const child = new Deno.Command("deno", {
     args: argumentsOf(Deno.args),
     env: {

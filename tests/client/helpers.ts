@@ -96,16 +96,6 @@ export function keysOf(
   return Array.fromAsync(kv.list(options), ({ key }) => key);
 }
 
-/** Waits until this many keys have the prefix. */
-export async function untilKeys(
-  kv: Keyspace,
-  prefix: string,
-  count: number,
-): Promise<void> {
-  const has = async () => await kv.count({ prefix }) === count;
-  await eventually(`${count} keys in ${prefix}`, has);
-}
-
 /** Waits until this many programs hold a lock of either API or wait for it, in a database without shards. */
 export async function untilCandidates(
   kv: Client,

@@ -6,7 +6,7 @@ import {
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { runHere, runOn } from "../harness/dkv.ts";
+import { run as runDkv, runHere, runOn } from "../harness/dkv.ts";
 import { type Client, clients, run, start, TOKEN } from "./process.ts";
 
 const SET = ["set", ["city"], "Oslo"];
@@ -143,7 +143,7 @@ clusterTest(
 
 clusterTest(
   "denokv: the built-in token ends with authentication, also for open watches",
-  { nodes: 1, kvConnect: {}, inProcess: true },
+  { nodes: 1, kvConnect: {} },
   async (cluster) => {
     const args = [cluster.httpUrl("node1")];
     const watcher = start("watcher.js", { args });
@@ -152,11 +152,11 @@ clusterTest(
     const refused = await runOn(cluster, "auth", "enable");
     assertMatch(refused.err, /no password.* dkv user add root/);
     const env = { DKV_ENDPOINTS: cluster.addresses.join() };
-    await runHere(["user", "add", "root", "--no-password"], { env });
+    await runDkv(["user", "add", "root", "--no-password"], { env });
     const still = await runOn(cluster, "auth", "enable");
     assertMatch(still.err, /no password.* dkv user password root/);
     const input = "secret";
-    await runHere(["user", "password", "root"], { env, input });
+    await runDkv(["user", "password", "root"], { env, input });
     assertEquals((await runOn(cluster, "auth", "enable")).code, 0);
     await assertRejects(() => watcher.output, Error, ADVICE);
   },

@@ -26,14 +26,15 @@ const CALL_MS = 20_000;
 async function runOn(version: string): Promise<number> {
   const program = await install(version);
   if (program === null) return CANNOT_INSTALL;
+  const programs = [program, Deno.execPath()];
   // With permission for all programs, the launcher would start this version instead of the `deno` in PATH.
-  const run = `--allow-run=${program},${Deno.execPath()}`;
+  const run = `--allow-run=${programs}`;
   const flags = ["run", "-q", "-RWNES", run, "--lock", "--frozen"];
   const args = [...flags, fileURLToPath(import.meta.url), version];
   await using cache = await tempDir();
   const env = {
-    // The nodes run on this version, too.
-    PATH: `${dirname(program)}:${Deno.env.get("PATH")}`,
+    // The nodes run on the first of these programs, until `testUpgrade` removes it.
+    PATH: [...programs.map(dirname), Deno.env.get("PATH")].join(":"),
     // Each version discards what another one has compiled, which would slow down all other tests.
     DENO_DIR: cache.path,
   };
