@@ -36,6 +36,8 @@ export interface SnapshotTransfers {
   receive(meta: SnapshotMeta): IncomingSnapshot;
   /** Replaces the state on disk with the snapshot that was received for `meta`. */
   install(meta: SnapshotMeta): KeyLoader;
+  /** Removes the received snapshots that Raft will never install: the replica has their entries, or has halted. */
+  discardObsolete(): void;
 }
 
 export interface Environment<N extends Network = Network> {

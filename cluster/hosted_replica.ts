@@ -111,6 +111,7 @@ export class HostedReplica {
   halt(): void {
     this.isHalted = true;
     this.#cancelTimer();
+    this.snapshots.discardObsolete();
   }
 
   /** Runs a function that uses the group or its disk, unless the replica has halted. */

@@ -206,9 +206,10 @@ export class Replicas {
     this.#schedule(this.#reconcile(), this.#slots.get(DEFAULT)!);
   }
 
-  #tick({ group, disk }: HostedReplica): void {
+  #tick({ group, disk, snapshots }: HostedReplica): void {
     if (disk.rows.damage !== null) throw disk.rows.damage; // A client's read may have found damage.
     group.tick();
+    snapshots.discardObsolete();
     this.#moves.tick(group);
   }
 

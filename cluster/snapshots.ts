@@ -47,15 +47,20 @@ interface Options extends Pick<HostedReplicaOptions, "bootstrap" | "logger"> {
   readonly slots: Map<string, Budget>;
 }
 
+interface Arrived {
+  readonly path: string;
+  readonly index: Index;
+  /** Only the file that arrived last keeps its keys in memory. */
+  loader: KeyLoader | null;
+}
+
 export class Snapshots implements SnapshotTransfers {
   readonly #replica: HostedReplica;
   readonly #options: Options;
   /** Members whose snapshot waits for its slot, or is being sent. */
   readonly #sending = new Set<MemberId>();
   /** Complete incoming files that haven't been installed yet, by term and index. */
-  readonly #arrived = new Map<string, { path: string; index: Index }>();
-  /** The keys of the file that arrived last. */
-  #loaded: { path: string; loader: KeyLoader } | null = null;
+  readonly #arrived = new Map<string, Arrived>();
 
   constructor(replica: HostedReplica, options: Options) {
     this.#replica = replica;
@@ -136,10 +141,11 @@ export class Snapshots implements SnapshotTransfers {
           const text = `The snapshot is unusable: ${reason.message}`;
           throw new DkvError("MALFORMED", text);
         }
-        const loader = loaded.value;
-        this.#loaded = { path, loader };
+        for (const one of this.#arrived.values()) one.loader = null;
         const before = this.#arrived.get(nameOf(meta));
-        this.#arrived.set(nameOf(meta), { path, index: meta.index });
+        const arrived = { path, index: meta.index, loader: loaded.value };
+        this.#arrived.set(nameOf(meta), arrived);
+        this.discardObsolete();
         if (before !== undefined) await removeSnapshot(before.path);
       },
       abort: async () => {
@@ -176,15 +182,16 @@ export class Snapshots implements SnapshotTransfers {
     );
     this.#arrived.delete(nameOf(meta));
     this.#replica.disk.installSnapshot({ path: arrived.path }, meta);
-    // Older files are obsolete. A newer one may be installed later in the same cycle.
+    return arrived.loader ?? new KeyLoader();
+  }
+
+  discardObsolete(): void {
+    const { isHalted, disk } = this.#replica;
     for (const [name, { path, index }] of this.#arrived) {
-      if (index > meta.index) continue;
+      if (!isHalted && index > disk.storeState.appliedIndex) continue;
       this.#arrived.delete(name);
       void removeSnapshot(path);
     }
-    const loaded = this.#loaded;
-    this.#loaded = null;
-    return loaded?.path === arrived.path ? loaded.loader : new KeyLoader();
   }
 }
 

@@ -186,6 +186,7 @@ export class SimPeers implements Network {
         finish: () => Promise.resolve(),
         abort: () => Promise.resolve(),
       }),
+      discardObsolete() {},
       install: (meta) => {
         const image = arrived.get(meta.index)!;
         replica.disk.installSnapshot({ path: ":memory:", image }, meta);
