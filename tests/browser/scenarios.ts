@@ -242,9 +242,9 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.page.mouse.move(x - 9, y + 9);
     await tab.page.mouse.up();
     await tab.page.waitForURL(/at=\d+&until=\d+/);
-    await tab.see(/events? of the cluster/);
     await timeline.click({ position: { x: width / 4, y: 9 } });
     await tab.see(/\d to now$/);
+    await tab.see(/events? of the cluster/);
     const [, put] = (await dkv("dkv history many/449 --json")).trim().split(
       "\n",
     ).map((line) => JSON.parse(line));
