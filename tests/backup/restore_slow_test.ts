@@ -183,7 +183,8 @@ clusterTest(
       const { code, err } = await runOn(cluster, "restore", path);
       assertEquals(code, 0, err);
       assertMatch(err, /user ann/);
-      assertEquals((await asRoot(cluster, "status", "--wait", "30s")).code, 0);
+      const status = await asRoot(cluster, "status", "--wait", "30s");
+      assertEquals(status.code, 0, status.out + status.err);
     };
     assertEquals(
       await codeOf(
