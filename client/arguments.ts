@@ -13,12 +13,12 @@ export interface CallOptions {
    * Milliseconds after which the operation fails, retries included. Default: the `timeoutMs` passed
    * to `connect`, or 5000.
    */
-  readonly timeoutMs?: number;
+  readonly timeoutMs?: number | undefined;
   /**
    * Aborts the operation. It rejects with the signal's reason, or with an `OutcomeUnknownError` if
    * it is a write that was already sent.
    */
-  readonly signal?: AbortSignal;
+  readonly signal?: AbortSignal | undefined;
 }
 
 /** The words for the error message, and the check. */
@@ -102,6 +102,9 @@ const KINDS = {
 /** What an argument can be. */
 type ArgumentKind = keyof typeof KINDS;
 
+/** A table of options. */
+export type Kinds = Readonly<Record<string, ArgumentKind>>;
+
 /** The names in all members of a union. */
 type NamesOf<Type> = Type extends unknown ? keyof Type : never;
 
@@ -135,10 +138,7 @@ export function checkBytes(
 }
 
 /** @throws {TypeError} if an option is unknown or isn't of its kind. */
-export function checkOptions(
-  options: object,
-  kinds: Readonly<Record<string, ArgumentKind>>,
-): void {
+export function checkOptions(options: object, kinds: Kinds): void {
   if (!isObject(options)) {
     checkArgument("options", { kind: "object", value: options });
   }
@@ -162,17 +162,12 @@ export function describe(value: unknown): string {
 }
 
 /** Refuses `undefined` for each of these options that is present, and returns how many are present. */
-export function checkPresent(
-  options: object,
-  kinds: Readonly<Record<string, ArgumentKind>>,
-): number {
+export function checkPresent(options: object, kinds: Kinds): number {
   let count = 0;
   for (const name in kinds) {
     if (!(name in options)) continue;
-    checkArgument(name, {
-      kind: kinds[name]!,
-      value: Reflect.get(options, name),
-    });
+    const value = Reflect.get(options, name);
+    checkArgument(name, { kind: kinds[name]!, value });
     count++;
   }
   return count;
@@ -182,3 +177,10 @@ export const CALL_OPTIONS = {
   timeoutMs: "number",
   signal: "signal",
 } as const satisfies OptionKinds<CallOptions>;
+
+/** Separates the options of a call from the options of its operation. */
+export function splitOptions<Options extends CallOptions>(
+  { timeoutMs, signal, ...others }: Options,
+): [CallOptions, Omit<Options, keyof CallOptions>] {
+  return [{ timeoutMs, signal }, others];
+}

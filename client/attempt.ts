@@ -25,16 +25,13 @@ import {
   Atomic,
   type CheckedTransaction,
   type Compare,
+  type Life,
   type Operation,
-  type PutOptions,
   type TransactResult,
 } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import { Entry } from "./result.ts";
 import { keyOf, nameOf } from "./turns.ts";
-
-/** What ends a key. */
-export type Life = Pick<PutOptions, "lease" | "ttlMs">;
 
 /** @internal */
 export type Commit = (

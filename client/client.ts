@@ -53,14 +53,7 @@ import { Tracing } from "./tracing.ts";
 
 export { Keyspace } from "./keyspace.ts";
 export type { KeyValue, NumberLike } from "./key_value.ts";
-export type {
-  CreateDatabaseOptions,
-  DatabaseInfo,
-  DatabaseList,
-  Databases,
-  Quota,
-  ShardPlace,
-} from "./databases.ts";
+export type * from "./databases.ts";
 export { BatchError } from "./batch.ts";
 export type { BatchOperation } from "./requests.ts";
 export type {
@@ -69,11 +62,7 @@ export type {
   LeaseOptions,
   LeaseStatus,
 } from "./lease.ts";
-export type {
-  CampaignOptions,
-  Election,
-  Leadership,
-} from "./recipes/election.ts";
+export type * from "./recipes/election.ts";
 export type { Holding, WaitOptions } from "./recipes/candidate.ts";
 export type { Lock, LockOptions } from "./recipes/lock.ts";
 export type { SchemaResult, StandardSchema } from "./recipes/json_schema.ts";
@@ -106,6 +95,7 @@ export type { Change, Entry } from "./result.ts";
 export type { MemberStatus, NodeStatus } from "../proto/formats/node_status.ts";
 export type {
   Header,
+  Shard,
   StatusResponse,
 } from "../proto/generated/kvstore_client.ts";
 export type { CountOptions, ListOptions, Page, PageOptions } from "./list.ts";
@@ -132,6 +122,8 @@ export type {
   GetOptions,
   Increment,
   IncrementOptions,
+  KeyProperty,
+  Life,
   ListOperation,
   ModifyOperation,
   ModifyResult,
@@ -148,7 +140,6 @@ export type {
 export type { Cache, CacheOptions } from "./cache.ts";
 export type { LocalOptions } from "./feed.ts";
 export type { Mirror, MirrorOptions } from "./mirror.ts";
-export type { Life } from "./attempt.ts";
 export type { Tx, TxFunction, TxListOptions } from "./transaction.ts";
 export type {
   IndexField,
@@ -160,18 +151,12 @@ export type {
 export type {
   IndexListOptions,
   JsonIndex,
-  JsonPage,
   JsonReader,
   JsonRecord,
   JsonTx,
   NoReadOptions,
 } from "./recipes/json_records.ts";
-export type {
-  JsonChange,
-  JsonMirror,
-  JsonOptions,
-  JsonView,
-} from "./recipes/json_view.ts";
+export type * from "./recipes/json_view.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";
 
@@ -223,12 +208,8 @@ export async function connect(
   const { signal, lazy, traceKeys: withKeys = false } = options;
   if (Tracing.isWanted) {
     const database = all.shardedDatabase || "default";
-    const { address } = all.all[0]!;
-    all.connections.tracing = await Tracing.load({
-      address,
-      database,
-      withKeys,
-    });
+    const traced = { address: all.addresses[0]!, database, withKeys };
+    all.connections.tracing = await Tracing.load(traced);
   }
   try {
     signal?.throwIfAborted();
@@ -309,7 +290,7 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   /** The addresses that were passed to {@linkcode connect}. */
   get endpoints(): readonly string[] {
-    return this.#endpoints.all.map(({ address }) => address);
+    return [...this.#endpoints.addresses];
   }
 
   /** The id of the only cluster that this client uses. With `lazy`, it is empty until a call has connected. */
@@ -342,10 +323,7 @@ export class Client extends Keyspace implements AsyncDisposable {
     checkArgument("revision", { kind: "integer", value: revision });
     checkOptions(options, { ...CALL_OPTIONS, raise: "boolean" });
     const request = { revision, raise: options.raise === true };
-    await this.#endpoints.call(KEY_VALUE_COMPACT, request, {
-      ...options,
-      write: true,
-    });
+    await this.#endpoints.write(KEY_VALUE_COMPACT, request, options);
   }
 
   /**
@@ -413,10 +391,8 @@ export class Client extends Keyspace implements AsyncDisposable {
   ): Promise<string> {
     checkArgument("nodeId", { kind: "text", value: nodeId });
     checkOptions(options, CALL_OPTIONS);
-    const { leader } = await this.request(CLUSTER_TRANSFER_LEADERSHIP, {
-      nodeId,
-    }, { ...options, write: true });
-    return leader;
+    const method = CLUSTER_TRANSFER_LEADERSHIP;
+    return (await this.#endpoints.write(method, { nodeId }, options)).leader;
   }
 
   /**

@@ -22,7 +22,7 @@ import { readFileSync, variable } from "./runtime.ts";
 /** Options of `connect`. */
 export interface ConnectOptions extends CallOptions {
   /** Timeout in milliseconds for connecting, and by default for every operation. Default: 5000. */
-  readonly timeoutMs?: number;
+  readonly timeoutMs?: number | undefined;
   /**
    * Encrypt the connections. `true` is enough if the runtime trusts the certificates of the nodes. A
    * function is called for each new connection, so it can return renewed certificates.

@@ -10,12 +10,14 @@ import {
   DATABASES_CHANGE_DATABASES,
   DATABASES_LIST_DATABASES,
   KEY_VALUE_COUNT,
+  type Shard,
 } from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
   checkArgument,
   checkOptions,
+  checkPresent,
   type OptionKinds,
 } from "./arguments.ts";
 import { hasCode } from "../base/errors.ts";
@@ -44,25 +46,9 @@ export interface CreateDatabaseOptions extends CallOptions {
 }
 
 /** A shard of a database, or all of a database that isn't sharded, and where it is. */
-export interface ShardPlace {
-  /** The id of its Raft group. */
-  readonly group: string;
+export interface ShardPlace extends Omit<Shard, "replicas"> {
   /** The ids of the nodes that have the data. */
   readonly nodes: readonly string[];
-  /** True while the data is being copied to other nodes. */
-  readonly isMoving: boolean;
-  /** The ids of the nodes that keep the data until it has been copied. */
-  readonly leaving: readonly string[];
-  /** The ids of the nodes whose copy is down, lost, damaged or still opening. */
-  readonly unavailable: readonly string[];
-  /** True if too few copies are available to read and write. */
-  readonly lacksMajority: boolean;
-  /** The id of the node that leads the group; empty if there is none. */
-  readonly leader: string;
-  /** What the shard needs on its leader, in percent of a CPU core; an estimate. */
-  readonly loadPercent: number;
-  /** The size of one copy of the data. */
-  readonly bytes: number;
 }
 
 /** A database, as {@linkcode Databases.list} returns it. */
@@ -71,10 +57,10 @@ export interface DatabaseInfo {
   readonly name: string;
   /** True if the first part of a key determines where it is stored. */
   readonly isSharded: boolean;
-  /** Limits of 0 don't apply. */
-  readonly quota: Required<Quota>;
   /** See {@linkcode Databases.placeLeaders}. */
   readonly leaderPlace?: string | undefined;
+  /** Limits of 0 don't apply. */
+  readonly quota: Required<Quota>;
   /** One if the database isn't sharded; none for `default`, which every node has. */
   readonly shards: readonly ShardPlace[];
 }
@@ -94,6 +80,14 @@ const QUOTA_OPTIONS = {
   keys: "integer",
   requestsPerSecond: "integer",
 } as const satisfies OptionKinds<Quota>;
+
+/** The fields of all changes that come from arguments. */
+const CHANGE = {
+  name: "text",
+  place: "text",
+  node: "text",
+  isDraining: "boolean",
+} as const;
 
 const CREATE_OPTIONS = {
   ...CALL_OPTIONS,
@@ -131,11 +125,8 @@ export class Databases {
   /** The databases for which the user has a permission, and where their data is. */
   async list(options: CallOptions = {}): Promise<DatabaseList> {
     checkOptions(options, CALL_OPTIONS);
-    const { databases, drainingNodes, restoring } = await this.#endpoints.call(
-      DATABASES_LIST_DATABASES,
-      {},
-      options,
-    );
+    const { databases, drainingNodes, restoring } = await this.#endpoints
+      .call(DATABASES_LIST_DATABASES, {}, options);
     return {
       databases: databases.map(({ shards, ...database }) => ({
         ...database,
@@ -159,16 +150,10 @@ export class Databases {
     options: CreateDatabaseOptions = {},
   ): Promise<void> {
     checkOptions(options, CREATE_OPTIONS);
-    checkArgument("name", { kind: "text", value: name });
     const { shards = 0, replicas = 0, quota = {}, ...call } = options;
     const deadline = new Deadline(call, this.#endpoints.connections.timeoutMs);
-    await this.#change({
-      type: "create",
-      name,
-      shards,
-      replicas,
-      quota: quotaOf(quota),
-    }, call);
+    const database = { name, shards, replicas, quota: quotaOf(quota) };
+    await this.#change({ type: "create", ...database }, call);
     const parts = shards === 0
       ? [name]
       : Array.from({ length: shards }, (_, shard) => `${name}#${shard}`);
@@ -198,11 +183,8 @@ export class Databases {
     quota: Quota,
     options: CallOptions = {},
   ): Promise<void> {
-    checkArgument("name", { kind: "text", value: name });
-    await this.#change(
-      { type: "setQuota", name, quota: quotaOf(quota) },
-      options,
-    );
+    const change = { name, quota: quotaOf(quota) };
+    await this.#change({ type: "setQuota", ...change }, options);
   }
 
   /**
@@ -217,8 +199,6 @@ export class Databases {
     options: CallOptions = {},
   ): Promise<void> {
     place ??= "";
-    checkArgument("name", { kind: "text", value: name });
-    checkArgument("place", { kind: "text", value: place });
     await this.#change({ type: "placeLeaders", name, place }, options);
   }
 
@@ -231,8 +211,6 @@ export class Databases {
     isDraining = true,
     options: CallOptions = {},
   ): Promise<void> {
-    checkArgument("node", { kind: "text", value: node });
-    checkArgument("isDraining", { kind: "boolean", value: isDraining });
     await this.#change({ type: "drain", node, isDraining }, options);
   }
 
@@ -252,11 +230,10 @@ export class Databases {
     change: api.ChangeDatabasesRequest,
     options: CallOptions,
   ): Promise<void> {
+    checkPresent(change, CHANGE);
     checkOptions(options, CALL_OPTIONS);
-    await this.#endpoints.call(DATABASES_CHANGE_DATABASES, change, {
-      ...options,
-      write: true,
-    }).catch((error) => {
+    const method = DATABASES_CHANGE_DATABASES;
+    await this.#endpoints.write(method, change, options).catch((error) => {
       // For a write of keys, this error could mean that the database was deleted between two attempts.
       const isFinal = hasCode(error?.cause, "DATABASE_NOT_FOUND");
       throw isFinal && !options.signal?.aborted ? error.cause : error;

@@ -5,6 +5,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
+import type { CallOptions } from "./arguments.ts";
 import { attend } from "./worker_requests.ts";
 
 /**
@@ -23,19 +24,13 @@ function sweep(): void {
   for (const check of checks) check(nowMs);
 }
 
-/** The options of a call, as they are passed on. */
-export interface Limits {
-  readonly timeoutMs?: number | undefined;
-  readonly signal?: AbortSignal | undefined;
-}
-
 /** @internal */
 export class Deadline {
   readonly #timeoutMs: number;
   readonly #endMs: number;
   readonly #signal: AbortSignal | undefined;
 
-  constructor({ timeoutMs, signal }: Limits, defaultMs = Infinity) {
+  constructor({ timeoutMs, signal }: CallOptions, defaultMs = Infinity) {
     this.#timeoutMs = timeoutMs ?? defaultMs;
     this.#endMs = performance.now() + this.#timeoutMs;
     this.#signal = signal;
@@ -46,12 +41,12 @@ export class Deadline {
    *
    * @throws {DkvError} DEADLINE_EXCEEDED, or the reason of the abort.
    */
-  left(): { timeoutMs: number; signal?: AbortSignal } {
+  left(): CallOptions {
     const signal = this.#signal;
     signal?.throwIfAborted();
     const timeoutMs = this.#endMs - performance.now();
     if (timeoutMs <= 0) throw this.#late();
-    return signal ? { timeoutMs, signal } : { timeoutMs };
+    return { timeoutMs, signal };
   }
 
   /** @throws {DkvError} DEADLINE_EXCEEDED if too little time is left to try again. */

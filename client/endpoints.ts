@@ -24,7 +24,7 @@ import {
   OutcomeUnknownError,
 } from "../base/errors.ts";
 import { type ClientMethod, encode } from "../base/protobuf.ts";
-import { after, withTimeout } from "../base/timer.ts";
+import { after } from "../base/timer.ts";
 import { type NodeStatus, nodeStatusOf } from "../proto/formats/node_status.ts";
 import { formatWriteId } from "../proto/formats/write_id.ts";
 import {
@@ -44,7 +44,8 @@ import {
   type Connections,
   type NodeConnection,
 } from "./connections.ts";
-import type { Limits } from "./deadline.ts";
+import type { CallOptions } from "./arguments.ts";
+import { Deadline } from "./deadline.ts";
 import { responseReader } from "./messages.ts";
 import { isFinal, Session } from "./session.ts";
 import { keepRequestAlive, SHARED_WORK_MS_MAX } from "./worker_requests.ts";
@@ -82,7 +83,7 @@ export function callOf<Request, Response>(
 }
 
 /** Options of {@linkcode Endpoints.retry}. The default timeout is the timeout of the client. */
-export interface RetryOptions extends Limits {
+export interface RetryOptions extends CallOptions {
   /** True if an attempt without a response may have changed something. */
   readonly write?: boolean;
   /** For a read, which needn't go to the current node. */
@@ -201,6 +202,7 @@ export class Endpoint {
 /** The nodes that a client can use, and the choice between them. */
 export class Endpoints {
   readonly all: readonly Endpoint[];
+  readonly addresses: readonly string[];
   #current: Endpoint | null = null;
   #finding: Promise<Endpoint> | null = null;
   /** The last error of a status query; null once a node with a leader was found. */
@@ -224,6 +226,7 @@ export class Endpoints {
   constructor(connections: Connections, database = "") {
     this.connections = connections;
     this.all = connections.all.map((one) => new Endpoint(one, database));
+    this.addresses = this.all.map(({ address }) => address);
     connections.dependents.add(this);
   }
 
@@ -297,9 +300,7 @@ export class Endpoints {
 
   /** Why no node was found. */
   get reason(): DkvError {
-    const addresses = this.all.map(({ address }) => address).join(", ");
-    return this.#reason ??
-      new DkvError("UNREACHABLE", `Cannot reach any of ${addresses}`);
+    return this.#reason ?? this.#unreachable();
   }
 
   /**
@@ -348,6 +349,7 @@ export class Endpoints {
     const { firstAttemptMs = ATTEMPT_MS } = options;
     if (this.connections.isClosing) throw closedError();
     const deadlineMs = performance.now() + totalMs;
+    const leftMs = () => Math.max(1, deadlineMs - performance.now());
     let maybeApplied = false;
     /** The last attempt may have too little time to get this response again. */
     let noLeader: DkvError | undefined;
@@ -355,9 +357,10 @@ export class Endpoints {
       try {
         signal?.throwIfAborted();
         const reader = read && this.#readerOf(read);
-        const endpoint = reader ?? await this.#findUntil(deadlineMs, signal);
-        const leftMs = Math.max(1, deadlineMs - performance.now());
-        const timeoutMs = Math.min(firstAttemptMs * 2 ** tries, leftMs);
+        const endpoint = reader ??
+          await (this.#current ??
+            this.#findWithin({ timeoutMs: leftMs(), signal }));
+        const timeoutMs = Math.min(firstAttemptMs * 2 ** tries, leftMs());
         try {
           return await attempt(endpoint, { timeoutMs, signal });
         } catch (error) {
@@ -371,8 +374,7 @@ export class Endpoints {
           if (shouldAvoidNode(error)) this.avoid(endpoint, error);
           const pauseMs = PAUSE_MS * 2 ** Math.min(tries, 5) *
             (0.5 + Math.random());
-          const late = performance.now() + pauseMs >= deadlineMs;
-          if (late || !isTransient(error)) throw error;
+          if (pauseMs >= leftMs() || !isTransient(error)) throw error;
           await delay(pauseMs, signal);
         }
       } catch (error) {
@@ -385,52 +387,54 @@ export class Endpoints {
     }
   }
 
-  /**
-   * Makes a call, with retries. A call with `write` gets a write id, so that it is applied once, and the
-   * client waits for it before it closes. Any other call must be safe to repeat.
-   */
+  /** Makes a call that is safe to repeat, with retries. With `write`, it is the same as {@linkcode write}. */
   async call<Request, Response>(
     method: ClientMethod<Request, Response>,
     request: NoInfer<Request>,
     options: RetryOptions,
   ): Promise<Response> {
+    if (options.write) return await this.write(method, request, options);
     const call = callOf(method, request);
-    const name = method.path.replace(
-      /.*\/(.)/,
-      (_, first) => first.toLowerCase(),
-    );
-    return await this.traced(name, () => this.#call(call, options));
+    const attempt = (one: Endpoint, limits: CallLimits) =>
+      one.call(call, limits);
+    return await this.traced(method, () => this.retry(attempt, options));
+  }
+
+  /** Makes a call with retries and a write id, so that it is applied once. The client waits for it before it closes. */
+  write<Request, Response>(
+    method: ClientMethod<Request, Response>,
+    request: NoInfer<Request>,
+    options: RetryOptions,
+  ): Promise<Response> {
+    const call = callOf(method, request);
+    const { session, connections } = this;
+    return this.traced(method, async () => {
+      const sequence = session.begin();
+      connections.beginWrite();
+      try {
+        let write = this.retry((endpoint, limits) => {
+          const { client, doneBelow } = session;
+          const writeId = formatWriteId({ client, sequence, doneBelow });
+          return endpoint.call(call, { ...limits, writeId });
+        }, { ...options, write: true });
+        for (const feeds of connections.feeds) {
+          write = feeds.track(write, options);
+        }
+        return await write;
+      } finally {
+        session.unsettled.delete(sequence);
+        connections.endWrite();
+      }
+    });
   }
 
   /** Runs a call, in a span if the program traces. */
-  traced<Result>(name: string, run: () => Promise<Result>): Promise<Result> {
+  traced<Result>(
+    { path }: Method,
+    run: () => Promise<Result>,
+  ): Promise<Result> {
+    const name = path.replace(/.*\/(.)/, (_, first) => first.toLowerCase());
     return this.connections.tracing?.call(name, run) ?? run();
-  }
-
-  async #call<Response>(
-    call: Call<Response>,
-    options: RetryOptions,
-  ): Promise<Response> {
-    if (!options.write) {
-      return await this.retry((one, limits) => one.call(call, limits), options);
-    }
-    const { session, connections } = this;
-    const sequence = session.begin();
-    connections.beginWrite();
-    try {
-      let write = this.retry((endpoint, limits) => {
-        const { client, doneBelow } = session;
-        const writeId = formatWriteId({ client, sequence, doneBelow });
-        return endpoint.call(call, { ...limits, writeId });
-      }, options);
-      for (const feeds of connections.feeds) {
-        write = feeds.track(write, options);
-      }
-      return await write;
-    } finally {
-      session.unsettled.delete(sequence);
-      connections.endWrite();
-    }
   }
 
   close(): void {
@@ -440,15 +444,9 @@ export class Endpoints {
     clearInterval(this.#recheck);
   }
 
-  async #findUntil(
-    deadlineMs: number,
-    signal: AbortSignal | undefined,
-  ): Promise<Endpoint> {
-    if (this.#current !== null) return this.#current;
-    return await withTimeout(this.find(), {
-      timeoutMs: deadlineMs - performance.now(),
-      signal,
-      late: () => this.reason,
+  async #findWithin(limits: CallOptions): Promise<Endpoint> {
+    return await new Deadline(limits).wait(this.find()).catch((error) => {
+      throw hasCode(error, "DEADLINE_EXCEEDED") ? this.reason : error;
     });
   }
 
@@ -483,11 +481,10 @@ export class Endpoints {
    * @throws {DkvError} AUTH_FAILED
    */
   async #logIn(endpoint: Endpoint): Promise<boolean> {
+    const limits = { timeoutMs: LOGIN_MS };
     try {
       await this.connections.logIn((login) =>
-        endpoint.call(callOf(USERS_LOG_IN, login), {
-          timeoutMs: LOGIN_MS,
-        })
+        endpoint.call(callOf(USERS_LOG_IN, login), limits)
       );
       return true;
     } catch (error) {
@@ -572,8 +569,7 @@ export class Endpoints {
 
   /** Adds the option that gives the program permission for all nodes. */
   #forbidden(error: DkvError): DkvError {
-    const addresses = this.all.map(({ address }) => address).join();
-    const text = `${error.message}: run it with --allow-net=${addresses}`;
+    const text = `${error.message}: run it with --allow-net=${this.addresses}`;
     return new DkvError(error.code, text, { cause: error.cause });
   }
 
@@ -624,12 +620,12 @@ export class Endpoints {
     });
   }
 
-  #unreachable(error: DkvError): DkvError {
-    if (error.code !== "UNREACHABLE" || this.all.length === 1) return error;
-    const addresses = this.all.map(({ address }) => address).join(", ");
+  #unreachable(last?: DkvError): DkvError {
+    if (last && this.all.length === 1) return last;
+    const text = `Cannot reach any of ${this.addresses.join(", ")}`;
     return new DkvError(
       "UNREACHABLE",
-      `Cannot reach any of ${addresses}: ${error.message}`,
+      last ? `${text}: ${last.message}` : text,
     );
   }
 }
@@ -662,10 +658,7 @@ export function shouldAvoidNode(error: DkvError): boolean {
 }
 
 /** Waits for this time, or until the signal is aborted. */
-export function delay(
-  ms: number,
-  signal: AbortSignal | undefined,
-): Promise<void> {
+export function delay(ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     const done = () => {
       clearTimeout(timer);

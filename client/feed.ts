@@ -20,8 +20,8 @@ import type * as api from "../proto/generated/kvstore_client.ts";
 import type { OptionKinds } from "./arguments.ts";
 import {
   closedError,
+  type Connections,
   type WriteScope,
-  type WriteTracker,
 } from "./connections.ts";
 import { Deadline } from "./deadline.ts";
 import { delay } from "./endpoints.ts";
@@ -87,7 +87,7 @@ const RESTART_MS_MAX = 1000;
 const CLOCK_STEP_MS_MIN = 1000;
 
 /** The feeds of one copy: one for each store with some of its keys. @internal */
-export class Feeds implements WriteTracker {
+export class Feeds {
   readonly copy: Copy;
   readonly prefix: Prefix;
   readonly range: api.Range;
@@ -102,6 +102,7 @@ export class Feeds implements WriteTracker {
   freshUntilMs = -Infinity;
   /** The Unix time of the cluster minus `performance.now()`. This program's own clock may be wrong. */
   #clockOffsetMs = -Infinity;
+  readonly #connections: Connections;
 
   constructor(
     requests: Requests,
@@ -115,9 +116,9 @@ export class Feeds implements WriteTracker {
     this.revisionBytesMax = Math.max(options.bytesMax, REVISION_BYTES_MIN);
     this.all = requests.storesWith(this.range)
       .map((store) => new Feed(store, this));
-    const { connections } = this.all[0]!.store.endpoints;
-    if (connections.isClosing) throw closedError();
-    connections.feeds.add(this);
+    this.#connections = requests.connections;
+    if (this.#connections.isClosing) throw closedError();
+    this.#connections.feeds.add(this);
     queueMicrotask(() => this.all.forEach((feed) => void feed.run()));
   }
 
@@ -141,6 +142,7 @@ export class Feeds implements WriteTracker {
     }
   }
 
+  /** Call for each write, and return the result to the program. */
   track<Result>(write: Promise<Result>, scope: WriteScope): Promise<Result> {
     const feeds = this.all.filter(({ store }) =>
       !scope.targets || store.endpoints === scope.endpoints
@@ -151,16 +153,15 @@ export class Feeds implements WriteTracker {
         .map((key) => nameOf(prefix.strip(key)))
       : null;
     if (feeds.length === 0 || names?.length === 0) return write;
-    const { connections } = feeds[0]!.store.endpoints;
-    const endMs = performance.now() +
-      (scope.timeoutMs ?? connections.timeoutMs);
+    const { timeoutMs = this.#connections.timeoutMs } = scope;
+    const endMs = performance.now() + timeoutMs;
     const catchUp = () =>
       Promise.all(feeds.map((feed) => feed.catchUp(endMs, scope.signal)));
     return this.copy.write(write, { names, catchUp });
   }
 
   close(): void {
-    this.all[0]!.store.endpoints.connections.feeds.delete(this);
+    this.#connections.feeds.delete(this);
     this.closing.abort();
     for (const feed of this.all) feed.stop();
   }

@@ -9,6 +9,8 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import {
   KEY_VALUE_GRANT,
+  KEY_VALUE_KEEP_ALIVE,
+  KEY_VALUE_REVOKE,
   KEY_VALUE_TIME_TO_LIVE,
 } from "../proto/generated/kvstore_client.ts";
 import {
@@ -17,12 +19,14 @@ import {
   checkArgument,
   checkBytes,
   checkOptions,
+  splitOptions,
 } from "./arguments.ts";
 import { batch, deleteMany, getMany } from "./batch.ts";
 import { Cache, type CacheOptions } from "./cache.ts";
-import type { Endpoints } from "./endpoints.ts";
+import { callOf, type Endpoints } from "./endpoints.ts";
 import { LOCAL_OPTIONS } from "./feed.ts";
 import {
+  checkKeys,
   checkTarget,
   isKey,
   type Key,
@@ -35,13 +39,10 @@ import {
 } from "./keys.ts";
 import {
   type GrantOptions,
-  keepAlive,
-  type Lease,
+  Lease,
   type LeaseOptions,
   type LeaseStatus,
   randomLeaseId,
-  renewing,
-  revoke,
 } from "./lease.ts";
 import {
   COUNT_OPTIONS,
@@ -53,7 +54,7 @@ import {
   PAGE_OPTIONS,
   type PageOptions,
 } from "./list.ts";
-import { toInteger } from "./messages.ts";
+import { errorOf, toInteger } from "./messages.ts";
 import { Mirror, type MirrorOptions } from "./mirror.ts";
 import {
   Atomic,
@@ -76,11 +77,11 @@ import {
   type Transaction,
   type TransactResult,
 } from "./operation.ts";
-import { type BatchOperation, Requests } from "./requests.ts";
+import type { BatchOperation, Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 import { transaction, type TxFunction } from "./transaction.ts";
 import { update, type Updater } from "./update.ts";
-import { MergedWatch, type Watch, type WatchOptions } from "./watch.ts";
+import { Watch, type WatchOptions } from "./watch.ts";
 
 /**
  * The operations on keys and leases. A {@linkcode Client} has them for the whole store.
@@ -139,18 +140,17 @@ export class KeyValue {
     value: Value,
     options: PutOptions,
   ): Promise<PutResult> {
-    const { keepTtl: _, timeoutMs: __, signal: ___, ...put } = options;
-    const { returnPrevious = false } = options;
+    const [, { keepTtl: _, ...put }] = splitOptions(options);
+    const set = {
+      type: "modify",
+      function: "set",
+      key,
+      operand: value,
+    } as const;
     const { revision, results: [result] } = await this.#requests.transact({
       compares: [{ key, version: 0 }],
       then: [{ type: "put", key, value, ...put }],
-      else: [{
-        type: "modify",
-        function: "set",
-        key,
-        operand: value,
-        returnPrevious,
-      }],
+      else: [{ ...set, returnPrevious: put.returnPrevious === true }],
     }, options);
     const { version, previous } = result as PutResult;
     return { revision, version, previous };
@@ -176,11 +176,9 @@ export class KeyValue {
     options: PutIfAbsentOptions = {},
   ): Promise<boolean> {
     checkOptions(options, { ...CALL_OPTIONS, lease: "lease", ttlMs: "number" });
-    const { timeoutMs: _, signal: __, ...put } = options;
-    const { lease: ___, ttlMs: ____, ...call } = options;
-    const { ok } = await this.atomic().check(key, null).put(key, value, put)
-      .commit(call);
-    return ok;
+    const [call, life] = splitOptions(options);
+    const write = this.atomic().check(key, null).put(key, value, life);
+    return (await write.commit(call)).ok;
   }
 
   /**
@@ -343,12 +341,8 @@ export class KeyValue {
     checkArgument("operations", { kind: "array", value: operations });
     operations.forEach(checkOperation);
     checkOptions(options, CALL_OPTIONS);
-    if (
-      operations.some(({ type }) => !["put", "get", "delete"].includes(type))
-    ) {
-      throw new TypeError(
-        "A batch takes only operations of the types put, get and delete",
-      );
+    if (operations.some(({ type }) => !/^(put|get|delete)$/.test(type))) {
+      throw new TypeError("A batch takes only the types put, get and delete");
     }
     return await batch(this.#requests, operations, options);
   }
@@ -436,10 +430,9 @@ export class KeyValue {
     options: IncrementOptions & { readonly by?: By } = {},
   ): Promise<NumberLike<By>> {
     checkOptions(options, { ...CALL_OPTIONS, ...INCREMENT });
-    const { by = 1, ttlMs, ...call } = options;
-    const increment = ttlMs === undefined ? { by } : { by, ttlMs };
+    const [call, increment] = splitOptions(options);
     const commit = this.atomic().increment(key, increment).commit(call);
-    return toNumber(await commit, by as By);
+    return toNumber(await commit, options.by as By);
   }
 
   /**
@@ -601,8 +594,7 @@ export class KeyValue {
     if (!lease) return lease === undefined ? null : Infinity;
     try {
       // The cluster's clock decides, not the clock of this program.
-      const store = requests.storeOf(requests.prefix.key(key));
-      const keys = new KeyValue(new Requests(requests.stores, { store }));
+      const keys = new KeyValue(requests.beside(requests.prefix.key(key)));
       return (await keys.timeToLive(lease, deadline.left())).remainingMs;
     } catch (error) {
       if (hasCode(error, "LEASE_NOT_FOUND")) return 0;
@@ -626,8 +618,7 @@ export class KeyValue {
    * RANGE_INVERTED; CROSS_SHARD for a `revision` of several shards.
    */
   list(options: ListOptions = {}): AsyncGenerator<Entry, void, undefined> {
-    checkOptions(options, LIST_OPTIONS);
-    checkTarget(options, { optional: true });
+    checkKeys(options, LIST_OPTIONS);
     return this.#requests.list(options);
   }
 
@@ -655,8 +646,7 @@ export class KeyValue {
    * @throws {DkvError} MALFORMED if the cursor doesn't come from `page`.
    */
   async page(options: PageOptions = {}): Promise<Page> {
-    checkOptions(options, PAGE_OPTIONS);
-    checkTarget(options, { optional: true });
+    checkKeys(options, PAGE_OPTIONS);
     return await page((part) => this.#requests.list(part), options);
   }
 
@@ -673,8 +663,7 @@ export class KeyValue {
    * @throws {DkvError} REVISION_COMPACTED, RANGE_INVERTED; CROSS_SHARD for a `revision` of several shards.
    */
   async count(options: CountOptions = {}): Promise<number> {
-    checkOptions(options, COUNT_OPTIONS);
-    checkTarget(options, { optional: true });
+    checkKeys(options, COUNT_OPTIONS);
     return await this.#requests.count(options);
   }
 
@@ -699,7 +688,7 @@ export class KeyValue {
    * has been deleted.
    */
   watch(options: WatchOptions | (Target & WatchOptions) = {}): Watch {
-    return new MergedWatch(this.#requests, options, (change) => change);
+    return new Watch(this.#requests, options, (change) => change);
   }
 
   /**
@@ -763,7 +752,7 @@ export class KeyValue {
     checkOptions(options, { ...CALL_OPTIONS, ttlMs: "number" });
     const sentMs = performance.now();
     const { lease: id, ttlMs } = await this.grant(options);
-    return renewing(this.#leaseEndpoints(), { id, ttlMs, sentMs });
+    return new Lease(this, { id, ttlMs, sentMs }, this.#requests.connections);
   }
 
   /**
@@ -791,8 +780,7 @@ export class KeyValue {
     // Unlike the ids that the store chooses, a random id doesn't recur if the database is created again.
     const { ttlMs, lease = randomLeaseId(), ...call } = options;
     const request = { lease, ttlMs: toInteger(ttlMs) };
-    const write = { ...call, write: true };
-    await this.#leaseEndpoints().call(KEY_VALUE_GRANT, request, write);
+    await this.#leaseEndpoints().write(KEY_VALUE_GRANT, request, call);
     return { lease, ttlMs };
   }
 
@@ -804,7 +792,7 @@ export class KeyValue {
   async revoke(lease: bigint, options: CallOptions = {}): Promise<void> {
     checkArgument("lease", { kind: "lease", value: lease });
     checkOptions(options, CALL_OPTIONS);
-    await revoke(this.#leaseEndpoints(), lease, options);
+    await this.#leaseEndpoints().write(KEY_VALUE_REVOKE, { lease }, options);
   }
 
   /**
@@ -818,7 +806,12 @@ export class KeyValue {
   ): Promise<{ ttlMs: number }> {
     checkArgument("lease", { kind: "lease", value: lease });
     checkOptions(options, CALL_OPTIONS);
-    return await keepAlive(this.#leaseEndpoints(), lease, options);
+    const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
+    return await this.#leaseEndpoints().retry(async (endpoint, attempt) => {
+      const { ttlMs, error } = await endpoint.call(call, attempt);
+      if (error !== null) throw errorOf(error);
+      return { ttlMs };
+    }, { ...options, write: true });
   }
 
   /**

@@ -6,7 +6,7 @@
 
 import { DkvError } from "../base/errors.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
-import { checkOptions, checkPresent, type OptionKinds } from "./arguments.ts";
+import { checkOptions, checkPresent, type Kinds } from "./arguments.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 
 /** A key: text, which is stored as UTF-8, or bytes. Not empty. */
@@ -66,16 +66,11 @@ export type Target = { readonly key: Key } | Keys;
 export type FullTarget = Key | api.Range;
 
 /** @internal */
-export const TARGET = {
-  key: "bytes",
-  prefix: "bytes",
-  range: "object",
-} as const satisfies OptionKinds<Target>;
+export const KEYS = { prefix: "bytes", range: "object" } as const;
+/** @internal */
+export const TARGET = { key: "bytes", ...KEYS } as const;
 
-const RANGE = {
-  start: "bytes",
-  end: "bytes",
-} as const satisfies OptionKinds<KeyRange>;
+const RANGE = { start: "bytes", end: "bytes" } as const;
 
 /**
  * Checks that exactly one of `key`, `prefix` and `range` is given. Otherwise, a misspelled or undefined
@@ -93,6 +88,12 @@ export function checkTarget(
   if (range === undefined) return;
   checkOptions(range, RANGE);
   checkPresent(range, RANGE);
+}
+
+/** Checks options in which `key`, `prefix` or `range` can narrow down all keys. */
+export function checkKeys(options: object, kinds: Kinds): void {
+  checkOptions(options, kinds);
+  checkTarget(options, { optional: true });
 }
 
 export function isKey(target: Key | object): target is Key {
@@ -153,13 +154,11 @@ export function toBase64Url(bytes: Uint8Array): string {
     .replaceAll("/", "_");
 }
 
-/** Ignores everything that isn't part of the encoding. */
-export function fromBase64Url(text: string): Uint8Array {
-  const digits = text.replaceAll("-", "+").replaceAll("_", "/").replace(
-    /[^a-z\d+/]/gi,
-    "",
+/** Null unless the text comes from {@linkcode toBase64Url}. */
+export function fromBase64Url(text: string): Uint8Array | null {
+  if (!/^[\w-]*$/.test(text) || text.length % 4 === 1) return null;
+  const bytes = fromLatin1(
+    atob(text.replaceAll("-", "+").replaceAll("_", "/")),
   );
-  return fromLatin1(
-    atob(digits.length % 4 === 1 ? digits.slice(0, -1) : digits),
-  );
+  return toBase64Url(bytes) === text ? bytes : null;
 }

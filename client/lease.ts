@@ -15,27 +15,20 @@
 
 import { DkvError, hasCode } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
-import {
-  KEY_VALUE_KEEP_ALIVE,
-  KEY_VALUE_REVOKE,
-} from "../proto/generated/kvstore_client.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
-import { closedError } from "./connections.ts";
-import { callOf, type Endpoints } from "./endpoints.ts";
-import { errorOf } from "./messages.ts";
-
-/** Options of {@linkcode Client.grant}. */
-export interface GrantOptions extends CallOptions {
-  /** Milliseconds until the lease expires unless it is renewed; at least 1000. */
-  readonly ttlMs: number;
-  /** The id of the new lease. Default: a random id. */
-  readonly lease?: bigint;
-}
+import { closedError, type Connections } from "./connections.ts";
+import type { KeyValue } from "./key_value.ts";
 
 /** Options of {@linkcode Client.lease}. */
 export interface LeaseOptions extends CallOptions {
-  /** Milliseconds until the lease expires after this program crashes; at least 1000. */
+  /** Milliseconds until the lease expires unless it is renewed, for example after a crash; at least 1000. */
   readonly ttlMs: number;
+}
+
+/** Options of {@linkcode Client.grant}. */
+export interface GrantOptions extends LeaseOptions {
+  /** The id of the new lease. Default: a random id. */
+  readonly lease?: bigint;
 }
 
 /** The state of a lease, as {@linkcode Client.timeToLive} returns it. */
@@ -48,18 +41,6 @@ export interface LeaseStatus {
   readonly remainingMs: number;
   /** The attached keys; empty unless the call asked for them. */
   readonly keys: readonly Uint8Array[];
-}
-
-/**
- * How a {@linkcode Lease} reaches the cluster.
- *
- * @internal
- */
-export interface LeaseCallbacks {
-  keepAlive(lease: bigint, options: CallOptions): Promise<unknown>;
-  revoke(lease: bigint, options: CallOptions): Promise<void>;
-  /** Called when the lease stops renewing itself. */
-  ended(): void;
 }
 
 /** A lease is renewed after this share of its TTL. */
@@ -85,8 +66,16 @@ export class Lease implements AsyncDisposable {
   readonly id: bigint;
   /** Milliseconds until the lease expires if this program stops renewing it. */
   readonly ttlMs: number;
-  readonly #callbacks: LeaseCallbacks;
+  readonly #keys: Pick<KeyValue, "keepAlive" | "revoke">;
+  readonly #dependents: Connections["dependents"];
+  readonly #dependent = { close: () => this.fail(closedError()) };
   readonly #lost = new AbortController();
+  /**
+   * Aborted when the lease and its keys are lost: another program revoked it, or it could not be
+   * renewed for `ttlMs`. The reason is a {@linkcode DkvError} `LEASE_NOT_FOUND`, or `CANCELLED` if
+   * the client was closed. `revoke` does not abort it.
+   */
+  readonly signal: AbortSignal = this.#lost.signal;
   #renewal: ReturnType<typeof setTimeout> | undefined;
   #expiry: ReturnType<typeof setTimeout> | undefined;
   /** By `performance.now()`; moved forward by each renewal. */
@@ -99,22 +88,15 @@ export class Lease implements AsyncDisposable {
    * @internal
    */
   constructor(
-    callbacks: LeaseCallbacks,
+    keys: Pick<KeyValue, "keepAlive" | "revoke">,
     lease: { id: bigint; ttlMs: number; sentMs: number },
+    { dependents }: Pick<Connections, "dependents">,
   ) {
-    this.#callbacks = callbacks;
+    this.#keys = keys;
+    this.#dependents = dependents.add(this.#dependent);
     this.id = lease.id;
     this.ttlMs = lease.ttlMs;
     this.#renewed(lease.sentMs);
-  }
-
-  /**
-   * Aborted when the lease and its keys are lost: another program revoked it, or it could not be
-   * renewed for `ttlMs`. The reason is a {@linkcode DkvError} `LEASE_NOT_FOUND`, or `CANCELLED` if
-   * the client was closed. `revoke` does not abort it.
-   */
-  get signal(): AbortSignal {
-    return this.#lost.signal;
   }
 
   /**
@@ -128,7 +110,7 @@ export class Lease implements AsyncDisposable {
     this.#stop();
     if (this.signal.aborted) return;
     try {
-      await this.#callbacks.revoke(this.id, options);
+      await this.#keys.revoke(this.id, options);
     } catch (error) {
       if (hasCode(error, "LEASE_NOT_FOUND")) return;
       this.#isRevoked = false;
@@ -163,17 +145,15 @@ export class Lease implements AsyncDisposable {
 
   #renewIn(delayMs: number): void {
     clearTimeout(this.#renewal);
-    this.#renewal = setTimeout(
-      () => void this.#renew(),
-      Math.min(delayMs, TIMER_MS_MAX),
-    );
+    const ms = Math.min(delayMs, TIMER_MS_MAX);
+    this.#renewal = setTimeout(() => void this.#renew(), ms);
   }
 
   async #renew(): Promise<void> {
     const sentMs = performance.now();
     try {
       const timeoutMs = Math.max(1, this.#expiresMs - sentMs);
-      await this.#callbacks.keepAlive(this.id, { timeoutMs });
+      await this.#keys.keepAlive(this.id, { timeoutMs });
       if (!this.#isRevoked && !this.signal.aborted) this.#renewed(sentMs);
     } catch (error) {
       if (this.#isRevoked || this.signal.aborted) return;
@@ -185,52 +165,8 @@ export class Lease implements AsyncDisposable {
   #stop(): void {
     clearTimeout(this.#renewal);
     clearTimeout(this.#expiry);
-    this.#callbacks.ended();
+    this.#dependents.delete(this.#dependent);
   }
-}
-
-/**
- * Keeps renewing a lease that was granted or renewed by a call at `sentMs`, until it ends or the client is closed.
- *
- * @internal
- */
-export function renewing(
-  endpoints: Endpoints,
-  granted: { id: bigint; ttlMs: number; sentMs: number },
-): Lease {
-  const { dependents } = endpoints.connections;
-  const dependent = { close: () => lease.fail(closedError()) };
-  const lease = new Lease({
-    keepAlive: (lease, options) => keepAlive(endpoints, lease, options),
-    revoke: (lease, options) => revoke(endpoints, lease, options),
-    ended: () => dependents.delete(dependent),
-  }, granted);
-  dependents.add(dependent);
-  return lease;
-}
-
-/** @internal */
-export async function revoke(
-  endpoints: Endpoints,
-  lease: bigint,
-  options: CallOptions,
-): Promise<void> {
-  const write = { ...options, write: true };
-  await endpoints.call(KEY_VALUE_REVOKE, { lease }, write);
-}
-
-/** @internal */
-export function keepAlive(
-  endpoints: Endpoints,
-  lease: bigint,
-  options: CallOptions,
-): Promise<{ ttlMs: number }> {
-  const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
-  return endpoints.retry(async (endpoint, attempt) => {
-    const { ttlMs, error } = await endpoint.call(call, attempt);
-    if (error !== null) throw errorOf(error);
-    return { ttlMs };
-  }, { ...options, write: true });
 }
 
 /**

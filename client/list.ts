@@ -25,12 +25,13 @@ import {
   fromBase64Url,
   keyAfter,
   type KeyRange,
+  KEYS,
   type Keys,
   toBase64Url,
   toRange,
 } from "./keys.ts";
 import { responseReader, toInteger } from "./messages.ts";
-import { GET_OPTIONS, type GetOptions } from "./operation.ts";
+import { GET_OPTIONS, type GetOptions, LISTING } from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 
@@ -47,24 +48,19 @@ export interface ListOptions extends GetOptions {
   /** Start at the last key. */
   readonly reverse?: boolean;
   /** Timeout in milliseconds for each MiB of entries, not for the whole iteration. */
-  readonly timeoutMs?: number;
+  readonly timeoutMs?: number | undefined;
   /** Ends the iteration: it throws the signal's reason. */
-  readonly signal?: AbortSignal;
+  readonly signal?: AbortSignal | undefined;
 }
 
 /** @internal */
-export const COUNT_OPTIONS = {
-  ...GET_OPTIONS,
-  prefix: "bytes",
-  range: "object",
-} as const satisfies OptionKinds<CountOptions>;
+export const COUNT_OPTIONS = { ...GET_OPTIONS, ...KEYS } as const;
 
 /** @internal */
 export const LIST_OPTIONS = {
   ...COUNT_OPTIONS,
+  ...LISTING,
   limit: "number",
-  keysOnly: "boolean",
-  reverse: "boolean",
 } as const satisfies OptionKinds<ListOptions>;
 
 /** A call ends when it has returned this much. */
@@ -115,7 +111,7 @@ export async function* list(
       serializable,
     });
     const { pages, isCutOff } = await endpoints.traced(
-      "list",
+      KEY_VALUE_LIST,
       () =>
         endpoints.retry(
           (endpoint, attempt) => fetch(endpoint, { request, ...attempt }),
@@ -220,9 +216,9 @@ export interface PageOptions extends ListOptions {
 }
 
 /** A page of a list. {@linkcode Client.page} returns it. */
-export interface Page {
-  /** The entries, in key order. */
-  readonly entries: readonly Entry[];
+export interface Page<Item = Entry> {
+  /** The entries or records, in the order of their keys or of an index. */
+  readonly entries: readonly Item[];
   /** Pass it to `page` to get the next page. Null if this is the last page. */
   readonly cursor: string | null;
 }
@@ -243,7 +239,7 @@ const LIMIT = 100;
 export async function page<Item extends Pick<Entry, "keyBytes">>(
   list: (options: ListOptions & { range: api.Range }) => AsyncIterable<Item>,
   options: PageOptions,
-): Promise<{ entries: Item[]; cursor: string | null }> {
+): Promise<Page<Item>> {
   const { prefix: _, cursor, limit = LIMIT, ...others } = options;
   const all = toRange(listedKeys(options));
   const { reverse = false } = options;
@@ -272,7 +268,7 @@ function rangeAfter(
   { start, end, reverse }: api.Range & { reverse: boolean },
 ): api.Range | null {
   const last = fromBase64Url(cursor);
-  if (toBase64Url(last) !== cursor) {
+  if (last === null) {
     throw new DkvError("MALFORMED", "The cursor doesn't come from a page");
   }
   if (!reverse) {

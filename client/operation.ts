@@ -23,11 +23,13 @@ import {
   type FullTarget,
   isKey,
   type Key,
+  KEYS,
   type Keys,
   TARGET,
   type Target,
   type Value,
 } from "./keys.ts";
+import type { ListOptions } from "./list.ts";
 import { toTtlMs } from "./messages.ts";
 import type { Prefix } from "./prefix.ts";
 import {
@@ -62,6 +64,9 @@ export interface PutOptions extends CallOptions {
   /** Return the entry that was replaced. */
   readonly returnPrevious?: boolean;
 }
+
+/** What ends a key. */
+export type Life = Pick<PutOptions, "lease" | "ttlMs">;
 
 /** Options of {@linkcode Client.putIfAbsent}. */
 export type PutIfAbsentOptions = Omit<PutOptions, "keepTtl" | "returnPrevious">;
@@ -121,6 +126,8 @@ export const GET_OPTIONS = {
   serializable: "boolean",
 } as const satisfies OptionKinds<GetOptions>;
 
+export const LISTING = { keysOnly: "boolean", reverse: "boolean" } as const;
+
 export const DELETE_OPTIONS = {
   ...CALL_OPTIONS,
   returnPrevious: "boolean",
@@ -148,22 +155,16 @@ export interface GetOperation {
 }
 
 /** Deletes one key, all keys with a prefix, or all keys in a range. */
-export type DeleteOperation = Target & {
-  readonly type: "delete";
-  /** Return the deleted entries. */
-  readonly returnPrevious?: boolean;
-};
+export type DeleteOperation =
+  & Target
+  & Pick<DeleteOptions, "returnPrevious">
+  & { readonly type: "delete" };
 
 /** Reads all keys with a prefix or in a range. */
-export type ListOperation = Keys & {
-  readonly type: "list";
-  /** Return at most this many entries. Default: no limit. */
-  readonly limit?: number;
-  /** Return keys without their values. */
-  readonly keysOnly?: boolean;
-  /** Start at the last key. */
-  readonly reverse?: boolean;
-};
+export type ListOperation =
+  & Keys
+  & Pick<ListOptions, "limit" | "keysOnly" | "reverse">
+  & { readonly type: "list" };
 
 /**
  * Computes the new value of a key from its current value, inside the store, so that no concurrent
@@ -378,13 +379,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
   },
 
   list: {
-    fields: {
-      prefix: "bytes",
-      range: "object",
-      limit: "integer",
-      keysOnly: "boolean",
-      reverse: "boolean",
-    },
+    fields: { ...KEYS, ...LISTING, limit: "integer" },
     check: checkTarget,
     writes: false,
     request: (list, prefix) => ({
@@ -545,15 +540,16 @@ export type Compare =
     /** Default: `equal`. */
     readonly relation?: Relation;
   }
-  & (
-    | { readonly version: number }
-    | { readonly createRevision: number }
-    | { readonly modRevision: number }
-    | { readonly value: Value }
-    | { readonly lease: bigint }
-    /** The number of keys. */
-    | { readonly count: number }
-  );
+  /** `count` is the number of keys. */
+  & (KeyProperty | { readonly count: number });
+
+/** A property of a key that a condition can look at. */
+export type KeyProperty =
+  | { readonly version: number }
+  | { readonly createRevision: number }
+  | { readonly modRevision: number }
+  | { readonly value: Value }
+  | { readonly lease: bigint };
 
 const FULL_KEY = Symbol("full key");
 
@@ -666,14 +662,7 @@ export function transactResult(
  * The expected state of a key in {@linkcode Atomic.check}: unchanged since this entry was read,
  * absent (`null`), or with this version, revision, value or lease.
  */
-export type Expected =
-  | Entry
-  | null
-  | { readonly version: number }
-  | { readonly createRevision: number }
-  | { readonly modRevision: number }
-  | { readonly value: Value }
-  | { readonly lease: bigint };
+export type Expected = Entry | null | KeyProperty;
 
 /** The result of {@linkcode Atomic.commit}. */
 export interface AtomicResult {
@@ -744,21 +733,15 @@ export class Atomic<CommitOptions> {
   }
 
   /** Stores a value. The options mean the same as in `Client.put`. */
-  put(
-    key: Key,
-    value: Value,
-    options: { readonly lease?: bigint; readonly ttlMs?: number } = {},
-  ): this {
+  put(key: Key, value: Value, options: Life = {}): this {
     checkOptions(options, WRITE_OPTIONS);
     return this.add({ type: "put", key, value, ...options });
   }
 
   /** Deletes a key, or all keys in a `{ prefix }` or `{ range }`. */
   delete(target: Key | Target): this {
-    return this.add({
-      type: "delete",
-      ...isKey(target) ? { key: target } : target,
-    });
+    const keys = isKey(target) ? { key: target } : target;
+    return this.add({ type: "delete", ...keys });
   }
 
   /** Adds to a decimal number. A missing key counts as 0. */
@@ -782,13 +765,9 @@ export class Atomic<CommitOptions> {
 
   /** Appends to the end of a value. A missing key counts as empty. */
   append(key: Key, value: Value): this {
-    checkBytes("value", value);
-    return this.add({
-      type: "modify",
-      key,
-      function: "append",
-      operand: value,
-    });
+    const operand = value;
+    checkBytes("value", operand);
+    return this.add({ type: "modify", key, function: "append", operand });
   }
 
   /** Moves a value to another key, with its TTL or lease. If `from` doesn't exist, the commit fails. */
@@ -835,15 +814,9 @@ export class Atomic<CommitOptions> {
    * changes; CROSS_SHARD if the keys have different shard keys; and the errors of each change.
    */
   async commit(options?: CommitOptions): Promise<AtomicResult> {
-    const transaction = {
-      compares: this.#compares,
-      then: withoutReplaced(this.#then),
-      checked: this.#checked,
-    };
-    const { succeeded, revision, results } = await this.#transact(
-      transaction,
-      options,
-    );
+    const then = withoutReplaced(this.#then), checked = this.#checked;
+    const { succeeded, revision, results } = await this
+      .#transact({ compares: this.#compares, then, checked }, options);
     return { ok: succeeded, revision, results };
   }
 }

@@ -39,7 +39,7 @@ import { blockerOf, CallOrder, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import { cannotReach, type ClientCall, noResponse } from "./channel.ts";
 import { closedError, type Connections } from "./connections.ts";
-import type { Limits } from "./deadline.ts";
+import type { CallOptions } from "./arguments.ts";
 import type { FullTarget } from "./keys.ts";
 import { errorOf, responseReader } from "./messages.ts";
 import {
@@ -112,7 +112,7 @@ export type PipelineResponse<Type> = Extract<
 >;
 
 /** How to submit an operation. The default timeout is the timeout of the client. */
-export interface SubmitOptions<Response, Result> extends Limits {
+export interface SubmitOptions<Response, Result> extends CallOptions {
   /** True unless the operation only reads. */
   readonly write: boolean;
   /** On these keys, it keeps its order with other operations. */
@@ -287,7 +287,12 @@ export class Pipeline {
     return new Promise((resolve, reject) => {
       if (this.#closed || this.#all.isClosing) throw closedError();
       options.signal?.throwIfAborted();
-      if (this.#all.waitingBytes > WAITING_BYTES_MAX) throw this.#overloaded();
+      const { waitingBytes } = this.#all;
+      if (waitingBytes > WAITING_BYTES_MAX) {
+        const text =
+          `Too many operations wait in this client: ${waitingBytes} bytes, at most ${WAITING_BYTES_MAX}`;
+        throw new DkvError("OVERLOADED", text);
+      }
       const id = this.#lastId + 1;
       const keys = namesOf(options.targets);
       const canShare = operation.type === "get" && keys === options.targets &&
@@ -791,10 +796,6 @@ export class Pipeline {
     this.#inFlight--;
     pending.isInFlight = false;
     this.#all.inFlightBytes -= sizeOf(pending);
-    assert(
-      this.#inFlight >= 0,
-      () => `${this.#inFlight} operations are in flight`,
-    );
   }
 
   // ---------------------------------------------------------------- settling
@@ -846,13 +847,6 @@ export class Pipeline {
     };
     signal.addEventListener("abort", abort);
     pending.unlisten = () => signal.removeEventListener("abort", abort);
-  }
-
-  #overloaded(): DkvError {
-    return new DkvError(
-      "OVERLOADED",
-      `Too many operations wait in this client: ${this.#all.waitingBytes} bytes, at most ${WAITING_BYTES_MAX}`,
-    );
   }
 
   // ---------------------------------------------------------------- deadlines
@@ -962,13 +956,11 @@ function mayTakeEffect(pending: PendingOperation): boolean {
 
 function encodeOperation(operation: api.PipelineOperation): Uint8Array {
   const bytes = encode(writePipelineOperation, operation);
-  if (bytes.length <= OPERATION_BYTES_MAX - OPERATION_HEAD_BYTES) return bytes;
-  throw new DkvError(
-    "REQUEST_TOO_LARGE",
-    `The request is too large: ${
-      bytes.length + OPERATION_HEAD_BYTES
-    } bytes, at most ${OPERATION_BYTES_MAX}`,
-  );
+  const size = bytes.length + OPERATION_HEAD_BYTES;
+  if (size <= OPERATION_BYTES_MAX) return bytes;
+  const text =
+    `The request is too large: ${size} bytes, at most ${OPERATION_BYTES_MAX}`;
+  throw new DkvError("REQUEST_TOO_LARGE", text);
 }
 
 /** Approximate memory of a waiting operation, in bytes. */

@@ -11,7 +11,8 @@ import { allWrites } from "../base/outcome.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_COUNT } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
-import { Deadline, type Limits } from "./deadline.ts";
+import type { Connections } from "./connections.ts";
+import { Deadline } from "./deadline.ts";
 import type { FullTarget, Key } from "./keys.ts";
 import { list, listedKeys, merge, type ScanOptions } from "./list.ts";
 import {
@@ -39,6 +40,7 @@ export type BatchOperation = Extract<
 /** @internal */
 export class Requests {
   readonly stores: Stores;
+  readonly connections: Connections;
   readonly prefix: Prefix;
   /** The store with all keys of this client; null if they can be in different shards. */
   readonly store: Store | null;
@@ -56,6 +58,7 @@ export class Requests {
     }: Partial<Pick<Requests, "prefix" | "store" | "hasTurn">> = {},
   ) {
     this.stores = stores;
+    this.connections = stores.endpoints.connections;
     this.prefix = prefix;
     this.store = store;
     this.hasTurn = hasTurn;
@@ -67,18 +70,23 @@ export class Requests {
     return new Requests(this.stores, { prefix });
   }
 
+  /** The requests for a prefix in the store of `key`. Neither gets the prefix of this client. */
+  beside(key: Key, prefix: Prefix = new Prefix("")): Requests {
+    return new Requests(this.stores, { prefix, store: this.storeOf(key) });
+  }
+
   /** The same requests without the prefix. */
   get root(): Requests {
     return this.#root ??= new Requests(this.stores, { hasTurn: this.hasTurn });
   }
 
-  deadline(limits: Limits): Deadline {
-    return new Deadline(limits, this.stores.endpoints.connections.timeoutMs);
+  deadline(limits: CallOptions): Deadline {
+    return new Deadline(limits, this.connections.timeoutMs);
   }
 
   /** Runs a call of several steps after the earlier calls on its keys. Later calls on the keys wait for its end. */
   async inTurn<Result>(
-    options: Limits & { targets: readonly FullTarget[] },
+    options: CallOptions & { targets: readonly FullTarget[] },
     call: (requests: Requests, deadline: Deadline) => Promise<Result>,
   ): Promise<Result> {
     const { stores, prefix, store } = this;

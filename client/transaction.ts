@@ -12,11 +12,19 @@ import {
   checkBytes,
   checkOptions,
 } from "./arguments.ts";
-import { Attempt, type Commit, type Life } from "./attempt.ts";
+import { Attempt, type Commit } from "./attempt.ts";
 import { delay } from "./endpoints.ts";
-import { checkTarget, isKey, type Key, type Keys, type Value } from "./keys.ts";
+import {
+  checkKeys,
+  checkTarget,
+  isKey,
+  type Key,
+  KEYS,
+  type Keys,
+  type Value,
+} from "./keys.ts";
 import { listedKeys, type ListOptions, type ScanOptions } from "./list.ts";
-import type { Compare } from "./operation.ts";
+import { type Compare, type Life, LISTING } from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
 import {
   checkQueueName,
@@ -36,13 +44,7 @@ export type TxListOptions = Pick<
   "prefix" | "range" | "limit" | "reverse" | "keysOnly"
 >;
 
-const KEYS = { prefix: "bytes", range: "object" } as const;
-const LIST = {
-  ...KEYS,
-  limit: "number",
-  reverse: "boolean",
-  keysOnly: "boolean",
-} as const;
+const LIST = { ...KEYS, ...LISTING, limit: "number" } as const;
 const PAUSE_MS_MAX = 100;
 
 /**
@@ -71,8 +73,7 @@ export class Tx {
   async *list(
     options: TxListOptions = {},
   ): AsyncGenerator<Entry, void, undefined> {
-    checkOptions(options, LIST);
-    checkTarget(options, { optional: true });
+    checkKeys(options, LIST);
     const { limit = Infinity, ...others } = options;
     let left = limit;
     if (left <= 0) return;

@@ -17,7 +17,7 @@ import {
   checkOptions,
 } from "./arguments.ts";
 import type { Client } from "./client.ts";
-import { checkTarget, type Keys, toRange } from "./keys.ts";
+import { checkTarget, KEYS, type Keys, toRange } from "./keys.ts";
 
 /** What a role allows. */
 export type Access = "read" | "write" | "readWrite";
@@ -265,7 +265,7 @@ function databaseOf(options: DatabaseOption): string {
 
 /** An undefined prefix must not become a permission for all keys. */
 function scopeOf(keys: Keys, options: DatabaseOption) {
-  checkOptions(keys, { prefix: "bytes", range: "object" });
+  checkOptions(keys, KEYS);
   checkTarget(keys);
   return { range: toRange(keys), database: databaseOf(options) };
 }

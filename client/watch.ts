@@ -41,7 +41,7 @@ import {
   shouldAvoidNode,
 } from "./endpoints.ts";
 import {
-  checkTarget,
+  checkKeys,
   type FullTarget,
   isKey,
   type Key,
@@ -76,7 +76,7 @@ export interface WatchOptions {
   /** Skip deletes. */
   readonly noDeletes?: boolean;
   /** Ends the watch: the iteration throws the signal's reason. */
-  readonly signal?: AbortSignal;
+  readonly signal?: AbortSignal | undefined;
 }
 
 const WATCH_OPTIONS = {
@@ -116,39 +116,9 @@ type End = DkvError | "stopped";
  * The changes of the watched keys, for `for await`. `Client.watch` opens a watch. It ends when the
  * loop exits, when its signal is aborted, or at the end of the scope of `await using`.
  */
-export interface Watch<Item = Change>
-  extends AsyncIterableIterator<Item>, AsyncDisposable {
-  /**
-   * Where another watch continues if you pass this as `from`: after the last change that the program
-   * has received. Valid as long as the cluster keeps the history, which is an hour by default.
-   */
-  readonly token: string;
-  /**
-   * Waits until the watch is open. Every change after that is delivered. Resolves with the first
-   * revision that the watch covers; 0 if it covers several shards, which have their own revisions. By
-   * default there is no timeout. A timeout rejects with `DEADLINE_EXCEEDED` and doesn't end the watch.
-   */
-  started(options?: CallOptions): Promise<number>;
-  /**
-   * With `withCurrent`: waits until the loop over the watch has handled all current entries, also if there
-   * are none. So the loop must run meanwhile. Rejects if the watch ends first. Otherwise like `started`.
-   */
-  synced(): Promise<void>;
-  /** Waits for the next change. `for await` calls it. */
-  next(): Promise<IteratorResult<Item, undefined>>;
-  /** Ends the watch and discards changes that were not consumed. `for await` calls it. */
-  return(): Promise<IteratorResult<Item, undefined>>;
-  /** Returns the watch itself, for `for await`. */
-  [Symbol.asyncIterator](): this;
-}
-
-/**
- * A watch of any keys. The changes of each shard stay in order; the changes of different shards have no common
- * order, and are delivered as they arrive.
- *
- * @internal
- */
-export class MergedWatch<Item> implements Watch<Item> {
+export class Watch<Item = Change>
+  implements AsyncIterableIterator<Item>, AsyncDisposable {
+  /** One for each shard. The changes of different shards have no common order, and are delivered as they arrive. */
   readonly #parts: readonly StoreWatch[];
   readonly #convert: (change: Change) => Item | Promise<Item> | null;
   readonly #signal: AbortSignal | undefined;
@@ -160,7 +130,7 @@ export class MergedWatch<Item> implements Watch<Item> {
   /** The iteration throws the error, unless it is undefined. */
   #ended: { error: unknown } | null = null;
 
-  /** `convert` returns null to skip a change. If it rejects, the watch ends. */
+  /** `convert` returns null to skip a change. If it rejects, the watch ends. @internal */
   constructor(
     requests: Requests,
     options: WatchOptions & Pick<ListOptions, "prefix" | "range"> & {
@@ -168,8 +138,7 @@ export class MergedWatch<Item> implements Watch<Item> {
     },
     convert: (change: Change) => Item | Promise<Item> | null,
   ) {
-    checkOptions(options, WATCH_OPTIONS);
-    checkTarget(options, { optional: true });
+    checkKeys(options, WATCH_OPTIONS);
     const { key, from = "", signal } = options;
     const revision = typeof from === "number" ? from : 0;
     if (options.withCurrent && revision !== 0) {
@@ -185,16 +154,9 @@ export class MergedWatch<Item> implements Watch<Item> {
     this.#signal = signal;
     this.#parts = stores.map(({ endpoints }, at) => {
       const onReady = () => (this.#ready.add(part), this.#state.notify());
-      const own = {
-        target,
-        prefix,
-        from: tokens ? tokens[at]! : from,
-        onReady,
-      };
-      const part: StoreWatch = new StoreWatch(endpoints, {
-        ...options,
-        ...own,
-      });
+      const start = tokens ? tokens[at]! : from;
+      const own = { ...options, target, prefix, from: start, onReady };
+      const part: StoreWatch = new StoreWatch(endpoints, own);
       part.signal.onabort = () => this.#end(part.signal.reason);
       return part;
     });
@@ -204,11 +166,19 @@ export class MergedWatch<Item> implements Watch<Item> {
     if (signal?.aborted) this.#onAbort();
   }
 
-  /** Empty until the watch is open. */
+  /**
+   * Where another watch continues if you pass this as `from`: after the last change that the program
+   * has received. Valid as long as the cluster keeps the history, which is an hour by default.
+   */
   get token(): string {
     return this.#parts.map(({ token }) => token).join();
   }
 
+  /**
+   * Waits until the watch is open. Every change after that is delivered. Resolves with the first
+   * revision that the watch covers; 0 if it covers several shards, which have their own revisions. By
+   * default there is no timeout. A timeout rejects with `DEADLINE_EXCEEDED` and doesn't end the watch.
+   */
   async started(options: CallOptions = {}): Promise<number> {
     checkOptions(options, CALL_OPTIONS);
     const all = Promise.all(this.#parts.map(({ started }) => started.promise));
@@ -217,10 +187,15 @@ export class MergedWatch<Item> implements Watch<Item> {
     return revisions.length === 1 ? revisions[0]! : 0;
   }
 
+  /**
+   * With `withCurrent`: waits until the loop over the watch has handled all current entries, also if there
+   * are none. So the loop must run meanwhile. Rejects if the watch ends first. Otherwise like `started`.
+   */
   async synced(): Promise<void> {
     await Promise.all([this.started(), this.#synced.promise]);
   }
 
+  /** Waits for the next change. `for await` calls it. */
   async next(): Promise<IteratorResult<Item, undefined>> {
     while (true) {
       this.#checkSynced();
@@ -242,16 +217,19 @@ export class MergedWatch<Item> implements Watch<Item> {
     }
   }
 
+  /** Ends the watch and discards changes that were not consumed. `for await` calls it. */
   return(): Promise<IteratorResult<Item, undefined>> {
     for (const part of this.#parts) part.discard();
     this.#end(undefined);
     return Promise.resolve({ done: true, value: undefined });
   }
 
+  /** Returns the watch itself, for `for await`. */
   [Symbol.asyncIterator](): this {
     return this;
   }
 
+  /** Calls `return`, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.return();
   }

@@ -104,7 +104,7 @@ export async function openKv(
     const { signal } = others;
     const { database = "", shards = 0 } = others.lazy
       ? {}
-      : await client.status(undefined, { ...signal && { signal } });
+      : await client.status(undefined, { signal });
     if (shards > 0) {
       throw new DkvError(
         "DATABASE_INVALID",

@@ -24,7 +24,7 @@ import type { Value } from "../keys.ts";
 import type { Lease } from "../lease.ts";
 import { type Compare, withFullKey } from "../operation.ts";
 import { Prefix } from "../prefix.ts";
-import { Requests } from "../requests.ts";
+import type { Requests } from "../requests.ts";
 import { holderName } from "../runtime.ts";
 import { nameOf } from "../turns.ts";
 import { promptsOf } from "../watch.ts";
@@ -92,18 +92,14 @@ export interface Candidate {
 export function contestOf(requests: Requests, name: string): Contest {
   checkArgument("name", { kind: "text", value: name });
   const path = requests.prefix.add(name);
-  const store = requests.storeOf(requests.prefix.add(`${name}/`));
   const prefix = new Prefix(fromLatin1(lockPrefix(nameOf(path))));
-  return {
-    name,
-    prefix,
-    candidates: new KeyValue(new Requests(requests.stores, { prefix, store })),
-    lock: (request, options) =>
-      store.endpoints.call(KEY_VALUE_LOCK, { ...request, name: path }, {
-        ...options,
-        firstAttemptMs: CALL_MS,
-      }),
-  };
+  const own = requests.beside(requests.prefix.add(`${name}/`), prefix);
+  const lock: Contest["lock"] = (request, options) =>
+    own.store!.endpoints.call(KEY_VALUE_LOCK, { ...request, name: path }, {
+      ...options,
+      firstAttemptMs: CALL_MS,
+    });
+  return { name, prefix, candidates: new KeyValue(own), lock };
 }
 
 /**
@@ -174,11 +170,27 @@ async function enter(
 export abstract class Holding implements AsyncDisposable {
   /** The name of the lock or election. */
   readonly name: string;
+  /**
+   * The fencing token: greater than the token of every earlier holder. Pass it to systems outside the
+   * store, and have them refuse requests with a smaller token than the largest they have seen.
+   */
+  readonly token: number;
+  /** The id of the holder's lease. Revoking it ends the lock or leadership. */
+  readonly lease: bigint;
+  /**
+   * Aborted when the lock or leadership is lost, because its lease could not be renewed or was
+   * revoked. Stop the work that depends on it. `release` and `resign` do not abort it.
+   */
+  readonly signal: AbortSignal;
+  /**
+   * A comparison for transactions: it holds as long as the lock or leadership does. A transaction
+   * with this guard changes nothing after the loss, however late it arrives.
+   */
+  readonly guard: Compare;
   readonly #candidate: Candidate;
   readonly #deleted = new AbortController();
   /** Aborted by {@linkcode leave}; ends the watch on the holder's key. */
   readonly #left = new AbortController();
-  readonly #signal: AbortSignal;
 
   /**
    * Use `Client.lock` or `Election.campaign`.
@@ -186,43 +198,13 @@ export abstract class Holding implements AsyncDisposable {
    * @internal
    */
   constructor(candidate: Candidate) {
-    this.name = candidate.contest.name;
-    this.#candidate = candidate;
-    this.#signal = AbortSignal.any([
-      candidate.lease.signal,
-      this.#deleted.signal,
-    ]);
+    const { contest, key, lease, token } = this.#candidate = candidate;
+    this.name = contest.name;
+    this.token = token;
+    this.lease = lease.id;
+    this.signal = AbortSignal.any([lease.signal, this.#deleted.signal]);
+    this.guard = withFullKey(contest.prefix.add(key), token);
     void this.#watchOwnKey();
-  }
-
-  /**
-   * The fencing token: greater than the token of every earlier holder. Pass it to systems outside the
-   * store, and have them refuse requests with a smaller token than the largest they have seen.
-   */
-  get token(): number {
-    return this.#candidate.token;
-  }
-
-  /** The id of the holder's lease. Revoking it ends the lock or leadership. */
-  get lease(): bigint {
-    return this.#candidate.lease.id;
-  }
-
-  /**
-   * Aborted when the lock or leadership is lost, because its lease could not be renewed or was
-   * revoked. Stop the work that depends on it. `release` and `resign` do not abort it.
-   */
-  get signal(): AbortSignal {
-    return this.#signal;
-  }
-
-  /**
-   * A comparison for transactions: it holds as long as the lock or leadership does. A transaction
-   * with this guard changes nothing after the loss, however late it arrives.
-   */
-  get guard(): Compare {
-    const { contest, key, token } = this.#candidate;
-    return withFullKey(contest.prefix.add(key), token);
   }
 
   /** Releases the lock or resigns, for `await using`. */

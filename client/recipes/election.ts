@@ -97,8 +97,8 @@ export class Election {
     options: CallOptions = {},
   ): AsyncGenerator<Entry | null, void, undefined> {
     checkOptions(options, CALL_OPTIONS);
-    const { timeoutMs: _, ...limits } = options;
-    const open = () => this.#contest.candidates.watch(limits);
+    const { signal } = options;
+    const open = () => this.#contest.candidates.watch({ signal });
     let last: Entry | null | undefined;
     for await (const change of promptsOf(open)) {
       // Changes of waiting candidates don't matter, nor do changes older than the last read.

@@ -11,10 +11,16 @@ import {
   checkBytes,
   checkOptions,
   describe,
+  type Kinds,
 } from "../arguments.ts";
-import type { Life } from "../attempt.ts";
-import { type ListOptions, page, type PageOptions } from "../list.ts";
-import { GET_OPTIONS, type GetOptions } from "../operation.ts";
+import { KEYS } from "../keys.ts";
+import {
+  type ListOptions,
+  type Page,
+  page,
+  type PageOptions,
+} from "../list.ts";
+import { GET_OPTIONS, type GetOptions, type Life } from "../operation.ts";
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
 import {
@@ -34,14 +40,6 @@ export interface JsonRecord<Value> {
   readonly key: string;
   /** The value. */
   readonly value: Value;
-}
-
-/** A page of records, like {@linkcode Page}. */
-export interface JsonPage<Value> {
-  /** The records, in the order of their keys or of the index. */
-  readonly entries: readonly JsonRecord<Value>[];
-  /** Pass it to `page` to get the next page. Null if this is the last page. */
-  readonly cursor: string | null;
 }
 
 /** The options of reads in a transaction, which has its own revision and timeout. */
@@ -64,7 +62,7 @@ export interface JsonIndex<Output, Value, Read = GetOptions> {
   /** Returns a page of records, like `Client.page`. */
   page(
     options?: IndexListOptions<Value, Read> & Pick<PageOptions, "cursor">,
-  ): Promise<JsonPage<Output>>;
+  ): Promise<Page<JsonRecord<Output>>>;
   /** Counts the entries of the index, without reading their records. */
   count(options?: IndexRange<Value> & Read): Promise<number>;
 }
@@ -75,13 +73,11 @@ export interface Definition<Input, Output> {
   readonly indexes: Indexes;
 }
 
-const KEYS = { prefix: "bytes", range: "object" } as const;
 const VALUES = { equals: "any", range: "object" } as const;
 const LIST = { limit: "number", reverse: "boolean" } as const;
 const PAGE = { ...LIST, limit: "count", cursor: "cursor" } as const;
 const PUT = { lease: "lease", ttlMs: "number", keepTtl: "boolean" } as const;
 
-type Kinds = Parameters<typeof checkOptions>[1];
 type Scan = Omit<PageOptions, "range"> & { range: Range };
 
 /** Reads JSON values of one type. Each read throws VALUE_INVALID if a value isn't JSON, or doesn't match the schema. */
@@ -124,7 +120,7 @@ export class JsonReader<
   /** Returns a page of keys and values, like `Client.page`. */
   async page(
     options?: Omit<PageOptions, "keysOnly"> & Read,
-  ): Promise<JsonPage<Output>> {
+  ): Promise<Page<JsonRecord<Output>>> {
     return await this.#page(this.#ofRecords(PAGE, options));
   }
 
@@ -182,7 +178,7 @@ export class JsonReader<
     }
   }
 
-  async #page(scan: Scan): Promise<JsonPage<Output>> {
+  async #page(scan: Scan): Promise<Page<JsonRecord<Output>>> {
     const { entries, cursor } = await page((part) => this.#rows(part), scan);
     const records = entries.map(({ record }) => this.#parse(record));
     return { entries: await Promise.all(records), cursor };

@@ -11,9 +11,10 @@ import {
   checkArgument,
   checkBytes,
   checkOptions,
+  splitOptions,
 } from "../arguments.ts";
 import { KeyValue } from "../key_value.ts";
-import { checkTarget, isKey, type Keys, type Target } from "../keys.ts";
+import { checkTarget, isKey, KEYS, type Keys, type Target } from "../keys.ts";
 import type { Mirror, MirrorOptions } from "../mirror.ts";
 import {
   DELETE_OPTIONS,
@@ -27,7 +28,7 @@ import { allDeleted, type Requests, sumOf } from "../requests.ts";
 import type { Change, Entry } from "../result.ts";
 import { transaction, Tx } from "../transaction.ts";
 import { update, type UpdateWriter } from "../update.ts";
-import { MergedWatch, type Watch, type WatchOptions } from "../watch.ts";
+import { Watch, type WatchOptions } from "../watch.ts";
 import {
   Indexes,
   type IndexOptions,
@@ -131,8 +132,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     if (!this.#hasIndexes && !(stored instanceof Promise)) {
       return await this.keys.put(key, stored.text, options);
     }
-    const { timeoutMs: _, signal: __, keepTtl, returnPrevious, ...life } =
-      options;
+    const [, { keepTtl, returnPrevious, ...life }] = splitOptions(options);
     Promise.resolve(stored).catch(() => {}); // The error is thrown in the turn.
     if (!this.#hasIndexes) {
       const turn = this.#turnOf(key, options);
@@ -200,7 +200,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   ): Promise<DeleteResult> {
     checkOptions(options, DELETE_OPTIONS);
     const isKeys = !isKey(target) && !("length" in target);
-    if (isKeys) checkOptions(target, { prefix: "bytes", range: "object" });
+    if (isKeys) checkOptions(target, KEYS);
     if (isKeys) checkTarget(target);
     if (!this.#hasIndexes) {
       return await this.keys.delete(
@@ -262,7 +262,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
       const fields = { type, key, revision, isExpired, value, previous };
       return fields as JsonChange<Output>;
     };
-    return new MergedWatch(
+    return new Watch(
       this.#requests,
       "key" in options
         ? options

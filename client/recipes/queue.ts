@@ -23,6 +23,7 @@ import {
   checkBytes,
   checkOptions,
   type OptionKinds,
+  splitOptions,
 } from "../arguments.ts";
 import { compareBytes, json, type Key, type Value } from "../keys.ts";
 import { Atomic } from "../operation.ts";
@@ -142,10 +143,7 @@ export class Queue<Input = Value, Output = Uint8Array>
       return { stored: value };
     }
     const stored = json(value);
-    const checked = parseJson(
-      { key: this.name, text: () => stored },
-      this.#schema,
-    );
+    const checked = this.#parse(stored);
     return checked instanceof Promise ? { stored, checked } : { stored };
   }
 
@@ -162,9 +160,9 @@ export class Queue<Input = Value, Output = Uint8Array>
     options: MessageOptions & CallOptions = {},
   ): Promise<string> {
     checkOptions(options, ENQUEUE_OPTIONS);
-    const { timeoutMs: _, signal: __, ...message } = options;
+    const [call, message] = splitOptions(options);
     const { results: [result] } = await new Atomic((transaction) =>
-      this.#requests.transact(transaction, options)
+      this.#requests.transact(transaction, call)
     ).enqueue(this, value, message).commit();
     assert(result?.type === "enqueue", "The result of an enqueue is missing");
     return result.id;
@@ -183,17 +181,13 @@ export class Queue<Input = Value, Output = Uint8Array>
   ): Promise<QueueListener> {
     checkArgument("handler", { kind: "callback", value: handler });
     checkOptions(options, LISTEN_OPTIONS);
-    const schema = this.#schema;
     return await QueueListener.start(this.#requests, {
       ...options,
       queue: this.path,
       handler: async (message, context) => {
         // Without a schema, `Output` has its default.
-        const data = schema
-          ? await parseJson(
-            { key: this.name, text: () => message.text() },
-            schema,
-          )
+        const data = this.#schema
+          ? await this.#parse(message.text())
           : message.value as Output;
         await handler(Object.assign(message, { data }), context);
       },
@@ -344,6 +338,10 @@ export class Queue<Input = Value, Output = Uint8Array>
     const change = { type: "schedule", ...request } as const;
     return (await this.#requests.changeQueue(this.path, { ...options, change }))
       .count;
+  }
+
+  #parse(text: string): Output | Promise<Output> {
+    return parseJson({ key: this.name, text: () => text }, this.#schema);
   }
 
   #describe(options: CallOptions): Promise<api.GetQueueResponse> {

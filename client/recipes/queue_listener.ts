@@ -12,7 +12,10 @@ import { DkvError, hasCode } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
 import { after, TIMER_MS_MAX } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
-import { QUEUES_LISTEN } from "../../proto/generated/kvstore_client.ts";
+import {
+  QUEUES_LISTEN,
+  readListenResponse,
+} from "../../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -23,8 +26,9 @@ import { type CallLimits, cannotReach, noResponse } from "../channel.ts";
 import { Deadline } from "../deadline.ts";
 import { delay, type Endpoint } from "../endpoints.ts";
 import { emitWarning, holderName, inspect } from "../runtime.ts";
+import { KeyValue } from "../key_value.ts";
 import type { Key } from "../keys.ts";
-import { type Lease, randomLeaseId, renewing } from "../lease.ts";
+import { Lease, randomLeaseId } from "../lease.ts";
 import { responseReader, toInt32 } from "../messages.ts";
 import { Atomic, type CheckedTransaction } from "../operation.ts";
 import type { Requests } from "../requests.ts";
@@ -249,13 +253,15 @@ export class QueueListener implements AsyncDisposable {
         if (shift === null) return;
         if (shift.lease === null) this.#begin(shift, sentMs);
         try {
-          const { messages } = QUEUES_LISTEN.readResponse(
-            responseReader(bytes),
-          );
-          this.#take(
-            shift,
-            messages.filter((one) => !known.has(deliveryOf(one))),
-          );
+          for (
+            const one of readListenResponse(responseReader(bytes)).messages
+          ) {
+            if (known.has(deliveryOf(one))) continue;
+            shift.held.set(deliveryOf(one), one);
+            shift.waiting.push(one);
+            shift.isIdle = false;
+          }
+          this.#dispatch();
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           call.fail(error);
@@ -285,9 +291,14 @@ export class QueueListener implements AsyncDisposable {
   /** Renews the lease that the node has created for a shift. */
   #begin(shift: Shift, sentMs: number): void {
     const { queue, leaseTtlMs: ttlMs } = this.#options;
-    const { endpoints } = this.#requests.storeOf(queue);
+    const requests = this.#requests.beside(queue);
     const granted = { id: shift.leaseId, ttlMs, sentMs };
-    const { signal } = shift.lease = renewing(endpoints, granted);
+    shift.lease = new Lease(
+      new KeyValue(requests),
+      granted,
+      requests.connections,
+    );
+    const { signal } = shift.lease;
     signal.addEventListener("abort", () => this.#lose(shift, signal.reason));
     this.#starting?.resolve();
     this.#starting = null;
@@ -321,15 +332,6 @@ export class QueueListener implements AsyncDisposable {
     // Revoking the lease of a listener that hasn't left would count as a crash.
     await stop(true).then(() => shift.lease?.revoke())
       .catch((error) => shift.lease?.fail(error));
-  }
-
-  #take(shift: Shift, messages: readonly api.QueueMessage[]): void {
-    for (const message of messages) {
-      shift.held.set(deliveryOf(message), message);
-      shift.waiting.push(message);
-      shift.isIdle = false;
-    }
-    this.#dispatch();
   }
 
   #dispatch(): void {
@@ -377,7 +379,7 @@ export class QueueListener implements AsyncDisposable {
     this.#handlers++;
     try {
       const run = () => handler(message, context);
-      const { tracing } = this.#requests.storeOf(queue).endpoints.connections;
+      const { tracing } = requests.connections;
       await (tracing?.process({ ...delivered, queue }, run) ?? run());
       await committing;
     } catch (error) {

@@ -11,15 +11,18 @@ function leaseOf(
   outcomes: (DkvError | null)[],
   { ttlMs = 10_000 } = {},
 ): Lease {
-  return new Lease({
-    keepAlive: () => Promise.reject(new DkvError("UNREACHABLE", "away")),
-    revoke: () => {
-      const outcome = outcomes.shift();
-      if (outcome === undefined) throw new Error("unexpected revoke");
-      return outcome === null ? Promise.resolve() : Promise.reject(outcome);
+  return new Lease(
+    {
+      keepAlive: () => Promise.reject(new DkvError("UNREACHABLE", "away")),
+      revoke: () => {
+        const outcome = outcomes.shift();
+        if (outcome === undefined) throw new Error("unexpected revoke");
+        return outcome === null ? Promise.resolve() : Promise.reject(outcome);
+      },
     },
-    ended: () => {},
-  }, { id: 1n, ttlMs, sentMs: performance.now() });
+    { id: 1n, ttlMs, sentMs: performance.now() },
+    { dependents: new Set() },
+  );
 }
 
 Deno.test("lease: a failed revoke can be repeated", async () => {
@@ -67,16 +70,19 @@ Deno.test("lease: a candidate that loses its lease while entering the queue gets
 Deno.test("lease: it is renewed, and lost one TTL after the last successful renewal was sent", async () => {
   using time = new FakeTime();
   const sentMs: number[] = [];
-  const lease = new Lease({
-    keepAlive: () =>
-      sentMs.push(performance.now()) <= 5
-        ? new Promise((resolve) =>
-          setTimeout(() => resolve({ ttlMs: 3000 }), 200)
-        )
-        : Promise.reject(new DkvError("UNREACHABLE", "away")),
-    revoke: () => Promise.resolve(),
-    ended: () => {},
-  }, { id: 1n, ttlMs: 3000, sentMs: 0 });
+  const lease = new Lease(
+    {
+      keepAlive: () =>
+        sentMs.push(performance.now()) <= 5
+          ? new Promise((resolve) =>
+            setTimeout(() => resolve({ ttlMs: 3000 }), 200)
+          )
+          : Promise.reject(new DkvError("UNREACHABLE", "away")),
+      revoke: () => Promise.resolve(),
+    },
+    { id: 1n, ttlMs: 3000, sentMs: 0 },
+    { dependents: new Set() },
+  );
   await time.advance(5800 + 2999);
   assertEquals(sentMs.slice(0, 7), [1000, 2200, 3400, 4600, 5800, 7000, 7100]);
   assertEquals(lease.signal.aborted, false);

@@ -1,7 +1,7 @@
 /** Every call of `calls.ts`, across every event, in every kind of database. */
 
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
-import { withTimeout } from "../../base/timer.ts";
+import { withTimeout } from "../harness/timeout.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import type { Wire } from "./calls.ts";

@@ -7,7 +7,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
-import { withTimeout } from "../../base/timer.ts";
+import { withTimeout } from "../harness/timeout.ts";
 import { eventually } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { type Refusal, refused, type Rpc } from "../harness/rpc.ts";

@@ -15,7 +15,7 @@ import type { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { type CallOptions, GrpcClient } from "./grpc_client.ts";
-import { withTimeout } from "../../base/timer.ts";
+import { withTimeout } from "./timeout.ts";
 
 /** The default time limit for a response. */
 const RESPONSE_MS = 10_000;

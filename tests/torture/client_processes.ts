@@ -28,7 +28,7 @@ import { linesOf } from "../harness/lines.ts";
 import { spawn } from "../harness/outcome.ts";
 import { signalTo } from "../../cli/terminal.ts";
 import { exitText } from "../../cli/launch/launcher.ts";
-import { withTimeout } from "../../base/timer.ts";
+import { withTimeout } from "../harness/timeout.ts";
 
 /** The number of clients per worker that use any node, and of clients that use a single node. */
 const FREE = 2;

@@ -43,7 +43,7 @@ import {
   type TortureRecord,
 } from "./record.ts";
 import { NodeOutput } from "./node_output.ts";
-import { withTimeout } from "../../base/timer.ts";
+import { withTimeout } from "../harness/timeout.ts";
 
 export interface RoundOptions {
   readonly round: number;
