@@ -84,6 +84,8 @@ export function listedKeys(
 export interface ScanOptions extends ListOptions {
   /** For a caller that skips entries, and so can't pass a `limit`: how many it will probably take. */
   readonly expected?: number;
+  /** For a count: see `CountRequest` in `proto/kvstore.proto`. */
+  readonly isTextOnly?: boolean;
 }
 
 /** @internal */

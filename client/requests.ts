@@ -223,9 +223,9 @@ export class Requests {
   }
 
   async count(options: ScanOptions): Promise<number> {
-    const { revision = 0, serializable = false } = options;
+    const { revision = 0, serializable = false, isTextOnly } = options;
     const range = this.prefix.range(listedKeys(options));
-    const request = { range, revision, serializable };
+    const request = { range, revision, serializable, isTextOnly };
     const call = { ...options, read: { serializable } };
     const responses = await Promise.all(
       this.storesWith(range, revision).map(({ endpoints }) =>

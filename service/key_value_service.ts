@@ -590,15 +590,29 @@ export class KeyValueService {
   }
 
   /** Counts the keys of a range. Rejects like {@linkcode read}. */
-  async count(range: KeyRange, options: GetOptions): Promise<number> {
+  async count(
+    range: KeyRange,
+    options: GetOptions & { isTextOnly?: boolean | undefined },
+  ): Promise<number> {
     const { revision = 0 } = options;
     checkRevision(revision);
-    const operation = readOf(range, { revision, countOnly: true });
+    const operation = readOf(range, {
+      revision,
+      countOnly: true,
+      keysOnly: true,
+    });
     let count = 0;
     const empty = await this.read([operation], {
       ...options,
       *layout(at, ranges) {
-        ({ count } = yield* ranges.select({ operation, at }));
+        if (!options.isTextOnly) {
+          ({ count } = yield* ranges.select({ operation, at }));
+          return [];
+        }
+        for (const page of ranges.pages({ operation, at })) {
+          count += page.filter(({ key }) => !key.includes("\xff")).length;
+          yield;
+        }
         return [];
       },
     });

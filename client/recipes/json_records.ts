@@ -124,16 +124,12 @@ export class JsonReader<
     return await this.#page(this.#ofRecords(PAGE, options));
   }
 
-  /** Counts the records in a `prefix` or `range`, by listing their keys. `timeoutMs` is for each MiB of keys. */
+  /** Counts the records in a `prefix` or `range`. */
   async count(
     options?: Pick<ListOptions, "prefix" | "range"> & Read,
   ): Promise<number> {
-    let count = 0;
-    const keys = { ...this.#ofRecords({}, options), keysOnly: true };
-    for await (const entry of this.#source.list(keys)) {
-      if (isRecord(entry)) count++;
-    }
-    return count;
+    const keys = this.#ofRecords({}, options);
+    return await this.#source.count({ ...keys, isTextOnly: true });
   }
 
   /** Returns the index of a field. */
@@ -215,7 +211,13 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
     const source: Source = {
       get: (key) => tx.get(key),
       list: (options) => tx.scan(options),
-      count: ({ range = {} }) => tx.count({ range }),
+      async count({ range = {}, isTextOnly }) {
+        let count = 0;
+        for await (const entry of tx.scan({ range, keysOnly: true })) {
+          if (!isTextOnly || isRecord(entry)) count++;
+        }
+        return count;
+      },
       pin: () => Promise.resolve({}),
     };
     super(source, definition, { isInTransaction: true });

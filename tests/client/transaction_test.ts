@@ -199,7 +199,8 @@ clientSteps("transactions", {
       [(await watch.next()).value?.key, (await watch.next()).value?.key],
     ];
     for (const keys of lists) assertEquals(keys, ["a/1", "b"]);
-    assertEquals([await all.count(), cursor], [2, null]);
+    const counted = await kv.transaction((tx) => all.in(tx).count());
+    assertEquals([await all.count(), counted, cursor], [2, 2, null]);
   },
 
   "an index of large records reads only a few ahead": async (kv) => {
