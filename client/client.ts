@@ -124,6 +124,7 @@ export type {
   IncrementOptions,
   KeyProperty,
   Life,
+  ListingOptions,
   ListOperation,
   ModifyOperation,
   ModifyResult,

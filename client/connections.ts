@@ -16,7 +16,6 @@ import {
 import { ClusterChoice } from "./cluster_choice.ts";
 import type { TlsOptions } from "./connect_target.ts";
 import type { CallOptions } from "./arguments.ts";
-import type { Feeds } from "./feed.ts";
 import { FetchChannel } from "./fetch_channel.ts";
 import { type FullTarget, toBase64Url, toBytes } from "./keys.ts";
 import { DefaultChannel, latestOf, setImmediate } from "./runtime.ts";
@@ -112,6 +111,12 @@ export interface WriteScope extends CallOptions {
   readonly targets?: readonly FullTarget[];
 }
 
+export interface WriteTracker {
+  /** Call for each write, and return the result to the program. */
+  track<Result>(write: Promise<Result>, scope: WriteScope): Promise<Result>;
+  close(): void;
+}
+
 export class Connections {
   readonly all: readonly NodeConnection[];
   readonly cluster: ClusterChoice;
@@ -122,7 +127,7 @@ export class Connections {
   /** The same for the operations in flight. */
   inFlightBytes = 0;
   /** The feeds of the client's caches and mirrors, which must know of its writes. */
-  readonly feeds: Set<Feeds> = new Set();
+  readonly feeds: Set<WriteTracker> = new Set();
   /** What {@linkcode close} ends, newest first: endpoints, pipelines, watches and leases. */
   readonly dependents: Set<{ close(): void }> = new Set();
   /** Null unless the program uses OpenTelemetry. */

@@ -142,7 +142,6 @@ export class Feeds {
     }
   }
 
-  /** Call for each write, and return the result to the program. */
   track<Result>(write: Promise<Result>, scope: WriteScope): Promise<Result> {
     const feeds = this.all.filter(({ store }) =>
       !scope.targets || store.endpoints === scope.endpoints

@@ -17,7 +17,6 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
 import { closedError, type Connections } from "./connections.ts";
-import type { KeyValue } from "./key_value.ts";
 
 /** Options of {@linkcode Client.lease}. */
 export interface LeaseOptions extends CallOptions {
@@ -43,6 +42,12 @@ export interface LeaseStatus {
   readonly keys: readonly Uint8Array[];
 }
 
+/** The methods of the client that a {@linkcode Lease} calls. @internal */
+export interface LeaseCalls {
+  keepAlive(lease: bigint, options: CallOptions): Promise<unknown>;
+  revoke(lease: bigint, options: CallOptions): Promise<void>;
+}
+
 /** A lease is renewed after this share of its TTL. */
 const RENEW_SHARE = 1 / 3;
 /** Pause after a failed renewal. */
@@ -66,7 +71,7 @@ export class Lease implements AsyncDisposable {
   readonly id: bigint;
   /** Milliseconds until the lease expires if this program stops renewing it. */
   readonly ttlMs: number;
-  readonly #keys: Pick<KeyValue, "keepAlive" | "revoke">;
+  readonly #keys: LeaseCalls;
   readonly #dependents: Connections["dependents"];
   readonly #dependent = { close: () => this.fail(closedError()) };
   readonly #lost = new AbortController();
@@ -88,7 +93,7 @@ export class Lease implements AsyncDisposable {
    * @internal
    */
   constructor(
-    keys: Pick<KeyValue, "keepAlive" | "revoke">,
+    keys: LeaseCalls,
     lease: { id: bigint; ttlMs: number; sentMs: number },
     { dependents }: Pick<Connections, "dependents">,
   ) {

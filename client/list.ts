@@ -31,22 +31,21 @@ import {
   toRange,
 } from "./keys.ts";
 import { responseReader, toInteger } from "./messages.ts";
-import { GET_OPTIONS, type GetOptions, LISTING } from "./operation.ts";
+import {
+  GET_OPTIONS,
+  type GetOptions,
+  LISTING,
+  type ListingOptions,
+} from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 
 /** Options of {@linkcode Client.list}. */
-export interface ListOptions extends GetOptions {
+export interface ListOptions extends GetOptions, ListingOptions {
   /** List the keys with this prefix. Default: all keys. */
   readonly prefix?: string | Uint8Array;
   /** List the keys in this range, instead of a prefix. */
   readonly range?: KeyRange;
-  /** Return at most this many entries. Default: no limit. */
-  readonly limit?: number;
-  /** Return keys without their values. */
-  readonly keysOnly?: boolean;
-  /** Start at the last key. */
-  readonly reverse?: boolean;
   /** Timeout in milliseconds for each MiB of entries, not for the whole iteration. */
   readonly timeoutMs?: number | undefined;
   /** Ends the iteration: it throws the signal's reason. */

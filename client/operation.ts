@@ -29,7 +29,6 @@ import {
   type Target,
   type Value,
 } from "./keys.ts";
-import type { ListOptions } from "./list.ts";
 import { toTtlMs } from "./messages.ts";
 import type { Prefix } from "./prefix.ts";
 import {
@@ -161,10 +160,17 @@ export type DeleteOperation =
   & { readonly type: "delete" };
 
 /** Reads all keys with a prefix or in a range. */
-export type ListOperation =
-  & Keys
-  & Pick<ListOptions, "limit" | "keysOnly" | "reverse">
-  & { readonly type: "list" };
+export type ListOperation = Keys & ListingOptions & { readonly type: "list" };
+
+/** Which entries a list returns, and in which order. */
+export interface ListingOptions {
+  /** Return at most this many entries. Default: no limit. */
+  readonly limit?: number;
+  /** Return keys without their values. */
+  readonly keysOnly?: boolean;
+  /** Start at the last key. */
+  readonly reverse?: boolean;
+}
 
 /**
  * Computes the new value of a key from its current value, inside the store, so that no concurrent
