@@ -835,6 +835,8 @@ export interface CountRequest {
   readonly revision?: number | undefined;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly serializable?: boolean | undefined;
+  /** Leave out the keys with the byte 0xff, which no text has, such as the entries of the client's indexes. The node then visits every key of the range. */
+  readonly isTextOnly?: boolean | undefined;
 }
 
 export function writeCountRequest(writer: pb.Writer, message: CountRequest): void {
@@ -848,6 +850,9 @@ export function writeCountRequest(writer: pb.Writer, message: CountRequest): voi
   }
   if (message.serializable !== undefined) {
     writer.boolean(3, message.serializable);
+  }
+  if (message.isTextOnly !== undefined) {
+    writer.boolean(4, message.isTextOnly);
   }
 }
 
@@ -4862,6 +4867,7 @@ export function readDatabase(reader: pb.Reader): Database {
   return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace };
 }
 
+/** A shard of a database, or all of a database that isn't sharded. */
 export interface Shard {
   /** The Raft group with the data. */
   readonly group: string;

@@ -1353,12 +1353,15 @@ export interface CountRequest {
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly serializable: boolean;
+  /** Leave out the keys with the byte 0xff, which no text has, such as the entries of the client's indexes. The node then visits every key of the range. */
+  readonly isTextOnly?: boolean | undefined;
 }
 
 export function readCountRequest(reader: pb.Reader): CountRequest {
   let $range: CountRequest["range"] | null = null;
   let $revision: CountRequest["revision"] = 0;
   let $serializable: CountRequest["serializable"] = false;
+  let $isTextOnly: CountRequest["isTextOnly"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1375,10 +1378,14 @@ export function readCountRequest(reader: pb.Reader): CountRequest {
         $serializable = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $isTextOnly = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { range: $range, revision: $revision, serializable: $serializable };
+  return { range: $range, revision: $revision, serializable: $serializable, isTextOnly: $isTextOnly };
 }
 
 export function writeCountRequest(writer: pb.Writer, message: CountRequest): void {
@@ -1392,6 +1399,9 @@ export function writeCountRequest(writer: pb.Writer, message: CountRequest): voi
   }
   if (message.serializable !== false) {
     writer.boolean(3, message.serializable);
+  }
+  if (message.isTextOnly !== undefined) {
+    writer.boolean(4, message.isTextOnly);
   }
 }
 
@@ -10454,6 +10464,7 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
   }
 }
 
+/** A shard of a database, or all of a database that isn't sharded. */
 export interface Shard {
   /** The Raft group with the data. */
   readonly group: string;
