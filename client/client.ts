@@ -53,7 +53,14 @@ import { Tracing } from "./tracing.ts";
 
 export { Keyspace } from "./keyspace.ts";
 export type { KeyValue, NumberLike } from "./key_value.ts";
-export type * from "./databases.ts";
+export type {
+  CreateDatabaseOptions,
+  DatabaseInfo,
+  DatabaseList,
+  Databases,
+  Quota,
+  ShardPlace,
+} from "./databases.ts";
 export { BatchError } from "./batch.ts";
 export type { BatchOperation } from "./requests.ts";
 export type {
@@ -62,7 +69,11 @@ export type {
   LeaseOptions,
   LeaseStatus,
 } from "./lease.ts";
-export type * from "./recipes/election.ts";
+export type {
+  CampaignOptions,
+  Election,
+  Leadership,
+} from "./recipes/election.ts";
 export type { Holding, WaitOptions } from "./recipes/candidate.ts";
 export type { Lock, LockOptions } from "./recipes/lock.ts";
 export type { SchemaResult, StandardSchema } from "./recipes/json_schema.ts";
@@ -157,7 +168,12 @@ export type {
   JsonTx,
   NoReadOptions,
 } from "./recipes/json_records.ts";
-export type * from "./recipes/json_view.ts";
+export type {
+  JsonChange,
+  JsonMirror,
+  JsonOptions,
+  JsonView,
+} from "./recipes/json_view.ts";
 export type { Updater } from "./update.ts";
 export type { Watch, WatchOptions } from "./watch.ts";
 

@@ -141,16 +141,11 @@ export class KeyValue {
     options: PutOptions,
   ): Promise<PutResult> {
     const [, { keepTtl: _, ...put }] = splitOptions(options);
-    const set = {
-      type: "modify",
-      function: "set",
-      key,
-      operand: value,
-    } as const;
+    const set = { key, operand: value, returnPrevious: !!put.returnPrevious };
     const { revision, results: [result] } = await this.#requests.transact({
       compares: [{ key, version: 0 }],
       then: [{ type: "put", key, value, ...put }],
-      else: [{ ...set, returnPrevious: put.returnPrevious === true }],
+      else: [{ type: "modify", function: "set", ...set }],
     }, options);
     const { version, previous } = result as PutResult;
     return { revision, version, previous };
