@@ -12,10 +12,11 @@
  * @module
  */
 
+import manifest from "../deno.json" with { type: "json" };
 import { DkvError } from "./errors.ts";
 
-/** The version of dkv. A test checks that the manifests and the changelog agree. */
-export const RELEASE = "0.3.0";
+/** The version of dkv. */
+export const RELEASE: string = manifest.version;
 
 /** The oldest cluster version that this release supports. */
 export const CLUSTER_VERSION_MIN = 3;

@@ -11,6 +11,7 @@
  */
 
 import { parseArgs } from "@std/cli/parse-args";
+import { listed } from "../base/text.ts";
 import type { Commands } from "./command.ts";
 import { UsageError } from "./exit.ts";
 import { type Flags, invalid, type ValuesOf, variableOf } from "./flags.ts";
@@ -48,8 +49,7 @@ export function parseArguments(
     return { name, positionals: words.slice(1), afterDashes, given };
   }
   const error = new UsageError(unknownFlagText(wrong, { name, flags }));
-  error.command = name;
-  throw error;
+  throw Object.assign(error, { command: name });
 }
 
 /** The arguments of a task. `deno task node -- --id node1` includes the two dashes, which are dropped. */
@@ -95,6 +95,22 @@ function split(args: readonly string[], flags: Flags) {
     if (texts.length > 0) given.set(name, texts);
   }
   return { words: parsed._.map(String), given, unknown };
+}
+
+/** The names of the arguments in a form such as `ID [ADDRESS] [--undo]`. A name in brackets is optional. */
+export function namesIn(form: string): string[] {
+  return form.replace(/\[?--.*/, "").match(/\S+/g) ?? [];
+}
+
+/** True if there is one word for each name, apart from optional names. */
+export function fits(words: readonly string[], names: readonly string[]) {
+  const required = names.filter((name) => !name.startsWith("["));
+  return words.length >= required.length && words.length <= names.length;
+}
+
+/** `KEY and an optional NUMBER`. */
+export function namesText(names: readonly string[]): string {
+  return listed(names).replace(/\[(.*?)]/g, "an optional $1") || "no arguments";
 }
 
 /** @throws {UsageError} if the value of a flag is invalid. */

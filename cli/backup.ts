@@ -59,13 +59,11 @@ async function save(
   });
   const { sections, warnings, bytes } = saved;
   const keys = sections.reduce((sum, { keys }) => sum + keys, 0);
-  const databases =
-    new Set(sections.map(({ name }) => name.split("#")[0])).size;
-  const contents = `${counted(databases, "database")} with ${
-    counted(keys, "key")
-  }`;
+  const names = new Set(sections.map(({ name }) => name.split("#")[0]));
+  const databases = names.size;
   const seconds = bar.end().toFixed(1);
-  const text = `Saved ${contents}, ${formatBytes(bytes)}, in ${seconds} s. ` +
+  const text = `Saved ${counted(databases, "database")} with ` +
+    `${counted(keys, "key")}, ${formatBytes(bytes)}, in ${seconds} s. ` +
     "Each database or shard is consistent by itself.";
   for (const warning of warnings) note(`warning: ${warning}`);
   if (path === "-") note(text);
@@ -149,9 +147,8 @@ export async function verify(cli: Invocation, name: string): Promise<void> {
   const roles = contents.users.length - users;
   const time = formatTime(wallTimeMs);
   const text = [
-    `Intact backup of ${time}, with ${counted(users, "user")} and ${
-      counted(roles, "role")
-    }`,
+    `Intact backup of ${time}, with ${counted(users, "user")} and ` +
+    counted(roles, "role"),
     ...table(
       ["DATABASE", "KEYS", "REVISION", ...isFollowed ? ["RESTORABLE"] : []],
       groups.map((

@@ -54,18 +54,12 @@ export interface TxnOperation<
   /** The forms in which it can be written, without its name. */
   readonly usage: readonly string[];
   readonly flags?: F;
-  /** @throws {UsageError} */
-  parse(clause: Clause<F>): O;
+  /** Gets the words of one of the forms; a missing word is empty. */
+  parse(words: readonly [string, string], flags: ValuesOf<F>): O;
   /** What `dkv txn` prints for the result: with `--json`, and without. */
   report(
     result: Extract<OperationResult, { type: O["type"] }>,
   ): { json: object; lines: string[] };
-}
-
-/** The text of an operation, split into flags and the words after its name. */
-export interface Clause<F extends Flags>
-  extends Pick<Invocation, "words" | "expect"> {
-  readonly flags: ValuesOf<F>;
 }
 
 /** Defines an operation of `dkv txn`. */

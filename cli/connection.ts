@@ -69,16 +69,9 @@ export async function connect(
     signal: stop?.abortSignal ?? cli.shell?.running?.signal,
     lazy: options.lazy,
   });
-  const { database, user = "", timeoutMs: limitMs, lazy } = settings;
-  const { certs } = cli.connecting(IDENTITY_FLAGS);
-  const name = JSON.stringify([
-    endpoints,
-    database,
-    user,
-    certs,
-    limitMs,
-    lazy,
-  ]);
+  const { database, user = "", lazy } = settings;
+  const { certs, timeout = timeoutMs } = cli.connecting(CLIENT_FLAGS);
+  const name = [endpoints, database, user, certs, timeout, lazy].join("\n");
   try {
     const client = cli.shell?.clients.get(name) ??
       await library.connect(endpoints, settings);

@@ -35,6 +35,11 @@ export function denoKvText(
   };
 }
 
+/** A key as a terminal shows it. */
+export function shownKey(key: Uint8Array): string {
+  return denoKvText(key, new Uint8Array(0))?.key ?? printable(key);
+}
+
 function valueText(stored: DenoKvValue): string {
   const { encoding, data } = stored;
   if (encoding === "bytes") return inspect(Uint8Array.from(data));

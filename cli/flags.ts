@@ -77,6 +77,19 @@ export function number(
   });
 }
 
+/** One of some words. */
+export function choice<const Word extends string>(
+  placeholder: string,
+  about: string,
+  words: readonly Word[],
+) {
+  return valued(placeholder, about, (text, name) => {
+    const word = words.find((one) => one === text);
+    if (word !== undefined) return word;
+    throw invalid(name, words.join(", "), text);
+  });
+}
+
 /** A time such as `5s`, in milliseconds. */
 export function duration(about: string) {
   return valued("TIME", about, parseDurationMs);

@@ -29,6 +29,7 @@ import {
 } from "./json_lines.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
 import { ProgressBar } from "./terminal.ts";
+import { defined } from "./flags.ts";
 
 /** Total size of the keys and values in one transaction; a larger record gets its own transaction. */
 const BATCH_BYTES = 256 * KIB;
@@ -120,13 +121,8 @@ export class Source {
   async check(signal: AbortSignal): Promise<void> {
     const progress = new ProgressBar("checking ");
     let records = 0;
-    try {
-      await this.each(signal, () => {
-        progress.update(++records, this.fraction);
-      });
-    } finally {
-      progress.end();
-    }
+    const take = () => progress.update(++records, this.fraction);
+    await this.each(signal, take).finally(() => progress.end());
   }
 
   /**
@@ -150,10 +146,12 @@ export class Source {
           if (signal.aborted) return;
           const record = atLine(++line, () => {
             checksum?.add(text);
-            return line > this.#skipped ? this.#parse(text) : null;
+            return line > this.#skipped ? parseRecord(text) : null;
           });
+          if (record === null) continue;
+          if ("revision" in record) this.revision = record.revision;
           // `await` only when needed: for most records, `take` doesn't return a promise.
-          const taken = record && take(record, line);
+          const taken = "key" in record && take(record, line);
           if (taken) await taken;
         }
         this.#readBytes = endBytes;
@@ -179,14 +177,6 @@ export class Source {
     }
   }
 
-  /** Null for a line that is empty, or has the revision. */
-  #parse(text: string): KeyValueRecord | null {
-    const record = parseRecord(text);
-    if (record === null || !("revision" in record)) return record;
-    this.revision = record.revision;
-    return null;
-  }
-
   /** Records that all lines up to this line are imported, and saves the progress from time to time. */
   async done(line: number): Promise<void> {
     this.doneLine = line;
@@ -198,14 +188,10 @@ export class Source {
       return;
     }
     this.#savedMs = performance.now();
-    const progress: Progress = {
-      line: this.doneLine,
-      ...this.#file,
-      target: this.#target,
-    };
+    const saved = { line: this.doneLine, ...this.#file, target: this.#target };
     const path = `${this.#path}.progress`;
     try {
-      await Deno.writeTextFile(`${path}.partial`, JSON.stringify(progress));
+      await Deno.writeTextFile(`${path}.partial`, JSON.stringify(saved));
       await Deno.rename(`${path}.partial`, path);
     } catch {
       // For example, the directory is read-only. The import itself can continue.
@@ -264,15 +250,6 @@ function readProgress(path: string): Progress {
   throw new CommandError(`Nothing to resume: ${name} is invalid`);
 }
 
-/** A transaction in flight. */
-interface Batch {
-  /** Number of its last line. */
-  readonly line: number;
-  readonly keys: readonly string[];
-  /** Resolves with the error; null if the transaction succeeded. */
-  readonly settled: Promise<{ error: unknown } | null>;
-}
-
 /** Groups records into transactions and keeps a limited number of them in flight. */
 export class BatchWriter implements AsyncDisposable {
   /** Records added so far. */
@@ -282,15 +259,15 @@ export class BatchWriter implements AsyncDisposable {
   readonly #isSharded: boolean;
   /** The cluster's Unix time when the monotonic clock was 0. The clock of this machine may be wrong. */
   readonly #originMs: number;
-  /** In line order. */
-  readonly #inFlight: Batch[] = [];
+  /** In line order. Each resolves when its transaction and all earlier transactions have succeeded. */
+  readonly #inFlight: Promise<void>[] = [];
+  #last = Promise.resolve();
   /**
-   * Keys in flight. Transactions can be applied in any order, so no two of them may contain the
-   * same key: the last line has to win.
+   * Keys that are collected or in flight. Transactions can be applied in any order, so no two of
+   * them may contain the same key: the last line has to win.
    */
   readonly #busy = new Set<string>();
-  #puts: PutOperation[] = [];
-  #keys = new Set<string>();
+  readonly #puts: (PutOperation & { key: Uint8Array })[] = [];
   #bytes = 0;
   #line = 0;
 
@@ -313,13 +290,12 @@ export class BatchWriter implements AsyncDisposable {
     const name = toLatin1(key);
     const bytes = key.length + value.length;
     const isFull = this.#puts.length >= LIMITS.transactionOperationsMax ||
-      this.#bytes + bytes > BATCH_BYTES && this.#puts.length > 0 ||
-      this.#keys.has(name);
+      this.#bytes + bytes > BATCH_BYTES && this.#puts.length > 0;
     if (isFull || this.#busy.has(name)) {
       return this.#makeRoom(name).then(() => this.add(record, line));
     }
     this.#puts.push({ type: "put", key, value, ...expiry });
-    this.#keys.add(name);
+    this.#busy.add(name);
     this.#bytes += bytes;
     this.#line = line;
     this.records++;
@@ -328,53 +304,40 @@ export class BatchWriter implements AsyncDisposable {
   /** Sends the last transaction and waits for all of them. */
   async finish(): Promise<void> {
     this.#send();
-    while (this.#inFlight.length > 0) await this.#settleFirst();
+    await this.#last;
     await this.#source.save();
   }
 
   /** After a failure: waits for the transactions in flight and saves the progress. */
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const { line, settled } of this.#inFlight) {
-      // When resumed, the import repeats everything from the first failed transaction on.
-      if (await settled !== null) break;
-      this.#source.doneLine = line;
-    }
+    // When resumed, the import repeats everything from the first failed transaction on.
+    await this.#last.catch(() => {});
     await this.#source.save();
   }
 
   async #makeRoom(name: string): Promise<void> {
     this.#send();
     while (this.#inFlight.length >= IN_FLIGHT_MAX || this.#busy.has(name)) {
-      await this.#settleFirst();
+      await this.#inFlight.shift();
     }
   }
 
   #send(): void {
-    if (this.#puts.length === 0) return;
-    const keys = [...this.#keys];
-    for (const key of keys) this.#busy.add(key);
-    const writes = this.#isSharded
-      ? allWrites(
-        this.#puts.map(({ key, value, ttlMs }) =>
-          this.#client.put(key, value, ttlMs ? { ttlMs } : {})
-        ),
-      )
-      : this.#client.transact({ then: this.#puts });
-    const settled = writes.then(() => null, (error: unknown) => ({ error }));
-    this.#inFlight.push({ line: this.#line, keys, settled });
-    this.#puts = [];
-    this.#keys = new Set();
+    const [puts, line] = [this.#puts.splice(0), this.#line];
+    if (puts.length === 0) return;
     this.#bytes = 0;
-  }
-
-  /** Waits for the oldest transaction. */
-  async #settleFirst(): Promise<void> {
-    const [batch] = this.#inFlight;
-    if (batch === undefined) return;
-    const failure = await batch.settled;
-    if (failure !== null) throw failure.error;
-    this.#inFlight.shift();
-    for (const key of batch.keys) this.#busy.delete(key);
-    await this.#source.done(batch.line);
+    const put = ({ key, value, ttlMs }: PutOperation) =>
+      this.#client.put(key, value, defined({ ttlMs }));
+    const writes = this.#isSharded
+      ? allWrites(puts.map(put))
+      : this.#client.transact({ then: puts });
+    this.#last = this.#last.then(async () => {
+      await writes;
+      for (const { key } of puts) this.#busy.delete(toLatin1(key));
+      await this.#source.done(line);
+    });
+    this.#inFlight.push(this.#last);
+    // A failure is reported when it is awaited, in line order.
+    void Promise.allSettled([writes, this.#last]);
   }
 }

@@ -90,9 +90,9 @@ function reasonOf(output: string): string {
 }
 
 /** The modules of the workers: Deno loads them with the node's permissions, unlike the program itself. */
-const SOURCE_FOLDERS: readonly string[] = IS_PACKAGE
+const SOURCES: readonly string[] = IS_PACKAGE
   ? ["lib"]
-  : ["base", "cluster", "proto", "replicate", "service", "store"];
+  : ["base", "cluster", "deno.json", "proto", "replicate", "service", "store"];
 
 let packages: string | undefined;
 
@@ -102,7 +102,7 @@ let packages: string | undefined;
  */
 export function readableFolders(): string[] {
   packages ??= IS_PACKAGE ? installedPackages() : packageCache();
-  return [...SOURCE_FOLDERS.map(pathOf), packages];
+  return [...SOURCES.map(pathOf), packages];
 }
 
 /** The outermost `node_modules`, because package managers link packages to folders below it. */

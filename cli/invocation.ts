@@ -7,8 +7,10 @@
 import type { Client } from "../client/client.ts";
 import {
   type Arguments,
+  fits,
   type GivenFlags,
-  lookUp,
+  namesIn,
+  namesText,
   parseFlags,
   withVariables,
 } from "./arguments.ts";
@@ -31,10 +33,9 @@ export interface Shell {
 }
 
 /** What the action of a command works with. `F` are the flags that the action or its helper reads. */
-export class Invocation<F extends Flags = Record<never, never>>
-  implements Arguments {
+export class Invocation<F extends Flags = Record<never, never>> {
   readonly name: string;
-  readonly positionals: readonly string[];
+  /** Everything after `--`; null if there is no `--`. */
   readonly afterDashes: readonly string[] | null;
   /** Includes the flags that environment variables have set. */
   readonly given: GivenFlags;
@@ -59,7 +60,6 @@ export class Invocation<F extends Flags = Record<never, never>>
     },
   ) {
     this.name = args.name;
-    this.positionals = args.positionals;
     this.afterDashes = args.afterDashes;
     this.given = withVariables(args.given, command.variables ?? {});
     this.words = [...args.positionals, ...args.afterDashes ?? []];
@@ -83,39 +83,44 @@ export class Invocation<F extends Flags = Record<never, never>>
   }
 
   /**
-   * Returns the words.
+   * Returns the words. A name in brackets is optional.
    *
-   * @throws {UsageError} unless there is exactly one for each name, the first of them not empty.
+   * @throws {UsageError} unless there is one word for each name, and a required first word isn't empty.
    */
-  expect<Names extends readonly string[]>(
-    ...names: Names
-  ): { [Name in keyof Names]: string } {
-    if (this.words.length !== names.length) {
-      throw new UsageError(
-        `${this.name} takes ${names.join(" and ") || "no arguments"}`,
-      );
+  expect<Names extends string[]>(...names: Names): WordsFor<Names> {
+    if (!fits(this.words, names)) {
+      throw new UsageError(`${this.name} takes ${namesText(names)}`);
     }
-    if (this.words[0] === "") throw new UsageError(`${names[0]} is empty`);
-    return this.words as { [Name in keyof Names]: string };
+    if (this.words[0] === "" && !names[0]?.startsWith("[")) {
+      throw new UsageError(`${names[0]} is empty`);
+    }
+    return this.words as WordsFor<Names>;
   }
 
   /**
-   * Returns the action that the first argument names, such as `add` in `dkv user add NAME`.
+   * Returns the action that the first word names, such as `add` in `dkv user add NAME`, and its arguments.
    *
    * @throws {UsageError} if the action is unknown, or has the wrong number of arguments.
    */
-  action<Run>(actions: Actions<Run>): Run {
-    const [name = "", ...words] = this.positionals;
-    const action = lookUp(actions, name);
-    if (action === undefined) {
-      const known = ["list", ...Object.keys(actions)].join(", ");
-      throw new UsageError(`${this.name} takes ${known}, not ${name}`);
-    }
-    const [names, run] = action;
-    if (words.length === names.length && !words.includes("")) return run;
-    throw new UsageError(
-      `${this.name} ${name} takes ${names.join(" and ") || "no arguments"}`,
+  action<Run>(actions: Actions<Run>): [Run, ActionWords] {
+    const [name, ...words] = this.words;
+    const all = Object.entries(actions).map(([form, run]) => {
+      const [first = "", ...names] = namesIn(form);
+      return { first, names, run };
+    });
+    const named = all.filter(({ first }) =>
+      name === undefined ? first[0] === "[" : actionIn(first) === name
     );
+    const found = named.find(({ names }) => fits(words, names));
+    if (found !== undefined && !words.includes("")) {
+      return [found.run, [words[0] ?? "", words[1] ?? "", words[2] ?? ""]];
+    }
+    const texts = new Set(named.map(({ names }) => namesText(names)));
+    const takes = [...texts].join(", or ");
+    if (takes) throw new UsageError(`${this.name} ${name} takes ${takes}`);
+    const forms = all.map(({ first, names }) => [first, ...names].join(" "));
+    const given = name ? `, not ${name}` : "";
+    throw new UsageError(`${this.name} takes ${forms.join(", ")}${given}`);
   }
 
   /** @throws {UsageError} if one of these flags is given, because it would be ignored. */
@@ -147,5 +152,26 @@ export class Invocation<F extends Flags = Record<never, never>>
   }
 }
 
-/** The actions of a command such as `dkv user`, each with the names of its arguments. */
-export type Actions<Run> = Readonly<Record<string, readonly [string[], Run]>>;
+type WordsFor<Names> = {
+  [At in keyof Names]: Names[At] extends `[${string}` ? string | undefined
+    : string;
+};
+
+/**
+ * The actions of a command such as `dkv user`, by the forms in which they are called: `add NAME [--role ROLE]`.
+ * The action in brackets is the default.
+ */
+export type Actions<Run> = Readonly<Record<string, Run>>;
+
+/** The arguments of an action. A missing argument is empty. */
+export type ActionWords = readonly [string, string, string];
+
+/** The part of a command's definition that follows from its actions. */
+export function formsOf(actions: Actions<unknown>) {
+  const usage = Object.keys(actions);
+  return { usage, actions: [...new Set(usage.map(actionIn))] };
+}
+
+function actionIn(form: string): string {
+  return form.match(/[\w-]+/)![0];
+}

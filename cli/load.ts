@@ -8,9 +8,7 @@
  * @module
  */
 
-/** Each bucket of a histogram is wider than the previous one by this factor. */
-const BUCKET_GROWTH = 1.01;
-const LATENCY_MS_MIN = 0.01;
+import { createHistogram } from "node:perf_hooks";
 
 /** The result of one measurement. */
 export interface Sample {
@@ -23,36 +21,27 @@ export interface Sample {
 
 /** Counts latencies in constant memory. */
 export class Histogram {
-  count = 0;
   max = 0;
-  readonly #buckets: number[] = [];
+  readonly #microseconds = createHistogram();
   readonly #startMs = performance.now();
 
   add(ms: number): void {
-    this.count++;
     this.max = Math.max(this.max, ms);
-    const at = Math.floor(
-      Math.log(Math.max(1, ms / LATENCY_MS_MIN)) / Math.log(BUCKET_GROWTH),
-    );
-    this.#buckets[at] = (this.#buckets[at] ?? 0) + 1;
+    this.#microseconds.record(Math.max(1, Math.round(1000 * ms)));
   }
 
   /** The latency that the given share of operations did not exceed, accurate to 1%; 0 if empty. */
   quantile(share: number): number {
-    let left = Math.ceil(share * this.count);
-    for (const [at, count = 0] of this.#buckets.entries()) {
-      left -= count;
-      if (left > 0) continue;
-      return Math.min(this.max, LATENCY_MS_MIN * BUCKET_GROWTH ** (at + 1));
-    }
-    return this.max;
+    const ms = this.#microseconds.percentile(100 * share) / 1000;
+    return Math.min(this.max, ms);
   }
 
   /** @param elapsedMs Default: the time since the histogram was created. */
   sample(elapsedMs = performance.now() - this.#startMs): Sample {
+    const { count } = this.#microseconds;
     return {
-      count: this.count,
-      perSecond: elapsedMs > 0 ? 1000 * this.count / elapsedMs : 0,
+      count,
+      perSecond: elapsedMs > 0 ? 1000 * count / elapsedMs : 0,
       p50Ms: this.quantile(0.5),
       p99Ms: this.quantile(0.99),
       maxMs: this.max,

@@ -58,10 +58,8 @@ export async function withCause(
   // A node has responded.
   if (error.code === "UNREACHABLE") return new DkvError("NO_LEADER", text);
   const isEnough = majority !== null && error.code !== "OUTCOME_UNKNOWN";
-  return new DkvError(
-    error.code,
-    isEnough ? text : `${error.message}. ${text}`,
-  );
+  const first = isEnough ? "" : `${error.message}. `;
+  return new DkvError(error.code, first + text);
 }
 
 /** Polls all members once. */
@@ -123,10 +121,8 @@ export class Monitor implements AsyncDisposable {
 
   /** The databases; null if `default` is the only database, or has no leader. */
   async databases(rows: readonly Row[]): Promise<DatabaseList | null> {
-    const hasOthers = rows.some(({ status }) => status?.weakestShard);
-    return hasOthers && this.#client
-      ? await this.#client.databases.list()
-      : null;
+    if (!rows.some(({ status }) => status?.weakestShard)) return null;
+    return await this.#client?.databases.list() ?? null;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

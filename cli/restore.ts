@@ -29,6 +29,7 @@ import { connect } from "./connection.ts";
 import { UsageError } from "./exit.ts";
 import { defined, unixMsOf } from "./flags.ts";
 import type { Invocation } from "./invocation.ts";
+import type { RESTORE_FLAGS } from "./selection.ts";
 import { note, ProgressBar } from "./terminal.ts";
 
 /** For one step. Long enough for an election, or for a node that restarts. */
@@ -36,30 +37,19 @@ const PATIENT = { timeoutMs: 60_000 };
 /** Sending blocks again sooner would add to the work of a cluster that is already slow. */
 const ATTEMPT_MS = 15_000;
 
-/** What to restore: the values of the flags of `dkv restore`. */
-interface Selection {
-  readonly database: string | undefined;
-  readonly as: string | undefined;
-  readonly at: number | undefined;
-  readonly "as-stamped": boolean | undefined;
-  readonly "at-revision": number | undefined;
-  readonly unverified: boolean;
-}
+type Restoring = Invocation<typeof RESTORE_FLAGS>;
 
 /** Restores, and prints a summary. */
-export async function restore(
-  cli: Invocation,
-  selection: Selection,
-): Promise<void> {
-  const { database, as = database } = selection;
+export async function restore(cli: Restoring): Promise<void> {
+  const { database, as = database, unverified: isUnverified } = cli.flags;
   using file = await seekable(cli.expect("FILE")[0]);
   using scratch = isSqlite(file.path) ? scratchDirectory({}) : null;
-  checkSelection(selection, { isDenoKv: scratch !== null });
+  checkSelection(cli, { isDenoKv: scratch !== null });
   const whole = scratch === null
-    ? await openMoment(file.path, { cli, selection })
+    ? await openMoment(file.path, cli)
     : await openDenoKvFile(file.path, {
       scratch: scratch.path,
-      isUnverified: selection.unverified,
+      isUnverified,
       nowMs: await clusterMs(cli),
     });
   const backup = as === undefined
@@ -72,10 +62,8 @@ export async function restore(
   const warnings = [...backup.warnings, ...users.warnings];
   for (const warning of warnings) note(`warning: ${warning}`);
 
-  const keys = backup.databases.flatMap(({ groups }) => groups).reduce(
-    (sum, { keys }) => sum + keys,
-    0,
-  );
+  const groups = backup.databases.flatMap(({ groups }) => groups);
+  const keys = groups.reduce((sum, { keys }) => sum + keys, 0);
   const revision = revisionAfter(backup, await clusterMs(cli));
   const bar = new ProgressBar("restoring");
   let versions: number | null = null;
@@ -130,13 +118,10 @@ async function placeLeaders(cli: Invocation, backup: Backup): Promise<void> {
 }
 
 /** Opens a backup or a snapshot of etcd, at the selected moment. */
-async function openMoment(
-  path: string,
-  { cli, selection }: { cli: Invocation; selection: Selection },
-): Promise<Backup> {
-  const { database, at, "at-revision": atRevision } = selection;
+async function openMoment(path: string, cli: Restoring): Promise<Backup> {
+  const { database, at, "at-revision": atRevision } = cli.flags;
   const atMs = at && unixMsOf(at, at < 0 ? await clusterMs(cli) : 0);
-  const { unverified: isUnverified, "as-stamped": isAsStamped } = selection;
+  const { unverified: isUnverified, "as-stamped": isAsStamped } = cli.flags;
   const options = { database, atMs, atRevision, isAsStamped, isUnverified };
   return await openBackup(path, defined(options));
 }
@@ -151,7 +136,7 @@ export async function cancel(cli: Invocation): Promise<void> {
 
 /** @throws {UsageError} */
 function checkSelection(
-  { database, as, at: atMs, "at-revision": atRevision }: Selection,
+  { flags: { database, as, at: atMs, "at-revision": atRevision } }: Restoring,
   { isDenoKv }: { isDenoKv: boolean },
 ): void {
   if (isDenoKv && (atMs ?? atRevision) !== undefined) {

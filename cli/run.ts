@@ -78,10 +78,8 @@ async function run(command: Command, cli: Invocation): Promise<number> {
   if (cli.shell && (isLauncher(cli.name) || cli.name === "shell")) {
     throw new UsageError(`${cli.name} doesn't run in the shell`);
   }
-  if (
-    cli.shell &&
-    [...cli.positionals, ...cli.given.get("file") ?? []].includes("-")
-  ) {
+  const inputs = [...cli.afterDashes ? [] : cli.words, cli.given.get("file")];
+  if (cli.shell && inputs.flat().includes("-")) {
     throw new UsageError(
       "The shell uses standard input itself. Name a file instead of -",
     );
@@ -89,7 +87,7 @@ async function run(command: Command, cli: Invocation): Promise<number> {
   for (const [name, { about }] of Object.entries(command.flags)) {
     const actions = about.split(": ")[0]!.split(", ");
     if (!command.actions?.includes(actions[0]!)) continue;
-    if (actions.includes(cli.positionals[0] ?? "")) continue;
+    if (actions.includes(cli.words[0] ?? "")) continue;
     cli.refuse([name], `requires ${actions.join(" or ")}`);
   }
   // Before the action imports packages: Deno's own message about a failed download gives no advice.

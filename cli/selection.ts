@@ -35,11 +35,28 @@ export const STATE_FLAGS = {
   serializable: toggle("allow stale reads; works without a majority"),
 };
 
+/** The flags that select what `dkv restore` loads. */
+export const RESTORE_FLAGS = {
+  database: text("NAME", "restore only this database"),
+  as: text("NAME", "restore the database under this name"),
+  at: STATE_FLAGS.at,
+  "as-stamped": toggle(
+    "with --at: trust the clocks of that time, despite a later jump",
+  ),
+  "at-revision": number("go back to revision N of the database"),
+  unverified: toggle("accept etcd's member/snap/db, which has no checksum"),
+};
+
 type Selecting = Invocation<typeof KEYS_FLAGS>;
 
 /** A binary key of Deno KV is given as `list` prints it. */
 export function keyOf(text: string): Key {
   return parseDenoKvText(text) ?? text;
+}
+
+/** The bytes of the optional argument PREFIX. */
+export function prefixOf(cli: Invocation): Uint8Array {
+  return Buffer.from(keyOf(cli.expect("[PREFIX]")[0] ?? ""));
 }
 
 /** The keys with a prefix, or below a key of Deno KV. */
@@ -50,24 +67,16 @@ function keysBelow(prefix: string): Keys {
   return { range: { start: fromLatin1(start), end: fromLatin1(end) } };
 }
 
-/** The optional argument PREFIX; empty by default. */
-export function prefixOf(
-  { name, positionals: [prefix = "", ...rest] }: Invocation,
-): string {
-  if (rest.length > 0) throw new UsageError(`${name} takes one PREFIX`);
-  return prefix;
-}
-
 /** The keys selected for `list` and `export`; all keys by default. */
 export function listedKeys(cli: Selecting): Keys {
-  const word = prefixOf(cli);
+  const [word] = cli.expect("[PREFIX]");
   const { prefix } = cli.flags;
   const range = rangeOf(cli);
-  if (word !== "" && prefix !== undefined) {
+  if (word && prefix !== undefined) {
     throw new UsageError(`${cli.name} takes one PREFIX`);
   }
-  if (range === undefined) return keysBelow(prefix ?? word);
-  if (word === "" && prefix === undefined) return range;
+  if (range === undefined) return keysBelow(prefix ?? word ?? "");
+  if (!word && prefix === undefined) return range;
   throw new UsageError(
     `${cli.name} takes PREFIX or --from KEY --to KEY, not both`,
   );
@@ -75,8 +84,7 @@ export function listedKeys(cli: Selecting): Keys {
 
 /** True without any argument that selects keys, or with an empty prefix. */
 export function selectsAll(cli: Selecting): boolean {
-  return cli.positionals.length === 0 && cli.afterDashes === null &&
-    !cli.flags.prefix && rangeOf(cli) === undefined;
+  return cli.words.length === 0 && !cli.flags.prefix && !rangeOf(cli);
 }
 
 /**

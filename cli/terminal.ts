@@ -138,21 +138,6 @@ export function oneLine(text: string): string {
   return text.replace(/\s+/g, " ").trim();
 }
 
-/** The part of `Deno.stderr` that {@linkcode ProgressBar} uses. */
-type Screen = Pick<typeof Deno.stderr, "writeSync">;
-
-/** Options of {@linkcode ProgressBar}. */
-export interface ProgressBarOptions {
-  /** Default: standard error if that is a terminal; null draws nothing. */
-  readonly screen?: Screen | null;
-  /** A clock in milliseconds, for tests. */
-  readonly now?: () => number;
-}
-
-function defaultScreen(): Screen | null {
-  return Deno.stderr.isTerminal() && !isDumbTerminal() ? Deno.stderr : null;
-}
-
 interface Progress {
   readonly timeMs: number;
   readonly records: number;
@@ -166,28 +151,21 @@ interface Progress {
  */
 export class ProgressBar {
   readonly #label: string;
-  readonly #screen: Screen | null;
-  readonly #now: () => number;
-  readonly #startMs: number;
+  readonly #isShown: boolean;
+  readonly #startMs = performance.now();
   #drawnMs = -Infinity;
   /** Progress during the last {@linkcode RATE_MS}, oldest first. */
   readonly #samples: Progress[] = [];
 
-  constructor(
-    label: string,
-    { screen = defaultScreen(), now = () => performance.now() }:
-      ProgressBarOptions = {},
-  ) {
+  constructor(label: string, { isHidden = false } = {}) {
     this.#label = label;
-    this.#screen = screen;
-    this.#now = now;
-    this.#startMs = now();
+    this.#isShown = !isHidden && Deno.stderr.isTerminal() && !isDumbTerminal();
   }
 
   /** Redraws the line if it is due. `fraction` is from 0 to 1; null if the total is unknown. */
   update(records: number, fraction: number | null): void {
-    const now = this.#now();
-    if (this.#screen === null || now - this.#drawnMs < REDRAW_MS) return;
+    const now = performance.now();
+    if (!this.#isShown || now - this.#drawnMs < REDRAW_MS) return;
     this.#drawnMs = now;
     const latest = { timeMs: now, records, fraction };
     this.#samples.push(latest);
@@ -200,7 +178,7 @@ export class ProgressBar {
   /** Clears the line. Returns the seconds since the start. */
   end(): number {
     if (this.#drawnMs > -Infinity) this.#draw("");
-    return (this.#now() - this.#startMs) / 1000;
+    return (performance.now() - this.#startMs) / 1000;
   }
 
   #text(first: Progress, { timeMs, records, fraction }: Progress): string {
@@ -221,7 +199,7 @@ export class ProgressBar {
   }
 
   #draw(text: string): void {
-    this.#screen?.writeSync(encoder.encode(`\r${text}\x1b[K`));
+    Deno.stderr.writeSync(encoder.encode(`\r${text}\x1b[K`));
   }
 }
 

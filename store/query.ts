@@ -13,6 +13,7 @@ import type { TransactRequest } from "./command.ts";
 import { comparedRange, isTrueFor, isTrueOfCount } from "./compare.ts";
 import { responseTooLarge, type Selected } from "./execution.ts";
 import { type Scan, scanOf, type Selection } from "./footprint.ts";
+import type { Query } from "./operations/definition.ts";
 import { operationOf } from "./operations/table.ts";
 import {
   type Key,
@@ -41,7 +42,7 @@ export function* query(
   options: QueryOptions,
 ): Steps<ResultOf<"transact">> {
   while (true) {
-    const attempt = new Query(options);
+    const attempt = new Attempt(options);
     try {
       const result = yield* operationOf(request).query!(request, attempt);
       return result as ResultOf<"transact">;
@@ -53,8 +54,7 @@ export function* query(
   }
 }
 
-/** Reads at one revision, and pauses after each step. */
-export class Query {
+class Attempt implements Query {
   readonly revision: number;
   readonly #options: QueryOptions;
   #bytesLeft: number;

@@ -9,25 +9,26 @@ import { commandNamed, lookUp } from "../arguments.ts";
 import { command, type Commands } from "../command.ts";
 import { SHELLS } from "../completions.ts";
 import { DATABASE_FLAGS } from "../connection.ts";
-import { EXIT, UsageError } from "../exit.ts";
+import { EXIT } from "../exit.ts";
 import { invalid, toggle } from "../flags.ts";
 import { commandHelp, fullHelp, generalHelp } from "../help.ts";
 import { JSON_FLAGS } from "../invocation.ts";
 import { note } from "../terminal.ts";
-import { BACKUP_COMMANDS } from "./backup.ts";
+import { backup, restore } from "./backup.ts";
 import { bench } from "./bench.ts";
 import { certs } from "./certs.ts";
 import { database } from "./databases.ts";
-import { HISTORY_COMMANDS } from "./history.ts";
-import { IMPORT_EXPORT_COMMANDS } from "./import_export.ts";
-import { KEY_COMMANDS, RANGE_COMMANDS } from "./keys.ts";
-import { LOCK_COMMANDS } from "./locks.ts";
+import { compact, diff, history, revert } from "./history.ts";
+import { exporting, importing } from "./import_export.ts";
+import { browse, count, KEY_COMMANDS, list, watch } from "./keys.ts";
+import { elect, lease, lock, locks } from "./locks.ts";
 import { member } from "./members.ts";
-import { NODE_COMMANDS } from "./node.ts";
+import { cluster, demo, node } from "./node.ts";
 import { queue } from "./queues.ts";
-import { STATUS_COMMANDS } from "./status.ts";
+import { events, status, transferLeader, upgrade } from "./status.ts";
+import { top } from "./top.ts";
 import { txn } from "./txn.ts";
-import { USER_COMMANDS } from "./users.ts";
+import { auth, role, user } from "./users.ts";
 
 const completions = command({
   usage: ["bash | zsh | fish"],
@@ -61,11 +62,11 @@ const help = command({
   about: "print help",
   examples: ["dkv help put"],
   flags: { all: toggle("describe all commands, variables and exit codes") },
-  async run({ positionals: [name, ...rest], out, flags }) {
-    if (rest.length > 0) throw new UsageError("help takes one COMMAND");
-    await out.line(
+  async run(cli) {
+    const [name] = cli.expect("[COMMAND]");
+    await cli.out.line(
       name === undefined
-        ? (flags.all ? fullHelp : generalHelp)(GROUPS)
+        ? (cli.flags.all ? fullHelp : generalHelp)(GROUPS)
         : commandHelp(name, commandNamed(name, COMMANDS)),
     );
   },
@@ -92,13 +93,21 @@ const shell = command({
 /** The commands by task, in the order of the general help. */
 const GROUPS: Record<string, Commands> = {
   "One key": KEY_COMMANDS,
-  "Many keys": { ...RANGE_COMMANDS, txn },
-  "Look back": HISTORY_COMMANDS,
-  "Coordinate": { ...LOCK_COMMANDS, queue },
-  "Save and load": { ...BACKUP_COMMANDS, ...IMPORT_EXPORT_COMMANDS },
-  "Run nodes": NODE_COMMANDS,
-  "Operate": { ...STATUS_COMMANDS, member, database },
-  "Secure": { certs, ...USER_COMMANDS },
+  "Many keys": { list, count, browse, watch, txn },
+  "Look back": { history, diff, revert, compact },
+  "Coordinate": { lease, lock, elect, locks, queue },
+  "Save and load": { restore, backup, export: exporting, import: importing },
+  "Run nodes": { node, cluster, demo },
+  "Operate": {
+    status,
+    top,
+    events,
+    "transfer-leader": transferLeader,
+    upgrade,
+    member,
+    database,
+  },
+  "Secure": { certs, role, user, auth },
   "Tools": { shell, bench, completions, version, help },
 };
 

@@ -7,17 +7,17 @@
 
 import { dirname } from "node:path";
 import { existsSync, statSync } from "node:fs";
-import { command, type Commands } from "../command.ts";
+import { command } from "../command.ts";
 import { CLIENT_FLAGS } from "../connection.ts";
 import { UsageError } from "../exit.ts";
-import { duration, number, repeated, text, toggle } from "../flags.ts";
+import { duration, repeated, toggle } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
-import { STATE_FLAGS } from "../selection.ts";
+import { RESTORE_FLAGS } from "../selection.ts";
 
 const RETAIN_MS = 24 * 3_600_000;
 const CONNECTION = ["endpoints", "user", "certs", "timeout"];
 
-const backup = command({
+export const backup = command({
   usage: ["FILE", "-", "--verify FILE", "FILE --data DIR…", "DIR --follow"],
   about: "save all databases, users and roles",
   details: [
@@ -57,9 +57,7 @@ const backup = command({
       if (retainMs < 1000) throw new UsageError("--retain takes at least 1s");
       return await actions.followCluster(cli, { directory, retainMs });
     }
-    const [path, ...more] = data.length > 0
-      ? cli.positionals
-      : cli.expect("FILE");
+    const [path, ...more] = data.length > 0 ? cli.words : cli.expect("FILE");
     if (!path) throw new UsageError("backup takes FILE");
     checkTarget(path, cli);
     const directories = [...data, ...more];
@@ -88,7 +86,7 @@ function checkTarget(path: string, { out }: Invocation): void {
   }
 }
 
-const restore = command({
+export const restore = command({
   usage: [
     "FILE",
     "FILE --database NAME --as NAME",
@@ -107,25 +105,15 @@ const restore = command({
     "dkv restore --cancel",
   ],
   flags: {
-    database: text("NAME", "restore only this database"),
-    as: text("NAME", "restore the database under this name"),
-    at: STATE_FLAGS.at,
-    "as-stamped": toggle(
-      "with --at: trust the clocks of that time, despite a later jump",
-    ),
-    "at-revision": number("go back to revision N of the database"),
-    unverified: toggle("accept etcd's member/snap/db, which has no checksum"),
+    ...RESTORE_FLAGS,
     cancel: toggle("discard the data of unfinished restores"),
     ...CLIENT_FLAGS,
   },
   async run(cli) {
     const actions = await import("../restore.ts");
-    if (!cli.flags.cancel) return await actions.restore(cli, cli.flags);
+    if (!cli.flags.cancel) return await actions.restore(cli);
     const selection = ["database", "as", "at", "at-revision"];
     cli.refuse(selection, "has no effect: --cancel discards all restores");
     await actions.cancel(cli);
   },
 });
-
-/** In the order of the help. */
-export const BACKUP_COMMANDS: Commands = { restore, backup };

@@ -81,12 +81,8 @@ export const bench = command({
             return false;
           });
         }, load);
-        rows.push({
-          operation,
-          count: sample.count,
-          failed,
-          ...rounded(sample),
-        });
+        const { count } = sample;
+        rows.push({ operation, count, failed, ...rounded(sample) });
       }
       if (stop.received !== null) return exitCodeOf(stop.received);
       await report(cli, rows);

@@ -4,13 +4,16 @@
  * @module
  */
 
-import { lookUp } from "../arguments.ts";
 import type { CertificateFolder } from "../certificate_folder.ts";
 import { command } from "../command.ts";
-import { UsageError } from "../exit.ts";
 import { text, toggle } from "../flags.ts";
 import { DEFAULT_CERTIFICATES } from "../identity.ts";
-import { type Actions, type Invocation, JSON_FLAGS } from "../invocation.ts";
+import {
+  type Actions,
+  formsOf,
+  type Invocation,
+  JSON_FLAGS,
+} from "../invocation.ts";
 import { CLUSTER_FLAGS } from "../launch/node_options.ts";
 import { table } from "../terminal.ts";
 
@@ -31,36 +34,25 @@ const FLAGS = {
 type Action = (
   folder: CertificateFolder,
   cli: Invocation<typeof FLAGS>,
+  word: string,
 ) => unknown;
 
 const ACTIONS: Actions<Action> = {
-  init: [[], async (folder, cli) => {
+  "init [--kubeadm DIR]": async (folder, cli) => {
     const { configOf } = await import("../launch/node_config.ts");
     await folder.init(configOf(cli), cli.flags.kubeadm);
-  }],
-  node: [["ID"], (folder, { positionals: [, id = ""], flags }) => {
-    return folder.addNode(id, flags.hosts?.split(",") ?? []);
-  }],
-  client: [["NAME"], (folder, { positionals: [, name = ""] }) => {
-    return folder.add({ type: "user", name });
-  }],
-  renew: [[], (folder, { flags }) => {
-    return flags.ca ? folder.renewAuthority() : folder.renew();
-  }],
-  "drop-old-ca": [[], (folder) => folder.dropOldAuthority()],
-  show: [[], show],
+  },
+  "node ID --hosts HOST,…": (folder, { flags }, id) =>
+    folder.addNode(id, flags.hosts?.split(",") ?? []),
+  "client NAME": (folder, _, name) => folder.add({ type: "user", name }),
+  "renew [--ca]": (folder, { flags }) =>
+    flags.ca ? folder.renewAuthority() : folder.renew(),
+  "drop-old-ca": (folder) => folder.dropOldAuthority(),
+  "[show]": show,
 };
 
-/** The command `certs`. */
 export const certs = command({
-  usage: [
-    "init [--kubeadm DIR]",
-    "node ID --hosts HOST,…",
-    "client NAME",
-    "renew [--ca]",
-    "drop-old-ca",
-    "show",
-  ],
+  ...formsOf(ACTIONS),
   about: "create certificates for encrypted connections",
   details: [
     "init creates a certificate authority (CA), a certificate for each node in the configuration file, and one for the administrator root. A node uses its certificate if it finds certs/ID beside its data directory. Keep the folder ca, whose key can sign new certificates, in a safe place.",
@@ -72,22 +64,13 @@ export const certs = command({
     "dkv certs client ann --certs .tmp/certs",
     "dkv certs show --certs .tmp/certs",
   ],
-  actions: Object.keys(ACTIONS),
   flags: FLAGS,
   variables: CLUSTER_FLAGS,
   async run(cli) {
-    const [name = "show", ...words] = cli.positionals;
-    const [names, action] = lookUp(ACTIONS, name) ?? [];
-    if (names === undefined || action === undefined) {
-      const known = "init, node, client, renew, drop-old-ca or show";
-      throw new UsageError(`certs takes ${known}, not ${name}`);
-    }
-    if (words.length !== names.length || words.includes("")) {
-      throw new UsageError(`this action takes ${names[0] ?? "no arguments"}`);
-    }
+    const [action, [word]] = cli.action(ACTIONS);
     const { CertificateFolder } = await import("../certificate_folder.ts");
     const path = cli.flags.certs ?? DEFAULT_CERTIFICATES;
-    await action(new CertificateFolder(path), cli);
+    await action(new CertificateFolder(path), cli, word);
   },
 });
 

@@ -15,8 +15,8 @@ import type {
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
 import { UsageError } from "../exit.ts";
-import { defined, number, text, toggle, type ValuesOf } from "../flags.ts";
-import type { Actions, Invocation } from "../invocation.ts";
+import { defined, number, text, toggle } from "../flags.ts";
+import { type Actions, formsOf, type Invocation } from "../invocation.ts";
 import { table } from "../terminal.ts";
 
 /** It may take a while until all shards of a new database have elected their leaders. */
@@ -42,17 +42,14 @@ const FLAGS = {
   timeout: timeoutFlag(TIMEOUT_MS),
 };
 
-type Values = ValuesOf<typeof FLAGS>;
-type Action = (client: Client, name: string, flags: Values) => Promise<unknown>;
+type Cli = Invocation<typeof FLAGS>;
+type Action = (client: Client, name: string, cli: Cli) => Promise<unknown>;
 
 const ACTIONS: Actions<Action> = {
-  create: [["NAME"], ({ databases }, name, flags) => {
-    const { shards, replicas } = flags;
-    const quota = quotaOf(flags);
-    return databases.create(name, defined({ shards, replicas, quota }));
-  }],
-  quota: [["NAME"], async ({ databases }, name, flags) => {
-    const changed = quotaOf(flags);
+  "[list] [NAME]": list,
+  "create NAME [--shards N] [--replicas N] [--max-bytes N] …": create,
+  "quota NAME [--max-bytes N] …": async ({ databases }, name, cli) => {
+    const changed = quotaOf(cli);
     if (Object.keys(changed).length === 0) {
       throw new UsageError(
         "quota needs --max-bytes, --max-keys or --max-requests",
@@ -60,28 +57,19 @@ const ACTIONS: Actions<Action> = {
     }
     const { quota } = find(await databases.list(), name);
     await databases.setQuota(name, { ...quota, ...changed });
-  }],
-  leaders: [
-    ["NAME"],
-    ({ databases }, name, { at }) => databases.placeLeaders(name, at ?? null),
-  ],
-  del: [["NAME"], ({ databases }, name, { yes }) => {
-    if (yes) return databases.delete(name);
+  },
+  "leaders NAME [--at PLACE]": ({ databases }, name, { flags }) =>
+    databases.placeLeaders(name, flags.at ?? null),
+  "del NAME --yes": ({ databases }, name, { flags }) => {
+    if (flags.yes) return databases.delete(name);
     throw new UsageError(
       `This deletes all keys of the database ${name}. Add --yes if you mean it`,
     );
-  }],
+  },
 };
 
-/** The command `database`. */
 export const database = command({
-  usage: [
-    "[list [NAME]]",
-    "create NAME [--shards N] [--replicas N] [--max-bytes N] …",
-    "quota NAME [--max-bytes N] …",
-    "leaders NAME [--at PLACE]",
-    "del NAME --yes",
-  ],
+  ...formsOf(ACTIONS),
   about: "list and change databases, which have keys of their own",
   details: [
     "Other commands use a database with --database or $DKV_DATABASE. The database default always exists.",
@@ -93,27 +81,25 @@ export const database = command({
     "dkv database del orders --yes",
   ],
   synonyms: ["databases"],
-  actions: ["list", ...Object.keys(ACTIONS)],
   flags: FLAGS,
   async run(cli) {
-    const [word = "list", ...names] = cli.positionals;
-    if (word === "list") return await list(cli, names);
-    const action = cli.action(ACTIONS);
-    await using client = await connect(cli, { timeoutMs: TIMEOUT_MS });
-    await action(client, names[0] ?? "", cli.flags);
+    const [action, [name]] = cli.action(ACTIONS);
+    const options = action === list ? {} : { timeoutMs: TIMEOUT_MS };
+    await using client = await connect(cli, options);
+    await action(client, name, cli);
   },
 });
 
+function create({ databases }: Client, name: string, cli: Cli) {
+  const { shards, replicas } = cli.flags;
+  const options = defined({ shards, replicas, quota: quotaOf(cli) });
+  return databases.create(name, options);
+}
+
 /** All databases, or the shards of one database. */
-async function list(
-  cli: Invocation,
-  names: readonly string[],
-): Promise<void> {
-  const [name] = names;
-  if (names.length > 1) throw new UsageError("database list takes one NAME");
-  await using client = await connect(cli);
+async function list(client: Client, name: string, cli: Cli): Promise<void> {
   const all = await client.databases.list();
-  if (name === undefined) return await cli.print(all, overviewOf(all));
+  if (name === "") return await cli.print(all, overviewOf(all));
   const found = find(all, name);
   const rows = found.shards.map((shard, at) => [
     String(at),
@@ -234,7 +220,7 @@ function find({ databases }: DatabaseList, name: string): DatabaseInfo {
 }
 
 /** The limits that the flags set. */
-function quotaOf(flags: Values): Quota {
+function quotaOf({ flags }: Cli): Quota {
   return defined({
     bytes: flags["max-bytes"],
     keys: flags["max-keys"],

@@ -19,9 +19,9 @@ import {
   type Range,
   type RevertRequest,
 } from "../../proto/generated/kvstore_client.ts";
-import { command, type Commands } from "../command.ts";
+import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS, mapShards } from "../connection.ts";
-import { denoKvText } from "../denokv_text.ts";
+import { denoKvText, shownKey } from "../denokv_text.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
 import { defined, moment, number, toggle, unixMsOf } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
@@ -38,7 +38,7 @@ import { bold, dim, green, note, red, yellow } from "../terminal.ts";
 /** How much of a value a line shows. `--json` prints all of it. */
 const SHOWN_CHARACTERS = 60;
 
-const history = command({
+export const history = command({
   usage: ["KEY"],
   about: "print the earlier values of a key",
   details: [
@@ -96,7 +96,7 @@ const PERIOD_FLAGS = {
   ...DATABASE_FLAGS,
 };
 
-const diff = command({
+export const diff = command({
   usage: PERIOD_USAGE,
   about: "print what has changed since a moment",
   details: [
@@ -106,11 +106,9 @@ const diff = command({
   flags: PERIOD_FLAGS,
   async run(cli) {
     let count = 0;
-    await forEachPage(cli, async (shard, request) => {
-      const page = await shard.request(HISTORY_METHODS.Diff, {
-        ...request,
-        countOnly: false,
-      });
+    await forEachPage(cli, async (shard, period) => {
+      const request = { ...period, countOnly: false };
+      const page = await shard.request(HISTORY_METHODS.Diff, request);
       count += page.differences.length;
       for (const one of page.differences) await printDifference(cli, one);
       return page.next;
@@ -123,21 +121,20 @@ function printDifference(
   cli: Invocation,
   { from, to, mayRevert }: Difference,
 ): Promise<void> {
-  const { key, value } = (from ?? to)!;
+  const { key } = (from ?? to)!;
   const type = from === null ? "created" : to === null ? "deleted" : "changed";
   const paint = { created: green, deleted: red, changed: yellow }[type];
   const values = [from, to].flatMap((entry) => entry ? shown(entry) : []);
-  const name = denoKvText(key, value)?.key ?? printable(key);
   return cli.print({
     type,
     ...bytesField("key", key),
     from: jsonOf(from),
     to: jsonOf(to),
     mayRevert,
-  }, `${paint(type)}\t${bold(name)}\t${values.join(" -> ")}`);
+  }, `${paint(type)}\t${bold(shownKey(key))}\t${values.join(" -> ")}`);
 }
 
-const revert = command({
+export const revert = command({
   usage: PERIOD_USAGE,
   about: "undo the changes since a moment",
   details: [
@@ -219,7 +216,7 @@ async function forEachPage(
   await mapShards(cli, run);
 }
 
-const compact = command({
+export const compact = command({
   about: "delete old versions of keys",
   details: [
     "The cluster does this itself after an hour. When a disk is full, delete keys first, and then their old versions, which frees the space. Watches and reads of earlier revisions fail afterwards.",
@@ -243,12 +240,10 @@ async function compactAll(client: Client): Promise<number> {
   // Unlike the status of a node, which may be behind, a transaction has the current revision.
   const read = { type: "get", key: "any" } as const;
   const { revision } = await client.transact({ then: [read] });
-  try {
-    await client.compact(revision);
-  } catch (error) {
+  await client.compact(revision).catch((error) => {
     // Nothing has changed since the last compaction.
     if (!hasCode(error, "REVISION_COMPACTED")) throw error;
-  }
+  });
   return revision;
 }
 
@@ -287,10 +282,8 @@ export async function stateOf(
   client: Client,
 ) {
   if (at !== undefined) {
-    revision = await locate(
-      client,
-      unixMsOf(at, (await client.status()).timeMs),
-    );
+    const { timeMs } = await client.status();
+    revision = await locate(client, unixMsOf(at, timeMs));
   }
   return defined({ revision, serializable });
 }
@@ -313,6 +306,3 @@ function shown({ key, value }: EntryMessage): string {
 function jsonOf(entry: EntryMessage | null): object | null {
   return entry && entryJson(new Entry({ ...entry, keyBytes: entry.key }));
 }
-
-/** In the order of the help. */
-export const HISTORY_COMMANDS: Commands = { history, diff, revert, compact };

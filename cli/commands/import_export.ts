@@ -8,7 +8,7 @@
 import { hasCode } from "../../base/errors.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import type { Client, Entry, ListOptions } from "../../client/client.ts";
-import { command, type Commands } from "../command.ts";
+import { command } from "../command.ts";
 import {
   connect,
   DATABASE_FLAGS,
@@ -29,6 +29,7 @@ import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
 
 /** Long enough to outlast an election. */
 const TIMEOUT_MS = 30_000;
+const PATIENT = { timeoutMs: TIMEOUT_MS };
 /** For calls that an export can do without. */
 const BRIEFLY = { timeoutMs: 3000 };
 /** How many revisions the exported cluster may have made after the export. */
@@ -44,7 +45,7 @@ const { json: _, ...EXPORT_FLAGS } = PATIENT_FLAGS;
 
 // ------------------------------------------------------------------ export
 
-const exportRecords = command({
+export const exporting = command({
   usage: ["[PREFIX]", "--from KEY --to KEY"],
   about: "write keys and values as JSON lines",
   details: [
@@ -64,22 +65,18 @@ const exportRecords = command({
     const { out, flags: { file: path, revision, serializable } } = cli;
     const keys = listedKeys(cli);
     const isAll = "prefix" in keys && keys.prefix === "";
-    await using client = await connect(cli, { timeoutMs: TIMEOUT_MS });
-    const options = { client, timeoutMs: TIMEOUT_MS };
+    await using client = await connect(cli, PATIENT);
     const stores = await mapShards(cli, async (one) => {
       const status = await one.status();
       if (serializable) return status;
       // The node may be behind, or have no replica.
       return { ...status, revision: (await one.transact({})).revision };
-    }, options);
+    }, { client, ...PATIENT });
     const current = Math.max(...stores.map(({ revision }) => revision));
     const count = stores.reduce((sum, { keys }) => sum + keys, 0);
     const total = isAll ? count : null;
     const isHidden = path === undefined && out.isTerminal;
-    const progress = new ProgressBar(
-      "exporting",
-      isHidden ? { screen: null } : {},
-    );
+    const progress = new ProgressBar("exporting", { isHidden });
     let records = 0;
     await writeTo(path, out, async (target) => {
       const listed = { ...keys, ...defined({ revision, serializable }) };
@@ -193,7 +190,7 @@ function summary(
 
 // ------------------------------------------------------------------ import
 
-const importRecords = command({
+export const importing = command({
   usage: ["FILE", "-"],
   about: "store keys and values from JSON lines",
   details: [
@@ -210,12 +207,9 @@ const importRecords = command({
   },
   async run(cli) {
     const [path] = cli.expect("FILE");
-    const { resume: isResumed, "skip-lines": skipped } = cli.flags;
-    const source = new Source(path, {
-      isResumed,
-      skipped,
-      isUnverified: cli.flags.unverified,
-    });
+    const { resume: isResumed, unverified: isUnverified } = cli.flags;
+    const skipped = cli.flags["skip-lines"];
+    const source = new Source(path, { isResumed, skipped, isUnverified });
     using stop = new StopSignals();
     let signals = 0;
     stop.onSignal((signal) => {
@@ -224,7 +218,7 @@ const importRecords = command({
     });
     let isFirst = true;
     try {
-      await using client = await connect(cli, { timeoutMs: TIMEOUT_MS, stop });
+      await using client = await connect(cli, { ...PATIENT, stop });
       await source.check(stop.abortSignal);
       const status = await client.status();
       const { database, cluster } = status;
@@ -264,11 +258,8 @@ async function continueAfter(
   { client, cli }: { client: Client; cli: Invocation },
 ): Promise<void> {
   if (revision === 0) return;
-  const obstacles = await mapShards(
-    cli,
-    (shard) => raiseRevision(shard, revision),
-    { client, timeoutMs: TIMEOUT_MS },
-  );
+  const raise = (shard: Client) => raiseRevision(shard, revision);
+  const obstacles = await mapShards(cli, raise, { client, ...PATIENT });
   const obstacle = obstacles.find((one) => one !== null);
   if (obstacle === undefined) return;
   note(
@@ -295,9 +286,3 @@ async function raiseRevision(
   }
   return (await client.transact({})).revision < revision ? obstacle : null;
 }
-
-/** In the order of the help. */
-export const IMPORT_EXPORT_COMMANDS: Commands = {
-  export: exportRecords,
-  import: importRecords,
-};

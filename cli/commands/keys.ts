@@ -16,9 +16,9 @@ import {
   KEY_VALUE_METHODS,
   type TreeNode,
 } from "../../proto/generated/kvstore_client.ts";
-import { command, type Commands, operation } from "../command.ts";
+import { command, operation } from "../command.ts";
 import { connect, DATABASE_FLAGS, mapShards } from "../connection.ts";
-import { denoKvText } from "../denokv_text.ts";
+import { denoKvText, shownKey } from "../denokv_text.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
 import {
   defined,
@@ -98,8 +98,7 @@ const put = command({
     put: operation({
       usage: ["KEY VALUE [--ttl TIME] [--lease ID]"],
       flags: EXPIRY_FLAGS,
-      parse({ expect, flags: { lease, ttl: ttlMs } }) {
-        const [key, value] = expect("KEY", "VALUE");
+      parse([key, value], { lease, ttl: ttlMs }) {
         return { type: "put", key, value, ...defined({ ttlMs, lease }) };
       },
       report: (result) => reportWrite(result),
@@ -143,7 +142,7 @@ const get = command({
   operations: {
     get: operation({
       usage: ["KEY"],
-      parse: ({ expect }) => ({ type: "get", key: expect("KEY")[0] }),
+      parse: ([key]) => ({ type: "get", key }),
       report: ({ entry }) => ({
         json: { type: "get", entry: entry && entryJson(entry) },
         lines: [`get: ${entry ? printable(entry.value) : "key not found"}`],
@@ -212,10 +211,7 @@ const rename = command({
   operations: {
     rename: operation({
       usage: ["FROM TO"],
-      parse({ expect }) {
-        const [from, to] = expect("FROM", "TO");
-        return { type: "rename", from, to };
-      },
+      parse: ([from, to]) => ({ type: "rename", from, to }),
       report: (result) => reportWrite(result),
     }),
   },
@@ -246,13 +242,10 @@ const del = command({
     del: operation({
       usage: ["KEY", "--prefix P"],
       flags: { prefix: KEYS_FLAGS.prefix },
-      parse({ expect, words, flags: { prefix } }) {
-        const takes = "KEY, or --prefix P";
-        if (prefix === undefined) {
-          return { type: "delete", key: expect(takes)[0] };
-        }
-        if (words.length === 0) return { type: "delete", prefix };
-        throw new UsageError(`del takes ${takes}`);
+      parse([key], { prefix }) {
+        if (prefix === undefined && key) return { type: "delete", key };
+        if (prefix !== undefined && !key) return { type: "delete", prefix };
+        throw new UsageError("del takes KEY, or --prefix P");
       },
       report: ({ deleted }) => ({
         json: { type: "del", deleted },
@@ -287,7 +280,7 @@ const LIST_FLAGS = {
   "keys-only": toggle("omit values"),
 };
 
-const list = command({
+export const list = command({
   usage: ["[PREFIX]", "--from KEY --to KEY"],
   about: "print keys and values, sorted by key",
   details: [
@@ -308,7 +301,7 @@ const list = command({
     ...DATABASE_FLAGS,
   },
   async run(cli) {
-    const { limit, reverse, "keys-only": keysOnly } = cli.flags;
+    const { out, flags: { limit, reverse, "keys-only": keysOnly } } = cli;
     const keys = listedKeys(cli);
     await using client = await connectReader(cli, keys);
     const state = await stateOf(cli, client);
@@ -318,12 +311,8 @@ const list = command({
     for await (const entry of client.list({ ...keys, ...options })) {
       count++;
       if (cli.isJson) await cli.print(entryJson(entry, { keysOnly }), "");
-      else if (cli.out.isTerminal) {
-        await cli.print({}, entryText(entry, columns));
-      } else {
-        const rest = keysOnly ? [NEWLINE] : [TAB, entry.value, NEWLINE];
-        for (const part of [entry.keyBytes, ...rest]) await cli.out.write(part);
-      }
+      else if (out.isTerminal) await out.line(entryText(entry, columns));
+      else await out.write(rawLine(entry.keyBytes, keysOnly ? null : entry));
     }
     return count > 0 ? EXIT.done : EXIT.notFound;
   },
@@ -331,8 +320,7 @@ const list = command({
     list: operation({
       usage: ["PREFIX [--limit N] [--keys-only]"],
       flags: LIST_FLAGS,
-      parse({ expect, flags: { limit, "keys-only": keysOnly } }) {
-        const [prefix] = expect("PREFIX");
+      parse([prefix], { limit, "keys-only": keysOnly }) {
         return { type: "list", prefix, keysOnly, ...defined({ limit }) };
       },
       report: ({ entries, more }) => ({
@@ -360,7 +348,7 @@ function entryText(entry: Entry, columns: number | null): string {
   return `${bold(key)}\t${shortened(value, left)}`;
 }
 
-const count = command({
+export const count = command({
   usage: ["[PREFIX]", "--from KEY --to KEY"],
   about: "print the number of keys",
   examples: ["dkv count", "dkv count gre"],
@@ -377,7 +365,7 @@ const count = command({
   },
 });
 
-const browse = command({
+export const browse = command({
   usage: ["[PREFIX]"],
   about: "print the keys and folders directly below a prefix",
   details: [
@@ -391,7 +379,7 @@ const browse = command({
   },
   async run(cli) {
     const query = {
-      prefix: Buffer.from(keyOf(prefixOf(cli))),
+      prefix: prefixOf(cli),
       search: Buffer.from(cli.flags.search ?? ""),
       serializable: cli.flags.serializable,
     };
@@ -423,20 +411,16 @@ const browse = command({
 
 function printNode(cli: Invocation, node: TreeNode): Promise<void> {
   const { key, lease, ...numbers } = node;
-  const name = denoKvText(key, new Uint8Array(0))?.key ?? printable(key);
   const size = (node.isEstimate ? "~" : "") +
     format(node.bytes, { binary: true });
   const expiresAt = isDeadline(lease) ? new Date(deadlineOf(lease)) : undefined;
   const expiry = expiresAt ? `\texpires ${expiresAt.toISOString()}` : "";
-  return cli.print(
-    { ...bytesField("key", key), ...numbers, expiresAt },
-    `${formatCount(node.keys).padStart(11)}${
-      size.padStart(13)
-    }  ${name}${expiry}`,
-  );
+  const columns = formatCount(node.keys).padStart(11) + size.padStart(13);
+  const json = { ...bytesField("key", key), ...numbers, expiresAt };
+  return cli.print(json, `${columns}  ${shownKey(key)}${expiry}`);
 }
 
-const watch = command({
+export const watch = command({
   usage: ["[KEY]", "--prefix P", "--from KEY --to KEY"],
   about: "print changes as they happen",
   details: [
@@ -470,17 +454,19 @@ const watch = command({
   },
 });
 
-/** Like `dkv list`, it gives a pipe exactly the bytes of keys and values. */
+/** A line for a pipe, with exactly the bytes of the key and the value. */
+function rawLine(key: Uint8Array, entry: Entry | null, head = ""): Uint8Array {
+  const value = entry === null ? [] : [TAB, entry.value];
+  return Buffer.concat([Buffer.from(head), key, ...value, NEWLINE]);
+}
+
 function changeText(
   { type, revision, keyBytes, entry }: Change,
   { out }: Invocation,
 ): string | Uint8Array {
   const label = type === "put" ? green("put") : red("del");
   const head = `${dim(String(revision))}\t${label}\t`;
-  if (!out.isTerminal) {
-    const rest = entry === null ? [NEWLINE] : [TAB, entry.value, NEWLINE];
-    return Buffer.concat([Buffer.from(head), keyBytes, ...rest]);
-  }
+  if (!out.isTerminal) return rawLine(keyBytes, entry, head);
   const value = entry === null ? "" : `\t${printable(entry.value)}`;
   return `${head}${bold(printable(keyBytes))}${value}`;
 }
@@ -500,11 +486,7 @@ const incr = command({
   synonyms: ["increment", "add"],
   flags: { ttl: EXPIRY_FLAGS.ttl, ...DATABASE_FLAGS },
   async run(cli) {
-    const [key, word = "1", ...rest] = cli.words;
-    if (key === "") throw new UsageError("KEY is empty");
-    if (key === undefined || rest.length > 0) {
-      throw new UsageError("incr takes KEY and an optional NUMBER");
-    }
+    const [key, word = "1"] = cli.expect("KEY", "[NUMBER]");
     const by = parseInt64(word);
     if (by === null) throw invalid("incr", "a 64-bit integer", word);
     await using client = await connect(cli);
@@ -520,8 +502,7 @@ const incr = command({
     max: arithmetic("max"),
     append: operation({
       usage: ["KEY TEXT"],
-      parse({ expect }) {
-        const [key, operand] = expect("KEY", "TEXT");
+      parse([key, operand]) {
         return { type: "modify", function: "append", key, operand };
       },
       report: (result) => reportNewValue(result),
@@ -533,8 +514,7 @@ const incr = command({
 function arithmetic(name: "add" | "min" | "max") {
   return operation({
     usage: ["KEY NUMBER"],
-    parse({ expect }) {
-      const [key, word] = expect("KEY", "NUMBER");
+    parse([key, word]) {
       const operand = parseInt64(word);
       if (operand !== null) {
         return { type: "modify", function: name, key, operand };
@@ -557,15 +537,4 @@ function reportNewValue(
 }
 
 /** In the order of the help. The npm package runs them on Node 20: see `scripts/pack/bin.ts`. */
-export const KEY_COMMANDS: Commands = {
-  put,
-  get,
-  del,
-  incr,
-  ttl,
-  expire,
-  rename,
-};
-
-/** In the order of the help. */
-export const RANGE_COMMANDS: Commands = { list, count, browse, watch };
+export const KEY_COMMANDS = { put, get, del, incr, ttl, expire, rename };

@@ -10,8 +10,7 @@ import type { Client, Entry, Keyspace, Lock } from "../../client/client.ts";
 import { holderName } from "../../client/runtime.ts";
 import { bytesField } from "../../client/result.ts";
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
-import { lookUp } from "../arguments.ts";
-import { command, type Commands } from "../command.ts";
+import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS, mapShards } from "../connection.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
 import {
@@ -22,9 +21,9 @@ import {
   text,
   toggle,
 } from "../flags.ts";
-import type { Invocation } from "../invocation.ts";
+import { formsOf, type Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
-import { keyOf, prefixOf } from "../selection.ts";
+import { prefixOf } from "../selection.ts";
 import {
   bold,
   dim,
@@ -54,14 +53,14 @@ const LEASE_FLAGS = {
 type LeaseInvocation = Invocation<typeof LEASE_FLAGS>;
 
 const LEASE_ACTIONS = {
-  grant,
-  revoke,
-  "keep-alive": keepAlive,
-  ttl: timeToLive,
+  "grant TIME": grant,
+  "revoke ID": revoke,
+  "keep-alive ID": keepAlive,
+  "ttl ID": timeToLive,
 };
 
-const lease = command({
-  usage: ["grant TIME", "revoke ID", "keep-alive ID", "ttl ID"],
+export const lease = command({
+  ...formsOf(LEASE_ACTIONS),
   about: "manage leases: keys that expire unless kept alive",
   details: [
     "grant creates a lease and prints its id; put --lease ID attaches a key to it. When the lease expires or is revoked, its keys are deleted. keep-alive renews it until Ctrl-C. ttl prints the time left.",
@@ -73,16 +72,9 @@ const lease = command({
     "dkv lease ttl $id --keys",
     "dkv lease revoke $id",
   ],
-  actions: Object.keys(LEASE_ACTIONS),
   flags: LEASE_FLAGS,
   async run(cli) {
-    const [name = "", word, ...rest] = cli.positionals;
-    const action = lookUp(LEASE_ACTIONS, name);
-    if (action === undefined || word === undefined || rest.length > 0) {
-      throw new UsageError(
-        "lease takes grant TIME, revoke ID, keep-alive ID or ttl ID",
-      );
-    }
+    const [action, [word]] = cli.action(LEASE_ACTIONS);
     try {
       await action(cli, word);
     } catch (error) {
@@ -156,7 +148,7 @@ const HOLDER_TTL = duration(
   "time until a crashed holder is replaced; default 10s",
 );
 
-const lock = command({
+export const lock = command({
   usage: ["NAME -- COMMAND [ARGUMENT]…", "NAME"],
   about: "run a command while holding a lock",
   details: [
@@ -174,8 +166,8 @@ const lock = command({
     ...DATABASE_FLAGS,
   },
   async run(cli) {
-    const { positionals: [name, ...rest], afterDashes: program } = cli;
-    if (!name || rest.length > 0) {
+    const { words: [name], afterDashes: program } = cli;
+    if (!name || cli.words.length !== 1 + (program?.length ?? 0)) {
       throw new UsageError("lock takes NAME, then -- and a command");
     }
     if (program?.length === 0) {
@@ -185,10 +177,8 @@ const lock = command({
     using stop = new StopSignals();
     await using client = await connect(cli, { stop });
     const [value, signal] = [holderName(), stop.abortSignal];
-    const waiting = client.lock(
-      name,
-      defined({ ttlMs, waitMs, value, signal }),
-    );
+    const options = defined({ ttlMs, waitMs, value, signal });
+    const waiting = client.lock(name, options);
     let held: Lock;
     try {
       held = await noteWait(waiting, { client, name, value, verb: "held" });
@@ -206,7 +196,7 @@ const lock = command({
   },
 });
 
-const elect = command({
+export const elect = command({
   usage: ["NAME VALUE", "NAME --leader", "NAME --observe"],
   about: "take part in a leader election",
   details: [
@@ -225,9 +215,7 @@ const elect = command({
   },
   async run(cli) {
     const { ttl: ttlMs, leader, observe } = cli.flags;
-    if (leader && observe) {
-      throw new UsageError("elect takes --leader or --observe, not both");
-    }
+    if (leader) cli.refuse(["observe"], "cannot be combined with --leader");
     const [name, value = ""] = leader || observe
       ? cli.expect("NAME")
       : cli.expect("NAME", "VALUE");
@@ -268,7 +256,7 @@ function printLeader(cli: Invocation, entry: Entry | null): Promise<void> {
   );
 }
 
-const locks = command({
+export const locks = command({
   usage: ["[PREFIX]"],
   about: "print the holders and waiters of locks",
   details: [
@@ -279,7 +267,7 @@ const locks = command({
   ],
   flags: DATABASE_FLAGS,
   async run(cli) {
-    const prefix = Buffer.from(keyOf(prefixOf(cli)));
+    const prefix = prefixOf(cli);
     const lists = await mapShards(
       cli,
       (shard) => shard.request(KEY_VALUE_METHODS.ListLocks, { prefix }),
@@ -421,6 +409,3 @@ async function runWhileHeld(
   clearTimeout(timer);
   return held.signal.aborted ? EXIT.error : code;
 }
-
-/** In the order of the help. */
-export const LOCK_COMMANDS: Commands = { lease, lock, elect, locks };

@@ -6,7 +6,7 @@
 
 import { withoutSecrets } from "../../base/text.ts";
 import { Logger } from "../../base/log.ts";
-import { command, type Commands } from "../command.ts";
+import { command } from "../command.ts";
 import { UsageError } from "../exit.ts";
 import { defined, number, text, toggle, type ValuesOf } from "../flags.ts";
 import { certificatesBeside, mayRunDeno } from "../installation.ts";
@@ -29,7 +29,7 @@ const FLAGS = {
  * some addresses and folders. So the command starts itself again, with the permissions of
  * `launch/launcher.ts`. The compiled binary can't, because its permissions are built in.
  */
-const node = command({
+export const node = command({
   usage: [
     "--id ID [--config FILE] [--data DIR]",
     "--id ID --nodes ID=HOST:PORT,… [--listen HOST:PORT] [--data DIR]",
@@ -108,7 +108,7 @@ function certificatesOf(
   );
 }
 
-const cluster = command({
+export const cluster = command({
   usage: ["[--nodes N] [--config FILE] [--data DIR]"],
   about: "run three nodes on this machine",
   details: [
@@ -130,7 +130,7 @@ const cluster = command({
   },
 });
 
-const demo = command({
+export const demo = command({
   usage: ["[--private]", "--endpoints HOST:PORT,…"],
   about: "show what dkv does, on three nodes of its own",
   details: [
@@ -144,13 +144,10 @@ const demo = command({
   async run(cli) {
     cli.expect();
     const { endpoints, private: isPrivate } = cli.flags;
-    if (isPrivate && endpoints !== undefined) {
-      throw new UsageError("--private cannot be combined with --endpoints");
+    if (endpoints) {
+      cli.refuse(["private"], "cannot be combined with --endpoints");
     }
     const { runDemo } = await import("../demo/demo.ts");
     return await runDemo({ endpoints, isPrivate }, cli.flagWords());
   },
 });
-
-/** In the order of the help. */
-export const NODE_COMMANDS: Commands = { node, cluster, demo };

@@ -24,21 +24,17 @@ import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { v8Text } from "../denokv_text.ts";
 import { notFound, UsageError } from "../exit.ts";
-import { invalid, number, text, toggle, valued } from "../flags.ts";
-import type { Actions, Invocation } from "../invocation.ts";
+import { choice, number, text, toggle } from "../flags.ts";
+import { type Actions, formsOf, type Invocation } from "../invocation.ts";
 import { oneLine, table } from "../terminal.ts";
 
 /** How much of a value or an error a line shows. */
 const SHOWN_CHARACTERS = 60;
 
 const FLAGS = {
-  state: valued("STATE", MESSAGE_STATES.join(", "), (text, name) => {
-    const state = MESSAGE_STATES.find((one) => one === text);
-    if (state !== undefined) return state;
-    throw invalid(name, `one of ${MESSAGE_STATES.join(", ")}`, text);
-  }),
+  state: choice("STATE", MESSAGE_STATES.join(", "), MESSAGE_STATES),
   limit: number("list at most N messages of each state", { min: 1 }),
-  all: toggle("all messages that the action can change"),
+  all: toggle("cancel, retry, drop: all messages, instead of ID"),
   prefix: text("P", "the queues of a client for the prefix P"),
   ...DATABASE_FLAGS,
 };
@@ -46,36 +42,25 @@ const FLAGS = {
 type Cli = Invocation<typeof FLAGS>;
 type Action = (cli: Cli, queue: Queue, word: string) => Promise<number | void>;
 
-/** `all` is true with `--all`, which replaces the id. */
-function actionsOf(all: boolean): Actions<Action> {
-  const names = all ? ["NAME"] : ["NAME", "ID (or --all)"];
-  return {
-    show: [["NAME", "ID"], show],
-    add: [["NAME", "VALUE"], async (cli, queue, value) => {
-      const id = await queue.enqueue(value);
-      await cli.print({ id }, id);
-    }],
-    cancel: [names, change("cancel", "cancelled")],
-    retry: [names, change("retry", "ready again")],
-    drop: [names, change("drop", "dropped")],
-    schedules: [["NAME"], listSchedules],
-    unschedule: [["NAME", "SCHEDULE"], async (cli, queue, name) => {
-      if (!await queue.unschedule(name)) return notFound(`No schedule ${name}`);
-      await cli.print({ name }, `Removed the schedule ${name}`);
-    }],
-  };
-}
+const ACTIONS: Actions<Action> = {
+  "[list] [NAME]": listMessages,
+  "show NAME ID": show,
+  "add NAME VALUE": async (cli, queue, value) => {
+    const id = await queue.enqueue(value);
+    await cli.print({ id }, id);
+  },
+  "cancel NAME [ID] [--all]": change("cancel", "cancelled"),
+  "retry NAME [ID] [--all]": change("retry", "ready again"),
+  "drop NAME [ID] [--all]": change("drop", "dropped"),
+  "schedules NAME": listSchedules,
+  "unschedule NAME SCHEDULE": async (cli, queue, name) => {
+    if (!await queue.unschedule(name)) return notFound(`No schedule ${name}`);
+    await cli.print({ name }, `Removed the schedule ${name}`);
+  },
+};
 
-/** The command `queue`. */
 export const queue = command({
-  usage: [
-    "list [NAME]",
-    "show NAME ID",
-    "add NAME VALUE",
-    "cancel|retry|drop NAME ID | --all",
-    "schedules NAME",
-    "unschedule NAME SCHEDULE",
-  ],
+  ...formsOf(ACTIONS),
   about: "show queues; cancel, retry or drop messages",
   details: [
     "list prints how many messages each queue has, and how long the oldest one has waited. With NAME, it prints the messages of that queue, the dead ones first: each with its id, its state, its holder, time or last error, and the beginning of its value. show prints all of one message.",
@@ -87,20 +72,18 @@ export const queue = command({
     "dkv queue list mail --state ready --limit 10",
     "dkv queue cancel mail --all",
   ],
-  actions: ["list", ...Object.keys(actionsOf(false))],
   flags: FLAGS,
   async run(cli) {
-    const [verb = "list", name, word = ""] = cli.positionals;
-    const { prefix, all } = cli.flags;
-    const action = verb === "list" ? listMessages : cli.action(actionsOf(all));
-    if (verb === "list" && (word !== "" || all)) {
-      throw new UsageError("queue list takes an optional NAME");
+    const [action, [name, word]] = cli.action(ACTIONS);
+    const { words: [verb = ""], flags: { prefix, all } } = cli;
+    if (/^(cancel|retry|drop)$/.test(verb) && all !== (word === "")) {
+      throw new UsageError(`queue ${verb} takes NAME and ID (or --all)`);
     }
-    if (name === "" || name?.includes("/")) {
+    if (name.includes("/")) {
       throw new UsageError("The NAME of a queue has no /. Use --prefix");
     }
     await using client = await connect(cli);
-    if (name === undefined) return await listQueues(cli, client);
+    if (name === "") return await listQueues(cli, client);
     return await action(cli, await queueOf(client, { name, prefix }), word);
   },
 });
@@ -117,7 +100,7 @@ async function queueOf(
   return client.prefix(prefix).prefix(fromLatin1(DENO_KV_QUEUES)).queue(name);
 }
 
-async function listQueues(cli: Cli, client: Client): Promise<number | void> {
+async function listQueues(cli: Cli, client: Client) {
   const { prefix: start } = cli.flags;
   const rows: string[][] = [];
   for await (const one of (start ? client.prefix(start) : client).queues()) {
@@ -139,7 +122,7 @@ async function listQueues(cli: Cli, client: Client): Promise<number | void> {
   if (!cli.isJson) await cli.out.line(lines.join("\n"));
 }
 
-async function listMessages(cli: Cli, queue: Queue): Promise<number | void> {
+async function listMessages(cli: Cli, queue: Queue) {
   const { state: chosen, limit } = cli.flags;
   const all = ["dead", "running", "ready", "blocked", "delayed"] as const;
   let isEmpty = true;
@@ -165,7 +148,7 @@ async function show(
   cli: Cli,
   queue: Queue,
   id: string,
-): Promise<number | void> {
+) {
   const message = await queue.get(id);
   if (!message) return notFound(`The queue ${queue.name} has no message ${id}`);
   const json = jsonOf(message);
@@ -195,7 +178,7 @@ function change(verb: "cancel" | "retry" | "drop", done: string): Action {
   };
 }
 
-async function listSchedules(cli: Cli, queue: Queue): Promise<number | void> {
+async function listSchedules(cli: Cli, queue: Queue) {
   const schedules = await queue.schedules();
   for (const one of schedules) {
     const { name, everyMs, cron, timeZone, nextAtMs } = one;

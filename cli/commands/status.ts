@@ -20,7 +20,7 @@ import {
   type ActivityEvent,
   CLUSTER_METHODS,
 } from "../../proto/generated/kvstore_client.ts";
-import { command, type Commands } from "../command.ts";
+import { command } from "../command.ts";
 import {
   CLIENT_FLAGS,
   connect,
@@ -30,7 +30,7 @@ import {
 import { EXIT, UsageError } from "../exit.ts";
 import { duration, parseDurationMs, toggle, valued } from "../flags.ts";
 import { targetOf } from "../identity.ts";
-import type { Invocation } from "../invocation.ts";
+import { formsOf, type Invocation } from "../invocation.ts";
 import {
   majorityText,
   Monitor,
@@ -49,7 +49,6 @@ import {
   yellow,
 } from "../terminal.ts";
 import { leaderlessOf, overviewOf } from "./databases.ts";
-import { top } from "./top.ts";
 
 const INTERVAL_MS = 1000;
 const WAIT_INTERVAL_MS = 250;
@@ -71,7 +70,7 @@ const STATUS_FLAGS = {
 };
 
 /** Prints a table of all members, including the members that `--endpoints` leaves out. */
-const status = command({
+export const status = command({
   about: "print the state of every node",
   details: [
     "The first line says how many nodes the cluster can lose. If it doesn't accept writes, the exit code is 5.",
@@ -85,20 +84,14 @@ const status = command({
     const { watch, interval = INTERVAL_MS, wait, timeout = Infinity } =
       cli.flags;
     const waits = wait !== undefined;
-    if (!watch && cli.given.has("interval")) {
-      throw new UsageError("--interval requires --watch");
-    }
+    if (watch) cli.refuse(["wait"], "cannot be combined with --watch");
+    else cli.refuse(["interval"], "requires --watch");
     if (interval < INTERVAL_MS_MIN) {
       throw new UsageError(`--interval takes at least ${INTERVAL_MS_MIN} ms`);
     }
-    if (waits && watch) {
-      throw new UsageError("--wait cannot be combined with --watch");
-    }
     const endMs = performance.now() + (wait ?? timeout);
-    await using monitor = new Monitor(
-      cli,
-      Math.min(timeout, STATUS_TIMEOUT_MS),
-    );
+    const eachMs = Math.min(timeout, STATUS_TIMEOUT_MS);
+    await using monitor = new Monitor(cli, eachMs);
     using stop = new StopSignals();
     let rows = await monitor.poll();
     let noted = "";
@@ -243,7 +236,7 @@ function paint(line: string, [, , role]: readonly string[]): string {
   return role === STALLED || role?.startsWith(UNREACHABLE) ? red(line) : line;
 }
 
-const events = command({
+export const events = command({
   about: "print the recent log lines of all nodes",
   details: [
     "Each running node remembers its last 200 lines, such as elections, moves, and slow or full disks. Only for the role root.",
@@ -270,15 +263,13 @@ const events = command({
     for (const event of all.sort((a, b) => a.timeMs - b.timeMs)) {
       const { timeMs, level, nodeId, text } = event;
       const time = new Date(timeMs).toISOString();
-      await cli.print(
-        event,
-        `${time} ${level.padEnd(5)} ${nodeId} ${oneLine(text)}`,
-      );
+      const head = `${time} ${level.padEnd(5)} ${nodeId}`;
+      await cli.print(event, `${head} ${oneLine(text)}`);
     }
   },
 });
 
-const transferLeader = command({
+export const transferLeader = command({
   usage: ["[NODE]"],
   about: "make another node the leader",
   details: ["Without NODE, the leader picks the most up-to-date node."],
@@ -286,10 +277,8 @@ const transferLeader = command({
   synonyms: ["move-leader"],
   flags: CLIENT_FLAGS,
   async run(cli) {
-    const [nodeId, ...rest] = cli.positionals;
-    if (rest.length > 0 || nodeId === "") {
-      throw new UsageError("transfer-leader takes at most one NODE");
-    }
+    const [nodeId] = cli.expect("[NODE]");
+    if (nodeId === "") throw new UsageError("NODE is empty");
     await using client = await connect(cli);
     if (nodeId !== undefined) checkCanLead(nodeId, await client.status());
     const leader = await client.transferLeadership(nodeId);
@@ -317,23 +306,22 @@ function checkCanLead(nodeId: string, { leader, members }: NodeStatus): void {
   );
 }
 
-const upgrade = command({
-  usage: ["[status]", "finalize"],
+/** True if the action changes the cluster. */
+const UPGRADE_ACTIONS = { "[status]": false, "finalize": true };
+
+export const upgrade = command({
+  ...formsOf(UPGRADE_ACTIONS),
   about: "show or finish an upgrade of the nodes",
   details: [
     "Restart the nodes with the new release, one at a time. They keep the formats of the old release, so you can go back.",
     "finalize turns on the new formats and features. It needs all members running the new release, and cannot be undone.",
   ],
   examples: ["dkv upgrade", "dkv upgrade finalize"],
-  actions: ["status", "finalize"],
   flags: CLIENT_FLAGS,
   async run(cli) {
-    const [action = "status", ...rest] = cli.positionals;
-    if (rest.length > 0 || action !== "status" && action !== "finalize") {
-      throw new UsageError("upgrade takes status or finalize");
-    }
+    const [finalizes] = cli.action(UPGRADE_ACTIONS);
     await using client = await connect(cli);
-    if (action === "finalize") {
+    if (finalizes) {
       await client.request(CLUSTER_METHODS.FinalizeUpgrade, {}, {
         write: true,
       });
@@ -344,10 +332,8 @@ const upgrade = command({
         ? [nodeId, "unreachable"]
         : [nodeId, release, `up to ${clusterVersionMax}`]
     );
-    const lines = action === "status"
-      ? table(["NODE", "RELEASE", "CLUSTER VERSIONS"], cells)
-      : [];
-    await cli.print(json, [summary, ...lines]);
+    const lines = table(["NODE", "RELEASE", "CLUSTER VERSIONS"], cells);
+    await cli.print(json, [summary, ...finalizes ? [] : lines]);
   },
 });
 
@@ -359,17 +345,6 @@ async function pollVersions(cli: Invocation): Promise<Row[]> {
     throw new DkvError("UNREACHABLE", "No node has sent its status in time");
   }
   if (!statuses.some(isLimited)) return rows;
-  throw new DkvError(
-    "AUTH_REQUIRED",
-    "Log in to see the versions of the nodes",
-  );
+  const text = "Log in to see the versions of the nodes";
+  throw new DkvError("AUTH_REQUIRED", text);
 }
-
-/** In the order of the help. */
-export const STATUS_COMMANDS: Commands = {
-  status,
-  top,
-  events,
-  "transfer-leader": transferLeader,
-  upgrade,
-};

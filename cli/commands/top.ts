@@ -4,7 +4,7 @@
  * @module
  */
 
-import { formatCount, listed, printable } from "../../base/text.ts";
+import { formatCount, listed } from "../../base/text.ts";
 import {
   type BusyKey,
   CLUSTER_METHODS,
@@ -13,7 +13,7 @@ import {
 import { bytesField } from "../../client/result.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect } from "../connection.ts";
-import { denoKvText } from "../denokv_text.ts";
+import { shownKey } from "../denokv_text.ts";
 import { note, table } from "../terminal.ts";
 
 export const top = command({
@@ -47,17 +47,13 @@ export const top = command({
 });
 
 function busyRow({ reads, writes, database, key }: BusyKey): string[] {
-  return [formatCount(reads), formatCount(writes), database, nameOf(key)];
+  return [formatCount(reads), formatCount(writes), database, shownKey(key)];
 }
 
 function slowRow(request: SlowOperation): string[] {
   const { durationUs, operation, database, key } = request;
   const duration = `${(durationUs / 1000).toFixed(1)} ms`;
-  return [duration, operation, database, nameOf(key)];
-}
-
-function nameOf(key: Uint8Array): string {
-  return denoKvText(key, new Uint8Array(0))?.key ?? printable(key);
+  return [duration, operation, database, shownKey(key)];
 }
 
 function jsonOf({ key, ...fields }: BusyKey | SlowOperation): object {

@@ -17,7 +17,14 @@
 
 import { LIMITS } from "../../base/limits.ts";
 import type { Compare, Operation, Relation } from "../../client/client.ts";
-import { lookUp, parseFlags, unquote } from "../arguments.ts";
+import {
+  fits,
+  lookUp,
+  namesIn,
+  namesText,
+  parseFlags,
+  unquote,
+} from "../arguments.ts";
 import { command, type TxnOperation } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { CommandError, EXIT, UsageError } from "../exit.ts";
@@ -25,21 +32,19 @@ import { type Flags, parseLeaseId, repeated } from "../flags.ts";
 import { FILE_FLAGS, streamOf } from "../input.ts";
 import type { Invocation } from "../invocation.ts";
 import { readLines } from "../json_lines.ts";
-import { KEY_COMMANDS, RANGE_COMMANDS } from "./keys.ts";
+import { KEY_COMMANDS, list } from "./keys.ts";
 import { green, yellow } from "../terminal.ts";
 
 /** Room for the conditions, both lists of operations, and comments. */
 const LINES_MAX = 10 * LIMITS.transactionOperationsMax;
 
-const OPERATIONS: Readonly<Record<string, TxnOperation>> = Object.fromEntries(
-  Object.values({ ...KEY_COMMANDS, ...RANGE_COMMANDS }).flatMap((
-    { operations = {} },
-  ) => Object.entries(operations)),
+const OPERATIONS: Readonly<Record<string, TxnOperation>> = Object.assign(
+  {},
+  ...[...Object.values(KEY_COMMANDS), list].map((one) => one.operations),
 );
 
-const OPERATION_FORMS = Object.entries(OPERATIONS).flatMap((
-  [name, { usage }],
-) => usage.map((form) => `${name} ${form}`));
+const OPERATION_FORMS = Object.entries(OPERATIONS)
+  .flatMap(([name, { usage }]) => usage.map((form) => `${name} ${form}`));
 
 const FLAGS = {
   if: repeated("CONDITION", "a condition that must hold; may be repeated"),
@@ -64,7 +69,6 @@ interface Clauses {
   readonly else: Step[];
 }
 
-/** The command `txn`. */
 export const txn = command({
   usage: [
     "[--if CONDITION]… [--then OPERATION]… [--else OPERATION]…",
@@ -116,8 +120,8 @@ export const txn = command({
 });
 
 async function clausesOf(cli: Invocation<typeof FLAGS>): Promise<Clauses> {
-  const { flags, positionals } = cli;
-  const file = flags.file ?? (positionals[0] === "-" ? "-" : undefined);
+  const { flags, words } = cli;
+  const file = flags.file ?? (words[0] === "-" ? "-" : undefined);
   const given = ["if", "then", "else"].find((name) => cli.given.has(name));
   if (file !== undefined) {
     if (given === undefined) return await readClauses(file);
@@ -185,7 +189,8 @@ const RELATIONS: Readonly<Record<string, Relation>> = {
 const CONDITION_REGEXP =
   /^(\w+)\s*\(\s*("(?:[^"\\]|\\.)*"|[^")]*?)\s*\)\s*(?:([=!<>]+)\s*(.*))?$/s;
 
-const ATTRIBUTES = "version, createRevision, modRevision, value, lease";
+const ATTRIBUTES =
+  "version, createRevision, modRevision, value, lease, exists or missing";
 
 /** @throws {UsageError} which quotes the condition. */
 export function parseCondition(text: string): Compare {
@@ -213,35 +218,25 @@ function compared(attribute: string, text: string) {
     /^[0-9]{1,15}$/.test(text)
       ? Number(text)
       : refuse(`${text || "an empty value"} is not a whole number`);
-  switch (attribute) {
-    case "value":
-      return { value: text };
-    case "lease":
-      return { lease: text === "0" ? 0n : parseLeaseId(text, "lease(KEY)") };
-    case "version":
-      return { version: number() };
-    case "createRevision":
-      return { createRevision: number() };
-    case "modRevision":
-      return { modRevision: number() };
-    default:
-      refuse(
-        `unknown attribute ${attribute}; use ${ATTRIBUTES}, exists or missing`,
-      );
+  if (attribute === "version") return { version: number() };
+  if (attribute === "createRevision") return { createRevision: number() };
+  if (attribute === "modRevision") return { modRevision: number() };
+  if (attribute === "value") return { value: text };
+  if (attribute === "lease") {
+    return { lease: text === "0" ? 0n : parseLeaseId(text, "lease(KEY)") };
   }
+  refuse(`unknown attribute ${attribute}; use ${ATTRIBUTES}`);
 }
 
 // ------------------------------------------------------------------ operations
 
 /** A quoted word with its escapes, or anything up to the next whitespace. */
-const WORD_REGEXP = /\s*(?:("(?:[^"\\]|\\.)*")(?=\s|$)|(\S+))/gsy;
+const WORD_REGEXP = /"(?:[^"\\]|\\.)*"(?!\S)|\S+/gs;
 
 /** @throws {UsageError} which quotes the operation. */
 export function parseOperation(text: string): Step {
   return within(`operation ${text}`, () => {
-    const [name = "", ...tokens] = text.trim().matchAll(WORD_REGEXP).map((
-      [token],
-    ) => token.trim());
+    const [name = "", ...tokens] = text.match(WORD_REGEXP) ?? [];
     const problem = name
       ? `unknown operation ${name}`
       : "the operation is missing";
@@ -249,17 +244,16 @@ export function parseOperation(text: string): Step {
       refuse(`${problem}; use ${Object.keys(OPERATIONS).join(", ")}`);
     const { flags = {} } = definition;
     const { words, given } = splitTokens(tokens, { name, flags });
-    const expect = <Names extends readonly string[]>(...names: Names) => {
-      if (words.length === names.length && words[0] !== "") {
-        return words as { [Name in keyof Names]: string };
-      }
-      const hint = words.length > names.length
+    const forms = definition.usage.map(namesIn);
+    const [first = "", second = ""] = words;
+    if (words[0] === "" || !forms.some((names) => fits(words, names))) {
+      const hint = words.length > forms[0]!.length
         ? '; quote text with spaces: "two words"'
         : "";
-      refuse(`${name} takes ${names.join(" and ")}${hint}`);
-    };
-    const clause = { words, expect, flags: parseFlags(flags, given) };
-    return { operation: definition.parse(clause), definition };
+      refuse(`${name} takes ${namesText(forms[0]!)}${hint}`);
+    }
+    const values = parseFlags(flags, given);
+    return { operation: definition.parse([first, second], values), definition };
   });
 }
 

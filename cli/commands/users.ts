@@ -10,40 +10,38 @@ import { printable } from "../../base/text.ts";
 import type { Keys } from "../../client/client.ts";
 import type { Access, Permission, User, Users } from "../../client/users.ts";
 import { lookUp } from "../arguments.ts";
-import { command, type Commands } from "../command.ts";
+import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect } from "../connection.ts";
 import { UsageError } from "../exit.ts";
 import { defined, type Flags, invalid, text, toggle } from "../flags.ts";
 import { readPassword } from "../identity.ts";
-import type { Actions, Invocation } from "../invocation.ts";
+import {
+  type Actions,
+  type ActionWords,
+  formsOf,
+  type Invocation,
+} from "../invocation.ts";
 import { KEYS_FLAGS, rangeOf } from "../selection.ts";
 import { note, table } from "../terminal.ts";
 
-/** An action that changes something. `names` are the arguments after the action; a missing one is empty. */
 type Action<F extends Flags> = (
   users: Users,
-  names: readonly [string, string],
+  names: ActionWords,
   cli: Invocation<F>,
 ) => Promise<void>;
 
-/** Runs the action that the first argument names. Without an action, calls `list` with all users and roles. */
-async function changeOrList<F extends Flags>(
-  cli: Invocation<F>,
-  actions: Actions<Action<F>>,
-  list: (all: Awaited<ReturnType<Users["list"]>>) => Promise<void>,
-): Promise<void> {
-  const [word = "list", name = "", second = ""] = cli.positionals;
-  const isList = word === "list" && cli.positionals.length <= 1;
-  const action = isList ? null : cli.action(actions);
-  if (word !== "grant" && word !== "revoke") {
-    cli.refuse(["key", ...Object.keys(KEYS_FLAGS)], "requires grant or revoke");
-  }
-  const { Users } = await import("../../client/users.ts");
-  await using client = await connect(cli);
-  const users = new Users(client);
-  await (action
-    ? action(users, [name, second], cli)
-    : list(await users.list()));
+/** The part of a command's definition that follows from its flags and actions. */
+function withUsers<F extends Flags>(flags: F, actions: Actions<Action<F>>) {
+  const run = async (cli: Invocation<F>) => {
+    const [action, names] = cli.action(actions);
+    if (!/^(grant|revoke)$/.test(cli.words[0] ?? "")) {
+      cli.refuse(["key", "prefix", "from", "to"], "requires grant or revoke");
+    }
+    const { Users } = await import("../../client/users.ts");
+    await using client = await connect(cli);
+    await action(new Users(client), names, cli);
+  };
+  return { ...formsOf(actions), flags, run };
 }
 
 // ------------------------------------------------------------------ roles
@@ -61,59 +59,52 @@ const ACCESSES: Readonly<Record<string, Access>> = {
   "read-write": "readWrite",
 };
 
-const ROLE_ACTIONS: Actions<Action<typeof ROLE_FLAGS>> = {
-  add: [["NAME"], (users, [name]) => users.addRole(name)],
-  del: [["NAME"], (users, [name]) => users.deleteRole(name)],
-  grant: [["NAME", "ACCESS"], (users, [name, word], cli) => {
-    const access = lookUp(ACCESSES, word);
-    if (!access) {
-      throw invalid("role grant", Object.keys(ACCESSES).join(", "), word);
-    }
-    const options = defined({ database: cli.flags.database });
-    return users.grantPermission(name, access, keysOf(cli), options);
-  }],
-  revoke: [["NAME"], (users, [name], cli) => {
-    const options = defined({ database: cli.flags.database });
-    return users.revokePermission(name, keysOf(cli), options);
-  }],
-};
-
-const role = command({
-  usage: [
-    "",
-    "add | del NAME",
-    "grant NAME read | write | read-write KEYS [--database DATABASE]",
-    "revoke NAME KEYS [--database DATABASE]",
-  ],
+export const role = command({
+  ...withUsers(ROLE_FLAGS, {
+    "[list]": (users, _, cli) => listRoles(users, cli),
+    "add NAME": (users, [name]) => users.addRole(name),
+    "del NAME": (users, [name]) => users.deleteRole(name),
+    "grant NAME ACCESS [--database DB] KEYS": (users, [name, word], cli) => {
+      const access = lookUp(ACCESSES, word);
+      if (!access) {
+        throw invalid("role grant", Object.keys(ACCESSES).join(", "), word);
+      }
+      const options = defined({ database: cli.flags.database });
+      return users.grantPermission(name, access, keysOf(cli), options);
+    },
+    "revoke NAME [--database DB] KEYS": (users, [name], cli) => {
+      const options = defined({ database: cli.flags.database });
+      return users.revokePermission(name, keysOf(cli), options);
+    },
+  }),
   about: "list and change roles, which allow access to keys",
   details: [
-    "KEYS is one of --key, --prefix, and --from with --to. --prefix '' allows all keys of the database.",
+    "ACCESS is read, write or read-write. KEYS is one of --key, --prefix, and --from with --to. --prefix '' allows all keys of the database.",
   ],
   examples: [
     "dkv role add orders",
     "dkv role grant orders read-write --prefix orders/",
     "dkv role",
   ],
-  actions: Object.keys(ROLE_ACTIONS),
-  flags: ROLE_FLAGS,
-  run: (cli) =>
-    changeOrList(cli, ROLE_ACTIONS, ({ roles }) => {
-      const json = roles.map(({ name, permissions }) => ({
-        name,
-        permissions: permissions.map((one) => ({
-          access: one.access === "readWrite" ? "read-write" : one.access,
-          keys: rangeText(one),
-          database: one.database,
-        })),
-      }));
-      const rows = json.flatMap(({ name, permissions }) =>
-        permissions.length === 0
-          ? [[name, "nothing", "", ""]]
-          : permissions.map((one) => [name, ...Object.values(one)])
-      );
-      return cli.print(json, table(["ROLE", "MAY", "KEYS", "DATABASE"], rows));
-    }),
 });
+
+async function listRoles(users: Users, cli: Invocation): Promise<void> {
+  const { roles } = await users.list();
+  const json = roles.map(({ name, permissions }) => ({
+    name,
+    permissions: permissions.map((one) => ({
+      access: one.access === "readWrite" ? "read-write" : one.access,
+      keys: rangeText(one),
+      database: one.database,
+    })),
+  }));
+  const rows = json.flatMap(({ name, permissions }) =>
+    permissions.length === 0
+      ? [[name, "nothing", "", ""]]
+      : permissions.map((one) => [name, ...Object.values(one)])
+  );
+  await cli.print(json, table(["ROLE", "MAY", "KEYS", "DATABASE"], rows));
+}
 
 /** The keys that the flags name: one of --key, --prefix, and --from with --to. */
 function keysOf(cli: Invocation<typeof ROLE_FLAGS>): Keys {
@@ -156,32 +147,17 @@ const USER_FLAGS = {
   ...CLIENT_FLAGS,
 };
 
-const USER_ACTIONS: Actions<Action<typeof USER_FLAGS>> = {
-  add: [["NAME"], async (users, [name], cli) => {
-    await addUser(users, { name, cli });
-    // Only for a hint: the command has succeeded.
-    const listed = await users.list(name).catch(() => null);
-    if (listed?.isAuthEnabled !== false) return;
-    note(
-      "dkv: Users and roles have no effect yet. Enable them with: dkv auth enable",
-    );
-  }],
-  password: [["NAME"], async (users, [name]) => {
-    await users.setPassword(name, await newPassword(name));
-  }],
-  del: [["NAME"], (users, [name]) => users.delete(name)],
-  grant: [["NAME", "ROLE"], (users, names) => users.grantRole(...names)],
-  revoke: [["NAME", "ROLE"], (users, names) => users.revokeRole(...names)],
-};
-
-const user = command({
-  usage: [
-    "",
-    "add NAME [--role ROLE] [--no-password] [--database DATABASE]",
-    "add NAME --deno-kv DATABASE [--read-only]",
-    "password | del NAME",
-    "grant | revoke NAME ROLE",
-  ],
+export const user = command({
+  ...withUsers(USER_FLAGS, {
+    "[list]": (users, _, cli) => listUsers(users, cli),
+    "add NAME [--role ROLE] [--no-password] [--database DATABASE]": add,
+    "add NAME --deno-kv DATABASE [--read-only]": add,
+    "password NAME": async (users, [name]) =>
+      users.setPassword(name, await newPassword(name)),
+    "del NAME": (users, [name]) => users.delete(name),
+    "grant NAME ROLE": (users, [name, role]) => users.grantRole(name, role),
+    "revoke NAME ROLE": (users, [name, role]) => users.revokeRole(name, role),
+  }),
   about: "list and change users",
   details: [
     "Passwords are read from the terminal, or from standard input. With --deno-kv, the user gets an access token instead, for DENO_KV_ACCESS_TOKEN. It is printed only once.",
@@ -192,18 +168,29 @@ const user = command({
     "dkv user add monitor --no-password",
     "dkv user",
   ],
-  actions: Object.keys(USER_ACTIONS),
-  flags: USER_FLAGS,
-  run: (cli) =>
-    changeOrList(cli, USER_ACTIONS, ({ users }) => {
-      const rows = users.map((user) => {
-        const { name, roles } = user;
-        return [name, loginOf(user), usedBy(user), roles.join(", ")];
-      });
-      const headings = ["USER", "LOGIN", "DATABASE", "ROLES"];
-      return cli.print(users, table(headings, rows));
-    }),
 });
+
+async function listUsers(all: Users, cli: Invocation): Promise<void> {
+  const { users } = await all.list();
+  const rows = users.map((user) => {
+    return [user.name, loginOf(user), usedBy(user), user.roles.join(", ")];
+  });
+  await cli.print(users, table(["USER", "LOGIN", "DATABASE", "ROLES"], rows));
+}
+
+async function add(
+  users: Users,
+  [name]: ActionWords,
+  cli: Invocation<typeof USER_FLAGS>,
+): Promise<void> {
+  await addUser(users, { name, cli });
+  // Only for a hint: the command has succeeded.
+  const listed = await users.list(name).catch(() => null);
+  if (listed?.isAuthEnabled !== false) return;
+  note(
+    "dkv: Users and roles have no effect yet. Enable them with: dkv auth enable",
+  );
+}
 
 async function addUser(
   users: Users,
@@ -259,27 +246,20 @@ function usedBy({ database, denoKvDatabase, isReadOnly }: User): string {
 
 // ------------------------------------------------------------------ authentication
 
-const AUTH_ACTIONS: Actions<Action<typeof CLIENT_FLAGS>> = {
-  enable: [[], (users) => users.enableAuth()],
-  disable: [[], (users) => users.disableAuth()],
-};
-
-const auth = command({
-  usage: ["", "enable | disable"],
+export const auth = command({
+  ...withUsers(CLIENT_FLAGS, {
+    "[list]": async (users, _, cli) => {
+      const { isAuthEnabled } = await users.list();
+      const state = isAuthEnabled ? "enabled" : "disabled";
+      await cli.print({ isAuthEnabled }, `Authentication is ${state}`);
+    },
+    "enable": (users) => users.enableAuth(),
+    "disable": (users) => users.disableAuth(),
+  }),
   about: "turn authentication on or off",
   details: [
     "With authentication, users may only do what their roles allow. Without it, everyone may do everything.",
     "In a new cluster with certificates, authentication is enabled from the start. enable also adds the user root with all permissions.",
   ],
   examples: ["dkv auth"],
-  actions: Object.keys(AUTH_ACTIONS),
-  flags: CLIENT_FLAGS,
-  run: (cli) =>
-    changeOrList(cli, AUTH_ACTIONS, ({ isAuthEnabled }) => {
-      const state = isAuthEnabled ? "enabled" : "disabled";
-      return cli.print({ isAuthEnabled }, `Authentication is ${state}`);
-    }),
 });
-
-/** In the order of the help. */
-export const USER_COMMANDS: Commands = { role, user, auth };

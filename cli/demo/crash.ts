@@ -32,9 +32,7 @@ type Writes = Map<string, { value: string; revision: number; timeMs: number }>;
 /** Checks that no acknowledged write is lost, on any node or in a watch. */
 export async function crash(cluster: DemoCluster): Promise<void> {
   const leading = await cluster.leader();
-  const killed = cluster.at(
-    cluster.nodes.findIndex(({ id }) => id === leading),
-  );
+  const killed = cluster.nodes.find(({ id }) => id === leading)!;
   const others = cluster.nodes.filter((node) => node !== killed);
   printStep(`Kill the leader, ${killed.id}, while ${WRITERS} clients write`);
   const addresses = [killed, ...others].map(({ address }) => address);
@@ -129,10 +127,8 @@ async function hasAll(
 
 /** Checks that the watch has received every acknowledged write once, in order. */
 async function checkWatch(watch: Watch, writes: Writes): Promise<void> {
-  const last = writes.values().reduce(
-    (max, one) => Math.max(max, one.revision),
-    0,
-  );
+  const revisions = writes.values().map(({ revision }) => revision);
+  const last = revisions.reduce((max, one) => Math.max(max, one), 0);
   const seen = new Set<string>();
   let [before, missing, isOrdered] = [0, writes.size, true];
   for await (const { key, revision } of watch) {

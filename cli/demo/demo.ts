@@ -5,7 +5,6 @@
  * @module
  */
 
-import { bold, dim, green, red } from "@std/fmt/colors";
 import { type Config, readConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { parseAddresses } from "../../client/addresses.ts";
@@ -24,10 +23,11 @@ import {
   onStop,
   runInForeground,
 } from "../launch/launcher.ts";
-import { readVariable } from "../terminal.ts";
+import { bold, dim, green, readVariable, red } from "../terminal.ts";
 import { DemoCluster } from "./cluster.ts";
 import { crash } from "./crash.ts";
 import {
+  print,
   printNote,
   printTable,
   seconds,
@@ -86,9 +86,8 @@ async function runningNodes({ cluster, nodes }: Config): Promise<string[]> {
       if (!await acceptsConnections(address)) return [];
       await using client = await connect(address, { timeoutMs: 1000 });
       const status = await client.status();
-      return status.cluster === cluster && status.leader !== ""
-        ? [address]
-        : [];
+      const isUsable = status.cluster === cluster && status.leader !== "";
+      return isUsable ? [address] : [];
     }).map((probe) => probe.catch(() => [])),
   );
   return found.flat();
@@ -115,12 +114,9 @@ async function run(places: Places): Promise<number> {
     printFailure("interrupted; everything was deleted");
     return EXIT.interrupted;
   }
-  const summary = bold(
-    `${green("✓")} ${stepCount} steps, all results verified`,
-  );
-  console.log(
-    `\n${summary} ${dim(`in ${seconds(performance.now() - startedMs)}`)}\n`,
-  );
+  const summary = `${stepCount} steps, all results verified`;
+  const took = dim(`in ${seconds(performance.now() - startedMs)}`);
+  print(`\n${bold(`${green("✓")} ${summary}`)} ${took}\n`);
   return EXIT.done;
 }
 
@@ -129,8 +125,7 @@ async function runSteps(
   { own, running, path }: Places,
 ): Promise<void> {
   const isPrivate = running.length === 0;
-  const title = (rest: string) =>
-    console.log(`\n${bold("dkv demo")} ${dim(rest)}\n`);
+  const title = (rest: string) => print(`\n${bold("dkv demo")} ${dim(rest)}\n`);
   if (isPrivate) {
     title("on three nodes, each a process with its own data directory");
     await cluster.start(own);
@@ -139,12 +134,9 @@ async function runSteps(
     title(path ? `on the running cluster of ${path}` : "on a running cluster");
   }
   const leader = await cluster.leader();
-  printTable(
-    ["NODE", "ADDRESS", ""],
-    cluster.nodes.map((
-      { id, address },
-    ) => [id, address, id === leader ? "leader" : ""]),
-  );
+  const rows = cluster.nodes
+    .map(({ id, address }) => [id, address, id === leader ? "leader" : ""]);
+  printTable(["NODE", "ADDRESS", ""], rows);
   if (!isPrivate) {
     printNote(
       `all keys start with ${cluster.prefix} and are deleted at the end;`,
@@ -163,5 +155,5 @@ async function runSteps(
 }
 
 function printFailure(text: string): void {
-  console.log(`\n   ${red("✗")} ${text}`);
+  print(`\n   ${red("✗")} ${text}`);
 }

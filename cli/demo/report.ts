@@ -25,7 +25,7 @@ const BARS_MAX = 72;
 /** The number of steps so far. */
 export let stepCount = 0;
 
-function print(text: string): void {
+export function print(text: string): void {
   console.log(forTerminal(text));
 }
 

@@ -122,17 +122,11 @@ export async function compete(cluster: DemoCluster): Promise<MadeChange> {
     book("ann", cluster.at(0)),
     book("bob", cluster.at(2)),
   ]);
-  printTable(
-    ["CLIENT", "NODE", "SEAT", "DETAILS"],
-    tries.map(({ row }) => row),
-  );
+  const rows = tries.map(({ row }) => row);
+  printTable(["CLIENT", "NODE", "SEAT", "DETAILS"], rows);
   const winners = tries.filter(({ succeeded }) => succeeded);
-  const { length } = winners;
-  verify(
-    length === 1,
-    "exactly one client has booked the seat",
-    `${length} have`,
-  );
+  const claim = "exactly one client has booked the seat";
+  verify(winners.length === 1, claim, `${winners.length} have`);
   const { name, revision } = winners[0]!;
   const found = await cluster.onAll((client) => client.get(key));
   verify(
@@ -153,9 +147,8 @@ export async function checkWatch(
   printStep(`Print what a watch on ${id} has received since the start`);
   const seen: MadeChange[] = [];
   for await (const { revision, key, entry } of watch) {
-    if (seen.push({ revision, key, value: entry?.text() }) === made.length) {
-      break;
-    }
+    seen.push({ revision, key, value: entry?.text() });
+    if (seen.length === made.length) break;
   }
   const rowOf = ({ revision, key, value }: MadeChange) => [
     `${revision}`,

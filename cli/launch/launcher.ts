@@ -20,6 +20,7 @@ import {
 } from "../../base/tls/certificate_files.ts";
 import { MIB } from "../../base/limits.ts";
 import { memoryLimitOf } from "../../base/memory.ts";
+import manifest from "../../deno.json" with { type: "json" };
 import { variableOf } from "../flags.ts";
 import {
   certificatesBeside,
@@ -36,26 +37,9 @@ import {
 } from "./node_flags.ts";
 import { NODE_FLAGS } from "./node_options.ts";
 
-/**
- * The environment variables that a node may read: the variables that grpc-js reads when it is imported and
- * when it connects. `deno.json` repeats the list for other programs.
- */
-export const READABLE_VARIABLES: readonly string[] = [
-  "GRPC_NODE_VERBOSITY",
-  "GRPC_VERBOSITY",
-  "GRPC_NODE_TRACE",
-  "GRPC_TRACE",
-  "GRPC_SSL_CIPHER_SUITES",
-  "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH",
-  "GRPC_NODE_USE_ALTERNATIVE_RESOLVER",
-  "GRPC_NODE_DEBUG_SEND_ERROR_DETAILS",
-  "GRPC_EXPERIMENTAL_ENABLE_OUTLIER_DETECTION",
-  "grpc_proxy",
-  "https_proxy",
-  "http_proxy",
-  "no_grpc_proxy",
-  "no_proxy",
-];
+/** The environment variables that a node may read: grpc-js reads them when it is imported and when it connects. */
+export const READABLE_VARIABLES: readonly string[] = manifest.permissions.dkv
+  .env.filter((name) => /^GRPC_|_proxy$/.test(name));
 
 /** A node prints this, followed by its address, as soon as it accepts clients. */
 export const LISTENING = "listening on";
@@ -134,11 +118,7 @@ export function nodeArgs(spec: NodeSpec): string[] {
   if (Deno.build.standalone) return command;
   const { flags, main } = programOf(spec.checkout);
   return [
-    "run",
-    "--quiet",
-    "--no-prompt",
-    ...flags,
-    "--cached-only",
+    ...["run", "--quiet", "--no-prompt", ...flags, "--cached-only"],
     `--v8-flags=${NODE_V8_FLAGS}${heapFlag(spec.config)}`,
     ...nodeFlags(spec),
     spec.program ?? main,
@@ -171,11 +151,12 @@ export class Subprocess implements AsyncDisposable {
   /** Resolves when the process has exited and all its output was read. Never rejects. */
   readonly exited: Promise<Exit>;
   readonly #child: Deno.ChildProcess;
-  /** The newest `LINES_MAX` lines. */
-  readonly #lines: string[] = [];
+  /** The newest `LINES_MAX` lines of its output. */
+  readonly lines: string[] = [];
   /** Called with each new line, and with null after the last one. */
   readonly #followers = new Set<(line: string | null) => void>();
-  #exit: Exit | null = null;
+  /** Null while the process is running. */
+  exit: Exit | null = null;
 
   constructor(
     command: string,
@@ -192,19 +173,9 @@ export class Subprocess implements AsyncDisposable {
     this.exited = this.#run();
   }
 
-  /** Null while the process is running. */
-  get exit(): Exit | null {
-    return this.#exit;
-  }
-
-  /** The newest lines of its output. */
-  get lines(): readonly string[] {
-    return this.#lines;
-  }
-
   /** The newest lines as one text. */
   get output(): string {
-    return this.#lines.map((line) => `${line}\n`).join("");
+    return this.lines.map((line) => `${line}\n`).join("");
   }
 
   /** Calls `follower` with each line from now on, and with null when the process has exited. */
@@ -214,7 +185,7 @@ export class Subprocess implements AsyncDisposable {
 
   /** Sends a signal, unless the process has exited. */
   kill(signal: Deno.Signal): void {
-    if (this.#exit === null) signalTo(this.#child, signal);
+    if (this.exit === null) signalTo(this.#child, signal);
   }
 
   /**
@@ -224,7 +195,7 @@ export class Subprocess implements AsyncDisposable {
    * expires.
    */
   async waitForLine(text: string, timeoutMs = START_MS_MAX): Promise<string> {
-    const found = this.#lines.find((line) => line.includes(text));
+    const found = this.lines.find((line) => line.includes(text));
     if (found !== undefined) return found;
     const { promise, resolve } = Promise.withResolvers<string | null>();
     const follower = (line: string | null) => {
@@ -232,15 +203,15 @@ export class Subprocess implements AsyncDisposable {
     };
     const timer = setTimeout(() => resolve(null), timeoutMs);
     this.#followers.add(follower);
-    if (this.#exit !== null) resolve(null);
+    if (this.exit !== null) resolve(null);
     const line = await promise;
     clearTimeout(timer);
     this.#followers.delete(follower);
     if (line !== null) return line;
-    const why = this.#exit === null
+    const why = this.exit === null
       ? `within ${timeoutMs} ms`
-      : `before it ended with ${exitText(this.#exit)}`;
-    const last = this.#lines.slice(-20).join("\n");
+      : `before it ended with ${exitText(this.exit)}`;
+    const last = this.lines.slice(-20).join("\n");
     throw new DkvError(
       "UNREACHABLE",
       `${this.id} did not print "${text}" ${why}:\n${last}`,
@@ -269,9 +240,9 @@ export class Subprocess implements AsyncDisposable {
       this.#read(this.#child.stdout),
       this.#read(this.#child.stderr),
     ]);
-    this.#exit = { code: status.code, signal: status.signal };
+    this.exit = { code: status.code, signal: status.signal };
     for (const follower of this.#followers) follower(null);
-    return this.#exit;
+    return this.exit;
   }
 
   async #read(stream: ReadableStream<Uint8Array<ArrayBuffer>>): Promise<void> {
@@ -286,8 +257,8 @@ export class Subprocess implements AsyncDisposable {
 
   #line(text: string): void {
     const line = text.replace(/\r$/, "").slice(0, LINE_CHARACTERS_MAX);
-    this.#lines.push(line);
-    if (this.#lines.length > LINES_MAX) this.#lines.shift();
+    this.lines.push(line);
+    if (this.lines.length > LINES_MAX) this.lines.shift();
     for (const follower of this.#followers) follower(line);
   }
 }
@@ -313,7 +284,8 @@ export class NodeProcess extends Subprocess {
 /** Starts, kills and restarts the nodes of a cluster on this machine. */
 export class ClusterLauncher {
   readonly #specOf: (id: string) => NodeSpec;
-  readonly #processes = new Map<string, NodeProcess>();
+  /** The latest process of each node, which may have exited. */
+  readonly processes = new Map<string, NodeProcess>();
   #isStopped = false;
 
   /** @param specOf Called at each start of a node. */
@@ -321,14 +293,9 @@ export class ClusterLauncher {
     this.#specOf = specOf;
   }
 
-  /** The latest process of each node, which may have exited. */
-  get processes(): ReadonlyMap<string, NodeProcess> {
-    return this.#processes;
-  }
-
   /** The latest process of a node that has been started. */
   node(id: string): NodeProcess {
-    const node = this.#processes.get(id);
+    const node = this.processes.get(id);
     assert(node !== undefined, `No node ${id}`);
     return node;
   }
@@ -343,10 +310,10 @@ export class ClusterLauncher {
     if (this.#isStopped) {
       throw new DkvError("CANCELLED", "The cluster has ended");
     }
-    assert(this.#processes.get(id)?.exit !== null, `${id} is still running`);
+    assert(this.processes.get(id)?.exit !== null, `${id} is still running`);
     const spec = this.#specOf(id);
     const extraArgs = [...spec.extraArgs ?? [], ...moreArgs];
-    this.#processes.set(id, new NodeProcess({ ...spec, extraArgs }));
+    this.processes.set(id, new NodeProcess({ ...spec, extraArgs }));
     return this.node(id);
   }
 
@@ -365,7 +332,7 @@ export class ClusterLauncher {
   async stopAll(timeoutMs?: number): Promise<void> {
     this.#isStopped = true;
     await Promise.all(
-      this.#processes.values().map((one) => one.stop(timeoutMs)),
+      this.processes.values().map((one) => one.stop(timeoutMs)),
     );
   }
 }
@@ -397,8 +364,7 @@ export async function runInForeground(
 
 /** Calls `stop` for each SIGINT (Ctrl-C), SIGTERM and SIGHUP. */
 export function onStop(stop: (signal: Deno.Signal) => void): void {
-  const signals: Deno.Signal[] = ["SIGINT", "SIGTERM", "SIGHUP"];
-  for (const signal of signals) {
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
     Deno.addSignalListener(signal, () => stop(signal));
   }
 }

@@ -13,12 +13,7 @@
 
 import { existsSync } from "node:fs";
 import { joinHostPort, PORT_MAX, splitHostPort } from "../../base/host_port.ts";
-import {
-  type Config,
-  type NodeConfig,
-  readConfig,
-  readConfigJson,
-} from "../../base/config.ts";
+import { type Config, readConfig, readConfigJson } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { writeJson } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -41,14 +36,15 @@ export function localConfig(
   { data, count, isFree }: LocalClusterOptions,
 ): Config {
   const path = `${data}/nodes.json`;
-  const saved = existsSync(path) ? readConfig(path).nodes : [];
+  const saved = existsSync(path) ? fileOf(readConfig(path)).nodes : [];
   if (count === null && saved.length === 0) return config;
-  const isAdded = ({ id }: NodeConfig) =>
-    config.nodes.every((node) => node.id !== id);
-  const known = [...config.nodes, ...saved.filter(isAdded)];
+  const file = fileOf(config);
+  const isAdded = ({ id }: Entry) => file.nodes.every((one) => one.id !== id);
+  const known = [...file.nodes, ...saved.filter(isAdded)];
   const wanted = count ?? saved.length;
   checkCount(wanted, { known, data });
-  const ports = new Set(known.flatMap(({ port, http }) => [port, http?.port]));
+  const used = known.flatMap(({ address, http }) => [address, http ?? address]);
+  const ports = new Set(used.map((address) => splitHostPort(address).port));
   const nextAfter = (address: string) => {
     let { host, port } = splitHostPort(address);
     while (ports.has(port) || !isFree(port)) {
@@ -57,25 +53,22 @@ export function localConfig(
     ports.add(port);
     return joinHostPort({ host, port });
   };
-  const nodes = known.slice(0, wanted).map(entryOf);
+  const nodes = known.slice(0, wanted);
   for (let number = nodes.length + 1; nodes.length < wanted; number++) {
     const id = `node${number}`;
     if (nodes.some((node) => node.id === id)) continue;
     const { address, http, zone } = nodes.at(-1)!;
-    const addresses = {
-      address: nextAfter(address),
-      http: http && nextAfter(http),
-    };
-    nodes.push({ id, ...addresses, zone });
+    const next = { address: nextAfter(address), http: http && nextAfter(http) };
+    nodes.push({ id, ...next, zone });
   }
-  writeJson(path, { ...readConfigJson(config.path) as object, nodes });
+  writeJson(path, { ...file, nodes });
   return readConfig(path);
 }
 
 /** Nodes without their data would be missing in the majority. */
 function checkCount(
   count: number,
-  { known, data }: { known: readonly NodeConfig[]; data: string },
+  { known, data }: { known: readonly Entry[]; data: string },
 ): void {
   const { nodesMax } = LIMITS;
   if (count < 1 || count > nodesMax) {
@@ -91,19 +84,15 @@ function checkCount(
 }
 
 /** A node as the configuration file lists it. */
-function entryOf(
-  node: NodeConfig,
-): { id: string; address: string; [optional: string]: string | undefined } {
-  const { id, address, listen, http, listenHttp, zone } = node;
-  return {
-    id,
-    address,
-    http: http?.address,
-    zone: zone ?? undefined,
-    ...listen.address !== address && { listen: listen.address },
-    ...listenHttp?.address !== http?.address &&
-      { listenHttp: listenHttp?.address },
-  };
+type Entry = {
+  id: string;
+  address: string;
+  [name: string]: string | undefined;
+};
+
+/** The contents of a file that has been checked. */
+function fileOf({ path }: Config) {
+  return readConfigJson(path) as { nodes: Entry[] };
 }
 
 function refuse(text: string): never {

@@ -5,7 +5,10 @@
  * @module
  */
 
-import { invalid, nonEmpty, text, toggle, valued } from "../flags.ts";
+import { choice, invalid, nonEmpty, text, toggle, valued } from "../flags.ts";
+
+const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
+const LOG_FORMATS = ["text", "json"] as const;
 
 /** The flags that describe the cluster. */
 export const CLUSTER_FLAGS = {
@@ -55,20 +58,12 @@ export const NODE_FLAGS = {
   "tls-ca": text("FILE", "the trusted CAs, instead of --certs"),
   "tls-cert": text("FILE", "the node's certificate and its intermediate CAs"),
   "tls-key": text("FILE", "the node's private key"),
-  "log-level": valued(
+  "log-level": choice(
     "LEVEL",
     "debug, info, warn or error; default info",
-    (text, name) => {
-      const levels = ["debug", "info", "warn", "error"] as const;
-      const level = levels.find((level) => level === text);
-      if (level !== undefined) return level;
-      throw invalid(name, levels.join(", "), text);
-    },
+    LOG_LEVELS,
   ),
-  "log-format": valued("FORMAT", "text or json; default text", (text, name) => {
-    if (text === "text" || text === "json") return text;
-    throw invalid(name, "text or json", text);
-  }),
+  "log-format": choice("FORMAT", "text or json; default text", LOG_FORMATS),
 };
 
 function itemsOf(text: string, name: string): string[] {

@@ -292,7 +292,8 @@ function watches(count: number): Workload {
         sentMs.set(key, performance.now());
         return system.put(key, VALUE);
       }, { perSecond: WATCHED_PER_SECOND, forMs: ms });
-      await eventually("all changes", () => delays.count >= sent.count * count);
+      const all = sent.count * count;
+      await eventually("all changes", () => delays.sample().count >= all);
     }
     return delays.sample();
   };

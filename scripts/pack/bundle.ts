@@ -12,6 +12,7 @@ import * as esbuild from "esbuild";
 import typescript from "typescript";
 import { assert } from "../../base/errors.ts";
 import { CLIENT_ENTRIES } from "../client_entries.ts";
+import config from "./deno.json" with { type: "json" };
 import { webBundle } from "./web_bundle.ts";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
@@ -39,11 +40,10 @@ const PROGRAMS: readonly string[] = [
   "service/bcrypt_worker.ts",
 ];
 /** The replacements of the packages `@std/…`. */
-const LINKS: Readonly<Record<string, string>> = {
-  "@std/cli/parse-args": `${ROOT}scripts/links/std_cli/parse_args.ts`,
-  "@std/fmt/bytes": `${ROOT}scripts/links/std_fmt/bytes.ts`,
-  "@std/fmt/colors": `${ROOT}scripts/links/std_fmt/colors.ts`,
-};
+const LINKS = Object.fromEntries(
+  Object.entries(config.imports).filter(([name]) => name.startsWith("@std/"))
+    .map(([name, path]) => [name, `${ROOT}scripts/pack/${path}`]),
+);
 
 const OPTIONS = {
   absWorkingDir: ROOT,
@@ -203,7 +203,7 @@ async function bundleBin(dir: string): Promise<void> {
     supported: { "dynamic-import": false },
     banner: { js: '(function (require, PACKAGE_ROOT) { "use strict";' },
     footer: { js: "})" },
-    alias: { ...LINKS },
+    alias: LINKS,
     define: {
       ...LIBRARY_OPTIONS.define,
       "Deno": "denoOnNode",
@@ -232,7 +232,7 @@ async function bundleDkv(dir: string): Promise<void> {
     target: DENO_TARGET,
     // The console's libraries are imported as text.
     supported: { "import-attributes": true },
-    alias: { ...LINKS },
+    alias: LINKS,
     plugins: [IMPORT_SHARED],
     write: false,
   });

@@ -5,11 +5,11 @@
  */
 
 import type { Steps } from "../../base/scheduler.ts";
+import type { Compare } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
 import type { Footprint, Selection } from "../footprint.ts";
 import type { Work } from "../pace.ts";
 import type { StoreParts } from "../parts.ts";
-import type { Query } from "../query.ts";
 import type { ErrorResult, OperationResult, Result } from "../result.ts";
 import type { LogPosition } from "../sessions.ts";
 
@@ -45,6 +45,13 @@ export interface OperationDefinition<Request> extends Definition<Request> {
   ): Work<ErrorResult | Change>;
   /** Runs the operation in steps and without a log entry. Only operations that never write have it. */
   query?(request: Request, query: Query): Steps<OperationResult>;
+}
+
+/** Reads at one revision, and pauses after each step. */
+export interface Query {
+  readonly revision: number;
+  isTrue(compare: Compare): Steps<boolean>;
+  select(selection: Selection): Steps<Selected>;
 }
 
 /** A change that is a command of its own in the log. */

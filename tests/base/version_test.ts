@@ -4,11 +4,10 @@ import { needs, ROOT } from "../harness/needs.ts";
 
 needs(
   ["read"],
-  "version: the manifests and the changelog name the release",
+  "version: the examples and the changelog name the release",
   () => {
     const check = (path: string, text: string) =>
       assertStringIncludes(Deno.readTextFileSync(ROOT + path), text, path);
-    check("deno.json", `"version": "${RELEASE}"`);
     check("CHANGELOG.md", `\n## ${RELEASE}\n`);
     for (const { name, isDirectory } of Deno.readDirSync(`${ROOT}examples`)) {
       if (isDirectory) {

@@ -2,13 +2,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { setColorEnabled } from "@std/fmt/colors";
-import {
-  bold,
-  Output,
-  ProgressBar,
-  type ProgressBarOptions,
-  table,
-} from "../../cli/terminal.ts";
+import { bold, Output, ProgressBar, table } from "../../cli/terminal.ts";
 import { formatDuration, printable, shortened } from "../../base/text.ts";
 
 Deno.test("terminal: control characters are escaped", () => {
@@ -84,19 +78,25 @@ Deno.test("terminal: tables and durations", () => {
   setColorEnabled(true);
 });
 
-/** A manual clock, and a screen that records everything drawn on it. */
-class FakeScreen {
+/** Until it is disposed of: a manual clock, and a terminal that records everything drawn on it. */
+class FakeScreen implements Disposable {
   nowMs = 5000;
   readonly drawn: string[] = [];
-  readonly options: ProgressBarOptions = {
-    now: () => this.nowMs,
-    screen: {
-      writeSync: (bytes) => {
-        this.drawn.push(new TextDecoder().decode(bytes));
-        return bytes.length;
-      },
-    },
-  };
+
+  constructor() {
+    performance.now = () => this.nowMs;
+    Deno.stderr.isTerminal = () => true;
+    Deno.stderr.writeSync = (bytes) => {
+      this.drawn.push(new TextDecoder().decode(bytes));
+      return bytes.length;
+    };
+  }
+
+  [Symbol.dispose](): void {
+    Reflect.deleteProperty(performance, "now");
+    Reflect.deleteProperty(Deno.stderr, "isTerminal");
+    Reflect.deleteProperty(Deno.stderr, "writeSync");
+  }
 
   /** The visible line. */
   get line(): string {
@@ -107,8 +107,8 @@ class FakeScreen {
 }
 
 Deno.test("terminal: the progress bar shows percentage, rate and time left", () => {
-  const screen = new FakeScreen();
-  const bar = new ProgressBar("importing", screen.options);
+  using screen = new FakeScreen();
+  const bar = new ProgressBar("importing");
   bar.update(0, 0);
   const blocks = (full: number) =>
     `[${"█".repeat(full)}${"─".repeat(24 - full)}]`;
@@ -135,14 +135,15 @@ Deno.test("terminal: the progress bar shows percentage, rate and time left", () 
 });
 
 Deno.test("terminal: no bar if the total is unknown, nothing at all without a terminal", () => {
-  const screen = new FakeScreen();
-  const bar = new ProgressBar("importing", screen.options);
+  using screen = new FakeScreen();
+  const bar = new ProgressBar("importing");
   bar.update(0, null);
   screen.nowMs += 2000;
   bar.update(1000, null);
   assertEquals(screen.line, "importing  1,000 records  500/s");
   const { length } = screen.drawn;
-  const nowhere = new ProgressBar("", { ...screen.options, screen: null });
+  Deno.stderr.isTerminal = () => false;
+  const nowhere = new ProgressBar("");
   nowhere.update(1, 0.5);
   screen.nowMs += 1000;
   assertEquals(nowhere.end(), 1);

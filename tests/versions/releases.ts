@@ -25,5 +25,10 @@ export function writeNextRelease(directory: string): void {
     `$1 ${CLUSTER_VERSION_MAX + 1}`,
   );
   assertNotEquals(raised, source);
-  Deno.writeTextFileSync(path, raised.replace(`"${RELEASE}"`, '"99.0.0"'));
+  Deno.writeTextFileSync(path, raised);
+  const manifest = Deno.readTextFileSync(`${ROOT}deno.json`);
+  Deno.writeTextFileSync(
+    `${directory}/deno.json`,
+    manifest.replace(`"${RELEASE}"`, '"99.0.0"'),
+  );
 }
