@@ -110,7 +110,8 @@ export function fits(words: readonly string[], names: readonly string[]) {
 
 /** `KEY and an optional NUMBER`. */
 export function namesText(names: readonly string[]): string {
-  return listed(names).replace(/\[(.*?)]/g, "an optional $1") || "no arguments";
+  const text = listed(names).replace(/\[(.*?)]+/g, "an optional $1");
+  return text || "no arguments";
 }
 
 /** @throws {UsageError} if the value of a flag is invalid. */

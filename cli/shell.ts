@@ -99,7 +99,7 @@ function openPrompt(cli: Invocation, commands: Commands) {
     prompt: `${targetOf(cli).addresses[0]}${database ? `/${database}` : ""}> `,
     history: path && readIfExists(path)?.text.match(/.+/g)?.reverse() || [],
     historySize: HISTORY_LINES_MAX,
-    // In Deno 2.9.3, `node:readline/promises` throws when it completes a quoted word.
+    // In Deno 2.9.3, `node:readline/promises` throws when it completes a quoted word: see findings/.
     completer: callbackify((line: string) => complete(line, { cli, commands })),
   });
   lines.on("history", (history: string[]) => {

@@ -46,7 +46,7 @@ type Cli = Invocation<typeof FLAGS>;
 type Action = (client: Client, name: string, cli: Cli) => Promise<unknown>;
 
 const ACTIONS: Actions<Action> = {
-  "[list] [NAME]": list,
+  "[list [NAME]]": list,
   "create NAME [--shards N] [--replicas N] [--max-bytes N] …": create,
   "quota NAME [--max-bytes N] …": async ({ databases }, name, cli) => {
     const changed = quotaOf(cli);

@@ -43,7 +43,7 @@ type Cli = Invocation<typeof FLAGS>;
 type Action = (cli: Cli, queue: Queue, word: string) => Promise<number | void>;
 
 const ACTIONS: Actions<Action> = {
-  "[list] [NAME]": listMessages,
+  "[list [NAME]]": listMessages,
   "show NAME ID": show,
   "add NAME VALUE": async (cli, queue, value) => {
     const id = await queue.enqueue(value);

@@ -130,7 +130,11 @@ async function databases(dkv: CommandLine): Promise<void> {
   await dkv.prints("put a 1 --database orders", "revision 2, version 1\n");
   await dkv.exits("database create orders", 4, /orders.*\(DATABASE_EXISTS\)/);
   await dkv.exits("get a --database order", 4, /order.*DATABASE_NOT_FOUND/);
-  await dkv.exits("database remove a", 2, /takes list, create, .* not remove/);
+  await dkv.exits(
+    "database remove a",
+    2,
+    /takes .* create NAME, .* not remove/,
+  );
   await dkv.exits("database create", 2, /database create takes NAME/);
   const orders = dkv.with({ env: { DKV_DATABASE: "orders" } });
   await orders.prints("get a", "1");

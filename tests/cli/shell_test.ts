@@ -27,6 +27,10 @@ terminalTest("cli: the shell", async () => {
   await shell.type("\x1b[A\r", answer("version 1"));
   await checkWords(shell);
   await checkInterruptions(shell, cluster);
+  await cluster.stop("node1");
+  await shell.type("get old\r", answer("dkv: "));
+  await cluster.restart("node1");
+  await shell.type("get old\r", answer("\n1\r"));
   await shell.type("user add ann\r", /password of ann: /);
   const typed = await shell.type("hunter2\r", answer("no effect yet"));
   assert(!typed.includes("hunter2"), typed);
