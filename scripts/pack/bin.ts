@@ -70,7 +70,20 @@ function runsOnNode(args: readonly string[]): boolean {
     (DKV_USER !== undefined || has(/^-+user|dkv:.*@/i));
   const mayUseDefaultCas = has(/^-+certs|dkvs:/i) || DKV_CERT && !DKV_CA;
   return Object.hasOwn(KEY_COMMANDS, args[0] ?? "") && !mayAsk &&
-    !mayUseDefaultCas && !has(/^-$|^-+file|denokv\//);
+    !mayUseDefaultCas && !has(/^-$|^-+file|denokv\//) && canReadCertificates();
+}
+
+/** Node reports errors of the file system in other words than Deno. */
+function canReadCertificates(): boolean {
+  const { DKV_CA, DKV_CERT, DKV_KEY } = process.env;
+  try {
+    for (const path of [DKV_CA, DKV_CERT, DKV_KEY]) {
+      if (path) readFileSync(path);
+    }
+    return true;
+  } catch {
+    return false;
+  }
 }
 
 async function runOnDeno(args: readonly string[]): Promise<void> {
