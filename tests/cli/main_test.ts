@@ -44,7 +44,7 @@ const WRONG_USAGE: Readonly<Record<string, RegExp>> = {
   "lease": /lease takes grant TIME/,
   "member replace a b c:1 d":
     /replace takes ID and an optional HOST:PORT, or ID/,
-  "member add a b": /HOST:PORT/,
+  "member add a b": /has no port/,
   "queue drop mail": /queue drop takes NAME and ID/,
   "queue drop mail 1 --all": /queue drop takes NAME and ID/,
   "queue list --all": /--all requires cancel/,
