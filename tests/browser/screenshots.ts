@@ -159,7 +159,10 @@ async function visitPages(
               path: `${allDir}/${name}-${viewport.width}.png`,
               fullPage: true,
             }
-            : { path: `${ROOT}docs/console-${page}.png` },
+            : {
+              path: `${ROOT}docs/console-${page}.png`,
+              fullPage: page === "history",
+            },
         );
       }
     }
