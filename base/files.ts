@@ -7,7 +7,6 @@
 import { Buffer } from "node:buffer";
 import { statSync } from "node:fs";
 import { dirname } from "node:path";
-import type { ZodType } from "zod";
 import { DkvError } from "./errors.ts";
 
 /** Creates a file that only this user may read. */
@@ -33,11 +32,18 @@ export function readJson(path: string): unknown {
   }
 }
 
+/** A schema of zod. The npm package's command imports this module, and is built without zod. */
+interface Schema<T> {
+  safeParse(json: unknown):
+    | { success: true; data: T }
+    | { success: false; error: { issues: { path: PropertyKey[] }[] } };
+}
+
 /** @throws {DkvError} DATA_CORRUPT if the contents of a file don't have this shape */
-export function checked<T>(path: string, json: unknown, schema: ZodType<T>): T {
-  const { data, error } = schema.safeParse(json);
-  if (error === undefined) return data;
-  const field = error.issues[0]!.path.join(".") || "content";
+export function checked<T>(path: string, json: unknown, schema: Schema<T>): T {
+  const result = schema.safeParse(json);
+  if (result.success) return result.data;
+  const field = result.error.issues[0]!.path.join(".") || "content";
   throw damaged(path, `its ${field} is missing or invalid`);
 }
 

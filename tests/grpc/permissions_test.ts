@@ -37,6 +37,8 @@ const FOR_USERS: readonly string[] = [
   "kvstore.v1.KeyValue.Grant",
   "kvstore.v1.KeyValue.TimeToLive",
   "kvstore.v1.Databases.ListDatabases",
+  // It leaves out the keys that the user may not read.
+  "kvstore.v1.Cluster.Top",
   "etcdserverpb.Cluster.MemberList",
   "etcdserverpb.Maintenance.Alarm",
   "etcdserverpb.Lease.LeaseGrant",
@@ -197,7 +199,7 @@ clusterTest(
     assertEquals(sorted(allowed["unauthenticated"]), sorted(PUBLIC));
     assertEquals(sorted(allowed["user"]), sorted([...PUBLIC, ...FOR_USERS]));
     const elsewhere = sorted(allowed["user elsewhere"]);
-    const lists = FOR_USERS.filter((name) => /List|Alarm/.test(name));
+    const lists = FOR_USERS.filter((name) => /List|Alarm|Top/.test(name));
     assertEquals(elsewhere, sorted([...PUBLIC, ...lists]));
     assertEquals(sorted(allowed["denoKv"]), sorted(PUBLIC));
     assertEquals(sorted(allowed["impostor"]), sorted(PUBLIC));
