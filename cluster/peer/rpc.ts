@@ -95,13 +95,15 @@ export const PEER_SERVICE = {
 
 /**
  * A reason to refuse a node that claims an id, because its certificate belongs to another node; null if
- * it doesn't. `service/server/server.ts` provides the credentials. Without TLS, nodes have no certificates.
+ * it doesn't. `info` comes from `service/server/server_call.ts`. Without TLS, nodes have no certificates.
  */
 export function certificateRefusal(
-  call: object & { readonly credentials?: Pick<Subject, "nodeId"> },
+  call: object & {
+    readonly info?: { readonly credentials: Pick<Subject, "nodeId"> };
+  },
   nodeId: string,
 ): string | null {
-  const certified = call.credentials?.nodeId ?? null;
+  const certified = call.info?.credentials.nodeId ?? null;
   return certified === null || certified === nodeId
     ? null
     : `the certificate belongs to ${certified}, not to ${nodeId}`;

@@ -58,6 +58,7 @@ export interface CallInfo {
   readonly encoding: string | undefined;
   /** The header `grpc-timeout`. */
   readonly timeout: string | undefined;
+  /** `cluster/peer/rpc.ts` reads this field by its name, from a call that it takes for a call of grpc-js. */
   readonly credentials: Credentials;
   /** The name in the header `dkv-database`. */
   readonly database: string | undefined;
