@@ -22,6 +22,8 @@ import { oneLine } from "./terminal.ts";
 
 /** A node that doesn't respond within this time is shown as unreachable. */
 export const STATUS_TIMEOUT_MS = 2000;
+/** A busy node takes much longer to check a password than to report its status. */
+const LOGIN_TIMEOUT_MS = 10_000;
 
 /** The errors that the state of the cluster may explain. */
 const OUTAGES: readonly ErrorCode[] = [
@@ -60,6 +62,13 @@ export async function withCause(
   const isEnough = majority !== null && error.code !== "OUTCOME_UNKNOWN";
   const first = isEnough ? "" : `${error.message}. `;
   return new DkvError(error.code, first + text);
+}
+
+/** True if a node is ready, but no node has told more than it tells without a login. */
+export function lacksLogin(rows: readonly Row[]): boolean {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  return statuses.some(({ notReady }) => notReady === "") &&
+    statuses.every(isLimited);
 }
 
 /** Polls all members once. */
@@ -135,19 +144,30 @@ export class Monitor implements AsyncDisposable {
     const timeoutMs = this.#timeoutMs;
     // Outside of `try`: if it fails, the nodes have nothing to do with it.
     const identity = this.#client === null ? await identityOf(this.#cli) : {};
-    const options = { ...identity, timeoutMs };
     this.#clusterId ??= identity.clusterId;
     const rowsOf = (client: Client) =>
-      Promise.all(addresses.map((one) => rowOf(one, client.status(one))));
-    try {
-      this.#client ??= await connect(this.#addresses, options);
-    } catch (error) {
-      if (!(error instanceof DkvError) || REFUSALS.includes(error.code)) {
+      Promise.all(
+        addresses.map((one) => rowOf(one, client.status(one, { timeoutMs }))),
+      );
+    const tryConnect = (timeoutMs: number) =>
+      connect(this.#addresses, { ...identity, timeoutMs }).catch((error) => {
+        if (error instanceof DkvError && !REFUSALS.includes(error.code)) {
+          return null;
+        }
         throw error;
-      }
-      // The error has the reason of only one node.
-      await using lazy = await connect(addresses, { ...options, lazy: true });
-      return await rowsOf(lazy);
+      });
+    this.#client ??= await tryConnect(timeoutMs);
+    if (this.#client === null) {
+      // The error of `connect` has the reason of only one node.
+      await using lazy = await connect(addresses, {
+        ...identity,
+        timeoutMs,
+        lazy: true,
+      });
+      const rows = await rowsOf(lazy);
+      if (identity.user === undefined || !lacksLogin(rows)) return rows;
+      this.#client = await tryConnect(LOGIN_TIMEOUT_MS);
+      if (this.#client === null) return rows;
     }
     const client = this.#client;
     this.#cli.clusterId = this.#clusterId ??= client.clusterId;

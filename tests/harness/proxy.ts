@@ -12,13 +12,15 @@ import { setTimeout as delay } from "node:timers/promises";
 /** From the client to the target, or back. */
 export type Direction = "forward" | "back";
 
+type Inspect = (chunk: Uint8Array) => Promise<void>;
+
 const CHUNK_BYTES = 64 * 1024;
 
 /** Delays or holds back the data of one direction. */
 class Gate {
   #open: PromiseWithResolvers<void> | null = null;
   delayMs = 0;
-  inspect: (() => Promise<void>) | null = null;
+  inspect: Inspect | null = null;
 
   pause(): void {
     this.#open ??= Promise.withResolvers<void>();
@@ -29,10 +31,10 @@ class Gate {
     this.#open = null;
   }
 
-  async pass(): Promise<void> {
+  async pass(chunk: Uint8Array): Promise<void> {
     if (this.delayMs > 0) await delay(this.delayMs);
     while (this.#open !== null) await this.#open.promise;
-    await this.inspect?.();
+    await this.inspect?.(chunk);
   }
 }
 
@@ -85,7 +87,7 @@ export class Proxy implements AsyncDisposable {
   }
 
   /** Awaits `inspect` before each chunk. If it throws, the chunk is lost, and its connection closes. */
-  before(direction: Direction, inspect: () => Promise<void>): void {
+  before(direction: Direction, inspect: Inspect): void {
     this.#gates[direction].inspect = inspect;
   }
 
@@ -154,7 +156,7 @@ export class Proxy implements AsyncDisposable {
     try {
       while (true) {
         const count = await from.read(buffer);
-        await gate.pass();
+        await gate.pass(buffer.subarray(0, count ?? 0));
         if (count === null) break;
         let at = 0;
         while (at < count) at += await to.write(buffer.subarray(at, count));

@@ -1,12 +1,15 @@
 /** Logins and password changes on a real node, through dkv's API and etcd's. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { EtcdClient, type Message } from "../etcd/client.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import { run } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
+import { Proxy } from "../harness/proxy.ts";
 
 const ROOT = { name: "root", password: "secret" };
 
@@ -110,5 +113,27 @@ clusterTest(
       [["0", true], ["1", false]],
     );
     stream.cancel();
+  },
+);
+
+clusterTest(
+  "logins: dkv status waits longer for a login than for a status",
+  ONE_NODE,
+  async (cluster) => {
+    using etcd = await EtcdClient.open(cluster.address("node1"));
+    await enableAuth(etcd);
+    await using proxy = new Proxy(cluster.address("node1"));
+    proxy.before("forward", async (chunk) => {
+      const isLogin = new TextDecoder().decode(chunk).includes(ROOT.password);
+      if (isLogin) await delay(1200);
+    });
+    const env = {
+      DKV_ENDPOINTS: proxy.address,
+      DKV_USER: ROOT.name,
+      DKV_PASSWORD: ROOT.password,
+    };
+    const args = ["status", "--wait", "30s", "--timeout", "1s"];
+    const { code, err } = await run(args, { env, inProcess: true });
+    assertEquals(code, 0, err);
   },
 );
