@@ -242,7 +242,7 @@ export const MUTANTS: readonly Mutant[] = [
     file: "cluster/disk/replica_storage.ts",
     find: '"hard", { ...this.#hardState, commit: index }',
     replace:
-      '"hard", { ...this.#hardState, ...this.#hardState, commit: index }',
+      '"hard", { ...this.#hardState, ...incoming.saved("hard"), commit: index }',
   },
   {
     name: "forward-twice",
@@ -301,8 +301,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only pause,oneWay --watches 8 --clients 6",
     what: "a watch misses the events covered by a snapshot",
     file: "store/watch.ts",
-    find: "          this.#published + 1,\n        );",
-    replace: "          store.revision + 1,\n        );",
+    find: "advance(watcher, this.#published + 1)",
+    replace: "advance(watcher, store.revision + 1)",
   },
   {
     name: "log-time-ignored",
