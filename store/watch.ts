@@ -40,7 +40,7 @@ export interface WatchOptions {
   readonly range: KeyRange;
   /** The first revision to deliver, which may be in the future; 0 for all changes from now on. */
   readonly fromRevision: number;
-  /** How many matching changes of a past `fromRevision` an earlier watch has delivered. Default: 0. */
+  /** How many matching changes of `fromRevision` an earlier watch has delivered. Default: 0. */
   readonly skip?: number;
   /** Set `previous` of the events. */
   readonly withPrevious: boolean;
@@ -218,7 +218,7 @@ export class Watchers {
       nextRevision,
       nextPosition: 0,
       state: "ended",
-      skip: nextRevision <= this.#store.revision ? options.skip ?? 0 : 0,
+      skip: fromRevision === 0 ? 0 : options.skip ?? 0,
       isInRevision: false,
     };
     this.#budget.charge(weightOf(options));
@@ -316,9 +316,9 @@ export class Watchers {
         if (matching.length === 0) continue;
         const { options } = watcher;
         const own = options.withPrevious ? withPrevious(matching) : matching;
-        if (own !== null && fits(own) && options.deliver(own, through)) {
-          continue;
-        }
+        // Only history can leave out the changes that an earlier watch has delivered.
+        const isWhole = watcher.skip === 0 && own !== null && fits(own);
+        if (isWhole && options.deliver(own, through)) continue;
         this.#makeLate(watcher, matching[0]!.modRevision);
       }
     }
@@ -350,8 +350,7 @@ export class Watchers {
   #makeLate(watcher: Watcher, revision: number): void {
     if (watcher.state !== "live") return;
     this.#unplace(watcher);
-    watcher.nextRevision = Math.max(watcher.nextRevision, revision);
-    watcher.nextPosition = 0;
+    advance(watcher, revision);
     this.#place(watcher);
   }
 
@@ -445,13 +444,7 @@ export class Watchers {
     const all = this.#all();
     for (const watcher of all) {
       // A late watcher keeps its position, which is the same on all replicas.
-      if (watcher.state === "live") {
-        watcher.nextPosition = 0;
-        watcher.nextRevision = Math.max(
-          watcher.nextRevision,
-          this.#published + 1,
-        );
-      }
+      if (watcher.state === "live") advance(watcher, this.#published + 1);
       this.#unplace(watcher);
     }
     this.#store = store;
@@ -562,6 +555,14 @@ export function isPart(
   throughRevision: number,
 ): boolean {
   return (events.at(-1)?.modRevision ?? 0) > throughRevision;
+}
+
+/** Moves a live watcher to the start of `revision`, unless the watcher begins later. */
+function advance(watcher: Watcher, revision: number): void {
+  watcher.nextPosition = 0;
+  if (revision <= watcher.nextRevision) return;
+  watcher.nextRevision = revision;
+  watcher.skip = 0;
 }
 
 function fits(events: readonly WatchEvent[]): boolean {

@@ -143,6 +143,20 @@ Deno.test("watch: a live watcher gets one delivery for a whole log entry", () =>
   assertEquals([consumer.deliveries, consumer.through], [1, 4]);
 });
 
+Deno.test("watch: resumes within a revision that this replica has not applied yet", () => {
+  const test = new TestStore();
+  const resume = (range: KeyRange) =>
+    new Consumer(test.watchers, { range, fromRevision: 1, skip: 1 });
+  const consumer = resume(ALL);
+  // `skip` never applies to a later revision.
+  const other = resume({ start: "c", end: "d" });
+  test.apply(transact(put("a"), put("b")));
+  test.apply(put("c"));
+  test.deliverAllHistory();
+  assertEquals(consumer.seen, ["1 put b", "2 put c"]);
+  assertEquals(other.seen, ["2 put c"]);
+});
+
 Deno.test("watch: previous entries are not read unless a watcher asks for them", () => {
   const test = new TestStore();
   new Consumer(test.watchers);
