@@ -2,9 +2,10 @@
  * Finds the busiest keys and the slowest requests, from samples. The requests of all APIs and databases of a
  * node pass one {@linkcode RequestSampler}.
  *
- * Each second begins with sampling every request. After every 32 sampled keys, the distance between samples
- * doubles, and a sample counts for all requests that it stands for. So the numbers of a quiet node are exact,
- * and a node with 100,000 requests per second takes fewer than 400 samples.
+ * Each second begins with a distance between samples that suits the number of requests in the second before.
+ * After every 32 sampled keys, the distance doubles, and a sample counts for all requests that it stands for.
+ * So the numbers of a quiet node are exact, and a busy node takes about 70 samples per second. If each second
+ * began with sampling every request, that burst would delay the requests of a busy node.
  *
  * @module
  */
@@ -60,6 +61,8 @@ const ROWS = 10;
 /** A node keeps this many rows for the node that adds up all lists. */
 const NODE_ROWS = 100;
 const KEYS_PER_DOUBLING = 32;
+/** The first distance of a second is the number of requests in the second before, divided by this number. */
+const REQUESTS_PER_DISTANCE = 128;
 const KEYS_PER_REQUEST_MAX = 16;
 /** A longer key counts only for its prefixes. */
 const KEY_BYTES_MAX = 512;
@@ -73,17 +76,24 @@ export class RequestSampler {
   /** The number of requests until the next sample, and the mean of the distribution that it is from. */
   #countdown = 1;
   #distance = 1;
+  /** The distance at the start of this second, and the number of requests since. */
+  #firstDistance = 1;
+  #requests = 0;
 
   /** Call about once per second. */
   tick(): void {
     this.#seconds.unshift({ busy: [], slow: [] });
     this.#seconds.splice(SECONDS);
-    this.#countdown = this.#distance = 1;
+    this.#firstDistance = Math.floor(this.#requests / REQUESTS_PER_DISTANCE) ||
+      1;
+    this.#requests = 0;
+    this.#planSample();
   }
 
   /** Samples the requests of a database. Requests that are likely to be slow are all timed. */
   of(database: string): Sample {
     return (operation, footprint) => {
+      this.#requests++;
       const isDue = --this.#countdown === 0;
       const isTimed = isDue ||
         operation !== "get" && findIn(footprint, ifLarge) !== null;
@@ -117,7 +127,14 @@ export class RequestSampler {
       const reads = this.#distance - writes;
       busy.push({ database, range: bounded(range), reads, writes });
     }
-    this.#distance = 2 ** Math.floor(busy.length / KEYS_PER_DOUBLING);
+    this.#planSample();
+  }
+
+  #planSample(): void {
+    const doublings = Math.floor(
+      this.#seconds[0]!.busy.length / KEYS_PER_DOUBLING,
+    );
+    this.#distance = this.#firstDistance * 2 ** doublings;
     // With a fixed distance, a client that takes turns between two keys would seem to use only one.
     this.#countdown = 1 + Math.floor(Math.random() * (2 * this.#distance - 1));
   }

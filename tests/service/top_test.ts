@@ -24,12 +24,12 @@ Deno.test("top: few samples of many requests find the busy keys, until they are 
       }
     }
   }
-  assert(timed < 20 * 400, `${timed} samples`);
+  assert(timed < 20 * 120, `${timed} samples`);
   const { keys, prefixes } = topOf(sampler);
   assertEquals(keys[0]?.key, "cart/hot");
   assertEquals(keys[1]?.reads, 1);
   assertEquals(prefixes.map(({ key }) => key).sort(), ["cart/", "sess:"]);
-  // The standard deviation is below 5,000.
+  // The standard deviation is about 6,000.
   for (const { reads } of prefixes) {
     assert(Math.abs(reads - 2e5) < 4e4, `${reads}`);
   }
