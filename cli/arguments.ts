@@ -26,7 +26,7 @@ export interface Arguments {
   readonly name: string;
   /** The arguments that aren't flags, without the command. */
   readonly positionals: readonly string[];
-  /** Everything after `--`; null if there is no `--`. */
+  /** The arguments after `--`; null if the command line has no `--`. */
   readonly afterDashes: readonly string[] | null;
   readonly given: GivenFlags;
 }

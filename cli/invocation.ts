@@ -35,7 +35,7 @@ export interface Shell {
 /** What the action of a command works with. `F` are the flags that the action or its helper reads. */
 export class Invocation<F extends Flags = Record<never, never>> {
   readonly name: string;
-  /** Everything after `--`; null if there is no `--`. */
+  /** The arguments after `--`; null if the command line has no `--`. */
   readonly afterDashes: readonly string[] | null;
   /** Includes the flags that environment variables have set. */
   readonly given: GivenFlags;

@@ -74,7 +74,7 @@ async function runLine(
   try {
     const words = wordsOf(line);
     const code = words.length && await runCommandLine(words, commands, shell);
-    // A new connection finds out what has changed, or why no node responds.
+    // The next command connects again, and so finds the current nodes or reports why no node responds.
     if (code >= EXIT.unreachable) disconnect(shell);
   } catch (error) {
     report(error, "");

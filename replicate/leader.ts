@@ -353,7 +353,7 @@ export class Leader {
     );
   }
 
-  /** Marks the sender of a message as active. Undefined if it is no member. */
+  /** Marks the sender of a message as active. Returns undefined if the sender is not a member. */
   #heardFrom(id: MemberId): Progress | undefined {
     const follower = this.followers.get(id);
     if (follower !== undefined) follower.silentTicks = 0;

@@ -3,7 +3,7 @@
  * node pass one {@linkcode RequestSampler}.
  *
  * Each second begins with a distance between samples that suits the number of requests in the second before.
- * After every 32 sampled keys, the distance doubles, and a sample counts for all requests that it stands for.
+ * After every 32 sampled keys, the distance doubles, and the sampler weights each sample by the distance.
  * So the numbers of a quiet node are exact, and a busy node takes about 70 samples per second. If each second
  * began with sampling every request, that burst would delay the requests of a busy node.
  *

@@ -114,7 +114,7 @@ const GROUPS: Record<string, Commands> = {
 const ALL: Commands = Object.assign({}, ...Object.values(GROUPS));
 
 /**
- * All commands. Their modules are loaded together, so an action imports dynamically what is slow to load:
+ * All commands. This module loads the modules of all commands, so a command uses `import()` for slow modules:
  * the node, the configuration's schema, backups and X.509.
  */
 export const COMMANDS: Commands = {

@@ -273,7 +273,7 @@ function deleteButton(kind: "user" | "role", name: string): VNode {
   });
 }
 
-/** Null if there is no role to choose. */
+/** The button that grants or revokes a role. Returns null if the user can choose no role. */
 function roleButton(
   verb: "grant" | "revoke",
   { user, roles }: { user: string; roles: readonly string[] },

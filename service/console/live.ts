@@ -55,7 +55,7 @@ export function Live(props: PageProps): ComponentChildren {
 
 // ------------------------------------------------------------------ changes
 
-/** What has arrived from all shards. */
+/** The changes that the page has received from all shards. */
 interface Feed {
   /** A row of the table for each change, the newest first. */
   changes: readonly ComponentChildren[][];

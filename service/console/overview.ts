@@ -136,7 +136,7 @@ export function Overview({ databases }: PageProps): ComponentChildren {
   ];
 }
 
-/** Adds what is new at some nodes to `known`, and returns `known`. */
+/** Adds the new activity of each given node to `known`, and returns `known`. */
 async function addActivity(
   known: Map<string, Activity>,
   nodeIds: readonly string[],
@@ -216,7 +216,7 @@ export function nodeTable(
   rows: readonly Row[],
   actionsOf?: (member: MemberCondition) => ComponentChildren,
 ): VNode {
-  // Only a leader knows what is committed.
+  // Only a leader knows the latest commit index.
   const isLed = leaderOf(rows) !== undefined;
   const newest = Math.max(...rows.map((row) => row.status?.commitIndex ?? 0));
   const cells = membersOf(rows).map((member) => {

@@ -27,7 +27,7 @@ interface TimelineProps {
   /** From the start of the history until now. */
   readonly whole: Ends;
   readonly picked: Ends;
-  /** Stands for the first end, unless it is 0. */
+  /** The revision at which the picked span starts; 0 if the span starts at the time in `picked`. */
   readonly revision: number;
 }
 
