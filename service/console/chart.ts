@@ -38,6 +38,13 @@ const POWERS_OF_TEN: uPlot.Axis = {
     ),
   filter: (_chart, all) => all,
 };
+/** uPlot 1.6.32 steps from one minute to five, and then draws a first label even if it is beyond the chart's end. */
+const ROUND_TIMES: uPlot.Axis = {
+  incrs: [5, 10, 15, 30, 60, 120, 300, 600],
+  filter: ({ scales }, all) => all.map((s) => s <= scales.x!.max! ? s : null),
+  values: (_chart, times) =>
+    times.map((s) => s === null ? null : clockText(1000 * s)),
+};
 
 export function Chart(props: ChartProps): VNode {
   const element = useRef<HTMLDivElement>(null);
@@ -92,13 +99,7 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
     cursor: { y: false, drag: { x: false } },
     scales: { y: isLogarithmic ? LOGARITHMIC : LINEAR },
     axes: [
-      {
-        ...axis,
-        grid: { show: false },
-        size: 26,
-        space: 80,
-        values: (_, times) => times.map((s) => clockText(1000 * s)),
-      },
+      { ...axis, ...ROUND_TIMES, grid: { show: false }, size: 26, space: 80 },
       {
         ...axis,
         grid: { stroke: color("line"), width: 1 },

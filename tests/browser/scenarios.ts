@@ -26,13 +26,17 @@ interface Setting {
 
 const MARKUP = "<b id=stored>bold";
 
-/** Runs in the page. Draws a chart with two gaps, and tells for each ninth of its width whether it has a curve. */
+/**
+ * Runs in the page. Draws a narrow chart with two gaps, and tells for each ninth of its width whether it has a
+ * curve. Its three minutes end shortly before a multiple of five minutes, where uPlot 1.6.32 would put a label.
+ */
 const CURVE_BY_NINTH = `(async () => {
   const { h, render } = await import("/static/service/lib/preact.js");
   const { Chart } = await import("/static/service/console/chart.ts");
   const values = Array.from({ length: 19 }, (_, at) => at < 2 || at === 9 || at > 16 ? 1e6 : null);
-  const data = [[...values.keys()], values, values];
+  const data = [values.map((_, at) => 100 + 10 * at), values, values];
   const box = document.body.appendChild(document.createElement("div"));
+  box.style.width = "300px";
   render(h(Chart, { names: ["a", "b"], data, marks: [], isLogarithmic: true, format: String }), box);
   while (!box.querySelector("canvas")) await new Promise(requestAnimationFrame);
   for (const _ of [1, 2]) await new Promise(requestAnimationFrame);
