@@ -218,7 +218,7 @@ export class Node {
       },
       log: (reason) => logger.info(reason),
     });
-    serveQuestions(this.#server, this.#bootstrap);
+    serveQuestions(this.#server, this.#bootstrap, this.#credentials);
   }
 
   /** Resolves when the node has ended: with undefined after `stop`, otherwise with the error. */

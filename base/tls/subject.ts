@@ -22,6 +22,12 @@ export interface Subject {
   readonly problem: string | null;
 }
 
+/** A call that dkv's server has accepted. */
+export interface CertifiedCall {
+  /** The node whose certificate the caller has shown; null without such a certificate. */
+  readonly certifiedId: string | null;
+}
+
 export const NOBODY: Subject = { nodeId: null, user: null, problem: null };
 
 const NODE_URI = "dkv:node:";

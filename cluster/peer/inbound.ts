@@ -8,6 +8,7 @@
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import { DkvError, unreachable } from "../../base/errors.ts";
+import type { CertifiedCall } from "../../base/tls/subject.ts";
 import {
   type Frame,
   type FrameReply,
@@ -19,7 +20,9 @@ import type { PeerContext } from "./peers.ts";
 import { statusOfError } from "./rpc.ts";
 
 /** The accepting end of a call from another node. */
-export type ServerCall = grpc.ServerDuplexStream<Buffer, Buffer>;
+export type ServerCall =
+  & grpc.ServerDuplexStream<Buffer, Buffer>
+  & Partial<CertifiedCall>;
 
 /** What the accepting end of a call needs from its node. */
 export interface AcceptOptions

@@ -284,11 +284,13 @@ export class Peers {
   /** `calls` are the other calls of the same kind. */
   #acceptOptions(call: ServerCall, calls: Set<AcceptedCall>): AcceptOptions {
     const isStream = calls === this.#streams;
+    const { isSecure } = this.#options.credentials;
     return {
       ...this.#options,
       hello: () => withDigest(this.#options.hello()),
       refusalOf: (hello) =>
-        certificateRefusal(call, hello.nodeId) ?? this.#refusalOfDialer(hello),
+        certificateRefusal(call, { nodeId: hello.nodeId, isSecure }) ??
+          this.#refusalOfDialer(hello),
       onOpen: (opened, { nodeId, address }) => {
         // A node that calls again has lost its old call, even if this node hasn't noticed yet.
         const error = isStream

@@ -9,6 +9,7 @@ import type * as grpc from "@grpc/grpc-js";
 
 import { DkvError } from "../../base/errors.ts";
 import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
+import type { CertifiedCall } from "../../base/tls/subject.ts";
 import { Reader } from "../../base/protobuf.ts";
 import {
   type Hello,
@@ -64,10 +65,11 @@ export function askWith(credentials: PeerCredentials): Ask {
 export function serveQuestions(
   server: Pick<grpc.Server, "addService">,
   node: { answer(question: Question): void },
+  { isSecure }: Pick<PeerCredentials, "isSecure">,
 ): void {
   server.addService({ Ask: PEER_SERVICE.Ask }, {
     Ask: (
-      call: grpc.ServerUnaryCall<Buffer, Buffer>,
+      call: grpc.ServerUnaryCall<Buffer, Buffer> & Partial<CertifiedCall>,
       send: grpc.sendUnaryData<Buffer>,
     ) => {
       const respond = (response: Report | DkvError) =>
@@ -79,8 +81,9 @@ export function serveQuestions(
         if (hello.type !== "hello") {
           throw new DkvError("MALFORMED", "The question has no hello");
         }
-        const { nodeId } = hello;
-        const refusal = nodeId === "" ? null : certificateRefusal(call, nodeId);
+        // Every node may ask without naming itself.
+        const nodeId = hello.nodeId || (call.certifiedId ?? "");
+        const refusal = certificateRefusal(call, { nodeId, isSecure });
         if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
         const timeoutMs = Number(call.getDeadline()) - Date.now();
         node.answer({ hello, timeoutMs, respond });

@@ -15,7 +15,7 @@ import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import { DkvError, isErrorCode } from "../../base/errors.ts";
 import { SERVER_NAME } from "../../base/tls/peer_credentials.ts";
-import type { Subject } from "../../base/tls/subject.ts";
+import type { CertifiedCall } from "../../base/tls/subject.ts";
 
 /** An encoded frame can be a little larger than its estimated size. */
 const MESSAGE_BYTES_MAX = LIMITS.peerFrameBytesMax + 64 * KIB;
@@ -93,20 +93,14 @@ export const PEER_SERVICE = {
   Ask: methodOf("Ask", { isStream: false }),
 } as const;
 
-/**
- * A reason to refuse a node that claims an id, because its certificate belongs to another node; null if
- * it doesn't. `info` comes from `service/server/server_call.ts`. Without TLS, nodes have no certificates.
- */
+/** A reason to refuse a caller that can't prove its node id, or null. Without TLS, nodes have no certificates. */
 export function certificateRefusal(
-  call: object & {
-    readonly info?: { readonly credentials: Pick<Subject, "nodeId"> };
-  },
-  nodeId: string,
+  { certifiedId }: Partial<CertifiedCall>,
+  { nodeId, isSecure }: { nodeId: string; isSecure: boolean },
 ): string | null {
-  const certified = call.info?.credentials.nodeId ?? null;
-  return certified === null || certified === nodeId
-    ? null
-    : `the certificate belongs to ${certified}, not to ${nodeId}`;
+  if (!isSecure || certifiedId === nodeId) return null;
+  if (!certifiedId) return "the caller has no node's certificate";
+  return `the certificate belongs to ${certifiedId}, not to ${nodeId}`;
 }
 
 /** A call to another node, on its own connection. */

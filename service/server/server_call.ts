@@ -21,6 +21,7 @@ import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { CertifiedCall } from "../../base/tls/subject.ts";
 import type { Credentials } from "../authentication.ts";
 import type { CallStatistics } from "./call_statistics.ts";
 import { decompress, RequestQueue } from "./request_input.ts";
@@ -58,7 +59,6 @@ export interface CallInfo {
   readonly encoding: string | undefined;
   /** The header `grpc-timeout`. */
   readonly timeout: string | undefined;
-  /** `cluster/peer/rpc.ts` reads this field by its name, from a call that it takes for a call of grpc-js. */
   readonly credentials: Credentials;
   /** The name in the header `dkv-database`. */
   readonly database: string | undefined;
@@ -94,7 +94,8 @@ const MS_PER_UNIT: Readonly<Record<string, number>> = {
   n: 0.000_001,
 };
 
-export class ServerCall extends EventEmitter implements StreamOwner {
+export class ServerCall extends EventEmitter
+  implements StreamOwner, CertifiedCall {
   /** The only message of the request, which is decoded when the request ends: decoded, it may be far larger. */
   message: Uint8Array | null = null;
   request: unknown;
@@ -455,6 +456,10 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   }
 
   // ---------------------------------------------------------------- for handlers
+
+  get certifiedId(): string | null {
+    return this.info.credentials.nodeId;
+  }
 
   /** The value of a header of the request. The name must be in lowercase. */
   header(name: string): string | undefined {

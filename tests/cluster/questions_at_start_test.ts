@@ -52,7 +52,7 @@ async function startNode(
     log: () => {},
   });
   const server = new GrpcServer();
-  serveQuestions(server, bootstrap);
+  serveQuestions(server, bootstrap, { isSecure: false });
   await server.listen(config.nodes.find((node) => node.id === id)!, NO_ROUTES);
   return {
     bootstrap,

@@ -6,7 +6,13 @@ import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { RawClient } from "../harness/raw_http2.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { encodeForPeer, encodeFrame } from "../../cluster/peer/frame.ts";
-import { helloOf, ping, rawCall, SNAPSHOT } from "../peer/test_peer.ts";
+import {
+  helloOf,
+  ping,
+  rawCall,
+  SNAPSHOT,
+  testPeer,
+} from "../peer/test_peer.ts";
 import { connect } from "../../mod.ts";
 
 clusterTest(
@@ -75,6 +81,7 @@ clusterTest(
     const { PeerCredentials } = await import(
       "../../base/tls/peer_credentials.ts"
     );
+    const { errorOf } = await import("../../cluster/peer/rpc.ts");
     const port = Number(cluster.address("node1").split(":")[1]);
     const folder = cluster.path("data/certs/node2");
     const node2 = new PeerCredentials(new NodeCertificate(folder, "node2"));
@@ -96,6 +103,16 @@ clusterTest(
       const { details } = await call.status;
       assertStringIncludes(details, "belongs to node2, not to node3");
     }
+
+    // The calls of grpc-js's server don't say who has a certificate.
+    await using peer = await testPeer("node2", {
+      credentials: node2,
+      invites: () => true,
+    });
+    await using call = await rawCall(peer.port, "Exchange");
+    call.write(first.Exchange);
+    call.end();
+    assertEquals(errorOf(await call.status).code, "IDENTITY_MISMATCH");
   },
 );
 
