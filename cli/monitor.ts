@@ -4,7 +4,7 @@
  * @module
  */
 
-import { DkvError, type ErrorCode } from "../base/errors.ts";
+import { DkvError, type ErrorCode, hasCode } from "../base/errors.ts";
 import type { Client, DatabaseList, NodeStatus } from "../client/client.ts";
 import {
   hasReason,
@@ -64,13 +64,6 @@ export async function withCause(
   return new DkvError(error.code, first + text);
 }
 
-/** True if a node is ready, but no node has told more than it tells without a login. */
-export function lacksLogin(rows: readonly Row[]): boolean {
-  const statuses = rows.flatMap(({ status }) => status ?? []);
-  return statuses.some(({ notReady }) => notReady === "") &&
-    statuses.every(isLimited);
-}
-
 /** Polls all members once. */
 export async function pollMembers(cli: Invocation): Promise<Row[]> {
   await using monitor = new Monitor(cli);
@@ -106,7 +99,7 @@ export class Monitor implements AsyncDisposable {
   readonly #addresses: string[];
   readonly #timeoutMs: number;
   readonly #cli: Invocation;
-  /** Connected to all addresses; null until a node has been reached. */
+  /** Connected to all addresses; kept only once it has chosen its cluster. */
   #client: Client | null = null;
   #clusterId: string | undefined;
 
@@ -140,38 +133,27 @@ export class Monitor implements AsyncDisposable {
   }
 
   async #statuses(addresses: readonly string[]): Promise<Row[]> {
-    const { connect } = await import("../client/client.ts");
+    const client = this.#client ??= await this.#connect();
     const timeoutMs = this.#timeoutMs;
-    // Outside of `try`: if it fails, the nodes have nothing to do with it.
-    const identity = this.#client === null ? await identityOf(this.#cli) : {};
+    const rows = await Promise.all(
+      addresses.map((one) => rowOf(one, client.status(one, { timeoutMs }))),
+    );
+    if (client.clusterId === "") await this[Symbol.asyncDispose]();
+    else this.#cli.clusterId = this.#clusterId ??= client.clusterId;
+    return rows;
+  }
+
+  async #connect(): Promise<Client> {
+    const { connect } = await import("../client/client.ts");
+    const identity = await identityOf(this.#cli);
     this.#clusterId ??= identity.clusterId;
-    const rowsOf = (client: Client) =>
-      Promise.all(
-        addresses.map((one) => rowOf(one, client.status(one, { timeoutMs }))),
-      );
-    const tryConnect = (timeoutMs: number) =>
-      connect(this.#addresses, { ...identity, timeoutMs }).catch((error) => {
-        if (error instanceof DkvError && !REFUSALS.includes(error.code)) {
-          return null;
-        }
-        throw error;
-      });
-    this.#client ??= await tryConnect(timeoutMs);
-    if (this.#client === null) {
-      // The error of `connect` has the reason of only one node.
-      await using lazy = await connect(addresses, {
-        ...identity,
-        timeoutMs,
-        lazy: true,
-      });
-      const rows = await rowsOf(lazy);
-      if (identity.user === undefined || !lacksLogin(rows)) return rows;
-      this.#client = await tryConnect(LOGIN_TIMEOUT_MS);
-      if (this.#client === null) return rows;
-    }
-    const client = this.#client;
-    this.#cli.clusterId = this.#clusterId ??= client.clusterId;
-    return await rowsOf(client);
+    const options = { ...identity, timeoutMs: this.#timeoutMs };
+    return await connect(this.#addresses, options).catch((error) => {
+      if (hasCode(error, ...REFUSALS)) throw error;
+      // This error has the reason of only one node, but the table shows a reason for each node.
+      const lazily = { ...identity, lazy: true, timeoutMs: LOGIN_TIMEOUT_MS };
+      return connect(this.#addresses, lazily);
+    });
   }
 
   /** Finds members that haven't been polled yet. Compares ids, because a node may have two addresses. */

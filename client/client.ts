@@ -346,6 +346,7 @@ export class Client extends Keyspace implements AsyncDisposable {
   /**
    * Returns the status of a node: its role, revision, size and members. `address` is one of
    * `endpoints`. Its node may be in another cluster. Default: the node that this client sends its writes to.
+   * With an address, `timeoutMs` is how long that node may be silent, and a login has the client's timeout.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -357,7 +358,7 @@ export class Client extends Keyspace implements AsyncDisposable {
    * }
    * ```
    *
-   * @throws {DkvError} UNREACHABLE if the node doesn't respond.
+   * @throws {DkvError} UNREACHABLE if the node doesn't respond; AUTH_FAILED.
    */
   async status(
     address?: string,
@@ -382,7 +383,7 @@ export class Client extends Keyspace implements AsyncDisposable {
     }
     try {
       signal?.throwIfAborted();
-      return await endpoint.status({ timeoutMs, signal });
+      return await this.#endpoints.status(endpoint, { timeoutMs, signal });
     } catch (error) {
       throw signal?.aborted ? signal.reason : error;
     }

@@ -25,6 +25,7 @@ import {
 } from "../base/errors.ts";
 import { type ClientMethod, encode } from "../base/protobuf.ts";
 import { after } from "../base/timer.ts";
+import { isLimited } from "../proto/formats/cluster_summary.ts";
 import { type NodeStatus, nodeStatusOf } from "../proto/formats/node_status.ts";
 import { formatWriteId } from "../proto/formats/write_id.ts";
 import {
@@ -426,6 +427,26 @@ export class Endpoints {
         connections.endWrite();
       }
     });
+  }
+
+  /** Queries the status of one node. If the node tells little without a login, logs in and queries it again. */
+  async status(endpoint: Endpoint, limits: CallLimits): Promise<NodeStatus> {
+    const { connections } = this;
+    let isAnonymous = connections.mustLogIn;
+    const status = await endpoint.status(limits).catch((error) => {
+      if (!hasCode(error, "AUTH_TOKEN_INVALID")) throw error;
+      this.avoid(endpoint, error);
+      isAnonymous = connections.mustLogIn;
+      return endpoint.status(limits);
+    });
+    if (!isAnonymous || !status.clusterId || !isLimited(status)) return status;
+    // The search logs in. `endpoint` may be in another cluster, which must not get the password.
+    if (connections.mustLogIn) this.#current = null;
+    const { timeoutMs } = connections, { signal } = limits;
+    await this.#findWithin({ timeoutMs, signal }).catch((error) => {
+      if (signal?.aborted || hasCode(error, "AUTH_FAILED")) throw error;
+    });
+    return connections.mustLogIn ? status : await endpoint.status(limits);
   }
 
   /** Runs a call, in a span if the program traces. */

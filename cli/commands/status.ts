@@ -32,7 +32,6 @@ import { duration, parseDurationMs, toggle, valued } from "../flags.ts";
 import { targetOf } from "../identity.ts";
 import { formsOf, type Invocation } from "../invocation.ts";
 import {
-  lacksLogin,
   majorityText,
   Monitor,
   pollMembers,
@@ -132,7 +131,9 @@ function exitCodeFor(cli: Invocation, rows: readonly Row[]): number {
 
 /** @throws {DkvError} AUTH_REQUIRED if the nodes don't tell this client. */
 function mayStopNode(rows: readonly Row[]): boolean {
-  if (lacksLogin(rows)) {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  const isReady = statuses.some(({ notReady }) => notReady === "");
+  if (isReady && statuses.every(isLimited)) {
     const text = "Log in to see whether a node may be stopped";
     throw new DkvError("AUTH_REQUIRED", text);
   }

@@ -5,6 +5,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
+import { rejectsWith } from "../client/helpers.ts";
 import { EtcdClient, type Message } from "../etcd/client.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { run } from "../harness/dkv.ts";
@@ -113,6 +114,29 @@ clusterTest(
       [["0", true], ["1", false]],
     );
     stream.cancel();
+  },
+);
+
+clusterTest(
+  "logins: the status of an address logs in, also after the login has ended",
+  ONE_NODE,
+  async (cluster) => {
+    const address = cluster.address("node1");
+    using etcd = await EtcdClient.open(address);
+    await enableAuth(etcd);
+    const options = { user: ROOT.name, password: ROOT.password, lazy: true };
+    await using wrong = await connect(address, { ...options, password: "?" });
+    await rejectsWith("AUTH_FAILED", wrong.status(address));
+    await using kv = await connect(address, options);
+    const members = async () => (await kv.status(address)).members.length;
+    assertEquals(await Promise.all([members(), members()]), [1, 1]);
+
+    // A client doesn't repeat a login within a second.
+    const laterMs = performance.now() + 1000;
+    await etcd.call("Auth.AuthDisable");
+    await etcd.call("Auth.AuthEnable");
+    await eventually("a second", () => performance.now() > laterMs);
+    assertEquals(await Promise.all([members(), members()]), [1, 1]);
   },
 );
 
