@@ -9,10 +9,10 @@ import type { CallOptions } from "./arguments.ts";
 import { attend } from "./worker_requests.ts";
 
 /**
- * No retry begins in this last part of a timeout. It would end in NO_LEADER or an unknown outcome, which hide that
- * conflicts have used up the time.
+ * After a conflict, no step begins in the last part of a timeout. It would end in NO_LEADER or an unknown outcome,
+ * which hide that conflicts have used up the time. That part is twice the slowest commit, within these shares.
  */
-const LAST_PART = 0.05;
+const LAST_PART = { min: 0.05, max: 0.25 };
 const SWEEP_MS = 25;
 
 /** All waits share one timer: a timer for each is the largest cost that a short transaction adds. */
@@ -29,6 +29,7 @@ export class Deadline {
   readonly #timeoutMs: number;
   readonly #endMs: number;
   readonly #signal: AbortSignal | undefined;
+  #lastPartMs = 0;
 
   constructor({ timeoutMs, signal }: CallOptions, defaultMs = Infinity) {
     this.#timeoutMs = timeoutMs ?? defaultMs;
@@ -45,15 +46,16 @@ export class Deadline {
     const signal = this.#signal;
     signal?.throwIfAborted();
     const timeoutMs = this.#endMs - performance.now();
-    if (timeoutMs <= 0) throw this.#late();
+    if (timeoutMs <= 0 || timeoutMs < this.#lastPartMs) throw this.#late();
     return { timeoutMs, signal };
   }
 
-  /** @throws {DkvError} DEADLINE_EXCEEDED if too little time is left to try again. */
-  checkRetry(): void {
-    if (this.#endMs - performance.now() < LAST_PART * this.#timeoutMs) {
-      throw this.#late();
-    }
+  /** Call after a conflict. Its commit began at `startMs`, by `performance.now()`. */
+  noteConflict(startMs: number): void {
+    const { min, max } = LAST_PART;
+    const commitMs = performance.now() - startMs;
+    const ms = Math.min(2 * commitMs, max * this.#timeoutMs);
+    this.#lastPartMs = Math.max(this.#lastPartMs, ms, min * this.#timeoutMs);
   }
 
   /** Waits for a step that changes nothing. Throws like `left`; `failure` says what has not happened in time. */

@@ -179,8 +179,7 @@ export async function transaction<Result>(
   let turn: Turn | undefined;
   try {
     for (let conflicts = 0;; conflicts++) {
-      if (conflicts === 0) deadline.left();
-      else deadline.checkRetry();
+      deadline.left();
       const attempt = new Attempt(root, { deadline, commit });
       const runAll = async () => {
         const result = await run(new Tx(attempt, requests.prefix));
@@ -195,9 +194,11 @@ export async function transaction<Result>(
       } finally {
         attempt.isOver = true;
       }
+      const startMs = performance.now();
       if (done && !attempt.isOvertaken && await attempt.commit()) {
         return done.result;
       }
+      deadline.noteConflict(startMs);
       // The losers of one client try again one at a time: otherwise n of them would take n² / 2 attempts.
       const { contested } = attempt;
       // A call that has the turn of its key must not wait for them, because their reads wait for that call.

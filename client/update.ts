@@ -164,6 +164,7 @@ async function attempt(
   clearInterval(timer);
   // The value must not include the change of an update that was handed over, or has timed out.
   const changed = round.slice(0, outcomes.length);
+  changed.forEach(checkTime);
   const isIntact = round.length === length &&
     changed.every(({ state }) => state !== "over");
   if (!isIntact) return;
@@ -175,6 +176,7 @@ async function attempt(
       value,
     };
     for (const one of changed) one.state = "writing";
+    const startMs = performance.now();
     const succeeded = await (writer ?? writerOf(requests))(
       write,
       limitsOf(changed),
@@ -186,14 +188,18 @@ async function attempt(
       }
     });
     for (const one of changed) if (one.state !== "over") one.state = "waiting";
-    if (!succeeded) return round.forEach(checkRetry);
+    if (!succeeded) {
+      for (const { deadline } of round) deadline.noteConflict(startMs);
+      return round.forEach(checkTime);
+    }
   }
   changed.forEach((one, at) => settle(one, outcomes[at]!));
 }
 
-function checkRetry(one: Update): void {
+function checkTime(one: Update): void {
+  if (one.endMs === undefined) return;
   try {
-    one.deadline.checkRetry();
+    one.deadline.left();
   } catch (error) {
     settle(one, { error });
   }

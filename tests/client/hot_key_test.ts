@@ -1,6 +1,7 @@
 /** Many calls of one client on one key, on one real node. */
 
 import { assertEquals, assertLess, assertRejects } from "@std/assert";
+import { setTimeout as delay } from "node:timers/promises";
 import { type Client, connect } from "../../client/client.ts";
 import { clientSteps, rejectsWith } from "./helpers.ts";
 
@@ -85,5 +86,32 @@ clientSteps("hot key", {
       return plusOne(value);
     });
     assertEquals((await kv.get("n"))?.text(), "4");
+  },
+
+  async "after a conflict, no write begins too late to get its response"(kv) {
+    const options = { timeoutMs: 3000 };
+    const endMs = performance.now() + options.timeoutMs;
+    const seen = new Set<string>();
+    /** The first attempt for a key has a conflict. The second attempt ends just before the timeout. */
+    const change = async (key: string) => {
+      if (seen.has(key)) await delay(endMs - 100 - performance.now());
+      else await kv.put(key, "1");
+      seen.add(key);
+      return "2";
+    };
+    const indexed = kv.json("user/", undefined, { indexes: { name: {} } });
+    const calls = [
+      kv.update("a", () => change("a"), options),
+      indexed.update("b", () => change("user/b"), options),
+      kv.transaction(async (tx) => {
+        await tx.get("c");
+        tx.put("c", await change("c"));
+      }, options),
+    ];
+    await Promise.all(
+      calls.map((call) => rejectsWith("DEADLINE_EXCEEDED", call)),
+    );
+    const entries = await kv.getMany(["a", "user/b", "c"]);
+    assertEquals(entries.map((entry) => entry?.text()), ["1", "1", "1"]);
   },
 });
