@@ -4,6 +4,7 @@ import { AssertionError } from "../../base/errors.ts";
 import type { KeyRange } from "../../store/command.ts";
 import { KeyIndex } from "../../store/index/key_index.ts";
 import { KeyLoader } from "../../store/index/key_loader.ts";
+import type { VisitOptions } from "../../store/index/key_order.ts";
 import type { Rows, ScannedVersion } from "../../store/rows.ts";
 import { latin1, runs } from "./arbitrary.ts";
 import { collidingKeys } from "./collisions.ts";
@@ -28,6 +29,13 @@ Deno.test("key index: finds each of the many versions of a key, while the oldest
     pair.compact(revision);
     pair.compare(["a", "b"]);
   }
+});
+
+Deno.test("key index: both halves of a divided leaf know their changes", () => {
+  const pair = new Pair();
+  for (let at = 1000; at < 1512; at++) pair.append(`${at}`, { lease: 0n });
+  pair.append("0", { lease: 0n });
+  pair.compare([]);
 });
 
 Deno.test("key index: rejects versions out of order", () => {
@@ -90,6 +98,7 @@ class Pair {
     );
     assertEquals(keys.live, live.size);
     assertEquals(this.#visited({ start: "", end: null }), order);
+    this.#compareLeaves(order);
     for (const key of asked) this.#compareKey(key);
     const leased: [string, bigint][] = [];
     Array.from(
@@ -114,6 +123,25 @@ class Pair {
         inside.reverse();
         assertEquals(this.#visited({ start, end }, { reverse: true }), inside);
       }
+    }
+  }
+
+  /**
+   * Checks what each leaf of the key order knows about its keys. A check of all keys would miss a change
+   * that was booked to the wrong leaf.
+   */
+  #compareLeaves(order: readonly string[]): void {
+    const newest = (key: string) => this.model.get(key)!.at(-1)!;
+    for (let at = 0; at < order.length; at += 100) {
+      const inside = order.slice(at, at + 100);
+      const range = { start: inside[0]!, end: order[at + 100] ?? null };
+      const live = inside.filter((key) => newest(key).version > 0);
+      assertEquals(this.keys.order.count(range), live.length);
+      const last = inside.reduce((a, b) =>
+        newest(a).revision > newest(b).revision ? a : b
+      );
+      const changedFrom = newest(last).revision;
+      assert(this.#visited(range, { changedFrom }).includes(last), last);
     }
   }
 
@@ -165,10 +193,7 @@ class Pair {
     }
   }
 
-  #visited(
-    range: KeyRange,
-    { reverse = false } = {},
-  ): string[] {
+  #visited(range: KeyRange, options: VisitOptions = {}): string[] {
     const { keys } = this;
     const visited: string[] = [];
     keys.order.visit(range, (id) => {
@@ -177,7 +202,7 @@ class Pair {
       assertEquals(keys.records.get(id), record);
       assertEquals(keys.isLive(id), record.version > 0);
       return visited.push(key) > 0;
-    }, { reverse });
+    }, options);
     return visited;
   }
 }
