@@ -553,12 +553,6 @@ export class Group {
 
   // ---------------------------------------------------------------- the cycle
 
-  /** Runs a whole cycle. */
-  runCycle(): void {
-    this.beginCycle();
-    this.endCycle();
-  }
-
   /**
    * Handles the inputs of a cycle. Returns true if it has sent entries or their acknowledgements. Other
    * nodes wait for these messages, so they should leave before {@linkcode endCycle}.

@@ -4,12 +4,13 @@ import type { NodeHost } from "../../cluster/host.ts";
 import { Redundancy } from "../../cluster/placement/redundancy.ts";
 import type { Message } from "../../replicate/message.ts";
 import { newReplica, singleGroup } from "../service/single.ts";
+import { runCycle } from "../group/cycle.ts";
 
 Deno.test("balancing: the load of a replaced replica counts from zero", () => {
   const main = newReplica(["n1", "n2"]);
   const head = { from: "n2", to: "n1", term: 1 };
   main.receive({ ...head, type: "heartbeat", commit: 0, readRound: 0 });
-  main.runCycle();
+  runCycle(main);
   let group = singleGroup();
   const writes: number[] = [];
   const isUp = () => true;

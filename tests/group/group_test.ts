@@ -25,6 +25,7 @@ import { simpleConfiguration } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
 import { memberStatus } from "../../cluster/status.ts";
 import { del, grant, transact } from "../store/requests.ts";
+import { runCycle } from "./cycle.ts";
 
 const MEMBERS = ["n1", "n2", "n3"] as const;
 const TICKS_MAX = 400;
@@ -132,7 +133,7 @@ class World {
       const woken = [...this.#woken];
       this.#woken.clear();
       for (const member of woken) {
-        if (!this.dead.has(member)) this.group(member).runCycle();
+        if (!this.dead.has(member)) runCycle(this.group(member));
       }
       // The delay ends when nothing else is left to do.
       if (announce && this.#inFlight.length === 0) this.endPauses();
@@ -635,7 +636,7 @@ Deno.test("group: a leader sends entries before it has synced them", () => {
   // Both followers respond in between, which is for the next turn.
   for (const message of sent) {
     world.group(message.to).receive(message);
-    world.group(message.to).runCycle();
+    runCycle(world.group(message.to));
   }
   assertEquals(write.outcome, null);
   leader.endCycle();

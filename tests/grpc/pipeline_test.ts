@@ -16,6 +16,7 @@ import type { KeyValueService } from "../../service/key_value_service.ts";
 import { imported, needs } from "../harness/needs.ts";
 import { servicesOf, singleGroup } from "../service/single.ts";
 import { OperationStatistics } from "../../service/server/call_statistics.ts";
+import { runCycle } from "../group/cycle.ts";
 
 const { toError } = await imported(() =>
   import("../../service/server/handler.ts")
@@ -91,7 +92,7 @@ class Fixture {
       this.responses.slice(before).flatMap(({ results }) => results);
     for (let at = 0; results().length < count; at++) {
       assert(at < 100, `expected ${count} results, got ${results().length}`);
-      this.group.runCycle();
+      runCycle(this.group);
       await new Promise<void>((resolve) => setImmediate(resolve));
     }
     return results();
@@ -213,7 +214,7 @@ needs(
     const fixture = new Fixture();
     fixture.send([put("a")]);
     const { revision } = fixture.group.store;
-    while (fixture.group.store.revision === revision) fixture.group.runCycle();
+    while (fixture.group.store.revision === revision) runCycle(fixture.group);
     // Like the rest of a Ready cycle in `node.ts`, which may wait for the disk.
     const isAnswered = await new Promise((resolve) =>
       setImmediate(() => resolve(fixture.responses.length === 1))
@@ -234,7 +235,7 @@ needs(
       options,
     );
     while (fixture.group.store.users.tokenSecret === "") {
-      fixture.group.runCycle();
+      runCycle(fixture.group);
       await new Promise<void>((resolve) => setImmediate(resolve));
     }
     await changed;

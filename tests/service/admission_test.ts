@@ -11,6 +11,7 @@ import { queueStatus } from "../../store/queue_reads.ts";
 import { QUEUE } from "../store/queue_model.ts";
 import { startSingle } from "./single.ts";
 import { imported, needs } from "../harness/needs.ts";
+import { runCycle } from "../group/cycle.ts";
 
 const { KEY_VALUE } = await imported(() =>
   import("../../service/grpc/key_value.ts")
@@ -155,7 +156,7 @@ Deno.test("admission: the occurrence of a schedule waits for room in the quota",
     await service.write({ type: "changeCatalogue", change }, CALL);
     wallMs += passedMs;
     group.tick();
-    group.runCycle();
+    runCycle(group);
     return queueStatus(group.store.ranges, baseOf(QUEUE), wallMs).ready;
   };
   assertEquals(await messagesAfter(timing.everyMs, 1), 0);

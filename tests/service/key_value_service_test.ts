@@ -21,6 +21,7 @@ import {
 import { allSteps } from "../../base/scheduler.ts";
 import { STEP_LIMITS } from "../../store/pace.ts";
 import { KEYS_PER_STEP } from "../../store/range_read.ts";
+import { runCycle } from "../group/cycle.ts";
 
 const NOW = {
   caller: ANONYMOUS,
@@ -366,7 +367,7 @@ Deno.test("service: a replica that never got the data refuses serializable reads
   );
   while (group.pending.reads > 0) {
     group.tick();
-    group.runCycle();
+    runCycle(group);
   }
   await Promise.all(refused);
 });
@@ -430,7 +431,7 @@ Deno.test("service: the keys of a lease never show a part of a delete", async ()
   const group = singleGroup();
   const { service } = servicesOf(group);
   const cycled = <T>(result: Promise<T>) => {
-    for (let count = 0; count < 10; count++) group.runCycle();
+    for (let count = 0; count < 10; count++) runCycle(group);
     return result;
   };
   const keptKeys = Array.from(
@@ -453,7 +454,7 @@ Deno.test("service: the keys of a lease never show a part of a delete", async ()
   const deleted = service.write(delRange({ start: "d", end: "e" }), WRITE);
   for (let count = 0; !group.store.isPaused; count++) {
     assert(count < 10, "the delete doesn't pause");
-    group.runCycle();
+    runCycle(group);
   }
   const steps = keys();
   assertEquals(steps.next().done, false);

@@ -19,6 +19,7 @@ import {
   type AdminServiceOptions,
 } from "../../service/admin_service.ts";
 import { Audit } from "../../service/audit.ts";
+import { runCycle } from "../group/cycle.ts";
 
 /** The services for a replica of `default` on the node n1. */
 export function servicesOf(
@@ -63,7 +64,7 @@ export function singleGroup(
   for (let at = 0; group.core.role !== "leader"; at++) {
     assert(at < 100, "it is not elected");
     group.tick();
-    group.runCycle();
+    runCycle(group);
   }
   return group;
 }
@@ -118,7 +119,7 @@ export function startSingle(
       isScheduled = true;
       queueMicrotask(() => {
         isScheduled = false;
-        group.runCycle();
+        runCycle(group);
       });
     },
     budgets,
