@@ -6,12 +6,9 @@
 
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import { toLatin1 } from "../base/latin1.ts";
+import { decodeUtf8 } from "../base/text.ts";
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
-const strictDecoder = new TextDecoder("utf-8", {
-  fatal: true,
-  ignoreBOM: true,
-});
 
 /** `console.log` calls the method with this name, in Deno and Bun as well. */
 const INSPECT: unique symbol = Symbol.for(
@@ -109,8 +106,8 @@ export class Entry {
   [INSPECT](_depth: number, options: object, inspect: Inspect): string {
     const { createRevision, modRevision, version, lease } = this;
     const shown = {
-      key: textOf(this.keyBytes) ?? this.keyBytes,
-      value: textOf(this.value) ?? this.value,
+      key: decodeUtf8(this.keyBytes) ?? this.keyBytes,
+      value: decodeUtf8(this.value) ?? this.value,
       createRevision,
       modRevision,
       version,
@@ -128,19 +125,6 @@ export class Entry {
 }
 
 /**
- * Decodes UTF-8; null if the bytes are invalid.
- *
- * @internal
- */
-export function textOf(bytes: Uint8Array): string | null {
-  try {
-    return strictDecoder.decode(bytes);
-  } catch {
-    return null;
-  }
-}
-
-/**
  * Makes a JSON field: `{ value: "Ann" }`, or `{ valueBase64: "AAEC" }` for bytes that aren't UTF-8.
  *
  * @internal
@@ -149,7 +133,7 @@ export function bytesField(
   name: string,
   bytes: Uint8Array,
 ): Readonly<Record<string, string>> {
-  const text = textOf(bytes);
+  const text = decodeUtf8(bytes);
   if (text !== null) return { [name]: text };
   return { [`${name}Base64`]: btoa(toLatin1(bytes)) };
 }
@@ -235,7 +219,7 @@ class KeyChange {
 
   [INSPECT](_depth: number, options: object, inspect: Inspect): string {
     const { type, revision, entry, previous } = this;
-    const key = textOf(this.keyBytes) ?? this.keyBytes;
+    const key = decodeUtf8(this.keyBytes) ?? this.keyBytes;
     const shown = { type, key, revision, entry, previous };
     return `Change ${inspect(shown, options)}`;
   }

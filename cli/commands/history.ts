@@ -7,7 +7,7 @@
 import { hasCode } from "../../base/errors.ts";
 import { counted, printable, shortened } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
-import { keyAfter, type Target, toBytes, toRange } from "../../client/keys.ts";
+import { rangeOf, type Target, toRange } from "../../client/keys.ts";
 import { bytesField, Entry } from "../../client/result.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
@@ -181,7 +181,7 @@ async function forEachPage(
   if ([atMs, revision, isLast].filter(Boolean).length !== 1) {
     throw new UsageError(`${cli.name} takes --at TIME, --revision N or --last`);
   }
-  const { start, end } = rangeOf(target);
+  const { start, end } = boundsOf(target);
   // Ages count from the same moment in all shards.
   let now: Promise<NodeStatus> | undefined;
   const revisionsOf = async (shard: Client) => {
@@ -256,7 +256,7 @@ async function connectShard(cli: Invocation, target: Target): Promise<Client> {
   await using client = await connect(cli);
   const { shards, database } = await client.status();
   if (shards === 0) return await connect(cli);
-  const { start, end } = rangeOf(target);
+  const { start, end } = boundsOf(target);
   if (shardKeyOfRange(start, end) === null) {
     throw new UsageError(
       "Each shard has its own revisions, so this needs a prefix in one shard, such as ann/",
@@ -292,10 +292,8 @@ async function locate(client: Client, timeMs: number): Promise<number> {
   return (await client.request(HISTORY_METHODS.Locate, { timeMs })).revision;
 }
 
-function rangeOf(target: Target): Range {
-  if (!("key" in target)) return toRange(target);
-  const start = toBytes(target.key);
-  return { start, end: keyAfter(start) };
+function boundsOf(target: Target): Range {
+  return "key" in target ? rangeOf(target.key) : toRange(target);
 }
 
 function shown({ key, value }: EntryMessage): string {

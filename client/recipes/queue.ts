@@ -8,6 +8,7 @@
 import { assert, OutcomeUnknownError } from "../../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, NO_BYTES } from "../../base/protobuf.ts";
+import { decodeUtf8 } from "../../base/text.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
@@ -28,7 +29,6 @@ import {
 import { compareBytes, json, type Key, type Value } from "../keys.ts";
 import { Atomic } from "../operation.ts";
 import type { Requests } from "../requests.ts";
-import { textOf } from "../result.ts";
 import type { Store } from "../stores.ts";
 import { parseJson, type StandardSchema } from "./json_schema.ts";
 import {
@@ -382,6 +382,6 @@ export async function* queuesOf(
     if (parts === null) continue;
     const name = new TextDecoder().decode(fromLatin1(parts.name));
     const own = requests.within(fromLatin1(parts.prefix));
-    yield new Queue(own, { name, path: textOf(path) ?? path });
+    yield new Queue(own, { name, path: decodeUtf8(path) ?? path });
   }
 }
