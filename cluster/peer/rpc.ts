@@ -18,7 +18,7 @@ import { SERVER_NAME } from "../../base/tls/peer_credentials.ts";
 import type { CertifiedCall } from "../../base/tls/subject.ts";
 
 /** An encoded frame can be a little larger than its estimated size. */
-const MESSAGE_BYTES_MAX = LIMITS.peerFrameBytesMax + 64 * KIB;
+export const MESSAGE_BYTES_MAX = LIMITS.peerFrameBytesMax + 64 * KIB;
 /** The trailer with the error code of dkv. */
 const CODE_TRAILER = "dkv-code";
 /** A status text is sent as a header, so it is cut at this length. */
@@ -118,8 +118,9 @@ export function clientOf(
   credentials: grpc.ChannelCredentials,
 ): grpc.Client {
   return new grpc.Client(targetOf(address), credentials, {
-    ...MESSAGE_OPTIONS,
     ...SERVER_NAME,
+    "grpc.max_receive_message_length": MESSAGE_BYTES_MAX,
+    "grpc.max_send_message_length": MESSAGE_BYTES_MAX,
     "grpc.use_local_subchannel_pool": 1,
     // A failed connection isn't retried; the caller dials again. With a longer backoff, grpc-js
     // would connect once more after the client was closed, and keep that connection open forever.
@@ -167,12 +168,6 @@ export function dial(
 export function closeLater(client: grpc.Client): void {
   setImmediate(() => client.close());
 }
-
-/** For both ends of a connection. */
-export const MESSAGE_OPTIONS = {
-  "grpc.max_receive_message_length": MESSAGE_BYTES_MAX,
-  "grpc.max_send_message_length": MESSAGE_BYTES_MAX,
-};
 
 /** The gRPC status that tells another node about an error. */
 export function statusOfError(

@@ -61,8 +61,11 @@ export interface Bound {
 
 export async function bind(port = 0): Promise<Bound> {
   const grpc = await import("@grpc/grpc-js");
-  const { MESSAGE_OPTIONS } = await import("../../cluster/peer/rpc.ts");
-  const server = new grpc.Server(MESSAGE_OPTIONS);
+  const { MESSAGE_BYTES_MAX } = await import("../../cluster/peer/rpc.ts");
+  const server = new grpc.Server({
+    "grpc.max_receive_message_length": MESSAGE_BYTES_MAX,
+    "grpc.max_send_message_length": MESSAGE_BYTES_MAX,
+  });
   const bound = await new Promise<number>((resolve, reject) =>
     server.bindAsync(
       `127.0.0.1:${port}`,
