@@ -45,6 +45,7 @@ import {
   type Rows,
   type VersionMeta,
   type VersionRow,
+  type VersionView,
 } from "./rows.ts";
 
 /** How many rows of history to read at a time. Most pages are short. */
@@ -413,12 +414,11 @@ export class Mvcc {
   }
 
   /**
-   * Appends a version of a backup at {@linkcode Mvcc.nextPosition}. No row may have a later revision.
-   * `record` is the result of {@linkcode Mvcc.record} for its key.
+   * Adds a version of a backup to the index; the caller appends its row. No row may have a later position or
+   * revision. See {@linkcode KeyIndex.load}.
    */
-  load(row: VersionRow, record: KeyRecord | undefined): void {
-    this.#rows.appendVersion(row);
-    this.#keys.append(row, record);
+  load(row: VersionView, beforeReplace: (record: KeyRecord) => void): void {
+    this.#keys.load(row, beforeReplace);
     this.#state.position = row.position;
   }
 

@@ -1,6 +1,6 @@
 /**
- * Loads a backup into the store, through the log. Clients can't use a database from `begin` until `commit`,
- * so they see all of it or nothing.
+ * Installs the prepared blocks of a backup (`restore_block.ts`), which the log delivers. Clients can't use a
+ * database from `begin` until `commit`, so they see all of it or nothing.
  *
  * ```text
  *   default        begin ─────────── load … load ─────────── commit
@@ -16,12 +16,14 @@
 
 import type { StoreParts } from "./parts.ts";
 import { DkvError } from "../base/errors.ts";
+import { isLease } from "../proto/formats/deadline.ts";
 import { DEFAULT } from "./catalogue.ts";
+import type { KeyRecord } from "./index/key_index.ts";
 import type { Renewals } from "./renewals.ts";
-import { decodeVersions } from "./restore_block.ts";
+import { malformedRestore, placeBlocks } from "./restore_block.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
-import type { RestoreState, VersionRow } from "./rows.ts";
+import type { RestoreState, VersionView } from "./rows.ts";
 
 export type StepOf<Type> = Extract<RestoreStep, { type: Type }>;
 
@@ -165,7 +167,7 @@ export class Restore {
   }
 
   #load(step: StepOf<"load">, timeMs: number): Result {
-    const { mvcc, leases, digest } = this.#target;
+    const { leases, digest } = this.#target;
     const state = this.state;
     if (state?.id !== step.id) return SUPERSEDED;
     if (step.block < state.blocks) return DONE;
@@ -176,48 +178,51 @@ export class Restore {
         `Block ${step.block} of the restore arrived before block ${state.blocks}`,
       );
     }
-    let rows: VersionRow[];
-    try {
-      rows = decodeVersions(step.value, mvcc.nextPosition);
-    } catch (error) {
-      if (!(error instanceof DkvError)) throw error;
-      return errorResult(error.code, error.message);
+    if (step.value.length > 0 && leases.next !== undefined) {
+      return malformed("keys follow leases");
     }
     digest.number(DIGEST_KIND.load);
     digest.bytes(step.value);
-    let error = this.#loadVersions(rows, state);
+    let error = this.#install(step.value, state);
     for (const lease of step.leases) error ??= leases.restore(lease, timeMs);
     if (error !== null) return error;
     this.#target.state.restore = { ...this.state!, blocks: state.blocks + 1 };
     return DONE;
   }
 
-  /** Appends the rows up to the first one that would break an invariant of the store. */
-  #loadVersions(rows: VersionRow[], state: RestoreState): ErrorResult | null {
-    const { mvcc, leases } = this.#target;
-    if (rows.length > 0 && leases.next !== undefined) {
-      return malformed("keys follow leases");
-    }
-    let { lastRevision, lastPosition, obsoleteRows } = state;
-    let error: ErrorResult | null = null;
-    for (const row of rows) {
-      const { key, revision } = row;
-      const record = mvcc.record(key);
-      if (
-        revision < lastRevision || revision >= state.revision ||
-        revision === record?.modRevision
-      ) {
-        error = malformed(`a version of revision ${revision} is out of order`);
-        break;
+  /** Indexes and appends the blocks of a step. Any invalid version ends the restore of this group. */
+  #install(data: Uint8Array, state: RestoreState): ErrorResult | null {
+    const { rows, mvcc, leases } = this.#target;
+    let { lastRevision, obsoleteRows } = state;
+    const outOfOrder = (revision: number) =>
+      malformedRestore(`a version of revision ${revision} is out of order`);
+    const beforeReplace = ({ key, modRevision, version, lease }: KeyRecord) => {
+      if (modRevision === lastRevision) throw outOfOrder(modRevision);
+      leases.moveOrphan(key, { from: lease, to: 0n });
+      if (version > 0) obsoleteRows++;
+    };
+    const visit = (row: VersionView) => {
+      const { revision, lease } = row;
+      if (revision < lastRevision || revision >= state.revision) {
+        throw outOfOrder(revision);
       }
-      mvcc.load(row, record);
-      const from = record?.lease ?? 0n;
-      if (from !== row.lease) leases.moveOrphan(key, { from, to: row.lease });
-      if (record !== undefined && record.version > 0) obsoleteRows++;
-      if (row.type === "delete") obsoleteRows++;
       lastRevision = revision;
-      lastPosition = row.position;
+      mvcc.load(row, beforeReplace);
+      if (isLease(lease)) {
+        leases.moveOrphan(row.key.toString(), { from: 0n, to: lease });
+      }
+      if (row.version === 0) obsoleteRows++;
+    };
+    let blocks;
+    try {
+      blocks = placeBlocks(data, { position: mvcc.nextPosition, visit });
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      // The index has versions that the rows don't have.
+      this.#clear("", 0);
+      return errorResult(error.code, error.message);
     }
+    rows.appendBlocks(blocks);
     // A long history of few keys must not fill the memory and the disk.
     if (obsoleteRows > mvcc.size && lastRevision > mvcc.compactRevision) {
       mvcc.compact(lastRevision);
@@ -226,10 +231,10 @@ export class Restore {
     this.#target.state.restore = {
       ...state,
       lastRevision,
-      lastPosition,
+      lastPosition: mvcc.nextPosition - 1,
       obsoleteRows,
     };
-    return error;
+    return null;
   }
 
   #commit(step: StepOf<"commit">): Result {
@@ -277,5 +282,5 @@ function wouldOverwrite(reasons: readonly string[]): ErrorResult {
 }
 
 function malformed(reason: string): ErrorResult {
-  return errorResult("MALFORMED", `The restore is malformed: ${reason}`);
+  return errorResult("MALFORMED", malformedRestore(reason).message);
 }

@@ -1,89 +1,100 @@
 /**
- * The versions of keys in a step of a restore. Every replica decodes millions of them, so the codec is
- * written by hand.
+ * The versions in a step of a restore. They arrive in the blocks in which replicas store them, so a replica
+ * only verifies and indexes each version, and copies whole blocks to its disk.
  *
  * @module
  */
 
+import { DkvError } from "../base/errors.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
-import type { VersionRow } from "./rows.ts";
+import { BLOCK_VERSIONS_MAX, VersionCursor } from "./block_meta.ts";
+import {
+  EXPIRED,
+  type PlacedBlock,
+  type VersionBlock,
+  type VersionView,
+} from "./rows.ts";
 
-/** A version of a key, with its revisions from the backup. */
-export type RestoredVersion = Omit<VersionRow, "position">;
-
-const LEASE = 1;
-const KEY = 2;
-const VALUE = 3;
-/** The usual maximum size of a version, besides its key and value. */
-const VERSION_OVERHEAD_BYTES = 24;
+const META = 1;
+const VALUES = 2;
+/** The tags and lengths of both fields. */
+const FIELD_BYTES_MAX = 12;
 
 const writer = new Writer();
 
-/** Encodes versions as `proto/entry.proto` describes at RestoreLoad. */
-export function encodeVersions(
-  versions: readonly RestoredVersion[],
-): Uint8Array {
+/** Encodes blocks as `proto/entry.proto` describes at RestoreLoad. */
+export function encodeBlocks(blocks: readonly VersionBlock[]): Uint8Array {
   let bytes = 0;
-  for (const { key, value } of versions) bytes += key.length + value.length;
-  writer.reset(bytes + VERSION_OVERHEAD_BYTES * versions.length);
-  let previous = 0;
-  for (const one of versions) {
-    // Differences are short, even between the high revisions of a restored database.
-    writer.packedInt64(one.revision - previous);
-    previous = one.revision;
-    const isPut = one.type === "put";
-    writer.packedInt64(isPut ? one.version : 0);
-    if (isPut) writer.packedInt64(one.revision - one.createRevision);
-    if (one.lease !== 0n) writer.sfixed64(LEASE, one.lease);
-    writer.latin1(KEY, one.key);
-    writer.bytes(VALUE, one.value);
+  for (const { meta, values } of blocks) bytes += meta.length + values.length;
+  writer.reset(bytes + FIELD_BYTES_MAX * blocks.length);
+  for (const { meta, values } of blocks) {
+    writer.bytes(META, meta);
+    writer.bytes(VALUES, values);
   }
   return writer.finish();
 }
 
 /**
- * Decodes versions into rows from `position` on. Their revisions ascend, and values are views of `data`.
+ * Places the blocks one after the other from `position` on, and verifies them. `visit` gets each version
+ * that is valid by itself. The blocks are views of `data`.
  *
  * @throws {DkvError} MALFORMED
  */
-export function decodeVersions(
+export function placeBlocks(
   data: Uint8Array,
-  position: number,
-): VersionRow[] {
+  { position, visit }: { position: number; visit(row: VersionView): void },
+): PlacedBlock[] {
   const reader = new Reader(data, "A block of the backup");
-  const rows: VersionRow[] = [];
-  for (let revision = 0; reader.more; position++) {
-    revision += reader.uint64();
-    const version = reader.uint64();
-    const type = version === 0 ? "delete" : "put";
-    const createRevision = type === "put" ? revision - reader.uint64() : 0;
-    let tag = reader.tag();
-    let lease = 0n;
-    if (tag === (LEASE << 3 | 1) && type === "put") {
-      lease = reader.sfixed64();
-      tag = reader.tag();
-    }
-    if (tag !== (KEY << 3 | 2)) throw reader.unexpected(tag);
-    const key = reader.latin1();
-    if ((tag = reader.tag()) !== (VALUE << 3 | 2)) throw reader.unexpected(tag);
-    const value = reader.bytes();
-    if (key === "") throw reader.malformed("a key is empty");
-    // Each put of a key takes a revision.
-    if (type === "put" && (createRevision < 1 || version > revision)) {
-      throw reader.malformed(
-        `a key from revision ${createRevision} has version ${version} at revision ${revision}`,
+  const field = (number: number) => {
+    const tag = reader.tag();
+    if (tag !== (number << 3 | 2)) throw reader.unexpected(tag);
+    return reader.bytes();
+  };
+  const blocks: PlacedBlock[] = [];
+  while (reader.more) {
+    const block = { position, meta: field(META), values: field(VALUES) };
+    position = verifyBlock(block, visit) + 1;
+    blocks.push(block);
+  }
+  return blocks;
+}
+
+/** Returns the position of the last version. */
+function verifyBlock(
+  { position, meta, values }: PlacedBlock,
+  visit: (row: VersionView) => void,
+): number {
+  const row = new VersionCursor(position, meta);
+  const end = position + BLOCK_VERSIONS_MAX;
+  let last = position - 1;
+  while (row.next(-Infinity)) {
+    if (row.position <= last || row.position >= end || !isValid(row)) {
+      throw malformedRestore(
+        `a version of revision ${row.revision} is invalid`,
       );
     }
-    rows.push({
-      position,
-      revision,
-      key,
-      type,
-      createRevision,
-      version,
-      lease,
-      value,
-    });
+    last = row.position;
+    visit(row);
   }
-  return rows;
+  const valueBytes = row.valueStart + row.valueBytes;
+  if (last < position || last !== row.last || valueBytes !== values.length) {
+    throw malformedRestore("the versions of a block don't match its size");
+  }
+  return last;
+}
+
+function isValid(row: VersionView): boolean {
+  const { key, revision, createRevision, version, valueBytes } = row;
+  if (key.length === 0 || valueBytes < 0 || version < 0) return false;
+  if (version === 0) {
+    return valueBytes === 0 && row.lease === 0n &&
+      (createRevision === 0 || createRevision === EXPIRED);
+  }
+  // Each put of a key takes a revision.
+  return createRevision >= 1 && createRevision <= revision &&
+    version <= revision;
+}
+
+export function malformedRestore(reason: string): DkvError {
+  return new DkvError("MALFORMED", `The restore is malformed: ${reason}`);
 }

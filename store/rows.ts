@@ -44,6 +44,19 @@ export interface VersionView extends Omit<ScannedVersion, "key" | "type"> {
   readonly key: KeyView;
 }
 
+/** Several versions, in the form in which the disk keeps them. */
+export interface VersionBlock {
+  /** See `block_meta.ts`. */
+  readonly meta: Uint8Array;
+  /** The values of all versions, concatenated. */
+  readonly values: Uint8Array;
+}
+
+export interface PlacedBlock extends VersionBlock {
+  /** The position from which the positions in `meta` count. */
+  readonly position: number;
+}
+
 /** A user, a role or a part of the catalogue. */
 export type SettingRow = UserRow | CatalogueRow;
 
@@ -54,6 +67,8 @@ export type SettingRow = UserRow | CatalogueRow;
  */
 export interface Rows {
   appendVersion(row: VersionRow): void;
+  /** Appends valid blocks without decoding them. */
+  appendBlocks(blocks: readonly PlacedBlock[]): void;
   /** Throws `DkvError` DATA_CORRUPT if the checksum is wrong. */
   readVersion(position: number): VersionRow;
   /** The values of several rows, in the same order. Throws like `readVersion`. */

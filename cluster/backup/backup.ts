@@ -12,6 +12,7 @@ import {
   UNLIMITED,
 } from "../../store/catalogue.ts";
 import type { SettingRow, VersionRow } from "../../store/rows.ts";
+import type { Block } from "../disk/version_block.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 
 /**
@@ -55,6 +56,8 @@ export interface BackupGroup {
    * TTL is its deadline (`proto/formats/deadline.ts`).
    */
   versions(): AsyncIterable<readonly BackupVersion[]>;
+  /** The same versions as replicas store them; null if the source doesn't have them in that form. */
+  readonly blocks: (() => AsyncIterable<readonly Block[]>) | null;
   /** All leases, in pages. */
   leases(): AsyncIterable<readonly BackupLease[]>;
 }
@@ -95,6 +98,7 @@ export function importedBackup(
     newestRevision: revision,
     keys,
     wallTimeMs: backup.wallTimeMs,
+    blocks: null,
     async *versions() {
       yield* divide(versions(), PAGE_BYTES, versionBytes);
     },
@@ -105,7 +109,7 @@ export function importedBackup(
   return { ...backup, databases: [{ ...DEFAULT_DATABASE, groups: [group] }] };
 }
 
-export function versionBytes({ key, value }: BackupVersion): number {
+function versionBytes({ key, value }: BackupVersion): number {
   return key.length + value.length;
 }
 

@@ -139,20 +139,30 @@ export class Chain {
     return this.#through(stop).at(-1)!;
   }
 
-  async *versions(stop: Stop): AsyncGenerator<VersionRow[]> {
+  /** The versions up to `stop`, in pages. Only blocks that reach beyond the replay, or overlap, are decoded. */
+  async *blocks(stop: Stop): AsyncGenerator<Block[]> {
     let last = 0;
     let isOver = false;
+    const isWanted = ({ position, revision, key }: VersionRow) => {
+      // Sections overlap where blocks do, and where a base was written meanwhile.
+      if (position <= last || position > stop.position) return false;
+      last = position;
+      // The changes of queues that follow a revision in its entry may complete it.
+      isOver ||= revision > stop.revision && !isQueueKey(key);
+      return !isOver;
+    };
     for await (const body of bodies(this.#through(stop), "versions")) {
-      const page: VersionRow[] = [];
+      const page: Block[] = [];
       for (const columns of packedBlocks(body)) {
-        for (const row of new Block(columns, "The backup").versions()) {
-          // Sections overlap where blocks do, and where a base was written meanwhile.
-          if (row.position <= last || row.position > stop.position) continue;
-          last = row.position;
-          // The changes of queues that follow a revision in its entry may complete it.
-          isOver ||= row.revision > stop.revision && !isQueueKey(row.key);
-          if (!isOver) page.push(row);
+        const block = new Block(columns, "The backup");
+        const isInside = block.position > last && block.last <= stop.position;
+        if (isInside && !stop.isInsideEntry) {
+          last = block.last;
+          page.push(block);
+          continue;
         }
+        const rows = block.versions().filter(isWanted);
+        if (rows.length > 0) page.push(block.with(rows));
       }
       if (page.length > 0) yield page;
     }
@@ -219,7 +229,7 @@ export class Chain {
   async #withoutKeys(leases: Set<bigint>, stop: Stop): Promise<Set<bigint>> {
     if (leases.size === 0) return leases;
     const attached = new Map<string, bigint>();
-    for await (const page of this.versions(stop)) {
+    for await (const page of versionsIn(this.blocks(stop))) {
       for (const { key, lease } of page) {
         if (leases.has(lease)) attached.set(key, lease);
         else attached.delete(key);
@@ -256,6 +266,13 @@ export class Chain {
     );
     return this.#sections.slice(0, at + 1);
   }
+}
+
+/** Decodes pages of blocks. */
+export async function* versionsIn(
+  pages: AsyncIterable<readonly Block[]>,
+): AsyncGenerator<VersionRow[]> {
+  for await (const page of pages) yield page.flatMap((one) => one.versions());
 }
 
 /** The points after the entries of some sections. Sections may overlap. */

@@ -95,6 +95,7 @@ export function versionsOfMessage(
 export function withConvertedMessages(group: BackupGroup): BackupGroup {
   return {
     ...group,
+    blocks: null,
     async *versions() {
       // A message has moved from key to key. Only a first pass can tell which version is its last one.
       const last = new Map<Key, number>();

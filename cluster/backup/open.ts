@@ -11,6 +11,7 @@ import {
 } from "../../proto/formats/deadline.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
+import type { Block } from "../disk/version_block.ts";
 import { type Database, DEFAULT } from "../../store/catalogue.ts";
 import { readDatabase, type UserRow } from "../../proto/generated/entry.ts";
 import { decodeRow } from "../../store/records.ts";
@@ -19,13 +20,18 @@ import {
   type Backup,
   type BackupDatabase,
   type BackupGroup,
-  type BackupVersion,
   DEFAULT_DATABASE,
 } from "./backup.ts";
 import { isBolt } from "./bbolt.ts";
 import { withConvertedMessages } from "./foreign_messages.ts";
 import { openEtcdSnapshot } from "./etcd_snapshot.ts";
-import { type Chain, chainsOf, type Stop, stopAtTime } from "./chain.ts";
+import {
+  type Chain,
+  chainsOf,
+  type Stop,
+  stopAtTime,
+  versionsIn,
+} from "./chain.ts";
 import {
   formatTime,
   type GroupName,
@@ -255,7 +261,8 @@ function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
     newestRevision: archive.sections.get(id)!
       .reduce((newest, { end }) => Math.max(newest, end.revision), 0),
     wallTimeMs: stop.wallTimeMs || beganMs,
-    versions: () => renewedVersions(chain, stop),
+    versions: () => versionsIn(renewedBlocks(chain, stop)),
+    blocks: () => renewedBlocks(chain, stop),
     async *leases() {
       for await (const page of chain.leases(stop)) {
         yield page.filter(({ lease }) => isLease(lease)).map(
@@ -272,10 +279,10 @@ function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
 }
 
 /** The versions of a replay, each with its last deadline. A restore gives them new positions. */
-async function* renewedVersions(
+async function* renewedBlocks(
   chain: Chain,
   stop: Stop,
-): AsyncGenerator<BackupVersion[]> {
+): AsyncGenerator<Block[]> {
   const renewals = new Map<number, number>();
   for await (const page of chain.leases(stop)) {
     for (const { lease, deadlineMs } of page) {
@@ -283,12 +290,18 @@ async function* renewedVersions(
       if (position !== null) renewals.set(position, deadlineMs);
     }
   }
-  for await (const page of chain.versions(stop)) {
-    yield page.map((row) => {
-      const deadlineMs = renewals.get(row.position);
-      return deadlineMs === undefined
-        ? row
-        : { ...row, lease: leaseOfDeadline(deadlineMs) };
-    });
-  }
+  const renewed = (block: Block) => {
+    let at = block.position;
+    while (at <= block.last && !renewals.has(at)) at++;
+    if (at > block.last) return block;
+    return block.with(
+      block.versions().map((row) => {
+        const deadlineMs = renewals.get(row.position);
+        return deadlineMs === undefined
+          ? row
+          : { ...row, lease: leaseOfDeadline(deadlineMs) };
+      }),
+    );
+  };
+  for await (const page of chain.blocks(stop)) yield page.map(renewed);
 }

@@ -12,19 +12,18 @@ import { DEFAULT } from "../../store/catalogue.ts";
 import { pathOf } from "../../proto/formats/bookkeeping.ts";
 import { swapDatabases } from "../../proto/formats/denokv_keys.ts";
 import { decodeRow } from "../../store/records.ts";
-import { encodeVersions } from "../../store/restore_block.ts";
+import { encodeBlocks } from "../../store/restore_block.ts";
 import { readUser, type RestoreStep } from "../../proto/generated/entry.ts";
 import type { StepOf } from "../../store/restore.ts";
 import {
   type Backup,
   type BackupDatabase,
   type BackupGroup,
-  type BackupVersion,
   divide,
   PAGE_BYTES,
   settingBytes,
-  versionBytes,
 } from "./backup.ts";
+import { type PreparedBlock, preparedBlocks } from "./prepare.ts";
 
 /** The connection to one group. */
 export interface GroupConnection extends AsyncDisposable {
@@ -47,6 +46,8 @@ export interface RestoreOptions {
 const BLOCKS_IN_FLIGHT = 4;
 const GROUPS_IN_FLIGHT = 4;
 const USER_BYTES_PER_STEP = MIB;
+/** Each version counts as this many more bytes, so that a step with tiny keys doesn't take much longer. */
+const INDEX_COST_BYTES = 16;
 
 const CLOCK_ORIGIN_MS = Date.UTC(2020, 0);
 /** More than a group can make. The store accepts the resulting revisions until 2091. */
@@ -107,6 +108,7 @@ function withSwappedKeys(
 ): BackupGroup {
   return {
     ...group,
+    blocks: null,
     async *versions() {
       for await (const page of group.versions()) {
         yield page.map((one) => {
@@ -232,20 +234,22 @@ async function load(
   while (inFlight.length > 0) await awaitOldest();
 }
 
-/** Fills each block, whatever the size of the pages: calls share a connection, so a short block overtakes. */
+/** Fills each step, whatever the size of the pages: calls share a connection, so a short step overtakes. */
 async function* versionBlocks(group: BackupGroup): Blocks {
-  const blockOf = (some: readonly BackupVersion[]) => ({
-    value: encodeVersions(some),
+  const stepOf = (some: readonly PreparedBlock[]) => ({
+    value: encodeBlocks(some),
     leases: [],
-    versions: some.length,
+    versions: some.reduce((sum, { versions }) => sum + versions, 0),
   });
-  let rest: BackupVersion[] = [];
-  for await (const page of group.versions()) {
-    const parts = [...divide(rest.concat(page), PAGE_BYTES, versionBytes)];
+  const costOf = ({ meta, values, versions }: PreparedBlock) =>
+    meta.length + values.length + INDEX_COST_BYTES * versions;
+  let rest: PreparedBlock[] = [];
+  for await (const page of preparedBlocks(group)) {
+    const parts = [...divide(rest.concat(page), PAGE_BYTES, costOf)];
     rest = parts.pop() ?? [];
-    for (const some of parts) yield blockOf(some);
+    for (const some of parts) yield stepOf(some);
   }
-  if (rest.length > 0) yield blockOf(rest);
+  if (rest.length > 0) yield stepOf(rest);
 }
 
 async function* leaseBlocks(group: BackupGroup): Blocks {

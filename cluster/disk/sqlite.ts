@@ -42,6 +42,7 @@ import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import type { CatalogueRow } from "../../store/catalogue.ts";
 import type { LeaseRow } from "../../store/leases.ts";
 import type {
+  PlacedBlock,
   Rows,
   ScannedVersion,
   StoreState,
@@ -134,6 +135,10 @@ export class SqliteRows implements Rows {
     this.#versions.append(row);
     this.#dirty = true;
     if (this.#versions.mustFlush) this.#flushVersions();
+  }
+
+  appendBlocks(blocks: readonly PlacedBlock[]): void {
+    this.#write(() => this.#versions.appendBlocks(blocks));
   }
 
   get needsMaintenance(): boolean {

@@ -6,8 +6,7 @@
  *   position          of the first version
  *   crc               checksum of position, value_crc and meta
  *   value_crc         checksum of value
- *   meta              position of the last version; then for each version: position, revision,
- *                     version number, create revision, length of the value, lease, key
+ *   meta              all versions without their values: see `store/block_meta.ts`
  *   value             the values of all versions, concatenated
  * ```
  *
@@ -19,8 +18,14 @@
 
 import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
-import { KeyView } from "../../store/index/key_arena.ts";
+import {
+  BLOCK_BYTES,
+  encodeMeta,
+  VERSION_OVERHEAD_BYTES,
+  VersionCursor,
+} from "../../store/block_meta.ts";
 import type {
+  PlacedBlock,
   ScannedVersion,
   VersionRow,
   VersionView,
@@ -40,21 +45,9 @@ export type BlockMetaColumns = [
 /** The columns of table `event`. */
 export type BlockColumns = [...BlockMetaColumns, value: Uint8Array];
 
-/** Four rows of this size fill a page of 8192 bytes. A larger version gets its own block. */
-const BLOCK_BYTES = 2000;
-/** The usual maximum size of a version, besides its key and value. */
-const VERSION_OVERHEAD_BYTES = 20;
-/** Versions that are this many positions apart are in different blocks. */
-export const BLOCK_VERSIONS_MAX = BLOCK_BYTES / VERSION_OVERHEAD_BYTES;
 const PACKED_PREFIX_BYTES = 24;
 
-// Tagged fields, which follow a version's untagged numbers.
-const LEASE = 1;
-const LEASE_TAG = LEASE << 3 | 1;
-const KEY = 2;
-
 const sealed = Buffer.alloc(12);
-const metaWriter = new Writer();
 const valueWriter = new Writer();
 
 /** Packs versions, in the order of their positions, into as few blocks as their sizes allow. */
@@ -83,23 +76,16 @@ export function blockOf(
   position: number,
   versions: readonly VersionRow[],
 ): BlockColumns {
-  metaWriter.reset();
-  metaWriter.packedSint64(versions.at(-1)!.position - position);
-  let revision = 0;
-  for (const row of versions) {
-    metaWriter.packedSint64(row.position - position);
-    metaWriter.packedSint64(row.revision - revision);
-    revision = row.revision;
-    metaWriter.packedSint64(row.version);
-    metaWriter.packedSint64(revision - row.createRevision);
-    metaWriter.packedSint64(row.value.length);
-    if (row.lease !== 0n) metaWriter.sfixed64(LEASE, row.lease);
-    metaWriter.latin1(KEY, row.key);
-  }
-  const meta = metaWriter.finish();
-  const value = valuesOf(versions);
-  const valueCrc = crc32(value);
-  return [position, seal(position, { valueCrc, meta }), valueCrc, meta, value];
+  const meta = encodeMeta(position, versions);
+  return columnsOf({ position, meta, values: valuesOf(versions) });
+}
+
+/** Adds the checksums to a block. */
+export function columnsOf(
+  { position, meta, values }: PlacedBlock,
+): BlockColumns {
+  const valueCrc = crc32(values);
+  return [position, seal(position, { valueCrc, meta }), valueCrc, meta, values];
 }
 
 function valuesOf(versions: readonly VersionRow[]): Uint8Array {
@@ -149,50 +135,6 @@ export function isIntact(
     crc32(value) === valueCrc;
 }
 
-/** Moves through the versions of a verified block. */
-class VersionCursor implements VersionView {
-  position = 0;
-  revision = 0;
-  version = 0;
-  createRevision = 0;
-  lease = 0n;
-  valueBytes = 0;
-  /** Where the value begins among the values of the block. */
-  valueStart = 0;
-  readonly key = new KeyView();
-  readonly #first: number;
-  readonly #meta: Uint8Array;
-  readonly #reader: Reader;
-
-  constructor(position: number, meta: Uint8Array) {
-    this.#first = position;
-    this.#meta = meta;
-    this.#reader = new Reader(meta);
-    this.#reader.packedSint64();
-  }
-
-  /** Moves to the next version from position `from` on. False if there is none. */
-  next(from = 0): boolean {
-    const reader = this.#reader;
-    while (reader.more) {
-      this.position = this.#first + reader.packedSint64();
-      this.revision += reader.packedSint64();
-      this.version = reader.packedSint64();
-      this.createRevision = this.revision - reader.packedSint64();
-      this.valueStart += this.valueBytes;
-      this.valueBytes = reader.packedSint64();
-      const hasLease = reader.tag() === LEASE_TAG;
-      this.lease = hasLease ? reader.sfixed64() : 0n;
-      if (hasLease) reader.tag();
-      const keyBytes = reader.skipBytes();
-      if (this.position < from) continue;
-      this.key.ofBytes(this.#meta, reader.at - keyBytes, keyBytes);
-      return true;
-    }
-    return false;
-  }
-}
-
 /** A copy of a version that stays valid. */
 export function scannedOf(row: VersionView): ScannedVersion {
   const { position, revision, createRevision, version, lease, valueBytes } =
@@ -217,7 +159,7 @@ export class BlockMeta {
   readonly position: number;
   /** The position of its last version. */
   readonly last: number;
-  readonly #meta: Uint8Array;
+  readonly meta: Uint8Array;
 
   /** @throws {DkvError} DATA_CORRUPT, naming `path` */
   constructor(columns: BlockMetaColumns, path: string) {
@@ -230,19 +172,20 @@ export class BlockMeta {
       );
     }
     this.position = position;
-    this.#meta = meta;
+    this.meta = meta;
     this.last = position + new Reader(meta).packedSint64();
   }
 
   /** A cursor before the first version. */
   cursor(): VersionCursor {
-    return new VersionCursor(this.position, this.#meta);
+    return new VersionCursor(this.position, this.meta);
   }
 }
 
 /** A decoded block. */
 export class Block extends BlockMeta {
-  readonly #value: Uint8Array;
+  /** The values of all versions. */
+  readonly values: Uint8Array;
   #found: VersionCursor | null = null;
 
   /** @throws {DkvError} DATA_CORRUPT, naming `path` */
@@ -253,11 +196,7 @@ export class Block extends BlockMeta {
       const row = `row ${position} of table event`;
       throw corruptError(path, `a value in ${row} fails its checksum`);
     }
-    this.#value = value;
-  }
-
-  get valueBytes(): number {
-    return this.#value.length;
+    this.values = value;
   }
 
   /** The versions in the block, except at the positions in `without`. Their values are views of the row. */
@@ -269,6 +208,11 @@ export class Block extends BlockMeta {
     return versions;
   }
 
+  /** The block with other versions, of which there must be at least one. */
+  with(versions: readonly VersionRow[]): Block {
+    return new Block(blockOf(this.position, versions), "A new block");
+  }
+
   /** The version at a position; undefined if the block doesn't have it. */
   version(position: number): VersionRow | undefined {
     const row = this.#find(position);
@@ -278,7 +222,7 @@ export class Block extends BlockMeta {
   /** Like {@linkcode Block.version}, for the value alone. */
   value(position: number): Uint8Array | undefined {
     if (position === this.position && position === this.last) {
-      return this.#value;
+      return this.values;
     }
     const row = this.#find(position);
     return row && this.#valueOf(row);
@@ -294,7 +238,7 @@ export class Block extends BlockMeta {
   }
 
   #valueOf({ valueStart, valueBytes }: VersionCursor): Uint8Array {
-    return this.#value.subarray(valueStart, valueStart + valueBytes);
+    return this.values.subarray(valueStart, valueStart + valueBytes);
   }
 
   #withValue(row: VersionCursor): VersionRow {

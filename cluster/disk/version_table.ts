@@ -12,15 +12,16 @@
 
 import {
   Block,
-  BLOCK_VERSIONS_MAX,
   BlockMeta,
   blockOf,
   blocksOf,
+  columnsOf,
   isIntact,
   packedBlocks,
 } from "./version_block.ts";
 import { assert } from "../../base/errors.ts";
-import type { VersionRow, VersionView } from "../../store/rows.ts";
+import { BLOCK_VERSIONS_MAX } from "../../store/block_meta.ts";
+import type { PlacedBlock, VersionRow, VersionView } from "../../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import type { Statements } from "./schema.ts";
 import type { CachedValues, ValueCache } from "./value_cache.ts";
@@ -85,6 +86,12 @@ export class VersionTable {
     }
     this.#buffer.push(row);
     this.#bufferBytes += row.value.length;
+  }
+
+  /** Writes blocks to the table, after all other versions. */
+  appendBlocks(blocks: readonly PlacedBlock[]): void {
+    this.flush();
+    for (const block of blocks) this.#sql.eventInsert.run(...columnsOf(block));
   }
 
   get bufferBytes(): number {
@@ -197,7 +204,7 @@ export class VersionTable {
       const gone = new Set<number>();
       while (positions[at]! <= block.last) gone.add(positions[at++]!);
       this.#shrink(block, gone);
-      bytes += block.valueBytes;
+      bytes += block.values.length;
     }
     return at;
   }

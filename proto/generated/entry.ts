@@ -3728,7 +3728,7 @@ export interface RestoreLoad {
   readonly id: string;
   /** Numbers the blocks of a group, from 0. */
   readonly block: number;
-  /** Versions of keys, in the order of their revisions. Each begins with varints: its revision minus the previous one in the block; its version number, 0 for a delete; for a put, its revision minus the create revision. Then come the fields `sfixed64 lease = 1` unless it is 0, `bytes key = 2` and `bytes value = 3`. */
+  /** Versions of keys, in the order of their revisions, as replicas store them. Two fields repeat: `bytes meta = 1`, which `store/block_meta.ts` describes, and `bytes values = 2`. */
   readonly value: Uint8Array;
   /** No version may follow a lease. */
   readonly leases: readonly (RestoredLease)[];

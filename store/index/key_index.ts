@@ -404,11 +404,15 @@ export class KeyIndex {
     else this.#append(found.id, next);
   }
 
-  /** Like {@linkcode append}, for a version from the disk. Returns the id of its key. Check {@linkcode mustSort} first. */
-  load(row: VersionView): number {
+  /**
+   * Like {@linkcode append}, for a version in a block. Returns the id of its key. Check {@linkcode mustSort} first.
+   * If the key has a version already, `beforeReplace` gets its record.
+   */
+  load(row: VersionView, beforeReplace?: (record: KeyRecord) => void): number {
     const hash = hashOf(row.key);
     const id = this.#find(row.key, hash);
     if (id === 0) return this.#add(row.key, row, hash);
+    beforeReplace?.(this.#records.get(id));
     this.#append(id, row);
     return id;
   }

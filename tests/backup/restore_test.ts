@@ -9,7 +9,7 @@ import {
 import { restoreBackup } from "../../cluster/backup/restore.ts";
 import { UNLIMITED } from "../../store/catalogue.ts";
 import type { StepOf } from "../../store/restore.ts";
-import { decodeVersions } from "../../store/restore_block.ts";
+import { placeBlocks } from "../../store/restore_block.ts";
 
 const GROUP: BackupGroup = {
   id: "g1",
@@ -17,6 +17,7 @@ const GROUP: BackupGroup = {
   newestRevision: 2,
   keys: 1,
   wallTimeMs: 0,
+  blocks: null,
   async *versions() {
     const counters = { revision: 2, createRevision: 2, version: 1 };
     const value = new Uint8Array(1);
@@ -84,7 +85,11 @@ Deno.test("backup/restore: blocks are full, and an overtaken one repeats only th
     if (++calls === 2) await setImmediate();
     await setImmediate();
     if (block > loaded.length) throw new DkvError("SEQUENCE_STALE", "Early");
-    loaded[block] = decodeVersions(value, 1).map(({ key }) => key);
+    const keys: string[] = loaded[block] = [];
+    placeBlocks(value, {
+      position: 1,
+      visit: ({ key }) => keys.push(`${key}`),
+    });
   });
   assertEquals(loaded.flat(), keys);
   assertEquals(loaded.length, keys.length / 4);

@@ -7,6 +7,7 @@
 import { Digest } from "../../store/digest.ts";
 import type { StoreBase } from "../../store/parts.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { Block, columnsOf } from "../../cluster/disk/version_block.ts";
 import { assert } from "../../base/errors.ts";
 import {
   EMPTY_STATE,
@@ -20,6 +21,7 @@ import type { LeaseRow } from "../../store/leases.ts";
 import type { CatalogueRow } from "../../store/catalogue.ts";
 import { KeyView } from "../../store/index/key_arena.ts";
 import type {
+  PlacedBlock,
   ScannedVersion,
   SettingRow,
   VersionRow,
@@ -79,6 +81,18 @@ export class FakeRows implements Rows {
       `Row ${row.position} after row ${this.#versions.length}`,
     );
     this.#versions.push({ ...row, value: row.value.slice() });
+  }
+
+  appendBlocks(blocks: readonly PlacedBlock[]): void {
+    for (const block of blocks) {
+      for (const row of new Block(columnsOf(block), "fake").versions()) {
+        // The positions in a block may have gaps.
+        while (this.#versions.length < row.position - 1) {
+          this.#versions.push(undefined);
+        }
+        this.appendVersion(row);
+      }
+    }
   }
 
   readVersion(position: number): VersionRow {

@@ -26,7 +26,6 @@ import {
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { stamp } from "./denokv_model.ts";
 import { Model, type ModelEvent } from "./model.ts";
-import { encodeVersions } from "../../store/restore_block.ts";
 import type { RestoreStep } from "../../proto/generated/entry.ts";
 import { shownCatalogue } from "./catalogue_model.ts";
 import {
@@ -34,6 +33,7 @@ import {
   applyEntry,
   applyOne,
   compact,
+  encodeVersions,
   LIST,
   transact,
 } from "./requests.ts";

@@ -13,7 +13,6 @@ import { growsStore } from "../../store/footprint.ts";
 import { checkRequest } from "../../store/operations/table.ts";
 import { baseOf } from "../../store/queue_keys.ts";
 import { queueListeners } from "../../store/queue_reads.ts";
-import { encodeVersions } from "../../store/restore_block.ts";
 import { SEED } from "../harness/seed.ts";
 import { Random } from "../sim/random.ts";
 import { emptyStore, FakeRows } from "./fake_rows.ts";
@@ -23,6 +22,7 @@ import {
   applyEntry,
   applyOne,
   bytes,
+  encodeVersions,
   enqueue,
   outcome,
   secure,

@@ -5,6 +5,9 @@
  */
 
 import type { EnqueueRequest } from "../../proto/generated/kvstore.ts";
+import type { BackupVersion } from "../../cluster/backup/backup.ts";
+import { pack } from "../../cluster/backup/prepare.ts";
+import { encodeBlocks } from "../../store/restore_block.ts";
 import type { Applied, Result, Store } from "../../store.ts";
 import { ANONYMOUS, type Caller } from "../../store/caller.ts";
 import type {
@@ -156,4 +159,9 @@ export function applyOne(store: Store, request: Request): Result {
 /** Returns "ok" or the error code. */
 export function outcome(result: Result): string {
   return result.type === "error" ? result.code : "ok";
+}
+
+/** The versions in a step of a restore. */
+export function encodeVersions(versions: readonly BackupVersion[]): Uint8Array {
+  return encodeBlocks(pack(versions));
 }

@@ -16,10 +16,7 @@ import {
   encodeCommand,
   type Request,
 } from "../../store/command.ts";
-import {
-  encodeVersions,
-  type RestoredVersion,
-} from "../../store/restore_block.ts";
+import type { BackupVersion } from "../../cluster/backup/backup.ts";
 import {
   type RestoreStep,
   writeRole,
@@ -33,6 +30,7 @@ import {
   changeUsers,
   compact,
   del,
+  encodeVersions,
   grant,
   put,
   transact,
@@ -73,7 +71,7 @@ function databaseOf(name: string) {
   };
 }
 
-function versionOf(key: string, revision: number, lease = 0n): RestoredVersion {
+function versionOf(key: string, revision: number, lease = 0n): BackupVersion {
   return {
     type: "put",
     key,
@@ -218,7 +216,7 @@ Deno.test("restore: replaced versions leave the disk during the load, and after 
 const lease = fc.constantFrom(0n, 0n, 1n, 2n);
 const small = fc.integer({ min: -1, max: 6 });
 const version = fc.tuple(fc.constantFrom("j", "k"), small, lease, fc.boolean())
-  .map(([key, revision, lease, isPut]): RestoredVersion =>
+  .map(([key, revision, lease, isPut]): BackupVersion =>
     isPut
       ? versionOf(key, revision, lease)
       : { ...versionOf(key, revision), type: "delete" }

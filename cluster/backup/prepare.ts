@@ -1,0 +1,68 @@
+/**
+ * Brings the versions of a backup into the form in which replicas store them, once for all replicas.
+ *
+ * @module
+ */
+
+import { NO_BYTES } from "../../base/protobuf.ts";
+import { BLOCK_BYTES, VersionCursor } from "../../store/block_meta.ts";
+import type { VersionBlock, VersionRow } from "../../store/rows.ts";
+import { blocksOf } from "../disk/version_block.ts";
+import type { BackupGroup, BackupVersion } from "./backup.ts";
+
+/** A block with the number of its versions. */
+export interface PreparedBlock extends VersionBlock {
+  readonly versions: number;
+}
+
+/** Compaction and rare writes leave small blocks. Below this average size, packing them again saves time. */
+const KEPT_BYTES_MIN = BLOCK_BYTES / 4;
+
+/** The versions of a group, in pages. Most blocks of dkv's own backups stay as they are. */
+export async function* preparedBlocks(
+  group: BackupGroup,
+): AsyncGenerator<PreparedBlock[]> {
+  if (group.blocks === null) {
+    for await (const page of group.versions()) yield pack(page);
+    return;
+  }
+  for await (const page of group.blocks()) {
+    let bytes = 0;
+    for (const { meta, values } of page) bytes += meta.length + values.length;
+    yield bytes >= KEPT_BYTES_MIN * page.length
+      ? page.map(counted)
+      : pack(page.flatMap((block) => block.versions()));
+  }
+}
+
+/** Packs versions into as few blocks as their sizes allow. */
+export function pack(versions: readonly BackupVersion[]): PreparedBlock[] {
+  return blocksOf(versions.map(rowOf))
+    .map(([, , , meta, values]) => counted({ meta, values }));
+}
+
+/** Other stores may leave anything in the unused fields of a delete. */
+function rowOf(one: BackupVersion, position: number): VersionRow {
+  const { type, key, revision } = one;
+  const { createRevision, version, lease, value } = type === "put"
+    ? one
+    : DELETE;
+  return {
+    position,
+    revision,
+    key,
+    type,
+    createRevision,
+    version,
+    lease,
+    value,
+  };
+}
+
+const DELETE = { createRevision: 0, version: 0, lease: 0n, value: NO_BYTES };
+
+function counted({ meta, values }: VersionBlock): PreparedBlock {
+  let versions = 0;
+  for (const row = new VersionCursor(0, meta); row.next();) versions++;
+  return { meta, values, versions };
+}

@@ -1,0 +1,94 @@
+/**
+ * The encoding of a block of versions, without their values. Files, backups and restores all use it.
+ *
+ * It begins with the position of the last version. For each version follow its position, revision, version
+ * number, create revision, length of the value, lease and key. Positions count from the position of the
+ * block, so a restore can put a block anywhere without changing its bytes.
+ *
+ * @module
+ */
+
+import { Reader, Writer } from "../base/protobuf.ts";
+import { KeyView } from "./index/key_arena.ts";
+import type { VersionRow, VersionView } from "./rows.ts";
+
+/** Four rows of this size fill a page of 8192 bytes. A larger version gets its own block. */
+export const BLOCK_BYTES = 2000;
+/** The usual maximum size of a version, besides its key and value. */
+export const VERSION_OVERHEAD_BYTES = 20;
+/** Versions that are this many positions apart are in different blocks. */
+export const BLOCK_VERSIONS_MAX = BLOCK_BYTES / VERSION_OVERHEAD_BYTES;
+
+// Tagged fields, which follow a version's untagged numbers.
+const LEASE = 1;
+const LEASE_TAG = LEASE << 3 | 1;
+const KEY = 2;
+
+const writer = new Writer();
+
+/** Encodes the versions of the block at a position. */
+export function encodeMeta(
+  position: number,
+  versions: readonly VersionRow[],
+): Uint8Array {
+  writer.reset();
+  writer.packedSint64(versions.at(-1)!.position - position);
+  let revision = 0;
+  for (const row of versions) {
+    writer.packedSint64(row.position - position);
+    writer.packedSint64(row.revision - revision);
+    revision = row.revision;
+    writer.packedSint64(row.version);
+    writer.packedSint64(revision - row.createRevision);
+    writer.packedSint64(row.value.length);
+    if (row.lease !== 0n) writer.sfixed64(LEASE, row.lease);
+    writer.latin1(KEY, row.key);
+  }
+  return writer.finish();
+}
+
+/** Moves through the versions of a block. It throws `DkvError` MALFORMED only for a block that nobody has verified. */
+export class VersionCursor implements VersionView {
+  position = 0;
+  revision = 0;
+  version = 0;
+  createRevision = 0;
+  lease = 0n;
+  valueBytes = 0;
+  /** Where the value begins among the values of the block. */
+  valueStart = 0;
+  readonly key = new KeyView();
+  /** The position of the last version. */
+  readonly last: number;
+  readonly #first: number;
+  readonly #meta: Uint8Array;
+  readonly #reader: Reader;
+
+  constructor(position: number, meta: Uint8Array) {
+    this.#first = position;
+    this.#meta = meta;
+    this.#reader = new Reader(meta, "A block of versions");
+    this.last = position + this.#reader.packedSint64();
+  }
+
+  /** Moves to the next version from position `from` on. False if there is none. */
+  next(from = 0): boolean {
+    const reader = this.#reader;
+    while (reader.more) {
+      this.position = this.#first + reader.packedSint64();
+      this.revision += reader.packedSint64();
+      this.version = reader.packedSint64();
+      this.createRevision = this.revision - reader.packedSint64();
+      this.valueStart += this.valueBytes;
+      this.valueBytes = reader.packedSint64();
+      const hasLease = reader.tag() === LEASE_TAG;
+      this.lease = hasLease ? reader.sfixed64() : 0n;
+      if (hasLease) reader.tag();
+      const keyBytes = reader.skipBytes();
+      if (this.position < from) continue;
+      this.key.ofBytes(this.#meta, reader.at - keyBytes, keyBytes);
+      return true;
+    }
+    return false;
+  }
+}
