@@ -37,7 +37,7 @@ interface Context {
 const RATIOS = [
   ["dkv backup, s", "etcd save, s", { atMost: 2 }],
   ["etcdctl on dkv, s", "etcd save, s", {}],
-  ["dkv restore, s", "etcd restore and start, s", { atMost: 2 }],
+  ["dkv restore, s", "etcd restore and start, s", { atMost: 1.2 }],
   ["puts/s during a backup", "puts/s without one", { atLeast: 0.8 }],
 ] as const;
 

@@ -9,7 +9,11 @@ import {
 import fc from "fast-check";
 import { DkvError } from "../../base/errors.ts";
 import { RowRemoval } from "../../cluster/group/compaction.ts";
+import { SqliteRows } from "../../cluster/disk/sqlite.ts";
+import { Block, blockOf } from "../../cluster/disk/version_block.ts";
 import { Store } from "../../store.ts";
+import { encodeBlocks } from "../../store/restore_block.ts";
+import { EMPTY_STATE, EXPIRED } from "../../store/rows.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import {
   decodeCommand,
@@ -25,6 +29,7 @@ import {
 import { runs } from "./arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
 import {
+  ALL,
   applyEntry,
   bytes,
   changeUsers,
@@ -32,6 +37,7 @@ import {
   del,
   encodeVersions,
   grant,
+  LIST,
   put,
   transact,
 } from "./requests.ts";
@@ -213,6 +219,66 @@ Deno.test("restore: replaced versions leave the disk during the load, and after 
   }
 });
 
+Deno.test("restore: an invalid version discards the loaded keys, which stay hidden until a new restore", () => {
+  const { store, rows } = emptyStore();
+  const load = (block: number, ...versions: BackupVersion[]) => ({
+    ...LOAD,
+    block,
+    value: encodeVersions(versions),
+  });
+  const [j, k] = [versionOf("j", 2, 7n), versionOf("k", 3)];
+  assertEquals(
+    run(store, BEGIN, load(0, j), load(1, k, k), load(1, k), COMMIT),
+    "done,done,MALFORMED,RESTORE_REFUSED,RESTORE_REFUSED",
+  );
+  assertEquals([store.metrics.keys, rows.size], [0, 0]);
+  assertEquals(outcomeOf(store, put("j")), "DATABASE_RESTORING");
+  assertEquals(
+    run(store, BEGIN, load(0, k), { ...COMMIT, blocks: 1 }),
+    "done,done,done",
+  );
+  assertEquals([store.has("j"), store.has("k")], [false, true]);
+});
+
+Deno.test("restore: a changed byte in a block is refused, or leaves a file that a replica can use", () => {
+  const rows = new SqliteRows({ path: ":memory:" });
+  using _ = { [Symbol.dispose]: () => rows.close() };
+  const deleted = { version: 0, createRevision: EXPIRED, value: bytes("") };
+  // Like blocks after a compaction, they have gaps.
+  const blocks = [
+    [{ ...versionOf("j", 2, 7n), position: 1 }, {
+      ...versionOf("k", 2),
+      position: 4,
+    }, { ...versionOf("j", 3), ...deleted, position: 5 }],
+    [{ ...versionOf("l", 3), value: bytes(""), position: 0 }],
+    [{ ...versionOf("k", 4), value: bytes("new"), position: 0 }],
+  ].map((versions) => new Block(blockOf(0, versions), "test"));
+  const valid = encodeBlocks(blocks);
+  const restored = (value: Uint8Array) => {
+    rows.rollback();
+    const store = Store.load(rows, EMPTY_STATE, TEST_LIMITS);
+    const outcome = run(store, BEGIN, { ...LOAD, value });
+    assert(/^done,(done|MALFORMED)$/.test(outcome), outcome);
+    run(store, { ...COMMIT, blocks: 1 });
+    const { entries } = store.ranges.list(ALL, LIST);
+    while (store.removeCompacted(3));
+    rows.verify();
+    const reloaded = Store.load(rows, store.state, TEST_LIMITS);
+    assertEquals(reloaded.ranges.list(ALL, LIST).entries, entries);
+    for (const { key, value } of entries) {
+      assertEquals(value.length, store.valueBytesOf(key));
+    }
+    return entries.map(({ key, value }) => [key, value]);
+  };
+  assertEquals(restored(valid), [["k", bytes("new")], ["l", bytes("")]]);
+  for (const [at, byte] of valid.entries()) {
+    restored(valid.subarray(0, at));
+    for (const other of [0, 1, byte - 2, byte + 1, byte + 2, 126, 255]) {
+      restored(valid.with(at, other));
+    }
+  }
+});
+
 const lease = fc.constantFrom(0n, 0n, 1n, 2n);
 const small = fc.integer({ min: -1, max: 6 });
 const version = fc.tuple(fc.constantFrom("j", "k"), small, lease, fc.boolean())
@@ -268,6 +334,10 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
       const { store: twin } = emptyStore();
       let { store, rows } = emptyStore();
       for (const [timeMs, one] of [BEGIN, ...steps, COMMIT].entries()) {
+        // After an invalid block, the later steps would all be refused.
+        if (store.isRestoring && store.state.restore?.id === "") {
+          assertEquals(run(store, BEGIN), run(twin, BEGIN));
+        }
         const { blocks = 0 } = store.state.restore ?? {};
         const step = { ...one, blocks, block: blocks };
         for (const request of [{ type: "restore", step } as const, del("k")]) {
