@@ -99,7 +99,7 @@ export class KeyOrder {
     }
     guess.leaf = index;
     guess.at = at + 1;
-    leaf.ids.copyWithin(at + 1, at, leaf.size);
+    if (at < leaf.size) leaf.ids.copyWithin(at + 1, at, leaf.size);
     leaf.ids[at] = id;
     leaf.size++;
     if (this.#options.isLive(id)) leaf.live++;
