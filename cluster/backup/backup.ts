@@ -56,7 +56,7 @@ export interface BackupGroup {
    * TTL is its deadline (`proto/formats/deadline.ts`).
    */
   versions(): AsyncIterable<readonly BackupVersion[]>;
-  /** The same versions as replicas store them; null if the source doesn't have them in that form. */
+  /** The same versions, in the blocks in which replicas store them. Null for other sources, and if `versions` changes them. */
   readonly blocks: (() => AsyncIterable<readonly Block[]>) | null;
   /** All leases, in pages. */
   leases(): AsyncIterable<readonly BackupLease[]>;

@@ -139,7 +139,7 @@ export class Chain {
     return this.#through(stop).at(-1)!;
   }
 
-  /** The versions up to `stop`, in pages. Only blocks that reach beyond the replay, or overlap, are decoded. */
+  /** The versions up to `stop`, in pages. A block is decoded only if the replay may need just a part of it. */
   async *blocks(stop: Stop): AsyncGenerator<Block[]> {
     let last = 0;
     let isOver = false;

@@ -15,6 +15,7 @@ import type { Block } from "../disk/version_block.ts";
 import { type Database, DEFAULT } from "../../store/catalogue.ts";
 import { readDatabase, type UserRow } from "../../proto/generated/entry.ts";
 import { decodeRow } from "../../store/records.ts";
+import type { VersionRow } from "../../store/rows.ts";
 import { Archive } from "./archive.ts";
 import {
   type Backup,
@@ -290,18 +291,20 @@ async function* renewedBlocks(
       if (position !== null) renewals.set(position, deadlineMs);
     }
   }
-  const renewed = (block: Block) => {
-    let at = block.position;
-    while (at <= block.last && !renewals.has(at)) at++;
-    if (at > block.last) return block;
-    return block.with(
-      block.versions().map((row) => {
-        const deadlineMs = renewals.get(row.position);
-        return deadlineMs === undefined
-          ? row
-          : { ...row, lease: leaseOfDeadline(deadlineMs) };
-      }),
-    );
+  if (renewals.size === 0) return yield* chain.blocks(stop);
+  const renewed = (row: VersionRow) => {
+    const deadlineMs = renewals.get(row.position);
+    return deadlineMs === undefined
+      ? row
+      : { ...row, lease: leaseOfDeadline(deadlineMs) };
   };
-  for await (const page of chain.blocks(stop)) yield page.map(renewed);
+  for await (const page of chain.blocks(stop)) {
+    yield page.map((block) => {
+      for (const row = block.cursor(); row.next();) {
+        if (!renewals.has(row.position)) continue;
+        return block.with(block.versions().map(renewed));
+      }
+      return block;
+    });
+  }
 }

@@ -17,6 +17,8 @@ export interface PreparedBlock extends VersionBlock {
 
 /** Compaction and rare writes leave small blocks. Below this average size, packing them again saves time. */
 const KEPT_BYTES_MIN = BLOCK_BYTES / 4;
+/** Other stores may leave anything in these fields of a delete. */
+const DELETE = { createRevision: 0, version: 0, lease: 0n, value: NO_BYTES };
 
 /** The versions of a group, in pages. Most blocks of dkv's own backups stay as they are. */
 export async function* preparedBlocks(
@@ -41,7 +43,6 @@ export function pack(versions: readonly BackupVersion[]): PreparedBlock[] {
     .map(([, , , meta, values]) => counted({ meta, values }));
 }
 
-/** Other stores may leave anything in the unused fields of a delete. */
 function rowOf(one: BackupVersion, position: number): VersionRow {
   const { type, key, revision } = one;
   const { createRevision, version, lease, value } = type === "put"
@@ -58,8 +59,6 @@ function rowOf(one: BackupVersion, position: number): VersionRow {
     value,
   };
 }
-
-const DELETE = { createRevision: 0, version: 0, lease: 0n, value: NO_BYTES };
 
 function counted({ meta, values }: VersionBlock): PreparedBlock {
   let versions = 0;
