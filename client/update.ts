@@ -4,9 +4,12 @@
  *
  * ```text
  *   waiting ─▶ get ─▶ change, change … ─▶ check and write ─▶ all settled
- *      ▲                                        │ conflict
- *      └────────────────────────────────────────┘
+ *                       ▲                       │ conflict      │ more updates
+ *                       └───────────────────────┴───────────────┘
  * ```
+ *
+ * A write tells what the key holds afterwards, even after a conflict. So a busy key takes one round trip for
+ * each round. If the key has changed again by then, the next check fails.
  *
  * @module
  */
@@ -17,6 +20,7 @@ import { Deadline } from "./deadline.ts";
 import { type Key, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
+import type { Entry } from "./result.ts";
 import type { Store } from "./stores.ts";
 import { nameOf } from "./turns.ts";
 import { attend, keepRequestAlive } from "./worker_requests.ts";
@@ -24,15 +28,18 @@ import { attend, keepRequestAlive } from "./worker_requests.ts";
 /** Computes the new value of a key from the current value, which is null if the key doesn't exist. */
 export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
 
+/** What a key holds; null if it doesn't exist. */
+type Held = Pick<Entry, "value" | "modRevision"> | null;
+
 /**
- * Writes a value if its key still has this `modRevision`, and returns whether it has.
+ * Writes a value if its key still has this `modRevision`. Returns whether it has, and perhaps what the key holds.
  *
  * @internal
  */
 export type UpdateWriter = (
   write: { key: Key; modRevision: number; value: Uint8Array },
   options: CallOptions,
-) => Promise<boolean>;
+) => Promise<{ succeeded: boolean; held?: Held }>;
 
 interface Update {
   readonly change: Updater;
@@ -108,15 +115,17 @@ function enqueue(requests: Requests, key: Key, added: Update[]): void {
   };
   keepRequestAlive((async () => {
     let round: Update[] = [];
+    let held: Held | undefined;
     while (true) {
       round = [...round, ...added.splice(0)]
         .filter(({ state }) => state !== "over");
       if (round.length === 0) return release();
-      try {
-        await attempt(requests, key, { round, handOver });
-      } catch (error) {
-        round.forEach((one) => settle(one, { error }));
-      }
+      held = await attempt(requests, key, { round, held, handOver })
+        .catch((error) => void round.forEach((one) => settle(one, { error })));
+      // The callers that have just got their results can join the next round.
+      await new Promise<void>((go) =>
+        requests.connections.atEndOfIteration(go)
+      );
     }
   })());
 }
@@ -129,15 +138,19 @@ function settle(one: Update, outcome: Outcome): void {
   else one.result.reject(outcome.error);
 }
 
-/** Settles the updates of a round, unless there is a conflict. `handOver` takes the updates that a slow one holds up. */
-async function attempt(
-  requests: Requests,
-  key: Key,
-  { round, handOver }: { round: Update[]; handOver(others: Update[]): void },
-): Promise<void> {
-  const entry = await requests.get(key, limitsOf(round));
-  for (const one of round.splice(0)) if (one.state !== "over") round.push(one);
-  let value = entry?.value ?? null;
+interface Round {
+  readonly round: Update[];
+  /** What the previous round has left in the key, if that is known. */
+  readonly held: Held | undefined;
+  /** Takes the updates that a slow update holds up. */
+  handOver(others: Update[]): void;
+}
+
+/** Calls the first updates of a round, each with the result of the update before it. */
+async function changeAll(
+  value: Uint8Array | null,
+  { round, handOver }: Round,
+): Promise<Outcome[]> {
   const outcomes: Outcome[] = [];
   let seen = -1;
   const timer = setInterval(() => {
@@ -146,7 +159,6 @@ async function attempt(
     const [slow] = round.splice(seen, 1);
     handOver(round.splice(0, Infinity, slow!));
   }, PATIENCE_MS / 2);
-  const { length } = round;
   const endMs = performance.now() + ROUND_MS;
   const { writer, isAlone } = round[0]!;
   for (const { change, writer: own } of round) {
@@ -162,38 +174,60 @@ async function attempt(
     if (isAlone || performance.now() > endMs) break;
   }
   clearInterval(timer);
+  return outcomes;
+}
+
+/** Settles the updates of a round, unless there is a conflict. Returns what the key holds, if a write has told. */
+async function attempt(
+  requests: Requests,
+  key: Key,
+  options: Round,
+): Promise<Held | undefined> {
+  const { round, held } = options;
+  const entry = held === undefined
+    ? await requests.get(key, limitsOf(round))
+    : held;
+  for (const one of round.splice(0)) if (one.state !== "over") round.push(one);
+  const { length } = round;
+  if (length === 0) return;
+  const outcomes = await changeAll(entry?.value ?? null, options);
   // The value must not include the change of an update that was handed over, or has timed out.
   const changed = round.slice(0, outcomes.length);
   changed.forEach(checkTime);
   const isIntact = round.length === length &&
     changed.every(({ state }) => state !== "over");
   if (!isIntact) return;
-  // An error counts only if the value that caused it does, so errors wait for the write, too.
-  if (value !== null && value !== entry?.value) {
-    const write = {
-      key: writer ? round[0]!.key : key,
-      modRevision: entry?.modRevision ?? 0,
-      value,
-    };
-    for (const one of changed) one.state = "writing";
-    const startMs = performance.now();
-    const succeeded = await (writer ?? writerOf(requests))(
-      write,
-      limitsOf(changed),
-    ).catch((error) => {
+  // An error counts only if the value that caused it does. So errors wait for the write, or else need a get.
+  const settleAll = () =>
+    changed.forEach((one, at) => settle(one, outcomes[at]!));
+  const last = outcomes.findLast((one) => "value" in one);
+  if (last === undefined) {
+    if (held === undefined) settleAll();
+    return;
+  }
+  const { writer, key: own } = round[0]!;
+  const write = {
+    key: writer ? own : key,
+    modRevision: entry?.modRevision ?? 0,
+    value: last.value,
+  };
+  for (const one of changed) one.state = "writing";
+  const startMs = performance.now();
+  const written = await (writer ?? writerOf(requests))(write, limitsOf(changed))
+    .catch((error) => {
       const isShared = changed.length > 1 && hasCode(error, "UNIQUE_VIOLATION");
       for (const one of changed) {
         if (isShared) one.isAlone = true;
         else settle(one, { error });
       }
     });
-    for (const one of changed) if (one.state !== "over") one.state = "waiting";
-    if (!succeeded) {
-      for (const { deadline } of round) deadline.noteConflict(startMs);
-      return round.forEach(checkTime);
-    }
+  for (const one of changed) if (one.state !== "over") one.state = "waiting";
+  if (written?.succeeded) settleAll();
+  else {
+    for (const { deadline } of round) deadline.noteConflict(startMs);
+    round.forEach(checkTime);
   }
-  changed.forEach((one, at) => settle(one, outcomes[at]!));
+  return written?.held;
 }
 
 function checkTime(one: Update): void {
@@ -210,8 +244,16 @@ function writerOf(requests: Requests): UpdateWriter {
     const write: Operation = modRevision === 0
       ? { type: "put", key, value }
       : { type: "modify", function: "set", key, operand: value };
-    const transaction = { compares: [{ key, modRevision }], then: [write] };
-    return (await requests.transact(transaction, options)).succeeded;
+    const { succeeded, revision, results: [result] } = await requests.transact({
+      compares: [{ key, modRevision }],
+      then: [write],
+      else: [{ type: "get", key }],
+    }, options);
+    // A caller gets `value`, and may change its bytes.
+    const held = result?.type === "get"
+      ? result.entry
+      : { value: new Uint8Array(value), modRevision: revision };
+    return { succeeded, held };
   };
 }
 

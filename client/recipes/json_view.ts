@@ -183,14 +183,15 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     options,
   ) =>
     transaction(this.#requests, async (tx) => {
-      if (((await tx.get(key))?.modRevision ?? 0) !== modRevision) return false;
+      const current = (await tx.get(key))?.modRevision ?? 0;
+      if (current !== modRevision) return { succeeded: false };
       const write = {
         key: String(key),
         text: decoder.decode(value),
         life: await tx.lifeOf(key) ?? {},
       };
       await this.#definition.indexes.write(tx, write);
-      return true;
+      return { succeeded: true };
     }, options);
 
   /** Deletes records, like `Client.delete`. With indexes, each record has a commit and a timeout of its own. */

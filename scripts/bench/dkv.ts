@@ -54,10 +54,10 @@ export function librarySystem(kv: Client, name: SystemName = "dkv") {
     get: (key) => kv.get(key),
     getSerializable: (key) => kv.get(key, { serializable: true }),
     update: (key, value) => kv.update(key, () => value),
-    cache(prefix) {
-      const cache = kv.cache(prefix);
+    cache() {
+      const cache = kv.cache("");
       return {
-        get: (key) => cache.get(key.slice(prefix.length)),
+        get: (key) => cache.get(key),
         [Symbol.dispose]: () => cache.close(),
       };
     },

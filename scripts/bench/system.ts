@@ -57,7 +57,7 @@ export interface System {
   /** Like `update`, through one of {@linkcode CLIENTS} clients with their own connections. */
   updateFrom?(client: number, key: string, value: Uint8Array): Promise<unknown>;
   /** Opens the client's cache for a prefix. A client without a cache reads from its store. */
-  cache?(prefix: string): { get(key: string): Promise<unknown> } & Disposable;
+  cache?(): { get(key: string): Promise<unknown> } & Disposable;
   /** The address of the leader, if it serves etcd's API and h2load is installed. */
   etcdAddress?(): string;
   /** Reads all keys with a prefix, and their values. Returns an item for each key. */

@@ -64,6 +64,12 @@ const puts: Operation = (system, { keys }) => (n) =>
 const gets: Operation = (system, { keys }) => (n) =>
   system.get(scattered(n, keys));
 
+/** The keys are made beforehand: making a key takes longer than a hit. */
+const hits: Operation = (system) => {
+  const keys = Array.from({ length: CACHED_KEYS }, (_, n) => keyOf(n));
+  return (n) => system.get(keys[n * STRIDE % CACHED_KEYS]!);
+};
+
 const staleGets: Operation = (system, { keys }) => (n) =>
   system.getSerializable(scattered(n, keys));
 
@@ -108,10 +114,7 @@ export const WORKLOADS: readonly Workload[] = [
   closed("get serializable", { run: staleGets, needs: "getSerializable" })(256),
   ...[1, 64].map(closed("status", { run: statuses, needs: "status" })),
   closed("zipf 95/5", { run: mixed, needs: "get" })(256),
-  cached(
-    "cached get",
-    (system, context) => gets(system, { ...context, keys: CACHED_KEYS }),
-  ),
+  cached("cached get", hits),
   cached("cached zipf 95/5", mixed),
   closed("update", { run: updates(1), needs: "update" })(64),
   closed(`update from ${CLIENTS} clients`, {
@@ -213,7 +216,7 @@ function cached(name: string, run: Operation): Workload {
   const inFlight = 256;
   const measure =
     (loops: number): Workload["measure"] => async (system, context) => {
-      using cache = system.cache("bench/");
+      using cache = system.cache();
       const issue = run({ ...system, get: cache.get }, context);
       const load = { inFlight, forMs: context.forMs };
       for (let loop = 1; loop < loops; loop++) {

@@ -68,6 +68,30 @@ clientSteps("hot key", {
     assertLess((await kv.get("n"))!.version, 20);
   },
 
+  async "the next update needs no get, yet never counts on an outdated value"(
+    kv,
+  ) {
+    const result = await kv.update("n", plusOne);
+    result.fill(0);
+    assertEquals(numberOf(await kv.update("n", plusOne)), 2);
+    // These writes come between the last round and the next round.
+    const [, next] = await Promise.all([
+      kv.put("n", "10"),
+      kv.update("n", plusOne),
+    ]);
+    assertEquals(numberOf(next), 11);
+    const seen: number[] = [];
+    await Promise.all([
+      kv.delete("n"),
+      kv.update("n", (value) => {
+        seen.push(numberOf(value));
+        if (value !== null) throw new Error("The key exists");
+        return "new";
+      }),
+    ]);
+    assertEquals([seen, (await kv.get("n"))?.text()], [[11, 0], "new"]);
+  },
+
   async "an update that throws, hangs or waits for another spares the others"(
     kv,
   ) {
