@@ -82,7 +82,13 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
     const { mvcc, keys, limits: { valueBytesMax } } = execution;
     // No other operation of the transaction may write the key, so its value can't change meanwhile.
     const record = mvcc.find(key);
-    const current = record ? mvcc.read(record.position).value : null;
+    // `set` needs to know only that the key exists.
+    const isRead = record && request.function !== "set";
+    const current = isRead
+      ? mvcc.read(record.position).value
+      : record
+      ? NO_BYTES
+      : null;
     const value = modifiedValue(request, { current, valueBytesMax });
     if ("code" in value) return value;
     const lease = request.lease ?? record?.lease ?? 0n;

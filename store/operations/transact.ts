@@ -8,6 +8,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import type {
   Operation,
   TransactRequest,
@@ -19,6 +20,7 @@ import {
   isTrueForAll,
 } from "../compare.ts";
 import type { Footprint } from "../footprint.ts";
+import type { Mvcc } from "../mvcc.ts";
 import { isSteps } from "../pace.ts";
 import type { OperationResult } from "../result.ts";
 import type { Change, OperationDefinition } from "./definition.ts";
@@ -72,16 +74,7 @@ export function defineTransact(
         if (typeof change !== "function") return change;
         changes.push(change);
       }
-      return function* () {
-        const made: OperationResult[] = [];
-        for (const change of changes) {
-          const work = change();
-          made.push(isSteps(work) ? yield* work : work);
-        }
-        const { revision } = mvcc;
-        const results = made.map((one) => atRevision(one, revision));
-        return { type: "transact", revision, succeeded, results };
-      };
+      return () => makeAll(changes, { mvcc, succeeded });
     },
 
     *query(request, query) {
@@ -96,6 +89,21 @@ export function defineTransact(
       return { type: "transact", revision: query.revision, succeeded, results };
     },
   };
+}
+
+/** Not a closure: V8 makes a new prototype for each closure of a generator, which slows every caller down. */
+function* makeAll(
+  changes: readonly Change[],
+  { mvcc, succeeded }: { mvcc: Mvcc; succeeded: boolean },
+): Steps<OperationResult> {
+  const made: OperationResult[] = [];
+  for (const change of changes) {
+    const work = change();
+    made.push(isSteps(work) ? yield* work : work);
+  }
+  const { revision } = mvcc;
+  const results = made.map((one) => atRevision(one, revision));
+  return { type: "transact", revision, succeeded, results };
 }
 
 /**
