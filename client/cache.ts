@@ -14,7 +14,7 @@ import {
   checkBytes,
   checkOptions,
 } from "./arguments.ts";
-import { bytesOf, detached, Feeds, type LocalOptions } from "./feed.ts";
+import { bytesOf, Feeds, type LocalOptions } from "./feed.ts";
 import type { Key } from "./keys.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
@@ -138,7 +138,7 @@ export class Cache implements Disposable {
     // A renewed TTL has no new revision.
     const newerBy = known && entry ? entry.modRevision - known.modRevision : 1;
     if (newerBy < 0 || newerBy === 0 && slot !== own) return;
-    slot.entry = entry && detached(entry);
+    slot.entry = entry;
     this.#resize(name, slot);
   }
 

@@ -28,7 +28,7 @@ import { delay } from "./endpoints.ts";
 import { isKey, toBytes } from "./keys.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
-import { type Change, Entry } from "./result.ts";
+import type { Change, Entry } from "./result.ts";
 import type { Store } from "./stores.ts";
 import { nameOf } from "./turns.ts";
 import { sizeOf, StoreWatch } from "./watch.ts";
@@ -302,13 +302,4 @@ export class Feed {
 /** Approximate memory of a key in a copy. @internal */
 export function bytesOf(name: string, entry: Entry | null | undefined): number {
   return 600 + 3 * name.length + (entry?.value.length ?? 0);
-}
-
-/** The bytes of a received entry are part of a message, which must not stay in memory with it. @internal */
-export function detached(entry: Entry): Entry {
-  return new Entry({
-    ...entry,
-    keyBytes: new Uint8Array(entry.keyBytes),
-    value: new Uint8Array(entry.value),
-  });
 }

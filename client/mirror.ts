@@ -12,13 +12,7 @@ import { after } from "../base/timer.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
 import { Deadline } from "./deadline.ts";
 import { isOutage } from "./endpoints.ts";
-import {
-  bytesOf,
-  detached,
-  type Feed,
-  Feeds,
-  type LocalOptions,
-} from "./feed.ts";
+import { bytesOf, type Feed, Feeds, type LocalOptions } from "./feed.ts";
 import type { Key } from "./keys.ts";
 import { list } from "./list.ts";
 import type { Requests } from "./requests.ts";
@@ -187,7 +181,7 @@ export class Mirror implements Disposable {
     this.#expiring.delete(name);
     if (item === null) return void this.#items.delete(name);
     this.#bytes += bytesOf(name, item.entry);
-    this.#items.set(name, { ...item, entry: detached(item.entry) });
+    this.#items.set(name, item);
     if (item.entry.expiresAtMs === null) return;
     this.#expiring.add(name);
     this.#renewBy(this.#renewalOf(name));
