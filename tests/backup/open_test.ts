@@ -1,6 +1,11 @@
 /** Backups of one real store, without a cluster: every point of its history, and every kind of damage. */
 
-import { assertEquals, assertRejects, assertThrows } from "@std/assert";
+import {
+  assertEquals,
+  assertNotEquals,
+  assertRejects,
+  assertThrows,
+} from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
 import {
@@ -32,7 +37,7 @@ import { TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import type { UserChange } from "../../proto/generated/entry.ts";
 import { directoryTest, needs, tempDir } from "../harness/needs.ts";
-import { del, delRange, put, transact } from "../store/requests.ts";
+import { atomic, del, delRange, put, transact } from "../store/requests.ts";
 import { keysIn, keysOf, savedKeys } from "./contents.ts";
 
 const ENTRY_MS = 10;
@@ -318,6 +323,23 @@ directoryTest(
     });
     Deno.writeFileSync(`${directory}/file`, joinBytes(await encoded(frames)));
     assertEquals(await savedKeys(`${directory}/file`), { default: keys });
+  },
+);
+
+directoryTest(
+  "backup/open: a key has its renewed deadline, and the rest of its block stays as it was",
+  async (directory) => {
+    using replica = new Replica();
+    replica.apply(KEYS.map((key) => expiring(key, 1000)));
+    const before = replica.keysAt(0);
+    const touch = { function: "touch", lease: 0n, ttlMs: 5000 } as const;
+    replica.apply([transact(atomic("c", "", touch))]);
+    assertNotEquals(replica.keysAt(0), before);
+    const bytes = joinBytes(await encoded(fullSection(replica)));
+    Deno.writeFileSync(`${directory}/file`, bytes);
+    assertEquals(await savedKeys(`${directory}/file`), {
+      default: replica.keysAt(0),
+    });
   },
 );
 
