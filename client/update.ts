@@ -29,15 +29,15 @@ import { attend, keepRequestAlive } from "./worker_requests.ts";
 export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
 
 /** What a key holds; null if it doesn't exist. */
-type Held = Pick<Entry, "value" | "modRevision"> | null;
+type Held = Pick<Entry, "value" | "modRevision" | "lease"> | null;
 
 /**
- * Writes a value if its key still has this `modRevision`. Returns whether it has, and perhaps what the key holds.
+ * Writes a value if its key still has the `modRevision` of `old`. Returns whether it has, and perhaps what the key holds.
  *
  * @internal
  */
 export type UpdateWriter = (
-  write: { key: Key; modRevision: number; value: Uint8Array },
+  write: { key: Key; old: Held; value: Uint8Array },
   options: CallOptions,
 ) => Promise<{ succeeded: boolean; held?: Held }>;
 
@@ -153,18 +153,24 @@ async function changeAll(
 ): Promise<Outcome[]> {
   const outcomes: Outcome[] = [];
   let seen = -1;
-  const timer = setInterval(() => {
+  let timer: ReturnType<typeof setInterval> | undefined;
+  const checkProgress = () => {
     if (seen < outcomes.length) return seen = outcomes.length;
     clearInterval(timer);
     const [slow] = round.splice(seen, 1);
     handOver(round.splice(0, Infinity, slow!));
-  }, PATIENCE_MS / 2);
+  };
   const endMs = performance.now() + ROUND_MS;
   const { writer, isAlone } = round[0]!;
   for (const { change, writer: own } of round) {
     if (own !== writer) break;
     try {
-      const next = await change(value && new Uint8Array(value));
+      let next = change(value && new Uint8Array(value));
+      // A synchronous `change` can't be interrupted, and a timer costs more than most of them.
+      if (typeof next !== "string" && !(next instanceof Uint8Array)) {
+        timer ??= setInterval(checkProgress, PATIENCE_MS / 2);
+        next = await next;
+      }
       checkBytes("The result of change", next);
       value = new Uint8Array(toBytes(next));
       outcomes.push({ value });
@@ -206,11 +212,7 @@ async function attempt(
     return;
   }
   const { writer, key: own } = round[0]!;
-  const write = {
-    key: writer ? own : key,
-    modRevision: entry?.modRevision ?? 0,
-    value: last.value,
-  };
+  const write = { key: writer ? own : key, old: entry, value: last.value };
   for (const one of changed) one.state = "writing";
   const startMs = performance.now();
   const written = await (writer ?? writerOf(requests))(write, limitsOf(changed))
@@ -240,8 +242,10 @@ function checkTime(one: Update): void {
 }
 
 function writerOf(requests: Requests): UpdateWriter {
-  return async ({ key, modRevision, value }, options) => {
-    const write: Operation = modRevision === 0
+  return async ({ key, old, value }, options) => {
+    const { modRevision = 0, lease = 0n } = old ?? {};
+    // A TTL can be renewed without a new revision, so only the store can keep it.
+    const write: Operation = lease === 0n
       ? { type: "put", key, value }
       : { type: "modify", function: "set", key, operand: value };
     const { succeeded, revision, results: [result] } = await requests.transact({
@@ -252,7 +256,7 @@ function writerOf(requests: Requests): UpdateWriter {
     // A caller gets `value`, and may change its bytes.
     const held = result?.type === "get"
       ? result.entry
-      : { value: new Uint8Array(value), modRevision: revision };
+      : { value: new Uint8Array(value), modRevision: revision, lease };
     return { succeeded, held };
   };
 }

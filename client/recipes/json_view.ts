@@ -179,12 +179,14 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   }
 
   readonly #writeUpdate: UpdateWriter = (
-    { key, modRevision, value },
+    { key, old, value },
     options,
   ) =>
     transaction(this.#requests, async (tx) => {
-      const current = (await tx.get(key))?.modRevision ?? 0;
-      if (current !== modRevision) return { succeeded: false };
+      const current = await tx.get(key);
+      if (current?.modRevision !== old?.modRevision) {
+        return { succeeded: false };
+      }
       const write = {
         key: String(key),
         text: decoder.decode(value),
