@@ -24,7 +24,10 @@ import { entryBytes } from "../../replicate/log.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
 import type { GroupOutputs } from "./group_options.ts";
 
+/** A commit index waits this long for the next entry. Requests that are closer together make the leader thrifty. */
 const PAUSE_MS = 5;
+/** A thrifty leader pauses this long. Each pause ends with a message and a sync for the other followers. */
+const THRIFTY_PAUSE_MS = 25;
 /** About a hundred small puts. */
 const ANNOUNCED_BYTES_MIN = 16 * 1024;
 /**
@@ -109,7 +112,8 @@ export class Pacing {
     }
     if (this.#isPausing) return;
     this.#isPausing = this.#isThrifty || this.#nextCommit > this.#dueCommit;
-    if (this.#isPausing) outputs.after(PAUSE_MS, () => this.#endPause());
+    const pauseMs = this.#isThrifty ? THRIFTY_PAUSE_MS : PAUSE_MS;
+    if (this.#isPausing) outputs.after(pauseMs, () => this.#endPause());
   }
 
   #endPause(): void {
