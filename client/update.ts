@@ -208,7 +208,10 @@ async function attempt(
     changed.forEach((one, at) => settle(one, outcomes[at]!));
   const last = outcomes.findLast((one) => "value" in one);
   if (last === undefined) {
-    if (held === undefined) settleAll();
+    const now = held === undefined
+      ? entry
+      : await requests.get(key, limitsOf(round));
+    if (now?.modRevision === entry?.modRevision) settleAll();
     return;
   }
   const { writer, key: own } = round[0]!;

@@ -92,6 +92,17 @@ clientSteps("hot key", {
     assertEquals([seen, (await kv.get("n"))?.text()], [[11, 0], "new"]);
   },
 
+  async "an error of an update counts, also right after another update"(kv) {
+    await kv.update("n", plusOne);
+    let calls = 0;
+    const failsOnce = () => {
+      if (calls++ === 0) throw new Error("Sold out");
+      return "sold";
+    };
+    await assertRejects(() => kv.update("n", failsOnce), Error, "Sold out");
+    assertEquals([calls, (await kv.get("n"))?.text()], [1, "1"]);
+  },
+
   async "an update that throws, hangs or waits for another spares the others"(
     kv,
   ) {
