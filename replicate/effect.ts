@@ -115,7 +115,8 @@ export type Input =
     readonly announceCommit: Index;
     /**
      * Sends only to the followers whose answers made up the last majority, unless heartbeats are due.
-     * The next flush without this option sends the rest. Default: false.
+     * A follower that is catching up still gets entries. The next flush without this option sends the
+     * rest. Default: false.
      */
     readonly isThrifty?: boolean;
   }

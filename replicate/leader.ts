@@ -148,7 +148,13 @@ export class Leader {
     const mayWithhold = isThrifty && !this.isHeartbeatDue;
     for (const [id, follower] of this.followers) {
       follower.lacksRound ||= hasNewRound;
-      if (mayWithhold && !follower.isPrompt) continue;
+      if (mayWithhold && !follower.isPrompt) {
+        // With only one window of entries for each pause, the follower might never catch up.
+        if (follower.isBehind) {
+          this.#replicateTo(id, follower, { announceCommit });
+        }
+        continue;
+      }
       const needsRound = follower.lacksRound && this.reads.count > 0;
       if (this.isHeartbeatDue || needsRound) this.#sendHeartbeat(id, follower);
       follower.lacksRound = false;
@@ -369,6 +375,7 @@ export class Leader {
     const commit = Math.min(announceCommit, log.commit);
     for (;;) {
       const due = follower.due(log.lastIndex, commit);
+      follower.isBehind = follower.next <= log.lastIndex;
       if (due === "nothing") return;
       const previousIndex = follower.next - 1;
       const previousTerm = log.term(previousIndex);

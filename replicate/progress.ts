@@ -73,6 +73,8 @@ export class Progress {
   isPrompt = true;
   /** True while a thrifty flush has kept the newest round of reads from the follower. */
   lacksRound = false;
+  /** True if the last appends have left out entries, which wait for the follower's replies. */
+  isBehind = false;
   /** The follower's log matches and is durable up to here. Never decreases within a term. */
   match: Index = 0;
   /** The next entry to send; always above `match`. */

@@ -138,6 +138,7 @@ export class Machine {
       (name, value) => {
         switch (name) {
           case "isPrompt":
+          case "isBehind":
           case "lacksRound":
           case "timeoutTicks":
           case "randomState":

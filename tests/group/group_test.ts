@@ -800,6 +800,20 @@ Deno.test("group: a follower's client doesn't wait for the end of a pause", () =
   assertEquals(revision, leader.store.revision);
 });
 
+Deno.test("group: a follower that is catching up doesn't wait for the end of a pause", () => {
+  const { world, leader, other, put } = pausing();
+  const valueBytes = LIMITS.appendBytesMax;
+  for (let at = 0; at <= LIMITS.inflightBytesMax / valueBytes; at++) {
+    world.write(leader, `k${at}`, { valueBytes, announce: false });
+  }
+  // The entries of this pause don't fit into the window, and the next pause begins at once.
+  world.endPauses();
+  world.run({ announce: false });
+  assertEquals(other.core.lastIndex, leader.core.lastIndex);
+  put("a");
+  assertEquals(other.core.lastIndex, leader.core.lastIndex - 1);
+});
+
 Deno.test("group: a commit index that was sent with entries is not announced again", () => {
   const { world, leader, prompt, put, sentTo } = pausing();
   put("a");
