@@ -88,6 +88,34 @@ needs(
 
 needs(
   CLUSTER_NEEDS,
+  "cluster task: a node that was restarted by hand counts as running",
+  async () => {
+    await using dir = await tempDir();
+    const nodes = freeNodes();
+    await using task = clusterTask(writeConfig(dir, nodes), `${dir.path}/data`);
+    const killed: string[] = [];
+    const killLeader = async () => {
+      const leader = () =>
+        [...task.output.matchAll(/(\w+) is the leader \(process (\d+)\)/g)]
+          .find(([, id]) => !killed.includes(id!));
+      await eventually("a leader", () => leader() !== undefined);
+      const [, id = "", pid] = leader()!;
+      killed.push(id);
+      await outcomeOf(["eval", `Deno.kill(${pid}, "SIGKILL")`]);
+      await task.printed(`--id ${id} `);
+      return nodes.find((node) => node.id === id)!.address;
+    };
+    const port = Number((await killLeader()).split(":")[1]);
+    using _restarted = Deno.listen({ hostname: "127.0.0.1", port });
+    await killLeader();
+    assertEquals(task.output.match(/\d(?= of 3 nodes)/g), ["2", "2"]);
+    task.terminate();
+    await task.code();
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
   "cluster task: a node whose port is in use reports it in one line",
   async () => {
     await using dir = await tempDir();

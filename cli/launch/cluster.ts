@@ -197,12 +197,21 @@ function hasListened(node: NodeProcess): boolean {
   return node.lines.some((line) => line.includes(LISTENING));
 }
 
+/** A node that was restarted by hand is no child of this process, but has its port again. */
+function isRestarted(node: NodeProcess): boolean {
+  const { port } = node.spec.config.nodes.find(({ id }) => id === node.id)!;
+  return hasListened(node) && !isFree(port);
+}
+
 /** Explains what the exit of a node means for the cluster, and how to restart it. */
 function exitNotice(
   exited: NodeProcess,
   nodes: readonly NodeProcess[],
 ): string {
-  const running = nodes.filter((node) => node.exit === null).length;
+  const running =
+    nodes.filter((node) =>
+      node.exit === null || node !== exited && isRestarted(node)
+    ).length;
   const majority = Math.floor(nodes.length / 2) + 1;
   // With more than three nodes, not all of them may vote.
   const state = nodes.length > 3
