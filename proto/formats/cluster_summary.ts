@@ -172,9 +172,7 @@ function conditionOf(
   if (!isRunning && row !== undefined && hasReason(row)) {
     return {
       ...condition,
-      problem: row.isForeign
-        ? "in another cluster"
-        : "waiting, as explained below",
+      problem: row.isForeign ? "in another cluster" : "not serving",
       reason: row.error!,
     };
   }

@@ -65,7 +65,7 @@ Deno.test("status: lag is counted from the highest index", () => {
       { address: "d:1", error: "unreachable" },
     ]),
     [
-      "no majority: node3 is waiting, as explained below",
+      "no majority: node3 is not serving",
       "NODE   ADDRESS  ROLE      LAG  REVISION  KEYS  SIZE   VERSION",
       "node1  a:1      leader    1    3         2     1 kiB  1.2.3",
       "node2  b:1      follower  6    3         2     1 kiB  1.2.3",

@@ -141,7 +141,7 @@ const CASES: readonly [readonly Node[], boolean, string][] = [
   [
     [NO_MAJORITY, { isWaiting: true }, { isWaiting: true }],
     false,
-    "no majority: node2 and node3 are waiting, as explained below",
+    "no majority: node2 and node3 are not serving",
   ],
   [
     [{ notReady: "full", writeRefusal: "full" }, {
