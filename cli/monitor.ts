@@ -99,7 +99,7 @@ export class Monitor implements AsyncDisposable {
   readonly #addresses: string[];
   readonly #timeoutMs: number;
   readonly #cli: Invocation;
-  /** Connected to all addresses; kept only once it has chosen its cluster. */
+  /** Connected to all addresses; the monitor keeps the client only once the client has chosen its cluster. */
   #client: Client | null = null;
   #clusterId: string | undefined;
 

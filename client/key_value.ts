@@ -367,7 +367,7 @@ export class KeyValue {
 
   /**
    * Replaces a value by what `change` makes of it, and returns the new value. `change` gets null if the key
-   * doesn't exist. If the value that it got turns out to be outdated, it is called again. The key keeps its TTL.
+   * doesn't exist. If that value was outdated, the client calls `change` again. The key keeps its TTL.
    * Updates of one key that wait in this client run one after the other, and share one write.
    *
    * ```ts

@@ -32,7 +32,8 @@ export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
 type Held = Pick<Entry, "value" | "modRevision" | "lease"> | null;
 
 /**
- * Writes a value if its key still has the `modRevision` of `old`. Returns whether it has, and perhaps what the key holds.
+ * Writes a value if its key still has the `modRevision` of `old`. Returns whether the write succeeded and,
+ * if the writer knows it, what the key holds.
  *
  * @internal
  */
@@ -166,7 +167,7 @@ async function changeAll(
     if (own !== writer) break;
     try {
       let next = change(value && new Uint8Array(value));
-      // A synchronous `change` can't be interrupted, and a timer costs more than most of them.
+      // A synchronous `change` can't be interrupted, and a timer costs more than most such functions.
       if (typeof next !== "string" && !(next instanceof Uint8Array)) {
         timer ??= setInterval(checkProgress, PATIENCE_MS / 2);
         next = await next;
@@ -183,7 +184,7 @@ async function changeAll(
   return outcomes;
 }
 
-/** Settles the updates of a round, unless there is a conflict. Returns what the key holds, if a write has told. */
+/** Settles the updates of a round, unless there is a conflict. Returns what the key holds, if the writer reports it. */
 async function attempt(
   requests: Requests,
   key: Key,
@@ -203,7 +204,7 @@ async function attempt(
   const isIntact = round.length === length &&
     changed.every(({ state }) => state !== "over");
   if (!isIntact) return;
-  // An error counts only if the value that caused it does. So errors wait for the write, or else need a get.
+  // An error counts only if `change` got the current value. The write checks that; without a write, a get does.
   const settleAll = () =>
     changed.forEach((one, at) => settle(one, outcomes[at]!));
   const last = outcomes.findLast((one) => "value" in one);
@@ -247,7 +248,7 @@ function checkTime(one: Update): void {
 function writerOf(requests: Requests): UpdateWriter {
   return async ({ key, old, value }, options) => {
     const { modRevision = 0, lease = 0n } = old ?? {};
-    // A TTL can be renewed without a new revision, so only the store can keep it.
+    // Renewing a TTL makes no new revision, so a put with the old lease could undo a renewal.
     const write: Operation = lease === 0n
       ? { type: "put", key, value }
       : { type: "modify", function: "set", key, operand: value };

@@ -16,7 +16,7 @@ import type { VersionRow, VersionView } from "./rows.ts";
 export const BLOCK_BYTES = 2000;
 /** The usual maximum size of a version, besides its key and value. */
 export const VERSION_OVERHEAD_BYTES = 20;
-/** Versions that are this many positions apart are in different blocks. */
+/** The most versions in a block. Versions at this distance or more are in different blocks. */
 export const BLOCK_VERSIONS_MAX = BLOCK_BYTES / VERSION_OVERHEAD_BYTES;
 
 // Tagged fields, which follow a version's untagged numbers.

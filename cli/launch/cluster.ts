@@ -197,7 +197,7 @@ function hasListened(node: NodeProcess): boolean {
   return node.lines.some((line) => line.includes(LISTENING));
 }
 
-/** A node that was restarted by hand is no child of this process, but has its port again. */
+/** The launcher doesn't own a node that an operator has restarted, so it checks whether the node's port is in use. */
 function isRestarted(node: NodeProcess): boolean {
   const { port } = node.spec.config.nodes.find(({ id }) => id === node.id)!;
   return hasListened(node) && !isFree(port);

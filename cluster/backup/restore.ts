@@ -46,7 +46,7 @@ export interface RestoreOptions {
 const BLOCKS_IN_FLIGHT = 4;
 const GROUPS_IN_FLIGHT = 4;
 const USER_BYTES_PER_STEP = MIB;
-/** Each version counts as this many more bytes, so that a step with tiny keys doesn't take much longer. */
+/** The bytes that each version adds to the size of a step, so that a step with tiny keys doesn't take much longer. */
 const INDEX_COST_BYTES = 16;
 
 const CLOCK_ORIGIN_MS = Date.UTC(2020, 0);

@@ -24,9 +24,9 @@ import { entryBytes } from "../../replicate/log.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
 import type { GroupOutputs } from "./group_options.ts";
 
-/** A commit index waits this long for the next entry. Requests that are closer together make the leader thrifty. */
+/** How long a commit index waits for the next entry. Requests that are closer together make the leader thrifty. */
 const PAUSE_MS = 5;
-/** A thrifty leader pauses this long. Each pause ends with a message and a sync for the other followers. */
+/** The pause of a thrifty leader. Each pause ends with a message and a sync for the other followers. */
 const THRIFTY_PAUSE_MS = 25;
 /** About a hundred small puts. */
 const ANNOUNCED_BYTES_MIN = 16 * 1024;

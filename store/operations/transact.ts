@@ -91,7 +91,7 @@ export function defineTransact(
   };
 }
 
-/** Not a closure: V8 makes a new prototype for each closure of a generator, which slows every caller down. */
+/** This function is at the top level because V8 makes a new prototype for each closure of a generator, which slows every caller down. */
 function* makeAll(
   changes: readonly Change[],
   { mvcc, succeeded }: { mvcc: Mvcc; succeeded: boolean },

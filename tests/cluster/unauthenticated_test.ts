@@ -104,7 +104,7 @@ clusterTest(
       assertStringIncludes(details, "belongs to node2, not to node3");
     }
 
-    // The calls of grpc-js's server don't say who has a certificate.
+    // This peer uses the server of grpc-js, which doesn't set `certifiedId`. The peer must refuse the call.
     await using peer = await testPeer("node2", {
       credentials: node2,
       invites: () => true,
