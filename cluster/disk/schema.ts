@@ -130,7 +130,7 @@ function checkFormat(path: string, format: number): void {
  */
 export function openDatabase(
   path: string,
-  { image, cacheBytes = CACHE_BYTES }: {
+  { image, cacheBytes }: {
     /** The initial contents of a database in memory. */
     readonly image?: Uint8Array | undefined;
     readonly cacheBytes?: number | undefined;
@@ -144,12 +144,11 @@ export function openDatabase(
     checkFormat(path, format);
     // So the file can later return its free pages to the file system.
     if (format === 0) db.exec("PRAGMA auto_vacuum=INCREMENTAL");
-    // Without spills, only a commit writes to the disk, so no other statement can fail for lack of space.
     db.exec(
       "PRAGMA journal_mode=WAL; PRAGMA synchronous=NORMAL; PRAGMA wal_autocheckpoint=0; " +
-        "PRAGMA trusted_schema=OFF; PRAGMA cell_size_check=ON; " +
-        `PRAGMA cache_size=-${cacheBytes / 1024}; PRAGMA cache_spill=OFF`,
+        "PRAGMA trusted_schema=OFF; PRAGMA cell_size_check=ON",
     );
+    keepPages(db, cacheBytes);
     if (format === 0) {
       db.exec(`BEGIN; ${SCHEMA} PRAGMA user_version=${FORMAT_OLDEST}; COMMIT`);
     }
@@ -159,6 +158,21 @@ export function openDatabase(
     db.close();
     throw error;
   }
+}
+
+/**
+ * Keeps changed pages in memory until the commit, so that no other statement can fail for lack of space.
+ * `cache_spill=OFF` would do the same, but SQLite can't switch that flag within a transaction.
+ */
+export function keepPages(db: DatabaseSync, cacheBytes = CACHE_BYTES): void {
+  db.exec(
+    `PRAGMA cache_size=-${cacheBytes / 1024}; PRAGMA cache_spill=2147483647`,
+  );
+}
+
+/** Lets SQLite write an older page of the transaction to the write-ahead log for each new page. */
+export function spillPages(db: DatabaseSync): void {
+  db.exec("PRAGMA cache_size=32; PRAGMA cache_spill=1");
 }
 
 /** The value of a numeric pragma. */

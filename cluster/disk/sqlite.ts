@@ -53,15 +53,17 @@ import type { SessionRow } from "../../store/sessions.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 import { corruptError, isFull, translateError } from "./errors.ts";
 import type { OnDurable } from "./journal.ts";
-import { RedoLog } from "./redo_log.ts";
+import { RedoLog, type WriteStatement } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
 import {
   fileFormatAt,
   imageOf,
   integrityProblem,
+  keepPages,
   openDatabase,
   pragmaOf,
   prepareStatements,
+  spillPages,
   type Statements,
 } from "./schema.ts";
 import type { ValueCache } from "./value_cache.ts";
@@ -116,6 +118,8 @@ export class SqliteRows implements Rows {
   readonly #redo = new RedoLog();
   #damage: DkvError | null = null;
   #isCommitPostponed = false;
+  /** True once the disk has had no space for pages of the open transaction. */
+  #hasRestarted = false;
 
   /**
    * Opens or creates the file.
@@ -331,8 +335,9 @@ export class SqliteRows implements Rows {
    */
   commit(onDurable?: OnDurable): void {
     this.#run(() => {
+      const largeBytes = this.#redo.isFull ? this.#redo.bytes : 0;
       if (this.#end(onDurable)) {
-        this.#wal.checkpointIfDue();
+        this.#wal.checkpointIfDue(largeBytes);
         this.#sql.begin.run();
       }
       this.#options.reserve?.refill();
@@ -464,7 +469,8 @@ export class SqliteRows implements Rows {
   #open(image: Uint8Array | undefined): void {
     this.#run(() => {
       this.#db = openDatabase(this.#path, { ...this.#options, image });
-      this.#sql = prepareStatements(this.#db, this.#redo);
+      const sql = prepareStatements(this.#db, this.#redo);
+      this.#sql = { ...sql, eventInsert: this.#spilling(sql.eventInsert) };
       this.#wal = new WriteAheadLog(this.#sql, this.#options);
       // A killed process may have left its last commit in the cache of the operating system.
       this.#wal.sync();
@@ -477,9 +483,12 @@ export class SqliteRows implements Rows {
     this.#versions = new VersionTable(this.#sql, this.#options);
     this.#sessions.clear();
     this.#unsaved.clear();
+    this.#clean();
+  }
+
+  #clean(): void {
     this.#redo.clear();
-    this.#isCommitPostponed = false;
-    this.#dirty = false;
+    this.#isCommitPostponed = this.#hasRestarted = this.#dirty = false;
   }
 
   get #isReserveInUse(): boolean {
@@ -496,22 +505,40 @@ export class SqliteRows implements Rows {
       this.#sql.statePut.run(name, data, crc32(data));
     }
     this.#unsaved.clear();
-    while (!this.#tryCommit()) {
+    while (!this.#tryWriting(() => this.#sql.commit.run())) {
       if (this.#options.reserve?.release()) continue;
       this.#isCommitPostponed = true;
       return false;
     }
-    this.#redo.clear();
-    this.#isCommitPostponed = false;
-    this.#dirty = false;
+    this.#clean();
     this.#wal.sync(onDurable);
     return true;
   }
 
-  /** False if the disk has no space. The transaction is then open as before. */
-  #tryCommit(): boolean {
+  /**
+   * An overdue commit waits for the end of a long log entry. Meanwhile, each insert writes pages to the
+   * disk, because a commit with the pages of a million keys would block the node for half a second.
+   */
+  #spilling(insert: WriteStatement): WriteStatement {
+    const run: WriteStatement["run"] = (...values) => {
+      const spill = () => {
+        try {
+          spillPages(this.#db);
+          insert.run(...values);
+        } finally {
+          keepPages(this.#db, this.#options.cacheBytes);
+        }
+      };
+      const spills = this.#redo.isFull && !this.#hasRestarted;
+      if (!spills || !this.#tryWriting(spill)) insert.run(...values);
+    };
+    return { run };
+  }
+
+  /** Runs a statement that writes pages. False if the disk has no space: the transaction is then open as before. */
+  #tryWriting(run: () => void): boolean {
     try {
-      this.#sql.commit.run();
+      run();
       return true;
     } catch (error) {
       if (!isFull(this.#path, error)) throw error;
@@ -519,6 +546,7 @@ export class SqliteRows implements Rows {
       this.#wal.truncate();
       this.#sql.begin.run();
       this.#redo.replay();
+      this.#hasRestarted = true;
       return false;
     }
   }

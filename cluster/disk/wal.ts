@@ -62,6 +62,8 @@ export class WriteAheadLog {
   #restBytes = 0;
   /** The size up to which the checkpointer has been started. */
   #begunBytes = 0;
+  /** Room beyond the limit for one very large commit, so that the checkpointer copies that commit, too. */
+  #extraBytes = 0;
   /** True if the last checkpoint failed because the file couldn't grow. */
   #full = false;
 
@@ -99,13 +101,21 @@ export class WriteAheadLog {
     this.#file = null;
   }
 
-  /** Starts or makes a checkpoint if the log has grown enough. Call it between two transactions. */
-  checkpointIfDue(): void {
+  /**
+   * Starts or makes a checkpoint if the log has grown enough. Call it between two transactions.
+   *
+   * @param largeBytes The size of the last commit's rows if the commit was very large, otherwise 0.
+   */
+  checkpointIfDue(largeBytes: number): void {
     const restBytes = this.#measure();
+    if (this.#bytes < this.#begunBytes) this.#begunBytes = this.#extraBytes = 0; // SQLite restarted the log.
+    // Pages are at least half full.
+    this.#extraBytes = Math.max(this.#extraBytes, 2 * largeBytes);
     // On a full disk, only `ReplicaStorage.makeSpace` retries, because a checkpoint costs more than a commit.
     if (this.#full) return;
     const limitBytes = this.#limitBytes;
-    const isLate = this.#bytes >= limitBytes + limitBytes / LATE_PARTS;
+    const isLate =
+      this.#bytes >= limitBytes + limitBytes / LATE_PARTS + this.#extraBytes;
     switch (this.#checkpointer?.state) {
       case undefined:
       case "absent":
@@ -121,7 +131,6 @@ export class WriteAheadLog {
         if (isLate || this.#bytes >= limitBytes && isRestSmall) {
           return this.checkpoint();
         }
-        if (this.#bytes < this.#begunBytes) this.#begunBytes = 0; // SQLite restarted the log.
         if (this.#bytes - this.#begunBytes < limitBytes / PARTS) return;
         this.#begunBytes = this.#bytes;
         this.#checkpointer?.begin(this.#path);

@@ -37,11 +37,17 @@ const READ_LOADS = [[1000, 1], [100_000, 1], [100_000, READS]] as const;
 /** What small requests saw during some work. */
 type Waits = Awaited<ReturnType<typeof probe>> & { elections: number };
 /** The rounds of one system under one kind of work. */
-type Series = { work: string; system: string; rounds: Waits[] };
+interface Series {
+  work: string;
+  system: string;
+  rounds: Waits[];
+  /** If set, the rounds are compared with these rounds without work, and not with etcd. */
+  idle?: Series;
+}
 
 export const stall: Benchmark = {
   usage:
-    `elections and waits of small requests during long work (about 3 minutes)
+    `elections and waits of small requests during long work (about 7 minutes)
   --parts A,B      reads: ten large reads from the leader, next to etcd;
                    open: a restarted node opens a large database;
                    steps: a large delete, and the end of a large lease;
@@ -67,7 +73,8 @@ function cellsOf(own: Series, all: readonly Series[]): report.Cells {
     system !== own.system && system.startsWith("etcd")
   );
   // etcd has no databases to open, so that work is compared with its first kind of reads.
-  const other = etcd.find(({ work }) => work === own.work) ?? etcd[0];
+  const other = own.idle ?? etcd.find(({ work }) => work === own.work) ??
+    etcd[0];
   const ratios = report.pairRatios(of("maxMs"), other && of("maxMs", other));
   return {
     "Work": own.work,
@@ -79,8 +86,8 @@ function cellsOf(own: Series, all: readonly Series[]): report.Cells {
     "p50 ms": report.median(of("p50Ms")),
     "p99 ms": report.median(of("p99Ms")),
     "max ms": report.spreadText(of("maxMs")),
-    "max / etcd": report.spreadText(ratios),
-    ...report.targetCells(ratios, other ? { atMost: 3 } : {}),
+    "max / etcd or idle": report.spreadText(ratios),
+    ...report.targetCells(ratios, other ? { atMost: own.idle ? 4 : 3 } : {}),
   };
 }
 
@@ -248,28 +255,32 @@ async function steps(options: Options, cleanup: Cleanup): Promise<Series[]> {
   const terms = async () =>
     (await cluster.agreed())[0]!.term +
     (await cluster.agreed("large"))[0]!.term;
-  const all: Series[] = [];
+  const all = new Map<string, Series>();
   const measure = async (work: string, run: () => Promise<unknown>) => {
     const before = await terms();
     const { leader } = (await cluster.agreed("large"))[0]!;
     const waits = await probe(cluster.address(leader!), run);
-    const rounds = [{ ...waits, elections: await terms() - before }];
-    all.push({ work, system: "dkv", rounds });
+    const { rounds = [] } = all.get(work) ?? {};
+    rounds.push({ ...waits, elections: await terms() - before });
+    all.set(work, { work, system: "dkv", rounds });
   };
   const call = { timeoutMs: WORK_MS_MAX };
-  await fill(keys, (n) => kv.put(`a/${n}`, VALUE));
-  await measure("idle", () => delay(3000));
-  await measure(
-    `a delete of ${keys} keys`,
-    () => kv.delete({ prefix: "a/" }, call),
-  );
-  const lease = await kv.lease({ ttlMs: WORK_MS_MAX });
-  await fill(keys, (n) => kv.put(`b/${n}`, VALUE, { lease: lease.id }));
-  await measure(
-    `the end of a lease with ${keys} keys`,
-    () => lease.revoke(call),
-  );
-  return all;
+  for (let round = 0; round < options.number("rounds", 3); round++) {
+    await fill(keys, (n) => kv.put(`a/${n}`, VALUE));
+    await measure("idle", () => delay(3000));
+    await measure(
+      `a delete of ${keys} keys`,
+      () => kv.delete({ prefix: "a/" }, call),
+    );
+    const lease = await kv.lease({ ttlMs: WORK_MS_MAX });
+    await fill(keys, (n) => kv.put(`b/${n}`, VALUE, { lease: lease.id }));
+    await measure(
+      `the end of a lease with ${keys} keys`,
+      () => lease.revoke(call),
+    );
+  }
+  const [idle, ...busy] = all.values();
+  return [idle!, ...busy.map((one) => ({ ...one, idle: idle! }))];
 }
 
 /** Sends small puts and linearizable gets through etcd's API at a fixed rate, while `work` runs. */

@@ -12,7 +12,12 @@ import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 import { mayMount, SmallDisks } from "../harness/small_disks.ts";
-import { commitRow, countOf } from "./sqlite_rows.ts";
+import {
+  appendRows,
+  assertCommits,
+  commitRow,
+  countOf,
+} from "./sqlite_rows.ts";
 
 const ROW_BYTES = 60_000;
 const RESERVE_BYTES = 6 * MIB;
@@ -68,6 +73,26 @@ smallDiskTest(
     assertEquals(rows.readVersion(count), waiting);
     rows.verify();
     for (const one of files) one.close();
+  },
+);
+
+smallDiskTest(
+  "reserve: a long entry loses no row if the disk has no space for its pages",
+  ({ path, reserve, disks }) => {
+    const count = 50_000;
+    const rows = new SqliteRows({ path, reserve });
+    disks.addBallast("a", MIB);
+    appendRows(rows, count);
+    rows.commit();
+    assert(rows.isCommitPostponed);
+    disks.dropBallast("a");
+    for (let round = 0; round < 2; round++) rows.checkpoint();
+    rows.rollback();
+    for (let position = 1; position <= count; position++) {
+      assertEquals(rows.readVersion(position).value[0], position % 256);
+    }
+    rows.close();
+    assertCommits(path, count);
   },
 );
 

@@ -36,6 +36,15 @@ export function commitRow(rows: SqliteRows, bytes: number): void {
   rows.commit();
 }
 
+/** Adds rows without a commit, as a log entry does that deletes `count` keys. */
+export function appendRows(rows: SqliteRows, count: number): void {
+  const last = countOf(rows) + count;
+  for (let position = last - count + 1; position <= last; position++) {
+    rows.appendVersion(versionAt(position, new Uint8Array(200).fill(position)));
+  }
+  rows.save("store", last);
+}
+
 /** Opens a file again, and checks that it is intact and has `count` commits. */
 export function assertCommits(path: string, count: number): void {
   const rows = new SqliteRows({ path });

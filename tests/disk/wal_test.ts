@@ -3,11 +3,17 @@ import { assert, assertEquals } from "@std/assert";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import type { Checkpointer } from "../../cluster/disk/wal.ts";
 import { directoryTest } from "../harness/needs.ts";
-import { assertCommits, commitRow, countOf } from "./sqlite_rows.ts";
+import {
+  appendRows,
+  assertCommits,
+  commitRow,
+  countOf,
+} from "./sqlite_rows.ts";
 
 /** The limit of a log without a reserve. */
 const LIMIT_BYTES = 2 * 1024 * 1024;
 const COMMITS_MAX = 5000;
+const LONG_ENTRY_ROWS = 100_000;
 
 /** A checkpointer that enters the state `next` when it is started. */
 class FakeCheckpointer implements Checkpointer {
@@ -160,6 +166,49 @@ directoryTest(
     const { walBytes } = file;
     assert(walBytes >= LIMIT_BYTES && walBytes < LIMIT_BYTES * 1.2);
     assertEquals(checkpointer.begun, 1);
+  },
+);
+
+directoryTest(
+  "SqliteRows: the commit of a long entry writes only a part of its pages, and leaves their copy to the checkpointer",
+  (directory) => {
+    const checkpointer = new FakeCheckpointer("working");
+    using file = new TestFile(`${directory}/file.db`, checkpointer);
+    appendRows(file.rows, LONG_ENTRY_ROWS);
+    const { fileBytes, walBytes: writtenBytes } = file;
+    file.rows.commit();
+    const { walBytes } = file;
+    assert(writtenBytes > 0.7 * walBytes, `${writtenBytes} of ${walBytes}`);
+    file.commit();
+    assertEquals([checkpointer.begun, checkpointer.settled], [1, 0]);
+    assertEquals(file.fileBytes, fileBytes);
+    // The extra room was for that commit only.
+    file.rows.checkpoint();
+    const { settled } = checkpointer;
+    let commits = 0;
+    file.commitUntil("a commit waits", () => {
+      commits++;
+      return checkpointer.settled > settled;
+    });
+    assert(commits * 2000 < LIMIT_BYTES, `${commits} commits`);
+    file.rows.close();
+    assertCommits(file.path, LONG_ENTRY_ROWS + commits);
+  },
+);
+
+directoryTest(
+  "SqliteRows: a crash discards the pages that a long entry has written before its commit",
+  (directory) => {
+    const checkpointer = new FakeCheckpointer("absent");
+    using file = new TestFile(`${directory}/file.db`, checkpointer);
+    file.commit();
+    appendRows(file.rows, LONG_ENTRY_ROWS);
+    assert(file.walBytes > LIMIT_BYTES, `${file.walBytes} bytes`);
+    const copy = `${directory}/crashed.db`;
+    for (const end of ["", "-wal"]) {
+      Deno.copyFileSync(file.path + end, copy + end);
+    }
+    assertCommits(copy, 1);
   },
 );
 
