@@ -37,7 +37,7 @@ const PROTOS = [RPC_PROTO, AUTH_PROTO, KV_PROTO, LOCK_PROTO, ELECTION_PROTO];
 /** What the node needs from etcd's running services. */
 export interface EtcdServices {
   /** All messages and services, for gRPC reflection. */
-  readonly definitions: PackageDefinition;
+  readonly definitions: () => PackageDefinition;
   /** The same services with JSON over HTTP. */
   readonly gateway: Route;
   /** The types of the alarms that affect `default` on this node. */

@@ -18,18 +18,30 @@ import { type EncodedResponse, InvalidRequest } from "../server/call.ts";
 import type { Served } from "../server/handler.ts";
 import { requestReader } from "../server/request_reader.ts";
 
+/** What some `.proto` files define. */
+export interface Protos {
+  readonly services: readonly protobuf.Service[];
+  /** For reflection. Building the definitions would add a tenth to a node's start. */
+  readonly definitions: () => PackageDefinition;
+}
+
 /** `files`: the text of the files, including the files that they import. */
 export function loadProtos(
   files: readonly string[],
   options: Options = {},
-): { definitions: PackageDefinition; services: protobuf.Service[] } {
+): Protos {
   const root = new protobuf.Root();
   for (const text of files) protobuf.parse(text, root, options);
-  const definitions = fromJSON(root.toJSON(), options);
+  const json = root.toJSON();
   root.resolveAll();
-  const services = Object.keys(definitions).map((name) => root.lookup(name))
-    .filter((one) => one instanceof protobuf.Service);
-  return { definitions, services };
+  const definitions = () => fromJSON(json, options);
+  return { definitions, services: servicesIn(root) };
+}
+
+function servicesIn(one: protobuf.ReflectionObject): protobuf.Service[] {
+  if (one instanceof protobuf.Service) return [one];
+  if (!(one instanceof protobuf.Namespace)) return [];
+  return one.nestedArray.flatMap(servicesIn);
 }
 
 /** Turns the bytes of a request into what its handler gets. */

@@ -49,7 +49,7 @@ export interface GrpcServices {
 export function addGrpcServices(
   server: Pick<grpc.Server, "addService">,
   options: GrpcOptions,
-  reflectAlso: PackageDefinition,
+  reflectAlso: () => PackageDefinition,
 ): GrpcServices {
   const operations = new OperationStatistics();
   const inDatabase = contextsByService(options.router, (service): Context => ({
@@ -82,7 +82,7 @@ export function addGrpcServices(
   ], limit);
   const { definitions, services } = loadProtos([KVSTORE_PROTO]);
   const setServing = addHealth(server);
-  addReflection(server, { ...definitions, ...reflectAlso });
+  addReflection(server, () => ({ ...definitions(), ...reflectAlso() }));
   return { web: webRoute(services), operations, setServing };
 }
 
@@ -91,7 +91,7 @@ export function addGrpcServices(
 
 function addReflection(
   server: Pick<grpc.Server, "addService">,
-  packages: PackageDefinition,
+  packages: () => PackageDefinition,
 ): void {
   // Indexing the packages would take a sixth of a node's start, so it waits for the first call.
   let services: ReflectionVersion[] | undefined;
@@ -107,7 +107,7 @@ function addReflection(
           if (!(request instanceof InvalidRequest)) return;
           call.emit("error", toStatus(request.error));
         });
-        (services ??= reflectionOf(packages))[at]!.serve(call);
+        (services ??= reflectionOf(packages()))[at]!.serve(call);
       },
     });
   }

@@ -108,7 +108,7 @@ export async function startTestServer() {
   const { GrpcServer } = await import("../../service/server/server.ts");
   const { loadProtos } = await import("../../service/grpc/proto.ts");
   const { definitions } = loadProtos([PROTO], { defaults: true });
-  const definition = definitions["test.Test"] as Grpc.ServiceDefinition;
+  const definition = definitions()["test.Test"] as Grpc.ServiceDefinition;
   /** What the handlers have reported. */
   const events: string[] = [];
   const server = new GrpcServer();
