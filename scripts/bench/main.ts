@@ -12,6 +12,7 @@ import { charts } from "./charts.ts";
 import { withCleanup } from "./cleanup.ts";
 import { compare, tls } from "./compare.ts";
 import { compaction } from "./compaction.ts";
+import { distance } from "./distance.ts";
 import { failover } from "./failover.ts";
 import { large } from "./large.ts";
 import { growth } from "./growth.ts";
@@ -34,6 +35,7 @@ const BENCHMARKS = new Map(
     stall,
     thresholds,
     failover,
+    distance,
     backup,
     queue,
     transaction,

@@ -26,18 +26,21 @@ export interface Etcd extends AsyncDisposable {
 
 /** Starts a member for each name, from the file `snapshot` if there is one, and waits until the cluster is healthy. */
 export async function startEtcd(
-  { names = ["default"], args = [], snapshot, wrapper = [] }: {
+  { names = ["default"], args = [], snapshot, wrapper = [], advertised }: {
     names?: string[];
     args?: string[];
     snapshot?: string;
     /** A command that runs each member in its own process. */
     wrapper?: readonly string[];
+    /** Returns the address at which the other members reach a member's port for peers. Default: that port. */
+    advertised?: (address: string) => string;
   } = {},
 ): Promise<Etcd> {
   await using stack = new AsyncDisposableStack();
   const dir = stack.use(await tempDir());
   const addresses = freeAddresses(2 * names.length);
-  const peers = addresses.splice(names.length).map((one) => `http://${one}`);
+  const ports = addresses.splice(names.length);
+  const peers = ports.map((one) => `http://${advertised?.(one) ?? one}`);
   const identities = names.map((name, at) => [
     `--name=${name}`,
     `--data-dir=${dir.path}/${name}`,
@@ -56,7 +59,7 @@ export async function startEtcd(
       ...identity,
       `--listen-client-urls=http://${addresses[at]}`,
       `--advertise-client-urls=http://${addresses[at]}`,
-      `--listen-peer-urls=${peers[at]}`,
+      `--listen-peer-urls=http://${ports[at]}`,
       "--logger=zap",
       "--log-level=warn",
     ];

@@ -47,6 +47,8 @@ export class Proxy implements AsyncDisposable {
   readonly #connections = new Set<Deno.TcpConn>();
   readonly #running = new Set<Promise<void>>();
   #refusing = false;
+  /** The distance that the proxy simulates. Unlike {@linkcode delay}, it doesn't limit the bandwidth. */
+  roundTripMs = 0;
 
   /**
    * Listens on a free port of 127.0.0.1.
@@ -153,13 +155,21 @@ export class Proxy implements AsyncDisposable {
     { to, gate }: { to: Deno.TcpConn; gate: Gate },
   ): Promise<void> {
     const buffer = new Uint8Array(CHUNK_BYTES);
+    let written: Promise<void> = Promise.resolve();
     try {
       while (true) {
         const count = await from.read(buffer);
-        await gate.pass(buffer.subarray(0, count ?? 0));
+        const chunk = buffer.slice(0, count ?? 0);
+        await gate.pass(chunk);
+        const travel = this.roundTripMs > 0 && delay(this.roundTripMs / 2);
+        written = Promise.all([written, travel]).then(async () => {
+          for (let at = 0; at < chunk.length;) {
+            at += await to.write(chunk.subarray(at));
+          }
+        });
+        if (count === null || !travel) await written;
+        else written.catch(() => this.#end(from));
         if (count === null) break;
-        let at = 0;
-        while (at < count) at += await to.write(buffer.subarray(at, count));
       }
     } catch {
       // Reset by one side, or dropped by the test. Close both sides.

@@ -95,3 +95,22 @@ needs(
     assertEquals(await receive(conn), "");
   },
 );
+
+needs(
+  ["net"],
+  "proxy: with a distance, delivers everything in order and not before a round trip",
+  async () => {
+    using server = echoServer();
+    await using proxy = new Proxy(`127.0.0.1:${server.addr.port}`);
+    proxy.roundTripMs = 100;
+    using conn = await openSocket(proxy.address);
+    const words = ["one", "two", "three"];
+    const startMs = performance.now();
+    for (const word of words) await send(conn, word);
+    let received = await receive(conn);
+    // Timers may fire a millisecond early.
+    assertGreaterOrEqual(performance.now() - startMs, proxy.roundTripMs - 5);
+    while (!received.endsWith("three")) received += await receive(conn);
+    assertEquals(received, words.join(""));
+  },
+);
