@@ -565,6 +565,13 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
       return first !== undefined && first.leader !== "" &&
         states.every((state) => state.leader === first.leader);
     }, START_MS_MAX);
+    // The leader proposes the cluster's id at its next tick. A test that copies a data directory before then
+    // can end up with two clusters. The status of an older checkout doesn't have the id.
+    const current = this.ids.filter((id) => !this.#options.checkout?.(id));
+    await eventually("the cluster's id on all nodes", async () => {
+      const states = await Promise.all(current.map((id) => this.status(id)));
+      return states.every((state) => state.clusterId !== "");
+    }, START_MS_MAX);
   }
 
   async #writeConfig(
