@@ -15,7 +15,7 @@ export interface WriteStatement {
   run(...values: ColumnValue[]): void;
 }
 
-/** The log and the changed pages stay in memory, so a commit is overdue at this size. */
+/** The log stays in memory, so a commit is overdue at this size. */
 const BYTES_MAX = 8 * 1024 * 1024;
 /** Counted for each statement: even one without data changes a page, usually with others. */
 const STATEMENT_BYTES = 1024;

@@ -162,7 +162,8 @@ export function openDatabase(
 
 /**
  * Keeps changed pages in memory until the commit, so that no other statement can fail for lack of space.
- * `cache_spill=OFF` would do the same, but SQLite can't switch that flag within a transaction.
+ * `cache_spill=OFF` would do the same, but SQLite 3.53 can't switch that flag within a transaction. It takes a
+ * threshold that is a multiple of 256 for OFF, too (`findings/sqlite-cache-spill.sh`).
  */
 export function keepPages(db: DatabaseSync, cacheBytes = CACHE_BYTES): void {
   db.exec(
