@@ -80,6 +80,12 @@ export class Requests {
     return this.#root ??= new Requests(this.stores, { hasTurn: this.hasTurn });
   }
 
+  /** The same requests for a call that has its turn. */
+  get withTurn(): Requests {
+    const { stores, prefix, store } = this;
+    return new Requests(stores, { prefix, store, hasTurn: true });
+  }
+
   deadline(limits: CallOptions): Deadline {
     return new Deadline(limits, this.connections.timeoutMs);
   }
@@ -89,13 +95,11 @@ export class Requests {
     options: CallOptions & { targets: readonly FullTarget[] },
     call: (requests: Requests, deadline: Deadline) => Promise<Result>,
   ): Promise<Result> {
-    const { stores, prefix, store } = this;
     const deadline = this.deadline(options);
-    const turn = stores.turns.take(options.targets);
+    const turn = this.stores.turns.take(options.targets);
     try {
       await deadline.wait(turn.ready);
-      const requests = new Requests(stores, { prefix, store, hasTurn: true });
-      return await call(requests, deadline);
+      return await call(this.withTurn, deadline);
     } finally {
       turn.end();
     }
@@ -110,12 +114,14 @@ export class Requests {
       & Pick<CheckedTransaction, "checked">,
   ): Promise<Result> {
     const mustWait = options.checked ||
-      !this.hasTurn && this.stores.turns.isTaken(options.targets);
+      !this.hasTurn && this.stores.turns.isTaken(options);
     if (!mustWait) return pipeline.submit(request, options);
+    // The program may reuse its buffers.
+    const copy = structuredClone(request);
     return this.inTurn(options, async (_, deadline) => {
       if (options.checked) await deadline.wait(options.checked);
       // In an array, so that the turn ends now: from here on, the pipeline keeps the order.
-      return [pipeline.submit(request, { ...options, ...deadline.left() })];
+      return [pipeline.submit(copy, { ...options, ...deadline.left() })];
     }).then(([result]) => result!);
   }
 

@@ -16,15 +16,52 @@ export interface Turn {
   end(): void;
 }
 
+/** The turn of several calls that follow each other on one key, and keep their order by themselves. */
+interface SharedTurn extends Turn {
+  readonly holders: Set<Turn>;
+  hasBegun: boolean;
+}
+
 /** @internal */
 export class Turns {
   /** By the name of a key: resolves when all its turns have ended. */
   readonly #last = new Map<string, Promise<unknown>>();
+  /** By the name of a key whose last turn is shared. */
+  readonly #shared = new Map<string, SharedTurn>();
 
-  /** True if one of the keys has a turn. Ranges have no turns. */
-  isTaken(targets: readonly FullTarget[]): boolean {
+  /**
+   * True if a call must wait for a turn on one of its keys. Ranges have no turns. A read passes a shared turn:
+   * otherwise, reads between the updates of a busy key would give each update a turn of its own.
+   */
+  isTaken(
+    { targets, write }: { targets: readonly FullTarget[]; write: boolean },
+  ): boolean {
     return this.#last.size > 0 &&
-      targets.some((one) => isKey(one) && this.#last.has(nameOf(one)));
+      targets.filter(isKey).map(nameOf).some((name) =>
+        this.#last.has(name) && (write || !this.#shared.get(name)?.hasBegun)
+      );
+  }
+
+  /** Joins the last turn of a key if that turn is shared, or takes a new turn. It ends with its last holder. */
+  share(key: Key): Turn {
+    const name = nameOf(key);
+    const shared = this.#shared.get(name) ?? this.#takeShared(key, name);
+    const end = () => {
+      if (!shared.holders.delete(turn) || shared.holders.size > 0) return;
+      if (this.#shared.get(name) === shared) this.#shared.delete(name);
+      shared.end();
+    };
+    const turn = { ready: shared.ready, end };
+    shared.holders.add(turn);
+    return turn;
+  }
+
+  #takeShared(key: Key, name: string): SharedTurn {
+    const hasBegun = !this.#last.has(name);
+    const shared = { ...this.take([key]), holders: new Set<Turn>(), hasBegun };
+    shared.ready.then(() => shared.hasBegun = true);
+    this.#shared.set(name, shared);
+    return shared;
   }
 
   take(targets: readonly FullTarget[]): Turn {
@@ -37,7 +74,10 @@ export class Turns {
         if (this.#last.get(name) === ended) this.#last.delete(name);
       }
     });
-    for (const name of names) this.#last.set(name, ended);
+    for (const name of names) {
+      this.#last.set(name, ended);
+      this.#shared.delete(name);
+    }
     keepRequestAlive(ended);
     return { ready: attend(ready), end };
   }

@@ -11,6 +11,8 @@
  * A write tells what the key holds afterwards, even after a conflict. So a busy key takes one round trip for
  * each round. If the key has changed again by then, the next check fails.
  *
+ * The updates share a turn on their key (`turns.ts`), so later writes wait for them.
+ *
  * @module
  */
 
@@ -22,7 +24,7 @@ import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 import type { Store } from "./stores.ts";
-import { nameOf } from "./turns.ts";
+import { nameOf, type Turn } from "./turns.ts";
 import { attend, keepRequestAlive } from "./worker_requests.ts";
 
 /** Computes the new value of a key from the current value, which is null if the key doesn't exist. */
@@ -48,7 +50,8 @@ interface Update {
   readonly writer: UpdateWriter | undefined;
   /** The key for `writer`, without the prefix of its view. */
   readonly key: Key;
-  /** True once a shared write has violated a unique index, which only one of its updates may have caused. */
+  readonly turn: Turn;
+  /** True once a shared write has failed with one of `VALUE_ERRORS`. */
   isAlone?: boolean;
   readonly result: PromiseWithResolvers<Uint8Array>;
   /** By `performance.now()`; undefined without a timeout of its own. */
@@ -59,6 +62,16 @@ interface Update {
 
 /** After this time, other updates stop waiting for a `change`: it may hang, or wait for one of them. */
 const PATIENCE_MS = 1000;
+/** After this time, later writes stop waiting for a `change`: it may have made one of them. */
+const TURN_MS = 10;
+/** Only one update of a shared write may have caused these errors. */
+const VALUE_ERRORS = [
+  "UNIQUE_VIOLATION",
+  "VALUE_TOO_LARGE",
+  "REQUEST_TOO_LARGE",
+] as const;
+/** A larger value may exceed the limit of the cluster, so no other `change` gets it before it is written. */
+const SHARED_BYTES_MAX = 1024 * 1024;
 /** A round takes no further `change` after this time: the longer it is, the more likely is a conflict. */
 const ROUND_MS = 50;
 
@@ -78,24 +91,30 @@ export async function update(
   const result = Promise.withResolvers<Uint8Array>();
   const endMs = timeoutMs && performance.now() + timeoutMs;
   const deadline = new Deadline({ timeoutMs, signal });
+  // The program may reuse its buffer.
+  if (typeof key !== "string") key = new Uint8Array(key);
+  const turn = requests.stores.turns.share(requests.prefix.key(key));
   const one: Update = {
     change,
     writer,
     key,
+    turn,
     result,
     endMs,
     deadline,
     state: "waiting",
   };
-  // The program may reuse its buffer.
-  enqueue(requests, typeof key === "string" ? key : new Uint8Array(key), [one]);
-  if (timeoutMs === undefined && !signal) return await attend(result.promise);
+  turn.ready.then(() => enqueue(requests.withTurn, key, [one]))
+    .catch((error) => settle(one, { error }));
   try {
-    return await deadline.wait(result.promise);
+    const hasLimits = timeoutMs !== undefined || signal !== undefined;
+    const { promise } = result;
+    return await (hasLimits ? deadline.wait(promise) : attend(promise));
   } catch (error) {
     throw one.state === "writing" ? new OutcomeUnknownError(error) : error;
   } finally {
     one.state = "over";
+    turn.end();
   }
 }
 
@@ -121,7 +140,7 @@ function enqueue(requests: Requests, key: Key, added: Update[]): void {
       round = [...round, ...added.splice(0)]
         .filter(({ state }) => state !== "over");
       if (round.length === 0) return release();
-      held = await attempt(requests, key, { round, held, handOver })
+      held = await attempt(requests, key, { round, added, held, handOver })
         .catch((error) => void round.forEach((one) => settle(one, { error })));
       // The callers that have just got their results can join the next round.
       await new Promise<void>((go) =>
@@ -141,6 +160,8 @@ function settle(one: Update, outcome: Outcome): void {
 
 interface Round {
   readonly round: Update[];
+  /** The updates that wait for the next round. */
+  readonly added: readonly Update[];
   /** What the previous round has left in the key, if that is known. */
   readonly held: Held | undefined;
   /** Takes the updates that a slow update holds up. */
@@ -150,18 +171,19 @@ interface Round {
 /** Calls the first updates of a round, each with the result of the update before it. */
 async function changeAll(
   value: Uint8Array | null,
-  { round, handOver }: Round,
+  { round, added, handOver }: Round,
 ): Promise<Outcome[]> {
   const outcomes: Outcome[] = [];
-  let seen = -1;
+  let calledMs = performance.now();
+  const endMs = calledMs + ROUND_MS;
   let timer: ReturnType<typeof setInterval> | undefined;
   const checkProgress = () => {
-    if (seen < outcomes.length) return seen = outcomes.length;
+    for (const { turn } of [...round, ...added]) turn.end();
+    if (performance.now() < calledMs + PATIENCE_MS) return;
     clearInterval(timer);
-    const [slow] = round.splice(seen, 1);
+    const [slow] = round.splice(outcomes.length, 1);
     handOver(round.splice(0, Infinity, slow!));
   };
-  const endMs = performance.now() + ROUND_MS;
   const { writer, isAlone } = round[0]!;
   for (const { change, writer: own } of round) {
     if (own !== writer) break;
@@ -169,7 +191,7 @@ async function changeAll(
       let next = change(value && new Uint8Array(value));
       // A synchronous `change` can't be interrupted, and a timer costs more than most such functions.
       if (typeof next !== "string" && !(next instanceof Uint8Array)) {
-        timer ??= setInterval(checkProgress, PATIENCE_MS / 2);
+        timer ??= setInterval(checkProgress, TURN_MS);
         next = await next;
       }
       checkBytes("The result of change", next);
@@ -178,7 +200,9 @@ async function changeAll(
     } catch (error) {
       outcomes.push({ error });
     }
-    if (isAlone || performance.now() > endMs) break;
+    calledMs = performance.now();
+    const isLarge = value !== null && value.length > SHARED_BYTES_MAX;
+    if (isAlone || isLarge || calledMs > endMs) break;
   }
   clearInterval(timer);
   return outcomes;
@@ -221,7 +245,7 @@ async function attempt(
   const startMs = performance.now();
   const written = await (writer ?? writerOf(requests))(write, limitsOf(changed))
     .catch((error) => {
-      const isShared = changed.length > 1 && hasCode(error, "UNIQUE_VIOLATION");
+      const isShared = changed.length > 1 && hasCode(error, ...VALUE_ERRORS);
       for (const one of changed) {
         if (isShared) one.isAlone = true;
         else settle(one, { error });

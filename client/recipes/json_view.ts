@@ -182,7 +182,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     { key, old, value },
     options,
   ) =>
-    transaction(this.#requests, async (tx) => {
+    transaction(this.#requests.withTurn, async (tx) => {
       const current = await tx.get(key);
       if (current?.modRevision !== old?.modRevision) {
         return { succeeded: false };

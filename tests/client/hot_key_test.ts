@@ -92,6 +92,62 @@ clientSteps("hot key", {
     assertEquals([seen, (await kv.get("n"))?.text()], [[11, 0], "new"]);
   },
 
+  async "later writes don't overtake an update"(kv) {
+    const indexed = kv.json("user/", undefined, { indexes: { name: {} } });
+    const buffer = new TextEncoder().encode("10");
+    const calls = [
+      kv.update("n", plusOne),
+      kv.put("n", buffer),
+      kv.update("n", plusOne),
+      kv.increment("n"),
+      kv.update("gone", plusOne),
+      kv.delete("gone"),
+      ...[kv.json("plain/"), indexed].flatMap((view) => [
+        view.update("gone", () => Promise.resolve({ name: "ann" })),
+        view.delete("gone"),
+      ]),
+    ];
+    buffer.fill(0);
+    await Promise.all(calls);
+    const left = await Array.fromAsync(kv.list());
+    assertEquals(left.map((one) => [one.key, one.text()]), [["n", "12"]]);
+  },
+
+  async "reads between updates don't keep them from sharing writes"(kv) {
+    await Promise.all(
+      times(200, () => [kv.update("n", plusOne), kv.get("n")]).flat(),
+    );
+    const entry = await kv.get("n");
+    assertEquals(entry?.text(), "200");
+    assertLess(entry!.version, 20);
+  },
+
+  async "closing a client waits for its updates"(kv, cluster) {
+    const other = await connect(cluster.addresses);
+    const updates = times(10, () => other.update("n", plusOne));
+    await Promise.all([...updates, other.close()]);
+    assertEquals((await kv.get("n"))?.text(), "10");
+  },
+
+  async "a value that is too large fails only its own update"(kv) {
+    const sizes = [[2e6, "VALUE_TOO_LARGE"], [
+      9e6,
+      "REQUEST_TOO_LARGE",
+    ]] as const;
+    for (const [size, code] of sizes) {
+      const large = () => new Uint8Array(size);
+      await kv.delete("n");
+      await Promise.all([
+        kv.update("n", plusOne),
+        kv.update("n", plusOne),
+        rejectsWith(code, kv.update("n", large)),
+        kv.update("n", plusOne),
+        rejectsWith(code, kv.update("n", large)),
+      ]);
+      assertEquals((await kv.get("n"))?.text(), "3");
+    }
+  },
+
   async "an error of an update counts, also right after another update"(kv) {
     await kv.update("n", plusOne);
     let calls = 0;
