@@ -207,7 +207,8 @@ export class Replicas {
   }
 
   #tick({ group, disk, snapshots }: HostedReplica): void {
-    if (disk.rows.damage !== null) throw disk.rows.damage; // A client's read may have found damage.
+    const fault = disk.rows.damage ?? disk.rows.failure;
+    if (fault !== null) throw fault; // A client's read may have found the fault.
     group.tick();
     snapshots.discardObsolete();
     this.#moves.tick(group);

@@ -1,6 +1,6 @@
 /**
  * The statements of an open SQLite transaction, in memory. SQLite rolls a transaction back if the disk
- * has no space for its commit, while the store still refers to its rows. Running the statements again
+ * has no space for its pages, while the store still refers to its rows. Running the statements again
  * restores the transaction, and the commit can wait for space: the journal has all acknowledged writes.
  *
  * @module

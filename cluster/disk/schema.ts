@@ -161,9 +161,9 @@ export function openDatabase(
 }
 
 /**
- * Keeps changed pages in memory until the commit, so that no other statement can fail for lack of space.
- * `cache_spill=OFF` would do the same, but SQLite 3.53 can't switch that flag within a transaction. It takes a
- * threshold that is a multiple of 256 for OFF, too (`findings/sqlite-cache-spill.sh`).
+ * Keeps changed pages in memory until the commit, so that the next statements can't fail for lack of space. It
+ * sets the highest threshold for spills, because SQLite 3.53 can't switch `cache_spill` on or off within a
+ * transaction (`findings/sqlite-cache-spill.sh`).
  */
 export function keepPages(db: DatabaseSync, cacheBytes = CACHE_BYTES): void {
   db.exec(

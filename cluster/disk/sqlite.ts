@@ -117,6 +117,7 @@ export class SqliteRows implements Rows {
   #dirty = false;
   readonly #redo = new RedoLog();
   #damage: DkvError | null = null;
+  #failure: Error | null = null;
   #isCommitPostponed = false;
   /** True once the disk has had no space for pages of the open transaction. */
   #hasRestarted = false;
@@ -318,9 +319,17 @@ export class SqliteRows implements Rows {
       this.#wal.restBytes;
   }
 
-  /** The first damage that any operation has found. Later operations throw the same error. */
+  /** The first damage that any operation has found. Later damage gets the same error. */
   get damage(): DkvError | null {
     return this.#damage;
+  }
+
+  /**
+   * The error that has cost the open transaction: SQLite rolls back after an I/O error, even in a read. All
+   * later operations throw the error, because they would save a state without its rows.
+   */
+  get failure(): Error | null {
+    return this.#failure;
   }
 
   /** True if the open transaction takes too much memory. */
@@ -516,8 +525,8 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * An overdue commit waits for the end of a long log entry. Meanwhile, each insert writes pages to the
-   * disk, because a commit with the pages of a million keys would block the node for half a second.
+   * While a commit is overdue, usually because it waits for the end of a long log entry, each insert writes
+   * pages to the disk. Otherwise, a commit with the pages of a million keys would block the node for half a second.
    */
   #spilling(insert: WriteStatement): WriteStatement {
     const run: WriteStatement["run"] = (...values) => {
@@ -563,13 +572,15 @@ export class SqliteRows implements Rows {
   }
 
   #run<T>(run: () => T): T {
+    if (this.#failure !== null) throw this.#failure;
     try {
       return run();
     } catch (cause) {
       const error = translateError(this.#path, cause);
-      throw hasCode(error, "DATA_CORRUPT")
-        ? this.#damage ??= error as DkvError
-        : error;
+      if (hasCode(error, "DATA_CORRUPT")) throw this.#damage ??= error;
+      const isIntact = this.#db?.isOpen && this.#db.isTransaction;
+      if (!isIntact || hasCode(error, "DISK_FAILED")) this.#failure = error;
+      throw error;
     }
   }
 

@@ -62,7 +62,7 @@ export class WriteAheadLog {
   #restBytes = 0;
   /** The size up to which the checkpointer has been started. */
   #begunBytes = 0;
-  /** Room beyond the limit for one very large commit, so that the checkpointer copies that commit, too. */
+  /** Room beyond the limit for one very large commit, until the checkpointer has copied that commit. */
   #extraBytes = 0;
   /** True if the last checkpoint failed because the file couldn't grow. */
   #full = false;
@@ -104,11 +104,12 @@ export class WriteAheadLog {
   /**
    * Starts or makes a checkpoint if the log has grown enough. Call it between two transactions.
    *
-   * @param largeBytes The size of the last commit's rows if the commit was very large, otherwise 0.
+   * @param largeBytes The approximate size of the last commit if the commit was very large, otherwise 0.
    */
   checkpointIfDue(largeBytes: number): void {
     const restBytes = this.#measure();
-    if (this.#bytes < this.#begunBytes) this.#begunBytes = this.#extraBytes = 0; // SQLite restarted the log.
+    if (this.#bytes < this.#begunBytes) this.#begunBytes = 0; // SQLite restarted the log.
+    if (restBytes <= this.#limitBytes) this.#extraBytes = 0;
     // Pages are at least half full.
     this.#extraBytes = Math.max(this.#extraBytes, 2 * largeBytes);
     // On a full disk, only `ReplicaStorage.makeSpace` retries, because a checkpoint costs more than a commit.

@@ -1,5 +1,6 @@
+import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
-import { assert, assertEquals } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import type { Checkpointer } from "../../cluster/disk/wal.ts";
 import { directoryTest } from "../harness/needs.ts";
@@ -209,6 +210,45 @@ directoryTest(
       Deno.copyFileSync(file.path + end, copy + end);
     }
     assertCommits(copy, 1);
+  },
+);
+
+directoryTest(
+  "SqliteRows: after an I/O error in a read, no later change reaches the file",
+  (directory) => {
+    const path = `${directory}/file.db`;
+    const rows = new SqliteRows({ path, cacheBytes: 16 * 1024 });
+    for (let count = 0; count < 10; count++) commitRow(rows, 50_000);
+    appendRows(rows, 1000);
+    // A short read of the log is an I/O error, after which SQLite rolls back the open transaction.
+    const log = Deno.readFileSync(`${path}-wal`);
+    Deno.truncateSync(`${path}-wal`);
+    assertThrows(() => rows.readVersion(1), DkvError);
+    Deno.writeFileSync(`${path}-wal`, log);
+    const { code } = assertThrows(() => rows.commit(), DkvError);
+    rows.abandon();
+    assertCommits(path, 10);
+    assertEquals(code, "DISK_FAILED");
+  },
+);
+
+directoryTest(
+  "SqliteRows: once the checkpointer has copied a long entry, later commits don't use its room",
+  (directory) => {
+    const path = `${directory}/file.db`;
+    const checkpointer = new FakeCheckpointer("idle");
+    using file = new TestFile(path, checkpointer);
+    appendRows(file.rows, LONG_ENTRY_ROWS);
+    file.rows.commit();
+    const { walBytes } = file;
+    const worker = new DatabaseSync(path);
+    // Each commit leaves more than a small remainder.
+    for (let count = 0; count < 100; count++) {
+      worker.exec("PRAGMA wal_checkpoint(PASSIVE)");
+      commitRow(file.rows, 60_000);
+    }
+    worker.close();
+    assertLess(file.walBytes, walBytes + LIMIT_BYTES);
   },
 );
 
