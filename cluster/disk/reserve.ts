@@ -8,8 +8,9 @@
  * @module
  */
 
+import { dirname } from "node:path";
 import { unlessFull } from "../../base/files.ts";
-import { fileBytes } from "./free_space.ts";
+import { availableBytes, fileBytes } from "./free_space.ts";
 
 const ZEROS = new Uint8Array(1024 * 1024);
 /** Enough for a usual commit and its checkpoint. */
@@ -32,10 +33,16 @@ export class DiskReserve {
     return Math.max(0, this.#fullBytes - this.#bytes);
   }
 
-  /** Returns a part to the file system. False if nothing is left. */
-  release(): boolean {
+  /** True if the reserve is whole and, together with the free space, has room for `bytes`. */
+  hasRoomFor(bytes: number): boolean {
+    return this.missingBytes === 0 &&
+      bytes <= this.#bytes + availableBytes(dirname(this.#path));
+  }
+
+  /** Returns `bytes` or more to the file system, as far as the reserve has them. False if nothing is left. */
+  release(bytes = 0): boolean {
     if (this.#bytes === 0) return false;
-    this.#resize(Math.max(0, this.#bytes - RELEASE_BYTES));
+    this.#resize(Math.max(0, this.#bytes - Math.max(bytes, RELEASE_BYTES)));
     return true;
   }
 

@@ -419,7 +419,8 @@ export class SqliteRows implements Rows {
 
   /** True if the disk is full. Commits then use the reserve. */
   get full(): boolean {
-    return this.#wal.full || this.#isCommitPostponed || this.#isReserveInUse;
+    const isReserveInUse = (this.#options.reserve?.missingBytes ?? 0) > 0;
+    return this.#wal.full || this.#isCommitPostponed || isReserveInUse;
   }
 
   /** True if, in addition, the reserved space is nearly used up, and no more rows may wait in memory. */
@@ -500,13 +501,13 @@ export class SqliteRows implements Rows {
     this.#isCommitPostponed = this.#hasRestarted = this.#dirty = false;
   }
 
-  get #isReserveInUse(): boolean {
-    return (this.#options.reserve?.missingBytes ?? 0) > 0;
-  }
-
   /** Writes everything that is buffered and commits. False if the transaction stays open. */
   #end(onDurable?: OnDurable): boolean {
-    if (this.#isCommitPostponed && this.#isReserveInUse) return false;
+    const { reserve } = this.#options;
+    // Each attempt writes the whole transaction, which blocks the node for a second after a large delete.
+    const isHopeless = this.#isCommitPostponed &&
+      reserve?.hasRoomFor(2 * this.#redo.bytes) === false;
+    if (isHopeless) return false;
     this.endBlocks();
     this.#writeSessions();
     for (const [name, value] of this.#unsaved) {
@@ -515,7 +516,7 @@ export class SqliteRows implements Rows {
     }
     this.#unsaved.clear();
     while (!this.#tryWriting(() => this.#sql.commit.run())) {
-      if (this.#options.reserve?.release()) continue;
+      if (reserve?.release(this.#redo.bytes)) continue;
       this.#isCommitPostponed = true;
       return false;
     }

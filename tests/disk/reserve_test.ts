@@ -29,10 +29,14 @@ interface SmallDisk {
   readonly disks: SmallDisks;
 }
 
-function smallDiskTest(name: string, run: (disk: SmallDisk) => unknown): void {
+function smallDiskTest(
+  name: string,
+  run: (disk: SmallDisk) => unknown,
+  bytes = 32 * MIB,
+): void {
   needs(["read", "write", "mount"], name, async () => {
     await using dir = await tempDir();
-    using disks = new SmallDisks(dir.path, { ids: ["a"], bytes: 32 * MIB });
+    using disks = new SmallDisks(dir.path, { ids: ["a"], bytes });
     const path = disks.dataDir("a");
     const reserve = new DiskReserve(`${path}.reserve`, RESERVE_BYTES);
     reserve.refill();
@@ -77,14 +81,23 @@ smallDiskTest(
 );
 
 smallDiskTest(
-  "reserve: a long entry loses no row if the disk has no space for its pages",
+  "reserve: a long entry waits for space without trying again and again, and loses no row",
   ({ path, reserve, disks }) => {
     const count = 50_000;
     const rows = new SqliteRows({ path, reserve });
     disks.addBallast("a", MIB);
     appendRows(rows, count);
+    // Each attempt writes all rows, and ends with a release.
+    let attempts = 0;
+    const release = reserve.release.bind(reserve);
+    reserve.release = (bytes) => (attempts++, release(bytes));
     rows.commit();
+    disks.dropBallast("a");
+    disks.addBallast("a", RESERVE_BYTES + MIB);
+    for (let round = 0; round < 5; round++) rows.checkpoint();
+    assertEquals(reserve.missingBytes, 0);
     assert(rows.isCommitPostponed);
+    assertEquals(attempts, 2, "one without the reserve, and one with it");
     disks.dropBallast("a");
     for (let round = 0; round < 2; round++) rows.checkpoint();
     rows.rollback();
@@ -94,6 +107,7 @@ smallDiskTest(
     rows.close();
     assertCommits(path, count);
   },
+  48 * MIB,
 );
 
 smallDiskTest(
