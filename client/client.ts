@@ -469,7 +469,7 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   async #close(): Promise<void> {
     const { connections } = this.#endpoints;
-    const turns = this.#requests.stores.turns.ended;
+    const turns = this.#requests.stores.turns.finish();
     if (turns !== null) await turns;
     const writes = connections.finish();
     if (writes !== null) await writes;

@@ -82,8 +82,9 @@ export class Turns {
     return { ready: attend(ready), end };
   }
 
-  /** Resolves when the present turns have ended; null if there are none. */
-  get ended(): Promise<unknown> | null {
+  /** Lets no call join the present turns. Resolves when they have ended; null if there are none. */
+  finish(): Promise<unknown> | null {
+    this.#shared.clear();
     return this.#last.size === 0 ? null : Promise.all(this.#last.values());
   }
 }

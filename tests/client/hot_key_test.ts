@@ -129,6 +129,23 @@ clientSteps("hot key", {
     assertEquals((await kv.get("n"))?.text(), "10");
   },
 
+  async "callers that go on updating don't keep a client open"(kv, cluster) {
+    const other = await connect(cluster.addresses);
+    const updates: Promise<unknown>[] = [];
+    /** Each update begins the next update, so that an update is always pending. */
+    const begin = () =>
+      updates.push(
+        other.update("n", (value) => {
+          if (updates.length < 100) begin();
+          return plusOne(value);
+        }).catch(({ code }) => assertEquals(code, "CANCELLED")),
+      );
+    begin();
+    await other.close();
+    await Promise.all(updates);
+    assertLess(updates.length, 100);
+  },
+
   async "a value that is too large fails only its own update"(kv) {
     const sizes = [[2e6, "VALUE_TOO_LARGE"], [
       9e6,
