@@ -92,11 +92,12 @@ export class Requests {
 
   /** Runs a call of several steps after the earlier calls on its keys. Later calls on the keys wait for its end. */
   async inTurn<Result>(
-    options: CallOptions & { targets: readonly FullTarget[] },
+    options: CallOptions & { targets: readonly FullTarget[]; write?: boolean },
     call: (requests: Requests, deadline: Deadline) => Promise<Result>,
   ): Promise<Result> {
     const deadline = this.deadline(options);
-    const turn = this.stores.turns.take(options.targets);
+    const { targets, write = true } = options;
+    const turn = this.stores.turns[write ? "take" : "share"](targets);
     try {
       await deadline.wait(turn.ready);
       return await call(this.withTurn, deadline);
@@ -114,14 +115,15 @@ export class Requests {
       & Pick<CheckedTransaction, "checked">,
   ): Promise<Result> {
     const mustWait = options.checked ||
-      !this.hasTurn && this.stores.turns.isTaken(options);
+      !this.hasTurn && this.stores.turns.isTaken(options.targets);
     if (!mustWait) return pipeline.submit(request, options);
-    // The program may reuse its buffers.
-    const copy = structuredClone(request);
+    const [copy, targets] = copyOf([request, options.targets] as const);
     return this.inTurn(options, async (_, deadline) => {
       if (options.checked) await deadline.wait(options.checked);
       // In an array, so that the turn ends now: from here on, the pipeline keeps the order.
-      return [pipeline.submit(copy, { ...options, ...deadline.left() })];
+      return [
+        pipeline.submit(copy, { ...options, targets, ...deadline.left() }),
+      ];
     }).then(([result]) => result!);
   }
 
@@ -255,6 +257,15 @@ export class Requests {
       `Each shard has its own revisions, so revision ${revision} needs a key, or a prefix such as ann/`,
     );
   }
+}
+
+/** For a request that waits: the program may reuse its buffers. `structuredClone` would copy whole buffers. */
+function copyOf<Data>(data: Data): Data;
+function copyOf(data: unknown): unknown {
+  if (data instanceof Uint8Array) return new Uint8Array(data);
+  if (Array.isArray(data)) return data.map(copyOf);
+  if (typeof data !== "object" || data === null) return data;
+  return Object.fromEntries(copyOf(Object.entries(data)));
 }
 
 /** The keys and ranges of a transaction, and whether it may change any. */

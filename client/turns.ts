@@ -16,52 +16,41 @@ export interface Turn {
   end(): void;
 }
 
-/** The turn of several calls that follow each other on one key, and keep their order by themselves. */
-interface SharedTurn extends Turn {
-  readonly holders: Set<Turn>;
-  hasBegun: boolean;
-}
-
 /** @internal */
 export class Turns {
   /** By the name of a key: resolves when all its turns have ended. */
   readonly #last = new Map<string, Promise<unknown>>();
-  /** By the name of a key whose last turn is shared. */
-  readonly #shared = new Map<string, SharedTurn>();
+  /** By the name of a key: its last turn, if further calls may share that turn. */
+  readonly #shared = new Map<string, { turn: Turn; holders: number }>();
+
+  /** True if one of the keys has a turn. Ranges have no turns. */
+  isTaken(targets: readonly FullTarget[]): boolean {
+    return this.#last.size > 0 &&
+      targets.some((one) => isKey(one) && this.#last.has(nameOf(one)));
+  }
 
   /**
-   * True if a call must wait for a turn on one of its keys. Ranges have no turns. A read passes a shared turn:
-   * otherwise, reads between the updates of a busy key would give each update a turn of its own.
+   * Like `take`, for calls that needn't wait for each other: updates and reads. If reads took turns of their own,
+   * they would keep the updates between them from sharing a write.
    */
-  isTaken(
-    { targets, write }: { targets: readonly FullTarget[]; write: boolean },
-  ): boolean {
-    return this.#last.size > 0 &&
-      targets.filter(isKey).map(nameOf).some((name) =>
-        this.#last.has(name) && (write || !this.#shared.get(name)?.hasBegun)
-      );
-  }
-
-  /** Joins the last turn of a key if that turn is shared, or takes a new turn. It ends with its last holder. */
-  share(key: Key): Turn {
-    const name = nameOf(key);
-    const shared = this.#shared.get(name) ?? this.#takeShared(key, name);
+  share(targets: readonly FullTarget[]): Turn {
+    const joined = targets.filter(isKey).map((key) => {
+      const name = nameOf(key);
+      const shared = this.#shared.get(name) ??
+        { turn: this.take([key]), holders: 0 };
+      this.#shared.set(name, shared);
+      shared.holders++;
+      return { name, shared };
+    });
     const end = () => {
-      if (!shared.holders.delete(turn) || shared.holders.size > 0) return;
-      if (this.#shared.get(name) === shared) this.#shared.delete(name);
-      shared.end();
+      for (const { name, shared } of joined.splice(0)) {
+        if (--shared.holders > 0) continue;
+        if (this.#shared.get(name) === shared) this.#shared.delete(name);
+        shared.turn.end();
+      }
     };
-    const turn = { ready: shared.ready, end };
-    shared.holders.add(turn);
-    return turn;
-  }
-
-  #takeShared(key: Key, name: string): SharedTurn {
-    const hasBegun = !this.#last.has(name);
-    const shared = { ...this.take([key]), holders: new Set<Turn>(), hasBegun };
-    shared.ready.then(() => shared.hasBegun = true);
-    this.#shared.set(name, shared);
-    return shared;
+    const ready = Promise.all(joined.map(({ shared }) => shared.turn.ready));
+    return { ready, end };
   }
 
   take(targets: readonly FullTarget[]): Turn {

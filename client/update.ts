@@ -54,13 +54,14 @@ interface Update {
   /** True once a shared write has failed with one of `VALUE_ERRORS`. */
   isAlone?: boolean;
   readonly result: PromiseWithResolvers<Uint8Array>;
+  readonly startMs: number;
   /** By `performance.now()`; undefined without a timeout of its own. */
   readonly endMs: number | undefined;
   readonly deadline: Deadline;
   state: "waiting" | "writing" | "over";
 }
 
-/** After this time, other updates stop waiting for a `change`: it may hang, or wait for one of them. */
+/** After this time, no call waits for an update with conflicts, or for a `change`, which may hang or wait for the call. */
 const PATIENCE_MS = 1000;
 /** After this time, later writes stop waiting for a `change`: it may have made one of them. */
 const TURN_MS = 10;
@@ -89,23 +90,27 @@ export async function update(
 ): Promise<Uint8Array> {
   signal?.throwIfAborted();
   const result = Promise.withResolvers<Uint8Array>();
-  const endMs = timeoutMs && performance.now() + timeoutMs;
+  const startMs = performance.now();
   const deadline = new Deadline({ timeoutMs, signal });
   // The program may reuse its buffer.
   if (typeof key !== "string") key = new Uint8Array(key);
-  const turn = requests.stores.turns.share(requests.prefix.key(key));
+  const turn = requests.stores.turns.share([requests.prefix.key(key)]);
   const one: Update = {
     change,
     writer,
     key,
     turn,
     result,
-    endMs,
+    startMs,
+    endMs: timeoutMs && startMs + timeoutMs,
     deadline,
     state: "waiting",
   };
-  turn.ready.then(() => enqueue(requests.withTurn, key, [one]))
-    .catch((error) => settle(one, { error }));
+  const forTurn = requests.deadline({ timeoutMs });
+  turn.ready.then(() => {
+    forTurn.left(); // Otherwise, the timeouts of waiting updates would add up during an outage.
+    enqueue(requests.withTurn, key, [one]);
+  }).catch((error) => settle(one, { error }));
   try {
     const hasLimits = timeoutMs !== undefined || signal !== undefined;
     const { promise } = result;
@@ -254,8 +259,11 @@ async function attempt(
   for (const one of changed) if (one.state !== "over") one.state = "waiting";
   if (written?.succeeded) settleAll();
   else {
-    for (const { deadline } of round) deadline.noteConflict(startMs);
-    round.forEach(checkTime);
+    for (const one of round) {
+      one.deadline.noteConflict(startMs);
+      checkTime(one);
+      if (startMs > one.startMs + PATIENCE_MS) one.turn.end();
+    }
   }
   return written?.held;
 }

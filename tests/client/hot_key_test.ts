@@ -114,12 +114,42 @@ clientSteps("hot key", {
   },
 
   async "reads between updates don't keep them from sharing writes"(kv) {
-    await Promise.all(
-      times(200, () => [kv.update("n", plusOne), kv.get("n")]).flat(),
-    );
+    const calls = () => [
+      kv.update("n", plusOne),
+      kv.get("n"),
+      kv.getMany(["n", "other"]),
+    ];
+    // Behind a put that waits for an update, the reads wait, too.
+    const first = [kv.update("n", plusOne), kv.put("n", "0")];
+    await Promise.all([...first, ...times(200, calls).flat()]);
     const entry = await kv.get("n");
     assertEquals(entry?.text(), "200");
     assertLess(entry!.version, 20);
+  },
+
+  async "a write that waits for an update has its own copy of shared memory"(
+    kv,
+  ) {
+    const bytes = new Uint8Array(new SharedArrayBuffer(1)).fill(0x6b);
+    const calls = [kv.update("k", plusOne), kv.put(bytes, bytes)];
+    bytes.fill(0);
+    const [entry] = await Promise.all([kv.get("k"), ...calls]);
+    assertEquals(entry?.text(), "k");
+  },
+
+  async "an update that always has conflicts doesn't hold up later writes"(
+    kv,
+    cluster,
+  ) {
+    await using other = await connect(cluster.addresses);
+    let isWritten = false;
+    const update = kv.update("n", (value) => {
+      // This put is sent before the write of the update.
+      if (!isWritten) other.put("n", "1");
+      return plusOne(value);
+    });
+    await kv.put("n", "2", { timeoutMs: 5000 }).finally(() => isWritten = true);
+    await update;
   },
 
   async "closing a client waits for its updates"(kv, cluster) {
@@ -129,7 +159,7 @@ clientSteps("hot key", {
     assertEquals((await kv.get("n"))?.text(), "10");
   },
 
-  async "callers that go on updating don't keep a client open"(kv, cluster) {
+  async "callers that go on updating don't keep a client open"(_, cluster) {
     const other = await connect(cluster.addresses);
     const updates: Promise<unknown>[] = [];
     /** Each update begins the next update, so that an update is always pending. */

@@ -27,6 +27,14 @@ clusterTest(
     await rejectsWith("UNREACHABLE", kv.put("a", "0", { timeoutMs: 50 }));
     const signal = AbortSignal.timeout(1);
     await assertRejects(() => kv.count({ signal }), DOMException);
+    await using hasty = await connect(addresses, { ...lazy, timeoutMs: 100 });
+    const calls = Array.from({ length: 10 }, () => [
+      hasty.update("a", () => "0").catch(({ code }) => code),
+      hasty.put("a", "0").catch(() => {}),
+    ]);
+    const codes = await Promise.all(calls.map(([update]) => update));
+    // The time that an update waits for its turn counts, so later updates don't try one after the other.
+    assertEquals([codes[0], codes[9]], ["UNREACHABLE", "DEADLINE_EXCEEDED"]);
     const client = connect(addresses, {
       ...events,
       lazy: false,
