@@ -54,14 +54,15 @@ interface Update {
   /** True once a shared write has failed with one of `VALUE_ERRORS`. */
   isAlone?: boolean;
   readonly result: PromiseWithResolvers<Uint8Array>;
+  /** By `performance.now()`. */
   readonly startMs: number;
-  /** By `performance.now()`; undefined without a timeout of its own. */
+  /** By the same clock; undefined without a timeout of its own. */
   readonly endMs: number | undefined;
   readonly deadline: Deadline;
   state: "waiting" | "writing" | "over";
 }
 
-/** After this time, no call waits for an update with conflicts, or for a `change`, which may hang or wait for the call. */
+/** After this time, other calls stop waiting for an update: it has conflicts, or its `change` hangs or waits for them. */
 const PATIENCE_MS = 1000;
 /** After this time, later writes stop waiting for a `change`: it may have made one of them. */
 const TURN_MS = 10;
