@@ -172,7 +172,7 @@ export class Databases {
 
   async #list(): Promise<ListDatabasesResponse> {
     return await eventually("a list of all databases", () => {
-      const id = this.#random.pick(this.#cluster.running());
+      const id = this.#random.pick(this.#cluster.ids);
       return this.#cluster.call<ListDatabasesResponse>(
         id,
         "Databases.ListDatabases",
@@ -184,7 +184,7 @@ export class Databases {
   /** Repeats a change until it succeeds, or has succeeded before without a response. */
   async #change(change: object): Promise<void> {
     await eventually(`the change ${JSON.stringify(change)}`, async () => {
-      const id = this.#random.pick(this.#cluster.running());
+      const id = this.#random.pick(this.#cluster.ids);
       try {
         await this.#cluster.call(id, "Databases.ChangeDatabases", change);
       } catch (error) {
