@@ -226,10 +226,6 @@ export class Node {
     return this.#ended.promise;
   }
 
-  get identity(): Identity {
-    return this.#identity;
-  }
-
   /** Transfers leadership, finishes open requests and makes everything durable. */
   async stop(): Promise<void> {
     if (this.#state === "stopping" || this.#state === "stopped") return;

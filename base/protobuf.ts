@@ -486,16 +486,8 @@ export class Reader {
     this.#end = outer;
   }
 
-  /** Reads a nested message with `read`. */
-  message<Message>(read: (reader: Reader) => Message): Message {
-    const outer = this.enter();
-    const message = read(this);
-    this.leave(outer);
-    return message;
-  }
-
   /**
-   * Like {@linkcode Reader.message}, but a malformed message doesn't end the outer message: `recover` gets
+   * Reads a nested message with `read`. A malformed message doesn't end the outer message: `recover` gets
    * the error and the bytes, and returns a substitute.
    */
   attempt<Message>(

@@ -157,7 +157,7 @@ export type Input =
     readonly target: MemberId | null;
   }
   | {
-    /** Campaigns immediately. For tests, and when a single node starts. */
+    /** Campaigns immediately. Only tests send this input. */
     readonly type: "campaign";
   }
   | {

@@ -142,7 +142,11 @@ Deno.test("Reader never reads outside a nested message", () => {
     ]
   ) {
     assertThrows(
-      () => readFirst(Uint8Array.of(10, 1, 0x81, 1, 1), (r) => r.message(read)),
+      () =>
+        readFirst(Uint8Array.of(10, 1, 0x81, 1, 1), (reader) => {
+          reader.enter();
+          return read(reader);
+        }),
       DkvError,
     );
   }
