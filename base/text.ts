@@ -101,3 +101,8 @@ export function offsetText(aheadMs: number): string {
   const seconds = Math.round(Math.abs(aheadMs) / 1000);
   return `${seconds} s ${aheadMs > 0 ? "ahead" : "behind"}`;
 }
+
+/** A Unix time as `--at` takes it. */
+export function formatTime(wallTimeMs: number): string {
+  return new Date(wallTimeMs).toISOString();
+}

@@ -7,7 +7,7 @@
 import { dirname } from "node:path";
 import { format as formatBytes } from "@std/fmt/bytes";
 import { DkvError } from "../base/errors.ts";
-import { counted, formatCount } from "../base/text.ts";
+import { counted, formatCount, formatTime } from "../base/text.ts";
 import { after } from "../base/timer.ts";
 import { type ClientCall, noResponse } from "../client/channel.ts";
 import type { Client } from "../client/client.ts";
@@ -15,7 +15,6 @@ import { type Endpoint, isTransient } from "../client/endpoints.ts";
 import { Archive } from "../cluster/backup/archive.ts";
 import { isBolt } from "../cluster/backup/bbolt.ts";
 import { follow } from "../cluster/backup/follower.ts";
-import { formatTime } from "../cluster/backup/frame.ts";
 import {
   type BackupRequest,
   decodeBackupResponse,

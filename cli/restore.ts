@@ -7,11 +7,10 @@
 
 import { hasCode } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
-import { counted } from "../base/text.ts";
+import { counted, formatTime } from "../base/text.ts";
 import { Users } from "../client/users.ts";
 import type { Backup } from "../cluster/backup/backup.ts";
 import { isSqlite, openDenoKvFile } from "../cluster/backup/denokv_file.ts";
-import { formatTime } from "../cluster/backup/frame.ts";
 import { openBackup } from "../cluster/backup/open.ts";
 import {
   type GroupConnection,

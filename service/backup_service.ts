@@ -16,7 +16,6 @@ import {
   describe,
   encodeBackup,
   FORMAT,
-  formatTime,
   type Frame,
   type GroupName,
   groupNames,
@@ -27,6 +26,7 @@ import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { MetricsText } from "../base/metrics.ts";
 import { RELEASE } from "../base/version.ts";
+import { formatTime } from "../base/text.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import { DEFAULT, type HostId } from "../store/catalogue.ts";
 import type { AdminService } from "./admin_service.ts";

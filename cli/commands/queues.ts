@@ -8,6 +8,7 @@ import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import {
   counted,
   formatDuration,
+  formatTime,
   printable,
   shortened,
 } from "../../base/text.ts";
@@ -132,7 +133,7 @@ async function listMessages(cli: Cli, queue: Queue) {
       isEmpty = false;
       const { id, holder, dueAtMs, lastError } = message;
       const isTimed = state === "delayed" || lastError === null;
-      const about = holder ?? (isTimed ? timeText(dueAtMs) : lastError);
+      const about = holder ?? (isTimed ? formatTime(dueAtMs) : lastError);
       const cells = [about, valueText(queue, message)]
         .map((cell) => shortened(oneLine(cell), SHOWN_CHARACTERS));
       await cli.print(jsonOf(message), [id, state, ...cells].join("\t"));
@@ -155,8 +156,8 @@ async function show(
   const { state, attempts, priority, key, holder, errors } = json;
   const facts = Object.entries({
     ...{ id, state, attempts, priority, key, holder },
-    enqueued: timeText(message.enqueuedAtMs),
-    [state === "dead" ? "died" : "due"]: timeText(message.dueAtMs),
+    enqueued: formatTime(message.enqueuedAtMs),
+    [state === "dead" ? "died" : "due"]: formatTime(message.dueAtMs),
     value: valueText(queue, message),
   });
   await cli.print(json, [
@@ -183,7 +184,7 @@ async function listSchedules(cli: Cli, queue: Queue) {
   for (const one of schedules) {
     const { name, everyMs, cron, timeZone, nextAtMs } = one;
     const rule = cron ? `${cron} ${timeZone || "UTC"}` : `every ${everyMs} ms`;
-    const next = nextAtMs ? timeText(nextAtMs) : "never";
+    const next = nextAtMs ? formatTime(nextAtMs) : "never";
     await cli.print(one, `${name}\t${rule}\tnext ${next}`);
   }
   if (schedules.length > 0) return;
@@ -202,8 +203,4 @@ function jsonOf({ value, error, attempt, ...fields }: QueueMessage) {
 
 function valueText({ name }: Queue, { value }: QueueMessage): string {
   return name === DENO_KV_QUEUE ? v8Text(value) : printable(value);
-}
-
-function timeText(timeMs: number): string {
-  return new Date(timeMs).toISOString();
 }

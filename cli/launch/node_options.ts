@@ -5,9 +5,9 @@
  * @module
  */
 
+import { LOG_LEVELS } from "../../base/log.ts";
 import { choice, invalid, nonEmpty, text, toggle, valued } from "../flags.ts";
 
-const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
 const LOG_FORMATS = ["text", "json"] as const;
 
 /** The flags that describe the cluster. */

@@ -12,6 +12,7 @@ import {
   UNLIMITED,
 } from "../../store/catalogue.ts";
 import type { SettingRow, VersionRow } from "../../store/rows.ts";
+import type { LeaseInfo } from "../../store.ts";
 import type { Block } from "../disk/version_block.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 
@@ -47,8 +48,6 @@ export interface BackupGroup {
   readonly newestRevision: number;
   /** The number of keys that exist at `revision`; an estimate after going back in time. */
   readonly keys: number;
-  /** Unix time of the state, from which {@linkcode BackupLease.remainingMs} counts. */
-  readonly wallTimeMs: number;
   /**
    * The retained versions in the order of their revisions, in pages of about 256 KiB or one value. The
    * last version of a key is its state. Because of compaction, a key's first version can be a delete or
@@ -59,18 +58,11 @@ export interface BackupGroup {
   /** The same versions, in the blocks in which replicas store them. Null for other sources, and if `versions` changes them. */
   readonly blocks: (() => AsyncIterable<readonly Block[]>) | null;
   /** All leases, in pages. */
-  leases(): AsyncIterable<readonly BackupLease[]>;
+  leases(): AsyncIterable<readonly LeaseInfo[]>;
 }
 
 /** A put or a delete of a key. */
 export type BackupVersion = Omit<VersionRow, "position">;
-
-export interface BackupLease {
-  readonly lease: bigint;
-  readonly ttlMs: number;
-  /** Time until the lease expires; 0 if it is due. */
-  readonly remainingMs: number;
-}
 
 /** The settings of `default` until it gets a quota. */
 export const DEFAULT_DATABASE = {
@@ -90,14 +82,13 @@ export function importedBackup(
   { versions, leases, revision, keys, ...backup }:
     & Omit<Backup, "databases">
     & Pick<BackupGroup, "revision" | "keys">
-    & { versions(): Iterable<BackupVersion>; leases(): Iterable<BackupLease> },
+    & { versions(): Iterable<BackupVersion>; leases(): Iterable<LeaseInfo> },
 ): Backup {
   const group: BackupGroup = {
     id: DEFAULT,
     revision,
     newestRevision: revision,
     keys,
-    wallTimeMs: backup.wallTimeMs,
     blocks: null,
     async *versions() {
       yield* divide(versions(), PAGE_BYTES, versionBytes);

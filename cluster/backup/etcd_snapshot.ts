@@ -24,12 +24,8 @@ import {
   writeUser,
 } from "../../proto/generated/entry.ts";
 import * as etcd from "../../proto/generated/etcd_snapshot.ts";
-import {
-  type Backup,
-  type BackupLease,
-  type BackupVersion,
-  importedBackup,
-} from "./backup.ts";
+import { type Backup, type BackupVersion, importedBackup } from "./backup.ts";
+import type { LeaseInfo } from "../../store.ts";
 import { readBucket } from "./bbolt.ts";
 import { damagedBackup, paddingBytes } from "./frame.ts";
 
@@ -170,7 +166,7 @@ function* lastPerRevision(
   yield* byKey.values();
 }
 
-function* leasesOf(path: string): Generator<BackupLease> {
+function* leasesOf(path: string): Generator<LeaseInfo> {
   for (const { key, value } of readBucket(path, "lease")) {
     const { lease, ttlSeconds, remainingSeconds } = etcd.readLease(
       readerOf(path, value).strict(),

@@ -8,9 +8,9 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
 import { NEW_FILE, syncDirectory } from "../../base/files.ts";
+import { formatTime } from "../../base/text.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import { Archive, archiveFiles, archivePath } from "./archive.ts";
-import { formatTime } from "./frame.ts";
 import { type BackupRequest, FULL_BACKUP } from "./request.ts";
 import { copyBackup, saveBackup, type Saved } from "./save.ts";
 import type { Cursor } from "./section.ts";

@@ -252,8 +252,3 @@ export function invalidBackup(path: string, problem: string): DkvError {
 export function damagedBackup(path: string, how: string): DkvError {
   return invalidBackup(path, `is damaged: ${how}`);
 }
-
-/** A Unix time as `--at` takes it. */
-export function formatTime(wallTimeMs: number): string {
-  return new Date(wallTimeMs).toISOString();
-}

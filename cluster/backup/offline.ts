@@ -12,6 +12,7 @@ import {
 } from "../../proto/generated/entry.ts";
 import { DkvError } from "../../base/errors.ts";
 import { RELEASE } from "../../base/version.ts";
+import { formatTime } from "../../base/text.ts";
 import { ORIGIN, type SettingRow } from "../disk/timeline_block.ts";
 import type { Store } from "../../store.ts";
 import { DEFAULT, type GroupId, UNLIMITED } from "../../store/catalogue.ts";
@@ -20,7 +21,6 @@ import {
   describe,
   encodeBackup,
   FORMAT,
-  formatTime,
   type Frame,
   type GroupName,
   groupNames,

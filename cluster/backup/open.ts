@@ -10,6 +10,7 @@ import {
   renewedPosition,
 } from "../../proto/formats/deadline.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { formatTime } from "../../base/text.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
 import type { Block } from "../disk/version_block.ts";
 import { type Database, DEFAULT } from "../../store/catalogue.ts";
@@ -33,12 +34,7 @@ import {
   stopAtTime,
   versionsIn,
 } from "./chain.ts";
-import {
-  formatTime,
-  type GroupName,
-  groupNames,
-  invalidBackup,
-} from "./frame.ts";
+import { type GroupName, groupNames, invalidBackup } from "./frame.ts";
 
 /** Default: the newest state of all databases. */
 export interface OpenOptions {
@@ -254,14 +250,13 @@ async function findRevision(
 }
 
 function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
-  const { group: id, keys, beganMs } = chain.sectionOf(stop);
+  const { group: id, keys } = chain.sectionOf(stop);
   const group: BackupGroup = {
     id,
     keys,
     revision: stop.revision,
     newestRevision: archive.sections.get(id)!
       .reduce((newest, { end }) => Math.max(newest, end.revision), 0),
-    wallTimeMs: stop.wallTimeMs || beganMs,
     versions: () => versionsIn(renewedBlocks(chain, stop)),
     blocks: () => renewedBlocks(chain, stop),
     async *leases() {

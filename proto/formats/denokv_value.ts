@@ -24,7 +24,7 @@ export type DenoKvNumber =
   | { readonly type: "bigint"; readonly value: bigint }
   | { readonly type: "u64"; readonly value: bigint };
 
-const U64_BYTES = 8;
+export const U64_BYTES = 8;
 
 /** The number of an encoding in KV Connect messages. */
 export function encodingNumber(encoding: DenoKvEncoding): number {
@@ -194,7 +194,7 @@ function viewOf(data: Uint8Array): DataView {
 
 // ------------------------------------------------------------------ versionstamps
 
-const VERSIONSTAMP_BYTES = 10;
+export const VERSIONSTAMP_BYTES = 10;
 
 /**
  * Converts a revision to a versionstamp: a latin1 string of 10 bytes, the revision in 8 bytes,

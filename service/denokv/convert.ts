@@ -17,6 +17,8 @@ import {
   decodeStoredValue,
   type DenoKvValue,
   toVersionstamp,
+  U64_BYTES,
+  VERSIONSTAMP_BYTES,
 } from "../../proto/formats/denokv_value.ts";
 import * as kv from "../../proto/generated/kvconnect.ts";
 import type {
@@ -31,8 +33,6 @@ import type { Caller } from "../../store/caller.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import { requestReader } from "../server/request_reader.ts";
 
-const VERSIONSTAMP_BYTES = 10;
-const U64_BYTES = 8;
 /** No delay or retry makes a write arrive this long after its expiry time. */
 const EXPIRED_MS_MAX = 5 * 60_000;
 /** A range that ends after the longest key has a bound that is one byte longer. */

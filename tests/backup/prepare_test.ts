@@ -26,7 +26,6 @@ async function prepared(page: readonly Block[], { isStored = true } = {}) {
     revision: 61,
     newestRevision: 61,
     keys: ROWS.length,
-    wallTimeMs: 0,
     blocks: isStored ? blocks : null,
     versions: () => versionsIn(blocks()),
     async *leases() {},

@@ -16,7 +16,6 @@ const GROUP: BackupGroup = {
   revision: 2,
   newestRevision: 2,
   keys: 1,
-  wallTimeMs: 0,
   blocks: null,
   async *versions() {
     const counters = { revision: 2, createRevision: 2, version: 1 };
