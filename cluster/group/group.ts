@@ -148,7 +148,8 @@ export class Group {
   #ticks = 0;
   #givenTicks = 0;
   #leaderlessMs = 0;
-  #hasKnownLeader = false;
+  /** See {@linkcode Group.lacksLeader}. */
+  #leaderDueTick: number;
   #hasUrgentMessages = false;
   #isFilled = false;
   isClosed = false;
@@ -196,6 +197,7 @@ export class Group {
     this.#options = options;
     this.#out = options.outputs;
     this.#disk = disk;
+    this.#leaderDueTick = settings.requestTimeoutMs / settings.tickMs;
     this.#stepLimits = options.stepLimits ?? STEP_LIMITS;
     this.stateCheck = new StateCheck(() => this.#onVerdict(), disk);
     this.#compaction = new CompactionPolicy(
@@ -324,13 +326,12 @@ export class Group {
   }
 
   /**
-   * True if this replica has lost its leader, or has found none within `requestTimeoutMs` of its start.
-   * etcd accepts no connections before its first leader, so its clients don't expect "no leader" then.
+   * True if this replica has had no leader for the longest election timeout, or for `requestTimeoutMs` since its
+   * start. etcd's client for Go ends a watch at "no leader", and doesn't expect that error earlier: a member of
+   * etcd notices a dead leader only by the timeout, and accepts no connections before its first leader.
    */
   get lacksLeader(): boolean {
-    const { tickMs, requestTimeoutMs } = this.#options.settings;
-    return this.#core.leader === null &&
-      (this.#hasKnownLeader || this.#ticks * tickMs > requestTimeoutMs);
+    return this.#core.leader === null && this.#ticks > this.#leaderDueTick;
   }
 
   /** The number of writes and reads without a result. */
@@ -1090,6 +1091,8 @@ export class Group {
     this.#ticks++;
     this.#pacing.tick();
     const hasLeader = this.#core.leader !== null;
+    const { electionTicksMin } = this.#options.settings;
+    if (hasLeader) this.#leaderDueTick = this.#ticks + 2 * electionTicksMin;
     // During a long entry, no renewal of a lease gets its response, just as without a leader.
     this.#clock.tick({ hasLeader: hasLeader && this.#paused === null });
     // With a full disk, a follower receives no changes either.
@@ -1254,7 +1257,6 @@ export class Group {
   }
 
   #onRole({ role, term, leader }: Effect & { type: "role" }): void {
-    this.#hasKnownLeader ||= leader !== null;
     this.#forwarded.clear();
     this.leadership.roleChanged();
     this.#compaction.reset();

@@ -1142,3 +1142,23 @@ Deno.test("group: a quiescent leader that is cut off steps down", () => {
   for (const { member } of world.followers) world.dead.add(member);
   world.tickUntil(() => leader.core.leader === null);
 });
+
+Deno.test("group: a replica lacks a leader only after a failover could have ended", () => {
+  const world = new World();
+  const { member } = world.elect();
+  const { followers } = world;
+  world.tick();
+  world.dead.add(member);
+  world.lost = () => true;
+  for (const one of followers) one.disconnected(member);
+  const { electionTicksMin } = defaultSettings();
+  const states = () =>
+    followers.map(({ core, lacksLeader }) => [core.leader, lacksLeader]);
+  world.tick(electionTicksMin);
+  assertEquals(states(), [[null, false], [null, false]]);
+  world.tick(2 * electionTicksMin);
+  assertEquals(states(), [[null, true], [null, true]]);
+  world.lost = () => false;
+  world.elect();
+  assertEquals(followers.filter(({ lacksLeader }) => lacksLeader), []);
+});
