@@ -16,7 +16,7 @@
  * @module
  */
 
-import { hasCode, OutcomeUnknownError } from "../base/errors.ts";
+import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
 import { Deadline } from "./deadline.ts";
 import { type Key, toBytes, type Value } from "./keys.ts";
@@ -71,11 +71,14 @@ const VALUE_ERRORS = [
   "UNIQUE_VIOLATION",
   "VALUE_TOO_LARGE",
   "REQUEST_TOO_LARGE",
+  "QUOTA_EXCEEDED",
 ] as const;
 /** A larger value may exceed the limit of the cluster, so no other `change` gets it before it is written. */
 const SHARED_BYTES_MAX = 1024 * 1024;
 /** A round takes no further `change` after this time: the longer it is, the more likely is a conflict. */
 const ROUND_MS = 50;
+/** An update fails this long after its default timeout, so that the error of its request can arrive first. */
+const GRACE_MS = 100;
 
 /** The updates that wait for their turn in each store, by their key in Latin-1. */
 const queues = new WeakMap<Store, Map<string, Update[]>>();
@@ -134,19 +137,25 @@ function enqueue(requests: Requests, key: Key, added: Update[]): void {
   const waiting = updates.get(name);
   if (waiting !== undefined) return added.forEach((one) => waiting.push(one));
   updates.set(name, added);
-  const release = () => updates.get(name) === added && updates.delete(name);
+  let round: Update[] = [];
+  const timeouts = new Timeouts(requests.connections.timeoutMs);
+  const timer = setInterval(() => timeouts.expire(round, added), GRACE_MS);
+  const release = () => {
+    clearInterval(timer);
+    if (updates.get(name) === added) updates.delete(name);
+  };
   const handOver = (others: Update[]) => {
     release();
     enqueue(requests, key, [...others, ...added.splice(0)]);
   };
   keepRequestAlive((async () => {
-    let round: Update[] = [];
     let held: Held | undefined;
     while (true) {
       round = [...round, ...added.splice(0)]
         .filter(({ state }) => state !== "over");
       if (round.length === 0) return release();
-      held = await attempt(requests, key, { round, added, held, handOver })
+      const options = { round, added, held, timeouts, handOver };
+      held = await attempt(requests, key, options)
         .catch((error) => void round.forEach((one) => settle(one, { error })));
       // The callers that have just got their results can join the next round.
       await new Promise<void>((go) =>
@@ -170,6 +179,7 @@ interface Round {
   readonly added: readonly Update[];
   /** What the previous round has left in the key, if that is known. */
   readonly held: Held | undefined;
+  readonly timeouts: Timeouts;
   /** Takes the updates that a slow update holds up. */
   handOver(others: Update[]): void;
 }
@@ -220,10 +230,9 @@ async function attempt(
   key: Key,
   options: Round,
 ): Promise<Held | undefined> {
-  const { round, held } = options;
-  const entry = held === undefined
-    ? await requests.get(key, limitsOf(round))
-    : held;
+  const { round, held, timeouts } = options;
+  const get = () => timeouts.send(round, (limits) => requests.get(key, limits));
+  const entry = held === undefined ? await get() : held;
   for (const one of round.splice(0)) if (one.state !== "over") round.push(one);
   const { length } = round;
   if (length === 0) return;
@@ -239,9 +248,7 @@ async function attempt(
     changed.forEach((one, at) => settle(one, outcomes[at]!));
   const last = outcomes.findLast((one) => "value" in one);
   if (last === undefined) {
-    const now = held === undefined
-      ? entry
-      : await requests.get(key, limitsOf(round));
+    const now = held === undefined ? entry : await get();
     if (now?.modRevision === entry?.modRevision) settleAll();
     return;
   }
@@ -249,7 +256,8 @@ async function attempt(
   const write = { key: writer ? own : key, old: entry, value: last.value };
   for (const one of changed) one.state = "writing";
   const startMs = performance.now();
-  const written = await (writer ?? writerOf(requests))(write, limitsOf(changed))
+  const written = await timeouts
+    .send(changed, (limits) => (writer ?? writerOf(requests))(write, limits))
     .catch((error) => {
       const isShared = changed.length > 1 && hasCode(error, ...VALUE_ERRORS);
       for (const one of changed) {
@@ -298,9 +306,44 @@ function writerOf(requests: Requests): UpdateWriter {
   };
 }
 
-/** The timeout of a shared call: as long as the most patient update waits, or the default of the client. */
-function limitsOf(round: readonly Update[]): CallOptions {
-  const endMs = round.reduce((max, one) => Math.max(max, one.endMs ?? NaN), 0);
-  if (Number.isNaN(endMs)) return {};
-  return { timeoutMs: Math.max(1, endMs - performance.now()) };
+/**
+ * Keeps the timeouts of updates apart although they share requests. For an update without a timeout, the default
+ * of the client limits each wait for a response, but neither its `change` nor its conflicts.
+ */
+class Timeouts {
+  readonly #defaultMs: number;
+  /** When the first request without a response was sent, by `performance.now()`. */
+  #silentSinceMs = Infinity;
+
+  constructor(defaultMs: number) {
+    this.#defaultMs = defaultMs;
+  }
+
+  /** Sends a request that lasts as long as the most patient of its updates waits. */
+  async send<Result>(
+    updates: readonly Update[],
+    request: (limits: CallOptions) => Promise<Result>,
+  ): Promise<Result> {
+    const nowMs = performance.now();
+    this.#silentSinceMs = Math.min(this.#silentSinceMs, nowMs);
+    let endMs = nowMs + 1;
+    for (const one of updates) endMs = Math.max(endMs, this.#endOf(one));
+    const result = await request({ timeoutMs: endMs - nowMs });
+    this.#silentSinceMs = Infinity;
+    return result;
+  }
+
+  /** Fails the updates that have waited too long for a request with a longer timeout. */
+  expire(round: readonly Update[], added: readonly Update[]): void {
+    const lateMs = performance.now() - GRACE_MS;
+    const text = `No response arrived within ${this.#defaultMs} ms`;
+    for (const one of [...round, ...added]) {
+      const isLate = one.state !== "over" && this.#endOf(one) < lateMs;
+      if (isLate) one.result.reject(new DkvError("DEADLINE_EXCEEDED", text));
+    }
+  }
+
+  #endOf({ startMs, endMs }: Update): number {
+    return endMs ?? Math.max(startMs, this.#silentSinceMs) + this.#defaultMs;
+  }
 }

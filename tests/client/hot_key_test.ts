@@ -2,8 +2,9 @@
 
 import { assertEquals, assertLess, assertRejects } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
+import { DkvError } from "../../base/errors.ts";
 import { type Client, connect } from "../../client/client.ts";
-import { clientSteps, rejectsWith } from "./helpers.ts";
+import { clientSteps, create, rejectsWith } from "./helpers.ts";
 
 const times = <T>(length: number, make: (at: number) => T) =>
   Array.from({ length }, (_, at) => make(at));
@@ -195,6 +196,51 @@ clientSteps("hot key", {
     }
   },
 
+  async "a value beyond the quota fails only its own update"(_, cluster) {
+    await using kv = await create(cluster, "small", {
+      quota: { bytes: 400_000 },
+    });
+    await Promise.all([
+      kv.update("n", plusOne),
+      kv.update("n", plusOne),
+      rejectsWith("QUOTA_EXCEEDED", kv.update("n", () => new Uint8Array(9e5))),
+    ]);
+    assertEquals((await kv.get("n"))?.text(), "2");
+  },
+
+  async "during an outage, each update keeps its own timeout"(_, cluster) {
+    await using kv = await connect(cluster.addresses, {
+      lazy: true,
+      timeoutMs: 300,
+    });
+    const patient = { timeoutMs: 60_000 };
+    const fails = (key: string) =>
+      assertRejects(() => kv.update(key, plusOne), DkvError);
+    await kv.get("shared", patient);
+    cluster.freeze("node1");
+    const abort = new AbortController();
+    const calls = [
+      kv.update("behind", plusOne, patient),
+      // The first update of a key fails, so the next two updates share a round.
+      fails("shared"),
+      fails("shared"),
+      kv.update("shared", plusOne, patient),
+      assertRejects(() =>
+        kv.update("aborted", plusOne, { ...patient, signal: abort.signal })
+      ),
+    ];
+    try {
+      await calls[2];
+      abort.abort();
+      await Promise.all([fails("behind"), fails("aborted")]);
+    } finally {
+      cluster.thaw("node1");
+    }
+    await Promise.all(calls);
+    const entries = await kv.getMany(["behind", "shared", "aborted"], patient);
+    assertEquals(entries.map((one) => one?.text()), ["1", "1", undefined]);
+  },
+
   async "an error of an update counts, also right after another update"(kv) {
     await kv.update("n", plusOne);
     let calls = 0;
@@ -252,4 +298,4 @@ clientSteps("hot key", {
     const entries = await kv.getMany(["a", "user/b", "c"]);
     assertEquals(entries.map((entry) => entry?.text()), ["1", "1", "1"]);
   },
-});
+}, { nodes: 1 });
