@@ -43,12 +43,17 @@ export class Mirror implements Disposable {
   readonly #items = new Map<string, { entry: Entry; readonly feed: Feed }>();
   /** The names of the keys with a TTL. */
   readonly #expiring = new Set<string>();
+  /** The names of the keys whose TTL may have been renewed, because the last read of them has failed. */
+  readonly #unverified = new Set<string>();
+  /** True if the wait for the first copy outlasts an outage. */
+  readonly #hasTimeout: boolean;
   /** Why feeds can't load their keys again, such as PERMISSION_DENIED. */
   readonly #refusals = new Map<Feed, unknown>();
   #renewAtMs = Infinity;
   #renewTimer: ReturnType<typeof after>;
 
-  private constructor(requests: Requests, options: LocalOptions) {
+  private constructor(requests: Requests, options: MirrorOptions) {
+    this.#hasTimeout = options.timeoutMs !== undefined;
     this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
     this.#feeds = new Feeds(requests, {
       load: (feed, revision) => this.#load(feed, revision),
@@ -63,7 +68,8 @@ export class Mirror implements Disposable {
       write: (write, { names, catchUp }) =>
         write.finally(async () => {
           await catchUp();
-          if (!this.isStale) await this.#reread(names ?? []);
+          const isFresh = performance.now() < this.#feeds.freshUntilMs;
+          if (isFresh) await this.#reread(names ?? []);
         }),
     }, { ...options, bytesMax: this.#bytesMax });
   }
@@ -86,7 +92,8 @@ export class Mirror implements Disposable {
 
   /** True if writes from more than `staleMsMax` ago, or of this client, may be missing. Reads still work. */
   get isStale(): boolean {
-    return performance.now() >= this.#feeds.freshUntilMs;
+    return performance.now() >= this.#feeds.freshUntilMs ||
+      this.#unverified.size > 0;
   }
 
   /**
@@ -155,9 +162,9 @@ export class Mirror implements Disposable {
   }
 
   #lose(feed: Feed, error: unknown): void {
-    if (!hasCode(error, "REVISION_COMPACTED")) {
-      this.#feeds.confirmed.reject(error);
-    }
+    const opensAgain = hasCode(error, "REVISION_COMPACTED") ||
+      this.#hasTimeout && isOutage(error);
+    if (!opensAgain) this.#feeds.confirmed.reject(error);
     if (this.#feeds.closing.signal.aborted) {
       return clearTimeout(this.#renewTimer);
     }
@@ -179,6 +186,7 @@ export class Mirror implements Disposable {
     const old = this.#items.get(name);
     if (old !== undefined) this.#bytes -= bytesOf(name, old.entry);
     this.#expiring.delete(name);
+    this.#unverified.delete(name);
     if (item === null) return void this.#items.delete(name);
     this.#bytes += bytesOf(name, item.entry);
     this.#items.set(name, item);
@@ -189,6 +197,7 @@ export class Mirror implements Disposable {
 
   /** When to read a key with a TTL again, by `performance.now()`. */
   #renewalOf(name: string): number {
+    if (this.#unverified.has(name)) return 0;
     return this.#feeds.expiryOf(this.#items.get(name)!.entry) - RENEWAL_LEAD_MS;
   }
 
@@ -218,7 +227,7 @@ export class Mirror implements Disposable {
   async #reread(names: readonly string[]): Promise<void> {
     const { prefix, staleMsMax: timeoutMs } = this.#feeds;
     const withTtl = names.filter((name) => this.#expiring.has(name));
-    await Promise.allSettled(withTtl.map(async (name) => {
+    await Promise.all(withTtl.map(async (name) => {
       const { entry: { keyBytes, modRevision }, feed } = this.#items.get(name)!;
       const key = prefix.add(keyBytes);
       // In no order with other calls: the write that waits for this read may have the turn of the key.
@@ -230,10 +239,12 @@ export class Mirror implements Disposable {
           convert: ({ entry }) => entry && prefix.entry(entry),
           timeoutMs,
         },
-      );
-      const isSame = entry?.modRevision === modRevision &&
-        this.#items.get(name)?.entry.modRevision === modRevision;
-      if (isSame) this.#set(name, { entry, feed });
+      ).catch(() => undefined);
+      if (this.#items.get(name)?.entry.modRevision !== modRevision) return;
+      if (entry?.modRevision === modRevision) this.#set(name, { entry, feed });
+      if (entry !== undefined) return;
+      this.#unverified.add(name);
+      this.#renewBy(0);
     }));
   }
 }

@@ -12,7 +12,7 @@ import { toRange } from "../../client/keys.ts";
 import { Users } from "../../client/users.ts";
 import { HISTORY_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { eventually } from "../harness/cluster.ts";
-import { clientSteps, inEachKind, rejectsWith } from "./helpers.ts";
+import { clientSteps, create, inEachKind, rejectsWith } from "./helpers.ts";
 
 /** Too long for a regular confirmation to hide a missing one. */
 const PATIENT = { staleMsMax: 600_000 };
@@ -173,6 +173,39 @@ clientSteps("local reads", {
       cluster.thaw("node1");
     }
     await eventually("the mirror is fresh", () => !mirror.isStale);
+  },
+
+  async "a mirror waits for its first copy as long as its timeout"(_, cluster) {
+    await using kv = await connect(cluster.addresses, {
+      lazy: true,
+      timeoutMs: 1000,
+    });
+    await kv.put("f/a", "1", { timeoutMs: 60_000 });
+    cluster.freeze("node1");
+    const opening = kv.mirror("f/", { timeoutMs: 60_000 });
+    await rejectsWith("DEADLINE_EXCEEDED", kv.mirror("f/"))
+      .finally(() => cluster.thaw("node1"));
+    using mirror = await opening;
+    assertEquals(mirror.get("a")?.text(), "1");
+  },
+
+  async "a mirror is stale while it can't find out which TTLs were renewed"(
+    _,
+    cluster,
+  ) {
+    await using kv = await create(cluster, "limited");
+    await using other = await connect(cluster.addresses, {
+      database: "limited",
+    });
+    const keys = Array.from({ length: 100 }, (_, at) => `${at}`);
+    await Promise.all(keys.map((key) => other.put(key, "", { ttlMs: 3000 })));
+    using mirror = await kv.mirror("", PATIENT);
+    await Promise.all(keys.map((key) => other.expire(key, 600_000)));
+    await kv.databases.setQuota("limited", { requestsPerSecond: 5 });
+    await eventually("the mirror is stale", () => mirror.isStale);
+    await kv.databases.setQuota("limited", { requestsPerSecond: 0 });
+    await eventually("the mirror is fresh", () => !mirror.isStale);
+    assertEquals(mirror.list().length, keys.length);
   },
 
   async "they end with their database"(kv, cluster) {
