@@ -1,5 +1,5 @@
 /**
- * Changes files in the data directory so that a crash can't damage them.
+ * Changes files so that a crash can't damage them.
  *
  * @module
  */
@@ -8,6 +8,7 @@ import { Buffer } from "node:buffer";
 import { statSync } from "node:fs";
 import { dirname } from "node:path";
 import { DkvError } from "./errors.ts";
+import { randomHex } from "./random.ts";
 
 /** Creates a file that only this user may read. */
 export const NEW_FILE = { createNew: true, write: true, mode: 0o600 } as const;
@@ -50,20 +51,9 @@ export function checked<T>(path: string, json: unknown, schema: Schema<T>): T {
 /** Replaces a file durably. After a crash, it has either the old or the new contents. */
 export function writeJson(path: string, value: unknown): void {
   const draft = `${path}.new`;
-  const bytes = new TextEncoder().encode(`${JSON.stringify(value, null, 2)}\n`);
-  {
-    using file = Deno.openSync(draft, {
-      create: true,
-      write: true,
-      truncate: true,
-      mode: 0o600,
-    });
-    // `writeSync` may write less than all bytes without an error.
-    for (let at = 0; at < bytes.length;) {
-      at += file.writeSync(bytes.subarray(at));
-    }
-    file.syncSync();
-  }
+  const text = `${JSON.stringify(value, null, 2)}\n`;
+  Deno.writeTextFileSync(draft, text, { mode: 0o600 });
+  syncFile(draft);
   Deno.renameSync(draft, path);
   syncDirectory(dirname(path));
 }
@@ -79,6 +69,33 @@ export function damaged(
     `${path} is damaged: ${how}. Move the data directory away, but keep it, and start the node again`,
     options,
   );
+}
+
+/** Writes a file that gets its name once it is complete and durable. Only this user may read it. */
+export async function replaceFile<Result>(
+  path: string,
+  write: (file: Deno.FsFile) => Promise<Result>,
+): Promise<Result> {
+  // A new name each time: two overlapping jobs must not write into one file.
+  const partial = `${path}.${randomHex(4)}.partial`;
+  using file = await Deno.open(partial, NEW_FILE);
+  let result: Result;
+  try {
+    result = await write(file);
+    await file.sync();
+    await Deno.rename(partial, path);
+  } catch (error) {
+    await Deno.remove(partial);
+    throw error;
+  }
+  syncDirectory(dirname(path));
+  return result;
+}
+
+/** Makes the contents of a file durable. */
+export function syncFile(path: string): void {
+  using file = Deno.openSync(path, { read: true, write: true });
+  file.syncSync();
 }
 
 /**

@@ -6,6 +6,7 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
+import { replaceFile } from "../../base/files.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import type { Client, Entry, ListOptions } from "../../client/client.ts";
 import { command } from "../command.ts";
@@ -165,18 +166,11 @@ async function writeTo(
   write: (target: Output) => Promise<void>,
 ): Promise<void> {
   if (path === undefined || path === "-") return await write(out);
-  const partial = `${path}.partial`;
-  using file = await Deno.create(partial);
-  const target = new Output(file);
-  try {
+  await replaceFile(path, async (file) => {
+    const target = new Output(file);
     await write(target);
     await target.flush();
-    await file.sync();
-    await Deno.rename(partial, path);
-  } catch (error) {
-    await Deno.remove(partial);
-    throw error;
-  }
+  });
 }
 
 function summary(

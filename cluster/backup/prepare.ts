@@ -44,20 +44,7 @@ export function pack(versions: readonly BackupVersion[]): PreparedBlock[] {
 }
 
 function rowOf(one: BackupVersion, position: number): VersionRow {
-  const { type, key, revision } = one;
-  const { createRevision, version, lease, value } = type === "put"
-    ? one
-    : DELETE;
-  return {
-    position,
-    revision,
-    key,
-    type,
-    createRevision,
-    version,
-    lease,
-    value,
-  };
+  return { ...one, ...one.type === "delete" && DELETE, position };
 }
 
 function counted({ meta, values }: VersionBlock): PreparedBlock {

@@ -4,9 +4,7 @@
  * @module
  */
 
-import { dirname } from "node:path";
-import { NEW_FILE, syncDirectory, writeAll } from "../../base/files.ts";
-import { randomHex } from "../../base/random.ts";
+import { replaceFile, writeAll } from "../../base/files.ts";
 import { FrameReader } from "./frame.ts";
 import { type Contents, type OnProgress, scan } from "./scan.ts";
 
@@ -35,22 +33,9 @@ export async function copyBackup(
  * Like {@linkcode copyBackup}, into a file that gets its name once it is complete and durable.
  * Only this user may read it: a backup contains all data, and the hashes of passwords.
  */
-export async function saveBackup(
+export function saveBackup(
   chunks: AsyncIterable<Uint8Array>,
   { path, onProgress }: { path: string; onProgress?: OnProgress },
 ): Promise<Saved> {
-  // A new name each time: two overlapping jobs must not write into one file.
-  const partial = `${path}.${randomHex(4)}.partial`;
-  using sink = await Deno.open(partial, NEW_FILE);
-  let saved: Saved;
-  try {
-    saved = await copyBackup(chunks, { sink, onProgress });
-    await sink.sync();
-    await Deno.rename(partial, path);
-  } catch (error) {
-    await Deno.remove(partial);
-    throw error;
-  }
-  syncDirectory(dirname(path));
-  return saved;
+  return replaceFile(path, (sink) => copyBackup(chunks, { sink, onProgress }));
 }

@@ -37,7 +37,7 @@ import {
   VersionTable,
 } from "./version_table.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
-import { syncDirectory } from "../../base/files.ts";
+import { syncDirectory, syncFile } from "../../base/files.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import type { CatalogueRow } from "../../store/catalogue.ts";
 import type { LeaseRow } from "../../store/leases.ts";
@@ -647,10 +647,4 @@ export function metaOf(
   const { configuration = bootstrap } =
     rows.saved<Pick<SnapshotMeta, "configuration">>("configuration") ?? {};
   return { index, term, configuration };
-}
-
-/** Makes the contents of a file durable. */
-function syncFile(path: string): void {
-  using file = Deno.openSync(path, { read: true, write: true });
-  file.syncSync();
 }

@@ -86,6 +86,12 @@ async function roundTrip(dkv: CommandLine, cluster: TestCluster) {
   assertEquals(await exported("export"), records.slice(0, -1));
   assertEquals(await exported("export a"), ['{"key":"a","value":"later"}']);
   await dkv.exits("export missing/", 1, /^0 records/);
+  // Overlapping jobs don't write into one file.
+  const job = () => dkv.exits(`export --file '${path}'`, 0, /records/);
+  await Promise.all([job(), job(), job()]);
+  const written = Deno.readTextFileSync(path).trim().split("\n");
+  assertEquals(written.slice(1, -1), records.slice(0, -1));
+  assertEquals(Deno.statSync(path).mode! & 0o777, 0o600);
   // The output of `list --json` can be imported as well.
   await dkv.with({ input: await dkv.prints("list --json") }).prints("import -");
   const left = [...Deno.readDirSync(cluster.path("."))].map(({ name }) => name);
