@@ -24,6 +24,15 @@ function sweep(): void {
   for (const check of checks) check(nowMs);
 }
 
+/** Calls `check` with `performance.now()` every few milliseconds, until the result is called. @internal */
+export function checkRegularly(check: (nowMs: number) => void): () => void {
+  if (checks.size === 0) sweeper = setInterval(sweep, SWEEP_MS);
+  checks.add(check);
+  return () => {
+    if (checks.delete(check) && checks.size === 0) clearInterval(sweeper);
+  };
+}
+
 /** @internal */
 export class Deadline {
   readonly #timeoutMs: number;
@@ -69,10 +78,9 @@ export class Deadline {
         const fail = (error: unknown) => (end(), reject(error));
         const end = () => {
           signal?.removeEventListener("abort", abort);
-          if (checks.delete(check) && checks.size === 0) clearInterval(sweeper);
+          stopChecking();
         };
-        if (checks.size === 0) sweeper = setInterval(sweep, SWEEP_MS);
-        checks.add(check);
+        const stopChecking = checkRegularly(check);
         signal?.addEventListener("abort", abort);
         step.then((result) => (end(), resolve(result)), fail);
         if (signal?.aborted) abort();

@@ -10,6 +10,7 @@
 import { DkvError, hasCode } from "../base/errors.ts";
 import { after } from "../base/timer.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
+import { closedError } from "./connections.ts";
 import { Deadline } from "./deadline.ts";
 import { isOutage } from "./endpoints.ts";
 import { bytesOf, type Feed, Feeds, type LocalOptions } from "./feed.ts";
@@ -72,6 +73,10 @@ export class Mirror implements Disposable {
           if (isFresh) await this.#reread(names ?? []);
         }),
     }, { ...options, bytesMax: this.#bytesMax });
+    this.#feeds.closing.signal.onabort = () => {
+      clearTimeout(this.#renewTimer);
+      this.#feeds.confirmed.reject(closedError());
+    };
   }
 
   /** @internal */
@@ -120,7 +125,6 @@ export class Mirror implements Disposable {
   /** Ends the updates, so the mirror is stale from now on. Closing the client does that, too. */
   close(): void {
     this.#feeds.close();
-    clearTimeout(this.#renewTimer);
   }
 
   /** Calls {@linkcode Mirror.close}, for `using`. */
@@ -165,9 +169,7 @@ export class Mirror implements Disposable {
     const opensAgain = hasCode(error, "REVISION_COMPACTED") ||
       this.#hasTimeout && isOutage(error);
     if (!opensAgain) this.#feeds.confirmed.reject(error);
-    if (this.#feeds.closing.signal.aborted) {
-      return clearTimeout(this.#renewTimer);
-    }
+    if (this.#feeds.closing.signal.aborted) return;
     const isPassing = !(error instanceof DkvError) || isOutage(error) ||
       ["REVISION_COMPACTED", "CANCELLED"].includes(error.code) ||
       error.code === "QUOTA_EXCEEDED" && !(error instanceof TooLargeError);

@@ -18,7 +18,7 @@
 
 import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
-import { Deadline } from "./deadline.ts";
+import { checkRegularly, Deadline } from "./deadline.ts";
 import { type Key, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
@@ -77,8 +77,6 @@ const VALUE_ERRORS = [
 const SHARED_BYTES_MAX = 1024 * 1024;
 /** A round takes no further `change` after this time: the longer it is, the more likely is a conflict. */
 const ROUND_MS = 50;
-/** An update fails this long after its default timeout, so that the error of its request can arrive first. */
-const GRACE_MS = 100;
 
 /** The updates that wait for their turn in each store, by their key in Latin-1. */
 const queues = new WeakMap<Store, Map<string, Update[]>>();
@@ -137,19 +135,16 @@ function enqueue(requests: Requests, key: Key, added: Update[]): void {
   const waiting = updates.get(name);
   if (waiting !== undefined) return added.forEach((one) => waiting.push(one));
   updates.set(name, added);
-  let round: Update[] = [];
-  const timeouts = new Timeouts(requests.connections.timeoutMs);
-  const timer = setInterval(() => timeouts.expire(round, added), GRACE_MS);
-  const release = () => {
-    clearInterval(timer);
-    if (updates.get(name) === added) updates.delete(name);
-  };
+  const release = () => updates.get(name) === added && updates.delete(name);
   const handOver = (others: Update[]) => {
     release();
     enqueue(requests, key, [...others, ...added.splice(0)]);
   };
   keepRequestAlive((async () => {
+    let round: Update[] = [];
     let held: Held | undefined;
+    const { timeoutMs } = requests.connections;
+    const timeouts = new Timeouts(timeoutMs, () => [...round, ...added]);
     while (true) {
       round = [...round, ...added.splice(0)]
         .filter(({ state }) => state !== "over");
@@ -312,11 +307,13 @@ function writerOf(requests: Requests): UpdateWriter {
  */
 class Timeouts {
   readonly #defaultMs: number;
+  readonly #waiting: () => readonly Update[];
   /** When the first request without a response was sent, by `performance.now()`. */
   #silentSinceMs = Infinity;
 
-  constructor(defaultMs: number) {
+  constructor(defaultMs: number, waiting: () => readonly Update[]) {
     this.#defaultMs = defaultMs;
+    this.#waiting = waiting;
   }
 
   /** Sends a request that lasts as long as the most patient of its updates waits. */
@@ -328,18 +325,23 @@ class Timeouts {
     this.#silentSinceMs = Math.min(this.#silentSinceMs, nowMs);
     let endMs = nowMs + 1;
     for (const one of updates) endMs = Math.max(endMs, this.#endOf(one));
-    const result = await request({ timeoutMs: endMs - nowMs });
+    const response = request({ timeoutMs: endMs - nowMs });
+    const firstEndMs = this.#silentSinceMs + this.#defaultMs;
+    if (endMs > firstEndMs) {
+      const stop = checkRegularly((ms) => ms > firstEndMs && this.#expire(ms));
+      response.then(stop, stop);
+    }
+    const result = await response;
     this.#silentSinceMs = Infinity;
     return result;
   }
 
   /** Fails the updates that have waited too long for a request with a longer timeout. */
-  expire(round: readonly Update[], added: readonly Update[]): void {
-    const lateMs = performance.now() - GRACE_MS;
+  #expire(nowMs: number): void {
     const text = `No response arrived within ${this.#defaultMs} ms`;
-    for (const one of [...round, ...added]) {
-      const isLate = one.state !== "over" && this.#endOf(one) < lateMs;
-      if (isLate) one.result.reject(new DkvError("DEADLINE_EXCEEDED", text));
+    for (const one of this.#waiting()) {
+      if (one.state === "over" || nowMs < this.#endOf(one)) continue;
+      one.result.reject(new DkvError("DEADLINE_EXCEEDED", text));
     }
   }
 
