@@ -173,19 +173,15 @@ export class Progress {
   }
 
   /**
-   * The follower has no matching entry at `rejected`; the logs may match at `hint`. Returns false
+   * The follower has no matching entry at `rejected`; the logs may match at `hint`. Does nothing
    * if the message is out of date, for example because a later append was acknowledged first.
    */
-  rejected(rejected: Index, hint: Index): boolean {
-    if (rejected <= this.match) return false;
-    if (this.state === "replicate") {
-      this.becomeProbe();
-      return true;
-    }
-    if (this.state === "snapshot" || this.next - 1 !== rejected) return false;
+  rejected(rejected: Index, hint: Index): void {
+    if (rejected <= this.match) return;
+    if (this.state === "replicate") return this.becomeProbe();
+    if (this.state === "snapshot" || this.next - 1 !== rejected) return;
     this.next = Math.max(Math.min(rejected, hint + 1), this.match + 1);
     this.paused = false;
-    return true;
   }
 
   /**

@@ -32,9 +32,7 @@ export type { Key, KeyRange, RangeOperation, StoredEntry } from "./range.ts";
 /** The change that a command makes. */
 export type Request = Command["request"];
 
-export type PutOperation = Extract<Operation, { type: "put" }>;
 export type DeleteOperation = Extract<Operation, { type: "delete" }>;
-export type ModifyOperation = Extract<Operation, { type: "modify" }>;
 export type TransactRequest = Extract<Operation, { type: "transact" }>;
 export type AtomicWriteRequest = Extract<Request, { type: "atomicWrite" }>;
 

@@ -157,7 +157,7 @@ export function modifiedValue(
   },
 ): Uint8Array | ErrorResult {
   if (operation.function === "append") {
-    return appended(operation, { current, valueBytesMax });
+    return appended(operation, current, valueBytesMax);
   }
   if (
     operation.function === "keep" || operation.function === "touch" ||
@@ -218,10 +218,8 @@ function sum(
 
 function appended(
   { key, operand }: ModifyRequest,
-  { current, valueBytesMax }: {
-    current: Uint8Array | null;
-    valueBytesMax: number;
-  },
+  current: Uint8Array | null,
+  valueBytesMax: number,
 ): Uint8Array | ErrorResult {
   const before = current?.length ?? 0;
   const length = before + operand.length;

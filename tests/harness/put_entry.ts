@@ -6,11 +6,8 @@
 
 import { TRUSTED } from "../../store/caller.ts";
 import type { Entry } from "../../replicate/message.ts";
-import {
-  encodeCommand,
-  encodeCommandBatch,
-  type PutOperation,
-} from "../../store/command.ts";
+import { encodeCommand, encodeCommandBatch } from "../../store/command.ts";
+import type { PutOperation } from "../store/requests.ts";
 
 export function put(key: string): PutOperation {
   const value = new Uint8Array(1);

@@ -60,14 +60,14 @@ Deno.test("Progress ignores a rejection that arrives after a later acknowledgeme
   const progress = replicating(4);
   progress.sent(7, { bytes: 10, commit: 4 });
   progress.acknowledged(7);
-  assert(!progress.rejected(5, 2));
+  progress.rejected(5, 2);
   assertEquals([progress.state, progress.match, progress.next], [
     "replicate",
     7,
     8,
   ]);
   const probe = probing(9);
-  assert(!probe.rejected(5, 2), "Not the probe that is in progress");
+  probe.rejected(5, 2); // Not the probe that is in progress.
   assertEquals(probe.next, 9);
 });
 

@@ -2,7 +2,7 @@
 
 import { ANONYMOUS } from "../../store/caller.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import type { ModifyOperation, RangeOperation } from "../../store/command.ts";
+import type { RangeOperation } from "../../store/command.ts";
 import { GroupBudgets } from "../../base/resources.ts";
 import { defaultSettings } from "../harness/settings.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -16,6 +16,7 @@ import {
   CURRENT,
   delRange,
   grant,
+  type ModifyOperation,
   put as putRequest,
 } from "../store/requests.ts";
 import { allSteps } from "../../base/scheduler.ts";

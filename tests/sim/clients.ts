@@ -8,13 +8,7 @@
 
 import { trueWallMs } from "./clock.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
-import type {
-  KeyRange,
-  ModifyOperation,
-  PutOperation,
-  Request,
-  StoredEntry,
-} from "../../store/command.ts";
+import type { KeyRange, Request, StoredEntry } from "../../store/command.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { Group } from "../../cluster/group/group.ts";
 import {
@@ -39,7 +33,11 @@ import type { SimReplica } from "./replica.ts";
 import { must } from "./violation.ts";
 import type { Store } from "../../store.ts";
 import { QueueWorker } from "../store/queue_worker.ts";
-import { CURRENT } from "../store/requests.ts";
+import {
+  CURRENT,
+  type ModifyOperation,
+  type PutOperation,
+} from "../store/requests.ts";
 
 /** The behavior of the clients. */
 export interface ClientPlan {

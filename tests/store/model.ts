@@ -10,9 +10,7 @@ import type {
   Compare,
   DeleteOperation,
   KeyRange,
-  ModifyOperation,
   Operation,
-  PutOperation,
   RangeOperation,
   Request,
   StoredEntry,
@@ -30,7 +28,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { isWithin, targetOf } from "../../store/range.ts";
 import type { ListOptions, OperationResult, Result } from "../../store.ts";
 import { modelAtomicWrite } from "./denokv_model.ts";
-import { del } from "./requests.ts";
+import { del, type ModifyOperation, type PutOperation } from "./requests.ts";
 
 export interface ModelEvent {
   isExpired?: true;

@@ -2,8 +2,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { checkOperand, modifiedValue } from "../../store/operations/modify.ts";
-import type { ModifyOperation } from "../../store/command.ts";
-import { atomic } from "./requests.ts";
+import { atomic, type ModifyOperation } from "./requests.ts";
 
 const INT64_MAX = "9223372036854775807";
 const INT64_MIN = "-9223372036854775808";

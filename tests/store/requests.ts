@@ -12,15 +12,16 @@ import type { Applied, Result, Store } from "../../store.ts";
 import { ANONYMOUS, type Caller } from "../../store/caller.ts";
 import type {
   KeyRange,
-  ModifyOperation,
   Operation,
   Permission,
-  PutOperation,
   Request,
   TransactRequest,
   UserChange,
   WriteId,
 } from "../../store/command.ts";
+
+export type PutOperation = Extract<Operation, { type: "put" }>;
+export type ModifyOperation = Extract<Operation, { type: "modify" }>;
 
 export const ALL: KeyRange = { start: "", end: null };
 

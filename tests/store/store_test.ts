@@ -6,12 +6,7 @@ import {
   assertNotEquals,
   assertThrows,
 } from "@std/assert";
-import type {
-  ModifyOperation,
-  Operation,
-  Request,
-  WriteId,
-} from "../../store/command.ts";
+import type { Operation, Request, WriteId } from "../../store/command.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import {
   type Applied,
@@ -35,6 +30,7 @@ import {
   grant,
   LIST,
   list,
+  type ModifyOperation,
   outcome,
   put,
   transact,
