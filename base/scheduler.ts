@@ -43,6 +43,8 @@ const PAUSE_MS_MAX = 1000;
 const LONG_SLICE_MS = 50;
 /** The limit for slices that grow on a busy node. */
 const SLICE_MS_MAX = 20;
+/** Slices follow a moving average with this weight, so that one garbage collection doesn't make them long. */
+const WEIGHT = 1 / 16;
 /** The time that is charged for a step if the clock stands still, as in the simulator. */
 const UNTIMED_STEP_MS = 0.25;
 
@@ -217,7 +219,8 @@ class RunQueue {
       this.#cancelSlice = clock.afterPoll(() => {
         // Slices grow with the other work, or a watcher would never catch up with a busy node.
         const fairMs = Math.min((clock.nowMs() - startMs) / 2, SLICE_MS_MAX);
-        this.#sliceMs = Math.max(this.#policy.sliceMs, fairMs);
+        const meanMs = this.#sliceMs + (fairMs - this.#sliceMs) * WEIGHT;
+        this.#sliceMs = Math.max(this.#policy.sliceMs, meanMs);
         this.#spentMs = 0;
         this.#slice();
       });

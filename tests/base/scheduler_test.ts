@@ -1,4 +1,9 @@
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertLessOrEqual,
+  assertRejects,
+} from "@std/assert";
 import { SYSTEM_CLOCK } from "../../base/clock.ts";
 import { type JobOptions, Scheduler } from "../../base/scheduler.ts";
 import { ManualClock } from "../harness/manual_clock.ts";
@@ -75,6 +80,29 @@ Deno.test("scheduler: short jobs wait only if they follow each other without a g
     }
     assertEquals(done === 100, gapMs > 0);
   }
+});
+
+Deno.test("scheduler: slices grow with lasting other work, but not after one delay", async () => {
+  const clock = new ManualClock();
+  const scheduler = new Scheduler(clock);
+  let lastMs = 0;
+  scheduler.schedule(() => (clock.timeMs++, lastMs++, true), {
+    priority: "bulk",
+  });
+  /** The length of the next slice, after the rest of the node has worked for some time. */
+  const sliceAfter = async (otherMs: number) => {
+    clock.timeMs += otherMs;
+    lastMs = 0;
+    await clock.finish(1);
+    return lastMs;
+  };
+  const idleMs = await sliceAfter(0);
+  assertLessOrEqual(await sliceAfter(100), 2 * idleMs);
+  for (let at = 0; at < 100; at++) await sliceAfter(30);
+  assertEquals(await sliceAfter(30), 15);
+  for (let at = 0; at < 100; at++) await sliceAfter(0);
+  assertEquals(await sliceAfter(0), idleMs);
+  scheduler.stop();
 });
 
 Deno.test("scheduler: an error ends only its own job", async () => {
