@@ -46,20 +46,17 @@ export class Mirror implements Disposable {
   readonly #expiring = new Set<string>();
   /** The names of the keys whose TTL may have been renewed, because the last read of them has failed. */
   readonly #unverified = new Set<string>();
-  /** True if the wait for the first copy outlasts an outage. */
-  readonly #hasTimeout: boolean;
   /** Why feeds can't load their keys again, such as PERMISSION_DENIED. */
   readonly #refusals = new Map<Feed, unknown>();
   #renewAtMs = Infinity;
   #renewTimer: ReturnType<typeof after>;
 
   private constructor(requests: Requests, options: MirrorOptions) {
-    this.#hasTimeout = options.timeoutMs !== undefined;
     this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
     this.#feeds = new Feeds(requests, {
       load: (feed, revision) => this.#load(feed, revision),
       prepare: () => this.#renew(),
-      lose: (feed, error) => this.#lose(feed, error),
+      lose: (feed, error) => this.#lose(feed, error, options),
       apply: (feed, changes) => {
         for (const { keyBytes, entry } of changes) {
           this.#set(nameOf(keyBytes), entry && { entry, feed });
@@ -165,9 +162,9 @@ export class Mirror implements Disposable {
     }
   }
 
-  #lose(feed: Feed, error: unknown): void {
+  #lose(feed: Feed, error: unknown, { timeoutMs }: MirrorOptions): void {
     const opensAgain = hasCode(error, "REVISION_COMPACTED") ||
-      this.#hasTimeout && isOutage(error);
+      timeoutMs !== undefined && isOutage(error);
     if (!opensAgain) this.#feeds.confirmed.reject(error);
     if (this.#feeds.closing.signal.aborted) return;
     const isPassing = !(error instanceof DkvError) || isOutage(error) ||
