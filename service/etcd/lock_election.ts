@@ -206,8 +206,12 @@ async function acquire(
   const renewal = isOwnLease ? setInterval(renew, RENEW_MS) : undefined;
   const ticket = { prefix, lease, key: prefix + lease.toString(16) };
   let mayBeQueued = false;
-  let abortedMs = Infinity;
-  signal.addEventListener("abort", () => abortedMs = performance.now());
+  let lateAtMs = Infinity;
+  signal.addEventListener("abort", () => {
+    const { electionTicksMin, tickMs } = context.config.settings;
+    const promptMs = service.leader === "" ? 0 : electionTicksMin * tickMs;
+    lateAtMs = performance.now() + promptMs;
+  });
   try {
     const attempt = () => enqueue(client, ticket, request.value);
     const place = await attempt().catch((error) => {
@@ -223,11 +227,7 @@ async function acquire(
     return place;
   } catch (error) {
     const hasMoved = await followReplica(error, context, call);
-    if (mayBeQueued && !hasMoved) {
-      const { electionTicksMin, tickMs } = context.config.settings;
-      const isLate = performance.now() - abortedMs > electionTicksMin * tickMs;
-      await leave(service, ticket, { isLate });
-    }
+    if (mayBeQueued && !hasMoved) await leave(service, ticket, lateAtMs);
     throw error;
   } finally {
     clearInterval(renewal);
@@ -238,19 +238,19 @@ async function acquire(
  * Deletes the key of a call that has failed, even if its user has lost the permission.
  *
  * After an outage, the client may have repeated its call on another node, and hold the lock with this
- * very key. So a late attempt deletes the key only while another key is ahead of it.
+ * very key. So an attempt from `lateAtMs` on, by `performance.now()`, deletes it only while another key is ahead.
  */
 async function leave(
   service: KeyValueService,
   ticket: Ticket,
-  { isLate }: { isLate: boolean },
+  lateAtMs: number,
 ): Promise<void> {
   const write = { caller: TRUSTED, timeoutMs: null };
   const client = { service, write };
   const remove = deletionOf(ticket.key);
   await persist(async () => {
-    const isPrompt = !isLate && service.leader !== "";
-    isLate = true;
+    const isPrompt = performance.now() < lateAtMs && service.leader !== "";
+    lateAtMs = 0;
     if (isPrompt) return void await service.write(remove, write);
     while (true) {
       const own = await service.get(ticket.key, write);

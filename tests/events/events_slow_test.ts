@@ -344,6 +344,10 @@ clusterTest(
     };
     const holder = await wait("repeated");
     await wait("abandoned");
+    const watch = etcd.duplex("Watch.Watch", { hasleader: "true" });
+    const ended = new Promise((resolve) => watch.on("error", resolve));
+    watch.write({ create_request: { key: bytes("k") } });
+    await new Promise((resolve) => watch.once("data", resolve));
     cluster.isolate(cutOff);
     await eventually(
       "a read that requires a leader fails",
@@ -377,6 +381,8 @@ clusterTest(
       async () => await statusOf("/health") === 503,
     );
     assertEquals(await statusOf("/health?serializable=true"), 200);
+    // Their watches end at the same time, so the waiters notice the abort only when their next read returns.
+    await ended;
     abort.abort();
     await holder.release();
     const { key } = await elsewhere.unary<Wire>("Lock.Lock", {
