@@ -136,7 +136,8 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.assertAccessible();
     assertEquals((await kv.get("motd"))?.text(), "theirs");
     await tab.press("Overwrite");
-    await tab.see("Version");
+    // Until the panel has loaded the saved entry, its buttons act on the old revision.
+    await tab.see("mine", tab.page.locator("pre.value:not(.diff)"));
     const saved = await kv.get("motd");
     assertEquals([saved?.value, saved?.lease], [
       bytes("\ufeffone\r\ntwo\r\nmine"),
@@ -172,7 +173,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.assertAccessible();
     assertEquals((await kv.get("cfg:a"))?.version, 1);
     await tab.press("Save anyway");
-    await tab.see("Version");
+    await tab.see("},", tab.page.locator("pre.value"));
     const edited = '{\n  "id": 12345678901234567890\n},';
     assertEquals(await stored("cfg:a"), edited);
     assertEquals(
