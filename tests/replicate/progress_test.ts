@@ -56,18 +56,25 @@ Deno.test("Progress sends each commit index once", () => {
   assertEquals(progress.due(4, 9), "nothing", "It has no more to commit");
 });
 
+function assertIgnoresRejection(progress: Progress): void {
+  const before = { ...progress };
+  progress.rejected(5, 2);
+  assertEquals({ ...progress }, before);
+}
+
 Deno.test("Progress ignores a rejection that arrives after a later acknowledgement", () => {
   const progress = replicating(4);
   progress.sent(7, { bytes: 10, commit: 4 });
   progress.acknowledged(7);
-  progress.rejected(5, 2);
+  assertIgnoresRejection(progress);
   assertEquals([progress.state, progress.match, progress.next], [
     "replicate",
     7,
     8,
   ]);
   const probe = probing(9);
-  probe.rejected(5, 2); // Not the probe that is in progress.
+  probe.sent(9, { bytes: 10, commit: 4 });
+  assertIgnoresRejection(probe); // Not the probe that is in progress.
   assertEquals(probe.next, 9);
 });
 
