@@ -19,7 +19,7 @@ import {
   type ConnectTarget,
   defaultEndpoints,
   parseTarget,
-} from "../client/connect_target.ts";
+} from "../client/transport/connect_target.ts";
 import { UsageError } from "./exit.ts";
 import { text } from "./flags.ts";
 import type { Invocation } from "./invocation.ts";

@@ -18,7 +18,7 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
-import type { Deadline } from "./deadline.ts";
+import type { Deadline } from "./transport/deadline.ts";
 import { type FullTarget, type Key, toBytes, type Value } from "./keys.ts";
 import type { ScanOptions } from "./list.ts";
 import {

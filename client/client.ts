@@ -41,15 +41,19 @@ import {
   httpTarget,
   parseTarget,
   TLS_OPTIONS,
-} from "./connect_target.ts";
-import { Connections } from "./connections.ts";
-import type { CallLimits } from "./channel.ts";
+} from "./transport/connect_target.ts";
+import { Connections } from "./transport/connections.ts";
+import type { CallLimits } from "./transport/channel.ts";
 import { Databases } from "./databases.ts";
-import { type Endpoint, Endpoints, type RetryOptions } from "./endpoints.ts";
+import {
+  type Endpoint,
+  Endpoints,
+  type RetryOptions,
+} from "./transport/endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
 import { Requests } from "./requests.ts";
 import { Stores } from "./stores.ts";
-import { Tracing } from "./tracing.ts";
+import { Tracing } from "./transport/tracing.ts";
 
 export { Keyspace } from "./keyspace.ts";
 export type { KeyValue, NumberLike } from "./key_value.ts";
@@ -111,7 +115,7 @@ export type {
 } from "../proto/generated/kvstore_client.ts";
 export type { CountOptions, ListOptions, Page, PageOptions } from "./list.ts";
 export type { CallOptions } from "./arguments.ts";
-export type { ConnectOptions, TlsOptions } from "./connect_target.ts";
+export type { ConnectOptions, TlsOptions } from "./transport/connect_target.ts";
 export {
   json,
   type Key,

@@ -21,8 +21,8 @@ import {
   type OptionKinds,
 } from "./arguments.ts";
 import { hasCode } from "../base/errors.ts";
-import { Deadline } from "./deadline.ts";
-import { Endpoints } from "./endpoints.ts";
+import { Deadline } from "./transport/deadline.ts";
+import { Endpoints } from "./transport/endpoints.ts";
 import { toRange } from "./keys.ts";
 
 /** What the clients of a database may use together. A limit that is absent or 0 doesn't apply. */

@@ -22,9 +22,9 @@ import {
   closedError,
   type Connections,
   type WriteScope,
-} from "./connections.ts";
-import { Deadline } from "./deadline.ts";
-import { delay } from "./endpoints.ts";
+} from "./transport/connections.ts";
+import { Deadline } from "./transport/deadline.ts";
+import { delay } from "./transport/endpoints.ts";
 import { isKey, toBytes } from "./keys.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";

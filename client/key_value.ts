@@ -23,7 +23,7 @@ import {
 } from "./arguments.ts";
 import { batch, deleteMany, getMany } from "./batch.ts";
 import { Cache, type CacheOptions } from "./cache.ts";
-import { callOf, type Endpoints } from "./endpoints.ts";
+import { callOf, type Endpoints } from "./transport/endpoints.ts";
 import { LOCAL_OPTIONS } from "./feed.ts";
 import {
   checkKeys,
@@ -54,7 +54,7 @@ import {
   PAGE_OPTIONS,
   type PageOptions,
 } from "./list.ts";
-import { errorOf, toInteger } from "./messages.ts";
+import { errorOf, toInteger } from "./transport/messages.ts";
 import { Mirror, type MirrorOptions } from "./mirror.ts";
 import {
   Atomic,

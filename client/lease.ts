@@ -16,7 +16,7 @@
 import { DkvError, hasCode } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
-import { closedError, type Connections } from "./connections.ts";
+import { closedError, type Connections } from "./transport/connections.ts";
 
 /** Options of {@linkcode Client.lease}. */
 export interface LeaseOptions extends CallOptions {

@@ -18,8 +18,8 @@ import {
   writeListRequest,
 } from "../proto/generated/kvstore_client.ts";
 import type { OptionKinds } from "./arguments.ts";
-import { type CallLimits, cannotReach } from "./channel.ts";
-import type { Endpoint, Endpoints } from "./endpoints.ts";
+import { type CallLimits, cannotReach } from "./transport/channel.ts";
+import type { Endpoint, Endpoints } from "./transport/endpoints.ts";
 import {
   compareBytes,
   fromBase64Url,
@@ -30,7 +30,7 @@ import {
   toBase64Url,
   toRange,
 } from "./keys.ts";
-import { responseReader, toInteger } from "./messages.ts";
+import { responseReader, toInteger } from "./transport/messages.ts";
 import {
   GET_OPTIONS,
   type GetOptions,

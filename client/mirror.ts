@@ -10,9 +10,9 @@
 import { DkvError, hasCode } from "../base/errors.ts";
 import { after } from "../base/timer.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
-import { closedError } from "./connections.ts";
-import { Deadline } from "./deadline.ts";
-import { isOutage } from "./endpoints.ts";
+import { closedError } from "./transport/connections.ts";
+import { Deadline } from "./transport/deadline.ts";
+import { isOutage } from "./transport/endpoints.ts";
 import { bytesOf, type Feed, Feeds, type LocalOptions } from "./feed.ts";
 import type { Key } from "./keys.ts";
 import { list } from "./list.ts";

@@ -29,7 +29,7 @@ import {
   type Target,
   type Value,
 } from "./keys.ts";
-import { toTtlMs } from "./messages.ts";
+import { toTtlMs } from "./transport/messages.ts";
 import type { Prefix } from "./prefix.ts";
 import {
   checkQueueName,

@@ -11,8 +11,8 @@ import { allWrites } from "../base/outcome.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_COUNT } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
-import type { Connections } from "./connections.ts";
-import { Deadline } from "./deadline.ts";
+import type { Connections } from "./transport/connections.ts";
+import { Deadline } from "./transport/deadline.ts";
 import type { FullTarget, Key } from "./keys.ts";
 import { list, listedKeys, merge, type ScanOptions } from "./list.ts";
 import {
@@ -26,7 +26,11 @@ import {
   type TransactResult,
   transactResult,
 } from "./operation.ts";
-import type { PipelineResponse, Request, SubmitOptions } from "./pipeline.ts";
+import type {
+  PipelineResponse,
+  Request,
+  SubmitOptions,
+} from "./transport/pipeline.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 import type { Store, Stores } from "./stores.ts";

@@ -20,7 +20,7 @@ import {
   shardKeyOfRange,
   shardOf,
 } from "../proto/formats/shard_key.ts";
-import { Endpoints } from "./endpoints.ts";
+import { Endpoints } from "./transport/endpoints.ts";
 import {
   compareBytes,
   type FullTarget,
@@ -28,7 +28,7 @@ import {
   rangeOf,
   toBytes,
 } from "./keys.ts";
-import { Pipeline } from "./pipeline.ts";
+import { Pipeline } from "./transport/pipeline.ts";
 import { Turns } from "./turns.ts";
 
 /** A database without shards, or one shard. */

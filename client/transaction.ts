@@ -13,7 +13,7 @@ import {
   checkOptions,
 } from "./arguments.ts";
 import { Attempt, type Commit } from "./attempt.ts";
-import { delay } from "./endpoints.ts";
+import { delay } from "./transport/endpoints.ts";
 import {
   checkKeys,
   checkTarget,

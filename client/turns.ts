@@ -7,7 +7,7 @@
 
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { type FullTarget, isKey, type Key, toBytes } from "./keys.ts";
-import { attend, keepRequestAlive } from "./worker_requests.ts";
+import { attend, keepRequestAlive } from "./transport/worker_requests.ts";
 
 /** @internal */
 export interface Turn {

@@ -18,14 +18,14 @@
 
 import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
-import { checkRegularly, Deadline } from "./deadline.ts";
+import { checkRegularly, Deadline } from "./transport/deadline.ts";
 import { type Key, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 import type { Store } from "./stores.ts";
 import { nameOf, type Turn } from "./turns.ts";
-import { attend, keepRequestAlive } from "./worker_requests.ts";
+import { attend, keepRequestAlive } from "./transport/worker_requests.ts";
 
 /** Computes the new value of a key from the current value, which is null if the key doesn't exist. */
 export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;

@@ -29,17 +29,21 @@ import {
   checkOptions,
   type OptionKinds,
 } from "./arguments.ts";
-import { withCaller } from "./caller.ts";
-import { type CallHandlers, cannotReach, type ClientCall } from "./channel.ts";
-import { closedError } from "./connections.ts";
-import { Deadline } from "./deadline.ts";
+import { withCaller } from "./transport/caller.ts";
+import {
+  type CallHandlers,
+  cannotReach,
+  type ClientCall,
+} from "./transport/channel.ts";
+import { closedError } from "./transport/connections.ts";
+import { Deadline } from "./transport/deadline.ts";
 import {
   delay,
   type Endpoint,
   type Endpoints,
   isTransient,
   shouldAvoidNode,
-} from "./endpoints.ts";
+} from "./transport/endpoints.ts";
 import {
   checkKeys,
   type FullTarget,
@@ -51,7 +55,7 @@ import {
   toBytes,
 } from "./keys.ts";
 import { list, listedKeys, type ListOptions } from "./list.ts";
-import { errorOf, responseReader } from "./messages.ts";
+import { errorOf, responseReader } from "./transport/messages.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
 import { type Change, changeOf } from "./result.ts";

@@ -391,7 +391,7 @@ needs(
 
 needs(["read"], "style: modules do not print, but for the command line", () => {
   const code = modules().filter(({ path }) =>
-    !/^(cli\/(launch\/cluster|demo\/\w+)|base\/log|client\/web_runtime)\.ts$/
+    !/^(cli\/(launch\/cluster|demo\/\w+)|base\/log|client\/transport\/web_runtime)\.ts$/
       .test(path)
   ).map(({ path, text }) => ({ path, text: withoutComments(text) }));
   assertEquals(hits(code, /\bconsole\.\w+\(/), []);

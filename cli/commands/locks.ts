@@ -7,7 +7,7 @@
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { printable } from "../../base/text.ts";
 import type { Client, Entry, Keyspace, Lock } from "../../client/client.ts";
-import { holderName } from "../../client/runtime.ts";
+import { holderName } from "../../client/transport/runtime.ts";
 import { bytesField } from "../../client/result.ts";
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";

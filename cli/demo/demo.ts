@@ -7,7 +7,7 @@
 
 import { type Config, readConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
-import { parseAddresses } from "../../client/addresses.ts";
+import { parseAddresses } from "../../client/transport/addresses.ts";
 import { connect } from "../../client/client.ts";
 import { acceptsConnections } from "../connection.ts";
 import { EXIT } from "../exit.ts";

@@ -8,7 +8,7 @@
 import * as colors from "@std/fmt/colors";
 import { type Config, readConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
-import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
+import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
 import {
   BECAME_LEADER,

@@ -25,7 +25,7 @@ import type {
 } from "./types.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
-import { toInteger } from "../messages.ts";
+import { toInteger } from "../transport/messages.ts";
 import { enqueueRequest } from "../recipes/queue_message.ts";
 
 /**

@@ -39,9 +39,12 @@ import type {
   KvListOptions,
   KvListSelector,
 } from "./types.ts";
-import { isOutage } from "../endpoints.ts";
+import { isOutage } from "../transport/endpoints.ts";
 import type { Keyspace } from "../keyspace.ts";
-import { CONNECT_OPTIONS, type ConnectOptions } from "../connect_target.ts";
+import {
+  CONNECT_OPTIONS,
+  type ConnectOptions,
+} from "../transport/connect_target.ts";
 import { toBytes } from "../keys.ts";
 import type { Queue } from "../recipes/queue.ts";
 import type { QueueListener } from "../recipes/queue_listener.ts";

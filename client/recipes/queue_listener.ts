@@ -22,14 +22,18 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
-import { type CallLimits, cannotReach, noResponse } from "../channel.ts";
-import { Deadline } from "../deadline.ts";
-import { delay, type Endpoint } from "../endpoints.ts";
-import { emitWarning, holderName, inspect } from "../runtime.ts";
+import {
+  type CallLimits,
+  cannotReach,
+  noResponse,
+} from "../transport/channel.ts";
+import { Deadline } from "../transport/deadline.ts";
+import { delay, type Endpoint } from "../transport/endpoints.ts";
+import { emitWarning, holderName, inspect } from "../transport/runtime.ts";
 import { KeyValue } from "../key_value.ts";
 import type { Key } from "../keys.ts";
 import { Lease, randomLeaseId } from "../lease.ts";
-import { responseReader, toInt32 } from "../messages.ts";
+import { responseReader, toInt32 } from "../transport/messages.ts";
 import { Atomic, type CheckedTransaction } from "../operation.ts";
 import type { Requests } from "../requests.ts";
 import { transaction, type TxFunction } from "../transaction.ts";

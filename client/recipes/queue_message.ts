@@ -7,8 +7,8 @@
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { checkArgument, type OptionKinds } from "../arguments.ts";
 import type { Key, Value } from "../keys.ts";
-import { toInt32, toTtlMs } from "../messages.ts";
-import { inspect } from "../runtime.ts";
+import { toInt32, toTtlMs } from "../transport/messages.ts";
+import { inspect } from "../transport/runtime.ts";
 
 /** When a message is delivered, and how often it is retried. */
 export interface MessageOptions {

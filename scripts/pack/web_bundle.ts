@@ -8,7 +8,7 @@ import * as esbuild from "esbuild";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
 
-/** Returns the code. It fails if the client imports from `node:` outside of `client/runtime.ts`. */
+/** Returns the code. It fails if the client imports from `node:` outside of `client/transport/runtime.ts`. */
 export async function webBundle(): Promise<string> {
   const { outputFiles } = await esbuild.build({
     absWorkingDir: ROOT,
@@ -18,7 +18,7 @@ export async function webBundle(): Promise<string> {
     platform: "browser",
     target: "es2024",
     logLevel: "error",
-    inject: ["client/worker_requests.ts"],
+    inject: ["client/transport/worker_requests.ts"],
     external: ["@opentelemetry/api"],
     write: false,
     plugins: [{
@@ -26,7 +26,7 @@ export async function webBundle(): Promise<string> {
       setup: (build) =>
         build.onResolve(
           { filter: /\/runtime\.ts$/ },
-          () => ({ path: `${ROOT}client/web_runtime.ts` }),
+          () => ({ path: `${ROOT}client/transport/web_runtime.ts` }),
         ),
     }],
   });

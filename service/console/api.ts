@@ -8,8 +8,8 @@
 import { DkvError } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, encode } from "../../base/protobuf.ts";
-import { FetchChannel } from "../../client/fetch_channel.ts";
-import { responseReader } from "../../client/messages.ts";
+import { FetchChannel } from "../../client/transport/fetch_channel.ts";
+import { responseReader } from "../../client/transport/messages.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import { formatWriteId } from "../../proto/formats/write_id.ts";
 import {

@@ -6,7 +6,7 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useState } from "preact/hooks";
-import { errorOf } from "../../client/messages.ts";
+import { errorOf } from "../../client/transport/messages.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
 import {
   type Event as KeyEvent,

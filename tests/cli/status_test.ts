@@ -5,7 +5,7 @@ import { setColorEnabled } from "@std/fmt/colors";
 import { leaderlessOf, overviewOf } from "../../cli/commands/databases.ts";
 import { statusTable } from "../../cli/commands/status.ts";
 import { noResponseText } from "../../cli/connection.ts";
-import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
+import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { CommandLine, jsonLines } from "./command_line.ts";
 

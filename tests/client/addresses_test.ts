@@ -1,6 +1,6 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { parseAddresses } from "../../client/addresses.ts";
+import { parseAddresses } from "../../client/transport/addresses.ts";
 
 Deno.test("addresses: duplicates are removed, the port defaults to 50051", () => {
   for (

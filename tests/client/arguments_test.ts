@@ -3,8 +3,8 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { CALL_OPTIONS, checkOptions } from "../../client/arguments.ts";
 import { Client, Keyspace } from "../../client/client.ts";
-import { Connections } from "../../client/connections.ts";
-import { Endpoints } from "../../client/endpoints.ts";
+import { Connections } from "../../client/transport/connections.ts";
+import { Endpoints } from "../../client/transport/endpoints.ts";
 import { KeyValue } from "../../client/key_value.ts";
 
 /** Methods without arguments that can be checked here. */

@@ -4,10 +4,17 @@ import { assert, assertEquals, assertMatch } from "@std/assert";
 import { once } from "node:events";
 import { createServer, type Server, type Socket } from "node:net";
 import type { DkvError, ErrorCode } from "../../base/errors.ts";
-import type { CallHandlers } from "../../client/channel.ts";
+import type { CallHandlers } from "../../client/transport/channel.ts";
 import { connect } from "../../client/client.ts";
-import { Connections, NodeConnection } from "../../client/connections.ts";
-import { callOf, Endpoint, Endpoints } from "../../client/endpoints.ts";
+import {
+  Connections,
+  NodeConnection,
+} from "../../client/transport/connections.ts";
+import {
+  callOf,
+  Endpoint,
+  Endpoints,
+} from "../../client/transport/endpoints.ts";
 import { Http2Connection } from "../../base/http2/connection.ts";
 import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";

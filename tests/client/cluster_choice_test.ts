@@ -3,7 +3,7 @@
 import { assertEquals, assertMatch, assertNotEquals } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { connect, type NodeStatus } from "../../client/client.ts";
-import { ClusterChoice } from "../../client/cluster_choice.ts";
+import { ClusterChoice } from "../../client/transport/cluster_choice.ts";
 import {
   clusterTest,
   eventually,

@@ -1,6 +1,6 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { parseTarget } from "../../client/connect_target.ts";
+import { parseTarget } from "../../client/transport/connect_target.ts";
 
 Deno.test("connect_target: a URL has the login, the addresses, the database and TLS", () => {
   assertEquals(parseTarget("dkv://a:1"), { addresses: ["a:1"] });

@@ -4,7 +4,7 @@ import { assertEquals } from "@std/assert";
 import { prefixOf } from "../../base/http2/message_reader.ts";
 import { encode } from "../../base/protobuf.ts";
 import { connect } from "../../client/client.ts";
-import { FetchChannel } from "../../client/fetch_channel.ts";
+import { FetchChannel } from "../../client/transport/fetch_channel.ts";
 import { KEY_VALUE_GRANT } from "../../proto/generated/kvstore_client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { clientSteps, rejectsWith } from "./helpers.ts";

@@ -7,7 +7,7 @@ import {
   type MessageContext,
   type Queue,
 } from "../../client/client.ts";
-import { holderName } from "../../client/runtime.ts";
+import { holderName } from "../../client/transport/runtime.ts";
 import { QUEUES_GET_QUEUE } from "../../proto/generated/kvstore_client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";

@@ -2,8 +2,8 @@
 
 import { assertEquals } from "@std/assert";
 import { type Client, connect } from "../../client/client.ts";
-import { Connections } from "../../client/connections.ts";
-import { callOf, Endpoint } from "../../client/endpoints.ts";
+import { Connections } from "../../client/transport/connections.ts";
+import { callOf, Endpoint } from "../../client/transport/endpoints.ts";
 import { Users } from "../../client/users.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import {

@@ -26,7 +26,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: "first-cluster-chosen",
     test: "tests/client/cluster_choice_test.ts",
     what: "a client takes the cluster of the first node that responds",
-    file: "client/cluster_choice.ts",
+    file: "client/transport/cluster_choice.ts",
     find: "2 * this.#count(clusterId) > this.#addresses.length",
     replace: "true",
   },

@@ -16,7 +16,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { type Client, connect } from "../../client/client.ts";
-import { isTransient } from "../../client/endpoints.ts";
+import { isTransient } from "../../client/transport/endpoints.ts";
 import { liveKeys, savedKeys } from "../backup/contents.ts";
 import {
   eventually,

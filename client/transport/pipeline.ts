@@ -25,22 +25,22 @@
  * @module
  */
 
-import { assert, DkvError, OutcomeUnknownError } from "../base/errors.ts";
-import { encode } from "../base/protobuf.ts";
-import type * as api from "../proto/generated/kvstore_client.ts";
+import { assert, DkvError, OutcomeUnknownError } from "../../base/errors.ts";
+import { encode } from "../../base/protobuf.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   KEY_VALUE_PIPELINE,
   readPipelineResponse,
   writePipelineOperation,
   writePipelineRequest,
-} from "../proto/generated/kvstore_client.ts";
-import { SlidingMap } from "../base/sliding_map.ts";
+} from "../../proto/generated/kvstore_client.ts";
+import { SlidingMap } from "../../base/sliding_map.ts";
 import { blockerOf, CallOrder, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import { cannotReach, type ClientCall, noResponse } from "./channel.ts";
 import { closedError, type Connections } from "./connections.ts";
-import type { CallOptions } from "./arguments.ts";
-import type { FullTarget } from "./keys.ts";
+import type { CallOptions } from "../arguments.ts";
+import type { FullTarget } from "../keys.ts";
 import { errorOf, responseReader } from "./messages.ts";
 import {
   type Endpoint,

@@ -8,7 +8,7 @@
  * @module
  */
 
-import { DkvError, OutcomeUnknownError } from "../base/errors.ts";
+import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
 
 /**
  * Copies an error. In the `catch` block behind an `await`, the stack of the copy contains the functions

@@ -5,12 +5,12 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import { headerOf } from "../base/http2/headers.ts";
-import type { Headers } from "../base/http2/hpack.ts";
-import type { Writer } from "../base/protobuf.ts";
-import { after } from "../base/timer.ts";
-import { WRITE_ID_HEADER } from "../proto/formats/write_id.ts";
+import { DkvError } from "../../base/errors.ts";
+import { headerOf } from "../../base/http2/headers.ts";
+import type { Headers } from "../../base/http2/hpack.ts";
+import type { Writer } from "../../base/protobuf.ts";
+import { after } from "../../base/timer.ts";
+import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import { errorOf } from "./messages.ts";
 
 export const KIB = 1024;

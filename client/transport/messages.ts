@@ -4,9 +4,9 @@
  * @module
  */
 
-import { DkvError, isErrorCode } from "../base/errors.ts";
-import { Reader } from "../base/protobuf.ts";
-import type * as api from "../proto/generated/kvstore_client.ts";
+import { DkvError, isErrorCode } from "../../base/errors.ts";
+import { Reader } from "../../base/protobuf.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
 
 /** A malformed response is the node's fault, so its error is not `MALFORMED`. */
 export function responseReader(bytes: Uint8Array): Reader {

@@ -5,8 +5,8 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import type { NodeStatus } from "../proto/formats/node_status.ts";
+import { DkvError } from "../../base/errors.ts";
+import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { DEFAULT_ENDPOINTS } from "./addresses.ts";
 
 /** Takes the place of the id for good. No node has this id, so even the old disks refuse the client. */

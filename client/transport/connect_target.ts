@@ -10,13 +10,13 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 import { DEFAULT_ENDPOINTS, parseAddresses } from "./addresses.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
   type OptionKinds,
-} from "./arguments.ts";
+} from "../arguments.ts";
 import { readFileSync, variable } from "./runtime.ts";
 
 /** Options of `connect`. */

@@ -8,10 +8,10 @@
  */
 
 import type * as otel from "@opentelemetry/api";
-import { DkvError } from "../base/errors.ts";
-import { queuePartsOf } from "../proto/formats/queue_path.ts";
-import type * as api from "../proto/generated/kvstore_client.ts";
-import type { Key } from "./keys.ts";
+import { DkvError } from "../../base/errors.ts";
+import { queuePartsOf } from "../../proto/formats/queue_path.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import type { Key } from "../keys.ts";
 
 type Request = NonNullable<api.PipelineOperation["operation"]>;
 

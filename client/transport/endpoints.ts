@@ -22,16 +22,19 @@ import {
   type ErrorCode,
   hasCode,
   OutcomeUnknownError,
-} from "../base/errors.ts";
-import { type ClientMethod, encode } from "../base/protobuf.ts";
-import { after } from "../base/timer.ts";
-import { isLimited } from "../proto/formats/cluster_summary.ts";
-import { type NodeStatus, nodeStatusOf } from "../proto/formats/node_status.ts";
-import { formatWriteId } from "../proto/formats/write_id.ts";
+} from "../../base/errors.ts";
+import { type ClientMethod, encode } from "../../base/protobuf.ts";
+import { after } from "../../base/timer.ts";
+import { isLimited } from "../../proto/formats/cluster_summary.ts";
+import {
+  type NodeStatus,
+  nodeStatusOf,
+} from "../../proto/formats/node_status.ts";
+import { formatWriteId } from "../../proto/formats/write_id.ts";
 import {
   CLUSTER_STATUS,
   USERS_LOG_IN,
-} from "../proto/generated/kvstore_client.ts";
+} from "../../proto/generated/kvstore_client.ts";
 import { withCaller } from "./caller.ts";
 import {
   type CallHandlers,
@@ -45,7 +48,7 @@ import {
   type Connections,
   type NodeConnection,
 } from "./connections.ts";
-import type { CallOptions } from "./arguments.ts";
+import type { CallOptions } from "../arguments.ts";
 import { Deadline } from "./deadline.ts";
 import { responseReader } from "./messages.ts";
 import { isFinal, Session } from "./session.ts";

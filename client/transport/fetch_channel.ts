@@ -7,11 +7,11 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import type { Headers } from "../base/http2/hpack.ts";
-import { MessageReader, prefixOf } from "../base/http2/message_reader.ts";
-import { toLatin1 } from "../base/latin1.ts";
-import { encode, type Writer } from "../base/protobuf.ts";
+import { DkvError } from "../../base/errors.ts";
+import type { Headers } from "../../base/http2/hpack.ts";
+import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
+import { toLatin1 } from "../../base/latin1.ts";
+import { encode, type Writer } from "../../base/protobuf.ts";
 import {
   type CallHandlers,
   type CallSettings,

@@ -5,8 +5,8 @@
  * @module
  */
 
-import { DkvError, type ErrorCode } from "../base/errors.ts";
-import { SlidingMap } from "../base/sliding_map.ts";
+import { DkvError, type ErrorCode } from "../../base/errors.ts";
+import { SlidingMap } from "../../base/sliding_map.ts";
 
 /**
  * All attempts of a write get the same error if it has one of these codes: the write itself is at fault,

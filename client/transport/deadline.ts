@@ -4,8 +4,8 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import type { CallOptions } from "./arguments.ts";
+import { DkvError } from "../../base/errors.ts";
+import type { CallOptions } from "../arguments.ts";
 import { attend } from "./worker_requests.ts";
 
 /**

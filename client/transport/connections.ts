@@ -5,8 +5,8 @@
  * @module
  */
 
-import { DkvError, hasCode } from "../base/errors.ts";
-import type * as api from "../proto/generated/kvstore_client.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   type Channel,
   type ChannelOptions,
@@ -15,9 +15,9 @@ import {
 } from "./channel.ts";
 import { ClusterChoice } from "./cluster_choice.ts";
 import type { TlsOptions } from "./connect_target.ts";
-import type { CallOptions } from "./arguments.ts";
+import type { CallOptions } from "../arguments.ts";
 import { FetchChannel } from "./fetch_channel.ts";
-import { type FullTarget, toBase64Url, toBytes } from "./keys.ts";
+import { type FullTarget, toBase64Url, toBytes } from "../keys.ts";
 import { DefaultChannel, latestOf, setImmediate } from "./runtime.ts";
 import type { Tracing } from "./tracing.ts";
 

@@ -16,15 +16,18 @@
 import { connect, isIP, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { clearImmediate, setImmediate } from "node:timers";
-import { splitHostPort } from "../base/host_port.ts";
-import { DkvError } from "../base/errors.ts";
-import { Http2Connection } from "../base/http2/connection.ts";
-import { CANCEL } from "../base/http2/frame.ts";
-import { headerOf } from "../base/http2/headers.ts";
-import type { Headers } from "../base/http2/hpack.ts";
-import { MessageReader, PREFIX_BYTES } from "../base/http2/message_reader.ts";
-import type { Http2Event, Http2Stream } from "../base/http2/stream.ts";
-import { Writer } from "../base/protobuf.ts";
+import { splitHostPort } from "../../base/host_port.ts";
+import { DkvError } from "../../base/errors.ts";
+import { Http2Connection } from "../../base/http2/connection.ts";
+import { CANCEL } from "../../base/http2/frame.ts";
+import { headerOf } from "../../base/http2/headers.ts";
+import type { Headers } from "../../base/http2/hpack.ts";
+import {
+  MessageReader,
+  PREFIX_BYTES,
+} from "../../base/http2/message_reader.ts";
+import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
+import { Writer } from "../../base/protobuf.ts";
 import {
   type CallHandlers,
   type CallSettings,

@@ -4,9 +4,9 @@
  * @module
  */
 
-import { joinHostPort, parseHostPort } from "../base/host_port.ts";
-import { DkvError } from "../base/errors.ts";
-import { checkArgument } from "./arguments.ts";
+import { joinHostPort, parseHostPort } from "../../base/host_port.ts";
+import { DkvError } from "../../base/errors.ts";
+import { checkArgument } from "../arguments.ts";
 
 /** The nodes of `config/nodes.json`. */
 export const DEFAULT_ENDPOINTS =

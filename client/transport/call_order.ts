@@ -15,7 +15,7 @@
  * @module
  */
 
-import { type FullTarget, isKey } from "./keys.ts";
+import { type FullTarget, isKey } from "../keys.ts";
 
 /** What the order needs to know of a call. */
 export interface OrderedCall<Call> {

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 
 export { FetchChannel as DefaultChannel } from "./fetch_channel.ts";
 
