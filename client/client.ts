@@ -153,9 +153,9 @@ export type {
   Transaction,
   TransactResult,
 } from "./operation.ts";
-export type { Cache, CacheOptions } from "./cache.ts";
-export type { LocalOptions } from "./feed.ts";
-export type { Mirror, MirrorOptions } from "./mirror.ts";
+export type { Cache, CacheOptions } from "./recipes/cache.ts";
+export type { LocalOptions } from "./recipes/feed.ts";
+export type { Mirror, MirrorOptions } from "./recipes/mirror.ts";
 export type { Tx, TxFunction, TxListOptions } from "./transaction.ts";
 export type {
   IndexField,

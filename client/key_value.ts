@@ -22,9 +22,9 @@ import {
   splitOptions,
 } from "./arguments.ts";
 import { batch, deleteMany, getMany } from "./batch.ts";
-import { Cache, type CacheOptions } from "./cache.ts";
+import { Cache, type CacheOptions } from "./recipes/cache.ts";
 import { callOf, type Endpoints } from "./transport/endpoints.ts";
-import { LOCAL_OPTIONS } from "./feed.ts";
+import { LOCAL_OPTIONS } from "./recipes/feed.ts";
 import {
   checkKeys,
   checkTarget,
@@ -55,7 +55,7 @@ import {
   type PageOptions,
 } from "./list.ts";
 import { errorOf, toInteger } from "./transport/messages.ts";
-import { Mirror, type MirrorOptions } from "./mirror.ts";
+import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
 import {
   Atomic,
   type AtomicResult,

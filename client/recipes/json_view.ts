@@ -15,7 +15,7 @@ import {
 } from "../arguments.ts";
 import { KeyValue } from "../key_value.ts";
 import { checkTarget, isKey, KEYS, type Keys, type Target } from "../keys.ts";
-import type { Mirror, MirrorOptions } from "../mirror.ts";
+import type { Mirror, MirrorOptions } from "./mirror.ts";
 import {
   DELETE_OPTIONS,
   type DeleteOptions,

@@ -7,18 +7,18 @@
  * @module
  */
 
-import { DkvError, hasCode } from "../base/errors.ts";
-import { after } from "../base/timer.ts";
-import { type CallOptions, checkBytes } from "./arguments.ts";
-import { closedError } from "./transport/connections.ts";
-import { Deadline } from "./transport/deadline.ts";
-import { isOutage } from "./transport/endpoints.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { after } from "../../base/timer.ts";
+import { type CallOptions, checkBytes } from "../arguments.ts";
+import { closedError } from "../transport/connections.ts";
+import { Deadline } from "../transport/deadline.ts";
+import { isOutage } from "../transport/endpoints.ts";
 import { bytesOf, type Feed, Feeds, type LocalOptions } from "./feed.ts";
-import type { Key } from "./keys.ts";
-import { list } from "./list.ts";
-import type { Requests } from "./requests.ts";
-import type { Entry } from "./result.ts";
-import { nameOf } from "./turns.ts";
+import type { Key } from "../keys.ts";
+import { list } from "../list.ts";
+import type { Requests } from "../requests.ts";
+import type { Entry } from "../result.ts";
+import { nameOf } from "../turns.ts";
 
 /** Options of {@linkcode Client.mirror}. `timeoutMs` and `signal` end only the wait for the first copy. */
 export interface MirrorOptions extends LocalOptions, CallOptions {}

@@ -13,12 +13,12 @@ import {
   type CallOptions,
   checkBytes,
   checkOptions,
-} from "./arguments.ts";
+} from "../arguments.ts";
 import { bytesOf, Feeds, type LocalOptions } from "./feed.ts";
-import type { Key } from "./keys.ts";
-import type { Requests } from "./requests.ts";
-import type { Entry } from "./result.ts";
-import { nameOf } from "./turns.ts";
+import type { Key } from "../keys.ts";
+import type { Requests } from "../requests.ts";
+import type { Entry } from "../result.ts";
+import { nameOf } from "../turns.ts";
 
 /** Options of {@linkcode Client.cache}. */
 export type CacheOptions = LocalOptions;

@@ -14,24 +14,24 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import { after } from "../base/timer.ts";
-import type * as api from "../proto/generated/kvstore_client.ts";
-import type { OptionKinds } from "./arguments.ts";
+import { DkvError } from "../../base/errors.ts";
+import { after } from "../../base/timer.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import type { OptionKinds } from "../arguments.ts";
 import {
   closedError,
   type Connections,
   type WriteScope,
-} from "./transport/connections.ts";
-import { Deadline } from "./transport/deadline.ts";
-import { delay } from "./transport/endpoints.ts";
-import { isKey, toBytes } from "./keys.ts";
-import type { Prefix } from "./prefix.ts";
-import type { Requests } from "./requests.ts";
-import type { Change, Entry } from "./result.ts";
-import type { Store } from "./stores.ts";
-import { nameOf } from "./turns.ts";
-import { sizeOf, StoreWatch } from "./watch.ts";
+} from "../transport/connections.ts";
+import { Deadline } from "../transport/deadline.ts";
+import { delay } from "../transport/endpoints.ts";
+import { isKey, toBytes } from "../keys.ts";
+import type { Prefix } from "../prefix.ts";
+import type { Requests } from "../requests.ts";
+import type { Change, Entry } from "../result.ts";
+import type { Store } from "../stores.ts";
+import { nameOf } from "../turns.ts";
+import { sizeOf, StoreWatch } from "../watch.ts";
 
 /** The options that a cache and a mirror share. */
 export interface LocalOptions {
