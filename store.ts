@@ -22,8 +22,8 @@ import { Mvcc, type MvccReader, type WatchEvent } from "./store/mvcc.ts";
 import { commandOf } from "./store/operations/table.ts";
 import { isSteps, type Work } from "./store/pace.ts";
 import type { StoreLimits, StoreParts } from "./store/parts.ts";
-import type { Unplanned } from "./store/queue_schedules.ts";
-import { Queues } from "./store/queues.ts";
+import type { Unplanned } from "./store/queues/schedules.ts";
+import { Queues } from "./store/queues/queues.ts";
 import {
   isWithin,
   type Key,

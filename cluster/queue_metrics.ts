@@ -7,8 +7,8 @@
 import { Buffer } from "node:buffer";
 import type { MetricsText, Series } from "../base/metrics.ts";
 import { MESSAGE_STATES, queuePartsOf } from "../proto/formats/queue_path.ts";
-import { basesIn } from "../store/queue_keys.ts";
-import { queueStatus } from "../store/queue_reads.ts";
+import { basesIn } from "../store/queues/keys.ts";
+import { queueStatus } from "../store/queues/reads.ts";
 import type { Group } from "./group/group.ts";
 
 /** Clients choose the names of queues, so the number of series needs a limit. */

@@ -21,7 +21,7 @@ import { hasCode } from "../base/errors.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import type { WatchEvent } from "../store.ts";
 import type { Compare } from "../store/command.ts";
-import { rangeWith } from "../store/queue_keys.ts";
+import { rangeWith } from "../store/queues/keys.ts";
 import {
   type Key,
   type KeyRange,

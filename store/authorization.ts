@@ -21,7 +21,7 @@ import {
 } from "./footprint.ts";
 import type { Grant } from "./grant.ts";
 import type { Leases } from "./leases.ts";
-import { rangeWith } from "./queue_keys.ts";
+import { rangeWith } from "./queues/keys.ts";
 import { type Key, rangeOf } from "./range.ts";
 import type { ErrorResult } from "./result.ts";
 

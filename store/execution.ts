@@ -26,7 +26,7 @@ import {
 import type { Keys, KeyWrite } from "./keys.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { StoreLimits, StoreParts } from "./parts.ts";
-import type { Queues } from "./queues.ts";
+import type { Queues } from "./queues/queues.ts";
 import {
   isOneKey,
   isWithin,

@@ -11,7 +11,7 @@ import type { Digest } from "./digest.ts";
 import type { Keys } from "./keys.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc } from "./mvcc.ts";
-import type { Queues } from "./queues.ts";
+import type { Queues } from "./queues/queues.ts";
 import type { Restore } from "./restore.ts";
 import type { Rows, StoreState } from "./rows.ts";
 import type { Sessions } from "./sessions.ts";

@@ -1,5 +1,5 @@
 /**
- * Converts the messages in a backup of dkv 0.2.0, or in a file of Deno KV, to the keys of `store/queue_keys.ts`.
+ * Converts the messages in a backup of dkv 0.2.0, or in a file of Deno KV, to the keys of `store/queues/keys.ts`.
  * dkv 0.2.0 had one ordinary key for each message, whose value was the byte 3, a line of JSON, and the message:
  *
  * ```text
@@ -17,7 +17,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { encode, NO_BYTES } from "../../base/protobuf.ts";
 import { deadlineOf, leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import { writeStoredMessage } from "../../proto/generated/entry.ts";
-import { baseOf, KIND, PLACE, sequenceOf } from "../../store/queue_keys.ts";
+import { baseOf, KIND, PLACE, sequenceOf } from "../../store/queues/keys.ts";
 import type { Key } from "../../store/range.ts";
 import type { BackupGroup, BackupVersion } from "./backup.ts";
 

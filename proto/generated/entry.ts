@@ -3173,7 +3173,7 @@ export function writePlannedOccurrence(writer: pb.Writer, message: PlannedOccurr
   }
 }
 
-/** A message of a queue, as the value of a key (store/queue_keys.ts). Backups contain this message and the next two, so their fields must stay. Fields without more words are as in EnqueueRequest and QueueMessage. */
+/** A message of a queue, as the value of a key (store/queues/keys.ts). Backups contain this message and the next two, so their fields must stay. Fields without more words are as in EnqueueRequest and QueueMessage. */
 export interface StoredMessage {
   /** Only in the first record of a message. */
   readonly value: Uint8Array;

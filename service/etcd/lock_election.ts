@@ -32,7 +32,7 @@ import {
 } from "../server/handler.ts";
 import { EtcdError } from "./errors.ts";
 import { toPutOperation } from "./convert.ts";
-import { rangeWith } from "../../store/queue_keys.ts";
+import { rangeWith } from "../../store/queues/keys.ts";
 import { compareBytes, rangeOf } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";

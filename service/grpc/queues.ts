@@ -1,6 +1,6 @@
 /**
  * The handlers of the service `Queues` of `proto/kvstore.proto`. The store chooses the messages of a listener
- * (`store/queue_listeners.ts`). So a stream only watches the keys of its listener, on any replica, and losing
+ * (`store/queues/listeners.ts`). So a stream only watches the keys of its listener, on any replica, and losing
  * the stream loses nothing.
  *
  * @module
@@ -22,9 +22,9 @@ import {
   listenerOf,
   queueOf,
   rangeWith,
-} from "../../store/queue_keys.ts";
-import { readListener, runningRange } from "../../store/queue_listeners.ts";
-import * as reads from "../../store/queue_reads.ts";
+} from "../../store/queues/keys.ts";
+import { readListener, runningRange } from "../../store/queues/listeners.ts";
+import * as reads from "../../store/queues/reads.ts";
 import { type Key, type KeyRange, rangeOf } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";

@@ -1,5 +1,5 @@
 /**
- * The operations and commands of queues: their checks and footprints. `store/queues.ts` makes their changes,
+ * The operations and commands of queues: their checks and footprints. `store/queues/queues.ts` makes their changes,
  * after all other changes of a transaction, and in the order of the operations.
  *
  * @module
@@ -15,7 +15,7 @@ import {
 import type * as entry from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { all, type Footprint } from "../footprint.ts";
-import { MESSAGE_OVERHEAD_BYTES, rangeWith } from "../queue_keys.ts";
+import { MESSAGE_OVERHEAD_BYTES, rangeWith } from "../queues/keys.ts";
 import type { Key } from "../range.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";

@@ -567,7 +567,7 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --queues",
     seed: 15,
     what: "an earlier delivery of a message can complete a later one",
-    file: "store/queue_listeners.ts",
+    file: "store/queues/listeners.ts",
     find: "record?.modRevision === delivery ? record : undefined",
     replace: "delivery ? record : undefined",
   },
@@ -577,7 +577,7 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 5,
     what:
       "after a restart, a replica gives more messages to the listener of a suspect",
-    file: "store/queue_listeners.ts",
+    file: "store/queues/listeners.ts",
     find: "const hasSuspect = held.length === 1 &&",
     replace: "const hasSuspect = this.#cache.has(base) && held.length === 1 &&",
   },

@@ -18,8 +18,8 @@ import {
   Store,
 } from "../../store.ts";
 import type { Operation, Request } from "../../store/command.ts";
-import { baseOf } from "../../store/queue_keys.ts";
-import { listMessages } from "../../store/queue_reads.ts";
+import { baseOf } from "../../store/queues/keys.ts";
+import { listMessages } from "../../store/queues/reads.ts";
 import { FakeRows } from "./fake_rows.ts";
 
 /** The model ignores other queues. */

@@ -9,20 +9,20 @@
  * @module
  */
 
-import { encode } from "../base/protobuf.ts";
+import { encode } from "../../base/protobuf.ts";
 import {
   type Listen,
   type PauseListener,
   readStoredListener,
   type StoredListener,
   writeStoredListener,
-} from "../proto/generated/entry.ts";
+} from "../../proto/generated/entry.ts";
 import type {
   FinishRequest,
   StopListeningRequest,
-} from "../proto/generated/kvstore.ts";
-import type { KeyRecord } from "./index/key_index.ts";
-import type { Mvcc } from "./mvcc.ts";
+} from "../../proto/generated/kvstore.ts";
+import type { KeyRecord } from "../index/key_index.ts";
+import type { Mvcc } from "../mvcc.ts";
 import {
   baseOf,
   firstKeys,
@@ -33,9 +33,9 @@ import {
   rangeWith,
   readStored,
   SUSPECTS,
-} from "./queue_keys.ts";
-import { type Messages, readMessage, type Release } from "./queue_messages.ts";
-import type { Key } from "./range.ts";
+} from "./keys.ts";
+import { type Messages, readMessage, type Release } from "./messages.ts";
+import type { Key } from "../range.ts";
 
 /**
  * The messages of a log entry go to this many listeners, if these have room. A listener's batch costs a

@@ -9,21 +9,21 @@
  * @module
  */
 
-import type { CronTiming } from "../base/cron.ts";
-import { LIMITS } from "../base/limits.ts";
-import { encode } from "../base/protobuf.ts";
-import { leaseOfDeadline } from "../proto/formats/deadline.ts";
+import type { CronTiming } from "../../base/cron.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { encode } from "../../base/protobuf.ts";
+import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import {
   type PlannedOccurrence,
   readScheduleTimer,
   writeScheduleTimer,
-} from "../proto/generated/entry.ts";
+} from "../../proto/generated/entry.ts";
 import {
   readScheduleRequest,
   type ScheduleRequest,
   writeScheduleRequest,
-} from "../proto/generated/kvstore.ts";
-import type { Mvcc } from "./mvcc.ts";
+} from "../../proto/generated/kvstore.ts";
+import type { Mvcc } from "../mvcc.ts";
 import {
   baseOf,
   baseOfKey,
@@ -35,10 +35,10 @@ import {
   type QueueWriter,
   rangeWith,
   readStored,
-} from "./queue_keys.ts";
-import { type Messages, readMessage } from "./queue_messages.ts";
-import { compareBytes, type Key } from "./range.ts";
-import { decodeRow } from "./records.ts";
+} from "./keys.ts";
+import { type Messages, readMessage } from "./messages.ts";
+import { compareBytes, type Key } from "../range.ts";
+import { decodeRow } from "../records.ts";
 
 /** An occurrence that finds no room is tried again after this time. */
 const FULL_RETRY_MS = 10_000;

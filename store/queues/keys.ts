@@ -25,15 +25,15 @@
  * @module
  */
 
-import { type Key, prefixEnd } from "../base/latin1.ts";
-import { LIMITS } from "../base/limits.ts";
-import { NO_BYTES } from "../base/protobuf.ts";
-import { bookkeepingKey, pathOf } from "../proto/formats/bookkeeping.ts";
-import type { KeyRecord } from "./index/key_index.ts";
-import type { Keys } from "./keys.ts";
-import type { Mvcc } from "./mvcc.ts";
-import type { KeyRange } from "./range.ts";
-import { decodeRow } from "./records.ts";
+import { type Key, prefixEnd } from "../../base/latin1.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
+import { bookkeepingKey, pathOf } from "../../proto/formats/bookkeeping.ts";
+import type { KeyRecord } from "../index/key_index.ts";
+import type { Keys } from "../keys.ts";
+import type { Mvcc } from "../mvcc.ts";
+import type { KeyRange } from "../range.ts";
+import { decodeRow } from "../records.ts";
 
 /** The letter of each kind of key. */
 export const KIND = {

@@ -4,23 +4,16 @@
  * @module
  */
 
-import { deadlineOf } from "../proto/formats/deadline.ts";
-import { MESSAGE_STATES } from "../proto/formats/queue_path.ts";
-import type * as api from "../proto/generated/kvstore.ts";
-import type { KeyRecord } from "./index/key_index.ts";
-import type { Mvcc } from "./mvcc.ts";
-import {
-  firstKeys,
-  idOf,
-  KIND,
-  queueOf,
-  rangeWith,
-  SUSPECTS,
-} from "./queue_keys.ts";
-import { listenersOf, readListener, runningRange } from "./queue_listeners.ts";
-import { readMessage, readValue } from "./queue_messages.ts";
-import { readSchedule } from "./queue_schedules.ts";
-import type { Key } from "./range.ts";
+import { deadlineOf } from "../../proto/formats/deadline.ts";
+import { MESSAGE_STATES } from "../../proto/formats/queue_path.ts";
+import type * as api from "../../proto/generated/kvstore.ts";
+import type { KeyRecord } from "../index/key_index.ts";
+import type { Mvcc } from "../mvcc.ts";
+import { firstKeys, idOf, KIND, queueOf, rangeWith, SUSPECTS } from "./keys.ts";
+import { listenersOf, readListener, runningRange } from "./listeners.ts";
+import { readMessage, readValue } from "./messages.ts";
+import { readSchedule } from "./schedules.ts";
+import type { Key } from "../range.ts";
 
 export type QueueSource = Pick<Mvcc, "count" | "find" | "read" | "visit">;
 

@@ -14,25 +14,25 @@
  * @module
  */
 
-import { encode, NO_BYTES } from "../base/protobuf.ts";
-import { leaseOfDeadline } from "../proto/formats/deadline.ts";
-import { entryKey } from "../proto/formats/denokv_keys.ts";
-import { encodeStoredValue } from "../proto/formats/denokv_value.ts";
-import { denoKvDatabaseOf } from "../proto/formats/queue_path.ts";
+import { encode, NO_BYTES } from "../../base/protobuf.ts";
+import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
+import { entryKey } from "../../proto/formats/denokv_keys.ts";
+import { encodeStoredValue } from "../../proto/formats/denokv_value.ts";
+import { denoKvDatabaseOf } from "../../proto/formats/queue_path.ts";
 import {
   readStoredMessage,
   type StoredMessage,
   writeStoredMessage,
-} from "../proto/generated/entry.ts";
+} from "../../proto/generated/entry.ts";
 import type {
   ChangeMessagesRequest,
   EnqueueRequest,
   EnqueueResponse,
   Failure,
   QueueChangeResponse,
-} from "../proto/generated/kvstore.ts";
-import type { KeyRecord } from "./index/key_index.ts";
-import type { Mvcc } from "./mvcc.ts";
+} from "../../proto/generated/kvstore.ts";
+import type { KeyRecord } from "../index/key_index.ts";
+import type { Mvcc } from "../mvcc.ts";
 import {
   baseOf,
   firstKeys,
@@ -45,8 +45,8 @@ import {
   readStored,
   SEQUENCE_DIGITS,
   SUSPECTS,
-} from "./queue_keys.ts";
-import type { Key } from "./range.ts";
+} from "./keys.ts";
+import type { Key } from "../range.ts";
 
 /** As in Deno KV. */
 const BACKOFF_MS: readonly number[] = [100, 1000, 5000, 30_000, 60_000];

@@ -5,20 +5,14 @@
  * @module
  */
 
-import type { Steps } from "../base/scheduler.ts";
-import { deadlineOf } from "../proto/formats/deadline.ts";
-import type { Keys } from "./keys.ts";
-import type { Mvcc } from "./mvcc.ts";
-import {
-  baseOfKey,
-  basesIn,
-  isQueueKey,
-  KIND,
-  QueueWriter,
-} from "./queue_keys.ts";
-import { Listeners } from "./queue_listeners.ts";
-import { Messages } from "./queue_messages.ts";
-import { Schedules } from "./queue_schedules.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import { deadlineOf } from "../../proto/formats/deadline.ts";
+import type { Keys } from "../keys.ts";
+import type { Mvcc } from "../mvcc.ts";
+import { baseOfKey, basesIn, isQueueKey, KIND, QueueWriter } from "./keys.ts";
+import { Listeners } from "./listeners.ts";
+import { Messages } from "./messages.ts";
+import { Schedules } from "./schedules.ts";
 
 export class Queues {
   readonly writer: QueueWriter;
