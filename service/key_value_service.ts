@@ -25,8 +25,8 @@ import {
   KEYS_PER_STEP,
   RangeReader,
   withoutExpired,
-} from "../store/range_read.ts";
-import { query } from "../store/query.ts";
+} from "../store/reads/range_read.ts";
+import { query } from "../store/reads/query.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type {
   Key,

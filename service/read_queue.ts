@@ -21,7 +21,7 @@ import {
   type Parts,
   piecesOf,
 } from "../base/bytes.ts";
-import type { RangeReader } from "../store/range_read.ts";
+import type { RangeReader } from "../store/reads/range_read.ts";
 import type { CallLimits } from "../base/call.ts";
 import type { Cancel } from "../base/clock.ts";
 import { assert, DkvError } from "../base/errors.ts";

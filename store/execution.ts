@@ -40,7 +40,7 @@ import {
   readOf,
   type StoredEntry,
 } from "./range.ts";
-import { RangeReader } from "./range_read.ts";
+import { RangeReader } from "./reads/range_read.ts";
 import {
   ENTRY_OVERHEAD_BYTES,
   type ErrorResult,

@@ -19,7 +19,7 @@ import {
   KEYS_PER_STEP,
   PAGE_BYTES,
   type RangeReader,
-} from "../../store/range_read.ts";
+} from "../../store/reads/range_read.ts";
 import {
   type OperationResult,
   type ResultOf,

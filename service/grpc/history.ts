@@ -36,9 +36,9 @@ import {
   lastChange,
   mayRevert,
   versionsOf,
-} from "../../store/history.ts";
+} from "../../store/reads/history.ts";
 import { rangeOf } from "../../store/range.ts";
-import { PAGE_BYTES } from "../../store/range_read.ts";
+import { PAGE_BYTES } from "../../store/reads/range_read.ts";
 import { entryBytes, sumBytes } from "../../store/result.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";

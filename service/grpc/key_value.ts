@@ -35,8 +35,8 @@ import {
   sessionOf,
 } from "./requests.ts";
 import { serveWatch } from "./watch.ts";
-import { browse, findLocks, rangeBelow } from "../../store/browse.ts";
-import { withoutExpired } from "../../store/range_read.ts";
+import { browse, findLocks, rangeBelow } from "../../store/reads/browse.ts";
+import { withoutExpired } from "../../store/reads/range_read.ts";
 
 export const METHODS = {
   ...KEY_VALUE_METHODS,

@@ -17,7 +17,7 @@ import {
   PAGE_BYTES,
   RangeReader,
   type RangeSource,
-} from "../../store/range_read.ts";
+} from "../../store/reads/range_read.ts";
 import { latin1, READ_ALL, runs } from "../store/arbitrary.ts";
 
 const header = { clusterId: 1n, memberId: 2n, revision: 3, raftTerm: 4 };

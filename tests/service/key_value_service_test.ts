@@ -21,7 +21,7 @@ import {
 } from "../store/requests.ts";
 import { allSteps } from "../../base/scheduler.ts";
 import { STEP_LIMITS } from "../../store/pace.ts";
-import { KEYS_PER_STEP } from "../../store/range_read.ts";
+import { KEYS_PER_STEP } from "../../store/reads/range_read.ts";
 import { runCycle } from "../group/cycle.ts";
 
 const NOW = {

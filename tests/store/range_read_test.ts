@@ -11,7 +11,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { allSteps } from "../../base/scheduler.ts";
 import { RowRemoval } from "../../cluster/group/compaction.ts";
 import { rangeOf, type RangeQuery } from "../../store/range.ts";
-import { RangeReader } from "../../store/range_read.ts";
+import { RangeReader } from "../../store/reads/range_read.ts";
 import { type OperationResult, Store } from "../../store.ts";
 import { READ_ALL, runs, SORTING } from "./arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";

@@ -13,23 +13,26 @@
  * @module
  */
 
-import { pathOf } from "../proto/formats/bookkeeping.ts";
+import { pathOf } from "../../proto/formats/bookkeeping.ts";
 import {
   isLockKey,
   lockPrefix,
   parseCandidateKey,
-} from "../proto/formats/lock_key.ts";
-import type { LockCandidate, LockQueue } from "../proto/generated/kvstore.ts";
-import type { Steps } from "../base/scheduler.ts";
-import type { Store } from "../store.ts";
-import { folderOf, folderRange } from "../proto/formats/folder.ts";
+} from "../../proto/formats/lock_key.ts";
+import type {
+  LockCandidate,
+  LockQueue,
+} from "../../proto/generated/kvstore.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import type { Store } from "../../store.ts";
+import { folderOf, folderRange } from "../../proto/formats/folder.ts";
 import {
   type EntryMeta,
   isWithin,
   type Key,
   keyAfter,
   type KeyRange,
-} from "./range.ts";
+} from "../range.ts";
 import { KEYS_PER_STEP, PAGE_BYTES, type RangeSource } from "./range_read.ts";
 
 /** A key, or a folder: all keys with a prefix. */

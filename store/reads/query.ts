@@ -5,24 +5,24 @@
  * @module
  */
 
-import { DkvError, hasCode } from "../base/errors.ts";
-import type { Steps } from "../base/scheduler.ts";
-import type { Compare } from "../proto/generated/kvstore.ts";
-import type { Store } from "../store.ts";
-import type { TransactRequest } from "./command.ts";
-import { comparedRange, isTrueFor, isTrueOfCount } from "./compare.ts";
-import { responseTooLarge, type Selected } from "./execution.ts";
-import { type Scan, scanOf, type Selection } from "./footprint.ts";
-import type { Query } from "./operations/definition.ts";
-import { operationOf } from "./operations/table.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import type { Compare } from "../../proto/generated/kvstore.ts";
+import type { Store } from "../../store.ts";
+import type { TransactRequest } from "../command.ts";
+import { comparedRange, isTrueFor, isTrueOfCount } from "../compare.ts";
+import { responseTooLarge, type Selected } from "../execution.ts";
+import { type Scan, scanOf, type Selection } from "../footprint.ts";
+import type { Query } from "../operations/definition.ts";
+import { operationOf } from "../operations/table.ts";
 import {
   type Key,
   rangeAfter,
   type RangeOperation,
   type StoredEntry,
-} from "./range.ts";
+} from "../range.ts";
 import { KEYS_PER_STEP, RangeReader } from "./range_read.ts";
-import { type ResultOf, sumBytes } from "./result.ts";
+import { type ResultOf, sumBytes } from "../result.ts";
 
 const BYTES_PER_STEP = 1024 * 1024;
 

@@ -9,18 +9,18 @@ import {
   isDeadline,
   isLease,
   leaseOfDeadline,
-} from "../proto/formats/deadline.ts";
-import type { Steps } from "../base/scheduler.ts";
-import type { Store } from "../store.ts";
+} from "../../proto/formats/deadline.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import type { Store } from "../../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
 import {
   compareBytes,
   type Key,
   type KeyRange,
   type StoredEntry,
-} from "./range.ts";
+} from "../range.ts";
 import { KEYS_PER_STEP, PAGE_BYTES } from "./range_read.ts";
-import { entryBytes } from "./result.ts";
+import { entryBytes } from "../result.ts";
 
 /** A put, or a delete, whose `entry` is null. */
 export interface Version {

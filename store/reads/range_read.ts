@@ -12,8 +12,8 @@
  *
  * @module
  */
-import type { Steps } from "../base/scheduler.ts";
-import type { Mvcc } from "./mvcc.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import type { Mvcc } from "../mvcc.ts";
 import {
   type EntryMeta,
   entryWith,
@@ -25,8 +25,8 @@ import {
   rangeOf,
   type RangeQuery,
   type StoredEntry,
-} from "./range.ts";
-import { ENTRY_OVERHEAD_BYTES } from "./result.ts";
+} from "../range.ts";
+import { ENTRY_OVERHEAD_BYTES } from "../result.ts";
 import { sortInSteps } from "./sort.ts";
 
 /** Reading this many keys takes some milliseconds if their rows are far apart. */
