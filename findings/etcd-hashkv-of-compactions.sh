@@ -1,7 +1,7 @@
 #!/bin/bash
 # etcd 3.5.30: HashKV at the revision of a recent compaction responds from a cache. It succeeds although a
 # later compaction has removed that revision, and its compact_revision is the revision of the compaction before.
-# tests/etcd/compare.ts lists this as a known difference.
+# tests/service/etcd/compare.ts lists this as a known difference.
 #
 # Seen, after compactions at 3 and 5:
 #   3: "compact_revision":-1

@@ -17,7 +17,7 @@ import {
 } from "../tests/explore/scenarios.ts";
 import { Search } from "../tests/explore/search.ts";
 import { traceText } from "../tests/explore/trace.ts";
-import { fuzz } from "../tests/http2/fuzz.ts";
+import { fuzz } from "../tests/base/http2/fuzz.ts";
 import { FAULTS, type PlanChanges } from "../tests/sim/plan.ts";
 import {
   commandFor,

@@ -66,7 +66,7 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
     ],
     denokv: [
       "increments through Deno KV while leaders die, and measures kv.set: --help",
-      "run tests/denokv/main.ts torture",
+      "run tests/service/denokv/main.ts torture",
     ],
   },
   console: {
@@ -90,16 +90,16 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
   diff: {
     etcd: [
       "sends the same random requests to dkv and to a real etcd: --help",
-      "run tests/etcd/diff.ts",
+      "run tests/service/etcd/diff.ts",
     ],
     denokv: [
       "runs the same random operations on dkv and on Deno's own store: --help",
-      "run tests/denokv/main.ts diff",
+      "run tests/service/denokv/main.ts diff",
     ],
   },
 };
 
-/** Without `--config`, Deno would take the `deno.json` next to a program, as in `tests/denokv/`. */
+/** Without `--config`, Deno would take the `deno.json` next to a program, as in `tests/service/denokv/`. */
 const FLAGS = [
   "-q",
   "--config=deno.json",

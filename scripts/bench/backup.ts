@@ -6,7 +6,7 @@
 
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { closedLoop } from "../../cli/load.ts";
-import { startEtcd } from "../../tests/etcd/real_etcd.ts";
+import { startEtcd } from "../../tests/service/etcd/real_etcd.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
 import { denoArgs } from "../../tests/harness/dkv.ts";
 import { memoryOf } from "../../tests/harness/memory.ts";

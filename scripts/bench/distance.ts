@@ -8,7 +8,7 @@
 import { Buffer } from "node:buffer";
 import { closedLoop } from "../../cli/load.ts";
 import { connect } from "../../client/client.ts";
-import { startEtcd } from "../../tests/etcd/real_etcd.ts";
+import { startEtcd } from "../../tests/service/etcd/real_etcd.ts";
 import { eventually, TestCluster } from "../../tests/harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
 import { Proxy } from "../../tests/harness/proxy.ts";

@@ -7,7 +7,7 @@
 
 import { Buffer } from "node:buffer";
 import { setImmediate } from "node:timers/promises";
-import { startEtcd } from "../../tests/etcd/real_etcd.ts";
+import { startEtcd } from "../../tests/service/etcd/real_etcd.ts";
 import { eventually } from "../../tests/harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
 import { deploy, type System, versionOf } from "./system.ts";

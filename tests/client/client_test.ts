@@ -14,7 +14,7 @@ import {
   DkvError,
   OutcomeUnknownError,
 } from "../../client/client.ts";
-import { EtcdClient } from "../etcd/client.ts";
+import { EtcdClient } from "../service/etcd/client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import {

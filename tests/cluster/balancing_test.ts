@@ -4,7 +4,7 @@ import type { NodeHost } from "../../cluster/host.ts";
 import { Redundancy } from "../../cluster/placement/redundancy.ts";
 import type { Message } from "../../replicate/message.ts";
 import { newReplica, singleGroup } from "../service/single.ts";
-import { runCycle } from "../group/cycle.ts";
+import { runCycle } from "./group/cycle.ts";
 
 Deno.test("balancing: the load of a replaced replica counts from zero", () => {
   const main = newReplica(["n1", "n2"]);

@@ -1,7 +1,7 @@
 /** Checks with real nodes how they start: the simulator tries many more orders. */
 
 import { assertEquals, assertStringIncludes, fail } from "@std/assert";
-import { EtcdClient } from "../etcd/client.ts";
+import { EtcdClient } from "../service/etcd/client.ts";
 import { run, runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
 import {

@@ -12,7 +12,7 @@ import {
   simpleConfiguration,
 } from "../../replicate/members.ts";
 import type { Configuration } from "../../replicate/message.ts";
-import { helloOf } from "../peer/test_peer.ts";
+import { helloOf } from "./peer/test_peer.ts";
 
 const FILE = ["node1", "node2", "node3", "node9"].map((id) => ({
   id,

@@ -8,7 +8,7 @@ import { clusterTest, eventually } from "../harness/cluster.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { needs, NODE_NEEDS, type TempDir, tempDir } from "../harness/needs.ts";
-import { helloOf } from "../peer/test_peer.ts";
+import { helloOf } from "./peer/test_peer.ts";
 import { NO_ROUTES } from "../harness/no_routes.ts";
 
 const IDS = ["node1", "node2", "node3"];

@@ -12,7 +12,7 @@ import {
   rawCall,
   SNAPSHOT,
   testPeer,
-} from "../peer/test_peer.ts";
+} from "./peer/test_peer.ts";
 import { connect } from "../../mod.ts";
 
 clusterTest(

@@ -7,8 +7,8 @@
 import { assert, assertEquals } from "@std/assert";
 import type { Client } from "../../client/client.ts";
 
-import { lastLine, start } from "../denokv/process.ts";
-import { GatewayClient } from "../etcd/gateway_client.ts";
+import { lastLine, start } from "../service/denokv/process.ts";
+import { GatewayClient } from "../service/etcd/gateway_client.ts";
 import { untilCandidates } from "../client/helpers.ts";
 import type { GrpcClient } from "../harness/grpc_client.ts";
 import { bytes } from "../harness/load.ts";

@@ -118,7 +118,7 @@ export class OperationsPage {
     return this.#sections.flatMap((one) => one.commands).map((one) => one.line);
   }
 
-  /** Pass a string literal: tests/operations/page_test.ts looks for it. */
+  /** Pass a string literal: tests/docs/operations/page_test.ts looks for it. */
   section(heading: string): Section {
     const text = new Map(sectionsOf(readOperationsPage())).get(heading);
     assert(text !== undefined, `The page has no heading "${heading}"`);

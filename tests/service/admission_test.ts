@@ -8,10 +8,10 @@ import { rangeOf, readOf } from "../../store/range.ts";
 import { ALL, enqueue, grant, put, transact } from "../store/requests.ts";
 import { baseOf } from "../../store/queues/keys.ts";
 import { queueStatus } from "../../store/queues/reads.ts";
-import { QUEUE } from "../store/queue_model.ts";
+import { QUEUE } from "../store/queues/queue_model.ts";
 import { startSingle } from "./single.ts";
 import { imported, needs } from "../harness/needs.ts";
-import { runCycle } from "../group/cycle.ts";
+import { runCycle } from "../cluster/group/cycle.ts";
 
 const { KEY_VALUE } = await imported(() =>
   import("../../service/grpc/key_value.ts")

@@ -22,7 +22,7 @@ import {
 import { allSteps } from "../../base/scheduler.ts";
 import { STEP_LIMITS } from "../../store/pace.ts";
 import { KEYS_PER_STEP } from "../../store/reads/range_read.ts";
-import { runCycle } from "../group/cycle.ts";
+import { runCycle } from "../cluster/group/cycle.ts";
 
 const NOW = {
   caller: ANONYMOUS,

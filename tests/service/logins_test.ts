@@ -6,7 +6,7 @@ import { DkvError } from "../../base/errors.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { rejectsWith } from "../client/helpers.ts";
-import { EtcdClient, type Message } from "../etcd/client.ts";
+import { EtcdClient, type Message } from "./etcd/client.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { run } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";

@@ -6,7 +6,7 @@ import {
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { EtcdClient, type Member } from "../etcd/client.ts";
+import { EtcdClient, type Member } from "./etcd/client.ts";
 
 /** More than the log keeps, so that a new node needs a snapshot. */
 const WRITES = 60;

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { TestStorage } from "../disk/storage.ts";
+import { TestStorage } from "../cluster/disk/storage.ts";
 import { assert } from "@std/assert";
 import { ReadQueue } from "../../service/read_queue.ts";
 import { GroupBudgets, NodeResources } from "../../base/resources.ts";
@@ -19,7 +19,7 @@ import {
   type AdminServiceOptions,
 } from "../../service/admin_service.ts";
 import { Audit } from "../../service/audit.ts";
-import { runCycle } from "../group/cycle.ts";
+import { runCycle } from "../cluster/group/cycle.ts";
 
 /** The services for a replica of `default` on the node n1. */
 export function servicesOf(

@@ -32,7 +32,7 @@ import { Random } from "./random.ts";
 import type { SimReplica } from "./replica.ts";
 import { must } from "./violation.ts";
 import type { Store } from "../../store.ts";
-import { QueueWorker } from "../store/queue_worker.ts";
+import { QueueWorker } from "../store/queues/queue_worker.ts";
 import {
   CURRENT,
   type ModifyOperation,

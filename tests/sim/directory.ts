@@ -11,7 +11,7 @@ import type {
 } from "../../cluster/disk/data_directory.ts";
 import { Journal } from "../../cluster/disk/journal.ts";
 import type { Segment } from "../../cluster/disk/journal_segments.ts";
-import { SegmentsInMemory } from "../disk/segments_in_memory.ts";
+import { SegmentsInMemory } from "../cluster/disk/segments_in_memory.ts";
 import type { Identity } from "../../cluster/peer/identity.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import type { GroupId } from "../../store/catalogue.ts";

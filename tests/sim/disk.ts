@@ -13,7 +13,7 @@ import { type SqliteFile, SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { assert } from "../../base/errors.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { decodeFrame } from "../../cluster/disk/journal_frame.ts";
-import type { SegmentsInMemory } from "../disk/segments_in_memory.ts";
+import type { SegmentsInMemory } from "../cluster/disk/segments_in_memory.ts";
 import type { Position } from "../../replicate/log.ts";
 import type {
   Entry,

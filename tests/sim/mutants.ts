@@ -24,7 +24,7 @@ export interface Mutant {
 export const MUTANTS: readonly Mutant[] = [
   {
     name: "first-cluster-chosen",
-    test: "tests/client/cluster_choice_test.ts",
+    test: "tests/client/transport/cluster_choice_test.ts",
     what: "a client takes the cluster of the first node that responds",
     file: "client/transport/cluster_choice.ts",
     find: "2 * this.#count(clusterId) > this.#addresses.length",
@@ -32,7 +32,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "other-cluster-served",
-    test: "tests/client/cluster_choice_test.ts",
+    test: "tests/client/transport/cluster_choice_test.ts",
     what: "a node serves the clients of another cluster",
     file: "service/server/server_connection.ts",
     find: "if (wanted !== own && path !== STATUS_PATH)",

@@ -19,7 +19,7 @@ import { toAppliedEntry } from "../../cluster/disk/applied_entry.ts";
 import type { AppliedResult } from "../../store.ts";
 import type { Result } from "../../store/result.ts";
 import { Model } from "../store/model.ts";
-import { QueueModel } from "../store/queue_model.ts";
+import { QueueModel } from "../store/queues/queue_model.ts";
 import { must, Violation } from "./violation.ts";
 
 /** The expected state of a client's session. */

@@ -209,7 +209,7 @@ export class Model {
         );
       case "atomicWrite":
         return this.#atomicWrite(request);
-      case "changeUsers": // Only some changes: `tests/etcd` compares the others with a real etcd.
+      case "changeUsers": // Only some changes: `tests/service/etcd` compares the others with a real etcd.
       case "changeCatalogue": {
         const code = request.type === "changeUsers"
           ? this.permissions.change(request.change)

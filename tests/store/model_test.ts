@@ -37,7 +37,7 @@ import {
   LIST,
   transact,
 } from "./requests.ts";
-import { checkIndex } from "./index_check.ts";
+import { checkIndex } from "./index/index_check.ts";
 
 const key = fc.constantFrom("a", "ab", "b", "b\0", "c", "\xff");
 const bound = fc.constantFrom("", "a", "aa", "b", "b\0", "c", "\xff");

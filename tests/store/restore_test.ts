@@ -41,7 +41,7 @@ import {
   put,
   transact,
 } from "./requests.ts";
-import { checkIndex } from "./index_check.ts";
+import { checkIndex } from "./index/index_check.ts";
 
 const REVISION = 2e14;
 const BEGIN = {

@@ -7,8 +7,12 @@
 
 import { parseArgs } from "@std/cli/parse-args";
 import { forTerminal, table } from "../../cli/terminal.ts";
-import { fuzzFiles, OUTCOMES } from "../backup/damage.ts";
-import { denoKvSamples, dkvSamples, etcdSamples } from "../backup/samples.ts";
+import { fuzzFiles, OUTCOMES } from "../cluster/backup/damage.ts";
+import {
+  denoKvSamples,
+  dkvSamples,
+  etcdSamples,
+} from "../cluster/backup/samples.ts";
 import { tempDir } from "../harness/needs.ts";
 import { missingProgram } from "../harness/programs.ts";
 

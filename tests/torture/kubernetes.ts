@@ -11,7 +11,7 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { randomBytes } from "node:crypto";
 import { Subprocess } from "../../cli/launch/launcher.ts";
-import { type Etcd, startEtcd } from "../etcd/real_etcd.ts";
+import { type Etcd, startEtcd } from "../service/etcd/real_etcd.ts";
 import { eventually, TestCluster, withOutput } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import {

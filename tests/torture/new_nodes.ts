@@ -5,7 +5,7 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
-import { EtcdClient, type Member } from "../etcd/client.ts";
+import { EtcdClient, type Member } from "../service/etcd/client.ts";
 import { eventually, type TestCluster } from "../harness/cluster.ts";
 
 /** On a busy machine, a new node needs half a minute to start. */

@@ -17,7 +17,7 @@ import { DkvError, hasCode } from "../../base/errors.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { isTransient } from "../../client/transport/endpoints.ts";
-import { liveKeys, savedKeys } from "../backup/contents.ts";
+import { liveKeys, savedKeys } from "../cluster/backup/contents.ts";
 import {
   eventually,
   eventuallyMatches,

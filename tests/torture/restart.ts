@@ -13,7 +13,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
 import { Users } from "../../client/users.ts";
-import { lastLine, start } from "../denokv/process.ts";
+import { lastLine, start } from "../service/denokv/process.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { createKinds, type TestDatabase } from "../harness/kinds.ts";
 import { tempDir } from "../harness/needs.ts";

@@ -8,7 +8,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
 import { Users } from "../../client/users.ts";
-import { Wire } from "../denokv/wire.ts";
+import { Wire } from "../service/denokv/wire.ts";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { endpoints, ROOT, run } from "../harness/dkv.ts";
 

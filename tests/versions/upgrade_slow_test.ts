@@ -4,7 +4,7 @@ import { assert, assertEquals, assertRejects, fail } from "@std/assert";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
 import { openLoop } from "../../scripts/bench/open_loop.ts";
 import { Users } from "../../client/users.ts";
-import { EtcdClient } from "../etcd/client.ts";
+import { EtcdClient } from "../service/etcd/client.ts";
 import {
   eventually,
   eventuallyMatches,

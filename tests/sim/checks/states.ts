@@ -12,7 +12,7 @@ import type { KeyRange, StoredEntry } from "../../../store/command.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
 import { must } from "../violation.ts";
-import { checkIndex } from "../../store/index_check.ts";
+import { checkIndex } from "../../store/index/index_check.ts";
 
 /** The states of all replicas. */
 export class States {

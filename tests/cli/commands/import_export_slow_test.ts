@@ -1,0 +1,195 @@
+/** The commands `export` and `import`: round trips, invalid lines, interruptions. */
+
+import {
+  assertEquals,
+  assertGreater,
+  assertLess,
+  assertMatch,
+} from "@std/assert";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  type TestCluster,
+} from "../../harness/cluster.ts";
+import { Proxy } from "../../harness/proxy.ts";
+import { CommandLine, jsonLines } from "../command_line.ts";
+
+clusterTest("cli: export and import", ONE_NODE, async (cluster) => {
+  const steps = [invalidLines, roundTrip, sharded, interrupted, repeated];
+  for (const step of [...steps, wrongClock]) {
+    await step(new CommandLine(cluster), cluster);
+  }
+});
+
+/** Writes a file of the cluster's directory, and returns its path in quotes. */
+function fileOf(cluster: TestCluster, lines: readonly string[]): string {
+  const path = cluster.path(`${crypto.randomUUID()}.jsonl`);
+  Deno.writeTextFileSync(path, `${lines.join("\n")}\n`);
+  return `'${path}'`;
+}
+
+async function invalidLines(dkv: CommandLine, cluster: TestCluster) {
+  const good = '{"key":"a","value":"1"}';
+  const file = fileOf(cluster, [good, good, '{"key":"b"}', good]);
+  await dkv.exits(`import ${file}`, 4, /^dkv: \S+:3: value is missing\n$/);
+  await dkv.with({ input: `${good}\n`.repeat(200) + "{\n" })
+    .exits("import -", 4, /^dkv: line 201: not JSON/);
+  // Nothing was imported, not even the valid lines.
+  await dkv.exits("list", 1, "");
+  const fifo = cluster.path("fifo");
+  const bash = (script: string) =>
+    new Deno.Command("bash", { args: ["-c", script, fifo, good] }).output();
+  await bash('mkfifo "$0"');
+  await Promise.all([
+    dkv.with({ inProcess: false }).prints(
+      `import '${fifo}'`,
+      /^1 record imported/,
+    ),
+    bash('echo "$1" > "$0"'),
+  ]);
+}
+
+async function roundTrip(dkv: CommandLine, cluster: TestCluster) {
+  const path = cluster.path("records.jsonl");
+  const lines = [
+    '{"key":"a","value":"text"}',
+    '{"key":"lines","value":"a\\nb\\t\\"c\\""}',
+    '{"key":"empty","value":""}',
+    '{"keyBase64":"/wA=","valueBase64":"AAEC/w=="}',
+    '{"key":"ключ","value":"値 😀"}',
+  ];
+  const input = `\n${lines.join("\n")}\n\n{"key":"a","value":"later"}`;
+  await dkv.with({ input }).prints("import -", /^6 records imported in /);
+  const before = (await cluster.status("node1")).header.revision;
+  await dkv.exits(`export --file '${path}'`, 0, /^5 records exported in /);
+  const text = Deno.readTextFileSync(path);
+  // The last of two lines for the same key wins.
+  const wanted = lines.map((line) => line.replace('"text"', '"later"'));
+  const [revision, ...records] = text.trim().split("\n");
+  assertEquals(JSON.parse(revision!).revision, before);
+  assertEquals(records.slice(0, -1).sort(), wanted.sort());
+
+  await dkv.prints("del --from \u0001", /^5 keys deleted/);
+  const cut = fileOf(cluster, [revision!, ...records.slice(0, -2)]);
+  await dkv.exits(`import ${cut}`, 4, /:5: the export is truncated/);
+  const edited = fileOf(cluster, [text.replace("later", "other")]);
+  await dkv.exits(`import ${edited}`, 4, /:7: the export fails its checksum/);
+  await dkv.exits("list", 1, "");
+  await dkv.prints(`import ${edited} --unverified`);
+  await dkv.prints(`import '${path}'`);
+  const { header } = await cluster.status("node1");
+  // So no fencing token from before recurs.
+  assertGreater(header.revision, before + 1_000_000_000);
+  const exported = async (line: string) =>
+    (await dkv.run(line)).out.trim().split("\n").slice(1, -1);
+  assertEquals(await exported("export"), records.slice(0, -1));
+  assertEquals(await exported("export a"), ['{"key":"a","value":"later"}']);
+  await dkv.exits("export missing/", 1, /^0 records/);
+  // Overlapping jobs don't write into one file.
+  const job = () => dkv.exits(`export --file '${path}'`, 0, /records/);
+  await Promise.all([job(), job(), job()]);
+  const written = Deno.readTextFileSync(path).trim().split("\n");
+  assertEquals(written.slice(1, -1), records.slice(0, -1));
+  assertEquals(Deno.statSync(path).mode! & 0o777, 0o600);
+  // The output of `list --json` can be imported as well.
+  await dkv.with({ input: await dkv.prints("list --json") }).prints("import -");
+  const left = [...Deno.readDirSync(cluster.path("."))].map(({ name }) => name);
+  assertEquals(left.filter((name) => /progress|partial/.test(name)), []);
+}
+
+/** A sharded database that was deleted by mistake. */
+async function sharded(dkv: CommandLine, cluster: TestCluster) {
+  const events = dkv.with({ env: { DKV_DATABASE: "events" } });
+  const orders = dkv.with({ env: { DKV_DATABASE: "orders" } });
+  const lines = Array.from(
+    { length: 300 },
+    (_, at) => JSON.stringify({ key: `user${at % 50}/${at}`, value: `${at}` }),
+  );
+  const file = fileOf(cluster, lines);
+  await dkv.prints("database create events --shards 3");
+  await events.prints(`import ${file}`);
+  const listed = await events.prints("list", /^(.*\n){300}$/);
+  await events.exits(`export --file ${file}`, 0, /^300 records/);
+  await dkv.prints("database del events --yes");
+  await dkv.prints("database create events --shards 2");
+  await events.prints(`import ${file}`);
+  await events.prints("list", listed);
+  // So no fencing token from before recurs.
+  assertGreater((await events.json("put a 1"))[0].revision, 1_000_000_000);
+  await dkv.prints("database create orders");
+  const input = `{"revision":5000000000}\n${lines[0]}\n`;
+  await orders.with({ input }).prints("import -");
+  for (const line of ["export", "export --serializable"]) {
+    assertMatch((await orders.run(line)).out, /^{"revision":6000000001,/);
+  }
+
+  const [{ lease }] = await events.json("lease grant 60s --prefix ann/");
+  await events.prints(`put ann/online yes --lease ${lease}`);
+  await events.prints("put ann/code 4711 --ttl 1h");
+  await events.exits(`export --file ${file}`, 0, /leaves out default, orders/);
+  await orders.prints(`import ${file}`);
+  await orders.prints("ttl ann/online", /^[1-5]?\d{4} ms left\n$/);
+  await orders.prints("ttl ann/code", /^35\d{5} ms left\n$/);
+  await orders.prints("ttl a", "does not expire\n");
+  await events.prints(`lease revoke ${lease} --prefix ann/`);
+  await events.exits("get ann/online", 1, /not found/);
+  await events.exits("lease grant 60s", 2, /--prefix ann\//);
+  await events.prints("compact", "old versions deleted in 2 shards\n");
+}
+
+async function interrupted(dkv: CommandLine, cluster: TestCluster) {
+  const count = 20_000;
+  const value = "x".repeat(300);
+  const file = fileOf(
+    cluster,
+    Array.from(
+      { length: count },
+      (_, at) => JSON.stringify({ key: `many/${at}`, value }),
+    ),
+  );
+  const resume = `import ${file} --resume`;
+  await dkv.exits(resume, 4, /Nothing to resume: /);
+  const keys = async () => (await cluster.status("node1")).keys;
+  const before = await keys();
+  // The proxy runs in this process, so the import can't finish while the test stalls.
+  await using proxy = new Proxy(cluster.address("node1"));
+  proxy.delay(10, "forward");
+  const importing = dkv.start(`import ${file} --endpoints ${proxy.address}`);
+  await eventually("the first record", async () => await keys() > before);
+  const { code, err } = await importing.end("SIGINT");
+  assertEquals(code, 130, err);
+  const upTo = Number(err.match(/up to line (\d+), .* --resume\n$/)?.[1]);
+  assertGreater(upTo, 0);
+  assertLess(upTo, count);
+
+  await dkv.prints("database create other");
+  await dkv.exits(`${resume} --database other`, 4, /into database default/);
+  await dkv.exits("list --database other", 1, "");
+  assertEquals((await dkv.json(resume))[0].records, count - upTo);
+  assertEquals(await keys(), before + count);
+  await dkv.exits(resume, 4, /Nothing to resume: /);
+}
+
+/** The first attempt raises the revision, and then fails before it has written a key. */
+async function repeated(dkv: CommandLine, cluster: TestCluster) {
+  for (const key of ["again/a", "again/b"]) await dkv.prints(`put ${key} 1`);
+  const file = fileOf(cluster, [(await dkv.run("export again/")).out]);
+  const line = `import ${file} --database again`;
+  await dkv.prints("database create again --max-keys 1");
+  await dkv.exits(line, 4, /may be imported[^]*QUOTA_EXCEEDED/);
+  await dkv.prints("database quota again --max-keys 0");
+  await dkv.prints(line);
+}
+
+/** The node runs in this process too, but a single node ignores a jump. So only the export has a wrong clock. */
+async function wrongClock(dkv: CommandLine) {
+  const [{ lease }] = await dkv.json("lease grant 60s");
+  await dkv.prints(`put leased yes --lease ${lease}`);
+  const { now } = Date;
+  Date.now = () => now() - 5 * 3_600_000;
+  const { out } = await dkv.run("export leased")
+    .finally(() => Date.now = now);
+  const [, { expiresAt }] = jsonLines(out);
+  assertLess(Math.abs(Date.parse(expiresAt) - now()), 120_000);
+}

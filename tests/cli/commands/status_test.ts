@@ -1,0 +1,181 @@
+/** `dkv status` and `dkv transfer-leader`, and the message if no node responds. */
+
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { setColorEnabled } from "@std/fmt/colors";
+import { leaderlessOf, overviewOf } from "../../../cli/commands/databases.ts";
+import { statusTable } from "../../../cli/commands/status.ts";
+import { noResponseText } from "../../../cli/connection.ts";
+import { DEFAULT_ENDPOINTS } from "../../../client/transport/addresses.ts";
+import { clusterTest } from "../../harness/cluster.ts";
+import { CommandLine, jsonLines } from "../command_line.ts";
+
+Deno.test("status: lag is counted from the highest index", () => {
+  setColorEnabled(false);
+  const members = [{
+    memberId: "1",
+    nodeId: "node3",
+    address: "c:1",
+    suffrage: "voter",
+    matchIndex: 0,
+    progress: "",
+    connected: false,
+  }];
+  const status = (nodeId: string, appliedIndex: number) => ({
+    nodeId,
+    appliedIndex,
+    cluster: "x",
+    clusterId: "c",
+    memberCount: 3,
+    restoredRevision: 0,
+    role: appliedIndex === 9 ? "leader" : "follower",
+    leader: "node1",
+    term: 4,
+    revision: 3,
+    shards: 0,
+    weakestShard: "",
+    isReplicated: false,
+    diskWarning: "",
+    clockWarning: "",
+    timeMs: 0,
+    clusterVersion: 2,
+    clusterVersionMax: 2,
+    spareReplicas: 0,
+    proxies: false,
+    database: "",
+    compactRevision: 0,
+    commitIndex: appliedIndex + 1,
+    firstIndex: 1,
+    lastIndex: 10,
+    stateHash: "abc",
+    keys: 2,
+    diskBytes: 1024,
+    version: "1.2.3",
+    uptimeMs: 5,
+    writeRefusal: appliedIndex === 9 ? "" : "full",
+    notReady: appliedIndex === 9 ? "" : "full",
+    warning: "",
+    certificateWarning: nodeId === "node1" ? "The certificate expires" : "",
+    members,
+  });
+  assertEquals(
+    statusTable([
+      { address: "a:1", status: status("node1", 9) },
+      { address: "b:1", status: status("node2", 4) },
+      { address: "c:1", error: "waiting for another node" },
+      { address: "d:1", error: "unreachable" },
+    ]),
+    [
+      "no majority: node3 is not serving",
+      "NODE   ADDRESS  ROLE      LAG  REVISION  KEYS  SIZE   VERSION",
+      "node1  a:1      leader    1    3         2     1 kiB  1.2.3",
+      "node2  b:1      follower  6    3         2     1 kiB  1.2.3",
+      "node3  c:1      waiting for another node",
+      "?      d:1      unreachable",
+      "The certificate expires",
+    ],
+  );
+  setColorEnabled(true);
+});
+
+Deno.test("status: without a cluster, the message says how to start one", () => {
+  assertEquals(
+    noResponseText(DEFAULT_ENDPOINTS.split(",")),
+    "No node responds at 127.0.0.1:50051, 127.0.0.1:50052, 127.0.0.1:50053. Start a cluster with: deno task cluster",
+  );
+  assertEquals(
+    noResponseText(["db:1"], "Cannot reach db:1: getaddrinfo ENOTFOUND db"),
+    "No node responds at db:1 (getaddrinfo ENOTFOUND db). Check the addresses, and that the nodes are running",
+  );
+  assertEquals(
+    noResponseText(
+      ["db:1", "db:2"],
+      "Cannot reach any of db:1, db:2: Cannot reach db:2: the certificate of the node has expired, or is from an unknown authority, or a clock is wrong",
+    ),
+    "Cannot connect to db:1, db:2: the certificate of the node has expired, or is from an unknown authority, or a clock is wrong. Renew it with dkv certs renew, or pass the folder with your certificate as --certs",
+  );
+  assertEquals(
+    noResponseText(["db:1"], "Cannot reach db:1: the node doesn't use TLS"),
+    "Cannot connect to db:1: the node doesn't use TLS. Restart it with its certificate",
+  );
+});
+
+Deno.test("status: a node isn't drained while its last replica is being copied", () => {
+  const lastLine = (leaving: string[]) => {
+    const place = { nodes: ["node2"], leaving, isMoving: leaving.length > 0 };
+    const shard = { group: "g1", leader: "", loadPercent: 0, bytes: 0 };
+    const quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
+    const shards = [{
+      ...shard,
+      ...place,
+      unavailable: [],
+      lacksMajority: false,
+    }];
+    const databases = [{ name: "orders", isSharded: false, quota, shards }];
+    const list = { databases, drainingNodes: ["node1"] };
+    assertEquals(leaderlessOf(list), ["no leader known for: orders"]);
+    return overviewOf(list).at(-1);
+  };
+  assertEquals(
+    lastLine(["node1"]),
+    "node1 is draining: databases and shards left: 1",
+  );
+  assertEquals(lastLine([]), "node1 is drained");
+});
+
+clusterTest(
+  "status: shows unreachable nodes too; transfer-leader moves the leadership",
+  {},
+  async (cluster) => {
+    const dkv = new CommandLine(cluster);
+    // One address is enough: the node knows the other nodes.
+    const one = `--endpoints ${cluster.address(await cluster.leader())}`;
+    const [target = "", dead = ""] = await cluster.followers();
+    await dkv.prints(
+      `transfer-leader ${target} ${one}`,
+      `${target} is the leader\n`,
+    );
+    assertEquals(await cluster.leader(), target);
+    await dkv.exits(
+      "transfer-leader node9",
+      4,
+      /^dkv: node9 cannot lead: the cluster has no such node\. Running nodes: .*node3.*\(MEMBERSHIP_REFUSED\)\n$/,
+    );
+    const [{ leader }] = await dkv.json("transfer-leader");
+    assert(leader !== target && cluster.ids.includes(leader), leader);
+
+    const clean = { code: 0, signal: null };
+    assertEquals(await cluster.kill(dead, "SIGINT"), clean);
+    await cluster.leader(dead);
+    const running = cluster.running();
+    const refusal = `it isn't running. Running nodes: ${
+      running.join(", ")
+    } \\(`;
+    await dkv.exits(`transfer-leader ${dead}`, 4, new RegExp(refusal));
+    const table = await dkv.prints(`status ${one}`, /^(.*\n){5}$/);
+    assert(
+      table.startsWith(`cannot lose another node: ${dead} is unreachable\n`),
+    );
+    assertMatch(table, new RegExp(`${cluster.address(dead)} +unreachable\n`));
+    assertEquals(
+      table.match(/^node\d(?=.*(leader|follower))/gm)?.sort(),
+      running,
+    );
+    assertEquals(table.match(/\bleader\b/g)?.length, 1);
+
+    const watching = dkv.start("status --watch --interval 100ms --json");
+    await watching.out.until(/(.*\n){6}/);
+    const { code, out } = await watching.end("SIGINT");
+    assertEquals(code, 0);
+    const rows = jsonLines(out).slice(0, 3);
+    const near = rows.filter(({ lag }) => lag >= 0 && lag < 10);
+    assertEquals(near.map(({ nodeId }) => nodeId).sort(), running);
+    assertEquals(rows.filter(({ error }) => error).length, 1);
+
+    await cluster.kill(await cluster.leader());
+    const explained =
+      /^(dkv: )?Only 1 of 3 nodes is running, and 2 are needed/m;
+    await dkv.exits("get key --timeout 3s", 4, explained);
+    assertMatch((await dkv.run("status")).out, explained);
+    assertEquals(await cluster.stop(cluster.running()[0]!), clean);
+  },
+);

@@ -1,0 +1,165 @@
+/** `deno task cluster`. `cli/launch_test.ts` tests the launcher. */
+
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { readConfig } from "../../../base/config.ts";
+import { eventually } from "../../harness/cluster.ts";
+import { clusterTask, freeNodes } from "../../harness/cluster_task.ts";
+import {
+  CLUSTER_NEEDS,
+  needs,
+  type TempDir,
+  tempDir,
+} from "../../harness/needs.ts";
+import { outcomeOf } from "../../harness/outcome.ts";
+
+function writeConfig(dir: TempDir, nodes: readonly object[]): string {
+  const path = `${dir.path}/nodes.json`;
+  Deno.writeTextFileSync(path, JSON.stringify({ cluster: "task", nodes }));
+  return path;
+}
+
+needs(
+  CLUSTER_NEEDS,
+  "cluster task: prints what to try, locks its data, stops on SIGTERM",
+  async () => {
+    await using dir = await tempDir();
+    const data = `${dir.path}/data`;
+    const nodes = freeNodes();
+    const path = writeConfig(dir, nodes);
+    await using task = clusterTask(path, data);
+    await task.printed(" is the leader");
+    const endpoints = nodes.map(({ address }) => address).join(",");
+    await task.printed(
+      `deno task dkv -- put greeting hello --endpoints ${endpoints}\n`,
+    );
+    await using second = clusterTask(path, data);
+    assertEquals(await second.code(), 1);
+    assertEquals(
+      second.output,
+      `dkv: ${data}/ is in use by another cluster. Stop that one with Ctrl-C, or use another --config and --data for this one (CONFIG_INVALID)\n`,
+    );
+    task.terminate();
+    assertEquals(await task.code(), 0, task.output);
+    assertMatch(task.output, /cluster │ stopped\n$/);
+    assert(!/no connection|ECONN|\bE /.test(task.output), task.output);
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "cluster task: with --nodes, a new cluster has more nodes than the file, and gets more later",
+  async () => {
+    await using dir = await tempDir();
+    const data = `${dir.path}/data`;
+    const path = writeConfig(dir, freeNodes().slice(0, 1));
+    const addresses = () =>
+      readConfig(`${data}/nodes.json`).nodes.map(({ address }) => address);
+    const dkv = async (endpoint: string, ...args: string[]) => {
+      const all = ["dkv", "--", ...args, "--endpoints", endpoint];
+      return await outcomeOf(["task", "-q", ...all]);
+    };
+    {
+      await using task = clusterTask(path, data, "--nodes", "2");
+      await task.printed(" is the leader");
+      const { code, stderr } = await dkv(addresses()[1]!, "put", "a", "1");
+      assertEquals(code, 0, stderr);
+      const created = await dkv(addresses()[1]!, "database", "create", "shop");
+      assertEquals(created.code, 0, created.stderr);
+      task.terminate();
+      assertEquals(await task.code(), 0, task.output);
+      assertMatch(task.output, /became leader database=\S+ group=/);
+      const count = (regexp: RegExp) => task.output.match(regexp)?.length;
+      assertEquals(
+        count(/ is the leader \(/g),
+        count(/became leader term=\d+$/gm),
+        `the leader of "shop" isn't the leader of the cluster:\n${task.output}`,
+      );
+    }
+    await using task = clusterTask(path, data, "--nodes", "3");
+    await task.printed("all nodes are listening");
+    await eventually("the new node votes", async () => {
+      const { stdout } = await dkv(addresses().join(), "status");
+      return stdout.includes("survives the loss of 1 node");
+    });
+    const { stdout } = await dkv(addresses()[2]!, "get", "a");
+    assertEquals(stdout, "1", task.output);
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "cluster task: a node that was restarted by hand counts as running",
+  async () => {
+    await using dir = await tempDir();
+    const nodes = freeNodes();
+    await using task = clusterTask(writeConfig(dir, nodes), `${dir.path}/data`);
+    const killed: string[] = [];
+    const killLeader = async () => {
+      const leader = () =>
+        [...task.output.matchAll(/(\w+) is the leader \(process (\d+)\)/g)]
+          .find(([, id]) => !killed.includes(id!));
+      await eventually("a leader", () => leader() !== undefined);
+      const [, id = "", pid] = leader()!;
+      killed.push(id);
+      await outcomeOf(["eval", `Deno.kill(${pid}, "SIGKILL")`]);
+      await task.printed(`--id ${id} `);
+      return nodes.find((node) => node.id === id)!.address;
+    };
+    const port = Number((await killLeader()).split(":")[1]);
+    using _restarted = Deno.listen({ hostname: "127.0.0.1", port });
+    await killLeader();
+    assertEquals(task.output.match(/\d(?= of 3 nodes)/g), ["2", "2"]);
+    task.terminate();
+    await task.code();
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "cluster task: a node whose port is in use reports it in one line",
+  async () => {
+    await using dir = await tempDir();
+    const nodes = freeNodes();
+    const path = writeConfig(dir, nodes);
+    const port = Number(nodes[0]?.address.split(":")[1]);
+    using _taken = Deno.listen({ hostname: "127.0.0.1", port });
+    await using task = clusterTask(path, `${dir.path}/data`);
+    await task.printed("Cannot listen");
+    const lines = task.output.split("\n").filter((line) =>
+      line.startsWith("node1 │")
+    );
+    assertEquals(lines, [
+      `node1 │ dkv: Cannot listen on 127.0.0.1:${port}: another process uses this address. Stop it, or change the address in the configuration (CONFIG_INVALID)`,
+    ]);
+    task.terminate();
+    assertEquals(await task.code(), 0, task.output);
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "cluster task: a failed download and a mistyped option are reported, and no node starts",
+  async () => {
+    await using dir = await tempDir();
+    const task = (env: Record<string, string>, ...args: string[]) =>
+      outcomeOf(["task", "-q", "cluster", "--", ...args], { env });
+    const proxy = "http://127.0.0.1:1";
+    const offline = await task(
+      {
+        ...{ DENO_DIR: `${dir.path}/cache`, NO_PROXY: "", no_proxy: "" },
+        ...{ HTTPS_PROXY: proxy, https_proxy: proxy },
+        ...{ HTTP_PROXY: proxy, http_proxy: proxy },
+      },
+      "--data",
+      `${dir.path}/data`,
+    );
+    assertEquals([offline.code, offline.stdout], [1, ""]);
+    assertMatch(
+      offline.stderr,
+      /^dkv: Cannot fetch packages: .*error sending request.*\. Behind a company proxy, set DENO_TLS_CA_STORE=system \(UNREACHABLE\)\n$/,
+    );
+    const typo = await task({}, "--dta", `${dir.path}/data`);
+    assertEquals([typo.code, typo.stdout], [2, ""]);
+    assertMatch(typo.stderr, /no option --dta; did you mean --data/);
+  },
+);

@@ -1,0 +1,12 @@
+import { assertThrows } from "@std/assert";
+import { RateLimiterDkv } from "../../../client/adapters/rate_limiter_flexible.ts";
+import { dkvDriver } from "../../../client/adapters/unstorage.ts";
+
+Deno.test("adapters: an option that would have no effect is refused", () => {
+  const client = new Promise<never>(() => {});
+  const limits = { storeClient: client, points: 1, duration: 1 };
+  new RateLimiterDkv(limits);
+  const forRedis = { ...limits, rejectIfRedisNotReady: true };
+  assertThrows(() => new RateLimiterDkv(forRedis), TypeError, "rejectIfRedis");
+  assertThrows(() => dkvDriver({ client, ttl: NaN }), TypeError, "ttl");
+});

@@ -1,0 +1,252 @@
+/** Caches and mirrors, on one real node. */
+
+import {
+  assert,
+  assertEquals,
+  assertLessOrEqual,
+  assertRejects,
+  assertThrows,
+} from "@std/assert";
+import { type Cache, connect, type Mirror } from "../../../client/client.ts";
+import { toRange } from "../../../client/keys.ts";
+import { Users } from "../../../client/users.ts";
+import { HISTORY_METHODS } from "../../../proto/generated/kvstore_client.ts";
+import { eventually } from "../../harness/cluster.ts";
+import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
+
+/** Too long for a regular confirmation to hide a missing one. */
+const PATIENT = { staleMsMax: 600_000 };
+
+function cached(cache: Cache, key: string) {
+  return eventually(`${key} is cached`, async () => {
+    const { hits } = cache;
+    await cache.get(key);
+    return cache.hits > hits;
+  });
+}
+
+function refusalOf(mirror: Mirror): unknown {
+  try {
+    mirror.get("a");
+  } catch (error) {
+    return Object(error).code;
+  }
+}
+
+clientSteps("local reads", {
+  "they see each kind of own write": inEachKind(async (kv) => {
+    const own = kv.prefix("ann/");
+    using cache = kv.cache("an", PATIENT);
+    using mirror = await kv.mirror("an", PATIENT);
+    const { lease } = await own.grant({ ttlMs: 60_000 });
+    const writes: [() => Promise<unknown>, string?][] = [
+      [() => own.put("k", "1"), "1"],
+      [() => own.increment("k"), "2"],
+      [() => own.rename("k", "other")],
+      [() => own.rename("other", "k"), "2"],
+      [() => kv.delete({ prefix: "a" })],
+      [() => own.atomic().put("k", "3", { lease }).commit(), "3"],
+      [() => own.revoke(lease)],
+      [() => own.update("k", () => "4"), "4"],
+    ];
+    for (const [write, expected] of writes) {
+      await cached(cache, "n/k");
+      await write();
+      assertEquals(mirror.get("n/k")?.text(), expected, `${write}`);
+      assertEquals((await cache.get("n/k"))?.text(), expected, `${write}`);
+    }
+    const [, entry] = await Promise.all([own.put("k", "5"), cache.get("n/k")]);
+    assertEquals([entry?.text(), mirror.isStale], ["5", false]);
+  }),
+
+  async "they see a revert, also after a compaction"(kv) {
+    using cache = kv.cache("f/", PATIENT);
+    using mirror = await kv.mirror("f/", PATIENT);
+    const { revision: fromRevision } = await kv.put("f/a", "old");
+    await kv.compact(fromRevision);
+    const { revision: toRevision } = await kv.put("f/a", "new");
+    await cached(cache, "a");
+    const range = toRange({ prefix: "f/" });
+    const revert = { range, fromRevision, toRevision };
+    await kv.request(HISTORY_METHODS.Revert, revert, { write: true });
+    assertEquals(mirror.get("a")?.text(), "old");
+    assertEquals((await cache.get("a"))?.text(), "old");
+  },
+
+  async "a mirror reads a TTL while a write has the turn of its key"(kv) {
+    const users = kv.json<{ name: string }, { name: string }, "name">(
+      "u/",
+      undefined,
+      { indexes: { name: {} } },
+    );
+    using mirror = await users.mirror(PATIENT);
+    await users.put("1", { name: "Ann" }, { ttlMs: 600_000 });
+    assertEquals([mirror.get("1"), mirror.isStale], [{ name: "Ann" }, false]);
+  },
+
+  async "a mirror refuses while its keys exceed its size"(kv) {
+    const options = { ...PATIENT, bytesMax: 10_000 };
+    using mirror = await kv.mirror("f/", options);
+    for (let at = 0; at < 5; at++) await kv.put("f/a", new Uint8Array(6000));
+    assertEquals(refusalOf(mirror), undefined);
+    await kv.put("f/b", new Uint8Array(6000));
+    assertEquals(refusalOf(mirror), "QUOTA_EXCEEDED");
+    await rejectsWith("QUOTA_EXCEEDED", kv.mirror("f/", options));
+    await kv.delete("f/a");
+    await eventually("the mirror is fresh", () => !mirror.isStale);
+    assertEquals(mirror.list().map(({ key }) => key), ["b"]);
+  },
+
+  "a closed client opens none": inEachKind(async (kv) => {
+    await kv.close();
+    assertThrows(() => kv.cache("f/"), Error, "closed");
+    await rejectsWith("CANCELLED", kv.mirror("f/"));
+  }),
+
+  async "they follow other clients, renewed TTLs and expiry"(kv, cluster) {
+    await using other = await connect(cluster.addresses);
+    await other.put("f/renewed", "", { ttlMs: 3000 });
+    using cache = kv.cache("f/");
+    using mirror = await kv.mirror("f/");
+    await cached(cache, "renewed");
+    await cached(cache, "short");
+    await other.expire("f/renewed", 600_000);
+    await other.put("f/short", "", { ttlMs: 3000 });
+    for (const isThere of [true, false]) {
+      await eventually(
+        "the change",
+        async () =>
+          !!mirror.get("short") === isThere &&
+          !!await cache.get("short") === isThere,
+      );
+    }
+    assertEquals(mirror.list().map(({ key }) => key), ["renewed"]);
+    assert(await cache.get("renewed"));
+  },
+
+  async "a cache keeps within its size, and keeps the keys in use"(kv) {
+    using cache = kv.cache("c/", { ...PATIENT, bytesMax: 10_000 });
+    await kv.put("c/large", new Uint8Array(20_000));
+    await cached(cache, "hot");
+    const { hits } = cache;
+    for (let at = 0; at < 50; at++) {
+      await cache.get(at % 10 ? `${at}` : "large");
+      await cache.get("hot");
+      assertLessOrEqual(cache.bytes, 10_000);
+    }
+    assertEquals(cache.hits - hits, 50);
+  },
+
+  async "a cache starts over instead of collecting a revision that is larger"(
+    kv,
+    cluster,
+  ) {
+    await using other = await connect(cluster.addresses, { timeoutMs: 60_000 });
+    const long = "k".repeat(1000);
+    await Promise.all(
+      Array.from({ length: 5000 }, (_, at) => other.put(`c/${long}${at}`, "")),
+    );
+    using cache = kv.cache("c/", { ...PATIENT, bytesMax: 10_000 });
+    await cached(cache, "hot");
+    await other.delete({ prefix: "c/k" });
+    await eventually("the cache is empty", () => cache.bytes === 0);
+    await cached(cache, "hot");
+  },
+
+  async "while the node is frozen, they are stale"(kv, cluster) {
+    await kv.put("f/a", "1");
+    using cache = kv.cache("f/");
+    using mirror = await kv.mirror("f/", { staleMsMax: 2100 });
+    using _patient = await kv.mirror("f/", PATIENT);
+    await cached(cache, "a");
+    cluster.freeze("node1");
+    try {
+      // No mirror holds a write beyond its timeout.
+      await assertRejects(() => kv.put("f/b", "", { timeoutMs: 50 }));
+      await eventually("the mirror is stale", () => mirror.isStale);
+      assertEquals(mirror.get("a")?.text(), "1");
+      await eventually(
+        "the cache asks the cluster",
+        () => cache.get("a", { timeoutMs: 50 }).then(() => false, () => true),
+      );
+    } finally {
+      cluster.thaw("node1");
+    }
+    await eventually("the mirror is fresh", () => !mirror.isStale);
+  },
+
+  async "a mirror waits for its first copy as long as its timeout"(_, cluster) {
+    await using kv = await connect(cluster.addresses, {
+      lazy: true,
+      timeoutMs: 1000,
+    });
+    await kv.put("f/a", "1", { timeoutMs: 60_000 });
+    cluster.freeze("node1");
+    const opening = kv.mirror("f/", { timeoutMs: 60_000 });
+    await rejectsWith("DEADLINE_EXCEEDED", kv.mirror("f/"))
+      .finally(() => cluster.thaw("node1"));
+    using mirror = await opening;
+    assertEquals(mirror.get("a")?.text(), "1");
+  },
+
+  async "a mirror is stale while it can't find out which TTLs were renewed"(
+    _,
+    cluster,
+  ) {
+    await using kv = await create(cluster, "limited");
+    await using other = await connect(cluster.addresses, {
+      database: "limited",
+    });
+    const keys = Array.from({ length: 100 }, (_, at) => `${at}`);
+    await Promise.all(keys.map((key) => other.put(key, "", { ttlMs: 3000 })));
+    using mirror = await kv.mirror("", PATIENT);
+    await Promise.all(keys.map((key) => other.expire(key, 600_000)));
+    await kv.databases.setQuota("limited", { requestsPerSecond: 5 });
+    await eventually("the mirror is stale", () => mirror.isStale);
+    await kv.databases.setQuota("limited", { requestsPerSecond: 0 });
+    await eventually("the mirror is fresh", () => !mirror.isStale);
+    assertEquals(mirror.list().length, keys.length);
+  },
+
+  async "they end with their database"(kv, cluster) {
+    await kv.databases.create("flags");
+    await using flags = await connect(cluster.addresses, { database: "flags" });
+    await flags.put("a", "1");
+    using mirror = await flags.mirror("");
+    await kv.databases.delete("flags");
+    await eventually(
+      "reads throw",
+      () => refusalOf(mirror) === "DATABASE_NOT_FOUND",
+    );
+    await kv.databases.create("flags");
+    await eventually("the mirror is fresh", () => !mirror.isStale);
+    assertEquals(mirror.list(), []);
+  },
+
+  async "they lose their keys with the permission"(kv, cluster) {
+    const users = new Users(kv);
+    await users.addRole("reader");
+    await users.grantPermission("reader", "read", { prefix: "f/" });
+    for (const [user, role] of [["ann", "reader"], ["root", "root"]] as const) {
+      await users.add(user, "secret");
+      await users.grantRole(user, role);
+    }
+    await kv.put("f/a", "1");
+    await users.enableAuth();
+    const logIn = (user: string) =>
+      connect(cluster.addresses, { user, password: "secret" });
+    await using ann = await logIn("ann");
+    await using root = await logIn("root");
+    await rejectsWith("PERMISSION_DENIED", ann.mirror("f"));
+    using cache = ann.cache("f/", PATIENT);
+    using mirror = await ann.mirror("f/", PATIENT);
+    await cached(cache, "a");
+    await new Users(root).revokeRole("ann", "reader");
+    await eventually(
+      "both refuse",
+      async () =>
+        refusalOf(mirror) === "PERMISSION_DENIED" &&
+        await cache.get("a").then(() => false, () => true),
+    );
+  },
+}, { nodes: 1 });

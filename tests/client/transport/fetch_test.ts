@@ -1,0 +1,105 @@
+/** What differs when the client uses `fetch`, on one real node. */
+
+import { assertEquals } from "@std/assert";
+import { prefixOf } from "../../../base/http2/message_reader.ts";
+import { encode } from "../../../base/protobuf.ts";
+import { connect } from "../../../client/client.ts";
+import { FetchChannel } from "../../../client/transport/fetch_channel.ts";
+import { KEY_VALUE_GRANT } from "../../../proto/generated/kvstore_client.ts";
+import { eventually } from "../../harness/cluster.ts";
+import { clientSteps, rejectsWith } from "../helpers.ts";
+
+/** A proxy that lets `respond` decide about each POST of the pipeline. `forward` passes the POST to the node. */
+function proxyOf(
+  address: string,
+  respond: (bytes: number, forward: () => Promise<Response>) => unknown,
+) {
+  const options = { hostname: "127.0.0.1", port: 0, onListen() {} };
+  return Deno.serve(options, async (request) => {
+    const { pathname } = new URL(request.url);
+    const { method, headers } = request;
+    const body = await request.bytes();
+    const forward = () =>
+      fetch(`http://${address}${pathname}`, { method, headers, body });
+    const own = pathname.endsWith("/Pipeline") &&
+      await respond(body.length, forward);
+    return own instanceof Response ? own : await forward();
+  });
+}
+
+clientSteps("fetch", {
+  async "a proxy's 413 fails only the operation that is too large"(_, cluster) {
+    await using proxy = proxyOf(
+      cluster.addresses[0]!,
+      (bytes) => bytes > 300_000 && new Response("", { status: 413 }),
+    );
+    await using web = await connect(`http://127.0.0.1:${proxy.addr.port}`);
+    const put = (bytes: number, at: number) =>
+      web.put(`${at}`, new Uint8Array(bytes), { timeoutMs: 60_000 })
+        .then(() => "", (one) => one.code);
+    const alone = await Promise.all([1_100_000, 1].map(put));
+    assertEquals(alone, ["REQUEST_TOO_LARGE", ""]);
+    // These share a POST, whose beginning a proxy may have passed on.
+    const shared = await Promise.all([200_000, 400_000, 200_000].map(put));
+    assertEquals(shared, ["", "OUTCOME_UNKNOWN", ""]);
+  },
+
+  async "the refusal of a repeated POST leaves the outcome unknown"(
+    kv,
+    cluster,
+  ) {
+    // A `PipelineResponse` in which operation 1 has the error NO_LEADER.
+    const response = encode((writer) => {
+      const result = writer.open(2, 0);
+      writer.int64(1, 1);
+      const error = writer.open(2, 0);
+      writer.textOrBytes(1, "NO_LEADER");
+      writer.close(error);
+      writer.close(result);
+    }, null);
+    const trailers = new TextEncoder().encode("grpc-status: 0");
+    const body = new Blob([
+      Uint8Array.of(...prefixOf(response.length), ...response),
+      Uint8Array.of(0x80, 0, 0, 0, trailers.length, ...trailers),
+    ], { type: "application/grpc-web+proto" });
+    await using proxy = proxyOf(cluster.addresses[0]!, async (_, forward) => {
+      await (await forward()).bytes();
+      return new Response(body);
+    });
+    await using web = await connect(`http://127.0.0.1:${proxy.addr.port}`);
+    const put = web.put("a", "", { timeoutMs: 300 });
+    await rejectsWith("OUTCOME_UNKNOWN", put);
+    await eventually("the write", async () => await kv.get("a") !== null);
+  },
+
+  async "a mirror is confirmed, also after writes of other keys"(kv, cluster) {
+    await using web = await connect(`http://${cluster.addresses[0]}`);
+    using mirror = await web.mirror("f/", { staleMsMax: 600_000 });
+    for (const value of ["1", "2", "3"]) {
+      if (value !== "1") await kv.put("other", value);
+      await Promise.all([web.put("f/a", value), web.put("other", value)]);
+      assertEquals([mirror.get("a")?.text(), mirror.isStale], [value, false]);
+    }
+  },
+
+  async "a node of another cluster says so"(_, cluster) {
+    const connecting = { tls: null, token: "", cluster: { id: "another" } };
+    const channel = new FetchChannel(cluster.addresses[0]!, { connecting });
+    const refused = new Promise((onMessage, onEnd) =>
+      channel.call(KEY_VALUE_GRANT, { onMessage, onEnd }, { database: "" })
+        .send(new Uint8Array(0))
+    );
+    await rejectsWith("WRONG_CLUSTER", refused);
+  },
+
+  async "no option for TLS is ignored"(_, { addresses: [address] }) {
+    for (
+      const [scheme, tls] of [["http", true], ["https", {
+        servername: "a",
+      }]] as const
+    ) {
+      const connecting = connect(`${scheme}://${address}`, { tls, lazy: true });
+      await rejectsWith("CONFIG_INVALID", connecting);
+    }
+  },
+});

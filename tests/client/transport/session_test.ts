@@ -1,0 +1,131 @@
+/** Writes whose first response is lost, and copies of writes that arrive late, on a real node. */
+
+import { assertEquals } from "@std/assert";
+import { type Client, connect } from "../../../client/client.ts";
+import { Connections } from "../../../client/transport/connections.ts";
+import { callOf, Endpoint } from "../../../client/transport/endpoints.ts";
+import { Users } from "../../../client/users.ts";
+import { NO_BYTES } from "../../../base/protobuf.ts";
+import {
+  CLUSTER_METHODS,
+  DATABASES_METHODS,
+  HISTORY_METHODS,
+} from "../../../proto/generated/kvstore_client.ts";
+import { clusterTest, ONE_NODE, PATIENT } from "../../harness/cluster.ts";
+import { Proxy } from "../../harness/proxy.ts";
+import { rejectsWith } from "../helpers.ts";
+
+/** Runs a write, and breaks its connection instead of passing on the first response. */
+type Lose = <Result>(write: (kv: Client) => Promise<Result>) => Promise<Result>;
+
+const LARGE = "x".repeat(5000);
+
+clusterTest(
+  "session: a retry gets the first result, and a late copy has no effect",
+  { ...ONE_NODE, settings: PATIENT, kvConnect: {} },
+  async (cluster) => {
+    const [address = ""] = cluster.addresses;
+    await using direct = await connect(address, { timeoutMs: 30_000 });
+    await using proxy = new Proxy(address);
+    await using kv = await connect(proxy.address, { timeoutMs: 30_000 });
+    const lose: Lose = async (write) => {
+      await kv.put("warm", "up");
+      const { appliedIndex } = await direct.status();
+      let isLost = false;
+      proxy.before("back", async () => {
+        if (isLost) return;
+        isLost = (await direct.status()).appliedIndex > appliedIndex;
+        if (isLost) throw new Error("The response is lost");
+      });
+      const result = await write(kv);
+      assertEquals(isLost, true);
+      return result;
+    };
+    await retriedWritesOfKeys(direct, lose);
+    await retriedAdministration(direct, lose);
+    await lateCopies(direct, address);
+    const token = await lose((kv) =>
+      new Users(kv).addTokenUser("web", { database: "default" })
+    );
+    await new Users(direct).add("root", "secret");
+    await new Users(direct).enableAuth();
+    const response = await fetch(cluster.httpUrl("node1"), {
+      method: "POST",
+      headers: { authorization: `Bearer ${token}` },
+      body: JSON.stringify({ supportedVersions: [2] }),
+    });
+    assertEquals(response.status, 200, await response.text());
+  },
+);
+
+async function retriedWritesOfKeys(direct: Client, lose: Lose): Promise<void> {
+  const options = { returnPrevious: true };
+  await direct.put("job/1", LARGE, { ttlMs: 600_000 });
+  await direct.expire("job/1", 900_000);
+  const before = await direct.get("job/1");
+  const put = await lose((kv) => kv.put("job/1", LARGE, options));
+  assertEquals(put.previous, before);
+  const appended = await lose((kv) => kv.append("job/1", "y"));
+  assertEquals(appended.value.length, LARGE.length + 1);
+  await rejectsWith("KEY_NOT_FOUND", lose((kv) => kv.rename("none", "job/2")));
+
+  const { revision: fromRevision } = await direct.put("job/2", LARGE);
+  const entries = await Array.fromAsync(direct.list({ prefix: "job/" }));
+  const deleted = await lose((kv) => kv.delete({ prefix: "job/" }, options));
+  assertEquals(deleted.previous, entries);
+  const range = { start: encode("job/"), end: encode("job0") };
+  const revert = { range, fromRevision, toRevision: deleted.revision };
+  const { reverted, next } = await lose((kv) =>
+    kv.request(HISTORY_METHODS.Revert, revert, { write: true })
+  );
+  assertEquals([reverted, next], [2, NO_BYTES]);
+}
+
+async function retriedAdministration(
+  direct: Client,
+  lose: Lose,
+): Promise<void> {
+  const grant = (kv: Client) => kv.grant({ lease: 7n, ttlMs: 600_000 });
+  const { revision } = await direct.put("a", "1");
+  const twice = [
+    ["LEASE_EXISTS", grant],
+    ["LEASE_NOT_FOUND", (kv) => kv.revoke(7n)],
+    ["REVISION_COMPACTED", (kv) => kv.compact(revision)],
+    ["ROLE_EXISTS", (kv) => new Users(kv).addRole("staff")],
+    ["DATABASE_EXISTS", (kv) => kv.databases.create("shop")],
+    ["DATABASE_NOT_FOUND", (kv) => kv.databases.delete("shop")],
+  ] as const satisfies [string, (kv: Client) => Promise<unknown>][];
+  for (const [code, write] of twice) {
+    await lose<unknown>(write);
+    await rejectsWith(code, lose<unknown>(write));
+  }
+}
+
+async function lateCopies(kv: Client, address: string): Promise<void> {
+  const connections = new Connections([address]);
+  using _close = { [Symbol.dispose]: () => connections.close() };
+  const node = new Endpoint(connections.all[0]!);
+  await kv.databases.create("reports");
+  const deletion = callOf(DATABASES_METHODS.ChangeDatabases, {
+    type: "delete",
+    value: "reports",
+  });
+  await node.call(deletion, { writeId: "ab/1/1" });
+  await kv.databases.create("reports");
+  await node.call(deletion, { writeId: "ab/1/1" });
+  const { databases } = await kv.databases.list();
+  assertEquals(databases.map(({ name }) => name), ["default", "reports"]);
+
+  const { ChangeMembers } = CLUSTER_METHODS;
+  const add = callOf(ChangeMembers, { nodeId: "n2", add: "127.0.0.1:1" });
+  await node.call(add, { writeId: "ab/2/1" });
+  const removal = { nodeId: "n2", remove: true };
+  await kv.request(ChangeMembers, removal, { write: true });
+  await node.call(add, { writeId: "ab/2/1" });
+  assertEquals((await kv.status()).members.length, 1);
+  await rejectsWith("MALFORMED", node.call(add, { writeId: "2" }));
+}
+
+function encode(text: string): Uint8Array {
+  return new TextEncoder().encode(text);
+}

@@ -1,0 +1,526 @@
+/** Backups of one real store, without a cluster: every point of its history, and every kind of damage. */
+
+import {
+  assertEquals,
+  assertNotEquals,
+  assertRejects,
+  assertThrows,
+} from "@std/assert";
+import fc from "fast-check";
+import "../../harness/seed.ts";
+import {
+  Archive,
+  archiveFiles,
+  archivePath,
+} from "../../../cluster/backup/archive.ts";
+import {
+  encodeBackup,
+  FORMAT,
+  type Frame,
+  FrameReader,
+  type Header,
+} from "../../../cluster/backup/frame.ts";
+import { follow } from "../../../cluster/backup/follower.ts";
+import { openBackup } from "../../../cluster/backup/open.ts";
+import { scan } from "../../../cluster/backup/scan.ts";
+import {
+  fullSection,
+  incrementalSection,
+} from "../../../cluster/backup/section.ts";
+import { joinBytes, toBuffer } from "../../../base/bytes.ts";
+import { DkvError } from "../../../base/errors.ts";
+import { LIMITS } from "../../../base/limits.ts";
+import { ALL_ROWS, RowRemoval } from "../../../cluster/group/compaction.ts";
+import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
+import { EMPTY_STATE, Store } from "../../../store.ts";
+import { TRUSTED } from "../../../store/caller.ts";
+import type { Request } from "../../../store/command.ts";
+import type { UserChange } from "../../../proto/generated/entry.ts";
+import { directoryTest, needs, tempDir } from "../../harness/needs.ts";
+import { atomic, del, delRange, put, transact } from "../../store/requests.ts";
+import { keysIn, keysOf, savedKeys } from "./contents.ts";
+
+const ENTRY_MS = 10;
+const KEYS = [..."abcde"];
+
+class Replica implements Disposable {
+  readonly group = "default";
+  readonly name = "default";
+  readonly rows = new SqliteRows({ path: ":memory:" });
+  readonly store = Store.load(this.rows, EMPTY_STATE, LIMITS);
+
+  apply(
+    requests: readonly Request[],
+    { hasTimeline = true, skewMs = 0, clockStepMs = 0, entryMs = ENTRY_MS } =
+      {},
+  ): void {
+    const index = this.store.appliedIndex + 1;
+    const timeMs = index * entryMs;
+    const commands = requests.map((request, id) => ({
+      origin: 1,
+      id,
+      caller: TRUSTED,
+      writeId: null,
+      request,
+    }));
+    const wallTimeMs = timeMs + skewMs;
+    const batch = {
+      timeMs,
+      wallTimeMs,
+      clockStepMs,
+      clusterVersion: 2,
+      commands,
+    };
+    this.store.apply({ index, term: 1, batch });
+    if (hasTimeline) this.rows.endEntry(this.store.state);
+  }
+
+  keysAt(revision: number) {
+    return keysIn(KEYS.flatMap((key) => this.store.get(key, revision) ?? []));
+  }
+
+  [Symbol.dispose](): void {
+    this.rows.close();
+  }
+}
+
+function encoded(frames: Iterable<Frame>, header: Partial<Header> = {}) {
+  return Array.fromAsync(encodeBackup({
+    format: FORMAT,
+    release: "9.0.0",
+    clusterId: "c",
+    wallTimeMs: 0,
+    groups: 1,
+    isIncremental: false,
+    round: 0,
+    hasDigest: false,
+    ...header,
+  }, frames));
+}
+
+/** Adds a backup to the first file of this kind in an archive. */
+function append(
+  directory: string,
+  kind: "base" | "changes",
+  bytes: Uint8Array[],
+): void {
+  const path = archivePath(directory, { number: 1, kind });
+  Deno.writeFileSync(path, joinBytes(bytes), { append: true });
+}
+
+const expiring = (key: string, ttlMs: number) => ({ ...put(key), ttlMs });
+const key = fc.constantFrom(...KEYS);
+const lease = fc.constantFrom(1n, -2n);
+const ttlMs = fc.integer({ min: 1, max: 8 * ENTRY_MS });
+const request: fc.Arbitrary<Request> = fc.oneof(
+  fc.tuple(key, fc.string(), lease).map((args) => put(...args)),
+  fc.tuple(key, ttlMs).map((args) => expiring(...args)),
+  fc.tuple(key, key).map(([one, other]) => transact(put(one), del(other))),
+  fc.record({
+    type: fc.constantFrom("grant", "revoke", "keepAlive"),
+    lease,
+    ttlMs,
+  }),
+);
+/** Rounds of entries of requests. */
+const history = fc.array(fc.array(fc.array(request), { maxLength: 3 }), {
+  minLength: 4,
+  maxLength: 6,
+});
+
+needs(
+  ["read", "write"],
+  "backup/open: has the state at every time and revision, whichever replica was read",
+  () =>
+    fc.assert(
+      fc.asyncProperty(history, async (rounds) => {
+        await using dir = await tempDir();
+        // Each ends its blocks only when it is read, so their blocks overlap.
+        using one = new Replica(), other = new Replica();
+        const { store } = one;
+        const moments = [];
+        let baseRevision = 0;
+        for (const [round, entries] of rounds.entries()) {
+          const since = store.state;
+          for (const requests of entries) {
+            for (const replica of [one, other]) replica.apply(requests);
+            const leases = store.leaseIds().map((id) =>
+              `${id} ${store.leaseInfo(id)!.remainingMs}`
+            );
+            if (round > 0) moments.push({ ...store.state, leases });
+          }
+          if (round === 0) {
+            baseRevision = store.revision;
+            append(dir.path, "base", await encoded(fullSection(one)));
+          } else {
+            const frames = incrementalSection(round % 2 ? other : one, since);
+            append(
+              dir.path,
+              "changes",
+              await encoded(frames, { round, isIncremental: true }),
+            );
+          }
+        }
+        for (const { wallTimeMs: atMs, revision, leases } of moments) {
+          const group = (await openBackup(dir.path, { atMs })).databases[0]!
+            .groups[0]!;
+          assertEquals(await keysOf(group), one.keysAt(revision));
+          assertEquals(group.newestRevision, store.revision);
+          const saved = (await Array.fromAsync(group.leases())).flat().map((
+            { lease, remainingMs },
+          ) => `${lease} ${remainingMs}`);
+          assertEquals(saved.sort(), leases.sort());
+        }
+        for (let at = baseRevision; at <= store.revision; at++) {
+          assertEquals(await savedKeys(dir.path, { atRevision: at }), {
+            default: one.keysAt(at),
+          });
+        }
+      }),
+      { numRuns: 12 },
+    ),
+);
+
+directoryTest(
+  "backup/open: a leader whose clock was ahead doesn't hide the writes after it",
+  async (directory) => {
+    using replica = new Replica();
+    replica.apply([put("a")]);
+    append(directory, "base", await encoded(fullSection(replica)));
+    const since = replica.store.state;
+    replica.apply([put("b")], { skewMs: 86_400_000 });
+    replica.apply([put("c")]);
+    const expected = replica.keysAt(0);
+    replica.apply([put("d")]);
+    const header = { round: 1, isIncremental: true };
+    append(
+      directory,
+      "changes",
+      await encoded(incrementalSection(replica, since), header),
+    );
+    assertEquals(await savedKeys(directory, { atMs: 3 * ENTRY_MS }), {
+      default: expected,
+    });
+  },
+);
+
+const HOUR_MS = 3_600_000;
+const MINUTE_MS = 60_000;
+
+/**
+ * Entry N creates revision N + 1 in minute N. `hours` says how wrong the clocks are at each entry, and `found`
+ * which revision the middle of each minute leads to; 0 for a refusal. The leader misses the steps at `restarts`.
+ */
+const JUMPS = [
+  { hours: [0, 0, 5, 5, 0, 0], restarts: [], found: [2, 3, 0, 0, 6] },
+  { hours: [0, 0, -5, -5, 0, 0], restarts: [], found: [2, 3, 0, 0, 6] },
+  { hours: [0, 0, 5, 5], restarts: [], found: [0, 0, 0] },
+  { hours: [0, 0, -5, -5], restarts: [], found: [0, 0, 0] },
+  { hours: [-5, -5, 0, 0], restarts: [], found: [0, 0, 4] },
+  { hours: [0, 0, 5, 5, 0, 0], restarts: [2], found: [0, 3, 0, 0, 6] },
+  { hours: [0, 0, -5, -5, 0, 0], restarts: [2, 4], found: [0, 0, 0, 5, 6] },
+];
+
+directoryTest(
+  "backup/open: after jumps of the clocks, a time is found exactly, or refused with candidates",
+  async (parent) => {
+    for (const [number, { hours, restarts, found }] of JUMPS.entries()) {
+      const path = `${parent}/${number}`;
+      Deno.mkdirSync(path);
+      using replica = new Replica();
+      const originMs = 24 * HOUR_MS;
+      for (const [round, hour] of hours.entries()) {
+        const since = replica.store.state;
+        const isSeen = !restarts.some((one) => one === round);
+        replica.apply([put("a")], {
+          entryMs: MINUTE_MS,
+          skewMs: originMs + hour * HOUR_MS,
+          clockStepMs: isSeen
+            ? (hour - (hours[round - 1] ?? hour)) * HOUR_MS
+            : 0,
+        });
+        const isIncremental = round > 0;
+        const header = {
+          round,
+          isIncremental,
+          wallTimeMs: replica.store.wallTimeMs,
+        };
+        const frames = isIncremental
+          ? incrementalSection(replica, since)
+          : fullSection(replica);
+        append(
+          path,
+          isIncremental ? "changes" : "base",
+          await encoded(frames, header),
+        );
+      }
+      const revisionAt = async (minute: number, isAsStamped = false) => {
+        const atMs = originMs + minute * MINUTE_MS;
+        return (await openBackup(path, { atMs, isAsStamped })).databases[0]!
+          .groups[0]!.revision;
+      };
+      for (const [at, revision] of found.entries()) {
+        const find = () => revisionAt(at + 1.5);
+        if (revision > 0) {
+          assertEquals(await find(), revision, `${hours} at ${at}`);
+        } else {await assertRejects(
+            find,
+            DkvError,
+            "may be",
+            `${hours} at ${at}`,
+          );}
+      }
+      await assertRejects(() => revisionAt(hours.length + 1), DkvError);
+      assertEquals(await revisionAt(1.5 + 60 * hours[0]!, true), 2);
+    }
+  },
+);
+
+directoryTest(
+  "backup/follower: deletes nothing when its clock and the clocks of the cluster jump ahead",
+  async (directory) => {
+    using replica = new Replica();
+    for (const number of [1, 2]) {
+      const path = archivePath(directory, { number, kind: "base" });
+      Deno.writeFileSync(path, joinBytes(await encoded(fullSection(replica))));
+    }
+    const stop = new AbortController();
+    const { now } = Date;
+    try {
+      await follow(directory, {
+        retainMs: HOUR_MS,
+        signal: stop.signal,
+        isTransient: () => false,
+        log() {},
+        async *fetch({ round }) {
+          if (round === 2) Date.now = () => now() + 5 * HOUR_MS;
+          if (round === 3) stop.abort();
+          yield* await encoded([], {
+            round,
+            isIncremental: true,
+            wallTimeMs: Date.now(),
+          });
+        },
+      });
+    } finally {
+      Date.now = now;
+    }
+    const bases = archiveFiles(directory).filter(({ kind }) => kind === "base");
+    assertEquals(bases.map(({ number }) => number), [1, 2]);
+  },
+);
+
+directoryTest(
+  "backup/section: has the state of its first step, whatever follows",
+  async (directory) => {
+    using replica = new Replica();
+    const large = "x".repeat(300_000);
+    replica.apply(KEYS.map((key) => ({ ...put(key, large), ttlMs: 5 })));
+    const keys = replica.keysAt(0);
+    const frames = fullSection(replica).map((frame) => {
+      replica.apply([expiring("e", 1000)]);
+      return frame;
+    });
+    Deno.writeFileSync(`${directory}/file`, joinBytes(await encoded(frames)));
+    assertEquals(await savedKeys(`${directory}/file`), { default: keys });
+  },
+);
+
+directoryTest(
+  "backup/open: a key has its renewed deadline, and the rest of its block stays as it was",
+  async (directory) => {
+    using replica = new Replica();
+    replica.apply(KEYS.map((key) => expiring(key, 1000)));
+    const before = replica.keysAt(0);
+    const touch = { function: "touch", lease: 0n, ttlMs: 5000 } as const;
+    replica.apply([transact(atomic("c", "", touch))]);
+    assertNotEquals(replica.keysAt(0), before);
+    const bytes = joinBytes(await encoded(fullSection(replica)));
+    Deno.writeFileSync(`${directory}/file`, bytes);
+    assertEquals(await savedKeys(`${directory}/file`), {
+      default: replica.keysAt(0),
+    });
+  },
+);
+
+const scanned = (chunks: Uint8Array[]) =>
+  scan(new FrameReader(ReadableStream.from(chunks), "file"));
+
+Deno.test("backup/section: changes are void if the timeline has a gap or was pruned", async () => {
+  using replica = new Replica();
+  const cursors = [true, false, true, true].map((hasTimeline) => {
+    const { state } = replica.store;
+    replica.apply([put("a")], { hasTimeline });
+    replica.rows.commit();
+    return state;
+  });
+  const sections = () =>
+    Array.fromAsync(
+      cursors,
+      async (since) =>
+        (await scanned(await encoded(incrementalSection(replica, since))))
+          .sections.length,
+    );
+  assertEquals(await sections(), [0, 0, 1, 1]);
+  // The last block before the horizon stays.
+  replica.rows.pruneTimeline({ revision: 0, timeMs: 4 * ENTRY_MS });
+  assertEquals(await sections(), [0, 0, 1, 1]);
+  replica.rows.pruneTimeline({ revision: 0, timeMs: 5 * ENTRY_MS });
+  assertEquals(await sections(), [0, 0, 0, 1]);
+});
+
+Deno.test("backup/scan: refuses every truncation, changed byte and lost frame, and a newer format", async () => {
+  using replica = new Replica();
+  replica.apply([expiring("a", 1000)]);
+  const frames = await encoded(fullSection(replica));
+  const bytes = joinBytes(frames);
+  const singly = Array.from(bytes, (byte) => Uint8Array.of(byte));
+  assertEquals((await scanned(singly)).sections[0]?.keys, 1);
+  const refused = (chunks: Uint8Array[], text: string) =>
+    assertRejects(() => scanned(chunks), DkvError, text);
+  for (const [at, byte] of bytes.entries()) {
+    await refused([bytes.subarray(0, at)], "truncated");
+    await refused(
+      [bytes.with(at, byte ^ 1)],
+      at < frames[0]!.length ? "not a backup" : "damaged",
+    );
+  }
+  for (const at of frames.keys()) {
+    await refused(frames.toSpliced(at, 1), "file");
+  }
+  await refused([bytes, bytes], "follows its end");
+  await refused(await encoded([], { format: FORMAT + 1 }), "dkv 9.0.0");
+});
+
+Deno.test("backup/section: a pin pauses a removal in progress, except on a full disk", async () => {
+  using replica = new Replica();
+  const { store } = replica;
+  replica.apply(Array.from({ length: 2000 }, () => put("a")));
+  replica.apply([{ type: "compact", revision: store.revision, raise: false }]);
+  const removal = new RowRemoval();
+  removal.step(store);
+  removal.pin(ALL_ROWS, store.state.timeMs);
+  for (const isDiskFull of [false, true]) {
+    const frames = fullSection(replica).map((frame) => {
+      removal.step(store, { isDiskFull });
+      return frame;
+    });
+    const { sections } = await scanned(await encoded(frames));
+    assertEquals(sections.length, isDiskFull ? 0 : 1);
+  }
+});
+
+Deno.test("backup/section: damage in the replica's file doesn't reach a backup", () => {
+  using replica = new Replica();
+  replica.apply([put("some key", "some value")]);
+  replica.rows.commit();
+  for (const text of ["some key", "some value"]) {
+    const image = replica.rows.image();
+    image[toBuffer(image).indexOf(text)]! ^= 1;
+    const rows = new SqliteRows({ path: ":memory:", image });
+    assertThrows(
+      () => [...fullSection({ ...replica, rows })],
+      DkvError,
+      "checksum",
+    );
+    rows.close();
+  }
+});
+
+const changeUsers = (change: UserChange): Request => ({
+  type: "changeUsers",
+  change,
+});
+
+Deno.test("backup/section: leaves out the secret, with which a reader could forge logins", async () => {
+  using replica = new Replica();
+  const secret = "signs all tokens";
+  replica.apply([changeUsers({ type: "enableAuth", secret, addRoot: true })]);
+  assertEquals(replica.store.users.tokenSecret, secret);
+  for (
+    const frames of [
+      fullSection(replica),
+      incrementalSection(replica, EMPTY_STATE),
+    ]
+  ) {
+    assertEquals(
+      toBuffer(joinBytes(await encoded(frames))).indexOf(secret),
+      -1,
+    );
+  }
+});
+
+Deno.test("backup/section: roles of the largest size fit into frames", async () => {
+  using replica = new Replica();
+  const data = new Uint8Array(LIMITS.userBytesMax);
+  const length = LIMITS.backupFrameBytesMax / data.length + 1;
+  const roles = Array.from(
+    { length },
+    (_, at) => ({ kind: "role", name: `r${at}`, data } as const),
+  );
+  const { sections } = await scanned(
+    await encoded(fullSection(replica, roles)),
+  );
+  assertEquals(sections.length, 1);
+});
+
+Deno.test("backup/section: is void if a restore replaces the rows meanwhile", async () => {
+  using replica = new Replica();
+  replica.apply([put("a"), del("a")]);
+  const frames = fullSection(replica).map((frame) => {
+    replica.apply([
+      {
+        type: "restore",
+        step: { type: "begin", id: "a", revision: 9, databases: [] },
+      },
+      { type: "restore", step: { type: "cancel" } },
+    ]);
+    return frame;
+  });
+  assertEquals((await scanned(await encoded(frames))).sections, []);
+});
+
+directoryTest(
+  "backup/archive: keeps many rounds as one section",
+  async (directory) => {
+    using replica = new Replica();
+    append(directory, "base", await encoded(fullSection(replica)));
+    for (let round = 1; round <= 50; round++) {
+      const frames = incrementalSection(replica, replica.store.state);
+      replica.apply([put("a")]);
+      append(
+        directory,
+        "changes",
+        await encoded(frames, { round, isIncremental: true }),
+      );
+    }
+    assertEquals(
+      (await Archive.read(directory)).sections.get("default")?.length,
+      2,
+    );
+  },
+);
+
+Deno.test("backup/section: has nothing of a delete that pauses meanwhile", async () => {
+  using replica = new Replica();
+  const { store, rows } = replica;
+  replica.apply(KEYS.map((key) => put(key)));
+  const expected = await encoded(fullSection(replica));
+  const frames = fullSection(replica);
+  const first = frames.next().value as Frame;
+  const request = delRange({ start: "a", end: "z" });
+  const commands = [{
+    origin: 1,
+    id: 0,
+    caller: TRUSTED,
+    writeId: null,
+    request,
+  }];
+  store.beginStep(2);
+  store.applyInSteps({ index: 2, term: 1, batch: { timeMs: 0, commands } })
+    .next();
+  assertEquals(store.isPaused, true);
+  // A scan writes the hidden rows to the table from which the section reads.
+  assertEquals(rows.scanVersions(1, 100).length, KEYS.length + 2);
+  assertEquals(await encoded([first, ...frames]), expected);
+});

@@ -1,0 +1,208 @@
+/** Commits on a real, full file system. */
+
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { Journal } from "../../../cluster/disk/journal.ts";
+import { journalInMemory, SegmentsInMemory } from "./segments_in_memory.ts";
+import { MIB } from "../../../base/limits.ts";
+import { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
+import { fileBytes } from "../../../cluster/disk/free_space.ts";
+import { DiskReserve } from "../../../cluster/disk/reserve.ts";
+import { SnapshotWorkers } from "../../../cluster/disk/snapshots.ts";
+import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
+import { simpleConfiguration } from "../../../replicate/members.ts";
+import { needs, tempDir } from "../../harness/needs.ts";
+import { mayMount, SmallDisks } from "../../harness/small_disks.ts";
+import {
+  appendRows,
+  assertCommits,
+  commitRow,
+  countOf,
+} from "./sqlite_rows.ts";
+
+const ROW_BYTES = 60_000;
+const RESERVE_BYTES = 6 * MIB;
+const bootstrap = simpleConfiguration(["a"]);
+
+interface SmallDisk {
+  readonly path: string;
+  readonly reserve: DiskReserve;
+  readonly disks: SmallDisks;
+}
+
+function smallDiskTest(
+  name: string,
+  run: (disk: SmallDisk) => unknown,
+  bytes = 32 * MIB,
+): void {
+  needs(["read", "write", "mount"], name, async () => {
+    await using dir = await tempDir();
+    using disks = new SmallDisks(dir.path, { ids: ["a"], bytes });
+    const path = disks.dataDir("a");
+    const reserve = new DiskReserve(`${path}.reserve`, RESERVE_BYTES);
+    reserve.refill();
+    await run({ path, reserve, disks });
+  }, { ignore: !mayMount() });
+}
+
+function removeAll(rows: SqliteRows, positions: readonly number[]): void {
+  for (let at = 0; at < positions.length;) {
+    at += rows.removeVersions(positions.slice(at));
+  }
+}
+
+smallDiskTest(
+  "reserve: commits use it up, then wait for space and lose nothing",
+  ({ path, reserve, disks }) => {
+    const files = [1, 2].map((at) =>
+      new SqliteRows({ path: path + at, reserve, cacheBytes: 16_384 })
+    );
+    disks.addBallast("a", 0);
+    for (let round = 1; !files.some((one) => one.isCommitPostponed); round++) {
+      for (const rows of files) commitRow(rows, ROW_BYTES);
+      assertEquals(files.map(countOf), [round, round]);
+      assert(files.every(({ full }) => full));
+    }
+    const rows = files.find((one) => one.isCommitPostponed)!;
+    const count = countOf(rows);
+    assert(count * ROW_BYTES > RESERVE_BYTES / 8, `${count} commits`);
+    const waiting = rows.readVersion(count);
+    assert(!rows.exhausted, "deletes and elections still work");
+    for (let lease = 0n; lease < 10_000n; lease++) rows.removeLease(lease);
+    assert(rows.exhausted, "until they take too much memory");
+    disks.dropBallast("a");
+    // The first round refills the reserve.
+    for (const one of [...files, ...files]) one.checkpoint();
+    assertEquals(files.map(({ full }) => full), [false, false]);
+    rows.rollback();
+    assertEquals(rows.readVersion(count), waiting);
+    rows.verify();
+    for (const one of files) one.close();
+  },
+);
+
+smallDiskTest(
+  "reserve: a long entry waits for space without trying again and again, and loses no row",
+  ({ path, reserve, disks }) => {
+    const count = 50_000;
+    const rows = new SqliteRows({ path, reserve });
+    disks.addBallast("a", MIB);
+    appendRows(rows, count);
+    // Each attempt writes all rows, and ends with a release.
+    let attempts = 0;
+    const release = reserve.release.bind(reserve);
+    reserve.release = (bytes) => (attempts++, release(bytes));
+    rows.commit();
+    disks.dropBallast("a");
+    disks.addBallast("a", RESERVE_BYTES + MIB);
+    for (let round = 0; round < 5; round++) rows.checkpoint();
+    assertEquals(reserve.missingBytes, 0);
+    assert(rows.isCommitPostponed);
+    assertEquals(attempts, 2, "one without the reserve, and one with it");
+    disks.dropBallast("a");
+    for (let round = 0; round < 2; round++) rows.checkpoint();
+    rows.rollback();
+    for (let position = 1; position <= count; position++) {
+      assertEquals(rows.readVersion(position).value[0], position % 256);
+    }
+    rows.close();
+    assertCommits(path, count);
+  },
+  48 * MIB,
+);
+
+smallDiskTest(
+  "reserve: the journal keeps the entries of a postponed commit",
+  ({ path, reserve, disks }) => {
+    const segments = new SegmentsInMemory();
+    const open = () => {
+      const journal = new Journal({ path, segments, segmentBytes: 64 });
+      return new ReplicaStorage({
+        path,
+        bootstrap,
+        group: "g1",
+        journal,
+        reserve,
+      });
+    };
+    const disk = open();
+    disk.makeSpace();
+    // Another program takes what the reserve releases.
+    while (reserve.release());
+    disks.addBallast("a", 0);
+    for (let index = 1; index <= 10; index++) {
+      disk.appendEntries([{ index, term: 1, type: "empty" }], null);
+      disk.saveStoreState({ ...disk.storeState, appliedIndex: index });
+      disk.dropEntries(index);
+      disk.commit();
+    }
+    assert(disk.rows.isCommitPostponed);
+    disk.close();
+    disks.dropBallast("a");
+    segments.crash();
+    const restarted = open();
+    assertEquals([restarted.firstIndex, restarted.lastIndex], [1, 10]);
+    restarted.close();
+  },
+);
+
+smallDiskTest(
+  "reserve: a file returns the space of deleted rows",
+  ({ path, reserve, disks }) => {
+    const rows = new SqliteRows({ path, reserve });
+    const positions = Array.from({ length: 200 }, (_, at) => at + 1);
+    for (const _ of positions) commitRow(rows, ROW_BYTES);
+    disks.addBallast("a", 0);
+    removeAll(rows, positions.slice(0, -10));
+    for (let steps = 0; steps < 10; steps++) rows.checkpoint();
+    assert(fileBytes(path) + fileBytes(`${path}-wal`) < 20 * ROW_BYTES);
+    rows.verify();
+    rows.close();
+  },
+);
+
+smallDiskTest(
+  "full disk: waiting for space doesn't use up the reserve",
+  ({ path, reserve, disks }) => {
+    const disk = new ReplicaStorage({
+      path,
+      bootstrap,
+      reserve,
+      journal: journalInMemory(),
+    });
+    disks.addBallast("a", 0);
+    commitRow(disk.rows, ROW_BYTES);
+    for (let attempts = 0; attempts < 1000; attempts++) disk.makeSpace();
+    assertEquals([disk.full, disk.rows.isCommitPostponed], [true, false]);
+    disk.abandon();
+  },
+);
+
+smallDiskTest(
+  "reserve: deleting rows ends a full disk",
+  ({ path, reserve, disks }) => {
+    const rows = new SqliteRows({ path, reserve });
+    const positions = Array.from({ length: 100 }, (_, at) => at + 1);
+    for (const _ of positions) commitRow(rows, ROW_BYTES);
+    rows.checkpoint();
+    disks.addBallast("a", 0);
+    commitRow(rows, ROW_BYTES);
+    rows.checkpoint();
+    assert(rows.full);
+    removeAll(rows, positions);
+    for (let steps = 0; steps < 10; steps++) rows.checkpoint();
+    assertEquals(rows.full, false);
+    rows.close();
+  },
+);
+
+smallDiskTest(
+  "full disk: a snapshot that would fill the disk isn't started",
+  async ({ path }) => {
+    new ReplicaStorage({ path, bootstrap, journal: journalInMemory() }).close();
+    await assertRejects(
+      () => new SnapshotWorkers().copy(path, bootstrap),
+      Error,
+      "free bytes",
+    );
+  },
+);

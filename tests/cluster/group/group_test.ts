@@ -1,0 +1,1164 @@
+/** Three replicas of a group, with a network in which messages can be lost. */
+
+import { TestStorage } from "../disk/storage.ts";
+import { ANONYMOUS } from "../../../store/caller.ts";
+import {
+  assert,
+  assertEquals,
+  assertGreater,
+  assertLess,
+  assertRejects,
+} from "@std/assert";
+import type { Request, WriteId } from "../../../store/command.ts";
+import type { Settings } from "../../../base/config.ts";
+import { defaultSettings } from "../../harness/settings.ts";
+import { LIMITS } from "../../../base/limits.ts";
+import { KeyLoader } from "../../../store/index/key_loader.ts";
+import type { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
+import { DkvError } from "../../../base/errors.ts";
+import { Group } from "../../../cluster/group/group.ts";
+import { Membership } from "../../../service/membership.ts";
+import { smallerLimits } from "../../harness/limits.ts";
+import { put, putEntry } from "../../harness/put_entry.ts";
+import { messageBytes } from "../../../cluster/peer/frame.ts";
+import { simpleConfiguration } from "../../../replicate/members.ts";
+import type { MemberId, Message } from "../../../replicate/message.ts";
+import { memberStatus } from "../../../cluster/status.ts";
+import { del, grant, transact } from "../../store/requests.ts";
+import { runCycle } from "./cycle.ts";
+
+const MEMBERS = ["n1", "n2", "n3"] as const;
+const TICKS_MAX = 400;
+
+/** The result of a write or a read. */
+interface Call {
+  outcome: string | null;
+}
+
+interface CallOptions {
+  readonly writeId?: WriteId;
+  readonly timeoutMs?: number;
+  readonly valueBytes?: number;
+  /** See {@linkcode World.run}. */
+  readonly announce?: boolean;
+}
+
+/** The replicas and their network, which delivers every message that is not `lost`. */
+class World {
+  readonly groups: ReadonlyMap<MemberId, Group>;
+  readonly disks: ReadonlyMap<MemberId, ReplicaStorage>;
+  readonly full = new Set<MemberId>();
+  /** Members that do not run. */
+  readonly dead = new Set<MemberId>();
+  /** Every message that was sent. */
+  readonly sent: Message[] = [];
+  /** The jobs that wait for a time slice; null while there is always time. */
+  jobs: (() => boolean)[] | null = null;
+  lost: (message: Message) => boolean = () => false;
+  readonly #woken = new Set<MemberId>();
+  readonly #delayed: (() => void)[] = [];
+  #inFlight: Message[] = [];
+
+  /** The requested snapshots. */
+  readonly snapshots: { from: MemberId; to: MemberId }[] = [];
+  /** Why messages were refused. */
+  readonly refusals: string[] = [];
+
+  /** `first` are keys: each replica starts with a log that contains only the write of its key. */
+  constructor(
+    settings: Partial<Settings> = {},
+    first: readonly string[] = [],
+    {
+      mayQuiesce = false,
+      disks = MEMBERS.map((_, at) => diskWith(first[at])),
+    } = {},
+  ) {
+    this.disks = new Map(MEMBERS.map((member, at) => [member, disks[at]!]));
+    this.groups = new Map(MEMBERS.map((member, at) => [
+      member,
+      new Group({
+        id: "default",
+        member,
+        disk: disks[at]!,
+        settings: { ...defaultSettings(), ...settings },
+        seed: at + 1,
+        origin: at + 1,
+        clusterId: "c",
+        tokenSecret: "",
+        outputs: {
+          send: (message) => this.#send(message),
+          wake: () => this.#woken.add(member),
+          runJob: (step) => {
+            if (this.jobs === null) { while (step()); }
+            else this.jobs.push(step);
+            return this.jobs === null;
+          },
+          ...mayQuiesce && {
+            isReachable: (other: MemberId) => !this.dead.has(other),
+          },
+          after: (_delayMs, run) => this.#delayed.push(run),
+          sendSnapshot: (to) => this.snapshots.push({ from: member, to }),
+          installSnapshot: () => new KeyLoader(),
+          refused: (_, reason) => this.refusals.push(reason),
+          writeRefusal: () => this.full.has(member) ? "no space" : null,
+          diskExhausted: () => false,
+          log: () => {},
+        },
+      }),
+    ]));
+  }
+
+  group(member: MemberId): Group {
+    const group = this.groups.get(member);
+    assert(group !== undefined, member);
+    return group;
+  }
+
+  get leader(): Group {
+    const leader = this.#leader();
+    assert(leader !== undefined, "no leader");
+    return leader;
+  }
+
+  get followers(): Group[] {
+    return [...this.groups.values()].filter((group) =>
+      group.core.role !== "leader" && !this.dead.has(group.member)
+    );
+  }
+
+  /** Runs turns, delivers messages and, with `announce`, ends delays until nothing is left. */
+  run({ announce = true } = {}): void {
+    for (let round = 0; this.#isBusy(announce); round++) {
+      assert(round < 10_000, "the replicas never become idle");
+      const woken = [...this.#woken];
+      this.#woken.clear();
+      for (const member of woken) {
+        if (!this.dead.has(member)) runCycle(this.group(member));
+      }
+      // The delay ends when nothing else is left to do.
+      if (announce && this.#inFlight.length === 0) this.endPauses();
+      const arriving = this.#inFlight;
+      this.#inFlight = [];
+      for (const message of arriving) {
+        if (!this.dead.has(message.to)) this.group(message.to).receive(message);
+      }
+    }
+  }
+
+  endPauses(): void {
+    for (const run of this.#delayed.splice(0)) run();
+  }
+
+  tick(count = 1): void {
+    for (let i = 0; i < count; i++) {
+      for (const [member, group] of this.groups) {
+        if (!this.dead.has(member)) group.tick();
+      }
+      this.run();
+    }
+  }
+
+  /** Ticks until there is a leader that has committed in its own term. */
+  elect(): Group {
+    this.tickUntil(() => {
+      const leader = this.#leader();
+      return leader !== undefined &&
+        leader.store.state.appliedTerm === leader.core.term &&
+        this.followers.every(({ core }) => core.leader === leader.member);
+    });
+    return this.leader;
+  }
+
+  tickUntil(isDone: () => boolean): void {
+    for (let i = 0; !isDone(); i++) {
+      assert(i < TICKS_MAX, `not within ${TICKS_MAX} ticks`);
+      this.tick();
+    }
+  }
+
+  /** Proposes a put, without running the replicas. */
+  put(group: Group, key: string, options: CallOptions = {}): Call {
+    const value = new Uint8Array(options.valueBytes ?? 1);
+    return this.propose(group, { ...put(key), value }, options);
+  }
+
+  /** Proposes a put, and runs the replicas until nothing is left to do. */
+  write(group: Group, key: string, options: CallOptions = {}): Call {
+    const call = this.put(group, key, options);
+    this.run(options);
+    return call;
+  }
+
+  /** Ticks until a call has ended, and returns its outcome. */
+  finish(call: Call): string | null {
+    this.tickUntil(() => call.outcome !== null);
+    return call.outcome;
+  }
+
+  /** From now on, the appends to a replica are lost. */
+  loseAppendsTo({ member }: Group): void {
+    this.lost = ({ to, type }) => to === member && type === "append";
+  }
+
+  /** The messages that are sent during some ticks. */
+  sentIn(ticks: number): Message[] {
+    const before = this.sent.length;
+    this.tick(ticks);
+    return this.sent.slice(before);
+  }
+
+  propose(group: Group, request: Request, options: CallOptions = {}): Call {
+    const call: Call = { outcome: null };
+    group.propose(request, {
+      caller: ANONYMOUS,
+      writeId: options.writeId ?? null,
+      timeoutMs: options.timeoutMs ?? 10_000,
+      settle: (outcome) => {
+        assertEquals(call.outcome, null, "two results");
+        if (outcome instanceof DkvError) call.outcome = outcome.code;
+        else if (outcome instanceof Error) throw outcome;
+        else call.outcome = outcome.type === "error" ? outcome.code : "done";
+      },
+    });
+    return call;
+  }
+
+  read(group: Group, timeoutMs = 10_000): Call {
+    const call: Call = { outcome: null };
+    group.read((error) => {
+      assertEquals(call.outcome, null, "two results");
+      call.outcome = error?.code ?? "done";
+    }, timeoutMs);
+    return call;
+  }
+
+  version(key: string): number {
+    const versions = [...this.groups.values()]
+      .filter(({ member }) => !this.dead.has(member))
+      .map(({ store }) => store.get(key, 0)?.version ?? 0);
+    assertEquals(new Set(versions).size, 1, `replicas differ: ${versions}`);
+    return versions[0] ?? 0;
+  }
+
+  forwards(): (Message & { type: "forward" })[] {
+    return this.sent.filter((message) => message.type === "forward");
+  }
+
+  #isBusy(announce: boolean): boolean {
+    const delays = announce ? this.#delayed.length : 0;
+    return this.#woken.size + delays + this.#inFlight.length > 0;
+  }
+
+  #leader(): Group | undefined {
+    return [...this.groups.values()].find(({ member, core }) =>
+      core.role === "leader" && !this.dead.has(member)
+    );
+  }
+
+  #send(message: Message): void {
+    // A connection between nodes refuses larger ones with an assertion.
+    assert(messageBytes(message) <= LIMITS.peerFrameBytesMax, message.type);
+    this.sent.push(message);
+    if (!this.lost(message)) this.#inFlight.push(message);
+  }
+}
+
+/** An empty disk, or one with the write of a key as its only entry, which is committed. */
+function diskWith(key: string | undefined): ReplicaStorage {
+  const bootstrap = simpleConfiguration([...MEMBERS]);
+  const disk = new TestStorage({ path: ":memory:", bootstrap });
+  if (key === undefined) return disk;
+  disk.appendEntries([putEntry(key, { index: 1, term: 1 })], null);
+  disk.saveHardState({ term: 1, vote: null, commit: 1 });
+  disk.sync();
+  return disk;
+}
+
+function elected(world = new World()) {
+  const leader = world.elect();
+  // The first leader proposes the id of the cluster.
+  world.tick(2);
+  const [follower, other] = world.followers as [Group, Group];
+  return { world, leader, follower, other };
+}
+
+function mayQuiesce(settings: Partial<Settings> = {}) {
+  return elected(new World(settings, [], { mayQuiesce: true }));
+}
+
+Deno.test("group: the writes of a turn share a log entry", () => {
+  const { world, leader, follower } = elected();
+  const before = leader.core.lastIndex;
+  const calls = [leader, follower].flatMap((group) =>
+    Array.from({ length: 100 }, (_, at) => world.put(group, `k${at}`))
+  );
+  world.run();
+  assert(calls.every(({ outcome }) => outcome === "done"));
+  assert(leader.core.lastIndex - before <= 2);
+});
+
+Deno.test("group: a forwarded proposal is submitted again if the leader died with it", () => {
+  const { world, leader, follower } = elected();
+  // The leader appends the write but dies before it can send it.
+  world.lost = (message) => message.from === leader.member;
+  const call = world.write(follower, "a");
+  assertEquals(call.outcome, null);
+  assertGreater(world.forwards().length, 0);
+  world.dead.add(leader.member);
+  world.lost = () => false;
+  assertEquals(world.finish(call), "done");
+  assertEquals(world.version("a"), 1);
+  // The old leader returns with the write in its log, and truncates it.
+  world.dead.clear();
+  world.tick(40);
+  assertEquals(world.version("a"), 1);
+});
+
+Deno.test("group: a forwarded proposal is not submitted again if the dead leader had replicated it", () => {
+  const { world, leader, follower } = elected();
+  // A majority stores the write, but the followers do not receive the commit index.
+  world.lost = (message) =>
+    message.from === leader.member && message.type === "heartbeat" ||
+    message.from === leader.member && message.type === "append" &&
+      message.entries.length === 0;
+  const call = world.write(follower, "a");
+  world.dead.add(leader.member);
+  world.lost = () => false;
+  world.tickUntil(() => call.outcome !== null);
+  world.tick(20);
+  assertEquals([call.outcome, world.version("a")], ["done", 1]);
+});
+
+Deno.test("group: a forwarded proposal that was lost is resent; if only the response was lost, it is applied once", () => {
+  const { world, leader, follower } = elected();
+  let losses = 0;
+  world.lost = (message) => message.type === "forward" && losses++ === 0;
+  const lost = world.write(follower, "lost");
+  assertEquals(lost.outcome, null);
+  assertEquals([world.finish(lost), world.version("lost")], ["done", 1]);
+
+  // The proposal arrives, but the sender receives no entries for a while and forwards it again.
+  world.loseAppendsTo(follower);
+  const slow = world.put(follower, "slow");
+  const before = world.forwards().length;
+  world.tickUntil(() => world.forwards().length >= before + 3);
+  world.lost = () => false;
+  assertEquals([world.finish(slow), world.version("slow")], ["done", 1]);
+  assertEquals(world.leader.member, leader.member);
+});
+
+Deno.test("group: a late copy of a forwarded proposal is ignored", () => {
+  const { world, leader, follower } = elected();
+  const first = world.write(follower, "a");
+  const [copy] = world.forwards();
+  assert(copy !== undefined);
+  // The next message tells the leader that the first proposal has a result.
+  const second = world.write(follower, "b");
+  leader.receive(copy);
+  world.run();
+  assertEquals([first.outcome, second.outcome], ["done", "done"]);
+  assertEquals(world.version("a"), 1);
+  // The message names its term, so later leaders ignore it as well.
+  world.dead.add(leader.member);
+  const next = world.elect();
+  next.receive({ ...copy, to: next.member });
+  world.run();
+  assertEquals(world.version("a"), 1);
+});
+
+Deno.test("group: a malformed proposal of another node is refused", () => {
+  const { world, leader, follower } = elected();
+  world.write(follower, "a");
+  const copy = world.forwards()[0]!;
+  const { data } = copy.commands[0]!;
+  const tooLarge = new Uint8Array(LIMITS.commandBytesMax + 1);
+  const commands = [
+    { id: 7, data: Uint8Array.of(0xff, 0xff) },
+    { id: 8, data: new Uint8Array() },
+    // The results of this command would go to another write.
+    { id: 9, data },
+    { id: 10, data: tooLarge },
+  ];
+  const { lastIndex } = leader.core;
+  leader.receive({ ...copy, commands });
+  world.run();
+  const refusals = world.sent.filter(({ type }) => type === "forwardRefused");
+  assertEquals(refusals, [{
+    type: "forwardRefused",
+    from: leader.member,
+    to: follower.member,
+    term: leader.core.term,
+    origin: copy.origin,
+    code: "malformed",
+    ids: [7, 8, 9, 10],
+  }]);
+  assertEquals(leader.core.lastIndex, lastIndex);
+  world.write(follower, "b");
+  assertEquals(world.version("b"), 1);
+});
+
+Deno.test("group: the largest writes of two nodes fit into messages", () => {
+  const requestBytesMax = LIMITS.commandBytesMax;
+  const { world, leader, follower } = elected(new World({ requestBytesMax }));
+  const value = new Uint8Array(LIMITS.valueBytesMax);
+  const then = ["a", "b", "c", "d", "e"].map((key) => ({ ...put(key), value }));
+  const request = transact(...then);
+  // The writes of the follower arrive in the same turn as the writes of the leader.
+  world.lost = ({ type }) => type === "forward";
+  const forwarded = [1, 2].map(() => world.propose(follower, request));
+  world.run();
+  world.lost = () => false;
+  for (const message of world.forwards()) leader.receive(message);
+  const own = [1, 2, 3].map(() => world.propose(leader, request));
+  world.run();
+  const outcomes = [...own, ...forwarded].map(({ outcome }) => outcome);
+  assertEquals(outcomes, Array(5).fill("done"));
+  assertEquals(world.version("a"), 5);
+});
+
+Deno.test("group: sessions of closed clients end with other writes, or soon", () => {
+  const { world, leader, follower } = elected();
+  const sessions = () =>
+    [...world.groups.values()].map(({ store }) => store.metrics.sessions);
+  const write = (client: string) => {
+    const writeId = { client, sequence: 1, doneBelow: 1 };
+    world.write(follower, "a", { writeId });
+  };
+  write("c1");
+  assertEquals(sessions(), [1, 1, 1]);
+  const { lastIndex } = leader.core;
+  follower.endSession("c1");
+  world.run();
+  assertEquals(leader.core.lastIndex, lastIndex);
+  write("c2");
+  assertEquals([sessions(), leader.core.lastIndex], [[1, 1, 1], lastIndex + 1]);
+  follower.endSession("c2");
+  world.tick(30);
+  assertEquals(sessions(), [0, 0, 0]);
+});
+
+Deno.test("group: a write that a full disk refused is not applied later", () => {
+  const { world, leader, follower } = elected();
+  assertEquals(world.write(follower, "kept").outcome, "done");
+  world.full.add(leader.member);
+  const own = world.put(leader, "a");
+  const forwarded = world.write(follower, "a");
+  assertEquals([own.outcome, forwarded.outcome], ["DISK_FULL", "DISK_FULL"]);
+  const refused = world.forwards().at(-1);
+  assert(refused !== undefined);
+  const deletion = world.propose(follower, del("kept"));
+  world.run();
+  assertEquals(deletion.outcome, "done");
+  world.full.clear();
+  // A client has received the refusal, so a copy of the message must not be applied.
+  leader.receive(refused);
+  world.run();
+  assertEquals([world.version("a"), world.version("kept")], [0, 0]);
+});
+
+Deno.test("group: a late refusal doesn't count for a write that has gone to the next leader", () => {
+  const { world, leader, follower, other: next } = elected();
+  world.full.add(leader.member);
+  world.lost = ({ type }) => type === "forwardRefused";
+  const write = world.write(follower, "a");
+  const refusal = world.sent.find(({ type }) => type === "forwardRefused")!;
+  world.lost = ({ type }) => type === "forward";
+  leader.transferLeadership(next.member);
+  world.tickUntil(() => world.forwards().at(-1)?.to === next.member);
+  follower.receive(refusal);
+  next.receive(world.forwards().at(-1)!);
+  world.run();
+  assertEquals([write.outcome, world.version("a")], ["done", 1]);
+});
+
+Deno.test("group: the leader refuses writes if the disks of most voters are full", () => {
+  const { world, leader, follower, other } = elected();
+  const outcomes = () => {
+    const calls = [world.put(leader, "a"), world.put(follower, "b")];
+    world.run();
+    return calls.map(({ outcome }) => outcome);
+  };
+  world.full.add(follower.member);
+  world.tick(10);
+  assertEquals(outcomes(), ["done", "done"]);
+  world.full.add(other.member);
+  world.tick(10);
+  assertEquals(outcomes(), ["DISK_FULL", "DISK_FULL"]);
+  assertEquals(world.leader, leader);
+  world.full.delete(follower.member);
+  world.tick(10);
+  assertEquals(outcomes(), ["done", "done"]);
+});
+
+Deno.test("group: a leader with a full disk steps down, but only for a replica with space", () => {
+  const { world, leader, follower } = elected();
+  for (const member of MEMBERS) world.full.add(member);
+  world.tick(100);
+  const { term } = world.leader.core;
+  world.tick(1000);
+  assertEquals([world.leader, leader.core.term], [leader, term]);
+  world.full.delete(follower.member);
+  world.tickUntil(() => world.leader === follower);
+});
+
+Deno.test("group: the preferred replica leads only if it is fit, and ever later if it keeps failing", () => {
+  const { world, leader, follower } = elected();
+  const transfersIn = (ticks: number) => {
+    let transfers = 0;
+    for (let tick = 0; tick < ticks; tick++) {
+      leader.leadership.prefer(follower.member);
+      world.tick();
+      if (world.leader === leader) continue;
+      transfers++;
+      follower.transferLeadership(leader.member);
+      world.tickUntil(() => world.leader === leader);
+    }
+    return transfers;
+  };
+  world.full.add(follower.member);
+  assertEquals(transfersIn(200), 0);
+  world.full.clear();
+  assertEquals(transfersIn(2000), 3);
+});
+
+Deno.test("group: hashes are compared if ticks come in pairs, as on an idle node", () => {
+  for (const offset of [0, 1]) {
+    const { world } = elected();
+    world.tick(offset);
+    world.sent.length = 0;
+    for (let pair = 0; pair < 50; pair++) {
+      for (const group of world.groups.values()) group.tick();
+      world.tick();
+    }
+    assert(world.sent.some(({ type }) => type === "stateHash"), `${offset}`);
+  }
+});
+
+Deno.test("group: two replicas that differ notice it before they quiesce, and only the leader serves", () => {
+  const world = new World({}, ["a", "b", "a"], { mayQuiesce: true });
+  world.dead.add("n3");
+  const leader = world.elect();
+  world.tickUntil(() => leader.quiescence.isQuiescent);
+  const both = [leader, ...world.followers];
+  assertEquals(both.map(({ stateCheck }) => stateCheck.verdict), [
+    "undecided",
+    "undecided",
+  ]);
+  assertEquals(both.map(({ divergence }) => divergence?.code), [
+    undefined,
+    "NO_LEADER",
+  ]);
+});
+
+Deno.test("group: writes and reads end at their deadline", () => {
+  const { world, leader, follower } = elected();
+  for (const { member } of world.followers) world.dead.add(member);
+  const submitted = world.put(leader, "a", { timeoutMs: 300 });
+  const unconfirmed = world.read(leader, 300);
+  world.tick(5);
+  assertEquals([submitted.outcome, unconfirmed.outcome], [null, null]);
+  world.tick(1);
+  assertEquals(submitted.outcome, "OUTCOME_UNKNOWN");
+  assertEquals(unconfirmed.outcome, "NO_LEADER");
+  world.tickUntil(() => leader.core.role !== "leader");
+  const never = world.put(leader, "b", { timeoutMs: 100 });
+  world.tick(2);
+  assertEquals(never.outcome, "NO_LEADER");
+  assertEquals(leader.pending, { proposals: 0, proposalBytes: 0, reads: 0 });
+  world.dead.clear();
+  world.elect();
+  world.tick(20);
+  assertEquals(world.version("b"), 0);
+  assertEquals(follower.store.get("a", 0)?.version ?? 0, world.version("a"));
+});
+
+Deno.test("group: a read on a follower includes every write acknowledged before", () => {
+  const { world, leader, follower } = elected();
+  // The follower lags, but is connected to the leader.
+  world.loseAppendsTo(follower);
+  assertEquals(world.write(leader, "a").outcome, "done");
+  const read = world.read(follower);
+  world.tick(2);
+  assertEquals(read.outcome, null);
+  world.lost = () => false;
+  assertEquals(world.finish(read), "done");
+  assertEquals(follower.store.get("a", 0)?.version, 1);
+});
+
+Deno.test("group: a read is repeated if its request or response is lost", () => {
+  for (const type of ["readIndex", "readIndexReply"]) {
+    const { world, follower } = elected();
+    let losses = 0;
+    world.lost = (message) => message.type === type && losses++ === 0;
+    const read = world.read(follower);
+    world.run();
+    assertEquals(read.outcome, null);
+    assertEquals(world.finish(read), "done");
+  }
+});
+
+Deno.test("group: leases expire in time although the leader changes", () => {
+  const { world } = elected();
+  const { tickMs } = defaultSettings();
+  const granted = world.propose(world.leader, grant(5n, 100 * tickMs));
+  world.run();
+  assertEquals(granted.outcome, "done");
+  let ticks = 0;
+  const isThere = () => world.leader.store.leaseInfo(5n) !== null;
+  while (isThere()) {
+    // The leader changes every ten ticks, before it writes log time to the log.
+    if (ticks % 10 === 9) {
+      const before = world.leader.member;
+      world.leader.transferLeadership(null);
+      world.run();
+      assert(world.leader.member !== before);
+    }
+    world.tick();
+    ticks++;
+    assert(ticks < 200, "the lease does not expire");
+  }
+  assert(ticks >= 100, `ended after ${ticks} of 100 ticks`);
+});
+
+Deno.test("group: a leader sends entries before it has synced them", () => {
+  const { world, leader } = elected();
+  assertEquals(leader.beginCycle(), false);
+  leader.endCycle();
+  const write = world.put(leader, "a");
+  const before = world.sent.length;
+  assertEquals(leader.beginCycle(), true);
+  const sent = world.sent.slice(before).filter((message) =>
+    message.type === "append" && message.entries.length > 0
+  );
+  assertEquals(sent.map(({ to }) => to).sort(), [
+    ...world.followers.map(({ member }) => member).sort(),
+  ]);
+  // Both followers respond in between, which is for the next turn.
+  for (const message of sent) {
+    world.group(message.to).receive(message);
+    runCycle(world.group(message.to));
+  }
+  assertEquals(write.outcome, null);
+  leader.endCycle();
+  world.run();
+  assertEquals(write.outcome, "done");
+});
+
+/** From now on, the syncs of a disk last until the returned function ends and counts them. */
+function holdSyncs(disk: ReplicaStorage): () => number {
+  const waiting: (() => void)[] = [];
+  const afterSync = disk.afterSync.bind(disk);
+  disk.afterSync = (done) => waiting.push(() => afterSync(done));
+  return () => waiting.splice(0).map((end) => end()).length;
+}
+
+Deno.test("group: reads go on while all disks sync, and the write waits for a majority of them", () => {
+  const { world, leader, follower } = elected();
+  const [endLeader, endFollower] = [leader, ...world.followers]
+    .map(({ member }) => holdSyncs(world.disks.get(member)!));
+  const write = world.write(leader, "a");
+  const reads: unknown[] = [];
+  for (const group of [leader, follower]) {
+    group.read((error) => reads.push(error ?? group.store.get("a", 0)), 1000);
+  }
+  world.run();
+  assertEquals(reads, [null, null]);
+  endFollower!();
+  world.run();
+  assertEquals(write.outcome, null);
+  endLeader!();
+  world.run();
+  assertEquals(write.outcome, "done");
+});
+
+Deno.test("group: writes go on while the leader's disk hangs", () => {
+  const { world, leader } = elected();
+  holdSyncs(world.disks.get(leader.member)!);
+  for (const key of ["a", "b", "c"]) {
+    const write = world.write(leader, key);
+    world.tick();
+    assertEquals(write.outcome, "done");
+  }
+});
+
+Deno.test("group: a follower whose disk hangs keeps a bounded number of syncs, and catches up", () => {
+  const { world, leader, follower } = elected();
+  const endSyncs = holdSyncs(world.disks.get(follower.member)!);
+  const writes = 2 * LIMITS.inflightMessagesMax;
+  for (let at = 0; at < writes; at++) {
+    world.write(leader, "a");
+    world.tick(2);
+  }
+  assertEquals(endSyncs(), 2 * LIMITS.inflightMessagesMax);
+  do world.tick(2); while (endSyncs() > 0);
+  const { match } = leader.core.progress().get(follower.member)!;
+  assertEquals(match, leader.core.lastIndex);
+});
+
+Deno.test("group: a follower with watchers gets the commit index at once", () => {
+  const { world, leader, follower } = elected();
+  const revisions: number[] = [];
+  const put = (): void => {
+    // Until the leader no longer assumes that clients of followers wait.
+    world.tick(5);
+    world.write(leader, "a", { announce: false });
+  };
+  put();
+  assertEquals(follower.store.revision, leader.store.revision - 1);
+  world.run();
+  const watch = follower.watchers.add({
+    caller: ANONYMOUS,
+    range: { start: "a", end: null },
+    fromRevision: 0,
+    withPrevious: false,
+    noPuts: false,
+    noDeletes: false,
+    hasRoom: () => true,
+    deliver: (events) => {
+      revisions.push(...events.map(({ modRevision }) => modRevision));
+      return true;
+    },
+    cancel: () => {},
+  });
+  put();
+  assertEquals(revisions, [leader.store.revision]);
+  watch.stop();
+  put();
+  assertEquals(follower.store.revision, leader.store.revision - 1);
+  assertEquals(revisions, [leader.store.revision - 1]);
+});
+
+Deno.test("group: followers learn at once that a large entry is committed", () => {
+  const { world, leader, follower } = elected();
+  const lagAfter = (valueBytes: number) => {
+    world.tick(5);
+    world.write(leader, "a", { valueBytes, announce: false });
+    return leader.store.revision - follower.store.revision;
+  };
+  assertEquals([100, 50_000, 100].map(lagAfter), [1, 0, 1]);
+});
+
+/** A leader whose followers have no waiting clients, after a write that has begun a pause. */
+function pausing() {
+  const { world, leader, follower: prompt, other } = elected();
+  world.tick(10);
+  const put = (key: string) => {
+    const { commit } = leader.core;
+    world.write(leader, key, { announce: false });
+    return leader.core.commit > commit;
+  };
+  const read = () => {
+    const outcomes: unknown[] = [];
+    leader.read((error) => outcomes.push(error), 1000);
+    world.run({ announce: false });
+    return outcomes;
+  };
+  assert(put("first"));
+  assertEquals(other.core.lastIndex, leader.core.lastIndex);
+  world.sent.length = 0;
+  const sentTo = ({ member }: Group) =>
+    world.sent.filter(({ to }) => to === member);
+  return { world, leader, prompt, other, put, read, sentTo };
+}
+
+Deno.test("group: during a pause, requests go to a majority, and the other follower then gets one message", () => {
+  const { world, leader, other, put, read, sentTo } = pausing();
+  const outcomes = [put("a"), read(), put("b"), put("c")];
+  assertEquals(outcomes, [true, [null], true, true]);
+  assertEquals(sentTo(other), []);
+  world.endPauses();
+  world.run({ announce: false });
+  assertEquals(sentTo(other).length, 1);
+  assertEquals(other.core.commit, leader.core.commit);
+  world.run();
+  for (const { store } of world.followers) {
+    assertEquals(store.state, leader.store.state);
+  }
+});
+
+Deno.test("group: if the prompt follower stalls, requests wait only for the end of the pause, and only once", () => {
+  for (const kind of ["write", "read"]) {
+    const { world, leader, prompt, put, read } = pausing();
+    world.dead.add(prompt.member);
+    const outcomes = kind === "read" ? read() : [];
+    if (kind === "write") put("a");
+    assertEquals(leader.pending.proposals + leader.pending.reads, 1);
+    world.endPauses();
+    world.run({ announce: false });
+    assertEquals(leader.pending.proposals + leader.pending.reads, 0);
+    assertEquals(outcomes, kind === "read" ? [null] : []);
+    assertEquals([put("b"), put("c"), read()], [true, true, [null]]);
+  }
+});
+
+Deno.test("group: a follower's client doesn't wait for the end of a pause", () => {
+  const { world, leader, other, put } = pausing();
+  put("a");
+  let revision = 0;
+  other.read(() => revision = other.store.revision, 1000);
+  world.run({ announce: false });
+  assertEquals(revision, leader.store.revision);
+});
+
+Deno.test("group: a follower that is catching up doesn't wait for the end of a pause", () => {
+  const { world, leader, other, put } = pausing();
+  const valueBytes = LIMITS.appendBytesMax;
+  for (let at = 0; at <= LIMITS.inflightBytesMax / valueBytes; at++) {
+    world.write(leader, `k${at}`, { valueBytes, announce: false });
+  }
+  // The entries of this pause don't fit into the window, and the next pause begins at once.
+  world.endPauses();
+  world.run({ announce: false });
+  assertEquals(other.core.lastIndex, leader.core.lastIndex);
+  put("a");
+  assertEquals(other.core.lastIndex, leader.core.lastIndex - 1);
+});
+
+Deno.test("group: a commit index that was sent with entries is not announced again", () => {
+  const { world, leader, prompt, put, sentTo } = pausing();
+  put("a");
+  assertEquals(prompt.core.commit, leader.core.commit - 1);
+  world.endPauses();
+  world.run({ announce: false });
+  assertEquals(sentTo(prompt).length, 1);
+  world.run();
+  assertEquals(prompt.core.commit, leader.core.commit);
+});
+
+Deno.test("group: a follower that returns gets all entries that it lacks", () => {
+  const { world, leader, follower } = elected();
+  const { lastIndex } = follower.core;
+  world.loseAppendsTo(follower);
+  for (const key of ["a", "b", "c"]) {
+    world.write(leader, key, { valueBytes: LIMITS.appendBytesMax });
+  }
+  assertEquals(leader.core.commit, lastIndex + 3);
+  world.lost = () => false;
+  world.tickUntil(() => follower.core.lastIndex > lastIndex);
+  assertEquals(follower.core.lastIndex, lastIndex + 3);
+});
+
+Deno.test("group: the status names a member that no longer responds, although its connection is open", () => {
+  const { world, leader, follower } = elected();
+  const silent = () =>
+    memberStatus(leader, [], () => true).filter(({ connected }) => !connected)
+      .map(({ memberId }) => memberId);
+  assertEquals(silent(), []);
+  world.dead.add(follower.member);
+  world.tick(defaultSettings().electionTicksMin);
+  assertEquals(silent(), [follower.member]);
+});
+
+Deno.test("group: entries that are truncated in the same turn are not acknowledged", () => {
+  const { world, leader, follower, other: third } = elected();
+  const { term, lastIndex } = follower.core;
+  world.lost = () => true;
+  const previous = { previousIndex: lastIndex, previousTerm: term, commit: 0 };
+  const append = (from: Group, own: number, count: number): Message => ({
+    type: "append",
+    from: from.member,
+    to: follower.member,
+    term: own,
+    ...previous,
+    entries: Array.from({ length: count }, (_, at) => ({
+      index: lastIndex + 1 + at,
+      term: own,
+      type: "empty",
+    })),
+  });
+  const before = world.sent.length;
+  follower.receive(append(leader, term, 2));
+  follower.receive(append(third, term + 1, 1));
+  world.run();
+  const replies = world.sent.slice(before).filter((message) =>
+    message.type === "appendReply"
+  );
+  assertEquals(replies.map(({ to, index }) => [to, index]), [
+    [third.member, lastIndex + 1],
+  ]);
+});
+
+Deno.test("group: a former leader sends no snapshot", () => {
+  const { world, leader } = elected();
+  const { term } = leader.core;
+  const { applied: index, configuration } = leader.core;
+  const meta = { index, term, configuration };
+  const [from, to] = [leader.member, world.followers[0]!.member];
+  const message = { type: "snapshot", from, to, term, meta } as const;
+  assertEquals(leader.snapshotMessage(to, { term, meta }), message);
+  leader.transferLeadership(null);
+  world.tickUntil(() => leader.core.role !== "leader");
+  assertGreater(leader.core.term, term);
+  for (const asked of [term, leader.core.term]) {
+    assertEquals(leader.snapshotMessage(to, { term: asked, meta }), null);
+  }
+});
+
+Deno.test("group: the log after a snapshot is kept until the member has caught up", () => {
+  const { world, leader, follower: away } = elected(
+    new World({ catchUpEntries: 10 }),
+  );
+  const write = (count: number) => {
+    for (let i = 0; i < count; i++) {
+      world.put(leader, "a");
+      // The log is dropped every few ticks.
+      world.tick();
+    }
+  };
+  world.dead.add(away.member);
+  write(60);
+  assertGreater(leader.core.firstIndex, away.core.lastIndex + 1);
+  world.dead.delete(away.member);
+  world.tickUntil(() => world.snapshots.length > 0);
+  const asked = leader.core.applied;
+  // Before the snapshot is sent, more is written than the log usually keeps.
+  write(60);
+  assertEquals(world.snapshots, [{ from: leader.member, to: away.member }]);
+  assert(leader.core.firstIndex <= asked + 1, `${leader.core.firstIndex}`);
+  // After a while, the leader gives up on the member.
+  world.tick(1300);
+  write(20);
+  assertGreater(leader.core.firstIndex, asked + 1);
+});
+
+Deno.test("group: the log is limited by its size, too", () => {
+  using _limits = smallerLimits({ catchUpBytesMax: 3_200_000 });
+  const { world, leader } = elected();
+  const valueBytes = 150_000;
+  for (let i = 0; i < 30; i++) world.write(leader, "a", { valueBytes });
+  world.tick(10);
+  const kept = leader.core.lastIndex + 1 - leader.core.firstIndex;
+  assertEquals(kept, Math.floor(LIMITS.catchUpBytesMax / valueBytes));
+  // A full disk needs the space.
+  for (const { member } of world.groups.values()) world.full.add(member);
+  world.tick(20);
+  for (const { core } of world.groups.values()) {
+    assertLess(core.lastIndex - core.firstIndex, 10);
+  }
+});
+
+Deno.test("group: a refused membership change fails at once, with the reason", async () => {
+  const { world, leader, follower } = elected();
+  world.dead.add("n4");
+  leader.configure({ addLearners: ["n4"], hold: ["n4"] });
+  world.tick(2);
+  for (const group of [leader, follower]) {
+    const membership = new Membership(group, {
+      tickMs: 1,
+      nodes: [],
+      mayReach: () => true,
+    });
+    const promotion = membership.change("n4", { type: "promote" }, {
+      timeoutMs: 60_000,
+      isOver: () => false,
+    });
+    const refused = assertRejects(
+      () => promotion,
+      DkvError,
+      "n4 is unreachable",
+    );
+    world.run();
+    await refused;
+  }
+});
+
+Deno.test("group: the refusal of another process's membership change is ignored", () => {
+  const { world } = elected();
+  const refused: MemberId[] = [];
+  world.lost = ({ type }) => type === "configureRefused";
+  for (const one of world.followers) {
+    one.configure({ promote: ["n4"] }, () => refused.push(one.member));
+  }
+  world.run();
+  // Both followers stand for processes of one node.
+  const [follower] = world.followers;
+  for (const message of world.sent) {
+    if (message.type !== "configureRefused") continue;
+    follower!.receive({ ...message, to: follower!.member });
+  }
+  assertEquals(refused, [follower!.member]);
+});
+
+Deno.test("group: closing a replica ends its pending writes and reads", () => {
+  const { world, leader, follower } = elected();
+  world.lost = () => true;
+  const write = world.put(follower, "a");
+  const read = world.read(follower);
+  world.run();
+  follower.close();
+  assertEquals(write.outcome, "OUTCOME_UNKNOWN");
+  assertEquals(read.outcome, "SHUTTING_DOWN");
+  leader.close();
+});
+
+Deno.test("group: a replica with other data than the majority notices it, and doesn't lead", () => {
+  // The same index and term, but another write: an old copy of a disk was restored.
+  const world = new World({}, ["a", "a", "b"]);
+  const wrong = world.group("n3");
+  const leader = world.elect();
+  if (leader !== wrong) leader.transferLeadership(wrong.member);
+  world.tickUntil(() => wrong.core.role === "leader");
+  world.tickUntil(() => wrong.stateCheck.verdict === "minority");
+  world.tickUntil(() => wrong.core.role !== "leader");
+  world.tick(100);
+  const verdicts = MEMBERS.map((id) => world.group(id).stateCheck.verdict);
+  assertEquals(verdicts, ["same", "same", "minority"]);
+});
+
+Deno.test("group: a replica still knows after a restart that its data is wrong", () => {
+  const world = new World({}, ["a", "a", "b"]);
+  world.tickUntil(() => world.group("n3").stateCheck.isDiverged);
+  for (const group of world.groups.values()) group.close();
+  const { groups } = new World({}, [], { disks: [...world.disks.values()] });
+  assertEquals(
+    [...groups.values()].map(({ divergence }) => divergence?.code),
+    [undefined, undefined, "NO_LEADER"],
+  );
+});
+
+Deno.test("group: a leader doesn't hand over to a replica that is unaware of its wrong data", () => {
+  const world = new World({}, ["a", "a", "b"]);
+  world.dead.add("n3");
+  const leader = world.elect();
+  world.dead.clear();
+  world.lost = ({ type, from, to }) =>
+    type === "stateHash" && to === "n3" && from !== leader.member;
+  world.tickUntil(() => leader.stateCheck.isOutvoted("n3"));
+  const { term } = leader.core;
+  world.tick(1);
+  leader.receive({
+    type: "heartbeatReply",
+    from: "n3",
+    to: leader.member,
+    term,
+    readRound: 0,
+  });
+  leader.leadership.prefer("n3");
+  assertEquals(leader.leadership.resign((id) => id === "n3"), false);
+  world.run();
+  assertEquals([leader.core.role, leader.core.term], ["leader", term]);
+});
+
+Deno.test("group: a leader that stops prefers a fit successor", () => {
+  for (const unfit of [0, 1]) {
+    const { world, leader } = elected();
+    const { followers } = world;
+    world.full.add(followers[unfit]!.member);
+    world.tick(5);
+    assert(leader.leadership.resign(() => true));
+    world.run();
+    assertEquals(world.leader.member, followers[1 - unfit]!.member);
+  }
+});
+
+Deno.test("group: an idle group sends nothing, and serves the next request at once", () => {
+  const { world, leader, follower } = mayQuiesce();
+  assertEquals(world.write(leader, "a").outcome, "done");
+  world.tick(200);
+  assertEquals(world.sentIn(1000), []);
+  // Through a follower: the request wakes the leader.
+  assertEquals(world.write(follower, "b").outcome, "done");
+  world.tick(200);
+  assertEquals(world.leader, leader, "there was no election");
+  assertEquals(world.sentIn(100), []);
+});
+
+Deno.test("group: a sleeping group replaces its leader when the node of the leader is down", () => {
+  const { world, leader } = mayQuiesce();
+  world.tick(300);
+  world.dead.add(leader.member);
+  world.tick(100);
+  assert(world.leader !== leader);
+  // It sleeps again, although one member is down. That member wakes the group when it is back.
+  world.tick(300);
+  assertEquals(world.sentIn(100), []);
+  world.dead.clear();
+  world.tick(300);
+  assertEquals(leader.core.leader, world.leader.member);
+  assertEquals(leader.core.lastIndex, world.leader.core.lastIndex);
+});
+
+/** 2,400 ticks. */
+const SHORT_HISTORY = { historyMs: 120_000 };
+
+function removedIn({ groups }: World): number[] {
+  return [...groups.values()].map(({ store }) => store.state.physicalRevision);
+}
+
+Deno.test("group: a sleeping group deletes old versions when they are due, however few they are", () => {
+  const { world, leader } = mayQuiesce(SHORT_HISTORY);
+  for (const key of "abcdefa") world.put(leader, key);
+  world.tick(2350);
+  assertEquals(removedIn(world), [0, 0, 0]);
+  world.tick(200);
+  assertEquals(removedIn(world), [8, 8, 8]);
+  assertEquals(world.sentIn(500), [], "without history, it needs no time");
+});
+
+Deno.test("group: the history of an idle group ages although all replicas keep restarting", () => {
+  let { world } = mayQuiesce(SHORT_HISTORY);
+  for (const key of "aa") world.write(world.leader, key);
+  const runAndRestart = (times: number) => {
+    for (let count = 0; count < times; count++) {
+      world.tick(400);
+      for (const group of world.groups.values()) group.close();
+      const disks = [...world.disks.values()];
+      world = new World(SHORT_HISTORY, [], { disks, mayQuiesce: true });
+    }
+  };
+  runAndRestart(5);
+  assertEquals(removedIn(world), [0, 0, 0]);
+  runAndRestart(3);
+  assertEquals(removedIn(world), [3, 3, 3]);
+});
+
+Deno.test("group: a backlog is applied in steps, between which Raft goes on and reads wait", () => {
+  const world = new World();
+  const leader = world.elect();
+  const { core: { term }, store: { revision } } = leader;
+  world.jobs = [];
+  for (const key of "abcde") world.write(leader, key, { valueBytes: 100_000 });
+  const seen: unknown[] = [];
+  for (const group of world.groups.values()) {
+    group.read(
+      (error) => seen.push(error ?? group.store.revision - revision),
+      60_000,
+    );
+  }
+  world.tick(100);
+  assertEquals([seen, world.leader.core.term], [[], term]);
+  for (const step of world.jobs) {
+    let steps = 1;
+    for (; step(); steps++) world.run();
+    assert(steps >= 5, `${steps} steps`);
+  }
+  world.run();
+  assertEquals(seen, [5, 5, 5]);
+});
+
+Deno.test("group: a quiescent leader that is cut off steps down", () => {
+  const { world, leader } = mayQuiesce();
+  world.tickUntil(() => leader.quiescence.isQuiescent);
+  for (const { member } of world.followers) world.dead.add(member);
+  world.tickUntil(() => leader.core.leader === null);
+});
+
+Deno.test("group: a replica lacks a leader only after a failover could have ended", () => {
+  const world = new World();
+  const { member } = world.elect();
+  const { followers } = world;
+  world.tick();
+  world.dead.add(member);
+  world.lost = () => true;
+  for (const one of followers) one.disconnected(member);
+  const { electionTicksMin } = defaultSettings();
+  const states = () =>
+    followers.map(({ core, lacksLeader }) => [core.leader, lacksLeader]);
+  world.tick(electionTicksMin);
+  assertEquals(states(), [[null, false], [null, false]]);
+  world.tick(2 * electionTicksMin);
+  assertEquals(states(), [[null, true], [null, true]]);
+  world.lost = () => false;
+  world.elect();
+  assertEquals(followers.filter(({ lacksLeader }) => lacksLeader), []);
+});

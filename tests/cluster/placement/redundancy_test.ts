@@ -1,0 +1,142 @@
+/** How many nodes the groups can lose, with a real catalogue. */
+
+import { emptyBase } from "../../store/fake_rows.ts";
+import { assertEquals } from "@std/assert";
+import { LIMITS } from "../../../base/limits.ts";
+import { Redundancy } from "../../../cluster/placement/redundancy.ts";
+import { simpleConfiguration } from "../../../replicate/members.ts";
+import { Catalogue, UNLIMITED } from "../../../store/catalogue.ts";
+
+/** A cluster with the group g1 on `hosts`, as the last of its `members` sees it. */
+function clusterOf(hosts: string, members = "a b c d e f") {
+  const catalogue = new Catalogue(emptyBase(LIMITS));
+  const placed = hosts.split(" ");
+  catalogue.apply({
+    type: "createDatabase",
+    name: "orders",
+    isSharded: false,
+    replicas: placed.length,
+    shards: [{ hosts: placed }],
+    quota: UNLIMITED,
+  });
+  const all = members.split(" ");
+  const up = new Set(all);
+  const own = new Set(["default"]);
+  const main = {
+    core: { configuration: simpleConfiguration(all) },
+    store: { catalogue },
+  };
+  const redundancy = new Redundancy({
+    host: all.at(-1)!,
+    main,
+    isUp: (host) => up.has(host),
+    votesIn: (id) => own.has(id),
+  });
+  const report = (host: string, ...notVoting: string[]) =>
+    redundancy.receive(host, {
+      epoch: catalogue.epoch,
+      notVoting: new Set(notVoting),
+    });
+  for (const host of all) report(host);
+  return {
+    redundancy,
+    up,
+    own,
+    report,
+    place: (hosts: string) =>
+      catalogue.apply({
+        type: "placeGroup",
+        group: "g1",
+        hosts: hosts.split(" "),
+        epoch: catalogue.epoch,
+      }),
+    settle: () =>
+      catalogue.apply({
+        type: "settleGroup",
+        group: "g1",
+        members: catalogue.group("g1")!.replicas.map(({ id }) => id),
+        epoch: catalogue.epoch,
+      }),
+    /** The tolerated failures, and the members that must stay. */
+    state(): [number, string] {
+      redundancy.tick();
+      const needed = all.filter((host) =>
+        redundancy.refusalToRemove([host]) !== null
+      );
+      return [redundancy.weakest!.spareReplicas, needed.join(" ")];
+    },
+  };
+}
+
+Deno.test("redundancy: a member must stay if a group has no majority without it", () => {
+  for (
+    const [hosts, moves, down, spare, needed] of [
+      ["a", [], "", 0, "a"],
+      ["a", [], "a", -1, "a"],
+      ["a b", [], "", 0, "a b"],
+      ["a b c", [], "", 1, ""],
+      ["a b c", [], "a", 0, "b c"],
+      ["a b c", [], "a b", -1, "a b c"],
+      ["a b c d e", [], "a", 1, ""],
+      ["a b c d e", [], "a b", 0, "c d e"],
+      ["a", ["b"], "", 0, "a b"],
+      ["a b c", ["b c d"], "", 1, ""],
+      ["a b c", ["b c d"], "a", 0, "b c"],
+      ["a b c", ["b c d"], "d", 0, "b c"],
+      ["a b c", ["b c d", "b c e"], "a d e", 0, "b c"],
+      ["a/1 b/1 c", [], "", -1, "c"],
+    ] as const
+  ) {
+    const cluster = clusterOf(hosts);
+    moves.forEach(cluster.place);
+    for (const host of down.split(" ")) cluster.up.delete(host);
+    assertEquals(
+      cluster.state(),
+      [spare, needed],
+      `${hosts} to ${moves}, without ${down}`,
+    );
+  }
+});
+
+Deno.test("redundancy: only a current report vouches for a replica", () => {
+  const { place, settle, report, state, up } = clusterOf("a b c");
+  place("b c d");
+  settle();
+  assertEquals(state(), [0, "b c"], "the report is older than the replica");
+  report("d", "g1");
+  assertEquals(state(), [0, "b c"]);
+  report("d");
+  assertEquals(state(), [1, ""]);
+  up.delete("d");
+  state();
+  up.add("d");
+  assertEquals(state(), [0, "b c"], "the report is from before the restart");
+});
+
+Deno.test("redundancy: a replacement waits until its predecessor has left every group", () => {
+  const { redundancy, place, settle, own, up } = clusterOf("a b c", "b c a/2");
+  for (
+    const step of [
+      () => {},
+      () => place("b c a/2"),
+      () => up.delete("b"),
+      () => own.add("g1"),
+    ]
+  ) {
+    step();
+    assertEquals(redundancy.awaitedGroups(), ["g1"]);
+  }
+  settle();
+  assertEquals(redundancy.awaitedGroups(), []);
+  // Under another name, too.
+  assertEquals(clusterOf("a b c", "b c d/2").redundancy.awaitedGroups(), [
+    "g1",
+  ]);
+});
+
+Deno.test("redundancy: no node waits for a lost group, or for an ordinary move", () => {
+  assertEquals(clusterOf("a b c", "c b/2 a/2").redundancy.awaitedGroups(), []);
+  const { redundancy, place } = clusterOf("a b c");
+  place("b c f");
+  assertEquals(redundancy.awaitedGroups(), []);
+});

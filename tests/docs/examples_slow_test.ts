@@ -1,0 +1,210 @@
+/**
+ * Runs all examples of the client library one after the other on one cluster: the `ts` blocks of
+ * README.md, of three pages in docs/, and of the docstrings of what `mod.ts` exports.
+ *
+ * A comment after `console.log(…);` is the expected output of that line. On the pages, an example
+ * that doesn't connect continues the first one of its page.
+ */
+
+import { assert, assertEquals } from "@std/assert";
+import { READABLE_VARIABLES } from "../../cli/launch/launcher.ts";
+import { clusterTest, type TestCluster } from "../harness/cluster.ts";
+import { freeAddresses } from "../harness/ports.ts";
+import { resolved } from "../harness/imports.ts";
+import { needs, ROOT } from "../harness/needs.ts";
+import { outcomeOf } from "../harness/outcome.ts";
+
+const PAGES: readonly string[] = [
+  "README.md",
+  "docs/guide.md",
+  "docs/queues.md",
+  "docs/transactions.md",
+  "docs/errors.md",
+];
+/** A lower bound, in case the search for examples breaks. */
+const EXAMPLES_MIN = 50;
+const EXAMPLE_MS_MAX = 60_000;
+
+/** Prints the place of an example, for error messages, and runs it. */
+const RUN = `
+export async function run(place: string, load: () => Promise<unknown>) {
+  console.log("# " + place);
+  const late = () => { throw new Error("The example does not end"); };
+  const timer = setTimeout(late, ${EXAMPLE_MS_MAX});
+  await load();
+  clearTimeout(timer);
+}`;
+
+/** Methods of the client without an example in their docstring. Only shrinks. */
+const METHODS_WITHOUT: readonly string[] = [
+  // Internal.
+  "constructor",
+  // The example of `grant` shows them.
+  "revoke",
+  "keepAlive",
+  "timeToLive",
+  // Internal.
+  "constructor",
+  "constructor",
+  "atomicWrite",
+  // Every example closes its client with `await using`.
+  "close",
+];
+
+interface Example {
+  /** The file and line where it begins: `client/client.ts:245`. */
+  readonly place: string;
+  readonly text: string;
+}
+
+/** The `ts` blocks of docstrings, or of a Markdown page. */
+function examplesOf(text: string, path: string): Example[] {
+  const blocks = text.matchAll(
+    /^( *\*|)( ?)```ts\n((?:\1.*\n)*?)\1\2```$/gm,
+  );
+  return Array.from(blocks, ({ index, 1: margin = "", 3: block = "" }) => {
+    const line = text.slice(0, index).split("\n").length;
+    const lines = block.split("\n").map((line) =>
+      line.slice(margin === "" ? 0 : margin.length + 1)
+    );
+    return { place: `${path}:${line}`, text: lines.join("\n") };
+  });
+}
+
+/** A module and all modules whose exports it re-exports. */
+function exporters(path: string): string[] {
+  const exported = read(path).matchAll(
+    /^export (?:type )?(?:\*|\{[^}]*\}) from "([\w./]+\.ts)";$/gm,
+  );
+  const others = Array.from(
+    exported,
+    ([, other = ""]) => exporters(resolved(path, other)),
+  );
+  return [...new Set([path, ...others.flat()])];
+}
+
+function modules(): string[] {
+  return ["mod.ts", "client/denokv/kv.ts"].flatMap(exporters);
+}
+
+function read(path: string): string {
+  return Deno.readTextFileSync(`${ROOT}${path}`);
+}
+
+/** The examples of a Markdown page, each as a complete program. */
+function programsOf(path: string): Example[] {
+  // `readme_slow_test.ts` runs the program for Deno KV.
+  const examples = examplesOf(read(path), path)
+    .filter(({ text }) => !text.includes("Deno.openKv"));
+  const start = examples[0]?.text ?? "";
+  return examples.map(({ place, text }) => ({
+    place,
+    text: text.includes("connect(") ? text : start + text,
+  }));
+}
+
+/** The calls in the table of `docs/redis.md`, as one program. */
+function redisCommands(): Example {
+  const calls = read("docs/redis.md").match(/(?<=\| `)kv\..*?(?=`)/g) ?? [];
+  assert(calls.length > 20);
+  const lines = [
+    'import { connect } from "@dkv/client";',
+    'await using client = await connect("127.0.0.1:50051");',
+    'const kv = client.prefix("redis/");',
+    "await using stack = new AsyncDisposableStack();",
+    "const use = (one: unknown) => Symbol.asyncDispose in Object(one) && stack.use(one as AsyncDisposable);",
+    ...calls.map((call) => `use(await ${call});`),
+  ];
+  return { place: "docs/redis.md:1", text: lines.join("\n") };
+}
+
+function allExamples(): Example[] {
+  return [
+    ...PAGES.flatMap(programsOf),
+    ...modules().flatMap((path) => examplesOf(read(path), path)),
+  ];
+}
+
+/** The output that the comments of an example promise. */
+function promisedOutput({ text }: Example): string[] {
+  return Array.from(
+    text.matchAll(/console\.log\(.*\); \/\/ (.*)$/gm),
+    ([, output = ""]) => output,
+  );
+}
+
+/** The source of an example with the addresses of this cluster and the modules of this checkout. */
+function sourceOf({ place, text }: Example, cluster: TestCluster): string {
+  const isNode = text.includes("startNode");
+  const [own = ""] = isNode ? freeAddresses(1) : [];
+  const data = `${cluster.path("example-data")}/${place.replace(/\W/g, "_")}`;
+  return text
+    .replace("connect()", 'connect("127.0.0.1:50051")')
+    .replace(
+      /127\.0\.0\.1:500\d(\d)/g,
+      (_, nth) => isNode ? own : cluster.addresses[Number(nth) - 1] ?? "",
+    )
+    .replace(/"data\/\w+"/, JSON.stringify(data))
+    .replace(/"(@dkv\/dkv|@dkv\/client|dkv)"/g, `"./mod.ts"`)
+    .replace('"@dkv/dkv/kv"', '"./client/denokv/kv.ts"')
+    .replace(
+      /"\.\/([\w/]+\.ts)"/g,
+      (_, path) =>
+        JSON.stringify(new URL(`../../${path}`, import.meta.url).href),
+    );
+}
+
+clusterTest("docs: every example runs", {}, async (cluster) => {
+  const program = [RUN];
+  const examples = [...allExamples(), redisCommands()];
+  for (const example of examples) {
+    // The file name identifies the example in errors of the type checker.
+    const file = `${example.place.replace(/\W/g, "_")}.ts`;
+    Deno.writeTextFileSync(cluster.path(file), sourceOf(example, cluster));
+    program.push(`await run("${example.place}", () => import("./${file}"));`);
+  }
+  const path = cluster.path("examples.ts");
+  Deno.writeTextFileSync(path, program.join("\n"));
+  const { code, stdout, stderr } = await outcomeOf([
+    ...["run", "-q", "--no-prompt", "--lock", "--frozen", "--check"],
+    // The permissions that `startNode` needs; a client needs less.
+    "--allow-read",
+    `--allow-write=${cluster.path("example-data")}`,
+    "--allow-net=127.0.0.1",
+    `--allow-env=${READABLE_VARIABLES.join(",")}`,
+    path,
+  ], { env: { NO_COLOR: "1" } });
+  const last = stdout.split("\n").findLast((line) => line.startsWith("# "));
+  const where = last === undefined ? "before the first" : `in ${last.slice(2)}`;
+  assertEquals(stderr, "", where);
+  assertEquals(code, 0, where);
+  for (const example of examples) {
+    const [, rest = ""] = stdout.split(`# ${example.place}\n`);
+    const [output = ""] = rest.split(/^# /m);
+    const lines = output.split("\n");
+    const promised = promisedOutput(example);
+    const printed = promised.filter((line) => lines.includes(line));
+    assertEquals(printed, promised, example.place);
+  }
+});
+
+needs(["read"], "docs: the search finds every example", () => {
+  const { length } = allExamples();
+  assert(length >= EXAMPLES_MIN, `${length} examples`);
+  const blocks = [...PAGES, ...modules()]
+    .flatMap((path) => read(path).match(/```ts$(?!\n.*Deno\.openKv)/gm) ?? []);
+  assertEquals(length, blocks.length);
+});
+
+needs(["read"], "docs: every method of the client has an example", () => {
+  const source = ["key_value", "keyspace", "client"]
+    .map((name) => read(`client/${name}.ts`)).join("");
+  const methods = Array.from(
+    source.matchAll(
+      /^ {2}\/\*\*((?:(?!\*\/)[^])*)\*\/\n {2}(?:static |async )*(\w+)\(/gm,
+    ),
+    ([, doc = "", name = ""]) => ({ name, isShown: doc.includes("```ts\n") }),
+  );
+  const bare = methods.filter(({ isShown }) => !isShown);
+  assertEquals(bare.map(({ name }) => name), METHODS_WITHOUT);
+});

@@ -1,0 +1,131 @@
+/** The Markdown pages match the checkout: their links, headings, files, tasks and settings. */
+
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { parseConfig, SETTINGS } from "../../base/config.ts";
+import { resolved } from "../harness/imports.ts";
+import { blocksOf } from "../harness/markdown.ts";
+import { needs, ROOT } from "../harness/needs.ts";
+import { existsSync } from "node:fs";
+
+/** Files that a node or a build creates, and names in examples. */
+const NOT_IN_CHECKOUT: readonly string[] = [
+  "identity.json",
+  "peers.json",
+  "package.json",
+  "app.ts",
+  "cities.ts",
+  "copy.ts",
+  "seat.ts",
+];
+
+function pages(): string[] {
+  const folders = ["", "docs/", "tests/", "scripts/bench/"];
+  return folders.flatMap((folder) =>
+    Array.from(Deno.readDirSync(`${ROOT}${folder}`), ({ name }) => name)
+      .filter((name) => name.endsWith(".md") && name !== "CHANGELOG.md")
+      .map((name) => `${folder}${name}`)
+  );
+}
+
+function read(path: string): string {
+  return Deno.readTextFileSync(`${ROOT}${path}`);
+}
+
+/** The anchors of a page, as GitHub makes them of its headings. */
+function anchorsOf(text: string): string[] {
+  return Array.from(
+    text.matchAll(/^#+ (.+)$/gm),
+    ([, heading = ""]) =>
+      heading.toLowerCase().replace(/[^\p{L}\p{N} _-]/gu, "")
+        .replaceAll(" ", "-"),
+  );
+}
+
+needs(["read"], "documents: links lead to existing pages and headings", () => {
+  const dead: string[] = [];
+  for (const page of pages()) {
+    for (const [, link = ""] of read(page).matchAll(/\]\(([^)\s]+)\)/g)) {
+      if (/^https?:/.test(link)) continue;
+      const [path = "", anchor] = link.split("#");
+      const target = path === "" ? page : resolved(page, path);
+      const isDead = !existsSync(ROOT + target) ||
+        anchor !== undefined && !anchorsOf(read(target)).includes(anchor);
+      if (isDead) dead.push(`${page}: ${link}`);
+    }
+  }
+  assertEquals(dead, []);
+});
+
+needs(["read"], "documents: the files and tasks that they name exist", () => {
+  const { tasks } = JSON.parse(read("deno.json"));
+  const missing: string[] = [];
+  for (const page of pages()) {
+    const text = read(page);
+    const files = text.matchAll(/`((?:[\w.]+\/)*\w+\.(?:ts|md|json|proto))`/g);
+    for (const [, path = ""] of files) {
+      // Capitals are placeholders: `tests/FOLDER/NAME_test.ts`.
+      if (/[A-Z]{2}/.test(path) && !path.endsWith(".md")) continue;
+      const isKnown = NOT_IN_CHECKOUT.includes(path) ||
+        existsSync(ROOT + path) ||
+        existsSync(ROOT + resolved(page, path));
+      if (!isKnown) missing.push(`${page}: ${path}`);
+    }
+    for (const [, task = ""] of text.matchAll(/deno task (?:-q )?([a-z:]+)/g)) {
+      if (!(task in tasks)) missing.push(`${page}: deno task ${task}`);
+    }
+  }
+  assertEquals(missing, []);
+});
+
+needs(["read"], "documents: the index lists every page in docs/", () => {
+  const index = read("docs/README.md");
+  const unlisted = pages().filter((page) =>
+    /^docs\/(?!README)/.test(page) &&
+    !index.includes(`](${page.slice("docs/".length)})`)
+  );
+  assertEquals(unlisted, []);
+});
+
+needs(["read"], "readme: it has at most 150 lines", () => {
+  const { length } = read("README.md").trimEnd().split("\n");
+  assert(length <= 150, `${length} lines; move something to docs/`);
+});
+
+needs(["read"], "readme: CI runs its first two commands", () => {
+  const [first = ""] = blocksOf(read("README.md"), "sh");
+  const commands = first.trimEnd().replace(/ +#.*/g, "").split("\n");
+  assertEquals(commands.length, 2);
+  for (const one of commands) {
+    assertStringIncludes(read(".ci/run"), ` ${one}\n`);
+  }
+});
+
+needs(
+  ["read"],
+  "configuration: the example is valid and serves Deno KV",
+  () => {
+    const [json = ""] = blocksOf(read("docs/configuration.md"), "json");
+    const { nodes } = parseConfig(json, "nodes.json");
+    assert(nodes.every(({ http }) => http !== null));
+  },
+);
+
+needs(
+  ["read"],
+  "configuration: the table of settings matches the code",
+  () => {
+    const rows = Array.from(
+      read("docs/configuration.md").matchAll(
+        /^\| `(\w+)` +\| (\d+) +\| (\d+) +\| (\d+) +\|/gm,
+      ),
+      ([, name, ...numbers]) => [name, ...numbers.map(Number)],
+    );
+    const wanted = Object.entries(SETTINGS).map(([name, setting]) => [
+      name,
+      setting.default,
+      setting.min,
+      setting.max,
+    ]);
+    assertEquals(rows, wanted);
+  },
+);

@@ -1,0 +1,78 @@
+/** The commands and claims of `docs/scaling.md`, on four real nodes. */
+
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { hasCode } from "../../base/errors.ts";
+import { connect } from "../../client/client.ts";
+import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
+import { ROOT, runInShell, runOn, terminalTest } from "../harness/dkv.ts";
+import { metricsOf } from "../harness/prometheus.ts";
+import { loseNode } from "../torture/new_nodes.ts";
+
+terminalTest(
+  "scaling: the commands of the page create databases and empty a node",
+  async () => {
+    await using cluster = await TestCluster.start({ nodes: 4 });
+    const page = Deno.readTextFileSync(`${ROOT}docs/scaling.md`);
+    const lines = page.match(/^dkv (database|put|member) .*$/gm) ?? [];
+    for (const { code, screen } of await runInShell(cluster, lines)) {
+      assertEquals(code, 0, screen);
+    }
+    const dkv = async (...args: string[]) =>
+      (await runOn(cluster, ...args)).out;
+    assertMatch(await dkv("database"), /node4 is drained/);
+    await loseNode(cluster, "node4");
+    // Two nodes are a majority only once they know that three are left.
+    for (const id of cluster.ids) {
+      await eventually(
+        `${id} knows of the removal`,
+        async () => (await cluster.status(id)).members.length === 3,
+      );
+    }
+    await cluster.kill("node1");
+    await eventually(
+      "the data survives the loss of another node",
+      async () =>
+        await dkv("get", "ann/name", "--database", "events") === "Ann",
+    );
+  },
+);
+
+clusterTest(
+  "scaling: the client library sends no requests to a node without a replica",
+  { nodes: 4, inProcess: true },
+  async (cluster) => {
+    const database = "orders";
+    await using admin = await connect(cluster.addresses);
+    await admin.databases.create(database, { timeoutMs: 60_000 });
+    const { nodes } = (await admin.databases.list()).databases[1]!.shards[0]!;
+    const other = cluster.ids.find((id) => !nodes.includes(id))!;
+    await using kv = await connect(cluster.addresses, { database });
+    // The first response names the leader.
+    await kv.put("a", "1");
+    const calls = async (id: string) =>
+      (await metricsOf(cluster.address(id)))!.match(
+        /^grpc_server_started_total.*"List".* [1-9]\d*$/m,
+      );
+    for (let count = 0; count < 50; count++) await Array.fromAsync(kv.list());
+    assert((await Promise.all(nodes.map(calls))).some(Boolean));
+    assertEquals(await calls(other), null);
+  },
+);
+
+clusterTest(
+  "scaling: a busy shard doesn't shorten the history of another",
+  { nodes: 1, settings: { historyRevisionsMax: 100 } },
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses);
+    await admin.databases.create("events", { shards: 8, timeoutMs: 60_000 });
+    await using kv = await connect(cluster.addresses, { database: "events" });
+    const { revision } = await kv.put("ann/1", "old");
+    await kv.put("ann/1", "new");
+    await eventually("the shard of bob is compacted", async () => {
+      for (let count = 0; count < 50; count++) await kv.put("bob/1", "");
+      const old = await kv.get("bob/1", { revision }).catch((error) => error);
+      return hasCode(old, "REVISION_COMPACTED");
+    });
+    assertEquals((await kv.get("ann/1", { revision }))?.text(), "old");
+  },
+);

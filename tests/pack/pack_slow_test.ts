@@ -1,0 +1,406 @@
+/** The npm packages, installed into an empty project and used there. */
+
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertStringIncludes,
+} from "@std/assert";
+import { LISTENING, Subprocess } from "../../cli/launch/launcher.ts";
+import { freeAddresses } from "../harness/ports.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
+import { cannotFetch, type Outcome, outcomeOf } from "../harness/outcome.ts";
+import { BUNDLER, PackedProject } from "../harness/packed.ts";
+import { blocksOf } from "../harness/markdown.ts";
+
+const NODE_TYPES = "@types/node@26.6.12";
+const JEST = "jest@30.5.2";
+const PUBLINT = "publint@0.3.25";
+const ATTW = "@arethetypeswrong/cli@0.18.5";
+const BUN = "bun@1.4.5";
+/** Runs a program with the packages of the project and only the network permission. */
+const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
+
+/**
+ * The size of the client, bundled and minified, which is 211 KB. The goal is 60 KB, but even without
+ * HTTP/2, the client would be larger:
+ *
+ * ```text
+ *   21  base/http2/
+ *   30  protobuf: proto/generated/kvstore_client.ts, base/protobuf.ts
+ *   23  sending: pipeline.ts, endpoints.ts, channel.ts, connections.ts
+ *   11  error messages, checks of arguments, URLs
+ *   38  all that users call: keyspaces, watches, leases, locks, elections, databases
+ *   20  queues, sharded databases, JSON views and the order of calls
+ *   60  transactions, indexes, caches, mirrors, fetch and tracing
+ * ```
+ *
+ * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a feature
+ * that is worth it.
+ */
+const CLIENT_BYTES_MAX = 220_000;
+
+/** Succeeds if the TLS hello names the host, which proxies route by. Node omits it by default. */
+const SERVER_NAME = `
+import { once } from "node:events";
+import { createServer } from "node:net";
+import { connect } from "@dkv/client";
+const server = createServer((socket) =>
+  socket.once("data", (hello) => process.exit(hello.includes("localhost") ? 0 : 1))
+).listen(0, "localhost");
+await once(server, "listening");
+await connect("localhost:" + server.address().port, { tls: true });
+`;
+
+/** Compiles and succeeds only if both packages have the same classes. */
+const BOTH_PACKAGES = `
+import { type Client, DkvError } from "@dkv/client";
+import { connect, type Settings, startNode, Users } from "dkv";
+export const use = async (): Promise<Client> => await connect();
+export const users = (kv: Client) => new Users(kv);
+const settings: Partial<Settings> = { tickMs: -1 };
+const nodes = [{ id: "n", address: "127.0.0.1:1" }];
+for (const start of [() => connect("@"), () => startNode({ id: "n", directory: "none", nodes, settings })]) {
+  const error = await start().catch((error) => error);
+  if (!(error instanceof DkvError)) throw error;
+}
+`;
+
+const FIRST_PUT = `
+import { connect } from "@dkv/client";
+const kv = await connect(process.argv[2]);
+await kv.put("first", "");
+await kv.close();
+`;
+
+function deno(...args: readonly string[]): Promise<Outcome> {
+  return outcomeOf(args, { env: { NO_COLOR: "1" } });
+}
+
+/** The pinned version of a package that only builds the packages, such as `esbuild@0.28.2`. */
+function toolVersion(name: string): string {
+  const text = Deno.readTextFileSync(`${ROOT}scripts/pack/deno.json`);
+  return JSON.parse(text).imports[name].replace(/^npm:/, "");
+}
+
+function withoutComments(text: string): string {
+  return text.replace(/\/\*[\s\S]*?\*\//g, "").replace(/^\s*\/\/.*$/gm, "");
+}
+
+/** The paths, sizes and times of all files below a directory. */
+function filesIn(dir: string): string[] {
+  return Array.from(Deno.readDirSync(dir), ({ name, isDirectory }) => {
+    const path = `${dir}/${name}`;
+    if (isDirectory) return filesIn(path);
+    const { size, mtime } = Deno.lstatSync(path);
+    return [`${path} ${size} ${mtime?.getTime()}`];
+  }).flat().sort();
+}
+
+/** Checks that the client needs neither Deno nor packages, and that its types are complete. */
+function checkClient(project: PackedProject): void {
+  const dir = `${project.path}/node_modules/@dkv/client`;
+  const files = Array.from(Deno.readDirSync(dir), ({ name }) => name);
+  const read = (name: string) => Deno.readTextFileSync(`${dir}/${name}`);
+  assertEquals(JSON.parse(read("package.json")).dependencies, undefined);
+  const program = files.filter((name) => /^(client|kv|chunk.*)\.js$/.test(name))
+    .map((name) => withoutComments(read(name))).join("\n");
+  const imported = Array.from(
+    program.matchAll(/(?<![".])\b(?:from|import|require)\s*\(?\s*"([^"]+)"/g),
+    ([, name = ""]) => name,
+  );
+  assertEquals(imported.filter((name) => !/^(node:|\.\/)/.test(name)), [
+    "@opentelemetry/api",
+  ]);
+  assertEquals(program.match(/\bDeno\.|\bPromise\.withResolvers\b/g), null);
+  const types = withoutComments(read("client.d.ts"));
+  assertEquals(types.match(/.*(\bany\b|\bimport\b|\bEndpoints?\b).*/g), null);
+}
+
+/** Compiles `pack/client_program.ts` against the types of the package, as strictly as possible. */
+async function compile(project: PackedProject): Promise<void> {
+  const program = Deno.readTextFileSync(`${ROOT}tests/pack/client_program.ts`);
+  const source = "../../client/client.ts";
+  assertStringIncludes(program, source);
+  project.write("program.mts", program.replace(source, "@dkv/client"));
+  project.write("both.mts", BOTH_PACKAGES);
+  const compilerOptions = {
+    strict: true,
+    noUncheckedIndexedAccess: true,
+    exactOptionalPropertyTypes: true,
+    skipLibCheck: false,
+    noEmitOnError: true,
+    module: "nodenext",
+    target: "es2022",
+    // Without the DOM types, which programs for Node don't have.
+    lib: ["es2022"],
+    types: ["node"],
+  };
+  const config = { compilerOptions, files: ["program.mts", "both.mts"] };
+  project.write("tsconfig.json", JSON.stringify(config));
+  await project.run("npx", "--no-install", "tsc", "-p", ".");
+}
+
+/** The example in the README of `@dkv/client`, on the nodes of the test. */
+function readmeExample(endpoints: string): string {
+  const text = Deno.readTextFileSync(`${ROOT}scripts/pack/client_readme.md`);
+  const [example = ""] = blocksOf(text, "ts");
+  const shown = "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053";
+  assertStringIncludes(example, shown);
+  return example.replace(shown, endpoints);
+}
+
+/** Bundles the program with esbuild, and returns the name of the file. */
+async function bundled(
+  project: PackedProject,
+  format: "esm" | "cjs",
+): Promise<string> {
+  const file = `bundled.${format === "esm" ? "mjs" : "cjs"}`;
+  const options = ["--bundle", "--platform=node", `--format=${format}`];
+  const source = format === "esm"
+    ? "program.mjs"
+    // esbuild can't express the top-level await of the program as CommonJS.
+    : "program_main.mjs";
+  const program = Deno.readTextFileSync(`${project.path}/program.mjs`);
+  project.write("program_main.mjs", program.replace(/^await main\(/m, "main("));
+  const args = [source, ...options, `--outfile=${file}`];
+  await project.run("npx", "--no-install", "esbuild", ...args);
+  return file;
+}
+
+/** Minifies the client as a bundler does for a program that imports it. */
+async function checkSize(project: PackedProject): Promise<void> {
+  const args = ["--bundle", "--minify", "--platform=node", "--format=esm"];
+  const client = "node_modules/@dkv/client/client.js";
+  const code = await project.run(
+    ...["npx", "--no-install", "esbuild", client] as const,
+    ...args,
+  );
+  await project.run(
+    "npx",
+    "--no-install",
+    "esbuild",
+    "@dkv/client",
+    "--bundle",
+    "--platform=browser",
+    "--outfile=page.js",
+  );
+  const { length } = new TextEncoder().encode(code);
+  assert(length < CLIENT_BYTES_MAX, `The client has ${length} bytes`);
+}
+
+/** The node of the package has scoped permissions, and stops when either wrapper is killed. */
+async function checkNode({ path: cwd }: PackedProject): Promise<void> {
+  const [address = ""] = freeAddresses(1);
+  const node = ["node", "--id=n", `--nodes=n=${address}`, "--data=single"];
+  for (
+    const [command = "", ...words] of [["npx", "--no-install", "dkv"], [
+      "node",
+      "node_modules/dkv/bin/dkv.js",
+    ]]
+  ) {
+    const wrapper = new Subprocess(command, {
+      args: [...words, ...node],
+      cwd,
+    });
+    // Not the disposal of the process, which would wait forever for the output of an orphan.
+    using _ = { [Symbol.dispose]: () => wrapper.kill("SIGKILL") };
+    await wrapper.waitForLine(LISTENING);
+    const add = ["member", "add", "m", "127.0.0.1:22", "--endpoints", address];
+    const { stderr } = await outcomeOf([...words, ...add], { command, cwd });
+    assertMatch(stderr, /no permission to connect/);
+    wrapper.kill("SIGKILL");
+    await wrapper.waitForLine("stopped");
+    await wrapper.exited;
+  }
+}
+
+/** Runs `pack/start_node.mjs` with a runtime. */
+async function startOwnNode(
+  project: PackedProject,
+  [command = "", ...args]: readonly string[],
+): Promise<void> {
+  const [address = ""] = freeAddresses(1);
+  const certs = `certs-${command}`;
+  const dkv = ["--no-install", "dkv", "certs", "init", `--nodes=n=${address}`];
+  await project.run("npx", ...dkv, `--certs=${certs}`);
+  await project.run(command, ...args, "start_node.mjs", address, certs);
+  Deno.removeSync(`${project.path}/own-data`, { recursive: true });
+}
+
+/** `startNode` in programs for Node, and in Jest. */
+async function checkOwnNodes(project: PackedProject): Promise<void> {
+  const read = (name: string) =>
+    Deno.readTextFileSync(`${ROOT}tests/pack/${name}`);
+  project.write("start_node.mjs", read("start_node.mjs"));
+  await startOwnNode(project, ["node"]);
+  project.write("program.test.js", read("jest_program.cjs"));
+  const cache = `--cacheDirectory=${project.path}/jest-cache`;
+  await project.run("npx", "--no-install", "jest", cache);
+}
+
+/** The commands for one key run on Node, which lacks much of what Deno has. */
+async function checkKeyCommands({ path: cwd, env }: PackedProject) {
+  const command = "npx";
+  const expected: Readonly<Record<string, [number, RegExp]>> = {
+    "incr n 2": [0, /^2\n$/],
+    "expire n 1h": [0, /ms left/],
+    "rename n m": [0, /revision/],
+    "ttl m --json": [0, /^{.*}\n$/],
+    "del m": [0, /^1 key deleted/],
+    "get m": [1, /^dkv: Key not found: m\n$/],
+    "get m --wrong": [2, /^dkv: get has no option --wrong/],
+    "get m --endpoints 127.0.0.1:1 --timeout 100ms": [3, /UNREACHABLE/],
+  };
+  for (const [line, [code, output]] of Object.entries(expected)) {
+    const outcome = await outcomeOf(
+      ["--no-install", "dkv", ...line.split(" ")],
+      { command, cwd, env },
+    );
+    assertMatch(outcome.stdout + outcome.stderr, output);
+    assertEquals(outcome.code, code, line);
+  }
+}
+
+async function checkCommandLine(project: PackedProject): Promise<void> {
+  const dkv = (...args: readonly string[]) =>
+    project.run("npx", "--no-install", "dkv", ...args);
+  assertEquals(await dkv("put", "a", "b"), "revision 2, version 1\n");
+  assertEquals(await dkv("get", "a"), "b");
+  await checkKeyCommands(project);
+  assertMatch(await dkv("help", "--all"), /^ +cluster +run three nodes/m);
+  assertMatch(
+    await dkv("help", "cluster"),
+    /^Usage: dkv cluster /m,
+  );
+  assertMatch(
+    await dkv("demo", "--private"),
+    /✓ 6 steps, all results verified/,
+  );
+}
+
+needs(
+  [...CLUSTER_NEEDS, "node", "npm"],
+  "pack: both packages work without install scripts, on each runtime and bundled",
+  async (t) => {
+    await using dir = await tempDir();
+    const project = await PackedProject.create(t, dir);
+    if (project === null) return;
+    const { nodes, endpoints } = project;
+    const packages = Array.from(
+      Deno.readDirSync(project.path),
+      ({ name }) => `./${name}`,
+    );
+    const tools = ["typescript", "esbuild"].map(toolVersion);
+    const install = ["install", "--ignore-scripts", "--loglevel=error"];
+    await project.run(
+      "npm",
+      ...install,
+      ...packages,
+      ...tools,
+      NODE_TYPES,
+      JEST,
+      PUBLINT,
+      ATTW,
+    );
+    for (const file of packages) {
+      await project.run("npx", "--no-install", "publint", file, "--strict");
+      await project.run("npx", "--no-install", "attw", file);
+    }
+    checkClient(project);
+    await checkSize(project);
+    await compile(project);
+    await project.run("npx", "--no-install", "dkv", "version");
+    const installed = filesIn(`${project.path}/node_modules`);
+    await using cluster = project.startCluster();
+    await cluster.printed(" is the leader");
+    await cluster.printed(
+      `npx --no-install dkv put greeting hello --endpoints ${endpoints}\n`,
+    );
+    await checkCommandLine(project);
+    await checkNode(project);
+    const [program, ...options] = DENO;
+    await project.run(program, ...options, "program.mjs", endpoints);
+    await project.run(program, ...options, "-RE", "both.mjs");
+    for (const format of ["esm", "cjs"] as const) {
+      const file = await bundled(project, format);
+      await project.run("node", file, endpoints);
+    }
+    await project.run("node", "program.mjs", endpoints);
+    project.write("example.mjs", readmeExample(endpoints));
+    await project.run("node", "example.mjs");
+    project.write("server_name.mjs", SERVER_NAME);
+    await project.run("node", "server_name.mjs");
+    project.write("first_put.mjs", FIRST_PUT);
+    await project.run("node", "first_put.mjs", endpoints);
+    // Without the argument, the addresses are in this variable, which Deno hides without permission.
+    const env = "--allow-env=DKV_*";
+    await project.run(program, ...options, env, "first_put.mjs");
+    await checkOwnNodes(project);
+    // The package also works in a folder that is read-only.
+    assertEquals(filesIn(`${project.path}/node_modules`), installed);
+    assertEquals(
+      Array.from(Deno.readDirSync(`${project.path}/data`), ({ name }) => name)
+        .sort(),
+      nodes.map(({ id }) => id),
+    );
+    const { success } = await outcomeOf(["install", "--no-save", BUN], {
+      command: "npm",
+      cwd: project.path,
+    });
+    await t.step({
+      name: success ? "Bun" : "(ignored: Bun can't be installed)",
+      ignore: !success,
+      fn: async () => {
+        await project.run(
+          ...["npx", "--no-install", "bun"] as const,
+          "program.mjs",
+          endpoints,
+        );
+        await startOwnNode(project, ["npx", "--no-install", "bun"]);
+      },
+    });
+  },
+);
+
+needs(
+  ["read", "run"],
+  "pack: the bundler passes format, lint and type checks",
+  async (t) => {
+    const cache = ["cache", ...BUNDLER, "--frozen", "scripts/pack/bundle.ts"];
+    if (await cannotFetch(t, await deno(...cache))) return;
+    const { compilerOptions } = JSON.parse(
+      Deno.readTextFileSync(`${ROOT}deno.json`),
+    );
+    const own = JSON.parse(
+      Deno.readTextFileSync(`${ROOT}scripts/pack/deno.json`),
+    );
+    assertEquals(own.compilerOptions, compilerOptions);
+    // deno.json excludes this folder, so that `deno check` doesn't download its packages.
+    for (
+      const command of [["fmt", "--check"], ["lint"], ["check", "--frozen"]]
+    ) {
+      const { success, stderr } = await deno(
+        ...command,
+        ...BUNDLER,
+        ...Array.from(Deno.readDirSync(`${ROOT}scripts/pack`))
+          .filter(({ name }) => name.endsWith(".ts"))
+          .map(({ name }) => `scripts/pack/${name}`),
+      );
+      assert(success, stderr);
+    }
+  },
+);
+
+needs(
+  ["read", "run"],
+  "pack: all exports of mod.ts are documented",
+  async () => {
+    const { success, stderr } = await deno("doc", "--lint", "mod.ts");
+    const errors = stderr.split("\n\n").filter((text) =>
+      text.includes("error[")
+    );
+    assertEquals(errors, []);
+    assert(success, stderr);
+  },
+);

@@ -1,0 +1,170 @@
+/** The first line of `dkv status`. */
+
+import { assertEquals } from "@std/assert";
+import { type Row, summaryOf } from "../../../proto/formats/cluster_summary.ts";
+import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
+import { readStatusResponse } from "../../../proto/generated/kvstore_client.ts";
+import {
+  type MemberStatus,
+  type NodeStatus,
+  nodeStatusOf,
+} from "../../../proto/formats/node_status.ts";
+
+interface Node {
+  /** Why the node isn't ready. Undefined: it doesn't respond, or it waits. */
+  readonly notReady?: string;
+  /** True if the node has no data and waits for others. */
+  readonly isWaiting?: boolean;
+  readonly appliedIndex?: number;
+  readonly suffrage?: string;
+  readonly writeRefusal?: string;
+  readonly warning?: string;
+  /** True if the other nodes reach it, even if the command doesn't. */
+  readonly connected?: boolean;
+  /** The id of a node that this node can't reach, although others can. */
+  readonly cutFrom?: string;
+  readonly weakestShard?: string;
+  readonly spareReplicas?: number;
+}
+
+const EMPTY = nodeStatusOf(readStatusResponse(new Reader(NO_BYTES)));
+const UP: Node = { notReady: "" };
+const LEARNER: Node = { notReady: "", suffrage: "learner" };
+const NO_MAJORITY: Node = { notReady: "no majority" };
+const LAST_INDEX = 10_000;
+
+/** The status of a cluster whose first node leads, unless it isn't ready. */
+function rowsOf(nodes: readonly Node[]): Row[] {
+  const members = nodes.map((node, at): MemberStatus => ({
+    memberId: `node${at + 1}`,
+    nodeId: `node${at + 1}`,
+    address: `a:${at}`,
+    suffrage: node.suffrage ?? "voter",
+    matchIndex: node.appliedIndex ?? LAST_INDEX,
+    progress: "replicate",
+    connected: node.connected ?? node.notReady !== undefined,
+  }));
+  return nodes.map((node, at): Row => {
+    const address = `a:${at}`;
+    if (node.notReady === undefined) {
+      const error = node.isWaiting ? `node${at + 1} is waiting` : "unreachable";
+      return { address, error };
+    }
+    const status: NodeStatus = {
+      ...EMPTY,
+      nodeId: `node${at + 1}`,
+      role: at === 0 && node.notReady === "" ? "leader" : "follower",
+      leader: "node1",
+      commitIndex: LAST_INDEX,
+      appliedIndex: node.appliedIndex ?? LAST_INDEX,
+      lastIndex: LAST_INDEX,
+      writeRefusal: node.writeRefusal ?? "",
+      notReady: node.notReady,
+      warning: node.warning ?? "",
+      weakestShard: node.weakestShard ?? "",
+      spareReplicas: node.spareReplicas ?? 0,
+      members: members.map((member) => ({
+        ...member,
+        connected: member.connected && member.nodeId !== node.cutFrom,
+      })),
+    };
+    return { address, status };
+  });
+}
+
+const CASES: readonly [readonly Node[], boolean, string][] = [
+  [[UP, UP, UP], true, "survives the loss of 1 node"],
+  [[UP, UP, UP, UP, UP], true, "survives the loss of 2 nodes"],
+  [
+    [{ ...UP, weakestShard: "a", spareReplicas: 1 }, UP, UP, UP, UP],
+    true,
+    "survives the loss of 1 node",
+  ],
+  [
+    [{ ...UP, weakestShard: "a#3", spareReplicas: 0 }, UP, UP],
+    true,
+    "cannot lose another node: a#3 has too few replicas",
+  ],
+  [
+    [{ ...UP, weakestShard: "a", spareReplicas: 0 }, UP, UP, UP, {}],
+    true,
+    "cannot lose another node: a has too few replicas; node5 is unreachable",
+  ],
+  [
+    [{ ...UP, weakestShard: "a", spareReplicas: -1 }, UP, UP, {}, {}],
+    false,
+    "no majority for a: node4 and node5 are unreachable",
+  ],
+  [
+    [UP, UP, UP, UP, {}],
+    true,
+    "survives the loss of 1 node; node5 is unreachable",
+  ],
+  [[UP, UP, {}], true, "cannot lose another node: node3 is unreachable"],
+  [
+    [UP, UP, { connected: true }],
+    true,
+    "survives the loss of 1 node",
+  ],
+  [
+    [UP, UP, { notReady: "behind", appliedIndex: 8000 }],
+    true,
+    "cannot lose another node: node3 is catching up, 80 %",
+  ],
+  [
+    [UP, UP, { notReady: "a learner", suffrage: "learner" }],
+    true,
+    "cannot lose another node: node3 is not a voter yet",
+  ],
+  [[UP, UP, UP, LEARNER, LEARNER], true, "survives the loss of 1 node"],
+  [
+    [UP, UP, { notReady: "the disk is full" }],
+    true,
+    "cannot lose another node: node3 is not ready (the disk is full)",
+  ],
+  [
+    [UP, UP, { notReady: "", cutFrom: "node2" }],
+    true,
+    "cannot lose another node: node3 is not connected to node2",
+  ],
+  [
+    [UP, UP, UP, { notReady: "", cutFrom: "node5" }, UP],
+    true,
+    "survives the loss of 1 node; node5 is not connected to node4",
+  ],
+  [[UP], true, "cannot lose another node: only 1 node can vote"],
+  [
+    [NO_MAJORITY, {}, {}],
+    false,
+    "no majority: node2 and node3 are unreachable",
+  ],
+  [
+    [NO_MAJORITY, { isWaiting: true }, { isWaiting: true }],
+    false,
+    "no majority: node2 and node3 are not serving",
+  ],
+  [
+    [{ notReady: "full", writeRefusal: "full" }, {
+      notReady: "full",
+      writeRefusal: "full",
+    }],
+    false,
+    "cannot accept writes: node1 and node2 are not ready (full)",
+  ],
+  [
+    [UP, { notReady: "", warning: "different data" }, {}],
+    false,
+    "node2: different data",
+  ],
+];
+
+Deno.test("cluster summary: says how many nodes can be lost", () => {
+  for (const [nodes, acceptsWrites, text] of CASES) {
+    assertEquals(summaryOf(rowsOf(nodes)), {
+      acceptsWrites,
+      text,
+      ...text.startsWith("survives") && { mayStopNode: true },
+    });
+  }
+  assertEquals(summaryOf([{ address: "a", error: "gone" }]), null);
+});

@@ -1,0 +1,156 @@
+/** Short runs of `deno task bench`, which show that its programs still work and leave nothing behind. */
+
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertStringIncludes,
+} from "@std/assert";
+import { GROWTH_CHARTS } from "../../scripts/bench/charts.ts";
+import type { Results } from "../../scripts/bench/results.ts";
+import { WORKLOADS } from "../../scripts/bench/workloads.ts";
+import { ClusterTask } from "../harness/cluster_task.ts";
+import { usageOf } from "../harness/memory.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
+import { outcomeOf } from "../harness/outcome.ts";
+import { programTest } from "../harness/programs.ts";
+import { existsSync } from "node:fs";
+
+needs(
+  CLUSTER_NEEDS,
+  "bench: the charts of the saved results have no gaps",
+  async () => {
+    await using dir = await tempDir();
+    await succeeds("charts", "--out", dir.path.slice(ROOT.length));
+    const read = (file: string) => Deno.readTextFileSync(`${dir.path}/${file}`);
+    assertStringIncludes(read("chart.svg"), "× etcd");
+    for (
+      const file of ["chart.svg", ...GROWTH_CHARTS.map(({ file }) => file)]
+    ) {
+      assertEquals(read(file).match(/NaN|undefined|Infinity/g), null, file);
+    }
+  },
+);
+
+needs(
+  ["read"],
+  "bench: its lock file has the packages of dkv, and its own",
+  () => {
+    interface Lock {
+      readonly specifiers: Record<string, string>;
+      readonly npm: Record<string, { integrity: string }>;
+    }
+    const read = (path: string): Lock =>
+      JSON.parse(Deno.readTextFileSync(`${ROOT}${path}`));
+    const own = read("deno.lock");
+    const bench = read("scripts/bench/deno.lock");
+    const more = Object.keys(bench.specifiers).filter((name) =>
+      own.specifiers[name] !== bench.specifiers[name]
+    );
+    const names = more.map((name) => name.split(/[:@]/)[1]);
+    assertEquals(names, ["bullmq", "ioredis", "vega-lite", "vega"]);
+    for (const name of Object.keys(own.npm)) {
+      assertEquals(bench.npm[name]?.integrity, own.npm[name]?.integrity, name);
+    }
+  },
+);
+
+const SHORT = ["--only=dkv", "--seconds=0.1", "--keys=1024"];
+
+needs(CLUSTER_NEEDS, "bench: a run measures every workload", async () => {
+  await using dir = await tempDir();
+  const read = (file: string) => Deno.readTextFileSync(`${dir.path}/${file}`);
+  const readme = "a\n<!-- results -->\nstale\n<!-- end of results -->\nb\n";
+  Deno.writeTextFileSync(`${dir.path}/README.md`, readme);
+  await succeeds(...SHORT, "--rounds=1", "--out", dir.path.slice(ROOT.length));
+  assertMatch(read("README.md"), /^a\n(?!.*stale).*\| put 64 \|.*-->\nb\n$/s);
+  const { rows }: Results = JSON.parse(read("results.json"));
+  assertEquals(rows.filter(({ error }) => error !== undefined), []);
+  assertEquals(
+    new Set(rows.map(({ workload }) => workload)),
+    // Only the systems with unary calls have a status, or etcd's API.
+    new Set(
+      WORKLOADS.filter(({ needs }) =>
+        needs !== "status" && needs !== "etcdAddress"
+      ).map(({ name }) => name),
+    ),
+  );
+});
+
+needs(CLUSTER_NEEDS, "bench: an interrupted run cleans up", async () => {
+  await using run = bench(...SHORT, "--rounds=100", "--out=.tmp/never");
+  const nodes = await nodesOf(run);
+  run.kill("SIGINT");
+  assertEquals(await run.code(), 130, run.output);
+  for (const [pid, dir = ""] of nodes) {
+    assertEquals(await usageOf([Number(pid)]), []);
+    assert(!existsSync(dir), dir);
+  }
+  assert(!existsSync(`${ROOT}.tmp/never`));
+});
+
+for (
+  const [line, expected] of Object.entries({
+    "stall --parts=reads --megabytes=1": /(once +dkv( +[\d.,]+){6}[^]*){3}/,
+    "compaction --keys=1024 --seconds=0.2":
+      /(( +[\d.,]+){3} +at (least|most)[^]*){2}/,
+    "shards --parts=rate --seconds=0.2":
+      /256 in flight.*\n +perSecond: [1-9].*\n +syncsPerSecond: [1-9]/,
+  })
+) {
+  needs(CLUSTER_NEEDS, `bench: ${line}`, async () => {
+    await using dir = await tempDir();
+    const out = line.startsWith("compaction")
+      ? ["--out", dir.path.slice(ROOT.length)]
+      : [];
+    assertMatch(
+      await succeeds(...line.split(" "), "--rounds=1", ...out),
+      expected,
+    );
+  });
+}
+
+programTest(["etcd", "h2load"], "bench: api writes its table", async () => {
+  await using dir = await tempDir();
+  const readme = `${dir.path}/README.md`;
+  await Deno.writeTextFile(readme, "<!-- api -->\n<!-- end of api -->\n");
+  const short = ["--seconds=0.1", "--rounds=1", "--workloads=put 1,get 64"];
+  await succeeds("api", ...short, "--out", dir.path.slice(ROOT.length));
+  assertMatch(await Deno.readTextFile(readme), /\| put 1 \|[^]*\| get 64 \|/);
+});
+
+/** Returns the output. */
+async function succeeds(...args: string[]): Promise<string> {
+  await using run = bench(...args);
+  assertEquals(await run.code(), 0, run.output);
+  return run.output;
+}
+
+/** Runs the command of the task itself, so that the nodes are children of the returned process. */
+function bench(...more: string[]): ClusterTask {
+  const { tasks } = JSON.parse(Deno.readTextFileSync(`${ROOT}deno.json`));
+  const [command, ...args] = tasks.bench.command.split(" ");
+  return new ClusterTask(command, { args: [...args, ...more], cwd: ROOT });
+}
+
+/** Waits until a run has started its nodes. Returns their pids and data directories; none without `/proc`. */
+async function nodesOf(run: ClusterTask): Promise<string[][]> {
+  await run.waitForLine("measurements, about");
+  // A separate process may read `/proc`, unlike the tests.
+  const code = `
+    for (const { name } of Deno.readDirSync("/proc")) {
+      try {
+        const stat = Deno.readTextFileSync("/proc/" + name + "/stat");
+        const after = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+        if (after[1] !== "${run.pid}") continue;
+        const words = Deno.readTextFileSync("/proc/" + name + "/cmdline")
+          .split("\\0");
+        const at = words.indexOf("--data");
+        if (at > 0) console.log(name, words[at + 1]);
+      } catch {}
+    }`;
+  const { success, stdout } = await outcomeOf(["eval", "--no-config", code]);
+  const found = [...stdout.matchAll(/^(\d+) (.*)$/gm)];
+  if (success) assertEquals(found.length, 3, stdout);
+  return found.map((match) => match.slice(1));
+}

@@ -1,0 +1,96 @@
+/** A response in pieces has the same bytes as the whole response from the generated codec. */
+
+import { assertEquals } from "@std/assert";
+import fc from "fast-check";
+import { Buffer } from "node:buffer";
+import { joinBytes, lengthOf, piecesOf } from "../../../base/bytes.ts";
+import { encode } from "../../../base/protobuf.ts";
+import { allSteps } from "../../../base/scheduler.ts";
+import * as etcd from "../../../proto/generated/etcd.ts";
+import {
+  EMPTY_WATCH_RESPONSE,
+  encodeEvents,
+  rangeLayout,
+} from "../../../service/etcd/large_responses.ts";
+import type { StoredEntry } from "../../../store/command.ts";
+import {
+  PAGE_BYTES,
+  RangeReader,
+  type RangeSource,
+} from "../../../store/reads/range_read.ts";
+import { latin1, READ_ALL, runs } from "../../store/arbitrary.ts";
+
+const header = { clusterId: 1n, memberId: 2n, revision: 3, raftTerm: 4 };
+const positive = fc.oneof(fc.nat(300), fc.maxSafeNat()).map((one) => one || 1);
+const entry: fc.Arbitrary<StoredEntry> = fc.record({
+  key: latin1(200).map((key) => `k${key}`),
+  value: fc.oneof(fc.nat(300), fc.constant(PAGE_BYTES >> 1))
+    .map((length) => new Uint8Array(length)),
+  createRevision: positive,
+  modRevision: positive,
+  version: positive,
+  lease: fc.oneof(fc.constant(0n), fc.bigInt(-(2n ** 63n), 2n ** 63n - 1n)),
+});
+
+/** Has entries with numbers that no store reaches in a test. */
+function sourceOf(entries: readonly StoredEntry[]): RangeSource {
+  const metas = entries.map((one, position) => ({
+    ...one,
+    position,
+    valueBytes: one.value.length,
+  }));
+  const count = metas.length;
+  return {
+    pointOf: (revision) => ({ revision }),
+    countIfCurrent: () => count,
+    scan: () => ({ metas, count, visited: count, rest: null }),
+    metaAt: (key) => metas.find((one) => one.key === key)!,
+    values: (some) => some.map(({ position }) => entries[position]!.value),
+  };
+}
+
+function assertSame(pieces: readonly Uint8Array[], whole: Uint8Array): void {
+  assertEquals(Buffer.compare(joinBytes(pieces), whole), 0);
+}
+
+Deno.test("etcd/large responses: a range has the size that it announces", () => {
+  const property = fc.property(fc.array(entry), (kvs) => {
+    const ranges = new RangeReader(() => sourceOf(kvs));
+    const query = { operation: READ_ALL, at: { revision: 1 } };
+    const parts = allSteps(
+      rangeLayout(query, { ranges, header, isStream: false }),
+    );
+    const whole = encode(etcd.writeRangeResponse, {
+      header,
+      kvs,
+      more: false,
+      count: kvs.length,
+    });
+    assertEquals(lengthOf(parts), whole.length);
+    assertSame([...piecesOf(parts)], whole);
+  });
+  fc.assert(property, runs(200));
+});
+
+Deno.test("etcd/large responses: the events of a watch", () => {
+  const property = fc.property(
+    fc.array(fc.tuple(entry, fc.option(entry))),
+    (pairs) => {
+      const fields = { header, watchId: 7, fragment: true };
+      const type = "put" as const;
+      const events = pairs.map(([kv, prevKv]) => ({ type, kv, prevKv }));
+      const stored = pairs.map(([kv, previous]) => ({
+        ...kv,
+        type,
+        previous,
+        previousPosition: 0,
+      }));
+      const whole = { ...EMPTY_WATCH_RESPONSE, ...fields, events };
+      assertSame(
+        encodeEvents(stored, fields),
+        encode(etcd.writeWatchResponse, whole),
+      );
+    },
+  );
+  fc.assert(property, runs(50));
+});

@@ -1,0 +1,31 @@
+import { assertEquals } from "@std/assert";
+import { Budget } from "../../../base/budget.ts";
+import { LIMITS } from "../../../base/limits.ts";
+import type { StreamOwner } from "../../../service/server/call.ts";
+import { Uploads } from "../../../service/server/uploads.ts";
+
+const { initialWindowBytes: SMALL, wideWindowBytes: WIDE } = LIMITS;
+
+Deno.test("uploads: a connection has a wide window while it has a slot, and no request waits", () => {
+  const slots = new Budget(1);
+  const connect = () => {
+    const windows: number[] = [];
+    const resize = (bytes: number) => windows.push(bytes);
+    const uploads = new Uploads(new Budget(100), { slots, resize });
+    const upload = () => {
+      uploads.add({} as StreamOwner, 40, () => {});
+      uploads.widen();
+    };
+    return { windows, uploads, upload };
+  };
+  const [first, second] = [connect(), connect()];
+  first.upload();
+  first.upload();
+  second.upload();
+  assertEquals([first.windows, second.windows], [[WIDE], []]);
+  first.upload();
+  second.upload();
+  assertEquals([first.windows, second.windows], [[WIDE, SMALL], [WIDE]]);
+  for (let tick = 0; tick < 100; tick++) second.uploads.tick();
+  assertEquals([second.windows, slots.used], [[WIDE, SMALL], 0]);
+});

@@ -1,0 +1,171 @@
+import { assert, assertEquals, assertThrows } from "@std/assert";
+import fc from "fast-check";
+import { ANONYMOUS } from "../../../store/caller.ts";
+import type {
+  Operation,
+  RangeOperation,
+  Request,
+} from "../../../store/command.ts";
+import { DkvError } from "../../../base/errors.ts";
+import { LIMITS } from "../../../base/limits.ts";
+import { allSteps } from "../../../base/scheduler.ts";
+import { RowRemoval } from "../../../cluster/group/compaction.ts";
+import { rangeOf, type RangeQuery } from "../../../store/range.ts";
+import { RangeReader } from "../../../store/reads/range_read.ts";
+import { type OperationResult, Store } from "../../../store.ts";
+import { READ_ALL, runs, SORTING } from "../arbitrary.ts";
+import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
+import { applyEntry, transact } from "../requests.ts";
+
+function put(key: string, byte = 0) {
+  const value = Uint8Array.of(byte);
+  return { type: "put", key, value, lease: 0n, returnPrevious: true } as const;
+}
+
+function remove(range = READ_ALL.range) {
+  return { type: "delete", range, returnPrevious: true } as const;
+}
+
+function apply(store: Store, ...requests: Request[]) {
+  return applyEntry(store, requests).results[0]!.result;
+}
+
+function queryOf(
+  store: Store,
+  options: Partial<RangeOperation> = {},
+): RangeQuery {
+  return {
+    operation: { ...READ_ALL, ...options },
+    at: store.ranges.pointOf(0),
+  };
+}
+
+function read(store: Store, query: RangeQuery, keysPerStep = 10) {
+  const reader = new RangeReader(() => store.ranges, keysPerStep);
+  const { count, more, pages } = allSteps(reader.select(query));
+  return { count, more, entries: [...pages()].flat() };
+}
+
+const KEYS = Array.from({ length: 100 }, (_, at) => `k${at + 100}`);
+
+function filled() {
+  const made = emptyStore();
+  apply(made.store, ...KEYS.map((key) => put(key)));
+  made.rows.rowsRead = 0;
+  return made;
+}
+
+Deno.test("store/range_read: only pages read rows, a few each, all of one revision, even after a snapshot", () => {
+  let { store, rows } = filled();
+  const expected = read(store, queryOf(store)).entries;
+  rows.rowsRead = 0;
+  const reader = new RangeReader(() => store.ranges, 10);
+  const { pages } = allSteps(reader.select(queryOf(store)));
+  assertEquals(rows.rowsRead, 0);
+  const entries = [];
+  for (const page of pages()) {
+    assert(rows.rowsRead <= 20, `${rows.rowsRead} rows read in one step`);
+    entries.push(...page);
+    apply(store, put("k1901"), put("k150", 1), remove(rangeOf("k180")));
+    store = Store.load(rows, store.state, TEST_LIMITS);
+    rows.rowsRead = 0;
+  }
+  assertEquals(entries.map(({ key }) => key), KEYS);
+  assertEquals(entries, expected);
+});
+
+Deno.test("store/range_read: a read of one step searches the index once, unless it has to wait", () => {
+  const { store } = filled();
+  const results = [false, true].map((waits) => {
+    let searches = 0;
+    const { ranges } = store;
+    const scan = ranges.scan.bind(ranges);
+    ranges.scan = (...args) => (searches++, scan(...args));
+    const reader = new RangeReader(() => ranges);
+    const { pages } = allSteps(reader.select(queryOf(store)));
+    if (waits) reader.forget();
+    return { keys: [...pages()].flat().map(({ key }) => key), searches };
+  });
+  assertEquals(results, [1, 2].map((searches) => ({ keys: KEYS, searches })));
+});
+
+Deno.test("store/range_read: a pin keeps a compacted revision until it ends or expires", () => {
+  for (const expires of [false, true]) {
+    const { store } = filled();
+    const query = queryOf(store);
+    const removal = new RowRemoval();
+    const unpin = removal.pin(store.compactRevision, store.state.timeMs);
+    apply(store, remove());
+    apply(store, { type: "compact", revision: store.revision, raise: false });
+    while (removal.step(store));
+    assertEquals(read(store, query).entries.length, KEYS.length);
+    if (expires) removal.timeMs = store.timeMs + LIMITS.pinnedHistoryMsMax;
+    else unpin();
+    while (removal.step(store));
+    assertEquals(
+      assertThrows(() => read(store, query), DkvError).code,
+      "UNREACHABLE",
+    );
+  }
+});
+
+const OPTIONS = fc.record({
+  limit: fc.integer({ min: 0, max: 70 }),
+  ...SORTING,
+  keysOnly: fc.boolean(),
+  countOnly: fc.boolean(),
+  modRevisionMin: fc.constantFrom(0, 170),
+  createRevisionMax: fc.constantFrom(0, 30),
+});
+
+Deno.test("store/range_read: the number of steps does not change the result", () => {
+  const { store } = emptyStore();
+  for (let at = 0; at < 200; at++) {
+    apply(store, put(`k${at * 37 % 60}`, at * 11 % 7));
+  }
+  const steps = fc.integer({ min: 1, max: 20 });
+  const property = fc.property(OPTIONS, steps, (options, keysPerStep) => {
+    const query = queryOf(store, options);
+    assertEquals(read(store, query, keysPerStep), read(store, query, 1000));
+  });
+  fc.assert(property, runs(200));
+});
+
+Deno.test("store/range_read: deferred reads see the state in the middle of their transaction", () => {
+  const operations: Operation[] = [
+    put("k101", 1),
+    put("new"),
+    remove({ start: "k110", end: "k130" }),
+    remove({ start: "k120", end: "k140" }),
+    READ_ALL,
+    { ...READ_ALL, revision: 50 },
+    { ...READ_ALL, sortTarget: "modRevision", sortOrder: "descend", limit: 3 },
+  ];
+  const property = fc.property(fc.shuffledSubarray(operations), (some) => {
+    const { store } = filled();
+    const request = transact(...some);
+    const now = apply(filled().store, request);
+    const command = { origin: 1, id: 1, writeId: null, caller: ANONYMOUS };
+    const later = store.apply({
+      index: store.appliedIndex + 1,
+      term: 1,
+      batch: {
+        timeMs: 0,
+        commands: [{ ...command, request, deferReads: true }],
+      },
+    }).results[0]!.result;
+    apply(store, remove());
+    const complete = ({ deferred, ...result }: OperationResult) => {
+      const found = read(store, deferred!);
+      if (result.type === "range") return { ...result, ...found };
+      const { entries } = found;
+      return {
+        ...result,
+        previous: result.type === "put" ? entries[0] ?? null : entries,
+      };
+    };
+    assert(now.type === "transact" && later.type === "transact");
+    assertEquals<unknown>(later.results.map(complete), now.results);
+  });
+  fc.assert(property, runs(40));
+});
