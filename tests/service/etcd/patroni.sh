@@ -4,7 +4,7 @@
 # lacks into .tmp/patroni; it installs and starts nothing.
 set -euo pipefail
 shopt -s nullglob
-tools=$(cd "$(dirname "$0")/../.." && pwd)/.tmp/patroni
+tools=$(cd "$(dirname "$0")/../../.." && pwd)/.tmp/patroni
 
 if ! [[ -e $tools/complete ]]; then
   mkdir -p "$tools"
