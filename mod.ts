@@ -41,8 +41,8 @@ export type StartNodeOptions =
     /** Receives the log of the node, line by line. Default: the node logs nothing. */
     readonly log?: (line: string) => void;
     /**
-     * For TLS and users: a folder that `dkv certs` has written for this node, or the paths of three PEM
-     * files. Default: none, so that the node serves only this machine.
+     * For TLS and users: a folder that `dkv certs` has written for this node, or the paths of three
+     * PEM files. Default: none, so that the node serves only this machine.
      */
     readonly certificates?: string | {
       readonly ca: string;
@@ -82,9 +82,13 @@ export interface RunningNode extends AsyncDisposable {
   readonly id: string;
   /** The address that clients connect to. */
   readonly address: string;
-  /** Resolves when the node has ended: with `undefined` after `stop`, with the error if it failed. */
+  /**
+   * Resolves when the node has ended: with `undefined` after `stop`, with the error if it failed.
+   */
   readonly ended: Promise<unknown>;
-  /** Stops the node: transfers its leadership, closes its connections and writes its data to disk. */
+  /**
+   * Stops the node: transfers its leadership, closes its connections and writes its data to disk.
+   */
   stop(): Promise<void>;
 }
 
@@ -118,9 +122,9 @@ export interface RunningNode extends AsyncDisposable {
  *
  * On Node and Bun, the package `dkv` runs the node in a child process, which ends with the program.
  *
- * On Deno, the program needs these permissions: `--allow-read` and `--allow-write` for the data directory,
- * `--allow-read` for the source of dkv and its packages, `--allow-net` for the addresses of all
- * nodes, and `--allow-env` for the environment variables that grpc-js reads.
+ * On Deno, the program needs these permissions: `--allow-read` and `--allow-write` for the data
+ * directory, `--allow-read` for the source of dkv and its packages, `--allow-net` for the addresses
+ * of all nodes, and `--allow-env` for the environment variables that grpc-js reads.
  *
  * @throws {DkvError} CONFIG_INVALID if the configuration is invalid; IDENTITY_MISMATCH if the data
  * directory belongs to another node or cluster; DATA_CORRUPT if it is damaged or an older copy;

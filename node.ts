@@ -86,11 +86,13 @@ export interface NodeOptions {
   id: string;
   /** The data directory; created if it does not exist. */
   directory: string;
-  /** The folder or the files with the certificate of this node; null for connections without TLS. */
+  /**
+   * The folder or the files with the certificate of this node; null for connections without TLS.
+   */
   certificates?: string | CertificatePaths | null;
   /**
-   * Bootstrap a new cluster without these nodes, which are down. If one of them has data of this cluster,
-   * that data is lost.
+   * Bootstrap a new cluster without these nodes, which are down. If one of them has data of this
+   * cluster, that data is lost.
    */
   without?: readonly string[];
   logger: Logger;
@@ -132,8 +134,8 @@ export class Node {
   #state: "starting" | "running" | "stopping" | "stopped" = "starting";
 
   /**
-   * Opens the data directory and starts to listen. Resolves when the node takes part in the cluster,
-   * or has to wait for other nodes.
+   * Opens the data directory and starts to listen. Resolves when the node takes part in the
+   * cluster, or has to wait for other nodes.
    *
    * @throws {DkvError} CONFIG_INVALID, IDENTITY_MISMATCH, DATA_CORRUPT, MEMBERSHIP_REFUSED,
    * RUNTIME_UNSUPPORTED
@@ -296,7 +298,8 @@ export class Node {
       : path === LIST_DATABASES
       ? hop === null ? router.proxyToLeader(DEFAULT) : null
       : router.proxyTo(database, hop);
-    // This node refuses unauthenticated clients itself, so that they can't take the place of other clients.
+    // This node refuses unauthenticated clients itself, so that they can't take the place of other
+    // clients.
     if (target === null || admin.isUnauthenticated(credentials)) return null;
     const isUnverified = !admin.authentication.mayUse(credentials, database);
     const renewToken = () => admin.authentication.renew(credentials);
@@ -305,7 +308,10 @@ export class Node {
 
   // ---------------------------------------------------------------- start
 
-  /** Waits while a name doesn't resolve to this machine: DNS often lags behind the start of a container. */
+  /**
+   * Waits while a name doesn't resolve to this machine: DNS often lags behind the start of a
+   * container.
+   */
   async #listen(onWaiting: () => void): Promise<void> {
     const { config, id, logger } = this.#options;
     const { address: grpcAddress, listen, listenHttp } = nodeOf(config, id);
@@ -393,8 +399,8 @@ export class Node {
   }
 
   /**
-   * True if a proxy lets other machines use this node without a login. The node then serves data only over
-   * gRPC, with which its operator can enable authentication.
+   * True if a proxy lets other machines use this node without a login. The node then serves data
+   * only over gRPC, with which its operator can enable authentication.
    */
   get #isHttpUnprotected(): boolean {
     const { config, id } = this.#options;

@@ -59,9 +59,9 @@ type Campaign = "preVote" | "election" | "transfer";
 const SCAN_BYTES_MAX = 1024 * 1024;
 
 /**
- * The Raft state machine of one member. `Group` in `cluster/group/group.ts` adds the disk, the network and
- * the replicated state. The state of the core is in ordinary fields, so that the exhaustive search can compare
- * states as JSON. Hold a replica as `Readonly<Replica>`.
+ * The Raft state machine of one member. `Group` in `cluster/group/group.ts` adds the disk, the
+ * network and the replicated state. The state of the core is in ordinary fields, so that the
+ * exhaustive search can compare states as JSON. Hold a replica as `Readonly<Replica>`.
  */
 export class Replica {
   readonly id: MemberId;
@@ -150,8 +150,8 @@ export class Replica {
     return this.leading !== null && !this.leading.isTransferring;
   }
   /**
-   * True if an acknowledgement of `index` has no consequences: its sender has the whole log, and the
-   * whole log is committed.
+   * True if an acknowledgement of `index` has no consequences: its sender has the whole log, and
+   * the whole log is committed.
    */
   canDeferAck(index: Index): boolean {
     const { commit, lastIndex } = this.log;
@@ -253,7 +253,10 @@ export class Replica {
     if (this.election.tick()) this.#campaign("preVote");
   }
 
-  /** Only the timing differs from a timeout: followers that still hear the leader ignore the pre-vote. */
+  /**
+   * Only the timing differs from a timeout: followers that still hear the leader ignore the
+   * pre-vote.
+   */
   #disconnected(member: MemberId): void {
     if (this.role !== "follower" || member !== this.leader) return;
     this.#becomeFollower(this.term, null);
@@ -325,7 +328,8 @@ export class Replica {
     const { index, configuration } = meta;
     this.history.reset({ index, configuration });
     this.#emit({ type: "configuration", configuration, index });
-    // The snapshot has replaced the state file, and the new file must contain this replica's term and vote.
+    // The snapshot has replaced the state file, and the new file must contain this replica's term
+    // and vote.
     const hardState = this.emittedHardState = this.#hardState;
     this.isHardStatePending = true;
     this.#emit({ type: "persist", hardState, truncateFrom: null, entries: [] });
@@ -485,8 +489,8 @@ export class Replica {
   #onVote(message: Received<"vote">): void {
     const { from, preVote, lastIndex, lastTerm } = message;
     if (preVote && this.role === "preCandidate" && this.election.isEarly) {
-      // All followers lose the connection at the same moment, and would split the votes. So only the
-      // best one goes on. It asks again, since the rival may have heard the leader until now.
+      // All followers lose the connection at the same moment, and would split the votes. So only
+      // the best one goes on. It asks again, since the rival may have heard the leader until now.
       if (this.#outranks(message)) return this.#requestVote(from, "preVote");
       this.#becomeFollower(this.term, null);
     }

@@ -50,7 +50,10 @@ export type { Rows, StoreState } from "./store/rows.ts";
 /** How many leases can expire with one log entry; the others expire with the next entries. */
 const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
-/** With the hashes of this many entries, replicas can compare theirs although some have applied more. */
+/**
+ * With the hashes of this many entries, replicas can compare theirs although some have applied
+ * more.
+ */
 const HASHES_MAX = 4096;
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
@@ -97,7 +100,9 @@ export class Store {
   readonly #leases: Leases;
   readonly #renewals: Renewals;
   readonly #state: StoreParts["state"];
-  /** The hash after each of the last entries since `#loadedIndex`, at its index modulo the length. */
+  /**
+   * The hash after each of the last entries since `#loadedIndex`, at its index modulo the length.
+   */
   readonly #hashes = new Float64Array(HASHES_MAX);
   readonly #loadedIndex: number;
 
@@ -155,7 +160,10 @@ export class Store {
     return this.#parts.restore.isLoading;
   }
 
-  /** The databases that an unfinished restore hides. Only the store of the group `default` knows them. */
+  /**
+   * The databases that an unfinished restore hides. Only the store of the group `default` knows
+   * them.
+   */
   get restoring(): string[] {
     return [
       ...this.isRestoring ? [DEFAULT] : [],
@@ -196,8 +204,8 @@ export class Store {
   }
 
   /**
-   * The {@linkcode StoreState.hash} after an entry; null if it isn't one of the last that this store
-   * has applied.
+   * The {@linkcode StoreState.hash} after an entry; null if it isn't one of the last that this
+   * store has applied.
    */
   hashAt(index: number): number | null {
     const last = this.appliedIndex;
@@ -231,7 +239,9 @@ export class Store {
     return this.#mvcc.indexBytes;
   }
 
-  /** True between two steps of an entry. Reads then see the state after its last complete command. */
+  /**
+   * True between two steps of an entry. Reads then see the state after its last complete command.
+   */
   get isPaused(): boolean {
     return this.#mvcc.isPaused;
   }
@@ -249,10 +259,11 @@ export class Store {
   }
 
   /**
-   * Applies the next log entry: advances the clocks, ends expired leases, keys and sessions, then runs
-   * the commands in order, and returns one result for each. The results must depend only on the state and
-   * the entry, or the replicas would diverge. An exception is fatal to the node, because part of the entry
-   * may have been applied. For the same reason, the rows must not be committed between two steps.
+   * Applies the next log entry: advances the clocks, ends expired leases, keys and sessions, then
+   * runs the commands in order, and returns one result for each. The results must depend only on
+   * the state and the entry, or the replicas would diverge. An exception is fatal to the node,
+   * because part of the entry may have been applied. For the same reason, the rows must not be
+   * committed between two steps.
    */
   *applyInSteps(entry: AppliedEntry): Steps<AppliedResult[]> {
     const steps = this.#entrySteps(entry);
@@ -264,7 +275,10 @@ export class Store {
     }
   }
 
-  /** The changes since the last call, in order, also the hidden ones. For `Watchers.publish` after each step. */
+  /**
+   * The changes since the last call, in order, also the hidden ones. For `Watchers.publish` after
+   * each step.
+   */
   takeEvents(): WatchEvent[] {
     const { events } = this.#parts.keys;
     this.#parts.keys.events = [];
@@ -343,7 +357,10 @@ export class Store {
     return this.#parts.keys.isExpiryDue && !this.isRestoring;
   }
 
-  /** Runs the end of a lease or the expiry of keys. Reads see it together with its effects on queues. */
+  /**
+   * Runs the end of a lease or the expiry of keys. Reads see it together with its effects on
+   * queues.
+   */
   *#expire(steps: Steps<unknown>): Steps<void> {
     this.#mvcc.markComplete();
     yield* steps;
@@ -352,8 +369,8 @@ export class Store {
   }
 
   /**
-   * The error if the caller may not do this, otherwise null. For a read, call it right before, in the
-   * same step. `default` has the users of all databases. Only the store sets `isApplying`.
+   * The error if the caller may not do this, otherwise null. For a read, call it right before, in
+   * the same step. `default` has the users of all databases. Only the store sets `isApplying`.
    */
   refusalOf(
     footprint: Footprint,
@@ -465,8 +482,8 @@ export class Store {
   }
 
   /**
-   * True if one of these keys has expired at a Unix time, and isn't deleted yet. For ranges, it is also true
-   * if too many other keys have.
+   * True if one of these keys has expired at a Unix time, and isn't deleted yet. For ranges, it is
+   * also true if too many other keys have.
    */
   hasExpired(targets: readonly (Key | KeyRange)[], wallMs: number): boolean {
     let due: Key[] | undefined;

@@ -1,6 +1,6 @@
 /**
- * The addresses of nodes: which are valid, which are equal, and which stay on this machine. No name is
- * resolved here, so a name is never trusted because it looks like an IP address.
+ * The addresses of nodes: which are valid, which are equal, and which stay on this machine. No name
+ * is resolved here, so a name is never trusted because it looks like an IP address.
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * Bounds a resource, in bytes or slots. Budgets form a tree, and what a child uses also counts for its
- * ancestors, so more databases or connections never raise the bound of the node.
+ * Bounds a resource, in bytes or slots. Budgets form a tree, and what a child uses also counts for
+ * its ancestors, so more databases or connections never raise the bound of the node.
  *
  * ```text
  *   node ─┬─ database, with all its shards
@@ -25,7 +25,9 @@ export class Budget {
   readonly limit: number;
   readonly #parent: Budget | null;
   #used = 0;
-  /** In order of arrival. A waiter queues where room is lacking, so a full child delays no sibling. */
+  /**
+   * In order of arrival. A waiter queues where room is lacking, so a full child delays no sibling.
+   */
   readonly #waiters = new Set<Waiter>();
   #isWaking = false;
 
@@ -54,8 +56,8 @@ export class Budget {
   }
 
   /**
-   * This budget or the nearest ancestor that has no room for `amount`; null if all have room. An unused
-   * budget has room for any amount, which would otherwise wait forever.
+   * This budget or the nearest ancestor that has no room for `amount`; null if all have room. An
+   * unused budget has room for any amount, which would otherwise wait forever.
    */
   lacking(amount: number): Budget | null {
     if (this.#used > 0 && this.#used + amount > this.limit) return this;
@@ -85,7 +87,10 @@ export class Budget {
     }
   }
 
-  /** Waits for a slot, and holds it until `run` has settled. The caller bounds the number of waiters. */
+  /**
+   * Waits for a slot, and holds it until `run` has settled. The caller bounds the number of
+   * waiters.
+   */
   async inTurn<T>(run: () => Promise<T>): Promise<T> {
     await new Promise<void>((resolve) => this.acquire(1, resolve));
     return await run().finally(() => this.release(1));
@@ -99,8 +104,8 @@ export class Budget {
   }
 
   /**
-   * Takes `amount` and calls `onAcquired`: at once, or from the `release` that makes room. Cancelling
-   * ends the wait, and releases nothing. The caller bounds the number of waiters.
+   * Takes `amount` and calls `onAcquired`: at once, or from the `release` that makes room.
+   * Cancelling ends the wait, and releases nothing. The caller bounds the number of waiters.
    */
   acquire(amount: number, onAcquired: () => void): Cancel {
     const blockedBy = this.#blocker(amount);

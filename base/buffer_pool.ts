@@ -1,6 +1,6 @@
 /**
- * Reuses the memory of large responses. New memory must be cleared, and V8 collects its whole heap whenever
- * enough of it has been allocated: that took a third of the time of a large list.
+ * Reuses the memory of large responses. New memory must be cleared, and V8 collects its whole heap
+ * whenever enough of it has been allocated: that took a third of the time of a large list.
  *
  * @module
  */
@@ -23,20 +23,29 @@ export function allocate(bytes: number): Uint8Array<ArrayBuffer> {
   return at < 0 ? new Uint8Array(bytes) : spares.splice(at, 1)[0]!;
 }
 
-/** Lets {@linkcode allocate} return the whole buffer behind these bytes. Nothing may use it afterwards. */
+/**
+ * Lets {@linkcode allocate} return the whole buffer behind these bytes. Nothing may use it
+ * afterwards.
+ */
 export function recycle(bytes: Uint8Array): void {
   if (bytes.length < BYTES_MIN || bytes.buffer.byteLength > BYTES_MAX) return;
   const spare = new Uint8Array(bytes.buffer as ArrayBuffer);
   if (spares.push(spare) > COUNT_MAX) spares.shift();
 }
 
-/** Marks a piece of a response that shares its buffer with nothing, and that nobody reads after it was sent. */
+/**
+ * Marks a piece of a response that shares its buffer with nothing, and that nobody reads after it
+ * was sent.
+ */
 export function sendOnlyOnce<Piece extends Uint8Array>(piece: Piece): Piece {
   if (piece.length >= BYTES_MIN) sentOnlyOnce.add(piece);
   return piece;
 }
 
-/** Call when a connection has copied all of a piece. Recycles it if {@linkcode sendOnlyOnce} allows that. */
+/**
+ * Call when a connection has copied all of a piece. Recycles it if {@linkcode sendOnlyOnce} allows
+ * that.
+ */
 export function onSent(piece: Uint8Array): void {
   if (piece.length >= BYTES_MIN && sentOnlyOnce.delete(piece)) recycle(piece);
 }

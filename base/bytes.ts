@@ -19,7 +19,9 @@ export interface LazyBytes {
 /** A message of any size that takes little memory. */
 export type Parts = readonly (Uint8Array | LazyBytes)[];
 
-/** A large message, encoded at the pace of its receiver, who must read it to the end or call `stop`. */
+/**
+ * A large message, encoded at the pace of its receiver, who must read it to the end or call `stop`.
+ */
 export interface ByteStream {
   readonly bytes: number;
   /** Resolves with the next piece; null at the end. A rejection ends the stream. */
@@ -39,7 +41,10 @@ export function mapErrors(
   return { ...encoded, next: () => encoded.next().catch(rethrow) };
 }
 
-/** Encodes a message, one piece per step. Unlike a generator, it keeps no piece that it has returned. */
+/**
+ * Encodes a message, one piece per step. Unlike a generator, it keeps no piece that it has
+ * returned.
+ */
 export function piecesOf(parts: Parts): IteratorObject<Uint8Array, undefined> {
   return parts.values().flatMap((part) =>
     part instanceof Uint8Array ? [part] : part.pieces()

@@ -13,13 +13,16 @@ export type Cancel = () => void;
 export interface Clock {
   /** Monotonic, from an arbitrary origin. */
   nowMs(): number;
-  /** Unix time in whole milliseconds. It may jump in both directions, so no timeout depends on it. */
+  /**
+   * Unix time in whole milliseconds. It may jump in both directions, so no timeout depends on it.
+   */
   wallMs(): number;
   /** Calls `run` once, after at least `delayMs`. */
   after(delayMs: number, run: () => void): Cancel;
   /**
-   * Calls `run` in the next iteration of the event loop. While such callbacks follow each other, Deno
-   * 2.9 reads its sockets only after every 61st, so long work belongs to the scheduler instead.
+   * Calls `run` in the next iteration of the event loop. While such callbacks follow each other,
+   * Deno 2.9 reads its sockets only after every 61st, so long work belongs to the scheduler
+   * instead.
    */
   nextIteration(run: () => void): Cancel;
   /** Calls `run` as soon as the event loop has read its sockets. */
@@ -29,8 +32,8 @@ export interface Clock {
 }
 
 /**
- * Deno has read its sockets after this many iterations, which take 0.3 ms if they are empty. A timer
- * takes 2 ms, and fires without a read if other callbacks keep the event loop busy.
+ * Deno has read its sockets after this many iterations, which take 0.3 ms if they are empty. A
+ * timer takes 2 ms, and fires without a read if other callbacks keep the event loop busy.
  */
 const POLL_ITERATIONS = 62;
 

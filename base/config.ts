@@ -49,13 +49,20 @@ export interface Settings {
   readonly historyRevisionsMax: number;
   /** How often an etcd watch with `progress_notify` and without events is told the revision. */
   readonly watchProgressMs: number;
-  /** How long a node that is alone ignores a jump of its clock, so that the jump expires no keys. */
+  /**
+   * How long a node that is alone ignores a jump of its clock, so that the jump expires no keys.
+   */
   readonly clockHoldMs: number;
   /** Applied entries kept in the log, so that followers that were down need no snapshot. */
   readonly catchUpEntries: number;
-  /** The memory for the keys and their history on a node. Above it, the node refuses writes that add to them. */
+  /**
+   * The memory for the keys and their history on a node. Above it, the node refuses writes that add
+   * to them.
+   */
   readonly indexBytesMax: number;
-  /** The memory of a node, if its container has no lower limit. Its budgets and its heap follow it. */
+  /**
+   * The memory of a node, if its container has no lower limit. Its budgets and its heap follow it.
+   */
   readonly memoryBytesMax: number;
 }
 
@@ -91,7 +98,9 @@ export const SETTINGS: {
   memoryBytesMax: { default: TIB, min: 256 * MIB, max: TIB },
 };
 
-/** A node in the configuration file. Its `address` is the advertised one, which others connect to. */
+/**
+ * A node in the configuration file. Its `address` is the advertised one, which others connect to.
+ */
 export interface NodeConfig extends Address {
   /** 1 to 64 characters of `a-z 0-9 . _ -`, starting with a letter or a digit. */
   readonly id: string;
@@ -140,11 +149,13 @@ export interface Config {
   readonly nodes: readonly NodeConfig[];
   /**
    * Other addresses that nodes may connect to, so that members can be added there without
-   * restarting the cluster: `host:port`, `*.domain:port`, or `10.0.0.0/24:port` for an IPv4 network.
-   * If there are none, `cli/launch/net_permission.ts` derives some from `nodes`.
+   * restarting the cluster: `host:port`, `*.domain:port`, or `10.0.0.0/24:port` for an IPv4
+   * network. If there are none, `cli/launch/net_permission.ts` derives some from `nodes`.
    */
   readonly allowedPeers: readonly string[];
-  /** Other names, such as a load balancer's name, under which clients reach the `http` addresses. */
+  /**
+   * Other names, such as a load balancer's name, under which clients reach the `http` addresses.
+   */
   readonly httpHosts: readonly string[];
   /** The origins of the web pages that may use gRPC-Web, such as `https://shop.example.com`. */
   readonly httpOrigins: readonly string[];
@@ -191,7 +202,9 @@ const NODE = z.strictObject({
     .describe("Where to listen instead of address, such as 0.0.0.0:50051"),
   listenHttp: LISTEN.optional().describe("Where to listen instead of http"),
 });
-/** Its entries were in `default`, with the prefix that they also have in a database of their own. */
+/**
+ * Its entries were in `default`, with the prefix that they also have in a database of their own.
+ */
 const REMOVED_DATABASES = z.never({
   error:
     "dkv 0.3.0 has no Deno KV databases in this file: remove the field. The database default needs no " +
@@ -330,9 +343,10 @@ export function initialMembersOf({ nodes }: Pick<Config, "nodes">): string[] {
 }
 
 /**
- * Hashes the name of a cluster and the ids of its initial members. Initial members compare it when they connect:
- * if their lists differed, they would count different majorities. Addresses are not included,
- * because nodes can move, and because two nodes may reach a third one at different addresses.
+ * Hashes the name of a cluster and the ids of its initial members. Initial members compare it when
+ * they connect: if their lists differed, they would count different majorities. Addresses are not
+ * included, because nodes can move, and because two nodes may reach a third one at different
+ * addresses.
  */
 export function fingerprint(cluster: string, ids: readonly string[]): string {
   return createHash("sha256").update(JSON.stringify([cluster, ids.toSorted()]))
@@ -340,20 +354,24 @@ export function fingerprint(cluster: string, ids: readonly string[]): string {
 }
 
 /**
- * True if only programs on the same machine can reach the node. Advertised addresses count as well: a proxy
- * may forward connections from there to a loopback address.
+ * True if only programs on the same machine can reach the node. Advertised addresses count as well:
+ * a proxy may forward connections from there to a loopback address.
  */
 export function isLocal(node: NodeConfig): boolean {
   return [node, node.listen, node.http, node.listenHttp]
     .every((address) => address === null || isLoopback(address.host));
 }
 
-/** True if `httpHosts` shows that a proxy passes HTTP requests from other machines on to the nodes. */
+/**
+ * True if `httpHosts` shows that a proxy passes HTTP requests from other machines on to the nodes.
+ */
 export function isBehindProxy({ httpHosts }: Config): boolean {
   return !httpHosts.every(isLoopback);
 }
 
-/** The names of hosts in the configuration: other names in a request's `Host` header are refused. */
+/**
+ * The names of hosts in the configuration: other names in a request's `Host` header are refused.
+ */
 export function hostNamesOf(config: Config): ReadonlySet<string> {
   const hosts = config.nodes.flatMap(({ host, http }) => [host, http?.host]);
   return new Set(

@@ -1,6 +1,6 @@
 /**
- * Cron expressions with time zones, by croner 11.2.0. The results depend on the time zone data of the
- * runtime, so replicas must not compute them while they apply the log.
+ * Cron expressions with time zones, by croner 11.2.0. The results depend on the time zone data of
+ * the runtime, so replicas must not compute them while they apply the log.
  *
  * @module
  */
@@ -45,8 +45,8 @@ export function nextOccurrence(
 }
 
 /**
- * croner searches each month until the year 9999. The 28 years before that have every date on every day of
- * the week, so a search from there finds the same, and gives up much sooner.
+ * croner searches each month until the year 9999. The 28 years before that have every date on every
+ * day of the week, so a search from there finds the same, and gives up much sooner.
  */
 const LAST_CYCLE_MS = Date.UTC(9970, 0);
 

@@ -160,7 +160,10 @@ export async function writeAll(
   }
 }
 
-/** The destination of a snapshot that another node is sending. After `finish` or `abort`, no method is called. */
+/**
+ * The destination of a snapshot that another node is sending. After `finish` or `abort`, no method
+ * is called.
+ */
 export interface IncomingSnapshot {
   /** Writes the next bytes. It may keep the view. */
   write(bytes: Uint8Array): void | Promise<void>;

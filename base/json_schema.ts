@@ -57,7 +57,10 @@ export function show(value: unknown): string {
   return text.length <= 60 ? text : `${text.slice(0, 57)}…`;
 }
 
-/** Describes a value of the wrong type. It may be a secret in the wrong place, so text is not repeated. */
+/**
+ * Describes a value of the wrong type. It may be a secret in the wrong place, so text is not
+ * repeated.
+ */
 function kindOf(value: unknown): string {
   const json = JSON.stringify(value) ?? "nothing";
   if (!/^["[{]/.test(json) || /^("\d{0,5}"|\[]|{})$/.test(json)) return json;

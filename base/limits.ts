@@ -28,7 +28,10 @@ export const LIMITS = {
   transactionOperationsMax: 128,
   /** All operations of nested transactions, or three times the setting above. */
   nestedOperationsMax: 12_500,
-  /** Keys in all ranges that a transaction with writes compares. Later writes of the database wait for it. */
+  /**
+   * Keys in all ranges that a transaction with writes compares. Later writes of the database wait
+   * for it.
+   */
   comparedKeysMax: 20_000_000,
   /** Keys whose values such a transaction compares. The values are read from disk. */
   comparedValuesMax: 200_000,
@@ -36,7 +39,10 @@ export const LIMITS = {
   comparedValueBytesMax: 512 * MIB,
   /** Entries that a transaction or delete of dkv's own API returns. `List` has no limit. */
   responseBytesMax: 8 * MIB,
-  /** Expired keys that a serializable count, browse or range of etcd skips while no leader deletes them. */
+  /**
+   * Expired keys that a serializable count, browse or range of etcd skips while no leader deletes
+   * them.
+   */
   expiredKeysSkippedMax: 20_000,
   /** The id that a client sends so that its retried writes are recognized. */
   clientIdBytesMax: 32,
@@ -68,7 +74,10 @@ export const LIMITS = {
   scheduleNameBytesMax: 200,
   /** The interval of a schedule. */
   scheduleEveryMsMin: 100,
-  /** The messages of a schedule with `pileUp`. Above it, occurrences are skipped as without `pileUp`. */
+  /**
+   * The messages of a schedule with `pileUp`. Above it, occurrences are skipped as without
+   * `pileUp`.
+   */
   pileBytesMax: 64 * MIB,
   /** A cron expression with its time zone. */
   cronCharactersMax: 1000,
@@ -91,11 +100,13 @@ export const LIMITS = {
   /** The headers of one call. */
   headerBytesMax: 64 * KIB,
   /**
-   * Elements of one list in a request. Also the fields that a node reads of a refused pipeline message, to
-   * find the ids of its operations.
+   * Elements of one list in a request. Also the fields that a node reads of a refused pipeline
+   * message, to find the ids of its operations.
    */
   messageFieldsMax: 65_536,
-  /** Elements of all lists of a request. Well above `nestedOperationsMax`, whose error says more. */
+  /**
+   * Elements of all lists of a request. Well above `nestedOperationsMax`, whose error says more.
+   */
   requestElementsMax: 48_000,
   /** Fields of a request, with nested ones. */
   requestFieldsMax: 250_000,
@@ -150,15 +161,24 @@ export const LIMITS = {
   connectionsPerAddressMax: 25_000,
   /** Requests of the open calls of one connection. A call takes at least 2 KiB. */
   connectionRequestBytesMax: 64 * MIB,
-  /** Requests of all open calls of a node. Above it, the node closes the connection that has the most. */
+  /**
+   * Requests of all open calls of a node. Above it, the node closes the connection that has the
+   * most.
+   */
   requestBytesMax: 128 * MIB,
-  /** Streams and waits for locks on a node whose first 4 KiB don't count as requests. One connection may have a quarter of them. */
+  /**
+   * Streams and waits for locks on a node whose first 4 KiB don't count as requests. One connection
+   * may have a quarter of them.
+   */
   longLivedCallsMax: 250_000,
   /** Compressed requests of all clients of a node, after decompression. */
   inflatedBytesPerSecond: 128 * MIB,
   /** A larger message on a connection without a valid login is refused without decoding it. */
   unauthenticatedMessageBytesMax: 16 * KIB,
-  /** The node closes such a connection above this backlog, which exceeds the HTTP/2 window and a body. */
+  /**
+   * The node closes such a connection above this backlog, which exceeds the HTTP/2 window and a
+   * body.
+   */
   unauthenticatedInputBytesMax: 9 * MIB,
   /** Unread responses on all such connections. They don't count for `unsentBytesMax`. */
   unauthenticatedUnsentBytesMax: 8 * MIB,
@@ -191,7 +211,9 @@ export const LIMITS = {
   receiveWindowBytes: 4 * MIB,
   /** The HTTP/2 window of a new call. A larger request waits for `uploadBytesMax`. */
   initialWindowBytes: 32 * KIB,
-  /** The window of a new call on a connection with recent large requests, of which none had to wait. */
+  /**
+   * The window of a new call on a connection with recent large requests, of which none had to wait.
+   */
   wideWindowBytes: 2 * MIB,
   /** Connections with that window. Each may send `receiveWindowBytes` beyond `uploadBytesMax`. */
   wideConnectionsMax: 16,
@@ -220,8 +242,8 @@ export const LIMITS = {
   /** How long a login stays valid without being used. Clients then log in again. */
   tokenMs: 3_600_000,
   /**
-   * A node that has lost the leader of `default` serves users of other databases for this long. Changes
-   * of their permissions may need as long there.
+   * A node that has lost the leader of `default` serves users of other databases for this long.
+   * Changes of their permissions may need as long there.
    */
   permissionAgeMsMax: 10_000,
 
@@ -245,32 +267,41 @@ export const LIMITS = {
   catchUpBytesMax: 64 * MIB,
   /** Disk space allocated on startup, so that a node can still commit when the disk is full. */
   commitReserveBytes: 32 * MIB,
-  /** Disk space allocated on startup, so that a node can still write its journal when the disk is full. */
+  /**
+   * Disk space allocated on startup, so that a node can still write its journal when the disk is
+   * full.
+   */
   journalReserveBytes: 24 * MIB,
   /** Values that reads have needed, of all databases on a node. */
   valueCacheBytes: 24 * MIB,
   /** What SQLite caches of each shard or database besides `default`: a node can have hundreds. */
   groupCacheBytes: 2 * MIB,
   /**
-   * Applied entries that each of these groups keeps in memory. An entry keeps alive the whole frame in
-   * which it arrived.
+   * Applied entries that each of these groups keeps in memory. An entry keeps alive the whole frame
+   * in which it arrived.
    */
   groupRecentBytesMax: 256,
   /**
-   * An append of such a group to one follower. When a node returns, all groups read its entries from
-   * disk in the same Ready cycle, and send them over the same connection. With few groups on a node,
-   * each gets its share of half of `appendBytesMax` instead.
+   * An append of such a group to one follower. When a node returns, all groups read its entries
+   * from disk in the same Ready cycle, and send them over the same connection. With few groups on a
+   * node, each gets its share of half of `appendBytesMax` instead.
    */
   groupAppendBytesMax: 16 * KIB,
   /** Unacknowledged appends of such a group to one follower. */
   groupInflightMessagesMax: 16,
-  /** The timeline of a replica, from which `dkv backup --follow` resumes. Lease renewals fill it fastest. */
+  /**
+   * The timeline of a replica, from which `dkv backup --follow` resumes. Lease renewals fill it
+   * fastest.
+   */
   timelineBytesMax: 64 * MIB,
   /** One frame between nodes. */
   peerFrameBytesMax: FRAME_BYTES,
   /** Unacknowledged frames to one peer. */
   peerUnackedBytesMax: FRAME_BYTES + 4 * MIB,
-  /** The HTTP/2 window for a peer. Its half exceeds what a peer has in flight, so it never delays a catch-up. */
+  /**
+   * The HTTP/2 window for a peer. Its half exceeds what a peer has in flight, so it never delays a
+   * catch-up.
+   */
   peerWindowBytes: 32 * MIB,
   /** A piece of a snapshot. */
   snapshotChunkBytes: 256 * KIB,

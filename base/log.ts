@@ -43,7 +43,9 @@ export interface LoggerOptions {
   readonly sink?: LogSink;
   /** Returns milliseconds since 1970. Default: `Date.now`. */
   readonly now?: () => number;
-  /** Also gets every line of level info or higher, even if `level` drops it. Default: no callback. */
+  /**
+   * Also gets every line of level info or higher, even if `level` drops it. Default: no callback.
+   */
   readonly onEvent?: (event: LogEvent) => void;
 }
 

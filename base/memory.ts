@@ -13,15 +13,18 @@ const V1_LIMIT_PATH = "/sys/fs/cgroup/memory/memory.limit_in_bytes";
 let containerBytes: number | undefined;
 
 /**
- * The lower of the setting `memoryBytesMax` and the limit of the container. The first call must come before
- * the process gives up its permission to run programs.
+ * The lower of the setting `memoryBytesMax` and the limit of the container. The first call must
+ * come before the process gives up its permission to run programs.
  */
 export function memoryLimitOf({ memoryBytesMax }: Settings): number {
   containerBytes ??= readLimit() || readV1Limit() || Infinity;
   return Math.min(memoryBytesMax, containerBytes);
 }
 
-/** Deno 2.9.6 needs `--allow-sys=systemMemoryInfo` for this (`findings/deno-memory-permission.sh`). 0 if unknown. */
+/**
+ * Deno 2.9.6 needs `--allow-sys=systemMemoryInfo` for this (`findings/deno-memory-permission.sh`).
+ * 0 if unknown.
+ */
 function readLimit(): number {
   try {
     return process.constrainedMemory();
@@ -32,8 +35,8 @@ function readLimit(): number {
 }
 
 /**
- * Deno 2.9.3 misses the limit of Docker with cgroup v1 (`findings/deno-constrained-memory.sh`), and lets only
- * a process with all permissions read `/sys`. 0 or NaN if the limit is unknown.
+ * Deno 2.9.3 misses the limit of Docker with cgroup v1 (`findings/deno-constrained-memory.sh`), and
+ * lets only a process with all permissions read `/sys`. 0 or NaN if the limit is unknown.
  */
 function readV1Limit(): number {
   const { state } = Deno.permissions.querySync({ name: "run" });

@@ -6,7 +6,10 @@
 
 import { DkvError, OutcomeUnknownError } from "./errors.ts";
 
-/** Awaits a step after a change, whose error must not have `noEffect`. `known` says what was changed. */
+/**
+ * Awaits a step after a change, whose error must not have `noEffect`. `known` says what was
+ * changed.
+ */
 export function afterChange<T>(step: Promise<T>, known: string): Promise<T> {
   return step.catch((cause) =>
     Promise.reject(new OutcomeUnknownError(cause, known))
@@ -14,8 +17,8 @@ export function afterChange<T>(step: Promise<T>, known: string): Promise<T> {
 }
 
 /**
- * Like `Promise.all` for independent writes, but waits for all of them. The error has `noEffect` only if
- * none can have had an effect.
+ * Like `Promise.all` for independent writes, but waits for all of them. The error has `noEffect`
+ * only if none can have had an effect.
  */
 export async function allWrites<T>(
   writes: readonly Promise<T>[],

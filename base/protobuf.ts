@@ -1,6 +1,6 @@
 /**
- * Reads and writes the protobuf wire format, for the codecs in `proto/generated/`. Every write passes
- * through here several times on each replica, so this module avoids allocations.
+ * Reads and writes the protobuf wire format, for the codecs in `proto/generated/`. Every write
+ * passes through here several times on each replica, so this module avoids allocations.
  *
  * ```ts ignore
  * const bytes = encode(writeRange, { start: "a", end: "b" });
@@ -68,7 +68,10 @@ export interface ClientMethod<Request, Response, Kind = MethodKind> {
   readResponse(reader: Reader): Response;
 }
 
-/** Limits for a message from a stranger: two bytes on the wire can become an object of a hundred bytes. */
+/**
+ * Limits for a message from a stranger: two bytes on the wire can become an object of a hundred
+ * bytes.
+ */
 export interface ReaderLimits {
   /** The fields of the message and of all nested messages. */
   readonly fieldsMax: number;
@@ -101,16 +104,16 @@ export class Writer {
   readonly #lengthBytesMin: number;
 
   /**
-   * The length of each nested message is padded to `lengthBytesMin`. With 3, {@linkcode Writer.close} never
-   * has to move a body of up to 2 MiB, however deeply it is nested.
+   * The length of each nested message is padded to `lengthBytesMin`. With 3,
+   * {@linkcode Writer.close} never has to move a body of up to 2 MiB, however deeply it is nested.
    */
   constructor({ lengthBytesMin = 1 } = {}) {
     this.#lengthBytesMin = lengthBytesMin;
   }
 
   /**
-   * Discards everything written since the last `finish`, such as a message that threw halfway. Knowing
-   * about how large the next message is saves copies.
+   * Discards everything written since the last `finish`, such as a message that threw halfway.
+   * Knowing about how large the next message is saves copies.
    */
   reset(expectedBytes = 0): void {
     this.#at = this.#start;
@@ -344,7 +347,8 @@ export class Writer {
     if (value >= 0 && value <= 0x7fffffff && Number.isInteger(value)) {
       return this.#small(value);
     }
-    // Not a condition of `assert`, which would build the message for each revision of a restored store.
+    // Not a condition of `assert`, which would build the message for each revision of a restored
+    // store.
     if (!Number.isSafeInteger(value)) {
       assert(false, `Not a safe integer: ${value}`);
     }
@@ -372,7 +376,9 @@ export class Writer {
 
 const sharedWriter = /* @__PURE__ */ new Writer();
 
-/** Encodes one message. A small message keeps a buffer of 32 KiB alive, which it shares with others. */
+/**
+ * Encodes one message. A small message keeps a buffer of 32 KiB alive, which it shares with others.
+ */
 export function encode<Message>(
   write: (writer: Writer, message: Message) => void,
   message: Message,
@@ -426,7 +432,9 @@ export class Reader {
     return this;
   }
 
-  /** Makes the reader throw TOO_MANY_OPERATIONS beyond these limits, and MALFORMED beyond the depth. */
+  /**
+   * Makes the reader throw TOO_MANY_OPERATIONS beyond these limits, and MALFORMED beyond the depth.
+   */
   limit(limits: ReaderLimits): this {
     this.#limits = limits;
     this.#fieldsLeft = limits.fieldsMax;
@@ -487,8 +495,8 @@ export class Reader {
   }
 
   /**
-   * Reads a nested message with `read`. A malformed message doesn't end the outer message: `recover` gets
-   * the error and the bytes, and returns a substitute.
+   * Reads a nested message with `read`. A malformed message doesn't end the outer message:
+   * `recover` gets the error and the bytes, and returns a substitute.
    */
   attempt<Message>(
     read: (reader: Reader) => Message,
@@ -511,26 +519,37 @@ export class Reader {
     }
   }
 
-  /** Reads a nested message that was left out, like an empty message. Call it at the end of the outer message. */
+  /**
+   * Reads a nested message that was left out, like an empty message. Call it at the end of the
+   * outer message.
+   */
   absent<Message>(read: (reader: Reader) => Message): Message {
     return read(this);
   }
 
-  /** Reads an int64 or enum, or an element of a packed field of them. Errors have the `name` of the field. */
+  /**
+   * Reads an int64 or enum, or an element of a packed field of them. Errors have the `name` of the
+   * field.
+   */
   int64(name = "number"): number {
     const value = this.wide();
     if (typeof value === "number") return value;
     throw this.malformed(outOfRange(name, value));
   }
 
-  /** Like {@linkcode Reader.int64}, but throws REVISION_INVALID for a number that is out of range. */
+  /**
+   * Like {@linkcode Reader.int64}, but throws REVISION_INVALID for a number that is out of range.
+   */
   revision(name: string): number {
     const value = this.wide();
     if (typeof value === "number") return value;
     throw new DkvError("REVISION_INVALID", outOfRange(name, value));
   }
 
-  /** Reads any int64, and clamps it to the safe integers. So a number above all revisions stays above them. */
+  /**
+   * Reads any int64, and clamps it to the safe integers. So a number above all revisions stays
+   * above them.
+   */
   clamped(): number {
     const value = this.wide();
     if (typeof value === "number") return value;
@@ -649,8 +668,9 @@ export class Reader {
   }
 
   /**
-   * Like {@linkcode Reader.latin1}, for a field that mostly has the same value as in the previous message, such
-   * as the client of the commands in a batch. A `Map` has to hash a new string, but not the same string again.
+   * Like {@linkcode Reader.latin1}, for a field that mostly has the same value as in the previous
+   * message, such as the client of the commands in a batch. A `Map` has to hash a new string, but
+   * not the same string again.
    */
   recurring(): string {
     return this.#recurring = this.latin1(this.#recurring);
@@ -691,7 +711,10 @@ export class Reader {
     return lossyDecoder.decode(this.bytes());
   }
 
-  /** Skips a field that a newer version may have added. If one of the `known` fields gets here, its wire type is wrong. */
+  /**
+   * Skips a field that a newer version may have added. If one of the `known` fields gets here, its
+   * wire type is wrong.
+   */
   skipUnknown(tag: number, known: readonly number[]): void {
     if (this.#isStrict || known.includes(tag >> 3)) throw this.unexpected(tag);
     this.skip(tag);

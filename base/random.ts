@@ -6,7 +6,10 @@
 
 import { Buffer } from "node:buffer";
 
-/** Returns random bytes as hexadecimal digits, two for each byte. The npm package's command runs it on Node 20. */
+/**
+ * Returns random bytes as hexadecimal digits, two for each byte. The npm package's command runs it
+ * on Node 20.
+ */
 export function randomHex(bytes: number): string {
   return crypto.getRandomValues(Buffer.alloc(bytes)).toString("hex");
 }

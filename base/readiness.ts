@@ -7,8 +7,8 @@
 export interface Readiness {
   readonly isReady: boolean;
   /**
-   * Why the node isn't ready. For a ready node: a problem that an operator must still correct, usually
-   * empty.
+   * Why the node isn't ready. For a ready node: a problem that an operator must still correct,
+   * usually empty.
    */
   readonly reason: string;
 }

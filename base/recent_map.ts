@@ -7,8 +7,8 @@
 export class RecentMap<K, V> extends Map<K, V> {
   readonly #sizeMax: number;
   /**
-   * An iterator that stays before the oldest key. A new iterator would have to skip the slots of all
-   * deleted keys.
+   * An iterator that stays before the oldest key. A new iterator would have to skip the slots of
+   * all deleted keys.
    */
   #oldest: Iterator<K> | null = null;
 

@@ -12,7 +12,10 @@ import { LIMITS, MIB } from "./limits.ts";
 
 /** The part of the unsent bytes that large responses may take. */
 const STREAMED_PART = 3 / 4;
-/** A node with less memory gets a share of the budgets in `LIMITS`. The least share fits the largest request. */
+/**
+ * A node with less memory gets a share of the budgets in `LIMITS`. The least share fits the largest
+ * request.
+ */
 const FULL_MEMORY_BYTES = 1024 * MIB;
 const SHARE_MIN = 1 / 4;
 
@@ -45,11 +48,13 @@ export class NodeResources {
   /** The same bytes with a lower limit, so that reads of ranges leave room for reads of one key. */
   readonly unsentRangeBytes: Budget;
   /**
-   * The same bytes with the lowest limit. Large responses pause first, so that small reads never wait
-   * for them.
+   * The same bytes with the lowest limit. Large responses pause first, so that small reads never
+   * wait for them.
    */
   readonly streamedBytes: Budget;
-  /** Large responses being sent. Each holds its position in the range, and up to a page of entries. */
+  /**
+   * Large responses being sent. Each holds its position in the range, and up to a page of entries.
+   */
   readonly largeResponses = new Budget(LIMITS.largeResponsesMax);
   /** One read at a time may sort many keys, or collect its result in memory over many steps. */
   readonly collectingReads = new Budget(1);
@@ -103,8 +108,8 @@ export class NodeResources {
 }
 
 /**
- * A node admits the load of this many databases at their limits, so that one database can't block the
- * others.
+ * A node admits the load of this many databases at their limits, so that one database can't block
+ * the others.
  */
 const FULL_DATABASES_MAX = 2;
 const UNVERIFIED_MAX = 1000;
@@ -123,8 +128,8 @@ export class GroupBudgets {
   readonly reads: Budget;
   readonly watches: Budget;
   /**
-   * Refused callers that wait until this node knows the current users. Further callers are refused at
-   * once, so that they don't use up the reads of `default`.
+   * Refused callers that wait until this node knows the current users. Further callers are refused
+   * at once, so that they don't use up the reads of `default`.
    */
   readonly unverified: Budget;
 

@@ -39,11 +39,17 @@ interface Policy {
  * suspended.
  */
 const PAUSE_MS_MAX = 1000;
-/** After a slice this long, the rest of the node needs more than one read of its sockets to catch up. */
+/**
+ * After a slice this long, the rest of the node needs more than one read of its sockets to catch
+ * up.
+ */
 const LONG_SLICE_MS = 50;
 /** The limit for slices that grow on a busy node. */
 const SLICE_MS_MAX = 20;
-/** Slices follow a moving average with this weight, so that one garbage collection doesn't make them long. */
+/**
+ * Slices follow a moving average with this weight, so that one garbage collection doesn't make them
+ * long.
+ */
 const WEIGHT = 1 / 16;
 /** The time that is charged for a step if the clock stands still, as in the simulator. */
 const UNTIMED_STEP_MS = 0.25;
@@ -79,7 +85,9 @@ export interface JobOptions {
   readonly owner?: object;
   /** Runs before the jobs of its priority that aren't urgent. */
   readonly isUrgent?: boolean;
-  /** Gets the error of a step that had to wait, which ends the job. Default: the error is uncaught. */
+  /**
+   * Gets the error of a step that had to wait, which ends the job. Default: the error is uncaught.
+   */
   readonly onError?: (error: unknown) => void;
 }
 
@@ -99,13 +107,18 @@ export class Scheduler {
     return this.#queues[options.priority].add(step, options);
   }
 
-  /** Like `schedule`, but begins at once if the slice has time left. Null if the job is done then. */
+  /**
+   * Like `schedule`, but begins at once if the slice has time left. Null if the job is done then.
+   */
   run(step: Step, options: JobOptions): Cancel | null {
     const queue = this.#queues[options.priority];
     return queue.runNow(step) ? null : queue.add(step, options);
   }
 
-  /** Runs a generator that yields after each step. Resolves with its result, or rejects with its error. */
+  /**
+   * Runs a generator that yields after each step. Resolves with its result, or rejects with its
+   * error.
+   */
   complete<T>(steps: Iterator<unknown, T>, options: JobOptions): Promise<T> {
     return new Promise((resolve, reject) => {
       this.run(() => {

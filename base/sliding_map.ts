@@ -4,8 +4,8 @@
  *
  * A `Map` would cost a write more than half a microsecond in garbage collection. V8 replaces the
  * table of a `Map` after many deletions, and the old table refers to the new one. Once an old table
- * is in the old generation, it keeps all later ones and everything in them alive until the next full
- * collection, and each minor collection copies them.
+ * is in the old generation, it keeps all later ones and everything in them alive until the next
+ * full collection, and each minor collection copies them.
  *
  * @module
  */

@@ -16,7 +16,8 @@ export function decodeUtf8(bytes: Uint8Array): string | null {
 }
 
 /**
- * Formats bytes as {@linkcode escaped} text. If the bytes aren't UTF-8, everything except ASCII is escaped.
+ * Formats bytes as {@linkcode escaped} text. If the bytes aren't UTF-8, everything except ASCII is
+ * escaped.
  */
 export function printable(bytes: Uint8Array, { lines = false } = {}): string {
   const text = decodeUtf8(bytes);
@@ -29,8 +30,9 @@ export function printable(bytes: Uint8Array, { lines = false } = {}): string {
 }
 
 /**
- * Escapes control characters, because stored data must not move the cursor of a terminal or change its
- * colors. The characters that `JSON.stringify` leaves as they are get JSON's escapes, so JSON keeps its meaning.
+ * Escapes control characters, because stored data must not move the cursor of a terminal or change
+ * its colors. The characters that `JSON.stringify` leaves as they are get JSON's escapes, so JSON
+ * keeps its meaning.
  *
  * @param options `lines` keeps newlines and tabs.
  */
@@ -44,8 +46,8 @@ export function escaped(text: string, { lines = false } = {}): string {
 }
 
 /**
- * For a message that repeats a wrong setting: removes a login before an address, and a PEM file, also in
- * base64, that was given in place of its path. The placeholder `USER:PASSWORD@` stays.
+ * For a message that repeats a wrong setting: removes a login before an address, and a PEM file,
+ * also in base64, that was given in place of its path. The placeholder `USER:PASSWORD@` stays.
  */
 export function withoutSecrets(text: string): string {
   return text.replace(

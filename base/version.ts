@@ -6,8 +6,9 @@
  *   0.3.0     3                 3                         6              4
  * ```
  *
- * A node uses the formats of its cluster's version, not the formats of its release. So the previous release
- * can run next to it, and take over its data directory, until an operator finalizes the upgrade.
+ * A node uses the formats of its cluster's version, not the formats of its release. So the previous
+ * release can run next to it, and take over its data directory, until an operator finalizes the
+ * upgrade.
  *
  * @module
  */
@@ -29,8 +30,8 @@ export const RESTORE_ADVICE =
   `on a new cluster of dkv ${RELEASE}`;
 
 /**
- * Refuses a data directory of an unsupported release. `format` is that field of its `identity.json`; a
- * format that isn't a number is damage, which the caller must find.
+ * Refuses a data directory of an unsupported release. `format` is that field of its
+ * `identity.json`; a format that isn't a number is damage, which the caller must find.
  *
  * @throws {DkvError} FORMAT_UNSUPPORTED
  */

@@ -52,7 +52,10 @@ export function parseArguments(
   throw Object.assign(error, { command: name });
 }
 
-/** The arguments of a task. `deno task node -- --id node1` includes the two dashes, which are dropped. */
+/**
+ * The arguments of a task. `deno task node -- --id node1` includes the two dashes, which are
+ * dropped.
+ */
 export function taskArgs(args: readonly string[]): readonly string[] {
   return args[0] === "--" ? args.slice(1) : args;
 }
@@ -97,7 +100,10 @@ function split(args: readonly string[], flags: Flags) {
   return { words: parsed._.map(String), given, unknown };
 }
 
-/** The names of the arguments in a form such as `ID [ADDRESS] [--undo]`. A name in brackets is optional. */
+/**
+ * The names of the arguments in a form such as `ID [ADDRESS] [--undo]`. A name in brackets is
+ * optional.
+ */
 export function namesIn(form: string): string[] {
   return form.replace(/\[?--.*/, "").match(/\S+/g) ?? [];
 }
@@ -126,7 +132,8 @@ export function parseFlags<F extends Flags>(
 }
 
 /**
- * Takes the flags that weren't given from their environment variables. An empty variable counts as unset.
+ * Takes the flags that weren't given from their environment variables. An empty variable counts as
+ * unset.
  *
  * @throws {UsageError} if the variable of a flag without a value is neither true nor false.
  */

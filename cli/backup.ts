@@ -170,7 +170,8 @@ export async function* fetchBackup(
   client: Client,
   { request, signal }: Fetch,
 ): AsyncGenerator<Uint8Array> {
-  // A full backup spares the leader. Incremental backups stay with one node, which keeps rows for them.
+  // A full backup spares the leader. Incremental backups stay with one node, which keeps rows for
+  // them.
   const read = request.cursors.size === 0 ? { serializable: false } : undefined;
   const responses = await client.retry(
     (endpoint, limits) => startCall(endpoint, { request, ...limits }),
@@ -179,7 +180,10 @@ export async function* fetchBackup(
   for await (const response of responses) yield decodeBackupResponse(response);
 }
 
-/** Resolves with the first response, within the timeout. The node then sends only as fast as the stream is read. */
+/**
+ * Resolves with the first response, within the timeout. The node then sends only as fast as the
+ * stream is read.
+ */
 function startCall(
   endpoint: Endpoint,
   { request, signal, timeoutMs = Infinity }: Fetch & { timeoutMs?: number },

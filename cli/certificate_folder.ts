@@ -55,8 +55,8 @@ const KUBEADM_CLIENTS = [
 const KUBEADM_API_SERVER = "kube-apiserver-etcd-client";
 
 /**
- * Creates the certificate of a new or moved node, if the key of the cluster's CA is beside the certificate
- * of this client.
+ * Creates the certificate of a new or moved node, if the key of the cluster's CA is beside the
+ * certificate of this client.
  *
  * @returns the operator's next step; null if the cluster doesn't use TLS.
  */
@@ -168,8 +168,8 @@ export class CertificateFolder {
   }
 
   /**
-   * Creates a new CA. The old CA stays valid beside it, and so do the certificates that it has signed:
-   * nodes and clients can be updated one after the other.
+   * Creates a new CA. The old CA stays valid beside it, and so do the certificates that it has
+   * signed: nodes and clients can be updated one after the other.
    */
   async renewAuthority(): Promise<void> {
     const [current = ""] = this.#authorities();
@@ -283,7 +283,10 @@ export class CertificateFolder {
   }
 }
 
-/** kubeadm's CA for etcd, and the names of its clients, which get the full access that they have in etcd. */
+/**
+ * kubeadm's CA for etcd, and the names of its clients, which get the full access that they have in
+ * etcd.
+ */
 function kubeadmAuthority(pki: string): KeyPair & { rootNames: string[] } {
   const [ca, key] = ["crt", "key"].map((type) =>
     readIfExists(`${pki}/etcd/ca.${type}`)

@@ -1,6 +1,6 @@
 /**
- * What a command consists of. The modules in `commands/` define all commands in this form, and the parser,
- * the help, the completion scripts and `dkv txn` derive from those definitions.
+ * What a command consists of. The modules in `commands/` define all commands in this form, and the
+ * parser, the help, the completion scripts and `dkv txn` derive from those definitions.
  *
  * @module
  */

@@ -93,7 +93,10 @@ export async function connect(
   }
 }
 
-/** Undefined for commands that concern the whole cluster, even if they have a `--database` of their own. */
+/**
+ * Undefined for commands that concern the whole cluster, even if they have a `--database` of their
+ * own.
+ */
 export function databaseOf(cli: Invocation): string | undefined {
   if (cli.declared["database"] !== DATABASE_FLAGS.database) return undefined;
   return cli.connecting(DATABASE_FLAGS).database ??
@@ -102,7 +105,8 @@ export function databaseOf(cli: Invocation): string | undefined {
 }
 
 /**
- * Calls `run` with a client for each shard, one after the other, or once if the database has no shards.
+ * Calls `run` with a client for each shard, one after the other, or once if the database has no
+ * shards.
  *
  * @param options `client` is a connection to the database that the caller already has.
  */
@@ -127,7 +131,10 @@ export async function mapShards<T>(
 /** A command with a long timeout waits this long before it reports a missing leader. */
 const SILENT_MS_MAX = 3000;
 
-/** After {@linkcode SILENT_MS_MAX}, prints the reason if the client is still open and its node has no leader. */
+/**
+ * After {@linkcode SILENT_MS_MAX}, prints the reason if the client is still open and its node has
+ * no leader.
+ */
 function explainWait(client: Client): void {
   const explain = ({ nodeId, leader, notReady }: NodeStatus) => {
     if (leader !== "" || notReady === "") return;
@@ -143,7 +150,10 @@ export class ConnectError extends DkvError {}
 
 const CONNECT_MS_MAX = 500;
 
-/** True if a process listens at the address. The kernel accepts connections even while that process is blocked. */
+/**
+ * True if a process listens at the address. The kernel accepts connections even while that process
+ * is blocked.
+ */
 export async function acceptsConnections(address: string): Promise<boolean> {
   const { host: hostname, port } = splitHostPort(address);
   try {

@@ -20,7 +20,10 @@ import { escaped, printable } from "../base/text.ts";
 /** Levels of nested objects to show; deeper ones are abbreviated. */
 const INSPECT_DEPTH = 8;
 
-/** Formats a Deno KV entry, with the value on one line. Null if the key doesn't belong to a Deno KV database. */
+/**
+ * Formats a Deno KV entry, with the value on one line. Null if the key doesn't belong to a Deno KV
+ * database.
+ */
 export function denoKvText(
   key: Uint8Array,
   value: Uint8Array,

@@ -1,5 +1,6 @@
 /**
- * The kinds of flags that a command can have. Each flag has its line of help, and parses its own value.
+ * The kinds of flags that a command can have. Each flag has its line of help, and parses its own
+ * value.
  *
  * @module
  */
@@ -10,7 +11,10 @@ import { UsageError } from "./exit.ts";
 export interface Flag<Value = unknown> {
   /** Stands for the value in help texts, such as `TIME`. Undefined if the flag takes no value. */
   readonly placeholder?: string;
-  /** If it begins with actions of the command, as in `create, quota: …`, other actions refuse the flag. */
+  /**
+   * If it begins with actions of the command, as in `create, quota: …`, other actions refuse the
+   * flag.
+   */
   readonly about: string;
   /**
    * @param texts One for each time that the flag was given.
@@ -41,7 +45,10 @@ export function repeated(
   return { placeholder, about, parse: (texts) => texts };
 }
 
-/** A flag with one value, undefined if the flag isn't given. If it is repeated, the last value counts. */
+/**
+ * A flag with one value, undefined if the flag isn't given. If it is repeated, the last value
+ * counts.
+ */
 export function valued<Value>(
   placeholder: string,
   about: string,
@@ -143,8 +150,8 @@ const TIME_REGEXP =
   /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/;
 
 /**
- * The Unix time of a {@linkcode moment}. An age is negative, and counts from `nowMs`, which must be the time
- * of the cluster, because the clock of this machine may be wrong.
+ * The Unix time of a {@linkcode moment}. An age is negative, and counts from `nowMs`, which must be
+ * the time of the cluster, because the clock of this machine may be wrong.
  */
 export function unixMsOf(momentMs: number, nowMs: number): number {
   // In the API, 0 means now.

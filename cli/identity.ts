@@ -1,6 +1,6 @@
 /**
- * Where the command line connects to, and how it identifies itself: by a certificate, by a user with a
- * password, or both.
+ * Where the command line connects to, and how it identifies itself: by a certificate, by a user
+ * with a password, or both.
  *
  * @module
  */
@@ -62,7 +62,10 @@ export function targetOf(cli: Invocation): ConnectTarget {
   );
 }
 
-/** Options take precedence over a URL, and a URL over DKV_CA, DKV_CERT, DKV_KEY, DKV_USER and DKV_PASSWORD. */
+/**
+ * Options take precedence over a URL, and a URL over DKV_CA, DKV_CERT, DKV_KEY, DKV_USER and
+ * DKV_PASSWORD.
+ */
 export async function identityOf(
   cli: Invocation,
 ): Promise<Omit<ConnectTarget, "addresses" | "database">> {
@@ -73,7 +76,8 @@ export async function identityOf(
   const first = folder === undefined && typeof url.tls === "function"
     ? null
     : tlsOptions(folder);
-  // Each connection reads the files again, so that a command outlives renewed certificates and a new CA.
+  // Each connection reads the files again, so that a command outlives renewed certificates and a
+  // new CA.
   const tls = first ? () => tlsOptions(folder) ?? first : url.tls ?? null;
   const clusterId = url.clusterId || readVariable("DKV_CLUSTER_ID") ||
     cli.clusterId;
@@ -139,9 +143,9 @@ function checked(
   };
 }
 
-// ------------------------------------------------------------------ passwords
-// Passwords come from the terminal, which doesn't show them, or from the first line of standard input.
-// They are never arguments, which other users of the machine could see.
+// ------------------------------------------------------------------ passwords Passwords come from
+// the terminal, which doesn't show them, or from the first line of standard input. They are never
+// arguments, which other users of the machine could see.
 
 const BYTES_MAX = 1024;
 const BACKSPACES: readonly string[] = ["\b", "\x7f"];

@@ -7,9 +7,9 @@
  *                     transaction ┘
  * ```
  *
- * Each batch is imported in one transaction, completely or not at all. Only a sharded database has no
- * transactions for all keys, so each record is written on its own. The input is validated completely
- * before anything is written.
+ * Each batch is imported in one transaction, completely or not at all. Only a sharded database has
+ * no transactions for all keys, so each record is written on its own. The input is validated
+ * completely before anything is written.
  *
  * @module
  */
@@ -31,7 +31,9 @@ import type { NodeStatus } from "../proto/formats/node_status.ts";
 import { ProgressBar } from "./terminal.ts";
 import { defined } from "./flags.ts";
 
-/** Total size of the keys and values in one transaction; a larger record gets its own transaction. */
+/**
+ * Total size of the keys and values in one transaction; a larger record gets its own transaction.
+ */
 const BATCH_BYTES = 256 * KIB;
 /** Transactions in flight. */
 const IN_FLIGHT_MAX = 32;
@@ -103,7 +105,10 @@ export class Source {
     this.#target = target;
   }
 
-  /** @throws {CommandError} if the interrupted import went elsewhere: the rest could overwrite other data. */
+  /**
+   * @throws {CommandError} if the interrupted import went elsewhere: the rest could overwrite other
+   *   data.
+   */
   setTarget(target: string): void {
     if ((this.#target ??= target) === target) return;
     throw new CommandError(
@@ -177,7 +182,9 @@ export class Source {
     }
   }
 
-  /** Records that all lines up to this line are imported, and saves the progress from time to time. */
+  /**
+   * Records that all lines up to this line are imported, and saves the progress from time to time.
+   */
   async done(line: number): Promise<void> {
     this.doneLine = line;
     if (performance.now() - this.#savedMs >= SAVE_MS) await this.save();
@@ -257,9 +264,13 @@ export class BatchWriter implements AsyncDisposable {
   readonly #client: Client;
   readonly #source: Source;
   readonly #isSharded: boolean;
-  /** The cluster's Unix time when the monotonic clock was 0. The clock of this machine may be wrong. */
+  /**
+   * The cluster's Unix time when the monotonic clock was 0. The clock of this machine may be wrong.
+   */
   readonly #originMs: number;
-  /** In line order. Each resolves when its transaction and all earlier transactions have succeeded. */
+  /**
+   * In line order. Each resolves when its transaction and all earlier transactions have succeeded.
+   */
   readonly #inFlight: Promise<void>[] = [];
   #last = Promise.resolve();
   /**
@@ -281,7 +292,10 @@ export class BatchWriter implements AsyncDisposable {
     this.#originMs = status.timeMs - performance.now();
   }
 
-  /** Adds a record unless it has expired. Returns a promise only if it has to wait for transactions in flight. */
+  /**
+   * Adds a record unless it has expired. Returns a promise only if it has to wait for transactions
+   * in flight.
+   */
   add(record: KeyValueRecord, line: number): Promise<void> | void {
     const { key, value, expiresAtMs = Infinity } = record;
     const ttlMs = Math.ceil(expiresAtMs - this.#originMs - performance.now());

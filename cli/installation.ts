@@ -1,6 +1,6 @@
 /**
- * How dkv is installed, which decides where its programs are and what users type: as a checkout of the
- * repository, as the npm package `dkv` that `deno task pack` builds, or as the binary of
+ * How dkv is installed, which decides where its programs are and what users type: as a checkout of
+ * the repository, as the npm package `dkv` that `deno task pack` builds, or as the binary of
  * `deno task compile`.
  *
  * ```text
@@ -89,7 +89,10 @@ function reasonOf(output: string): string {
   return (cause === undefined ? error : `${error}: ${cause}`).trim();
 }
 
-/** The modules of the workers: Deno loads them with the node's permissions, unlike the program itself. */
+/**
+ * The modules of the workers: Deno loads them with the node's permissions, unlike the program
+ * itself.
+ */
 const SOURCES: readonly string[] = IS_PACKAGE
   ? ["lib"]
   : ["base", "cluster", "deno.json", "proto", "replicate", "service", "store"];
@@ -124,8 +127,8 @@ function packageCache(): string {
 }
 
 /**
- * The configuration file that programs use by default: `config/nodes.json` in the current directory.
- * The package and the binary have their own copy for projects without that file.
+ * The configuration file that programs use by default: `config/nodes.json` in the current
+ * directory. The package and the binary have their own copy for projects without that file.
  */
 export function defaultConfig(): string {
   return IS_CHECKOUT || existsSync(CONFIG) ? CONFIG : pathOf(CONFIG);
@@ -158,8 +161,8 @@ function pathOf(name: string): string {
 }
 
 /**
- * The folder with the certificate of a node: `data/certs/node1` for the data in `data/node1`. Null if the node
- * has no certificate, and so no TLS.
+ * The folder with the certificate of a node: `data/certs/node1` for the data in `data/node1`. Null
+ * if the node has no certificate, and so no TLS.
  */
 export function certificatesBeside(dataDir: string, id: string): string | null {
   const folder = `${dirname(dataDir)}/certs/${id}`;

@@ -32,7 +32,9 @@ export interface Shell {
   running?: AbortController | undefined;
 }
 
-/** What the action of a command works with. `F` are the flags that the action or its helper reads. */
+/**
+ * What the action of a command works with. `F` are the flags that the action or its helper reads.
+ */
 export class Invocation<F extends Flags = Record<never, never>> {
   readonly name: string;
   /** The arguments after `--`; null if the command line has no `--`. */
@@ -85,7 +87,8 @@ export class Invocation<F extends Flags = Record<never, never>> {
   /**
    * Returns the words. A name in brackets is optional.
    *
-   * @throws {UsageError} unless there is one word for each name, and a required first word isn't empty.
+   * @throws {UsageError} unless there is one word for each name, and a required first word isn't
+   *   empty.
    */
   expect<Names extends string[]>(...names: Names): WordsFor<Names> {
     if (!fits(this.words, names)) {
@@ -98,7 +101,8 @@ export class Invocation<F extends Flags = Record<never, never>> {
   }
 
   /**
-   * Returns the action that the first word names, such as `add` in `dkv user add NAME`, and its arguments.
+   * Returns the action that the first word names, such as `add` in `dkv user add NAME`, and its
+   * arguments.
    *
    * @throws {UsageError} if the action is unknown, or has the wrong number of arguments.
    */
@@ -135,7 +139,10 @@ export class Invocation<F extends Flags = Record<never, never>> {
       .flatMap(([name, texts]) => texts.map((text) => `--${name}=${text}`));
   }
 
-  /** Prints a result as text, or with `--json` as one object. Lines get newlines, and bytes get none. */
+  /**
+   * Prints a result as text, or with `--json` as one object. Lines get newlines, and bytes get
+   * none.
+   */
   async print(
     json: object,
     text: string | readonly string[] | Uint8Array,
@@ -145,7 +152,10 @@ export class Invocation<F extends Flags = Record<never, never>> {
     else await this.out.line([text].flat().join("\n"));
   }
 
-  /** Like {@linkcode print}, for a command that keeps running: the result doesn't wait in the buffer. */
+  /**
+   * Like {@linkcode print}, for a command that keeps running: the result doesn't wait in the
+   * buffer.
+   */
   async printNow(...result: Parameters<Invocation["print"]>): Promise<void> {
     await this.print(...result);
     await this.out.flush();
@@ -158,8 +168,8 @@ type WordsFor<Names> = {
 };
 
 /**
- * The actions of a command such as `dkv user`, by the forms in which they are called: `add NAME [--role ROLE]`.
- * The action in brackets is the default.
+ * The actions of a command such as `dkv user`, by the forms in which they are called:
+ * `add NAME [--role ROLE]`. The action in brackets is the default.
  */
 export type Actions<Run> = Readonly<Record<string, Run>>;
 

@@ -8,8 +8,9 @@
  *     {"keyBase64":"/wA=","valueBase64":"AAEC"}
  *     {"revision":1234,"crc32":2768625435}
  *
- * The first line of an export is a revision that the cluster had reached. Bytes that aren't UTF-8 are encoded
- * as base64, in a field with another name, so that an import restores exactly what was exported.
+ * The first line of an export is a revision that the cluster had reached. Bytes that aren't UTF-8
+ * are encoded as base64, in a field with another name, so that an import restores exactly what was
+ * exported.
  *
  * @module
  */
@@ -51,7 +52,9 @@ export interface Lines {
   readonly endBytes: number;
 }
 
-/** The CRC-32 of an export, from its first line to its last one. Other JSON lines have no checksum. */
+/**
+ * The CRC-32 of an export, from its first line to its last one. Other JSON lines have no checksum.
+ */
 export class ExportChecksum {
   /** Null outside of an export. */
   #crc: number | null = null;
@@ -66,7 +69,10 @@ export class ExportChecksum {
     return JSON.stringify({ revision, crc32: this.#crc });
   }
 
-  /** @throws {CommandError} if the line shows that the export has changed. The caller adds the line number. */
+  /**
+   * @throws {CommandError} if the line shows that the export has changed. The caller adds the line
+   *   number.
+   */
   add(line: string): void {
     line = line.trim();
     const [, field, crc] = line.match(FRAME_REGEXP) ?? [];
@@ -188,8 +194,8 @@ function bytesOf(fields: Record<string, unknown>, name: string): Uint8Array {
 }
 
 /**
- * Splits a stream of bytes into lines. Yields many lines at a time, which is much faster than one by
- * one.
+ * Splits a stream of bytes into lines. Yields many lines at a time, which is much faster than one
+ * by one.
  *
  * @throws {CommandError} with the line number, if a line is too long or isn't UTF-8.
  */

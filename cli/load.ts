@@ -1,9 +1,9 @@
 /**
- * The load generator of `dkv bench`, the demo, the benchmarks and the tests. It is a closed loop: each
- * response triggers the next operation.
+ * The load generator of `dkv bench`, the demo, the benchmarks and the tests. It is a closed loop:
+ * each response triggers the next operation.
  *
- * After a failure, it starts no more operations, waits for the operations in flight, so that they can't
- * disturb the next measurement, and throws the first error.
+ * After a failure, it starts no more operations, waits for the operations in flight, so that they
+ * can't disturb the next measurement, and throws the first error.
  *
  * @module
  */
@@ -49,7 +49,9 @@ export class Histogram {
   }
 }
 
-/** A closed loop ends after `forMs`, after `count` operations or with `signal`, whichever is first. */
+/**
+ * A closed loop ends after `forMs`, after `count` operations or with `signal`, whichever is first.
+ */
 export interface LoopOptions {
   readonly inFlight: number;
   readonly forMs?: number;
@@ -60,8 +62,8 @@ export interface LoopOptions {
 /**
  * Runs `inFlight` callers, each with one operation at a time.
  *
- * @param issue Gets the numbers of the operation and of its caller, both from 0. If it resolves with
- * `false`, the sample leaves the operation out.
+ * @param issue Gets the numbers of the operation and of its caller, both from 0. If it resolves
+ *   with `false`, the sample leaves the operation out.
  */
 export async function closedLoop(
   issue: (n: number, caller: number) => Promise<unknown>,

@@ -1,5 +1,6 @@
 /**
- * Polls the status of all nodes, for the commands that show it and to explain why a command has failed.
+ * Polls the status of all nodes, for the commands that show it and to explain why a command has
+ * failed.
  *
  * @module
  */
@@ -34,8 +35,8 @@ const OUTAGES: readonly ErrorCode[] = [
 ];
 
 /**
- * Polls all nodes once, to name the cause of a failed operation. Its error comes from one node, which only
- * knows that it can't reach a leader. Returns the same error if the cluster seems fine.
+ * Polls all nodes once, to name the cause of a failed operation. Its error comes from one node,
+ * which only knows that it can't reach a leader. Returns the same error if the cluster seems fine.
  */
 export async function withCause(
   error: unknown,
@@ -99,7 +100,10 @@ export class Monitor implements AsyncDisposable {
   readonly #addresses: string[];
   readonly #timeoutMs: number;
   readonly #cli: Invocation;
-  /** Connected to all addresses; the monitor keeps the client only once the client has chosen its cluster. */
+  /**
+   * Connected to all addresses; the monitor keeps the client only once the client has chosen its
+   * cluster.
+   */
   #client: Client | null = null;
   #clusterId: string | undefined;
 
@@ -156,7 +160,10 @@ export class Monitor implements AsyncDisposable {
     });
   }
 
-  /** Finds members that haven't been polled yet. Compares ids, because a node may have two addresses. */
+  /**
+   * Finds members that haven't been polled yet. Compares ids, because a node may have two
+   * addresses.
+   */
   #discover(rows: readonly Row[]): string[] {
     const ids = new Set(rows.map(({ status }) => status?.nodeId));
     const members = rows.flatMap(({ status }) => status?.members ?? []);
@@ -174,7 +181,10 @@ const REFUSALS: readonly ErrorCode[] = [
   "PERMISSION_DENIED",
 ];
 
-/** The row of a node, with or without its status. A node that waits for other nodes gives the reason. */
+/**
+ * The row of a node, with or without its status. A node that waits for other nodes gives the
+ * reason.
+ */
 async function rowOf(
   address: string,
   asked: Promise<NodeStatus>,

@@ -1,6 +1,6 @@
 /**
- * `dkv restore`: loads a backup, a moment of a followed directory, a snapshot of etcd or a file of Deno
- * KV into a running cluster.
+ * `dkv restore`: loads a backup, a moment of a followed directory, a snapshot of etcd or a file of
+ * Deno KV into a running cluster.
  *
  * @module
  */
@@ -105,7 +105,9 @@ export async function restore(cli: Restoring): Promise<void> {
   );
 }
 
-/** Runs before the commit, which may turn authentication on. This cluster may lack a node or zone. */
+/**
+ * Runs before the commit, which may turn authentication on. This cluster may lack a node or zone.
+ */
 async function placeLeaders(cli: Invocation, backup: Backup): Promise<void> {
   for (const { name, leaderPlace } of backup.databases) {
     if (leaderPlace === undefined) continue;
@@ -172,7 +174,8 @@ async function planUsers(
   await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
   const { isAuthEnabled, users, roles } = await new Users(client).list();
   const existing = new Set([
-    // A new cluster with certificates has a root without a password, who gets the password in the backup.
+    // A new cluster with certificates has a root without a password, who gets the password in the
+    // backup.
     ...users.filter(({ name, hasPassword }) =>
       name !== ROOT_USER || hasPassword
     ).map(({ name }) => `user ${name}`),
@@ -185,7 +188,8 @@ async function planUsers(
     ? []
     : [`These exist, and stay as they are: ${kept.join(", ")}`];
   const isWanted = backup.isAuthEnabled && !isAuthEnabled;
-  // Without a password, root could log in only to a cluster with certificates, which has authentication.
+  // Without a password, root could log in only to a cluster with certificates, which has
+  // authentication.
   const canLogIn = hasRootPassword(backup) || existing.has(`user ${ROOT_USER}`);
   if (isWanted && !canLogIn) {
     warnings.push(

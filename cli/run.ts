@@ -99,7 +99,10 @@ async function run(command: Command, cli: Invocation): Promise<number> {
   }
 }
 
-/** Drops the permissions that a command doesn't need. Most commands neither run programs nor write files. */
+/**
+ * Drops the permissions that a command doesn't need. Most commands neither run programs nor write
+ * files.
+ */
 function dropPermissions({ permissions = [] }: Command): void {
   for (const name of ["run", "write"] as const) {
     if (!permissions.includes(name)) Deno.permissions.revokeSync({ name });
@@ -144,8 +147,8 @@ function describe(error: unknown): string {
 }
 
 /**
- * True for errors of the operating system. Deno has classes for some of them, such as a missing file,
- * but not for others, such as a full or read-only disk.
+ * True for errors of the operating system. Deno has classes for some of them, such as a missing
+ * file, but not for others, such as a full or read-only disk.
  */
 function isSystemError(error: unknown): error is Error {
   return error instanceof Error &&

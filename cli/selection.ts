@@ -88,8 +88,8 @@ export function selectsAll(cli: Selecting): boolean {
 }
 
 /**
- * The keys selected for `del`, `watch` and `revert`. Throws if there are none, because `dkv del` alone must
- * not delete everything.
+ * The keys selected for `del`, `watch` and `revert`. Throws if there are none, because `dkv del`
+ * alone must not delete everything.
  */
 export function selectedKeys(cli: Selecting): Target {
   const { name, words, flags: { prefix } } = cli;

@@ -1,6 +1,7 @@
 /**
- * The interactive shell, modeled on redis-cli. Its commands share their connections. While a command runs,
- * the terminal is in its normal mode, so the command gets Ctrl-C and passwords as it does outside of the shell.
+ * The interactive shell, modeled on redis-cli. Its commands share their connections. While a
+ * command runs, the terminal is in its normal mode, so the command gets Ctrl-C and passwords as it
+ * does outside of the shell.
  *
  * @module
  */
@@ -24,7 +25,10 @@ const HISTORY_LINES_MAX = 1000;
 const KEYS_MAX = 100;
 /** A word: a quoted text, also after `--flag=`, or anything up to the next whitespace. */
 const WORD_REGEXP = /(?:--[\w-]+=)?(?:"(?:[^"\\]|\\.)*"|'[^']*')(?!\S)|\S+/gs;
-/** Lines that may contain a password, if only by mistake: redis-cli and etcdctl take passwords as arguments. */
+/**
+ * Lines that may contain a password, if only by mistake: redis-cli and etcdctl take passwords as
+ * arguments.
+ */
 const LOGIN_REGEXP = /^\s*(dkv\s+)?(user|auth)\s|--(user|password)|_PASSWORD/i;
 
 /** Runs commands until `exit` or Ctrl-D. A cluster that can't be reached doesn't end the shell. */
@@ -47,7 +51,8 @@ export async function runShell(
   using stop = new StopSignals();
   stop.onSignal((signal) => {
     if (signal === "SIGTERM") lines.close();
-    // A command that catches signals itself still needs its connection, for example to release a lock.
+    // A command that catches signals itself still needs its connection, for example to release a
+    // lock.
     if (StopSignals.active > 1 || shell.running === undefined) return;
     shell.running.abort(new StoppedError(signal));
     disconnect(shell);
@@ -74,7 +79,8 @@ async function runLine(
   try {
     const words = wordsOf(line);
     const code = words.length && await runCommandLine(words, commands, shell);
-    // The next command connects again, and so finds the current nodes or reports why no node responds.
+    // The next command connects again, and so finds the current nodes or reports why no node
+    // responds.
     if (code >= EXIT.unreachable) disconnect(shell);
   } catch (error) {
     report(error, "");
@@ -99,7 +105,8 @@ function openPrompt(cli: Invocation, commands: Commands) {
     prompt: `${targetOf(cli).addresses[0]}${database ? `/${database}` : ""}> `,
     history: path && readIfExists(path)?.text.match(/.+/g)?.reverse() || [],
     historySize: HISTORY_LINES_MAX,
-    // In Deno 2.9.3, `node:readline/promises` throws when it completes a quoted word: see findings/.
+    // In Deno 2.9.3, `node:readline/promises` throws when it completes a quoted word: see
+    // findings/.
     completer: callbackify((line: string) => complete(line, { cli, commands })),
   });
   lines.on("history", (history: string[]) => {
@@ -119,8 +126,8 @@ function openPrompt(cli: Invocation, commands: Commands) {
 }
 
 /**
- * Splits a line into words. Quotes only count around a whole word, so JSON without spaces needs none.
- * A leading `dkv` is dropped, so that examples can be pasted.
+ * Splits a line into words. Quotes only count around a whole word, so JSON without spaces needs
+ * none. A leading `dkv` is dropped, so that examples can be pasted.
  */
 function wordsOf(line: string): string[] {
   const words = Array.from(line.matchAll(WORD_REGEXP), ([word]) => {

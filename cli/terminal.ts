@@ -22,7 +22,10 @@ const RATE_MS = 3000;
 
 const encoder = new TextEncoder();
 
-/** Stands for the escape character of dkv's own colors until the text is printed. Stored data can't guess it. */
+/**
+ * Stands for the escape character of dkv's own colors until the text is printed. Stored data can't
+ * guess it.
+ */
 const OWN_ESCAPE = randomHex(8);
 
 export const bold = ownColor(colors.bold);
@@ -37,7 +40,10 @@ function ownColor(paint: (text: string) => string): (text: string) => string {
     paint(escaped(text, { lines: true })).replaceAll("\x1b", OWN_ESCAPE);
 }
 
-/** All text of commands passes through here. Only newlines, tabs and the colors of this module stay in effect. */
+/**
+ * All text of commands passes through here. Only newlines, tabs and the colors of this module stay
+ * in effect.
+ */
 export function forTerminal(text: string): string {
   return escaped(text, { lines: true }).replaceAll(OWN_ESCAPE, "\x1b");
 }
@@ -113,8 +119,8 @@ export function terminalColumns(): number {
 }
 
 /**
- * Aligns cells in columns. The last cell of a row with fewer cells may extend over the next columns.
- * `paint` colors a finished line, depending on its cells.
+ * Aligns cells in columns. The last cell of a row with fewer cells may extend over the next
+ * columns. `paint` colors a finished line, depending on its cells.
  */
 export function table(
   headings: readonly string[],
@@ -256,7 +262,10 @@ export class StopSignals implements Disposable {
     return this.#controller.signal;
   }
 
-  /** Calls `callback` for every signal from now on, and immediately if a signal has already been received. */
+  /**
+   * Calls `callback` for every signal from now on, and immediately if a signal has already been
+   * received.
+   */
   onSignal(callback: (signal: Deno.Signal) => void): void {
     this.#callback = callback;
     if (this.received !== null) callback(this.received);

@@ -1,8 +1,9 @@
 /**
- * Checks the arguments of the client's methods, for programs in plain JavaScript. Without these checks,
- * an array would become a wrong key, and a misspelled option would be ignored.
+ * Checks the arguments of the client's methods, for programs in plain JavaScript. Without these
+ * checks, an array would become a wrong key, and a misspelled option would be ignored.
  *
- * Every type of options has a table next to it. The type checker finds options that the table lacks.
+ * Every type of options has a table next to it. The type checker finds options that the table
+ * lacks.
  *
  * @module
  */
@@ -161,7 +162,9 @@ export function describe(value: unknown): string {
   return typeof value === "string" ? JSON.stringify(value) : String(value);
 }
 
-/** Refuses `undefined` for each of these options that is present, and returns how many are present. */
+/**
+ * Refuses `undefined` for each of these options that is present, and returns how many are present.
+ */
 export function checkPresent(options: object, kinds: Kinds): number {
   let count = 0;
   for (const name in kinds) {

@@ -1,6 +1,7 @@
 /**
- * One run of a transaction's function, with optimistic concurrency control as in FoundationDB. All reads see one
- * revision, the writes wait in memory, and the commit checks that everything read is still the same:
+ * One run of a transaction's function, with optimistic concurrency control as in FoundationDB. All
+ * reads see one revision, the writes wait in memory, and the commit checks that everything read is
+ * still the same:
  *
  * ```text
  *   read      check at the commit
@@ -8,8 +9,8 @@
  *   range     no key has a later modRevision, and the number of keys is the same
  * ```
  *
- * So a transaction with writes takes effect at its commit, and any other at its revision. All keys here have
- * their prefix.
+ * So a transaction with writes takes effect at its commit, and any other at its revision. All keys
+ * here have their prefix.
  *
  * @module
  */
@@ -49,7 +50,10 @@ type Write = { readonly value: Value; readonly life: Life } | null;
 
 type Scan = Pick<ScanOptions, "expected" | "reverse" | "keysOnly">;
 
-/** Beyond this size, an attempt forgets the entries that it has read, and reads them again if necessary. */
+/**
+ * Beyond this size, an attempt forgets the entries that it has read, and reads them again if
+ * necessary.
+ */
 const CACHED_BYTES_MAX = 8 * 1024 * 1024;
 
 /** The promise of a write. It notices whether the function awaits it, and so gets its error. */
@@ -75,7 +79,9 @@ export class Attempt {
   /** Conditions that another attempt can't make true. */
   readonly guards: Compare[] = [];
   hasMessages = false;
-  /** True once the attempt can't succeed, even if the function has caught the error that says so. */
+  /**
+   * True once the attempt can't succeed, even if the function has caught the error that says so.
+   */
   isOvertaken = false;
   isOver = false;
   /** The revision of the commit; 0 without a commit. */
@@ -91,10 +97,15 @@ export class Attempt {
   #cachedBytes = 0;
   /** The part of each list that the function has seen. */
   readonly #ranges: (Span & { count: number })[] = [];
-  /** The TTLs that the writes depend on, as leases. A renewal changes a TTL without a new revision. */
+  /**
+   * The TTLs that the writes depend on, as leases. A renewal changes a TTL without a new revision.
+   */
   readonly #ttls = new Map<string, bigint>();
   #first: FullTarget | null = null;
-  /** The first get needs no revision. So a transaction with one read costs what a get and a commit cost. */
+  /**
+   * The first get needs no revision. So a transaction with one read costs what a get and a commit
+   * cost.
+   */
   #firstGet: Promise<unknown> | null = null;
   #pinning: Promise<unknown> | null = null;
   #revision = 0;
@@ -112,7 +123,10 @@ export class Attempt {
     this.atomic = new Atomic((request) => commit(request, deadline.left()));
   }
 
-  /** The keys that the attempt has both read and written. Attempts that share such a key always conflict. */
+  /**
+   * The keys that the attempt has both read and written. Attempts that share such a key always
+   * conflict.
+   */
   get contested(): Key[] {
     const names = [...this.#writes.keys()];
     return names.filter((name) => this.#reads.has(name)).map(fromLatin1);
@@ -178,7 +192,9 @@ export class Attempt {
     return { lease };
   }
 
-  /** Merges the stored entries with the writes that were made before the first entry is requested. */
+  /**
+   * Merges the stored entries with the writes that were made before the first entry is requested.
+   */
   async *list(range: Range, options: Scan): AsyncGenerator<Entry> {
     this.use(range);
     const { expected = Infinity, reverse = false } = options;
@@ -228,7 +244,10 @@ export class Attempt {
     return result;
   }
 
-  /** Call when the function has returned. Waits for its writes, and throws an error that it can't have handled. */
+  /**
+   * Call when the function has returned. Waits for its writes, and throws an error that it can't
+   * have handled.
+   */
   async finishWrites(): Promise<void> {
     for (const write of this.#unfinished) {
       if (write.hasFailed && write.isAwaited) this.#unfinished.delete(write);
@@ -262,7 +281,10 @@ export class Attempt {
     return ok;
   }
 
-  /** The entry that the attempt has written; null if it has deleted the key, and undefined if neither. */
+  /**
+   * The entry that the attempt has written; null if it has deleted the key, and undefined if
+   * neither.
+   */
   #own(name: string): Entry | null | undefined {
     const write = this.#writes.get(name);
     if (write === undefined) {
@@ -354,7 +376,10 @@ export class Attempt {
     return checks;
   }
 
-  /** The store changes a key only once per revision, so the delete leaves out the keys that are put again. */
+  /**
+   * The store changes a key only once per revision, so the delete leaves out the keys that are put
+   * again.
+   */
   #deleteAroundWrites(span: Span): void {
     const kept = [...this.#writes.keys()].filter((one) => includes(span, one));
     let { start } = span;

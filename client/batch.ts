@@ -27,8 +27,8 @@ import type { Entry } from "./result.ts";
 const TRANSACTION_KEYS_MAX = 128;
 
 /**
- * Thrown by `Client.batch` if some of its operations failed. The other operations were applied. `errors`
- * contains only the errors, `results` the outcome of every operation.
+ * Thrown by `Client.batch` if some of its operations failed. The other operations were applied.
+ * `errors` contains only the errors, `results` the outcome of every operation.
  *
  * ```ts
  * import { BatchError, connect } from "@dkv/dkv";
@@ -143,7 +143,9 @@ export function deleteMany(
   );
 }
 
-/** Groups keys by their shard keys. It checks all keys first, so that none is used if one is wrong. */
+/**
+ * Groups keys by their shard keys. It checks all keys first, so that none is used if one is wrong.
+ */
 function groupsOf(requests: Requests, keys: readonly Key[]): Key[][] {
   const groups = new Map<string, Key[]>();
   for (const key of new Set(keys)) {

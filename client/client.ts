@@ -13,8 +13,8 @@
  * The client sends writes to the leader and distributes reads over the other nodes. It batches the
  * operations that a program issues together, so use `Promise.all` or `batch` instead of awaiting
  * each one. Calls on the same key still take effect in the order in which they were made. If a node
- * fails, the client retries the operation on another node until the timeout; a write that it retries is
- * applied only once. Errors are {@linkcode DkvError}s with stable codes.
+ * fails, the client retries the operation on another node until the timeout; a write that it
+ * retries is applied only once. Errors are {@linkcode DkvError}s with stable codes.
  *
  * @module
  */
@@ -184,8 +184,8 @@ export type { Watch, WatchOptions } from "./watch.ts";
 /** Options of {@linkcode Client.compact}. */
 export interface CompactOptions extends CallOptions {
   /**
-   * Continue from the revision if the store hasn't reached it. Before you import the data of another
-   * cluster, this ensures that its revisions, and the tokens of its locks, don't recur.
+   * Continue from the revision if the store hasn't reached it. Before you import the data of
+   * another cluster, this ensures that its revisions, and the tokens of its locks, don't recur.
    */
   readonly raise?: boolean;
 }
@@ -193,14 +193,14 @@ export interface CompactOptions extends CallOptions {
 /**
  * Connects to a cluster. Pass the addresses of all its nodes, so that the client can switch to
  * another node when a node fails, or a URL that also has the user, the database and TLS:
- * `dkvs://ann:secret@node1:50051,node2:50051/shop?ca=ca.crt`. `dkv://` connects without TLS. Browsers and
- * edge runtimes reach the same addresses with `fetch`; so does every runtime with addresses such as
- * `https://node1:50051`.
+ * `dkvs://ann:secret@node1:50051,node2:50051/shop?ca=ca.crt`. `dkv://` connects without TLS.
+ * Browsers and edge runtimes reach the same addresses with `fetch`; so does every runtime with
+ * addresses such as `https://node1:50051`.
  *
- * Without addresses, it uses the environment variables of the command line, as far as the program may
- * read them: `DKV_ENDPOINTS`, `DKV_USER`, `DKV_PASSWORD`, `DKV_DATABASE`, `DKV_CLUSTER_ID`, and the paths in
- * `DKV_CA`, `DKV_CERT` and `DKV_KEY`. The default addresses are 127.0.0.1, ports 50051 to 50053. Options take
- * precedence over the URL and the variables.
+ * Without addresses, it uses the environment variables of the command line, as far as the program
+ * may read them: `DKV_ENDPOINTS`, `DKV_USER`, `DKV_PASSWORD`, `DKV_DATABASE`, `DKV_CLUSTER_ID`, and
+ * the paths in `DKV_CA`, `DKV_CERT` and `DKV_KEY`. The default addresses are 127.0.0.1, ports 50051
+ * to 50053. Options take precedence over the URL and the variables.
  *
  * ```ts
  * import { connect } from "@dkv/dkv";
@@ -211,9 +211,10 @@ export interface CompactOptions extends CallOptions {
  *
  * @param endpoints Addresses as `host:port`, in an array or separated by commas; or a URL.
  * @returns a client, which `await using` or `close` closes.
- * @throws {DkvError} CONFIG_INVALID if an address is invalid, or if the program has no permission to
- * connect; UNREACHABLE if no node responds within `timeoutMs`; NO_LEADER if too few respond to choose
- * a cluster; WRONG_CLUSTER; DATABASE_NOT_FOUND; AUTH_FAILED. With `lazy`, only invalid arguments throw.
+ * @throws {DkvError} CONFIG_INVALID if an address is invalid, or if the program has no permission
+ *   to connect; UNREACHABLE if no node responds within `timeoutMs`; NO_LEADER if too few respond to
+ *   choose a cluster; WRONG_CLUSTER; DATABASE_NOT_FOUND; AUTH_FAILED. With `lazy`, only invalid
+ *   arguments throw.
  */
 export async function connect(
   endpoints?: string | readonly string[],
@@ -239,7 +240,8 @@ export async function connect(
   } catch (error) {
     all.connections.close();
     if (!(error instanceof DkvError) || signal?.aborted) throw error;
-    // For the adapters that got this promise: see `adapters/adapter_keys.ts`. They share one client.
+    // For the adapters that got this promise: see `adapters/adapter_keys.ts`. They share one
+    // client.
     let next: Promise<Client> | null = null;
     const value = () =>
       next ??= connect(endpoints, options).catch((error) => {
@@ -314,7 +316,10 @@ export class Client extends Keyspace implements AsyncDisposable {
     return [...this.#endpoints.addresses];
   }
 
-  /** The id of the only cluster that this client uses. With `lazy`, it is empty until a call has connected. */
+  /**
+   * The id of the only cluster that this client uses. With `lazy`, it is empty until a call has
+   * connected.
+   */
   get clusterId(): string {
     return this.#endpoints.connections.cluster.id;
   }
@@ -338,7 +343,8 @@ export class Client extends Keyspace implements AsyncDisposable {
    * ```
    *
    * @throws {DkvError} REVISION_COMPACTED if that has been done already; REVISION_FUTURE;
-   * PERMISSION_DENIED unless the user has the role root. A sharded database needs a client for each shard.
+   *   PERMISSION_DENIED unless the user has the role root. A sharded database needs a client for
+   *   each shard.
    */
   async compact(revision: number, options: CompactOptions = {}): Promise<void> {
     checkArgument("revision", { kind: "integer", value: revision });
@@ -349,8 +355,9 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   /**
    * Returns the status of a node: its role, revision, size and members. `address` is one of
-   * `endpoints`. Its node may be in another cluster. Default: the node that this client sends its writes to.
-   * With an address, `timeoutMs` is how long that node may be silent, and a login has the client's timeout.
+   * `endpoints`. Its node may be in another cluster. Default: the node that this client sends its
+   * writes to. With an address, `timeoutMs` is how long that node may be silent, and a login has
+   * the client's timeout.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -394,8 +401,8 @@ export class Client extends Keyspace implements AsyncDisposable {
   }
 
   /**
-   * Moves the leadership of the cluster to another node, for example before maintenance. Returns the
-   * id of the new leader. Default: the follower with the most recent log.
+   * Moves the leadership of the cluster to another node, for example before maintenance. Returns
+   * the id of the new leader. Default: the follower with the most recent log.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -418,8 +425,8 @@ export class Client extends Keyspace implements AsyncDisposable {
   }
 
   /**
-   * Makes any other call, with retries. With `write`, it is applied once, and an error says if it may
-   * have had an effect.
+   * Makes any other call, with retries. With `write`, it is applied once, and an error says if it
+   * may have had an effect.
    *
    * @internal
    */
@@ -444,7 +451,8 @@ export class Client extends Keyspace implements AsyncDisposable {
   }
 
   /**
-   * Runs an atomic write of Deno KV, in a database without shards. Its keys are without the prefix of their database.
+   * Runs an atomic write of Deno KV, in a database without shards. Its keys are without the prefix
+   * of their database.
    *
    * @internal
    */
@@ -463,9 +471,9 @@ export class Client extends Keyspace implements AsyncDisposable {
   }
 
   /**
-   * Closes the client once its pending writes have completed or timed out. New operations, and reads that
-   * are still pending then, reject with CANCELLED. Leases and locks that were not released expire after
-   * their TTL. It never rejects.
+   * Closes the client once its pending writes have completed or timed out. New operations, and
+   * reads that are still pending then, reject with CANCELLED. Leases and locks that were not
+   * released expire after their TTL. It never rejects.
    */
   close(): Promise<void> {
     return this.#closed ??= this.#close();

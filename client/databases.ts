@@ -37,7 +37,9 @@ export interface Quota {
 
 /** Options of {@linkcode Databases.create}. */
 export interface CreateDatabaseOptions extends CallOptions {
-  /** The number of shards, for loads that exceed one leader. Default: the database isn't sharded. */
+  /**
+   * The number of shards, for loads that exceed one leader. Default: the database isn't sharded.
+   */
   readonly shards?: number;
   /** The number of nodes that have a copy of the data. Default: 3. */
   readonly replicas?: number;
@@ -234,7 +236,8 @@ export class Databases {
     checkOptions(options, CALL_OPTIONS);
     const method = DATABASES_CHANGE_DATABASES;
     await this.#endpoints.write(method, change, options).catch((error) => {
-      // For a write of keys, this error could mean that the database was deleted between two attempts.
+      // For a write of keys, this error could mean that the database was deleted between two
+      // attempts.
       const isFinal = hasCode(error?.cause, "DATABASE_NOT_FOUND");
       throw isFinal && !options.signal?.aborted ? error.cause : error;
     });

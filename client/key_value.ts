@@ -1,6 +1,6 @@
 /**
- * The operations on keys and leases. They are built on {@linkcode Requests}, so they work the same way for the
- * whole store and for the keys with a prefix.
+ * The operations on keys and leases. They are built on {@linkcode Requests}, so they work the same
+ * way for the whole store and for the keys with a prefix.
  *
  * @module
  */
@@ -86,12 +86,12 @@ import { Watch, type WatchOptions } from "./watch.ts";
 /**
  * The operations on keys and leases. A {@linkcode Client} has them for the whole store.
  *
- * Calls of one client that name the same key take effect in the order in which they were made, even if
- * they aren't awaited. That doesn't hold for prefixes and ranges, nor for serializable reads.
+ * Calls of one client that name the same key take effect in the order in which they were made, even
+ * if they aren't awaited. That doesn't hold for prefixes and ranges, nor for serializable reads.
  *
  * Besides the errors that it names, each method throws a `TypeError` for a wrong argument, and a
- * {@linkcode DkvError}: NO_LEADER, UNREACHABLE or DEADLINE_EXCEEDED after its timeout, PERMISSION_DENIED,
- * QUOTA_EXCEEDED, DISK_FULL for a write, or CANCELLED once the client is closed.
+ * {@linkcode DkvError}: NO_LEADER, UNREACHABLE or DEADLINE_EXCEEDED after its timeout,
+ * PERMISSION_DENIED, QUOTA_EXCEEDED, DISK_FULL for a write, or CANCELLED once the client is closed.
  */
 export class KeyValue {
   readonly #requests: Requests;
@@ -107,7 +107,8 @@ export class KeyValue {
    * Stores a value under a key. Resolves when a majority of the nodes has it on disk, with the
    * revision of the write and the new version of the key. Key and value can have 1.5 MiB together.
    *
-   * A TTL ends by the time of day, also while the cluster is down, and no call sees the key afterwards.
+   * A TTL ends by the time of day, also while the cluster is down, and no call sees the key
+   * afterwards.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -152,7 +153,8 @@ export class KeyValue {
   }
 
   /**
-   * Stores a value unless the key exists, like Redis' SET with NX. Returns whether it has stored it.
+   * Stores a value unless the key exists, like Redis' SET with NX. Returns whether it has stored
+   * it.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -177,8 +179,8 @@ export class KeyValue {
   }
 
   /**
-   * Reads a key. Returns its entry, or null if the key doesn't exist. The read sees every write that
-   * completed before it began.
+   * Reads a key. Returns its entry, or null if the key doesn't exist. The read sees every write
+   * that completed before it began.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -197,11 +199,11 @@ export class KeyValue {
   }
 
   /**
-   * Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`. Returns how many keys
-   * were deleted.
+   * Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`. Returns how many
+   * keys were deleted.
    *
-   * The delete is atomic, except across shards, and for more than 128 keys in an array. Then it consists
-   * of several writes, of which some can fail, and its `revision` is 0.
+   * The delete is atomic, except across shards, and for more than 128 keys in an array. Then it
+   * consists of several writes, of which some can fail, and its `revision` is 0.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -246,8 +248,8 @@ export class KeyValue {
    * ```
    *
    * @throws {OutcomeUnknownError} if the transaction may or may not have been applied.
-   * @throws {DkvError} DUPLICATE_KEY if it changes a key twice; TOO_MANY_OPERATIONS above 128 in one list;
-   * CROSS_SHARD if the keys have different shard keys.
+   * @throws {DkvError} DUPLICATE_KEY if it changes a key twice; TOO_MANY_OPERATIONS above 128 in
+   *   one list; CROSS_SHARD if the keys have different shard keys.
    */
   async transact(
     transaction: Transaction,
@@ -259,9 +261,9 @@ export class KeyValue {
   }
 
   /**
-   * Runs a function as a strictly serializable transaction, and returns its result. The writes of the function
-   * are applied together when it returns, and not at all if it throws. If anything that it has read has changed
-   * by then, it runs again. `timeoutMs` is for all attempts together.
+   * Runs a function as a strictly serializable transaction, and returns its result. The writes of
+   * the function are applied together when it returns, and not at all if it throws. If anything
+   * that it has read has changed by then, it runs again. `timeoutMs` is for all attempts together.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -275,10 +277,11 @@ export class KeyValue {
    * console.log(isBooked);
    * ```
    *
-   * @throws {OutcomeUnknownError} if the writes may or may not have been applied. After any other error, they
-   * were not.
-   * @throws {DkvError} TOO_MANY_OPERATIONS above 128 writes, or if it writes after more than 128 reads, of which
-   * a list counts as two; REQUEST_TOO_LARGE; CROSS_SHARD if the keys have different shard keys.
+   * @throws {OutcomeUnknownError} if the writes may or may not have been applied. After any other
+   *   error, they were not.
+   * @throws {DkvError} TOO_MANY_OPERATIONS above 128 writes, or if it writes after more than 128
+   *   reads, of which a list counts as two; REQUEST_TOO_LARGE; CROSS_SHARD if the keys have
+   *   different shard keys.
    */
   async transaction<Result>(
     run: TxFunction<Result>,
@@ -343,8 +346,8 @@ export class KeyValue {
   }
 
   /**
-   * Reads several keys, and returns an entry, or null, for each. All are read at the same revision; in a
-   * sharded database, only keys with the same shard key.
+   * Reads several keys, and returns an entry, or null, for each. All are read at the same revision;
+   * in a sharded database, only keys with the same shard key.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -366,9 +369,10 @@ export class KeyValue {
   }
 
   /**
-   * Replaces a value by what `change` makes of it, and returns the new value. `change` gets null if the key
-   * doesn't exist. If that value was outdated, the client calls `change` again. The key keeps its TTL.
-   * Updates of one key that wait in this client run one after the other, and share one write.
+   * Replaces a value by what `change` makes of it, and returns the new value. `change` gets null if
+   * the key doesn't exist. If that value was outdated, the client calls `change` again. The key
+   * keeps its TTL. Updates of one key that wait in this client run one after the other, and share
+   * one write.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -377,7 +381,8 @@ export class KeyValue {
    * await kv.update("motto", (old) => new TextDecoder().decode(old ?? undefined).toUpperCase());
    * ```
    *
-   * @throws {DkvError} DEADLINE_EXCEEDED if the key keeps changing for the `timeoutMs` of this call.
+   * @throws {DkvError} DEADLINE_EXCEEDED if the key keeps changing for the `timeoutMs` of this
+   *   call.
    * @throws {OutcomeUnknownError} if the value may or may not have been changed.
    */
   async update(
@@ -394,7 +399,8 @@ export class KeyValue {
   /**
    * Adds to a number and returns the new number. The store does the addition, so no concurrent
    * increment is lost. A missing key counts as 0. The number is stored as decimal text, such as
-   * `42`. The result is a bigint if `by` is. Otherwise, a sum beyond 2^53 is stored, but throws a `RangeError`.
+   * `42`. The result is a bigint if `by` is. Otherwise, a sum beyond 2^53 is stored, but throws a
+   * `RangeError`.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -405,8 +411,8 @@ export class KeyValue {
    * console.log(sold, left);
    * ```
    *
-   * With `ttlMs`, the key is deleted that long after the first increment; later increments don't prolong
-   * it. So this counts the requests of each minute:
+   * With `ttlMs`, the key is deleted that long after the first increment; later increments don't
+   * prolong it. So this counts the requests of each minute:
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -503,8 +509,9 @@ export class KeyValue {
   }
 
   /**
-   * Moves a value to another key in one revision, like RENAME of Redis. The value keeps its TTL or lease,
-   * and replaces any entry of `to`. Watchers see a delete and a put. Returns the new version of `to`.
+   * Moves a value to another key in one revision, like RENAME of Redis. The value keeps its TTL or
+   * lease, and replaces any entry of `to`. Watchers see a delete and a put. Returns the new version
+   * of `to`.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -514,7 +521,8 @@ export class KeyValue {
    * await kv.rename("cart/guest", "cart/ann");
    * ```
    *
-   * @throws {DkvError} KEY_NOT_FOUND if `from` doesn't exist; CROSS_SHARD if the keys have different shard keys.
+   * @throws {DkvError} KEY_NOT_FOUND if `from` doesn't exist; CROSS_SHARD if the keys have
+   *   different shard keys.
    * @throws {OutcomeUnknownError} if the key may or may not have been renamed.
    */
   async rename(
@@ -528,11 +536,11 @@ export class KeyValue {
   }
 
   /**
-   * Sets the time after which a key is deleted, instead of its previous TTL or lease. `null` removes
-   * them, so that the key stays. Returns whether the key exists.
+   * Sets the time after which a key is deleted, instead of its previous TTL or lease. `null`
+   * removes them, so that the key stays. Returns whether the key exists.
    *
-   * Replacing one TTL by another writes no new version: checks of the key still hold, and watches deliver
-   * nothing. Adding the first TTL, or removing it, is a write of the same value.
+   * Replacing one TTL by another writes no new version: checks of the key still hold, and watches
+   * deliver nothing. Adding the first TTL, or removing it, is a write of the same value.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -599,8 +607,8 @@ export class KeyValue {
 
   /**
    * Iterates over the entries in a `prefix` or `range`, or over all entries, in key order. All of
-   * them are from the same revision; in a sharded database, each shard is read at a revision of its own.
-   * Memory use stays constant, no matter how many there are.
+   * them are from the same revision; in a sharded database, each shard is read at a revision of its
+   * own. Memory use stays constant, no matter how many there are.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -655,7 +663,8 @@ export class KeyValue {
    * console.log(await kv.count({ prefix: "user/" }), "users");
    * ```
    *
-   * @throws {DkvError} REVISION_COMPACTED, RANGE_INVERTED; CROSS_SHARD for a `revision` of several shards.
+   * @throws {DkvError} REVISION_COMPACTED, RANGE_INVERTED; CROSS_SHARD for a `revision` of several
+   *   shards.
    */
   async count(options: CountOptions = {}): Promise<number> {
     checkKeys(options, COUNT_OPTIONS);
@@ -687,8 +696,9 @@ export class KeyValue {
   }
 
   /**
-   * Returns a {@linkcode Cache} for the keys that start with `prefix`. Its reads may miss the writes of other
-   * clients for up to `staleMsMax`. All other reads of this client stay linearizable.
+   * Returns a {@linkcode Cache} for the keys that start with `prefix`. Its reads may miss the
+   * writes of other clients for up to `staleMsMax`. All other reads of this client stay
+   * linearizable.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -705,8 +715,9 @@ export class KeyValue {
   }
 
   /**
-   * Loads all keys that start with `prefix` into a {@linkcode Mirror}, which has synchronous reads and follows
-   * their changes. This client's writes of these keys take a round trip more, to reach the mirror.
+   * Loads all keys that start with `prefix` into a {@linkcode Mirror}, which has synchronous reads
+   * and follows their changes. This client's writes of these keys take a round trip more, to reach
+   * the mirror.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -717,8 +728,8 @@ export class KeyValue {
    * console.log(flags.get("dark")?.text(), flags.isStale); // on false
    * ```
    *
-   * @throws {DkvError} PERMISSION_DENIED unless the user may read the whole prefix; QUOTA_EXCEEDED above
-   * `bytesMax`.
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read the whole prefix; QUOTA_EXCEEDED
+   *   above `bytesMax`.
    */
   async mirror(prefix: Key, options: MirrorOptions = {}): Promise<Mirror> {
     checkBytes("prefix", prefix);
@@ -751,8 +762,8 @@ export class KeyValue {
   }
 
   /**
-   * Creates a lease that is not renewed automatically: it expires `ttlMs` after this call or the last
-   * `keepAlive`. {@linkcode Client.lease} returns a lease that renews itself.
+   * Creates a lease that is not renewed automatically: it expires `ttlMs` after this call or the
+   * last `keepAlive`. {@linkcode Client.lease} returns a lease that renews itself.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -772,7 +783,8 @@ export class KeyValue {
     options: GrantOptions,
   ): Promise<{ lease: bigint; ttlMs: number }> {
     checkOptions(options, { ...CALL_OPTIONS, ttlMs: "number", lease: "lease" });
-    // Unlike the ids that the store chooses, a random id doesn't recur if the database is created again.
+    // Unlike the ids that the store chooses, a random id doesn't recur if the database is created
+    // again.
     const { ttlMs, lease = randomLeaseId(), ...call } = options;
     const request = { lease, ttlMs: toInteger(ttlMs) };
     await this.#leaseEndpoints().write(KEY_VALUE_GRANT, request, call);

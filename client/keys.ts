@@ -73,8 +73,8 @@ export const TARGET = { key: "bytes", ...KEYS } as const;
 const RANGE = { start: "bytes", end: "bytes" } as const;
 
 /**
- * Checks that exactly one of `key`, `prefix` and `range` is given. Otherwise, a misspelled or undefined
- * option could select all keys.
+ * Checks that exactly one of `key`, `prefix` and `range` is given. Otherwise, a misspelled or
+ * undefined option could select all keys.
  */
 export function checkTarget(
   target: object,

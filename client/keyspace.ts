@@ -1,5 +1,6 @@
 /**
- * The keys with a prefix, and the recipes that build on their operations: views, queues, locks and elections.
+ * The keys with a prefix, and the recipes that build on their operations: views, queues, locks and
+ * elections.
  *
  * @module
  */
@@ -18,7 +19,9 @@ import { Queue, queuesOf } from "./recipes/queue.ts";
 import { checkQueueName } from "./recipes/queue_message.ts";
 import type { Requests } from "./requests.ts";
 
-/** The keys of a database, or the keys with a prefix, and their views, queues, locks and elections. */
+/**
+ * The keys of a database, or the keys with a prefix, and their views, queues, locks and elections.
+ */
 export class Keyspace extends KeyValue {
   readonly #requests: Requests;
 
@@ -49,9 +52,9 @@ export class Keyspace extends KeyValue {
   }
 
   /**
-   * Returns the keys that start with `prefix` as JSON values of one type. The schema checks each value
-   * that is written or read, and may be from any library that implements Standard Schema. With `indexes`, `by`
-   * finds records by a field.
+   * Returns the keys that start with `prefix` as JSON values of one type. The schema checks each
+   * value that is written or read, and may be from any library that implements Standard Schema.
+   * With `indexes`, `by` finds records by a field.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -63,7 +66,8 @@ export class Keyspace extends KeyValue {
    * console.log(seats);
    * ```
    *
-   * @throws {DkvError} CROSS_SHARD for indexes in a sharded database, unless the prefix determines the shard.
+   * @throws {DkvError} CROSS_SHARD for indexes in a sharded database, unless the prefix determines
+   *   the shard.
    */
   json<
     Input = unknown,
@@ -78,9 +82,10 @@ export class Keyspace extends KeyValue {
   }
 
   /**
-   * Returns the {@linkcode Queue} with this name, which has no `/`. It needn't be created. It has the
-   * permissions of the keys that start with `queue:NAME/`. With a schema, as for {@linkcode Client.json},
-   * its values are JSON, which is checked when it is enqueued and when it is delivered.
+   * Returns the {@linkcode Queue} with this name, which has no `/`. It needn't be created. It has
+   * the permissions of the keys that start with `queue:NAME/`. With a schema, as for
+   * {@linkcode Client.json}, its values are JSON, which is checked when it is enqueued and when it
+   * is delivered.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -109,7 +114,8 @@ export class Keyspace extends KeyValue {
    * for await (const queue of kv.queues()) console.log(queue.name, await queue.status());
    * ```
    *
-   * @throws {DkvError} PERMISSION_DENIED if the user may read no queue with the prefix of this client.
+   * @throws {DkvError} PERMISSION_DENIED if the user may read no queue with the prefix of this
+   *   client.
    */
   queues(options: CallOptions = {}): AsyncGenerator<Queue, void, undefined> {
     return queuesOf(this.#requests, options);

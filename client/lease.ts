@@ -20,7 +20,9 @@ import { closedError, type Connections } from "./transport/connections.ts";
 
 /** Options of {@linkcode Client.lease}. */
 export interface LeaseOptions extends CallOptions {
-  /** Milliseconds until the lease expires unless it is renewed, for example after a crash; at least 1000. */
+  /**
+   * Milliseconds until the lease expires unless it is renewed, for example after a crash; at least 1000.
+   */
   readonly ttlMs: number;
 }
 

@@ -81,7 +81,9 @@ export function listedKeys(
 
 /** @internal */
 export interface ScanOptions extends ListOptions {
-  /** For a caller that skips entries, and so can't pass a `limit`: how many it will probably take. */
+  /**
+   * For a caller that skips entries, and so can't pass a `limit`: how many it will probably take.
+   */
   readonly expected?: number;
   /** For a count: see `CountRequest` in `proto/kvstore.proto`. */
   readonly isTextOnly?: boolean;
@@ -116,7 +118,8 @@ export async function* list(
       () =>
         endpoints.retry(
           (endpoint, attempt) => fetch(endpoint, { request, ...attempt }),
-          // Serializable reads stay on one node: others may not have reached the first page's revision.
+          // Serializable reads stay on one node: others may not have reached the first page's
+          // revision.
           { ...options, read: { serializable } },
         ),
     );
@@ -125,7 +128,8 @@ export async function* list(
     let bytes = 0;
     let entries = 0;
     for (const encoded of pages) {
-      // One page at a time, so that its entries become garbage while they are in V8's young generation.
+      // One page at a time, so that its entries become garbage while they are in V8's young
+      // generation.
       const page = readListResponse(responseReader(encoded));
       for (const entry of page.entries) {
         options.signal?.throwIfAborted();
@@ -147,7 +151,10 @@ export async function* list(
   }
 }
 
-/** Makes one call, and returns its encoded pages. After a call that is cut off, there may be more entries. */
+/**
+ * Makes one call, and returns its encoded pages. After a call that is cut off, there may be more
+ * entries.
+ */
 function fetch(
   endpoint: Endpoint,
   { request, ...limits }: CallLimits & { request: Uint8Array },
@@ -204,9 +211,9 @@ export async function* merge(
   }
 }
 
-// ------------------------------------------------------------------ pages
-// Lists in pages, for web pages and APIs. A cursor is the last key of its page, so the next page starts
-// after it, even if keys were added or deleted in the meantime.
+// ------------------------------------------------------------------ pages Lists in pages, for web
+// pages and APIs. A cursor is the last key of its page, so the next page starts after it, even if
+// keys were added or deleted in the meantime.
 
 /** Options of {@linkcode Client.page}. */
 export interface PageOptions extends ListOptions {

@@ -1,6 +1,6 @@
 /**
- * The operations on keys: their types and results, their definitions in {@linkcode OPERATIONS}, and the
- * transactions that combine them. Other modules know an operation only through its definition.
+ * The operations on keys: their types and results, their definitions in {@linkcode OPERATIONS}, and
+ * the transactions that combine them. Other modules know an operation only through its definition.
  *
  * @module
  */
@@ -56,8 +56,8 @@ export interface PutOptions extends CallOptions {
    */
   readonly ttlMs?: number;
   /**
-   * A key that exists keeps its TTL or lease, as with Redis' KEEPTTL. `ttlMs` and `lease` then apply only
-   * to a new key.
+   * A key that exists keeps its TTL or lease, as with Redis' KEEPTTL. `ttlMs` and `lease` then
+   * apply only to a new key.
    */
   readonly keepTtl?: boolean;
   /** Return the entry that was replaced. */
@@ -78,8 +78,8 @@ export interface Increment {
   /** A whole number, which can be negative. Default: 1. */
   readonly by?: number | bigint;
   /**
-   * Milliseconds after which the key is deleted, from the first increment on: a key that already has
-   * a TTL or a lease keeps it. Default: none for a new key.
+   * Milliseconds after which the key is deleted, from the first increment on: a key that already
+   * has a TTL or a lease keeps it. Default: none for a new key.
    */
   readonly ttlMs?: number;
 }
@@ -180,8 +180,9 @@ export interface ListingOptions {
  * - `add` stores the sum of the current number and the operand, `min` the smaller of the two, `max`
  *   the larger. If the key doesn't exist, they store the operand.
  * - `append` adds the operand to the end of the current value.
- * - `keep` leaves the value as it is, to change only the lease or the TTL. `set` replaces the value, and
- *   by default keeps the lease or TTL. If the key doesn't exist, both fail the whole transaction with KEY_NOT_FOUND.
+ * - `keep` leaves the value as it is, to change only the lease or the TTL. `set` replaces the
+ *   value, and by default keeps the lease or TTL. If the key doesn't exist, both fail the whole
+ *   transaction with KEY_NOT_FOUND.
  *
  * If the current value isn't a number, or the sum doesn't fit in 64 bits, the whole transaction
  * fails with VALUE_INVALID and changes nothing.
@@ -195,8 +196,8 @@ export type ModifyOperation =
     /** The id of the lease to attach the key to; 0n removes lease and TTL. Default: unchanged. */
     readonly lease?: bigint;
     /**
-     * Milliseconds after which the key is deleted. A key that already has a TTL or a lease keeps it;
-     * add `lease: 0n` to replace it. Default: unchanged.
+     * Milliseconds after which the key is deleted. A key that already has a TTL or a lease keeps
+     * it; add `lease: 0n` to replace it. Default: unchanged.
      */
     readonly ttlMs?: number;
     /** Return the entry that was replaced. */
@@ -295,7 +296,10 @@ export type OperationResult =
 /** The members of `Operation` in `proto/kvstore.proto`. */
 type OperationType = api.Operation["type"];
 
-/** Programs don't get the operations that exist for etcd's API, or that only the methods of queues use. */
+/**
+ * Programs don't get the operations that exist for etcd's API, or that only the methods of queues
+ * use.
+ */
 type OfferedType = Operation["type"];
 
 /** The member of a union with this `type`. */
@@ -316,7 +320,10 @@ interface Definition<Type extends OperationType> {
     operation: Member<Operation, Type>,
     prefix: Prefix,
   ): Member<api.Operation, Type>;
-  /** All keys and ranges that it reads or writes. They decide its shard, and its order among other calls. */
+  /**
+   * All keys and ranges that it reads or writes. They decide its shard, and its order among other
+   * calls.
+   */
   targets(
     request: Member<api.Operation, Type>,
   ): readonly [FullTarget, ...FullTarget[]];
@@ -531,8 +538,8 @@ export type Relation = "equal" | "notEqual" | "less" | "greater";
 
 /**
  * A condition on one key. `{ key: "seat/12A", version: 0 }` holds if the key doesn't exist,
- * `{ key: "seat/12A", value: "ann" }` if it has this value. `less` and `greater` compare values byte
- * by byte, not as numbers.
+ * `{ key: "seat/12A", value: "ann" }` if it has this value. `less` and `greater` compare values
+ * byte by byte, not as numbers.
  *
  * A key that doesn't exist has version 0, revisions 0 and lease 0n. It has no value, so comparisons
  * with `value` never hold for it.
@@ -541,7 +548,10 @@ export type Compare =
   & {
     /** The key to look at. */
     readonly key: Key;
-    /** Look at all keys from `key` to this exclusive end; empty for no bound. Each must meet the condition. */
+    /**
+     * Look at all keys from `key` to this exclusive end; empty for no bound. Each must meet the
+     * condition.
+     */
     readonly end?: Key;
     /** Default: `equal`. */
     readonly relation?: Relation;
@@ -560,8 +570,8 @@ export type KeyProperty =
 const FULL_KEY = Symbol("full key");
 
 /**
- * Creates a comparison that means the same in a client for a prefix and in a client for the whole store.
- * So the guard of a lock can be used with any client.
+ * Creates a comparison that means the same in a client for a prefix and in a client for the whole
+ * store. So the guard of a lock can be used with any client.
  *
  * @internal
  */
@@ -776,16 +786,19 @@ export class Atomic<CommitOptions> {
     return this.add({ type: "modify", key, function: "append", operand });
   }
 
-  /** Moves a value to another key, with its TTL or lease. If `from` doesn't exist, the commit fails. */
+  /**
+   * Moves a value to another key, with its TTL or lease. If `from` doesn't exist, the commit fails.
+   */
   rename(from: Key, to: Key): this {
     return this.add({ type: "rename", from, to });
   }
 
   /**
-   * Adds a message to a queue, or to the queue with this name, like `Queue.enqueue`. In a sharded database,
-   * the queue needs the shard key of the other keys: use a client for their prefix.
+   * Adds a message to a queue, or to the queue with this name, like `Queue.enqueue`. In a sharded
+   * database, the queue needs the shard key of the other keys: use a client for their prefix.
    *
-   * @throws {DkvError} VALUE_INVALID if the value doesn't match the schema; from `commit` if that is asynchronous.
+   * @throws {DkvError} VALUE_INVALID if the value doesn't match the schema; from `commit` if that
+   *   is asynchronous.
    */
   enqueue<Input = Value>(
     queue: string | QueueTarget<Input>,
@@ -816,8 +829,9 @@ export class Atomic<CommitOptions> {
    * transaction with the same checks and changes.
    *
    * @throws {OutcomeUnknownError} if the changes may or may not have been applied.
-   * @throws {DkvError} DUPLICATE_KEY for other changes of one key than puts and deletes; TOO_MANY_OPERATIONS above 128 checks or
-   * changes; CROSS_SHARD if the keys have different shard keys; and the errors of each change.
+   * @throws {DkvError} DUPLICATE_KEY for other changes of one key than puts and deletes;
+   *   TOO_MANY_OPERATIONS above 128 checks or changes; CROSS_SHARD if the keys have different shard
+   *   keys; and the errors of each change.
    */
   async commit(options?: CommitOptions): Promise<AtomicResult> {
     const then = withoutReplaced(this.#then), checked = this.#checked;

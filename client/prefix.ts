@@ -1,6 +1,6 @@
 /**
- * Converts keys for a client of the keys with a prefix. Keys get the prefix on the way to the cluster and lose
- * it on the way back:
+ * Converts keys for a client of the keys with a prefix. Keys get the prefix on the way to the
+ * cluster and lose it on the way back:
  *
  * ```text
  *   kv.prefix("order/").put("17", …)   ──▶ "17" ──▶ "order/17" ──▶

@@ -1,6 +1,6 @@
 /**
- * The requests that all operations on keys are built on. Each request gets the prefix of its client, and
- * goes to the stores with its keys.
+ * The requests that all operations on keys are built on. Each request gets the prefix of its
+ * client, and goes to the stores with its keys.
  *
  * @module
  */
@@ -94,7 +94,10 @@ export class Requests {
     return new Deadline(limits, this.connections.timeoutMs);
   }
 
-  /** Runs a call of several steps after the earlier calls on its keys. Later calls on the keys wait for its end. */
+  /**
+   * Runs a call of several steps after the earlier calls on its keys. Later calls on the keys wait
+   * for its end.
+   */
   async inTurn<Result>(
     options: CallOptions & { targets: readonly FullTarget[]; write?: boolean },
     call: (requests: Requests, deadline: Deadline) => Promise<Result>,
@@ -110,7 +113,10 @@ export class Requests {
     }
   }
 
-  /** Hands a request to the pipeline once `checked` has resolved, and after the calls that have turns on its keys. */
+  /**
+   * Hands a request to the pipeline once `checked` has resolved, and after the calls that have
+   * turns on its keys.
+   */
   #submit<Sent extends Request, Result>(
     { pipeline }: Store,
     request: Sent,
@@ -145,7 +151,8 @@ export class Requests {
     const targets = definition.targets(request);
     const options = {
       write: definition.writes,
-      // No other call can change what an earlier revision has, and a serializable read may be stale anyway.
+      // No other call can change what an earlier revision has, and a serializable read may be stale
+      // anyway.
       targets: operation.revision || operation.serializable ? [] : targets,
       convert: this.#convert,
       timeoutMs: operation.timeoutMs,
@@ -182,7 +189,10 @@ export class Requests {
     });
   }
 
-  /** The option with which several reads see one state of a range, unless the options fix it or may be stale. */
+  /**
+   * The option with which several reads see one state of a range, unless the options fix it or may
+   * be stale.
+   */
   async pin(options: ScanOptions): Promise<GetOptions> {
     if (options.revision || options.serializable) return {};
     const keys = listedKeys(options);
@@ -192,8 +202,8 @@ export class Requests {
   }
 
   /**
-   * Changes a queue, together with a transaction of the program if there is one. Unlike an enqueue, the
-   * completion of a message keeps no order with the other calls on its queue.
+   * Changes a queue, together with a transaction of the program if there is one. Unlike an enqueue,
+   * the completion of a message keeps no order with the other calls on its queue.
    */
   changeQueue(
     queue: Key,
@@ -263,7 +273,10 @@ export class Requests {
   }
 }
 
-/** For a request that waits: the program may reuse its buffers. `structuredClone` would copy whole buffers. */
+/**
+ * For a request that waits: the program may reuse its buffers. `structuredClone` would copy whole
+ * buffers.
+ */
 function copyOf<Data>(data: Data): Data;
 function copyOf(data: unknown): unknown {
   if (data instanceof Uint8Array) return new Uint8Array(data);

@@ -36,15 +36,18 @@ export class Entry {
   readonly keyBytes: Uint8Array;
   /** The value as bytes; empty in a list with `keysOnly`. */
   readonly value: Uint8Array;
-  /** The revision that created the key. A key that is deleted and put again gets a new create revision. */
+  /**
+   * The revision that created the key. A key that is deleted and put again gets a new create
+   * revision.
+   */
   readonly createRevision: number;
   /** The revision that last changed the key. */
   readonly modRevision: number;
   /** The number of writes since the key was created: 1 for a new key. */
   readonly version: number;
   /**
-   * The id of the lease that the key is attached to; 0n if none. For a key with a TTL, it stands for the
-   * deadline: a put with it gives a key the same deadline.
+   * The id of the lease that the key is attached to; 0n if none. For a key with a TTL, it stands
+   * for the deadline: a put with it gives a key the same deadline.
    */
   readonly lease: bigint;
   #key: string | undefined;
@@ -59,14 +62,16 @@ export class Entry {
     this.lease = fields.lease;
   }
 
-  /** The key as text. Bytes that aren't valid UTF-8 become U+FFFD; `keyBytes` has them unchanged. */
+  /**
+   * The key as text. Bytes that aren't valid UTF-8 become U+FFFD; `keyBytes` has them unchanged.
+   */
   get key(): string {
     return this.#key ??= decoder.decode(this.keyBytes);
   }
 
   /**
-   * When the TTL of the key ends, as Unix time in milliseconds by the clocks of the nodes; null without a
-   * TTL. A lease has no such time: see `Client.ttl`.
+   * When the TTL of the key ends, as Unix time in milliseconds by the clocks of the nodes; null
+   * without a TTL. A lease has no such time: see `Client.ttl`.
    */
   get expiresAtMs(): number | null {
     return isDeadline(this.lease) ? deadlineOf(this.lease) : null;
@@ -88,7 +93,8 @@ export class Entry {
 
   /**
    * The entry for `JSON.stringify` and `Response.json`. Keys and values that aren't UTF-8 text are
-   * encoded as base64, in `keyBase64` and `valueBase64`. `lease` and `expiresAtMs` are absent if there is none.
+   * encoded as base64, in `keyBase64` and `valueBase64`. `lease` and `expiresAtMs` are absent if
+   * there is none.
    */
   toJSON(): Readonly<Record<string, string | number>> {
     const { createRevision, modRevision, version, lease } = this;
@@ -160,7 +166,10 @@ export type Change =
     readonly revision: number;
     /** With `withPrevious`: the old entry; null if there was none or its history was compacted. */
     readonly previous: Entry | null;
-    /** True for a delete because the TTL or the lease of the key ran out; false if a program deleted or revoked it. */
+    /**
+     * True for a delete because the TTL or the lease of the key ran out; false if a program deleted
+     * or revoked it.
+     */
     readonly isExpired: boolean;
     /** The change for `JSON.stringify` and `Response.json`, with a key as in `Entry.toJSON`. */
     toJSON(): Readonly<Record<string, unknown>>;

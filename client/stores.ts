@@ -1,5 +1,6 @@
 /**
- * The stores of a database: one, or one for each shard. Each has its own leader, revisions and leases.
+ * The stores of a database: one, or one for each shard. Each has its own leader, revisions and
+ * leases.
  *
  * ```text
  *   put ann/7 ──▶ shard 48 ──▶ pipeline ─┐
@@ -7,9 +8,9 @@
  *   list      ──▶ all shards, merged    ─┘
  * ```
  *
- * What needs a common order, such as a transaction, works for keys with the same shard key. With other keys,
- * it fails, even if they happen to be in the same shard. So a program doesn't depend on the number of
- * shards.
+ * What needs a common order, such as a transaction, works for keys with the same shard key. With
+ * other keys, it fails, even if they happen to be in the same shard. So a program doesn't depend on
+ * the number of shards.
  *
  * @module
  */
@@ -37,7 +38,10 @@ export interface Store {
   readonly pipeline: Pipeline;
 }
 
-/** What the requests of a client share, whatever their prefix. Each store is opened when it is first used. */
+/**
+ * What the requests of a client share, whatever their prefix. Each store is opened when it is first
+ * used.
+ */
 export class Stores {
   /** For the whole database. Each shard gets its own endpoints, with the same connections. */
   readonly endpoints: Endpoints;
@@ -69,7 +73,9 @@ export class Stores {
     return this.#stores.map((_, shard) => this.#store(shard));
   }
 
-  /** @throws {DkvError} CROSS_SHARD in a sharded database, unless all keys have the same shard key. */
+  /**
+   * @throws {DkvError} CROSS_SHARD in a sharded database, unless all keys have the same shard key.
+   */
   checkShardKeys(targets: readonly FullTarget[]): void {
     if (!this.isSharded) return;
     let first: Uint8Array | undefined;

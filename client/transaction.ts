@@ -1,5 +1,6 @@
 /**
- * Transactions as functions: what the function can call, and the loop that runs it again after a conflict.
+ * Transactions as functions: what the function can call, and the loop that runs it again after a
+ * conflict.
  *
  * @module
  */
@@ -48,9 +49,10 @@ const LIST = { ...KEYS, ...LISTING, limit: "number" } as const;
 const PAUSE_MS_MAX = 100;
 
 /**
- * Reads and writes in a transaction; the function of `Client.transaction` gets it. Reads see one revision and
- * the transaction's own writes, whose entries have 0 as their revisions and version. A later write of a key
- * replaces an earlier write. Each method throws CROSS_SHARD for a key in another shard than the first key.
+ * Reads and writes in a transaction; the function of `Client.transaction` gets it. Reads see one
+ * revision and the transaction's own writes, whose entries have 0 as their revisions and version. A
+ * later write of a key replaces an earlier write. Each method throws CROSS_SHARD for a key in
+ * another shard than the first key.
  */
 export class Tx {
   /** @internal */
@@ -69,7 +71,10 @@ export class Tx {
     return entry && this.#stripped(entry);
   }
 
-  /** Iterates like `Client.list`. A change in the part that the loop has seen is a conflict, even a new key. */
+  /**
+   * Iterates like `Client.list`. A change in the part that the loop has seen is a conflict, even a
+   * new key.
+   */
   async *list(
     options: TxListOptions = {},
   ): AsyncGenerator<Entry, void, undefined> {
@@ -116,7 +121,10 @@ export class Tx {
     this.attempt.clear(this.#prefix.range(target));
   }
 
-  /** Reads the TTL or lease of a key, as options for {@linkcode Tx.put}; undefined if the key doesn't exist. */
+  /**
+   * Reads the TTL or lease of a key, as options for {@linkcode Tx.put}; undefined if the key
+   * doesn't exist.
+   */
   lifeOf(key: Key): Promise<Life | undefined> {
     return this.attempt.lifeOf(this.#full(key));
   }
@@ -134,7 +142,10 @@ export class Tx {
     attempt.hasMessages = true;
   }
 
-  /** Applies the writes only while a lock or a leadership is held. Otherwise, the transaction throws LEASE_NOT_FOUND. */
+  /**
+   * Applies the writes only while a lock or a leadership is held. Otherwise, the transaction throws
+   * LEASE_NOT_FOUND.
+   */
   guard(holding: { readonly guard: Compare }): void {
     checkArgument("guard", { kind: "object", value: holding?.guard });
     this.attempt.use(holding.guard.key);
@@ -161,8 +172,8 @@ export class Tx {
 }
 
 /**
- * Runs a function until its transaction commits. An error of the commit ends the loop, because the commit may
- * have been applied.
+ * Runs a function until its transaction commits. An error of the commit ends the loop, because the
+ * commit may have been applied.
  *
  * @internal
  */
@@ -199,9 +210,11 @@ export async function transaction<Result>(
         return done.result;
       }
       deadline.noteConflict(startMs);
-      // The losers of one client try again one at a time: otherwise n of them would take n² / 2 attempts.
+      // The losers of one client try again one at a time: otherwise n of them would take n² / 2
+      // attempts.
       const { contested } = attempt;
-      // A call that has the turn of its key must not wait for them, because their reads wait for that call.
+      // A call that has the turn of its key must not wait for them, because their reads wait for
+      // that call.
       if (contested.length > 0 && !root.hasTurn) {
         turn ??= root.stores.retries.take(contested);
       }

@@ -1,6 +1,6 @@
 /**
- * Lets calls on the same key go one after the other. A call needs a turn if it can't be handed to the pipeline
- * at once: it waits for an asynchronous schema, or reads before it writes.
+ * Lets calls on the same key go one after the other. A call needs a turn if it can't be handed to
+ * the pipeline at once: it waits for an asynchronous schema, or reads before it writes.
  *
  * @module
  */
@@ -30,8 +30,8 @@ export class Turns {
   }
 
   /**
-   * Like `take`, for calls that needn't wait for each other: updates and reads. If reads took turns of their own,
-   * they would keep the updates between them from sharing a write.
+   * Like `take`, for calls that needn't wait for each other: updates and reads. If reads took turns
+   * of their own, they would keep the updates between them from sharing a write.
    */
   share(targets: readonly FullTarget[]): Turn {
     const joined = targets.filter(isKey).map((key) => {

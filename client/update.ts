@@ -1,6 +1,7 @@
 /**
- * Reads, changes and writes a value, and starts over if the key has changed meanwhile. The waiting updates of
- * a key run one after the other and share one transaction, so they never conflict with each other.
+ * Reads, changes and writes a value, and starts over if the key has changed meanwhile. The waiting
+ * updates of a key run one after the other and share one transaction, so they never conflict with
+ * each other.
  *
  * ```text
  *   waiting ─▶ get ─▶ change, change … ─▶ check and write ─▶ all settled
@@ -8,8 +9,8 @@
  *                       └───────────────────────┴───────────────┘
  * ```
  *
- * A write tells what the key holds afterwards, even after a conflict. So a busy key takes one round trip for
- * each round. If the key has changed again by then, the next check fails.
+ * A write tells what the key holds afterwards, even after a conflict. So a busy key takes one round
+ * trip for each round. If the key has changed again by then, the next check fails.
  *
  * The updates share a turn on their key (`turns.ts`), so later writes wait for them.
  *
@@ -27,15 +28,17 @@ import type { Store } from "./stores.ts";
 import { nameOf, type Turn } from "./turns.ts";
 import { attend, keepRequestAlive } from "./transport/worker_requests.ts";
 
-/** Computes the new value of a key from the current value, which is null if the key doesn't exist. */
+/**
+ * Computes the new value of a key from the current value, which is null if the key doesn't exist.
+ */
 export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
 
 /** What a key holds; null if it doesn't exist. */
 type Held = Pick<Entry, "value" | "modRevision" | "lease"> | null;
 
 /**
- * Writes a value if its key still has the `modRevision` of `old`. Returns whether the write succeeded and,
- * if the writer knows it, what the key holds.
+ * Writes a value if its key still has the `modRevision` of `old`. Returns whether the write
+ * succeeded and, if the writer knows it, what the key holds.
  *
  * @internal
  */
@@ -62,7 +65,10 @@ interface Update {
   state: "waiting" | "writing" | "over";
 }
 
-/** After this time, other calls stop waiting for an update: it has conflicts, or its `change` hangs or waits for them. */
+/**
+ * After this time, other calls stop waiting for an update: it has conflicts, or its `change` hangs
+ * or waits for them.
+ */
 const PATIENCE_MS = 1000;
 /** After this time, later writes stop waiting for a `change`: it may have made one of them. */
 const TURN_MS = 10;
@@ -73,9 +79,15 @@ const VALUE_ERRORS = [
   "REQUEST_TOO_LARGE",
   "QUOTA_EXCEEDED",
 ] as const;
-/** A larger value may exceed the limit of the cluster, so no other `change` gets it before it is written. */
+/**
+ * A larger value may exceed the limit of the cluster, so no other `change` gets it before it is
+ * written.
+ */
 const SHARED_BYTES_MAX = 1024 * 1024;
-/** A round takes no further `change` after this time: the longer it is, the more likely is a conflict. */
+/**
+ * A round takes no further `change` after this time: the longer it is, the more likely is a
+ * conflict.
+ */
 const ROUND_MS = 50;
 
 /** The updates that wait for their turn in each store, by their key in Latin-1. */
@@ -200,7 +212,8 @@ async function changeAll(
     if (own !== writer) break;
     try {
       let next = change(value && new Uint8Array(value));
-      // A synchronous `change` can't be interrupted, and a timer costs more than most such functions.
+      // A synchronous `change` can't be interrupted, and a timer costs more than most such
+      // functions.
       if (typeof next !== "string" && !(next instanceof Uint8Array)) {
         timer ??= setInterval(checkProgress, TURN_MS);
         next = await next;
@@ -219,7 +232,10 @@ async function changeAll(
   return outcomes;
 }
 
-/** Settles the updates of a round, unless there is a conflict. Returns what the key holds, if the writer reports it. */
+/**
+ * Settles the updates of a round, unless there is a conflict. Returns what the key holds, if the
+ * writer reports it.
+ */
 async function attempt(
   requests: Requests,
   key: Key,
@@ -238,7 +254,8 @@ async function attempt(
   const isIntact = round.length === length &&
     changed.every(({ state }) => state !== "over");
   if (!isIntact) return;
-  // An error counts only if `change` got the current value. The write checks that; without a write, a get does.
+  // An error counts only if `change` got the current value. The write checks that; without a write,
+  // a get does.
   const settleAll = () =>
     changed.forEach((one, at) => settle(one, outcomes[at]!));
   const last = outcomes.findLast((one) => "value" in one);
@@ -302,8 +319,9 @@ function writerOf(requests: Requests): UpdateWriter {
 }
 
 /**
- * Keeps the timeouts of updates apart although they share requests. For an update without a timeout, the default
- * of the client limits each wait for a response, but neither its `change` nor its conflicts.
+ * Keeps the timeouts of updates apart although they share requests. For an update without a
+ * timeout, the default of the client limits each wait for a response, but neither its `change` nor
+ * its conflicts.
  */
 class Timeouts {
   readonly #defaultMs: number;

@@ -77,9 +77,9 @@ export interface UserList {
 }
 
 /**
- * The users and roles of a cluster. Every method throws a {@linkcode DkvError} PERMISSION_DENIED unless the
- * user has the role root, USER_NOT_FOUND or ROLE_NOT_FOUND for an unknown name, and USER_EXISTS or
- * ROLE_EXISTS for a name that is taken.
+ * The users and roles of a cluster. Every method throws a {@linkcode DkvError} PERMISSION_DENIED
+ * unless the user has the role root, USER_NOT_FOUND or ROLE_NOT_FOUND for an unknown name, and
+ * USER_EXISTS or ROLE_EXISTS for a name that is taken.
  *
  * ```ts
  * import { connect, Users } from "@dkv/dkv";
@@ -105,8 +105,9 @@ export class Users {
   }
 
   /**
-   * Adds a user; without a password if it only uses a client certificate. `database` is for clients that
-   * don't choose one, such as etcd's clients. Which keys the user may access depends on its roles.
+   * Adds a user; without a password if it only uses a client certificate. `database` is for clients
+   * that don't choose one, such as etcd's clients. Which keys the user may access depends on its
+   * roles.
    */
   async add(
     user: string,
@@ -119,8 +120,8 @@ export class Users {
   }
 
   /**
-   * Adds a user who can only use one Deno KV database. Returns its access token, which can't be read
-   * again later.
+   * Adds a user who can only use one Deno KV database. Returns its access token, which can't be
+   * read again later.
    */
   async addTokenUser(
     user: string,

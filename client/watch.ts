@@ -9,9 +9,9 @@
  *           change in the buffer
  * ```
  *
- * The buffer is bounded. When a slow program lets it fill up, the stream is closed, and reopened when
- * the buffer is empty. Backpressure on an open stream would instead fill the flow-control window of
- * the HTTP/2 connection, and block all other calls on it.
+ * The buffer is bounded. When a slow program lets it fill up, the stream is closed, and reopened
+ * when the buffer is empty. Backpressure on an open stream would instead fill the flow-control
+ * window of the HTTP/2 connection, and block all other calls on it.
  *
  * @module
  */
@@ -69,8 +69,8 @@ export interface WatchOptions {
    */
   readonly from?: number | string;
   /**
-   * Deliver the current entries first, as puts, and then every later change. Can't be combined with a
-   * revision in `from`. Default: false.
+   * Deliver the current entries first, as puts, and then every later change. Can't be combined with
+   * a revision in `from`. Default: false.
    */
   readonly withCurrent?: boolean;
   /** Deliver the replaced or deleted entry with each change, as `previous`. */
@@ -94,8 +94,8 @@ const WATCH_OPTIONS = {
 } as const satisfies OptionKinds<Target & WatchOptions>;
 
 /**
- * Timeout for a node to open the watch; doubled while that fails. With a fixed timeout, many watches would keep
- * a busy node or proxy too slow for any of them.
+ * Timeout for a node to open the watch; doubled while that fails. With a fixed timeout, many
+ * watches would keep a busy node or proxy too slow for any of them.
  */
 const OPEN_MS = 1500;
 const OPEN_MS_MAX = 12_000;
@@ -113,7 +113,10 @@ interface Position {
   changes: number;
 }
 
-/** Why a stream ended: an error, or the client has stopped it because the buffer is full or the watch has ended. */
+/**
+ * Why a stream ended: an error, or the client has stopped it because the buffer is full or the
+ * watch has ended.
+ */
 type End = DkvError | "stopped";
 
 /**
@@ -122,7 +125,10 @@ type End = DkvError | "stopped";
  */
 export class Watch<Item = Change>
   implements AsyncIterableIterator<Item>, AsyncDisposable {
-  /** One for each shard. The changes of different shards have no common order, and are delivered as they arrive. */
+  /**
+   * One for each shard. The changes of different shards have no common order, and are delivered as
+   * they arrive.
+   */
   readonly #parts: readonly StoreWatch[];
   readonly #convert: (change: Change) => Item | Promise<Item> | null;
   readonly #signal: AbortSignal | undefined;
@@ -171,8 +177,9 @@ export class Watch<Item = Change>
   }
 
   /**
-   * Where another watch continues if you pass this as `from`: after the last change that the program
-   * has received. Valid as long as the cluster keeps the history, which is an hour by default.
+   * Where another watch continues if you pass this as `from`: after the last change that the
+   * program has received. Valid as long as the cluster keeps the history, which is an hour by
+   * default.
    */
   get token(): string {
     return this.#parts.map(({ token }) => token).join();
@@ -180,8 +187,9 @@ export class Watch<Item = Change>
 
   /**
    * Waits until the watch is open. Every change after that is delivered. Resolves with the first
-   * revision that the watch covers; 0 if it covers several shards, which have their own revisions. By
-   * default there is no timeout. A timeout rejects with `DEADLINE_EXCEEDED` and doesn't end the watch.
+   * revision that the watch covers; 0 if it covers several shards, which have their own revisions.
+   * By default there is no timeout. A timeout rejects with `DEADLINE_EXCEEDED` and doesn't end the
+   * watch.
    */
   async started(options: CallOptions = {}): Promise<number> {
     checkOptions(options, CALL_OPTIONS);
@@ -192,8 +200,9 @@ export class Watch<Item = Change>
   }
 
   /**
-   * With `withCurrent`: waits until the loop over the watch has handled all current entries, also if there
-   * are none. So the loop must run meanwhile. Rejects if the watch ends first. Otherwise like `started`.
+   * With `withCurrent`: waits until the loop over the watch has handled all current entries, also
+   * if there are none. So the loop must run meanwhile. Rejects if the watch ends first. Otherwise
+   * like `started`.
    */
   async synced(): Promise<void> {
     await Promise.all([this.started(), this.#synced.promise]);
@@ -284,12 +293,18 @@ interface StoreWatchOptions extends Omit<WatchOptions, "signal"> {
 export class StoreWatch {
   /** Resolves with the first revision that the watch covers. */
   readonly started: PromiseWithResolvers<number> = Promise.withResolvers();
-  /** With `withCurrent`: true until all current entries are consumed. Meanwhile, `#consumed` counts them. */
+  /**
+   * With `withCurrent`: true until all current entries are consumed. Meanwhile, `#consumed` counts
+   * them.
+   */
   isInCurrent: boolean;
   readonly #endpoints: Endpoints;
   readonly #options: StoreWatchOptions;
   readonly #closing = new AbortController();
-  /** Aborted when the watch has ended, with the reason. The changes that have arrived can still be taken. */
+  /**
+   * Aborted when the watch has ended, with the reason. The changes that have arrived can still be
+   * taken.
+   */
   readonly signal: AbortSignal = this.#closing.signal;
   /** Notified when the buffer or `#current` becomes empty. */
   readonly #taken = new Condition();
@@ -354,8 +369,9 @@ export class StoreWatch {
   }
 
   /**
-   * Resolves with the Unix time of the cluster once every change from before this call has arrived; with null if
-   * the watch is being reopened or catches up. Make one call at a time. Rejects if the watch has ended.
+   * Resolves with the Unix time of the cluster once every change from before this call has arrived;
+   * with null if the watch is being reopened or catches up. Make one call at a time. Rejects if the
+   * watch has ended.
    */
   async confirm(): Promise<number | null> {
     this.signal.throwIfAborted();
@@ -410,7 +426,10 @@ export class StoreWatch {
     return false;
   }
 
-  /** Offers the entries at the revision before `first`, one at a time. If that fails, no change follows them. */
+  /**
+   * Offers the entries at the revision before `first`, one at a time. If that fails, no change
+   * follows them.
+   */
   async #readCurrent(first: number): Promise<void> {
     if (!this.isInCurrent) return;
     const { signal } = this, { target, prefix, onReady } = this.#options;
@@ -593,9 +612,9 @@ export function sizeOf({ entry, previous, keyBytes }: Change): number {
 }
 
 /**
- * The tokens of the shards in the token of a watch. Each is empty, or has the revision to continue from,
- * how many of its changes were delivered, and the id of the shard: `42.1.9f3a07cg12`. With `.c` at the end,
- * it counts the current entries before that revision instead.
+ * The tokens of the shards in the token of a watch. Each is empty, or has the revision to continue
+ * from, how many of its changes were delivered, and the id of the shard: `42.1.9f3a07cg12`. With
+ * `.c` at the end, it counts the current entries before that revision instead.
  *
  * @throws {DkvError} MALFORMED
  */
@@ -609,8 +628,8 @@ function splitToken(token: string, shards: number): string[] {
 }
 
 /**
- * For a caller that reads the present state, and so does without the history: yields null once a watch is open,
- * and then its changes. After a compaction, it begins again.
+ * For a caller that reads the present state, and so does without the history: yields null once a
+ * watch is open, and then its changes. After a compaction, it begins again.
  *
  * @internal
  */

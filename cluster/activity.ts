@@ -1,6 +1,7 @@
 /**
- * What a node remembers of its recent past, for people without a monitoring system: the rate and duration
- * of requests in each second, and the lines of its log that explain them. A restart forgets both.
+ * What a node remembers of its recent past, for people without a monitoring system: the rate and
+ * duration of requests in each second, and the lines of its log that explain them. A restart
+ * forgets both.
  *
  * @module
  */
@@ -21,7 +22,10 @@ export interface Sample {
 /** Five minutes. */
 const SAMPLES_MAX = 300;
 const EVENTS_MAX = 200;
-/** Lines that would displace all others: audit lines, and lines that each replica of each shard repeats. */
+/**
+ * Lines that would displace all others: audit lines, and lines that each replica of each shard
+ * repeats.
+ */
 const NOISE_REGEXP = /^audit: |^(follows|configuration in effect) .* group=/;
 
 export class Activity {

@@ -48,7 +48,10 @@ const REPORTS_AVERAGED = 5;
 /** What a node reports about a group that it leads. */
 type GroupLoad = (Message & { type: "load" })["groups"][number];
 
-/** The load of a group, averaged over the last reports, and the sender and time of the newest report. */
+/**
+ * The load of a group, averaged over the last reports, and the sender and time of the newest
+ * report.
+ */
 type Report = GroupLoad & { readonly host: HostId; readonly tick: number };
 
 export class Balancing {
@@ -63,7 +66,10 @@ export class Balancing {
   readonly #fullDisks = new Set<HostId>();
   /** Nodes that are down, and since when. */
   #downSinceMs = new Map<HostId, number>();
-  /** How much each replica had done at the time of the last report. A new replica of a group counts from 0. */
+  /**
+   * How much each replica had done at the time of the last report. A new replica of a group counts
+   * from 0.
+   */
   readonly #done = new WeakMap<Group, { writes: number; reads: number }>();
 
   constructor(host: NodeHost) {
@@ -188,7 +194,8 @@ export class Balancing {
     const members = futureMembersOf(this.#main.configuration);
     return members.filter((host) => !isInvited(host)).map((host) => {
       const nodeId = nodeOfMember(host);
-      // The list includes members whose address is unknown: the balancer drops the replicas of a missing node.
+      // The list includes members whose address is unknown: the balancer drops the replicas of a
+      // missing node.
       const address = nodeId === identity.nodeId
         ? nodeOf(config, nodeId).address
         : addresses.of(nodeId) ?? nodeId;
@@ -233,8 +240,8 @@ export class Balancing {
   }
 
   /**
-   * The group with the leader that it will soon have. Transfers take seconds to be reported, and the
-   * balancer would meanwhile correct the same imbalance again.
+   * The group with the leader that it will soon have. Transfers take seconds to be reported, and
+   * the balancer would meanwhile correct the same imbalance again.
    */
   #afterTransfer(group: BalancerGroup): BalancerGroup {
     const { hosts: [first = ""], leader } = group;
@@ -251,8 +258,8 @@ export class Balancing {
       this.#main.ticks - report.tick <= REPORT_TICKS_MAX;
     const { writes, reads } = isCurrent ? report : { writes: 0, reads: 0 };
     const hosts = replicas.map(({ host }) => host);
-    // A new replica gets the data before it votes, and its node may have died since. If the group has
-    // no leader now, the report of its last leader is the best source.
+    // A new replica gets the data before it votes, and its node may have died since. If the group
+    // has no leader now, the report of its last leader is the best source.
     const voters = [...replicas, ...former].filter(({ id }) =>
       report?.voters.includes(id) ?? id !== incoming
     );

@@ -26,8 +26,8 @@ import {
 } from "./start_decision.ts";
 
 /**
- * How long another node has to answer. A node that has waited for a long time allows more, because the
- * others may be busy.
+ * How long another node has to answer. A node that has waited for a long time allows more, because
+ * the others may be busy.
  */
 const ANSWER_MS_MIN = 1000;
 const ANSWER_MS_MAX = 8000;
@@ -38,8 +38,8 @@ const QUIET_MS = 2000;
 /** How often the others are asked. A node asks again at once when another one has news. */
 const RETRY_MS = 500;
 /**
- * How often nodes without data are asked again, for each node in the file. So the number of questions
- * per second grows with the number of nodes, not with its square.
+ * How often nodes without data are asked again, for each node in the file. So the number of
+ * questions per second grows with the number of nodes, not with its square.
  */
 const REFRESH_MS_PER_NODE = 500;
 
@@ -90,8 +90,9 @@ export class Bootstrap {
   }
 
   /**
-   * Asks the other nodes until it is clear how this node starts. `resolve` gets null if it was stopped
-   * before, and `reject` a {@linkcode DkvError} if the node can't start with its data directory.
+   * Asks the other nodes until it is clear how this node starts. `resolve` gets null if it was
+   * stopped before, and `reject` a {@linkcode DkvError} if the node can't start with its data
+   * directory.
    */
   decide(outcome: Outcome): void {
     this.#startMs = this.#options.clock.nowMs();
@@ -174,7 +175,9 @@ export class Bootstrap {
     return lostMajority(storage.configuration.configuration.voters, empty);
   }
 
-  /** Tells the other nodes that this node has bootstrapped the cluster, so that they needn't wait. */
+  /**
+   * Tells the other nodes that this node has bootstrapped the cluster, so that they needn't wait.
+   */
   announce(): void {
     for (const [nodeId, address] of this.#addresses()) {
       this.#options.ask({ nodeId, address }, {
@@ -225,9 +228,9 @@ export class Bootstrap {
   }
 
   /**
-   * Remembers the hello of a node that asks. Anyone who reaches this port can send one. So this node
-   * first asks at the node's address whether the hello is genuine. If it isn't, or if the node doesn't
-   * respond, `done` gets an error.
+   * Remembers the hello of a node that asks. Anyone who reaches this port can send one. So this
+   * node first asks at the node's address whether the hello is genuine. If it isn't, or if the node
+   * doesn't respond, `done` gets an error.
    */
   #remember(
     { hello, timeoutMs }: Question,
@@ -291,8 +294,8 @@ export class Bootstrap {
     const report = () => this.#report(question);
     if (!config.nodes.some(({ id }) => id === nodeId)) report();
     else if (host() === null) {
-      // Record the asking node before we answer "no data", because it may bootstrap a cluster on that
-      // answer.
+      // Record the asking node before we answer "no data", because it may bootstrap a cluster on
+      // that answer.
       this.#remember(question, (error) => error ? respond(error) : report());
     } else {
       this.#remember(question, () => {}); // The node may have moved.
@@ -308,8 +311,8 @@ export class Bootstrap {
     const members = storage === undefined
       ? [...known.founders.keys()]
       : membersOf(storage.configuration.configuration);
-    // An initial member doesn't join: it only needs the list of initial members. It must not wait for a
-    // leader, because without it there may be none.
+    // An initial member doesn't join: it only needs the list of initial members. It must not wait
+    // for a leader, because without it there may be none.
     const mayJoin = nodeId !== "" && asking.memberId === "" &&
       !(isInitialMember && members.includes(nodeId));
     const finish = (isLed: boolean) => {

@@ -1,11 +1,11 @@
 /**
  * The cluster version as this node knows it; `base/version.ts` lists the versions.
  *
- * It spreads like Raft's term: every frame to another node carries it, and a node saves a higher one
- * before it handles the messages in the frame. Therefore a data directory is marked before it holds
- * anything that the previous release can't read, and a leader is never behind a command that was
- * forwarded to it. Leaders write the version into their log entries, and the stores follow only these
- * entries.
+ * It spreads like Raft's term: every frame to another node carries it, and a node saves a higher
+ * one before it handles the messages in the frame. Therefore a data directory is marked before it
+ * holds anything that the previous release can't read, and a leader is never behind a command that
+ * was forwarded to it. Leaders write the version into their log entries, and the stores follow only
+ * these entries.
  *
  * @module
  */
@@ -54,7 +54,8 @@ export class ClusterVersion {
   }
 
   /**
-   * Raises the version to the newest one of this release. Call it with an up-to-date list of members.
+   * Raises the version to the newest one of this release. Call it with an up-to-date list of
+   * members.
    *
    * @throws {DkvError} UPGRADE_REQUIRED if a node is older, or is down and might be.
    */

@@ -1,9 +1,9 @@
 /**
- * The disk work of a node that no client waits for: commits of the SQLite files, releasing the journal,
- * and noticing when the disk becomes full or has space again.
+ * The disk work of a node that no client waits for: commits of the SQLite files, releasing the
+ * journal, and noticing when the disk becomes full or has space again.
  *
- * Shards with equal load are all due at once, and their commits together would block the node for so long
- * that its groups elect other leaders. So commits are background jobs of the scheduler.
+ * Shards with equal load are all due at once, and their commits together would block the node for
+ * so long that its groups elect other leaders. So commits are background jobs of the scheduler.
  *
  * @module
  */
@@ -18,7 +18,9 @@ import type { NodeHost } from "./host.ts";
 const RELEASE_TICKS = 100;
 /** How often an idle node checks its free space, and a full one tries to make some. */
 const SPACE_RETRY_TICKS = 10;
-/** A disk that fills up makes space again and again by dropping the log, each time for some seconds. */
+/**
+ * A disk that fills up makes space again and again by dropping the log, each time for some seconds.
+ */
 const FILLING_TICKS = 600;
 /** Room for the writes in flight. A full disk needs twice as much, so that it does not flap. */
 const SPARE_BYTES_MIN = 4 * 1024 * 1024;
@@ -85,7 +87,9 @@ export class DiskMaintenance {
     }
   }
 
-  /** Deletes the compacted rows of all replicas, and returns their free pages to the file system. */
+  /**
+   * Deletes the compacted rows of all replicas, and returns their free pages to the file system.
+   */
   async defragment(): Promise<void> {
     const { scheduler } = this.#host.environment;
     for (const replica of [...this.#host.replicas.all]) {
@@ -108,8 +112,9 @@ export class DiskMaintenance {
 
   #checkSpace(all: readonly HostedReplica[]): void {
     const { environment: { files }, options: { logger } } = this.#host;
-    // With many groups, the pending commits exceed the reserve, so they need free space, too. Without
-    // these commits, the journal could release nothing, and deleting keys would free no space.
+    // With many groups, the pending commits exceed the reserve, so they need free space, too.
+    // Without these commits, the journal could release nothing, and deleting keys would free no
+    // space.
     const pendingBytes = all.reduce(
       (sum, { disk }) => sum + disk.rows.pendingBytes,
       0,

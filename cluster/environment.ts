@@ -1,6 +1,6 @@
 /**
- * Everything outside of a node's logic: time, random numbers, files and the network. This module has the
- * interface and the implementation for a real process; the simulator has the other one.
+ * Everything outside of a node's logic: time, random numbers, files and the network. This module
+ * has the interface and the implementation for a real process; the simulator has the other one.
  *
  * @module
  */
@@ -31,12 +31,17 @@ export type Network = Omit<Peers, "addTo" | "outbound" | "sendSnapshot">;
 
 /** The snapshots of one replica, for members that need entries which the leader has dropped. */
 export interface SnapshotTransfers {
-  /** Makes a snapshot, sends it with `Group.snapshotMessage`, and then calls `Group.snapshotSent`. */
+  /**
+   * Makes a snapshot, sends it with `Group.snapshotMessage`, and then calls `Group.snapshotSent`.
+   */
   send(to: MemberId, term: Term): void;
   receive(meta: SnapshotMeta): IncomingSnapshot;
   /** Replaces the state on disk with the snapshot that was received for `meta`. */
   install(meta: SnapshotMeta): KeyLoader;
-  /** Removes the received snapshots that Raft will never install: the replica has their entries, or has halted. */
+  /**
+   * Removes the received snapshots that Raft will never install: the replica has their entries, or
+   * has halted.
+   */
   discardObsolete(): void;
 }
 

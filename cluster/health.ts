@@ -1,10 +1,11 @@
 /**
- * Decides whether a node is ready: it could serve a linearizable read now, accepts writes and isn't far
- * behind. To find out, it regularly makes such a read. Health checks, metrics and `dkv status` all report
- * the same result, because an operator may wait for any of them before stopping the next node.
+ * Decides whether a node is ready: it could serve a linearizable read now, accepts writes and isn't
+ * far behind. To find out, it regularly makes such a read. Health checks, metrics and `dkv status`
+ * all report the same result, because an operator may wait for any of them before stopping the next
+ * node.
  *
- * For that reason, a node first becomes ready when all its replicas vote. From then on, only `default`
- * counts: trouble in one database must not take all nodes out of a load balancer.
+ * For that reason, a node first becomes ready when all its replicas vote. From then on, only
+ * `default` counts: trouble in one database must not take all nodes out of a load balancer.
  *
  * @module
  */
@@ -20,13 +21,16 @@ import { listed } from "../base/text.ts";
 import { isJoint } from "../replicate/members.ts";
 
 /**
- * A successful read counts for at least this time, and for several election timeouts: a node must not
- * become unready whenever the leader changes.
+ * A successful read counts for at least this time, and for several election timeouts: a node must
+ * not become unready whenever the leader changes.
  */
 const READ_VALID_MS_MIN = 2000;
 const ELECTIONS = 4;
 const LOG_AFTER_MS = 2000;
-/** A ready node makes this many reads while one read counts. A node that isn't ready tries all the time. */
+/**
+ * A ready node makes this many reads while one read counts. A node that isn't ready tries all the
+ * time.
+ */
 const READS = 4;
 
 const OTHER_DATA =
@@ -38,7 +42,9 @@ const UNDECIDED =
 
 export class NodeHealth {
   readonly #host: NodeHost;
-  /** What keeps the node out of its cluster, such as the loss of a majority; null if nothing does. */
+  /**
+   * What keeps the node out of its cluster, such as the loss of a majority; null if nothing does.
+   */
   obstacle: string | null = null;
   /** How messages of other nodes have contradicted this node's log since the last read. */
   conflict: string | null = null;
@@ -50,7 +56,10 @@ export class NodeHealth {
   #isComplete = false;
   /** The databases and shards whose replicas the node has waited for since its start; or null. */
   #awaited: string | null = "default";
-  /** A fault of a database that leaves the node ready. Finding it visits all groups, so only reads do that. */
+  /**
+   * A fault of a database that leaves the node ready. Finding it visits all groups, so only reads
+   * do that.
+   */
   #warning = "";
   /** True if a restore was unfinished at the last successful read. */
   #wasRestoring = false;
@@ -77,12 +86,13 @@ export class NodeHealth {
     const reason = this.#unreadyReason();
     if (reason !== "") return { isReady: false, reason };
     const { core, store, stateCheck } = this.#host.group;
-    // The node stays ready: perhaps only one other node disagrees, and is itself wrong or hostile. That
-    // node must not be able to take this node down.
+    // The node stays ready: perhaps only one other node disagrees, and is itself wrong or hostile.
+    // That node must not be able to take this node down.
     if (stateCheck.verdict === "undecided") {
       return { isReady: true, reason: UNDECIDED };
     }
-    // A lagging follower may not know that a restore has finished, so it waits for a read to confirm it.
+    // A lagging follower may not know that a restore has finished, so it waits for a read to
+    // confirm it.
     const isRestoring = core.role === "leader" || this.#wasRestoring;
     const restore = isRestoring && restoreWarning(store.restoring);
     const warnings = [this.#warning, restore].filter(Boolean);
@@ -293,8 +303,8 @@ function isSameText(one: string, other: string): boolean {
 }
 
 /**
- * Names the databases that a restore still hides; returns "" if there are none. The node stays ready, so that
- * a load balancer still sends `dkv restore` to it.
+ * Names the databases that a restore still hides; returns "" if there are none. The node stays
+ * ready, so that a load balancer still sends `dkv restore` to it.
  */
 function restoreWarning([first, ...others]: readonly string[]): string {
   if (first === undefined) return "";

@@ -1,6 +1,7 @@
 /**
  * This node as a member of the cluster: its replicas, its connections to the other members, and the
- * ticks that drive them. It reaches the outside only through its environment, so the simulator runs it.
+ * ticks that drive them. It reaches the outside only through its environment, so the simulator runs
+ * it.
  *
  * @module
  */
@@ -149,8 +150,8 @@ export class NodeHost<N extends Network = Network> {
   }
 
   /**
-   * How far the journal has come: it increases with every sync. A copy of the data directory that was
-   * made earlier has a lower position.
+   * How far the journal has come: it increases with every sync. A copy of the data directory that
+   * was made earlier has a lower position.
    */
   get position(): number {
     return this.environment.files.journal.frame;
@@ -161,7 +162,10 @@ export class NodeHost<N extends Network = Network> {
     return this.maintenance.writeRefusal;
   }
 
-  /** True if the member's node is running. False for a former member, whose node now has another disk. */
+  /**
+   * True if the member's node is running. False for a former member, whose node now has another
+   * disk.
+   */
   isUp(host: MemberId): boolean {
     const { voters, learners } = this.group.configuration;
     if (!voters.includes(host) && !learners.includes(host)) return false;
@@ -187,7 +191,10 @@ export class NodeHost<N extends Network = Network> {
     }
   }
 
-  /** Offers each group that this node leads to a connected voter. False if there is nothing to wait for. */
+  /**
+   * Offers each group that this node leads to a connected voter. False if there is nothing to wait
+   * for.
+   */
   #resign(): boolean {
     const isConnected = (id: MemberId) =>
       this.peers.connected(nodeOfMember(id));
@@ -306,7 +313,10 @@ export class NodeHost<N extends Network = Network> {
     this.#endIfRemoved();
   }
 
-  /** One wrong clock does no harm, so only a warning makes an operator correct it before a second one fails. */
+  /**
+   * One wrong clock does no harm, so only a warning makes an operator correct it before a second
+   * one fails.
+   */
   #checkClock(): void {
     this.clocks.heldWallMs();
     const { wallMs, isClockHeld } = this.group;
@@ -350,8 +360,8 @@ export class NodeHost<N extends Network = Network> {
             clusterVersion ?? clusterVersionsOf(hello).current,
           )
         );
-        // A node can lie only about its own position. If it reports more than its journal has reached,
-        // it is refused when it restarts.
+        // A node can lie only about its own position. If it reports more than its journal has
+        // reached, it is refused when it restarts.
         known.advance(memberId, position);
         for (const { group, message } of envelopes) {
           // A program that listens at the address of a stopped node must not speak for that member.

@@ -1,5 +1,6 @@
 /**
- * A running replica of one group: connects the group to its node's Ready cycles, network and snapshots.
+ * A running replica of one group: connects the group to its node's Ready cycles, network and
+ * snapshots.
  *
  * @module
  */
@@ -38,8 +39,8 @@ export const FAST: Tuning = {
 };
 
 /**
- * For groups of which a node can have hundreds. Each commit costs syncs of its own, so a quiet group
- * commits after half a minute: it calls `commitSoon` twice a second.
+ * For groups of which a node can have hundreds. Each commit costs syncs of its own, so a quiet
+ * group commits after half a minute: it calls `commitSoon` twice a second.
  */
 export const frugal = (groups: number): Tuning => ({
   storage: {

@@ -1,8 +1,8 @@
 /**
- * The users as this node knows them. They belong to the group `default`, and the other databases need
- * them, too. So a node that has lost contact with the leader of `default` could serve another database
- * with permissions that have been revoked. Instead, it asks that leader regularly, and soon stops to
- * serve users if there is no answer:
+ * The users as this node knows them. They belong to the group `default`, and the other databases
+ * need them, too. So a node that has lost contact with the leader of `default` could serve another
+ * database with permissions that have been revoked. Instead, it asks that leader regularly, and
+ * soon stops to serve users if there is no answer:
  *
  * ```text
  *   read of `default`   begins ──▶ ends: this node knows all changes from before it began
@@ -40,8 +40,8 @@ export class KnownUsers {
   }
 
   /**
-   * Like `UserDirectory.grantOf`, but returns an error if a user's permissions may have been outdated
-   * for too long.
+   * Like `UserDirectory.grantOf`, but returns an error if a user's permissions may have been
+   * outdated for too long.
    */
   grantOf(caller: Caller): Grant | ErrorResult {
     // The certificate of root is always valid, so that an administrator can still save data.

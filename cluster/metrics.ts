@@ -74,8 +74,8 @@ export class NodeMetrics {
   }
 
   /**
-   * `connections` counts the open connections of clients and other nodes. Metrics about the contents of a
-   * database are left out unless the reader `mayCount` its keys.
+   * `connections` counts the open connections of clients and other nodes. Metrics about the
+   * contents of a database are left out unless the reader `mayCount` its keys.
    */
   write(
     text: MetricsText,

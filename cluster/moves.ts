@@ -12,7 +12,9 @@ import { placementChange } from "./placement/placement.ts";
 import { isMoving } from "../store/catalogue.ts";
 import type { CatalogueChange } from "../proto/generated/entry.ts";
 
-/** How often a leader continues a move. Reads on a replica that has left wait until the move ends. */
+/**
+ * How often a leader continues a move. Reads on a replica that has left wait until the move ends.
+ */
 const MOVE_TICKS = 4;
 const READ_TIMEOUT_MS = 2000;
 
@@ -22,7 +24,10 @@ export class Moves {
   /** The term of a group in which this node has brought its catalogue up to date. */
   readonly #informedTerm = new WeakMap<Group, Term>();
 
-  /** Groups whose last read or report has no result yet. More of them would use up the budgets of `default`. */
+  /**
+   * Groups whose last read or report has no result yet. More of them would use up the budgets of
+   * `default`.
+   */
   readonly #waiting = new WeakSet<Group>();
 
   constructor(main: Group) {
@@ -70,8 +75,8 @@ export class Moves {
   }
 
   /**
-   * Changes the members, once this node knows the catalogue at least as well as earlier leaders did.
-   * Otherwise, it could move the group back to replicas that are about to be deleted.
+   * Changes the members, once this node knows the catalogue at least as well as earlier leaders
+   * did. Otherwise, it could move the group back to replicas that are about to be deleted.
    */
   #configure(group: Group, change: ConfigurationChange): void {
     const { term } = group.core;
@@ -82,7 +87,10 @@ export class Moves {
     );
   }
 
-  /** Calls `done` if a linearizable read for `group` succeeds. Otherwise, the next attempt follows soon. */
+  /**
+   * Calls `done` if a linearizable read for `group` succeeds. Otherwise, the next attempt follows
+   * soon.
+   */
   #afterRead(
     { group, from }: { group: Group; from: Group },
     done: () => void,

@@ -1,7 +1,7 @@
 /**
- * Keeps a node within its memory: the key indexes of all its replicas, and the whole process. Beyond either
- * limit, the node refuses the writes of its clients that would add keys or versions. It still applies the
- * log, so it never falls behind.
+ * Keeps a node within its memory: the key indexes of all its replicas, and the whole process.
+ * Beyond either limit, the node refuses the writes of its clients that would add keys or versions.
+ * It still applies the log, so it never falls behind.
  *
  * @module
  */
@@ -13,22 +13,34 @@ import type { Group } from "./group/group.ts";
 
 /** Long keys are in the heap, and may be nearly all of an index. */
 const HEAP_PART = 3 / 4;
-/** Above this share of the limit, compacted versions are removed sooner, so that they cause no refusals. */
+/**
+ * Above this share of the limit, compacted versions are removed sooner, so that they cause no
+ * refusals.
+ */
 const TIGHT_PART = 3 / 4;
 const TIGHT_ROWS_PER_KEY = 1 / 8;
 /** About what a busy node without keys takes. */
 const RUNTIME_BYTES = 192 * MIB;
 /** Shares of the memory of the process. */
 const PROCESS_PARTS = {
-  /** For the indexes, of what the runtime leaves. The rest is for buffers, garbage, and tables while they grow. */
+  /**
+   * For the indexes, of what the runtime leaves. The rest is for buffers, garbage, and tables while
+   * they grow.
+   */
   index: 1 / 4,
-  /** Above it, the node collects garbage itself: V8 sizes its heap by the machine, not by the container. */
+  /**
+   * Above it, the node collects garbage itself: V8 sizes its heap by the machine, not by the
+   * container.
+   */
   collect: 3 / 4,
   /** How much the heap may grow between two such collections. */
   garbage: 1 / 16,
   /** Above it, the node refuses writes, unless it uses less than `used`. */
   refuse: 7 / 8,
-  /** If the heap and the caches take less, the C library keeps much freed memory, which writes can reuse. */
+  /**
+   * If the heap and the caches take less, the C library keeps much freed memory, which writes can
+   * reuse.
+   */
   used: 1 / 3,
 } as const;
 /** A node that refuses writes collects garbage this often, even if its heap doesn't grow. */
@@ -61,7 +73,9 @@ export class NodeMemory {
   readonly #options: NodeMemoryOptions;
   /** How to raise `indexBytesMax`. */
   readonly #remedy: string;
-  /** The smallest heap, with its buffers, since this node's last collection, and the ticks since. */
+  /**
+   * The smallest heap, with its buffers, since this node's last collection, and the ticks since.
+   */
   #collected = { bytes: 0, ticks: 0 };
 
   constructor(options: NodeMemoryOptions) {

@@ -60,8 +60,8 @@ export class PeerAddresses {
   }
 
   /**
-   * Checks that the address of every member is known. Only for initial members: a node that joined later
-   * may have to learn the addresses from the cluster.
+   * Checks that the address of every member is known. Only for initial members: a node that joined
+   * later may have to learn the addresses from the cluster.
    *
    * @throws {DkvError} IDENTITY_MISMATCH
    */
@@ -116,14 +116,19 @@ export class PeerAddresses {
       null;
   }
 
-  /** True if the node of another member is connected, and runs with that member's data directory. */
+  /**
+   * True if the node of another member is connected, and runs with that member's data directory.
+   */
   isRunning(member: MemberId): boolean {
     const nodeId = nodeOfMember(member);
     return this.#hellos.get(nodeId)?.memberId === member &&
       this.#host.peers.connected(nodeId);
   }
 
-  /** The hello of every other member and every connected node, by node id; null for a member that is down. */
+  /**
+   * The hello of every other member and every connected node, by node id; null for a member that is
+   * down.
+   */
   get hellos(): ReadonlyMap<NodeId, Hello | null> {
     const { group, options: { identity } } = this.#host;
     const hellos = new Map<NodeId, Hello | null>(this.#hellos);
@@ -147,8 +152,8 @@ export class PeerAddresses {
   }
 
   /**
-   * Warns if the configuration file lacks most voters. After losing its disk, this node would ask only
-   * the nodes in its file, and could overlook the cluster.
+   * Warns if the configuration file lacks most voters. After losing its disk, this node would ask
+   * only the nodes in its file, and could overlook the cluster.
    */
   #warnIfOutgrown(): void {
     const { group, options: { config, identity, logger } } = this.#host;
@@ -190,8 +195,8 @@ export class PeerAddresses {
   }
 
   /**
-   * True if the cluster may have added the node without this node knowing. By now, the node may even be
-   * the leader, and the only one that can send this node the current configuration.
+   * True if the cluster may have added the node without this node knowing. By now, the node may
+   * even be the leader, and the only one that can send this node the current configuration.
    */
   #mayBeMember({ clusterId }: Hello): boolean {
     const { group, options: { identity } } = this.#host;
@@ -266,8 +271,8 @@ export class PeerAddresses {
   }
 
   /**
-   * On the leader: lets connected nodes that had no data join, each in the place of its former member
-   * or its invitation, or because the configuration file lists it.
+   * On the leader: lets connected nodes that had no data join, each in the place of its former
+   * member or its invitation, or because the configuration file lists it.
    *
    * A node that was removed is draining for good, so it can't return by itself.
    */
@@ -301,8 +306,9 @@ export class PeerAddresses {
   }
 
   /**
-   * The address of every other node. Later configurations take precedence. The earlier configuration
-   * still includes the members that are being removed: they need the entry that commits their removal.
+   * The address of every other node. Later configurations take precedence. The earlier
+   * configuration still includes the members that are being removed: they need the entry that
+   * commits their removal.
    */
   #resolve(configurations: readonly Configuration[]): Map<NodeId, string> {
     const found = new Map<NodeId, string>();

@@ -1,7 +1,7 @@
 /**
  * What the clocks of the other nodes show. Every frame from another node has a reading, and
- * `cluster/group/wall_clock.ts` combines them. Nobody outvotes a node that is alone, so that node checks its
- * time of day against its monotonic clock.
+ * `cluster/group/wall_clock.ts` combines them. Nobody outvotes a node that is alone, so that node
+ * checks its time of day against its monotonic clock.
  *
  * @module
  */
@@ -12,8 +12,8 @@ import type { MemberId } from "../replicate/message.ts";
 import { CLOCK_ERROR_MS_MAX } from "../store/eras.ts";
 
 /**
- * Longer than the pause between two reports of `balancing.ts`. An older reading would depend too much on
- * this node's own measure of the time since then.
+ * Longer than the pause between two reports of `balancing.ts`. An older reading would depend too
+ * much on this node's own measure of the time since then.
  */
 const READING_TICKS_MAX = 60;
 
@@ -54,8 +54,8 @@ export class PeerClocks {
   }
 
   /**
-   * Unix time in whole milliseconds by this node's clock, without a jump that is younger than `clockHoldMs`
-   * and that no other node has confirmed. Call it at least once in each tick.
+   * Unix time in whole milliseconds by this node's clock, without a jump that is younger than
+   * `clockHoldMs` and that no other node has confirmed. Call it at least once in each tick.
    */
   heldWallMs(): number {
     const wallMs = this.#clock.wallMs();

@@ -1,13 +1,14 @@
 /**
- * Runs the Ready cycles of all groups of a node together, so that they share one sync of the journal:
+ * Runs the Ready cycles of all groups of a node together, so that they share one sync of the
+ * journal:
  *
  * ```text
  *   begin   every group with input: leaders send new entries, followers acknowledge synced ones
  *   end     the first group starts the sync for all; each applies entries and responds to its clients
  * ```
  *
- * If other nodes wait for the first part, each part has its own callback of the event loop. In between,
- * the messages are written to the sockets.
+ * If other nodes wait for the first part, each part has its own callback of the event loop. In
+ * between, the messages are written to the sockets.
  *
  * @module
  */

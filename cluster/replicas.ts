@@ -1,6 +1,6 @@
 /**
- * All replicas of a node, with one way to open, verify, load and remove them. `default` opens first,
- * because its catalogue says which other replicas belong here.
+ * All replicas of a node, with one way to open, verify, load and remove them. `default` opens
+ * first, because its catalogue says which other replicas belong here.
  *
  * ```text
  *   opening ── keys loaded in steps ──▶ running ── left its group ──▶ deleted
@@ -8,9 +8,10 @@
  *                        └── left its group ──▶ set aside; the balancer places a new replica
  * ```
  *
- * Invariant: a replica that may have lost a vote or an entry never runs again under its id. So the node
- * remembers on disk which replicas it has created, and a damaged one stays silent, like one that has
- * crashed, until a majority has removed it from its group. Until then, its file may be the last copy.
+ * Invariant: a replica that may have lost a vote or an entry never runs again under its id. So the
+ * node remembers on disk which replicas it has created, and a damaged one stays silent, like one
+ * that has crashed, until a majority has removed it from its group. Until then, its file may be the
+ * last copy.
  *
  * @module
  */
@@ -151,7 +152,10 @@ export class Replicas {
     return running;
   }
 
-  /** The groups whose replica belongs here, but can't be counted on. `opening` includes the verification of its file. */
+  /**
+   * The groups whose replica belongs here, but can't be counted on. `opening` includes the
+   * verification of its file.
+   */
   get unavailable(): { opening?: GroupId[]; damaged?: GroupId[] } {
     const ids = [DEFAULT, ...this.#placements.map(({ id }) => id)];
     return Object.groupBy(ids, (id) => {
@@ -312,7 +316,10 @@ export class Replicas {
     });
   }
 
-  /** A replica needn't wait for the verification of a large file, because every read checks its rows. */
+  /**
+   * A replica needn't wait for the verification of a large file, because every read checks its
+   * rows.
+   */
   *#start(slot: Slot): Generator<void> {
     const disk = slot.disk!;
     const { database } = slot.spec;
@@ -388,8 +395,9 @@ export class Replicas {
   }
 
   /**
-   * Asks the group of a damaged replica to remove it. The group needs a majority without it, so a file
-   * that may have the only copy of a write stays where it is, and counts again if an operator restores it.
+   * Asks the group of a damaged replica to remove it. The group needs a majority without it, so a
+   * file that may have the only copy of a write stays where it is, and counts again if an operator
+   * restores it.
    */
   #leave(id: GroupId): void {
     const placement = this.#catalogue.group(id);
@@ -412,8 +420,8 @@ export class Replicas {
   // ---------------------------------------------------------------- following the catalogue
 
   /**
-   * The list exists before the first replica does. So if it is missing later, the replicas have lost
-   * the memory of their votes.
+   * The list exists before the first replica does. So if it is missing later, the replicas have
+   * lost the memory of their votes.
    */
   #createList(): Map<GroupId, MemberId> {
     const path = `${this.#host.options.directory}/groups.json`;
@@ -423,8 +431,9 @@ export class Replicas {
   }
 
   /**
-   * Deletes or opens one replica per step. The catalogue may change between steps. Both need a commit of
-   * the catalogue, so they are tried again later if `default` is in the middle of an entry.
+   * Deletes or opens one replica per step. The catalogue may change between steps. Both need a
+   * commit of the catalogue, so they are tried again later if `default` is in the middle of an
+   * entry.
    */
   *#reconcile(): Generator<void> {
     const { epoch } = this.#catalogue;
@@ -488,8 +497,8 @@ export class Replicas {
     } catch (error) {
       if (!hasCode(error, "DISK_FULL")) this.#fail(slot, error);
     }
-    // The list changes after the file exists, so that a crash in between doesn't look like its loss,
-    // and before the replica can vote.
+    // The list changes after the file exists, so that a crash in between doesn't look like its
+    // loss, and before the replica can vote.
     const isListed = (slot.disk ?? slot.damage) !== null &&
       (!isNew || this.#files.saveList(new Map(this.#created).set(id, member)));
     if (!isListed) {
@@ -512,15 +521,18 @@ export class Replicas {
   }
 
   /**
-   * After a crash, the catalogue must not be older than the list. Otherwise, this node would open no
-   * replica until it has caught up, or create deleted ones again. False if the disk is full.
+   * After a crash, the catalogue must not be older than the list. Otherwise, this node would open
+   * no replica until it has caught up, or create deleted ones again. False if the disk is full.
    */
   #storeCatalogue(): boolean {
     this.main.disk.commit();
     return !this.main.disk.rows.isCommitPostponed;
   }
 
-  /** Deletes a replica that is no longer a member of its group. False if it must stay in the list for now. */
+  /**
+   * Deletes a replica that is no longer a member of its group. False if it must stay in the list
+   * for now.
+   */
   #remove(id: GroupId): boolean {
     const isStored = this.#storeCatalogue();
     const slot = this.#slots.get(id);

@@ -3,7 +3,8 @@
  * (https://sqlite.org/wal.html#walresetbug).
  *
  * No runtime is refused because of TLS: nodes pass its soak test, `deno task torture tls`, on all
- * supported versions. Versions before 2.9.5 can panic in their TLS code, which the server works around.
+ * supported versions. Versions before 2.9.5 can panic in their TLS code, which the server works
+ * around.
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * Notices a disk that is too slow for a leader. A node does nothing else while SQLite commits, so its
- * heartbeats are late, and its followers start elections.
+ * Notices a disk that is too slow for a leader. A node does nothing else while SQLite commits, so
+ * its heartbeats are late, and its followers start elections.
  *
  * @module
  */
@@ -9,11 +9,13 @@ import type { NodeHost } from "./host.ts";
 
 /** A sync is slow if it takes this share of the shortest election timeout. */
 const SLOW_SHARE = 0.25;
-/** The disk is slow after this many ticks in a row with slow syncs. Ticks without syncs don't count. */
+/**
+ * The disk is slow after this many ticks in a row with slow syncs. Ticks without syncs don't count.
+ */
 const SLOW_TICKS = 4;
 /**
- * Syncs that block the node for this many election timeouts are a stall: the other nodes consider it
- * dead.
+ * Syncs that block the node for this many election timeouts are a stall: the other nodes consider
+ * it dead.
  */
 const STALL_ELECTIONS = 4;
 /** The disk has recovered after this many ticks without a slow sync. */

@@ -1,6 +1,6 @@
 /**
- * The snapshots of one replica in a real process: outgoing files, which a worker copies from the replica's
- * SQLite file, and incoming files, which replace it once they are complete.
+ * The snapshots of one replica in a real process: outgoing files, which a worker copies from the
+ * replica's SQLite file, and incoming files, which replace it once they are complete.
  *
  * @module
  */

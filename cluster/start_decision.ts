@@ -15,12 +15,13 @@
  * ```
  *
  * An empty node can't know whether there was a cluster. Two nodes that have lost their disks are a
- * majority of three, and would bootstrap a second, empty cluster. So a cluster is bootstrapped only when all
- * nodes of the configuration file are running and none has data. The first seven of them are its
- * initial members. One of these decides which data directories belong to the cluster, and saves their
- * incarnations. The others learn them from it, or from each other. An initial member that finds its incarnation
- * in the list is a member from then on; one that finds another incarnation in its place has lost its
- * disk. The nodes that aren't initial members join the cluster.
+ * majority of three, and would bootstrap a second, empty cluster. So a cluster is bootstrapped only
+ * when all nodes of the configuration file are running and none has data. The first seven of them
+ * are its initial members. One of these decides which data directories belong to the cluster, and
+ * saves their incarnations. The others learn them from it, or from each other. An initial member
+ * that finds its incarnation in the list is a member from then on; one that finds another
+ * incarnation in its place has lost its disk. The nodes that aren't initial members join the
+ * cluster.
  *
  * @module
  */
@@ -32,7 +33,10 @@ import type { Hello, Report } from "../proto/generated/peer.ts";
 import { isInvited, nodeOfMember } from "./peer/identity.ts";
 import type { Index, MemberId } from "../replicate/message.ts";
 
-/** The incarnations of the initial members' data directories, by node id. Here, only their digests are used. */
+/**
+ * The incarnations of the initial members' data directories, by node id. Here, only their digests
+ * are used.
+ */
 export type Incarnations = ReadonlyMap<string, string>;
 
 /** What a node reports to another one that starts. `proto/peer.proto` describes the fields. */
@@ -60,8 +64,8 @@ export interface StartingNode {
   /** Null if the data directory is empty. */
   readonly member: StartingMember | null;
   /**
-   * True if another node has had data since this directory was created. Then the node never bootstraps a
-   * cluster, even if that data has gone: only an operator can give it up.
+   * True if another node has had data since this directory was created. Then the node never
+   * bootstraps a cluster, even if that data has gone: only an operator can give it up.
    */
   readonly hasSeenData: boolean;
   /** The newest incarnation of each node that has asked this node since this node started. */
@@ -153,8 +157,8 @@ export function hasData(answers: Inquiry["answers"]): boolean {
 }
 
 /**
- * The cluster version with which an empty node starts: the lowest version that was reported. If that is
- * too low, the first message of another member corrects it.
+ * The cluster version with which an empty node starts: the lowest version that was reported. If
+ * that is too low, the first message of another member corrects it.
  */
 export function initialClusterVersion(answers: Inquiry["answers"]): number {
   const versions = reportsIn(answers).flatMap((one) =>

@@ -1,6 +1,6 @@
 /**
- * Produces the ticks of a node. Waking a process costs more than a tick, so an idle node runs several at
- * once: a leader when its heartbeats are due, and a follower when they arrive.
+ * Produces the ticks of a node. Waking a process costs more than a tick, so an idle node runs
+ * several at once: a leader when its heartbeats are due, and a follower when they arrive.
  *
  * ```text
  *   tick            1    2    3    4    5    6    7    8    9
@@ -17,7 +17,9 @@ import type { Settings } from "../base/config.ts";
 
 /** An idle leader runs at most this many ticks each time it wakes. */
 const IDLE_TICKS_MAX = 2;
-/** An idle follower sleeps this much longer, so that the heartbeat arrives before its timer fires. */
+/**
+ * An idle follower sleeps this much longer, so that the heartbeat arrives before its timer fires.
+ */
 const HEARTBEAT_SLACK_TICKS = 2;
 
 export interface TickerOptions {
@@ -68,7 +70,9 @@ export class Ticker {
     this.#run();
   }
 
-  /** Ticks to catch up on after a pause; with more, the node would assume that its leader is dead. */
+  /**
+   * Ticks to catch up on after a pause; with more, the node would assume that its leader is dead.
+   */
   get #ticksMax(): number {
     return this.#sleepTicks + (this.#sleepTicks > IDLE_TICKS_MAX ? 0 : 1);
   }
@@ -78,7 +82,10 @@ export class Ticker {
     return Math.floor((clock.nowMs() - this.#lastTickMs) / tickMs);
   }
 
-  /** After a stall, the node reads the heartbeats that wait in its sockets before it counts the ticks. */
+  /**
+   * After a stall, the node reads the heartbeats that wait in its sockets before it counts the
+   * ticks.
+   */
   #sleep(ticks: number): void {
     if (this.#isStopped) return;
     const { clock, settings: { tickMs } } = this.#options;
@@ -101,7 +108,8 @@ export class Ticker {
     // A timer may fire a little early.
     if (due === 0) return this.#sleep(1);
     const count = Math.min(due, this.#ticksMax);
-    // Time that `sinceTickMs` has left out must never count, or a lease from that time would end early.
+    // Time that `sinceTickMs` has left out must never count, or a lease from that time would end
+    // early.
     if (count === this.#ticksMax) {
       this.#lastTickMs = this.#options.clock.nowMs();
     } else this.#lastTickMs += count * tickMs;

@@ -107,23 +107,23 @@ export type Input =
   }
   | {
     /**
-     * Ends the inputs of a Ready cycle and sends the messages they require. A follower that needs no
-     * entries gets a message just for a new commit index only up to `announceCommit`. Later commit
-     * indexes are sent along with the next entries, or by a later flush.
+     * Ends the inputs of a Ready cycle and sends the messages they require. A follower that needs
+     * no entries gets a message just for a new commit index only up to `announceCommit`. Later
+     * commit indexes are sent along with the next entries, or by a later flush.
      */
     readonly type: "flush";
     readonly announceCommit: Index;
     /**
-     * Sends only to the followers whose answers made up the last majority, unless heartbeats are due.
-     * A follower that is catching up still gets entries. The next flush without this option sends the
-     * rest. Default: false.
+     * Sends only to the followers whose answers made up the last majority, unless heartbeats are
+     * due. A follower that is catching up still gets entries. The next flush without this option
+     * sends the rest. Default: false.
      */
     readonly isThrifty?: boolean;
   }
   | {
     /**
-     * The last term and vote that were emitted are durable, and so is the log up to the entry with this
-     * index and term.
+     * The last term and vote that were emitted are durable, and so is the log up to the entry with
+     * this index and term.
      */
     readonly type: "persisted";
     readonly term: Term;
@@ -131,7 +131,9 @@ export type Input =
   }
   | { readonly type: "applied"; readonly index: Index }
   | {
-    /** The connection from a member has ended. If it is the leader, the replica asks for pre-votes. */
+    /**
+     * The connection from a member has ended. If it is the leader, the replica asks for pre-votes.
+     */
     readonly type: "disconnected";
     readonly member: MemberId;
   }
@@ -215,8 +217,8 @@ export type Effect =
   }
   | {
     /**
-     * The membership change of this step was refused; `message` contains the reason. Unless the code
-     * is MEMBERSHIP_REFUSED, the same change may be accepted soon.
+     * The membership change of this step was refused; `message` contains the reason. Unless the
+     * code is MEMBERSHIP_REFUSED, the same change may be accepted soon.
      */
     readonly type: "configureRefused";
     readonly code: "NOT_LEADER" | "BUSY" | "MEMBERSHIP_REFUSED";

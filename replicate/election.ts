@@ -9,7 +9,9 @@ import type { Configuration, MemberId } from "./message.ts";
 
 /** One replica's election timer and vote count. */
 export class Election {
-  /** True if the campaign began before the timeout, because the connection from the leader ended. */
+  /**
+   * True if the campaign began before the timeout, because the connection from the leader ended.
+   */
   isEarly = false;
   readonly #ticksMin: number;
   /** The votes of the current election or pre-election. */

@@ -3,8 +3,8 @@
  * leadership transfer. `replicate.ts` creates a {@linkcode Leader} when it wins an election and
  * drops it when it steps down, so no state survives from one term to the next.
  *
- * Handlers only record what must be sent. {@linkcode Leader.flush} sends it at the end of a Ready cycle,
- * so that each follower gets one message for everything that happened in the Ready cycle.
+ * Handlers only record what must be sent. {@linkcode Leader.flush} sends it at the end of a Ready
+ * cycle, so that each follower gets one message for everything that happened in the Ready cycle.
  *
  * @module
  */
@@ -268,9 +268,9 @@ export class Leader {
   }
 
   /**
-   * Accepts a read. A follower that forwards a read in this term had not voted for a later leader when
-   * the read began. If that follower and this leader are a majority, no later leader existed then, and
-   * the read needs no heartbeat round.
+   * Accepts a read. A follower that forwards a read in this term had not voted for a later leader
+   * when the read began. If that follower and this leader are a majority, no later leader existed
+   * then, and the read needs no heartbeat round.
    */
   read(read: Read): void {
     const { log, history, id } = this.#host;

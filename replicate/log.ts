@@ -149,7 +149,9 @@ export class Log {
     return this.term(index) === term;
   }
 
-  /** True if a log that ends in `last` is at least as up-to-date as this log (Raft paper, 5.4.1). */
+  /**
+   * True if a log that ends in `last` is at least as up-to-date as this log (Raft paper, 5.4.1).
+   */
   isUpToDate(last: Position): boolean {
     return last.term > this.lastTerm ||
       (last.term === this.lastTerm && last.index >= this.lastIndex);

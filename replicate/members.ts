@@ -252,7 +252,8 @@ export class ConfigurationHistory {
 
   /**
    * True if the member is a voter in the configuration in effect or in one that a truncation could
-   * restore. A voter of such an earlier configuration must be able to campaign, too (Raft thesis, 4.2.2):
+   * restore. A voter of such an earlier configuration must be able to campaign, too (Raft thesis,
+   * 4.2.2):
    *
    * ```text
    *   1 leads with {2}&{1 2}, appends {2} and crashes before 2 has the entry. By {2}&{1 2}, 2 needs

@@ -2,7 +2,8 @@
  * The messages between the replicas of a group, and the log entries and configurations in them.
  * Types only; `proto/peer.proto` defines most of them.
  *
- * The {@linkcode HardState} is stored as JSON, so renaming one of its fields changes the file format.
+ * The {@linkcode HardState} is stored as JSON, so renaming one of its fields changes the file
+ * format.
  *
  * @module
  */

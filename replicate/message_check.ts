@@ -1,9 +1,9 @@
 /**
- * Recognizes messages that no correct replica sends. The Raft core asserts its invariants, and would
- * stop this node; a message from a defective or hostile node must not do that.
+ * Recognizes messages that no correct replica sends. The Raft core asserts its invariants, and
+ * would stop this node; a message from a defective or hostile node must not do that.
  *
- * The checks find only messages that contradict this replica's state. An attacker who poses as a member
- * can still disturb the cluster, for example by winning an election.
+ * The checks find only messages that contradict this replica's state. An attacker who poses as a
+ * member can still disturb the cluster, for example by winning an election.
  *
  * @module
  */
@@ -31,8 +31,8 @@ export interface ReplicaView {
 const TERM_LEAD_MAX = 2 ** 24;
 
 /**
- * Why no correct replica sends this message to a replica in this state; null if a correct replica may
- * send it.
+ * Why no correct replica sends this message to a replica in this state; null if a correct replica
+ * may send it.
  */
 export function impossibleReason(
   message: CoreMessage,
@@ -80,8 +80,8 @@ export function impossibleReason(
 
 /**
  * A leader has every committed entry. If it doesn't, acknowledged writes are lost, for example
- * because a node started with an older copy of its data while the others were down. Then this replica
- * must not follow it as if nothing had happened.
+ * because a node started with an older copy of its data while the others were down. Then this
+ * replica must not follow it as if nothing had happened.
  */
 function conflict(
   { previousIndex, previousTerm, entries }: CoreMessage & { type: "append" },

@@ -69,7 +69,9 @@ export class Inflights {
 
 /** The leader's state for one follower. */
 export class Progress {
-  /** True if the follower was part of the last majority that committed an entry or confirmed a read. */
+  /**
+   * True if the follower was part of the last majority that committed an entry or confirmed a read.
+   */
   isPrompt = true;
   /** True while a thrifty flush has kept the newest round of reads from the follower. */
   lacksRound = false;

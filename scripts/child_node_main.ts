@@ -1,5 +1,6 @@
 /**
- * Runs the node of `pack/child_node.ts` until its standard input ends, as it also does when the parent is killed.
+ * Runs the node of `pack/child_node.ts` until its standard input ends, as it also does when the
+ * parent is killed.
  *
  * @module
  */

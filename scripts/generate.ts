@@ -1,10 +1,12 @@
 /**
  * Writes the types and codecs in `proto/generated/` from the `.proto` files: `deno task generate`.
- * `scripts/generate/targets.ts` lists the modules, and docs/decisions.md says why no library writes them.
+ * `scripts/generate/targets.ts` lists the modules, and docs/decisions.md says why no library writes
+ * them.
  *
  * A message `X` becomes the type `X` and the functions `readX(reader)` and `writeX(writer, x)`, for
- * `base/protobuf.ts`. A service `KeyValue` becomes `KEY_VALUE_METHODS`. Each method also has a constant
- * such as `KEY_VALUE_GET`, with which a bundler leaves out the codecs of the other methods.
+ * `base/protobuf.ts`. A service `KeyValue` becomes `KEY_VALUE_METHODS`. Each method also has a
+ * constant such as `KEY_VALUE_GET`, with which a bundler leaves out the codecs of the other
+ * methods.
  *
  * ```text
  *   in the .proto file               in TypeScript                          if absent

@@ -14,8 +14,8 @@ const COPY = `.tmp/mutants-${Deno.pid}`;
 /** Folders without source. */
 const SKIPPED_REGEXP = /^(\..*|data|dist|node_modules)$/;
 /**
- * How much of each scenario the search explores, in several attempts: most mutants are detected soon
- * in one of the scenarios.
+ * How much of each scenario the search explores, in several attempts: most mutants are detected
+ * soon in one of the scenarios.
  */
 const STATES_MAX: readonly number[] = [10_000, 100_000, 1_000_000];
 

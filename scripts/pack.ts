@@ -222,7 +222,8 @@ function clientManifest({ license }: Project): object {
 /** The files of an entry point for `import` and for `require`. */
 function conditionsOf(name: string): object {
   return {
-    // Where `require` can load it, a program then has one copy of each class, whichever way it imports it.
+    // Where `require` can load it, a program then has one copy of each class, whichever way it
+    // imports it.
     "module-sync": `./${name}.js`,
     require: { types: `./${name}.d.cts`, default: `./${name}.cjs` },
     default: { types: `./${name}.d.ts`, default: `./${name}.js` },

@@ -1,6 +1,6 @@
 /**
- * `deno task test` and `test:slow`: runs `deno test`, and prints its failures and a summary instead of a line
- * for each test.
+ * `deno task test` and `test:slow`: runs `deno test`, and prints its failures and a summary instead
+ * of a line for each test.
  *
  *     deno task test                              all tests but the slow ones
  *     deno task test tests/store --filter lease   arguments go to `deno test`
@@ -14,9 +14,9 @@ import { stripVTControlCharacters } from "node:util";
 
 const SLOW = "**/*_slow_test.ts";
 /**
- * Tests wait for elections, leases and disks: ordinary tests for about half of their time, and slow tests for a
- * quarter. Each slow test runs several nodes: more jobs would starve the nodes, and leaders would lose their
- * majority.
+ * Tests wait for elections, leases and disks: ordinary tests for about half of their time, and slow
+ * tests for a quarter. Each slow test runs several nodes: more jobs would starve the nodes, and
+ * leaders would lose their majority.
  */
 const JOBS_PER_CORE = Deno.args[0] === "slow" ? 1.5 : 2;
 const SLOWEST_SHOWN = 3;

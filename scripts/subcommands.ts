@@ -1,6 +1,6 @@
 /**
- * `deno task torture`, `diff` and `console`: runs the program of a subcommand. The first argument is the
- * name of the task.
+ * `deno task torture`, `diff` and `console`: runs the program of a subcommand. The first argument
+ * is the name of the task.
  *
  * @module
  */
@@ -8,7 +8,10 @@
 import { runInForeground } from "../cli/launch/launcher.ts";
 import { subcommandOf } from "./task_arguments.ts";
 
-/** By task and subcommand: a description, then the programs to run, each as `run FILE` or `test FILE`. */
+/**
+ * By task and subcommand: a description, then the programs to run, each as `run FILE` or
+ * `test FILE`.
+ */
 const TASKS: Record<string, Record<string, readonly string[]>> = {
   torture: {
     faults: [
@@ -99,7 +102,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
   },
 };
 
-/** Without `--config`, Deno would take the `deno.json` next to a program, as in `tests/service/denokv/`. */
+/**
+ * Without `--config`, Deno would take the `deno.json` next to a program, as in
+ * `tests/service/denokv/`.
+ */
 const FLAGS = [
   "-q",
   "--config=deno.json",
@@ -107,8 +113,8 @@ const FLAGS = [
   "--no-prompt",
 ];
 /**
- * Playwright reads `/proc`, which Deno allows only with all permissions. It has its own lock file, so that
- * nobody else downloads it, and the binary doesn't contain it.
+ * Playwright reads `/proc`, which Deno allows only with all permissions. It has its own lock file,
+ * so that nobody else downloads it, and the binary doesn't contain it.
  */
 const BROWSER_FLAGS = [
   "--lock=tests/browser/deno.lock",

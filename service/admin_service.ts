@@ -112,7 +112,10 @@ export class AdminService {
     });
   }
 
-  /** The cluster's Unix time, by which logins expire. Every request asks, so it is computed once in a tick. */
+  /**
+   * The cluster's Unix time, by which logins expire. Every request asks, so it is computed once in
+   * a tick.
+   */
   wallMs(): number {
     const { ticks: tick } = this.group;
     if (tick !== this.#time.tick) {
@@ -122,8 +125,8 @@ export class AdminService {
   }
 
   /**
-   * The error for an unauthenticated client, or for a token whose user has been deleted or has a new
-   * password. Null for a user whom this node may not know yet.
+   * The error for an unauthenticated client, or for a token whose user has been deleted or has a
+   * new password. Null for a user whom this node may not know yet.
    */
   refusalOfLogin(credentials: Credentials): DkvError | null {
     try {
@@ -143,7 +146,10 @@ export class AdminService {
       this.admission.refusalOfUnauthenticated(caller) !== null;
   }
 
-  /** True if the caller may read all keys of a database or shard. Nobody else learns their number or size. */
+  /**
+   * True if the caller may read all keys of a database or shard. Nobody else learns their number or
+   * size.
+   */
   mayCount(caller: Caller | null, name: string): boolean {
     const database = name.split("#", 1)[0]!;
     return this.mayRead(caller, { database, range: { start: "", end: null } });
@@ -282,9 +288,9 @@ export class AdminService {
   }
 
   /**
-   * Makes a change of `service/membership.ts` once this node has the current configuration. That is no
-   * command, so a command after it completes the write. Until then, a retry continues the change;
-   * afterwards, a late attempt changes nothing.
+   * Makes a change of `service/membership.ts` once this node has the current configuration. That is
+   * no command, so a command after it completes the write. Until then, a retry continues the
+   * change; afterwards, a late attempt changes nothing.
    */
   changeMember(
     nodeId: string,
@@ -309,7 +315,9 @@ export class AdminService {
     });
   }
 
-  /** Drains a node before its removal. Otherwise, a node in the configuration file would join again. */
+  /**
+   * Drains a node before its removal. Otherwise, a node in the configuration file would join again.
+   */
   async #changeMember(
     nodeId: string,
     change: MemberChange,
@@ -378,7 +386,8 @@ export class AdminService {
   /**
    * Resolves when the catalogue has changed. The groups of a new database then elect their leaders.
    *
-   * @throws {DkvError} the errors of `store/catalogue.ts`; MEMBERSHIP_REFUSED if a node to drain isn't a member
+   * @throws {DkvError} the errors of `store/catalogue.ts`; MEMBERSHIP_REFUSED if a node to drain
+   *   isn't a member
    */
   async changeDatabases(
     request: ChangeDatabasesRequest,
@@ -496,7 +505,10 @@ export class AdminService {
     });
   }
 
-  /** The catalogue refuses a host whose removal has overtaken the request. Then this plans with the remaining hosts. */
+  /**
+   * The catalogue refuses a host whose removal has overtaken the request. Then this plans with the
+   * remaining hosts.
+   */
   async #writePlanned(
     plan: () => Request,
     options: CallOptions,
@@ -523,7 +535,10 @@ export class AdminService {
   }
 }
 
-/** Checks the numbers from a client before anything depends on them. @throws {DkvError} DATABASE_INVALID */
+/**
+ * Checks the numbers from a client before anything depends on them. @throws {DkvError}
+ * DATABASE_INVALID
+ */
 function checkLayout(shards: number, replicas: number): void {
   const { shardsMax, replicasMax } = LIMITS;
   if (shards < 1 || shards > shardsMax) {

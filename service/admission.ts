@@ -1,6 +1,6 @@
 /**
- * Decides when a request of a client may run: after its deadline, not at all; otherwise once this node's
- * state is current enough, and if the client has the permissions.
+ * Decides when a request of a client may run: after its deadline, not at all; otherwise once this
+ * node's state is current enough, and if the client has the permissions.
  *
  * @module
  */
@@ -44,8 +44,8 @@ export interface ReadOptions extends CallOptions {
 export interface AdmissionOptions {
   readonly settings: Settings;
   /**
-   * Other machines can reach this node. While authentication is disabled, it serves only clients with
-   * the certificate of root.
+   * Other machines can reach this node. While authentication is disabled, it serves only clients
+   * with the certificate of root.
    */
   readonly isExposed: boolean;
   /** The users, if they belong to another group than the one that is served; otherwise null. */
@@ -86,8 +86,9 @@ export class Admission {
   }
 
   /**
-   * Why a caller that hasn't logged in may do nothing; otherwise null. This node may not know yet that
-   * authentication was disabled. But if such callers waited for the current state, they could delay others.
+   * Why a caller that hasn't logged in may do nothing; otherwise null. This node may not know yet
+   * that authentication was disabled. But if such callers waited for the current state, they could
+   * delay others.
    */
   refusalOfUnauthenticated(caller: Caller): DkvError | null {
     const refusal = isUnverified(caller) &&
@@ -122,8 +123,8 @@ export class Admission {
   }
 
   /**
-   * True until the restore that created the database has loaded all shards, and this replica has applied its
-   * part. A database is never hidden again.
+   * True until the restore that created the database has loaded all shards, and this replica has
+   * applied its part. A database is never hidden again.
    */
   #isHidden(): boolean {
     if (this.#isVisible) return false;
@@ -135,8 +136,8 @@ export class Admission {
   }
 
   /**
-   * Throws unless the restore with this id has created the group. A repeated restore creates new groups
-   * under the same name.
+   * Throws unless the restore with this id has created the group. A repeated restore creates new
+   * groups under the same name.
    *
    * @throws {DkvError} RESTORE_REFUSED, SHUTTING_DOWN
    */
@@ -152,8 +153,8 @@ export class Admission {
   }
 
   /**
-   * Completes a write that has passed {@linkcode check}. A lease can get further keys until it is revoked,
-   * so replicas without the users need the permissions in the request.
+   * Completes a write that has passed {@linkcode check}. A lease can get further keys until it is
+   * revoked, so replicas without the users need the permissions in the request.
    */
   withPermissions(write: Request, caller: Caller): Request {
     const { users, database } = this.#options;
@@ -179,8 +180,8 @@ export class Admission {
   }
 
   /**
-   * Resolves when the state can be read, and has none of `keys` that have expired; by default, no expired
-   * key at all. Reads that arrived before this call can then run, too.
+   * Resolves when the state can be read, and has none of `keys` that have expired; by default, no
+   * expired key at all. Reads that arrived before this call can then run, too.
    */
   ready(
     options: Omit<ReadOptions, "caller">,
@@ -205,8 +206,8 @@ export class Admission {
   }
 
   /**
-   * Like {@linkcode ready}. A stale state is not enough to refuse a caller, whose user may be new. Call
-   * {@linkcode check} right before each read.
+   * Like {@linkcode ready}. A stale state is not enough to refuse a caller, whose user may be new.
+   * Call {@linkcode check} right before each read.
    */
   readyFor(access: Footprint, options: ReadOptions): Promise<void> | void {
     if (this.refusalOf(access, options.caller) === null) {
@@ -228,7 +229,8 @@ export class Admission {
   }
 
   /**
-   * Like {@linkcode ready}, but its callers share their reads, so that unauthenticated clients may call it.
+   * Like {@linkcode ready}, but its callers share their reads, so that unauthenticated clients may
+   * call it.
    *
    * @throws {DkvError} NO_LEADER
    */
@@ -239,7 +241,10 @@ export class Admission {
     await (this.#catchingUp ??= read().finally(() => this.#catchingUp = null));
   }
 
-  /** Even a serializable read waits for a new replica, which would report that the database is empty. */
+  /**
+   * Even a serializable read waits for a new replica, which would report that the database is
+   * empty.
+   */
   async #filled(options: CallLimits): Promise<void> {
     try {
       await this.ready({ ...options, serializable: false });

@@ -1,6 +1,7 @@
 /**
- * Logs what administrators do: who, from which address, what, and whether it succeeded. It never logs
- * passwords, keys or values. Anyone can fail any number of times, so only some failures are logged.
+ * Logs what administrators do: who, from which address, what, and whether it succeeded. It never
+ * logs passwords, keys or values. Anyone can fail any number of times, so only some failures are
+ * logged.
  *
  * @module
  */

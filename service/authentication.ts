@@ -1,9 +1,9 @@
 /**
- * Identifies the user who sends a request, by a token or by a client certificate. A node returns a token
- * when a user logs in with a password.
+ * Identifies the user who sends a request, by a token or by a client certificate. A node returns a
+ * token when a user logs in with a password.
  *
- * A token is signed with a secret that all nodes know, so a login needs no log entry, and the token is
- * valid on every node. A password change invalidates the user's tokens:
+ * A token is signed with a secret that all nodes know, so a login needs no log entry, and the token
+ * is valid on every node. A password change invalidates the user's tokens:
  *
  * ```text
  *   token = base64url(NAME) . CREDENTIAL . EXPIRY . base64url(HMAC-SHA256 of the text before)
@@ -115,8 +115,8 @@ export class Authentication {
   }
 
   /**
-   * Like {@linkcode callerOf}, but with an invalid token, each request on the stream fails instead of the
-   * stream. The client then knows that the request had no effect.
+   * Like {@linkcode callerOf}, but with an invalid token, each request on the stream fails instead
+   * of the stream. The client then knows that the request had no effect.
    *
    * @throws {DkvError} AUTH_REQUIRED
    */
@@ -129,14 +129,19 @@ export class Authentication {
     }
   }
 
-  /** Counts a use of the token. Returns one that all nodes accept for as long; undefined if it is invalid. */
+  /**
+   * Counts a use of the token. Returns one that all nodes accept for as long; undefined if it is
+   * invalid.
+   */
   renew(credentials: Credentials): string | undefined {
     const { token } = credentials;
     if (token === undefined || !this.isEnabled) return;
     if (this.validCallerOf(credentials)) return this.#known.get(token)?.signed;
   }
 
-  /** For a call to another node on behalf of a caller. The caller's own token may expire before it. */
+  /**
+   * For a call to another node on behalf of a caller. The caller's own token may expire before it.
+   */
   credentialsOf(caller: Caller): Pick<Credentials, "token" | "user"> {
     if (caller.type !== "user") return { user: null, token: undefined };
     if (caller.credential === 0) {
@@ -159,8 +164,8 @@ export class Authentication {
   }
 
   /**
-   * Throws if the caller's token is for a password that this node knows to be gone. A credential is the
-   * revision that set the password.
+   * Throws if the caller's token is for a password that this node knows to be gone. A credential is
+   * the revision that set the password.
    *
    * @throws {DkvError} AUTH_TOKEN_INVALID
    */
@@ -189,7 +194,8 @@ export class Authentication {
     login: Omit<Login, "hash">,
   ): Promise<{ token: string; caller: Caller }> {
     const { name } = login;
-    // The password may be new. Without a leader, the known one must do, or nobody could inspect the node.
+    // The password may be new. Without a leader, the known one must do, or nobody could inspect the
+    // node.
     await this.#options.catchUp().catch(() => {});
     if (!this.isEnabled) {
       throw new DkvError("AUTH_DISABLED", "Authentication is not enabled");
@@ -236,9 +242,9 @@ export class Authentication {
   }
 
   /**
-   * Like {@linkcode userOfToken}, but waits for `ready`: until this node knows all users. Unlike wrong
-   * passwords, wrong tokens don't count for their address, which may belong to a load balancer: nobody
-   * can guess 256 random bits.
+   * Like {@linkcode userOfToken}, but waits for `ready`: until this node knows all users. Unlike
+   * wrong passwords, wrong tokens don't count for their address, which may belong to a load
+   * balancer: nobody can guess 256 random bits.
    *
    * @throws {DkvError} AUTH_DISABLED, OVERLOADED, and the errors of `ready`
    */

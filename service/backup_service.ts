@@ -93,8 +93,8 @@ export class BackupService {
   /**
    * The bytes of a backup; with `request.group`, the frames of that group's section.
    *
-   * @throws {DkvError} PERMISSION_DENIED except for root; BACKUP_INCOMPLETE, naming the group; NO_LEADER;
-   * for an incremental backup also IDENTITY_MISMATCH
+   * @throws {DkvError} PERMISSION_DENIED except for root; BACKUP_INCOMPLETE, naming the group;
+   *   NO_LEADER; for an incremental backup also IDENTITY_MISMATCH
    */
   async *read(
     request: BackupRequest,
@@ -175,7 +175,9 @@ export class BackupService {
     }
   }
 
-  /** Tries one replica after the other. An incremental backup leaves a failed group to the next one. */
+  /**
+   * Tries one replica after the other. An incremental backup leaves a failed group to the next one.
+   */
   async *#group(name: GroupName, job: Job): AsyncGenerator<Frame> {
     const { group: main } = this.#host;
     const nodeId = nodeOfMember(main.member);

@@ -1,6 +1,6 @@
 /**
- * The worker of `passwords.ts`: compares a password with a bcrypt hash from etcd. The library is plain
- * JavaScript, and would block the event loop for 100 ms.
+ * The worker of `passwords.ts`: compares a password with a bcrypt hash from etcd. The library is
+ * plain JavaScript, and would block the event loop for 100 ms.
  *
  * @module
  */

@@ -1,10 +1,10 @@
 /**
- * Finds the service for a database. Every node accepts requests for every database, but has the data
- * of only some: it passes the other requests on to a node that has it.
+ * Finds the service for a database. Every node accepts requests for every database, but has the
+ * data of only some: it passes the other requests on to a node that has it.
  *
- * A replica that the catalogue places on a node may be absent there: it is still loading, or was set aside
- * as damaged. That node passes the request on again. A request names the nodes that it has passed, so
- * it never travels in a loop.
+ * A replica that the catalogue places on a node may be absent there: it is still loading, or was
+ * set aside as damaged. That node passes the request on again. A request names the nodes that it
+ * has passed, so it never travels in a loop.
  *
  * @module
  */
@@ -39,9 +39,15 @@ export interface Hop {
 export interface ProxyTarget extends Hop {
   readonly nodeId: string;
   readonly address: string;
-  /** True if this node knows no permission of the client. The other node decides: the user may be new. */
+  /**
+   * True if this node knows no permission of the client. The other node decides: the user may be
+   * new.
+   */
   readonly isUnverified?: boolean;
-  /** `Authentication.renew` for the client: the other node doesn't know when its token was last used. */
+  /**
+   * `Authentication.renew` for the client: the other node doesn't know when its token was last
+   * used.
+   */
   readonly renewToken?: () => string | undefined;
 }
 
@@ -84,8 +90,8 @@ export class DatabaseRouter {
   }
 
   /**
-   * Resolves at once if this node knows the database or shard. Otherwise, it resolves when the node knows all
-   * databases that were created before this call.
+   * Resolves at once if this node knows the database or shard. Otherwise, it resolves when the node
+   * knows all databases that were created before this call.
    *
    * @throws {DkvError} NO_LEADER
    */
@@ -151,8 +157,8 @@ export class DatabaseRouter {
   }
 
   /**
-   * The node that serves a request for a database; null for this node, or if {@linkcode serviceOf} throws.
-   * `hop` is null for a request that comes from its client.
+   * The node that serves a request for a database; null for this node, or if {@linkcode serviceOf}
+   * throws. `hop` is null for a request that comes from its client.
    *
    * @throws {DkvError} NO_LEADER, after which clients retry, if the request needs a newer catalogue
    */
@@ -243,8 +249,9 @@ export class DatabaseRouter {
   }
 
   /**
-   * A replica on another node that should serve new calls. During a move, the replicas that stay are
-   * best: the new one has no data yet, and the old one never learns the results of its last writes.
+   * A replica on another node that should serve new calls. During a move, the replicas that stay
+   * are best: the new one has no data yet, and the old one never learns the results of its last
+   * writes.
    */
   #betterReplica(
     group: GroupId,
@@ -267,8 +274,8 @@ export class DatabaseRouter {
 }
 
 /**
- * The group of a database. For a shard, a number follows the name: `events#12`. With `events#12/64`,
- * the client also says how many shards it expects.
+ * The group of a database. For a shard, a number follows the name: `events#12`. With
+ * `events#12/64`, the client also says how many shards it expects.
  */
 function groupOf(name: string, catalogue: CatalogueReader): GroupId | DkvError {
   if (name === DEFAULT) return DEFAULT;

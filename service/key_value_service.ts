@@ -1,7 +1,8 @@
 /**
- * The operations on one group, for all client protocols: keys, leases, watches and history. This module
- * checks requests, sets their deadlines and passes them to the group. The protocols only translate
- * between their messages and these types. `service/admin_service.ts` has what concerns the whole cluster.
+ * The operations on one group, for all client protocols: keys, leases, watches and history. This
+ * module checks requests, sets their deadlines and passes them to the group. The protocols only
+ * translate between their messages and these types. `service/admin_service.ts` has what concerns
+ * the whole cluster.
  *
  * @module
  */
@@ -150,7 +151,10 @@ export class KeyValueService {
   readonly #sample: Sample;
   /** The number of this shard, from 0, and how many the database has. Null without shards. */
   readonly #shard: { number: number; count: number } | null;
-  /** The last write of each client that waits for memory. A write that overtook it would be OUT_OF_ORDER. */
+  /**
+   * The last write of each client that waits for memory. A write that overtook it would be
+   * OUT_OF_ORDER.
+   */
   readonly #waitingWrites = new Map<string, Promise<void>>();
 
   constructor(group: Group, options: KeyValueServiceOptions) {
@@ -200,8 +204,8 @@ export class KeyValueService {
   // ---------------------------------------------------------------- writes
 
   /**
-   * Makes any change. Rejects with the errors of the operation's module in `store/operations/`, and with
-   * QUOTA_EXCEEDED, PERMISSION_DENIED, NO_LEADER, OUTCOME_UNKNOWN and others.
+   * Makes any change. Rejects with the errors of the operation's module in `store/operations/`, and
+   * with QUOTA_EXCEEDED, PERMISSION_DENIED, NO_LEADER, OUTCOME_UNKNOWN and others.
    */
   write<Some extends Request>(
     request: Some,
@@ -235,8 +239,8 @@ export class KeyValueService {
   }
 
   /**
-   * Like {@linkcode write}, with a callback: with thousands of writes in flight, promises cost more.
-   * {@linkcode expectResult} turns the outcome into a result or an error.
+   * Like {@linkcode write}, with a callback: with thousands of writes in flight, promises cost
+   * more. {@linkcode expectResult} turns the outcome into a result or an error.
    *
    * @throws {DkvError} if the request is invalid or cannot be accepted
    */
@@ -288,8 +292,9 @@ export class KeyValueService {
   }
 
   /**
-   * Holds room in the quota until a write ends, and memory for the entries that it returns: results are
-   * made when writes are applied, many at once. Without that memory, the write waits like a read.
+   * Holds room in the quota until a write ends, and memory for the entries that it returns: results
+   * are made when writes are applied, many at once. Without that memory, the write waits like a
+   * read.
    */
   #propose(checked: Request, footprint: Footprint, waiter: Waiter): void {
     const { writeId, caller, timeoutMs, deferReads } = waiter;
@@ -394,7 +399,10 @@ export class KeyValueService {
     );
   }
 
-  /** Like {@linkcode write}, with a response of any size. The result that `layout` gets may have `deferred` reads. */
+  /**
+   * Like {@linkcode write}, with a response of any size. The result that `layout` gets may have
+   * `deferred` reads.
+   */
   async execute(
     request: Request & { type: "transact" | "delete" },
     options: ResponseOptions<ResultOf<"transact" | "delete">>,
@@ -446,7 +454,9 @@ export class KeyValueService {
     return this.getAs(key, options, (entry) => entry);
   }
 
-  /** Like {@linkcode get}. When `convert` is called, the store still has the state that was read. */
+  /**
+   * Like {@linkcode get}. When `convert` is called, the store still has the state that was read.
+   */
   async getAs<T>(
     key: Key,
     options: GetOptions,
@@ -499,7 +509,8 @@ export class KeyValueService {
   }
 
   /**
-   * Like `#isHidden`, for a read that visits its keys twice, and so needs a fixed set. Null if it is empty.
+   * Like `#isHidden`, for a read that visits its keys twice, and so needs a fixed set. Null if it
+   * is empty.
    *
    * @throws {DkvError} NO_LEADER if there are too many
    */
@@ -514,7 +525,10 @@ export class KeyValueService {
     throw new DkvError("NO_LEADER", text);
   }
 
-  /** Like `Admission.readyFor`. A serializable read also waits for a leader to delete more expired keys than it can skip. */
+  /**
+   * Like `Admission.readyFor`. A serializable read also waits for a leader to delete more expired
+   * keys than it can skip.
+   */
   async #readyForRanges(access: Footprint, options: ReadOptions) {
     await this.admission.readyFor(access, options);
     const { group } = this;
@@ -635,8 +649,8 @@ export class KeyValueService {
   }
 
   /**
-   * Reads a range in pages, all at one revision. Compactions count only at the start. Only the last page can
-   * have `more`: if the range has more keys than the limit.
+   * Reads a range in pages, all at one revision. Compactions count only at the start. Only the last
+   * page can have `more`: if the range has more keys than the limit.
    */
   async *list(options: ListOptions): AsyncGenerator<ListPage> {
     const { range, caller, keysOnly = false, reverse = false } = options;
@@ -684,8 +698,9 @@ export class KeyValueService {
   // ---------------------------------------------------------------- watches
 
   /**
-   * By default, the watch gets all events without their previous entries, and always has room. Await
-   * {@linkcode Admission.readyFor} first, so that a watch for new changes skips all acknowledged writes.
+   * By default, the watch gets all events without their previous entries, and always has room.
+   * Await {@linkcode Admission.readyFor} first, so that a watch for new changes skips all
+   * acknowledged writes.
    *
    * @throws {DkvError} OVERLOADED, PERMISSION_DENIED and others
    */
@@ -699,7 +714,10 @@ export class KeyValueService {
 
   // ---------------------------------------------------------------- leases
 
-  /** `keys` lists the keys of the lease in order. It also throws LEASE_NOT_FOUND, and PERMISSION_DENIED. */
+  /**
+   * `keys` lists the keys of the lease in order. It also throws LEASE_NOT_FOUND, and
+   * PERMISSION_DENIED.
+   */
   async timeToLive(
     lease: bigint,
     options: CallOptions,

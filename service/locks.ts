@@ -1,17 +1,19 @@
 /**
- * The wait for a lock, in dkv's API and in etcd's. An election is a lock whose candidates have values.
+ * The wait for a lock, in dkv's API and in etcd's. An election is a lock whose candidates have
+ * values.
  *
- * Each candidate has a key, which is attached to its lease, and the candidate with the oldest key holds the
- * lock. Each of the others waits for the key just before its own key, so a release wakes one candidate.
- * This is the design of etcd's `client/v3/concurrency`.
+ * Each candidate has a key, which is attached to its lease, and the candidate with the oldest key
+ * holds the lock. Each of the others waits for the key just before its own key, so a release wakes
+ * one candidate. This is the design of etcd's `client/v3/concurrency`.
  *
  * ```text
  *   name/7587  created at revision 11   holds the lock
  *   name/7590  created at revision 14   waits until name/7587 is deleted or its lease expires
  * ```
  *
- * The revision that created a key is the fencing token: it increases from holder to holder. A key without
- * a lease isn't part of the queue: it was imported from a backup, and nobody would delete it.
+ * The revision that created a key is the fencing token: it increases from holder to holder. A key
+ * without a lease isn't part of the queue: it was imported from a backup, and nobody would delete
+ * it.
  *
  * @module
  */
@@ -62,8 +64,9 @@ export function createdAt(key: Key, revision: number): Compare {
 }
 
 /**
- * Adds a key to the queue, unless the key is there already. With `ifFree`, it also adds no key to a queue
- * that has other keys. Returns the revision of the attempt, and the key's entry if the key is in the queue.
+ * Adds a key to the queue, unless the key is there already. With `ifFree`, it also adds no key to a
+ * queue that has other keys. Returns the revision of the attempt, and the key's entry if the key is
+ * in the queue.
  */
 export async function enter(
   { service, write }: LockClient,

@@ -1,17 +1,17 @@
 /**
- * Checks the passwords of logins. It limits how fast passwords can be guessed, and does so by waiting, so
- * that a correct login never fails because of others.
+ * Checks the passwords of logins. It limits how fast passwords can be guessed, and does so by
+ * waiting, so that a correct login never fails because of others.
  *
  * ```text
  *   login ─▶ lane of name and address ─▶ lane of the address ─▶ lane of the name ─▶ hash
  *                    └─────────── the user has logged in from there before ───────────▲
  * ```
  *
- * A lane admits one login at a time; after some wrong passwords, only one per second. The shortcut keeps
- * attackers elsewhere from delaying a user.
+ * A lane admits one login at a time; after some wrong passwords, only one per second. The shortcut
+ * keeps attackers elsewhere from delaying a user.
  *
- * Verdicts are remembered. So a thousand programs with the same password cost one hash, and count as one
- * guess if the password is wrong.
+ * Verdicts are remembered. So a thousand programs with the same password cost one hash, and count
+ * as one guess if the password is wrong.
  *
  * @module
  */
@@ -70,7 +70,8 @@ export class LoginQueue {
   /**
    * True if the password is correct.
    *
-   * @throws {DkvError} CANCELLED if the client has stopped waiting; OVERLOADED above `LIMITS.loginBytesMax`
+   * @throws {DkvError} CANCELLED if the client has stopped waiting; OVERLOADED above
+   *   `LIMITS.loginBytesMax`
    */
   async verify(login: Login): Promise<boolean> {
     const address = login.reader?.getPeer?.().replace(/:\d+$/, "") ?? "";
@@ -105,8 +106,9 @@ export class LoginQueue {
   }
 
   /**
-   * Only for a login that has passed its lanes. If a remembered password overtook others, a guess could be
-   * tested without waiting. For the same reason, a guess counts from here on, even if its client leaves.
+   * Only for a login that has passed its lanes. If a remembered password overtook others, a guess
+   * could be tested without waiting. For the same reason, a guess counts from here on, even if its
+   * client leaves.
    */
   async #check({ name, password, hash }: Login): Promise<Verdict> {
     const id = createHmac("sha256", this.#key).update(

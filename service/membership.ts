@@ -40,15 +40,18 @@ export interface MemberInfo {
   readonly isLearner: boolean;
   /** False for an invited node that has not joined yet. */
   readonly isStarted: boolean;
-  /** The replicated `host:port`, or else the one in this node's configuration; null if neither exists. */
+  /**
+   * The replicated `host:port`, or else the one in this node's configuration; null if neither
+   * exists.
+   */
   readonly address: string | null;
   /** Its address if it was invited by address, otherwise its `nodeId`. Does not change. */
   readonly invitedAs: string;
 }
 
 /**
- * A node is added by its id or, if that is unknown, by its address. With `hold`, it stays a learner until
- * it is promoted, which waits until it has caught up.
+ * A node is added by its id or, if that is unknown, by its address. With `hold`, it stays a learner
+ * until it is promoted, which waits until it has caught up.
  */
 export type MemberChange =
   | { readonly type: "add"; readonly address: string; readonly hold: boolean }
@@ -134,8 +137,8 @@ export class Membership {
   }
 
   /**
-   * Resolves when the change is in effect on this node. Fails at once if the leader refuses the change for
-   * a reason that doesn't pass by itself.
+   * Resolves when the change is in effect on this node. Fails at once if the leader refuses the
+   * change for a reason that doesn't pass by itself.
    *
    * @throws {DkvError} MEMBERSHIP_REFUSED, OUTCOME_UNKNOWN
    */

@@ -1,6 +1,6 @@
 /**
- * The store keeps the names of users and roles as their UTF-8 bytes, like keys, which gives them the same
- * order as in etcd.
+ * The store keeps the names of users and roles as their UTF-8 bytes, like keys, which gives them
+ * the same order as in etcd.
  *
  * @module
  */

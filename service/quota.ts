@@ -1,7 +1,8 @@
 /**
- * Keeps a database within its quota. Each node checks what its own clients send, with the data that it
- * has applied and their writes in flight. So writes through several nodes at once can exceed the quota.
- * Each shard of a database gets the same part of it. The memory for the keys of all databases is a quota, too.
+ * Keeps a database within its quota. Each node checks what its own clients send, with the data that
+ * it has applied and their writes in flight. So writes through several nodes at once can exceed the
+ * quota. Each shard of a database gets the same part of it. The memory for the keys of all
+ * databases is a quota, too.
  *
  * @module
  */
@@ -88,8 +89,8 @@ export class QuotaCheck {
   }
 
   /**
-   * Reserves room for a write; call the result when the write has ended. Null if it needs no room, so
-   * requests that free space stay possible.
+   * Reserves room for a write; call the result when the write has ended. Null if it needs no room,
+   * so requests that free space stay possible.
    *
    * @throws {DkvError} QUOTA_EXCEEDED
    */
@@ -161,7 +162,8 @@ export class QuotaCheck {
       new Set(entries.filter(isNew).map(({ key }) => key)).size;
     const keys = store.metrics.keys + this.#pendingKeys;
     if (added === 0 || keys + added <= limit) return added;
-    // Deletes make room for the puts of their branch. Each key counts once, and only if it stays deleted.
+    // Deletes make room for the puts of their branch. Each key counts once, and only if it stays
+    // deleted.
     const seen = new Set(entries.flatMap(({ key, from }) => [key, from]));
     const growth = largestSum(footprint, (one) => {
       if (one.type === "store") return Number(isNew(one));

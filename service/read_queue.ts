@@ -1,6 +1,7 @@
 /**
- * Runs the reads of all databases and APIs of a node, in time slices. While clients have not read what
- * the node has already sent them, more reads wait here instead of filling its memory with results.
+ * Runs the reads of all databases and APIs of a node, in time slices. While clients have not read
+ * what the node has already sent them, more reads wait here instead of filling its memory with
+ * results.
  *
  * ```text
  *   wait for room ─▶ first step ─▶ small response
@@ -31,8 +32,9 @@ import type { Steps } from "../base/scheduler.ts";
 
 export interface ReadCall<T> extends CallLimits {
   /**
-   * Reads of one key have more room than the others. "nextPage" continues a long response.
-   * "push" has the room of "nextPage", but runs at once, so its response leaves with the results of writes.
+   * Reads of one key have more room than the others. "nextPage" continues a long response. "push"
+   * has the room of "nextPage", but runs at once, so its response leaves with the results of
+   * writes.
    */
   readonly kind: "key" | "range" | "nextPage" | "push";
   readonly bytesOf: (result: T) => number;
@@ -129,8 +131,9 @@ export class ReadQueue {
   }
 
   /**
-   * Like `run`, for a read that may need many steps and `responseBytesMax` of memory. Such a read begins
-   * twice, so that it keeps nothing in memory while it waits. `check` is called before each step.
+   * Like `run`, for a read that may need many steps and `responseBytesMax` of memory. Such a read
+   * begins twice, so that it keeps nothing in memory while it waits. `check` is called before each
+   * step.
    */
   async runSteps<T>(
     begin: () => Steps<T>,
@@ -165,7 +168,10 @@ export class ReadQueue {
     }
   }
 
-  /** Takes the slot of `collectingReads` once no budget is `lacking`. Others may use it during the wait. */
+  /**
+   * Takes the slot of `collectingReads` once no budget is `lacking`. Others may use it during the
+   * wait.
+   */
   async #beginCollecting(
     lacking: () => Budget | null,
     deadline: Deadline,
@@ -180,7 +186,10 @@ export class ReadQueue {
     }
   }
 
-  /** Runs the steps that lay out a response, and encodes it: at once if it is small. Rejects like `run`. */
+  /**
+   * Runs the steps that lay out a response, and encodes it: at once if it is small. Rejects like
+   * `run`.
+   */
   async respond(steps: Steps<Parts>, call: ResponseCall): Promise<Encoded> {
     const { kind, reader, timeoutMs } = call;
     let { onEnd } = call;
@@ -276,8 +285,8 @@ export class ReadQueue {
   }
 
   /**
-   * Takes `bytes` of `unsentRangeBytes` for the result of a write; the caller releases them. Null if there
-   * was room at once. Rejects like `run`.
+   * Takes `bytes` of `unsentRangeBytes` for the result of a write; the caller releases them. Null
+   * if there was room at once. Rejects like `run`.
    */
   reserve(bytes: number, call: CallLimits): Promise<void> | null {
     const shared = this.resources.unsentRangeBytes;

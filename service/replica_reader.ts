@@ -1,5 +1,6 @@
 /**
- * Reads the sections of a backup from this node's replicas, in time slices that leave room for clients.
+ * Reads the sections of a backup from this node's replicas, in time slices that leave room for
+ * clients.
  *
  * @module
  */
@@ -63,7 +64,8 @@ export class ReplicaReader {
   }
 
   /**
-   * The changes after the request's cursor if the replica has them all, and otherwise its full state.
+   * The changes after the request's cursor if the replica has them all, and otherwise its full
+   * state.
    *
    * @throws {DkvError} NO_LEADER or UNREACHABLE, after which another replica may succeed
    */

@@ -1,11 +1,12 @@
 /**
- * Finds the busiest keys and the slowest requests, from samples. The requests of all APIs and databases of a
- * node pass one {@linkcode RequestSampler}.
+ * Finds the busiest keys and the slowest requests, from samples. The requests of all APIs and
+ * databases of a node pass one {@linkcode RequestSampler}.
  *
- * Each second begins with a distance between samples that suits the number of requests in the second before.
- * After every 32 sampled keys, the distance doubles, and the sampler weights each sample by the distance.
- * So the numbers of a quiet node are exact, and a busy node takes about 70 samples per second. If each second
- * began with sampling every request, that burst would delay the requests of a busy node.
+ * Each second begins with a distance between samples that suits the number of requests in the
+ * second before. After every 32 sampled keys, the distance doubles, and the sampler weights each
+ * sample by the distance. So the numbers of a quiet node are exact, and a busy node takes about 70
+ * samples per second. If each second began with sampling every request, that burst would delay the
+ * requests of a busy node.
  *
  * @module
  */
@@ -35,8 +36,8 @@ import {
 export type Top = Pick<TopResponse, "keys" | "prefixes" | "slowest">;
 
 /**
- * Call when a request begins. If the request is timed, call the result at its end; with the time of its
- * arrival by `performance.now()`, if the request has waited before.
+ * Call when a request begins. If the request is timed, call the result at its end; with the time of
+ * its arrival by `performance.now()`, if the request has waited before.
  */
 export type Sample = (
   operation: string,
@@ -61,7 +62,10 @@ const ROWS = 10;
 /** A node keeps this many rows for the node that adds up all lists. */
 const NODE_ROWS = 100;
 const KEYS_PER_DOUBLING = 32;
-/** The first distance of a second is the number of requests in the second before, divided by this number. */
+/**
+ * The first distance of a second is the number of requests in the second before, divided by this
+ * number.
+ */
 const REQUESTS_PER_DISTANCE = 128;
 const KEYS_PER_REQUEST_MAX = 16;
 /** A longer key counts only for its prefixes. */
@@ -73,7 +77,9 @@ const ALL_KEYS = { start: "", end: null };
 export class RequestSampler {
   /** The newest first. */
   readonly #seconds: Second[] = [{ busy: [], slow: [] }];
-  /** The number of requests until the next sample, and the mean of the distribution that it is from. */
+  /**
+   * The number of requests until the next sample, and the mean of the distribution that it is from.
+   */
   #countdown = 1;
   #distance = 1;
   /** The distance at the start of this second, and the number of requests since. */
@@ -213,7 +219,10 @@ class Sums {
     this.#rows.set(id, { ...row, ...sum });
   }
 
-  /** The first sample of a key counts as one request. Otherwise, a key that was used once could seem busy. */
+  /**
+   * The first sample of a key counts as one request. Otherwise, a key that was used once could seem
+   * busy.
+   */
   addSample(row: BusyKey): void {
     const once = { reads: Math.sign(row.reads), writes: Math.sign(row.writes) };
     this.add(this.#rows.has(idOf(row)) ? row : { ...row, ...once });
@@ -247,7 +256,10 @@ function rangeUsedBy(access: Access): KeyRange | null {
   return { start: access.queue, end: prefixEnd(access.queue) || null };
 }
 
-/** A range with short bounds that contains the range, so that it never takes fewer permissions to read. */
+/**
+ * A range with short bounds that contains the range, so that it never takes fewer permissions to
+ * read.
+ */
 function bounded(range: KeyRange): KeyRange {
   // A slice of a string would keep the whole string in memory.
   const cut = (key: Key) => toLatin1(fromLatin1(key.slice(0, KEY_BYTES_MAX)));

@@ -1,12 +1,14 @@
 /**
- * The permissions that each access needs. All APIs and all replicas decide with {@linkcode refusalOf}:
+ * The permissions that each access needs. All APIs and all replicas decide with
+ * {@linkcode refusalOf}:
  *
  * ```text
  *   write ──▶ service/key_value_service.ts ── is it worth a log entry? ──▶ log ──▶ store.ts, on every replica
  *   read  ──▶ service/key_value_service.ts ── after the state is up to date
  * ```
  *
- * A transaction needs the permissions for both of its branches, and returning a previous value is a read.
+ * A transaction needs the permissions for both of its branches, and returning a previous value is a
+ * read.
  *
  * @module
  */
@@ -43,8 +45,8 @@ export interface Rules {
   readonly leases: Pick<Leases, "isWithin">;
   readonly keys: { find(key: Key): { readonly lease: bigint } | undefined };
   /**
-   * True if a replica applies the request. As in etcd 3.5.30, it then checks less for leases than the node
-   * that proposed the request: only that a revocation deletes no forbidden key.
+   * True if a replica applies the request. As in etcd 3.5.30, it then checks less for leases than
+   * the node that proposed the request: only that a revocation deletes no forbidden key.
    */
   readonly isApplying: boolean;
 }
@@ -144,8 +146,8 @@ function refusalOfLeases({ grant, isApplying }: Rules): ErrorResult | null {
 }
 
 /**
- * A user who attaches a key to a lease, or revokes the lease, can delete all keys of the lease. The error
- * doesn't name these keys.
+ * A user who attaches a key to a lease, or revokes the lease, can delete all keys of the lease. The
+ * error doesn't name these keys.
  */
 function refusalOfLease(
   lease: bigint,

@@ -1,9 +1,10 @@
 /**
- * The encoding of a block of versions, without their values. Files, backups and restores all use it.
+ * The encoding of a block of versions, without their values. Files, backups and restores all use
+ * it.
  *
- * It begins with the position of the last version. For each version follow its position, revision, version
- * number, create revision, length of the value, lease and key. Positions count from the position of the
- * block, so a restore can put a block anywhere without changing its bytes.
+ * It begins with the position of the last version. For each version follow its position, revision,
+ * version number, create revision, length of the value, lease and key. Positions count from the
+ * position of the block, so a restore can put a block anywhere without changing its bytes.
  *
  * @module
  */
@@ -47,7 +48,10 @@ export function encodeMeta(
   return writer.finish();
 }
 
-/** Moves through the versions of a block. It throws `DkvError` MALFORMED only for a block that nobody has verified. */
+/**
+ * Moves through the versions of a block. It throws `DkvError` MALFORMED only for a block that
+ * nobody has verified.
+ */
 export class VersionCursor implements VersionView {
   position = 0;
   revision = 0;

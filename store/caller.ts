@@ -22,8 +22,9 @@ export function isRootCertificate(caller: Caller): boolean {
 const NO_CREDENTIAL = 2 ** 48;
 
 /**
- * A client whose token could not be verified. It may do no more than an anonymous one, but gets the error
- * after which clients log in again. With the name, its retried writes are recognized after that login.
+ * A client whose token could not be verified. It may do no more than an anonymous one, but gets the
+ * error after which clients log in again. With the name, its retried writes are recognized after
+ * that login.
  */
 export function unverified(name: string): Caller {
   return { type: "user", name, credential: NO_CREDENTIAL };

@@ -11,14 +11,15 @@
  *              g3        …
  * ```
  *
- * A host is a member of `default`: a node with a certain disk. A replica's id consists of the node and
- * the epoch in which it was placed there. So a replica that has lost its disk, or was removed and
- * deleted, never returns under the same id, and can't vote twice.
+ * A host is a member of `default`: a node with a certain disk. A replica's id consists of the node
+ * and the epoch in which it was placed there. So a replica that has lost its disk, or was removed
+ * and deleted, never returns under the same id, and can't vote twice.
  *
- * Two rules let every node count a group's majority from the catalogue (`cluster/placement/redundancy.ts`):
+ * Two rules let every node count a group's majority from the catalogue
+ * (`cluster/placement/redundancy.ts`):
  *
- * - Only members of `default` get replicas. The log orders each placement before or after the removal of
- *   a host, so either the removal or the placement is refused.
+ * - Only members of `default` get replicas. The log orders each placement before or after the
+ *   removal of a host, so either the removal or the placement is refused.
  * - A group changes one replica at a time. Until that move is complete, only its target can change.
  *
  * @module
@@ -108,7 +109,8 @@ export class Catalogue {
   /** In the order of their creation. */
   readonly #groups = new Map<GroupId, GroupPlacement>();
   /**
-   * With 10,000 groups, searching them all would take a node 10 ms after each change of the catalogue.
+   * With 10,000 groups, searching them all would take a node 10 ms after each change of the
+   * catalogue.
    */
   readonly #groupsByHost = new Map<HostId, Set<GroupId>>();
   readonly #drainingNodes = new Set<string>();
@@ -486,7 +488,9 @@ export class Catalogue {
   }
 }
 
-/** True until the group's leader reports that the wanted replicas vote, and are the only members. */
+/**
+ * True until the group's leader reports that the wanted replicas vote, and are the only members.
+ */
 export function isMoving({ former, incoming }: GroupPlacement): boolean {
   return former.length > 0 || incoming !== "";
 }
@@ -508,7 +512,8 @@ function checkMove(
       `Group ${id} is still moving: only the target of that move can change`,
     );
   }
-  // With a former replica, the addition would look like a move, and the group like it had one more voter.
+  // With a former replica, the addition would look like a move, and the group like it had one more
+  // voter.
   if (former.length === 0 && added.length > 0) {
     return refused(
       `Group ${id} must drop its new replica before it gets another one`,

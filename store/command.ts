@@ -1,6 +1,6 @@
 /**
- * The commands in log entries (`proto/entry.proto`). A log entry holds a batch of commands, and a command
- * holds a request, which a module in `operations/` defines.
+ * The commands in log entries (`proto/entry.proto`). A log entry holds a batch of commands, and a
+ * command holds a request, which a module in `operations/` defines.
  *
  * @module
  */
@@ -62,8 +62,8 @@ export function decodeCommand(data: Uint8Array): Command {
 }
 
 /**
- * Checks a command of `bytes` that another node has forwarded, and returns its footprint. That node may
- * have other settings, so the highest settings count.
+ * Checks a command of `bytes` that another node has forwarded, and returns its footprint. That node
+ * may have other settings, so the highest settings count.
  *
  * @throws {DkvError} if the command is invalid
  */
@@ -92,7 +92,10 @@ export function checkCommand(
   });
 }
 
-/** Encodes message CommandBatch. Its commands are already encoded, because other nodes forward many of them. */
+/**
+ * Encodes message CommandBatch. Its commands are already encoded, because other nodes forward many
+ * of them.
+ */
 export function encodeCommandBatch(
   timeMs: number,
   commands: readonly Uint8Array[],

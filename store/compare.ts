@@ -1,6 +1,7 @@
 /**
- * The comparisons of transactions. A key that does not exist has version 0, revisions 0 and lease 0n, and
- * every comparison with its value is false. An empty range compares like such a key, as in etcd.
+ * The comparisons of transactions. A key that does not exist has version 0, revisions 0 and lease
+ * 0n, and every comparison with its value is false. An empty range compares like such a key, as in
+ * etcd.
  *
  * @module
  */

@@ -3,8 +3,8 @@
  * log entries have the same digest; after a divergence the digests stay different. It isn't
  * cryptographic: clients could choose keys and values that collide.
  *
- * Nodes report a difference as lost data (`cluster/group/state_check.ts`), and continue from the digest on
- * their disk. So every version of dkv must compute the same digest for the same entries.
+ * Nodes report a difference as lost data (`cluster/group/state_check.ts`), and continue from the
+ * digest on their disk. So every version of dkv must compute the same digest for the same entries.
  *
  * @module
  */

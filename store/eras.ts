@@ -1,7 +1,7 @@
 /**
- * The time of day in the log. It follows the clocks of the nodes, also back: otherwise, clocks that were
- * once years ahead would stop it for years. So the state counts and sums the steps of the clocks, and the
- * time without these steps keeps rising.
+ * The time of day in the log. It follows the clocks of the nodes, also back: otherwise, clocks that
+ * were once years ahead would stop it for years. So the state counts and sums the steps of the
+ * clocks, and the time without these steps keeps rising.
  *
  * @module
  */
@@ -28,8 +28,9 @@ export function steadyMs({ wallTimeMs, shiftMs }: TimeOfDay): number {
 }
 
 /**
- * The step of the clocks before an entry; 0 if there was none. A leader reports the steps that it sees. A
- * step back also shows across a restart, because at least `elapsedMs` of log time have passed.
+ * The step of the clocks before an entry; 0 if there was none. A leader reports the steps that it
+ * sees. A step back also shows across a restart, because at least `elapsedMs` of log time have
+ * passed.
  */
 export function stepBefore(
   { wallTimeMs = 0, clockStepMs = 0 }: CommandBatch,

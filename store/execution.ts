@@ -1,6 +1,6 @@
 /**
- * Runs one operation, or a transaction with all its operations, in one revision. Everything that can fail
- * comes before the first change:
+ * Runs one operation, or a transaction with all its operations, in one revision. Everything that
+ * can fail comes before the first change:
  *
  * ```text
  *   footprint ──▶ `apply` of each operation ──▶ size of the result ──▶ changes and reads, in order
@@ -8,7 +8,8 @@
  *   compared ranges    leases, invalid values
  * ```
  *
- * So writes are checked before reads, as in etcd, and a transaction with several errors gets the same error.
+ * So writes are checked before reads, as in etcd, and a transaction with several errors gets the
+ * same error.
  *
  * @module
  */
@@ -140,7 +141,10 @@ export class Execution {
     return bytes;
   }
 
-  /** Announces a write. Returns the error if {@linkcode Keys.put} must not be called with it, otherwise null. */
+  /**
+   * Announces a write. Returns the error if {@linkcode Keys.put} must not be called with it,
+   * otherwise null.
+   */
   announcePut(write: KeyWrite): ErrorResult | null {
     this.#announced?.writes.push(write);
     return this.keys.checkPut(write);
@@ -154,8 +158,8 @@ export class Execution {
   }
 
   /**
-   * Announces entries that an operation returns. Call the result to read them while the changes are made:
-   * it sees the changes of earlier operations.
+   * Announces entries that an operation returns. Call the result to read them while the changes are
+   * made: it sees the changes of earlier operations.
    */
   select(selection: Selection): () => Selected {
     this.#selections.push(this.#afterChanges(selection));
@@ -163,9 +167,10 @@ export class Execution {
   }
 
   /**
-   * Sizes are measured before the first change, but thousands of reads can each return a large value that
-   * the transaction has just written. So this counts the announced writes that a read sees, and returns the
-   * selection to measure: each deleted key lets a read with a limit reach one more entry.
+   * Sizes are measured before the first change, but thousands of reads can each return a large
+   * value that the transaction has just written. So this counts the announced writes that a read
+   * sees, and returns the selection to measure: each deleted key lets a read with a limit reach one
+   * more entry.
    */
   #afterChanges(selection: Selection): Selection {
     const isRange = "countOnly" in selection;
@@ -188,7 +193,10 @@ export class Execution {
     return { ...selection, limit };
   }
 
-  /** Like {@linkcode Execution.select}, for the entries that a write replaces, if the request asks for them. */
+  /**
+   * Like {@linkcode Execution.select}, for the entries that a write replaces, if the request asks
+   * for them.
+   */
   selectPrevious(range: KeyRange | false): () => Selected {
     if (!range) return selectNothing;
     const selection = scanOf(range);
@@ -197,8 +205,9 @@ export class Execution {
   }
 
   /**
-   * Announces a change of queues. It can change a key that the transaction has changed before, which takes a
-   * further revision. So it waits for {@linkcode Execution.finishQueues}, and only then fills in `result`.
+   * Announces a change of queues. It can change a key that the transaction has changed before,
+   * which takes a further revision. So it waits for {@linkcode Execution.finishQueues}, and only
+   * then fills in `result`.
    */
   changeQueues<Result extends OperationResult>(
     result: Result,
@@ -218,7 +227,10 @@ export class Execution {
     return true;
   }
 
-  /** Counts bytes of the result that an operation has computed. They can be many more than the command has. */
+  /**
+   * Counts bytes of the result that an operation has computed. They can be many more than the
+   * command has.
+   */
   spend(bytes: number): ErrorResult | null {
     this.#bytesLeft -= bytes;
     return this.#bytesLeft < 0 ? responseTooLarge(this.limits) : null;
@@ -252,8 +264,8 @@ export class Execution {
   }
 
   /**
-   * A range can read much more than it returns: to sort, filter or count past entries. All replicas and
-   * releases must agree on this number.
+   * A range can read much more than it returns: to sort, filter or count past entries. All replicas
+   * and releases must agree on this number.
    */
   #rangeCost(operation: RangeOperation): number {
     const { range, revision, limit, keysOnly, countOnly } = operation;

@@ -1,7 +1,7 @@
 /**
- * The footprint of a request says what the request may read, write and return, without a look at the state.
- * Permissions, quotas, size limits, the shard check and the search for duplicate keys know only footprints.
- * So they cover every operation, also an operation that is added later.
+ * The footprint of a request says what the request may read, write and return, without a look at
+ * the state. Permissions, quotas, size limits, the shard check and the search for duplicate keys
+ * know only footprints. So they cover every operation, also an operation that is added later.
  *
  * ```text
  *   if version(a) = 0             all ─┬─ compare a
@@ -80,7 +80,10 @@ export interface StoreAccess {
   readonly valueBytes: number;
   /** The lease that the request attaches the key to; 0n for none. */
   readonly lease: bigint;
-  /** The new value also has the current value of this key. If that is another key, the request deletes it. */
+  /**
+   * The new value also has the current value of this key. If that is another key, the request
+   * deletes it.
+   */
   readonly from?: Key;
 }
 
@@ -93,7 +96,9 @@ export interface Scan {
   readonly reverse: boolean;
 }
 
-/** Entries to return. A range operation can do more than a scan, but has to count its whole range. */
+/**
+ * Entries to return. A range operation can do more than a scan, but has to count its whole range.
+ */
 export type Selection = Scan | RangeOperation;
 
 /** All entries of a range. */
@@ -115,7 +120,10 @@ export function withPrevious(
     : write;
 }
 
-/** Visits the accesses of all branches in order, until `visit` returns something. Null if it never does. */
+/**
+ * Visits the accesses of all branches in order, until `visit` returns something. Null if it never
+ * does.
+ */
 export function findIn<Found>(
   footprint: Footprint,
   visit: (access: Access) => Found | null,
@@ -167,7 +175,9 @@ export function rangeOfAccess(access: Access): KeyRange | null {
   return "range" in access ? access.range : null;
 }
 
-/** True if a request needs room: a full disk refuses it. Other requests free space or need little. */
+/**
+ * True if a request needs room: a full disk refuses it. Other requests free space or need little.
+ */
 export function growsStore(footprint: Footprint): boolean {
   return someOf(
     footprint,
@@ -192,9 +202,9 @@ interface Writes {
 }
 
 /**
- * Returns a key that a transaction could write twice, or null. A key changes at most once per revision.
- * Deletes may overlap, because the second delete finds nothing left. Branches may write the same keys,
- * because only one branch runs.
+ * Returns a key that a transaction could write twice, or null. A key changes at most once per
+ * revision. Deletes may overlap, because the second delete finds nothing left. Branches may write
+ * the same keys, because only one branch runs.
  */
 export function findDuplicateWrite(footprint: Footprint): Key | null {
   return addWrites(footprint, { keys: new Set(), deletes: [] });
@@ -233,7 +243,9 @@ function addKey(key: Key, { keys, deletes }: Writes): Key | null {
   return null;
 }
 
-/** Collects the writes of each branch separately, so that branches don't conflict with each other. */
+/**
+ * Collects the writes of each branch separately, so that branches don't conflict with each other.
+ */
 function addBranches(
   branches: readonly Footprint[],
   before: Writes,

@@ -1,6 +1,6 @@
 /**
- * What a user may do: the union of the permissions of its roles. Ranges of keys that overlap or touch
- * count as one, as in etcd.
+ * What a user may do: the union of the permissions of its roles. Ranges of keys that overlap or
+ * touch count as one, as in etcd.
  *
  * @module
  */
@@ -74,8 +74,8 @@ export class Grant {
   }
 
   /**
-   * Whether the user has any permission for a database, which need not exist. As in etcd, `default` needs
-   * none, except from users of other databases.
+   * Whether the user has any permission for a database, which need not exist. As in etcd, `default`
+   * needs none, except from users of other databases.
    */
   mayUse(database = this.#database): boolean {
     return this.isRoot || this.#databases.has(database) ||
@@ -137,7 +137,9 @@ function isBefore(end: Key | null, other: Key | null): boolean {
   return end !== null && (other === null || end < other);
 }
 
-/** The one of the sorted `ranges` that contains `range`, if any. For bookkeeping, its paths count. */
+/**
+ * The one of the sorted `ranges` that contains `range`, if any. For bookkeeping, its paths count.
+ */
 export function covering(
   ranges: readonly KeyRange[],
   range: KeyRange,

@@ -1,6 +1,7 @@
 /**
- * Changes keys, together with all that depends on a change: the leases and deadlines of the keys, the
- * digest, and the events for watchers. Operations and expiry change keys only through this module.
+ * Changes keys, together with all that depends on a change: the leases and deadlines of the keys,
+ * the digest, and the events for watchers. Operations and expiry change keys only through this
+ * module.
  *
  * @module
  */
@@ -36,9 +37,14 @@ export interface KeyWrite {
 export class Keys {
   /** The changes made by the log entry that is being applied, until the store takes them. */
   events: WatchEvent[] = [];
-  /** The keys of bookkeeping that have expired or lost their lease, until `Queues` has followed them. */
+  /**
+   * The keys of bookkeeping that have expired or lost their lease, until `Queues` has followed
+   * them.
+   */
   readonly endedBookkeeping: KeyRecord[] = [];
-  /** The first keys of an expiry that isn't complete. Reads must still find that they have expired. */
+  /**
+   * The first keys of an expiry that isn't complete. Reads must still find that they have expired.
+   */
   readonly expiring: KeyRecord[] = [];
   readonly pace = new Pace();
   readonly #mvcc: Mvcc;
@@ -89,7 +95,10 @@ export class Keys {
     return event.version;
   }
 
-  /** Gives a key that has a deadline the deadline of `write`, without a new version. Returns its version number. */
+  /**
+   * Gives a key that has a deadline the deadline of `write`, without a new version. Returns its
+   * version number.
+   */
   renew(write: KeyWrite): number {
     const record = this.#mvcc.record(write.key)!;
     const lease = this.#leaseAfter(write);

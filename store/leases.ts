@@ -110,8 +110,8 @@ export class Leases {
   }
 
   /**
-   * True if these sorted ranges contain all attached keys. It skips the keys that share a range, so its time
-   * depends on the number of ranges, and not on the number of keys.
+   * True if these sorted ranges contain all attached keys. It skips the keys that share a range, so
+   * its time depends on the number of ranges, and not on the number of keys.
    */
   isWithin(lease: bigint, ranges: readonly KeyRange[]): boolean {
     const keys = this.#index.byId.get(lease)?.keys;

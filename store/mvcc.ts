@@ -3,7 +3,8 @@
  * stay readable until they are compacted. This module keeps the rows on disk and the key index in
  * memory consistent.
  *
- * Between two steps of a long command, reads see the state before that command: see {@linkcode Mvcc.isPaused}.
+ * Between two steps of a long command, reads see the state before that command: see
+ * {@linkcode Mvcc.isPaused}.
  *
  * @module
  */
@@ -181,7 +182,10 @@ export type MvccReader = Omit<
 >;
 
 export class Mvcc {
-  /** While it is true, nothing changes, and reads don't see the changes since {@linkcode markComplete}. */
+  /**
+   * While it is true, nothing changes, and reads don't see the changes since
+   * {@linkcode markComplete}.
+   */
   isPaused = false;
   readonly #complete = { revision: 0, position: 0, size: 0 };
   readonly #rows: Rows;
@@ -275,8 +279,8 @@ export class Mvcc {
   }
 
   /**
-   * The Unix time until which an entry with a TTL would have lived, had it stayed. That includes its
-   * renewals, and the renewals of later versions that took over its deadline, as a rename does.
+   * The Unix time until which an entry with a TTL would have lived, had it stayed. That includes
+   * its renewals, and the renewals of later versions that took over its deadline, as a rename does.
    */
   lastDeadlineMs({ key, modRevision }: StoredEntry): number {
     const position = this.#keys.positionAt(
@@ -404,7 +408,9 @@ export class Mvcc {
     return change.isExpired ? { ...event, isExpired: true } : event;
   }
 
-  /** Forgets all versions, whose rows must have been removed, and continues from a higher revision. */
+  /**
+   * Forgets all versions, whose rows must have been removed, and continues from a higher revision.
+   */
   clear(revision: number): void {
     this.#keys = new KeyIndex();
     this.#dropped = new PositionQueue();
@@ -414,8 +420,8 @@ export class Mvcc {
   }
 
   /**
-   * Adds a version of a backup to the index; the caller appends its row. No row may have a later position or
-   * revision. See {@linkcode KeyIndex.load}.
+   * Adds a version of a backup to the index; the caller appends its row. No row may have a later
+   * position or revision. See {@linkcode KeyIndex.load}.
    */
   load(row: VersionView, beforeReplace: (record: KeyRecord) => void): void {
     this.#keys.load(row, beforeReplace);
@@ -443,7 +449,10 @@ export class Mvcc {
     return revision;
   }
 
-  /** The state of a readable revision, 0 for the current one. As in transactions of etcd, negative revisions count as compacted. */
+  /**
+   * The state of a readable revision, 0 for the current one. As in transactions of etcd, negative
+   * revisions count as compacted.
+   */
   pointOf(revision: number): ReadPoint {
     if (revision < 0) throw this.#compacted(revision);
     return { revision: this.#readable(revision) };
@@ -565,8 +574,8 @@ export class Mvcc {
   }
 
   /**
-   * Visits the first `keysMax` keys of a range that may have changed after a revision, and returns the rest of
-   * the range. `visit` gets the {@linkcode revisionAt} of each key.
+   * Visits the first `keysMax` keys of a range that may have changed after a revision, and returns
+   * the rest of the range. `visit` gets the {@linkcode revisionAt} of each key.
    */
   visitChanged(
     range: KeyRange,
@@ -585,7 +594,10 @@ export class Mvcc {
     return rest;
   }
 
-  /** Of the first `keysMax` candidates in a range, the last change up to `through`; at least `after`. */
+  /**
+   * Of the first `keysMax` candidates in a range, the last change up to `through`; at least
+   * `after`.
+   */
   lastChange(
     range: KeyRange,
     options: Record<"after" | "through" | "keysMax", number>,
@@ -602,7 +614,10 @@ export class Mvcc {
     return this.#keys.records.visitLeased(visit);
   }
 
-  /** Of the first `keysMax` candidates in a range, the keys that have different versions at two revisions. */
+  /**
+   * Of the first `keysMax` candidates in a range, the keys that have different versions at two
+   * revisions.
+   */
   changedKeys(
     range: KeyRange,
     { revisions, keysMax }: { revisions: [number, number]; keysMax: number },
@@ -636,7 +651,9 @@ export class Mvcc {
       position === this.#state.position;
   }
 
-  /** The client's request was valid when it began, so the error is one after which clients retry. */
+  /**
+   * The client's request was valid when it began, so the error is one after which clients retry.
+   */
   #checkKept({ revision }: ReadPoint): void {
     const { physicalRevision, restore } = this.#state;
     // A restore has replaced the rows of all earlier revisions.
@@ -665,9 +682,10 @@ export class Mvcc {
   }
 
   /**
-   * True if the history still has every change of a range from a revision on. After automatic compactions,
-   * that holds for a range that didn't change between the revision and the compact revision. A put at the
-   * revision itself is kept then, too: etcd's client for Go resumes a watch without events from there.
+   * True if the history still has every change of a range from a revision on. After automatic
+   * compactions, that holds for a range that didn't change between the revision and the compact
+   * revision. A put at the revision itself is kept then, too: etcd's client for Go resumes a watch
+   * without events from there.
    */
   hasChangesFrom(range: KeyRange, fromRevision: number): boolean {
     if (fromRevision >= this.compactRevision) return true;
@@ -678,7 +696,8 @@ export class Mvcc {
       keysMax: QUIET_KEYS_SEARCHED_MAX,
     });
     if (revision > fromRevision || rest !== null) return false;
-    // A key that still had its old version at the compaction wasn't deleted, whatever its neighbors were.
+    // A key that still had its old version at the compaction wasn't deleted, whatever its neighbors
+    // were.
     const only = isOneKey(range) ? this.#keys.get(range.start) : undefined;
     if (only && this.#keys.positionAt(only.id, this.compactRevision) > 0) {
       return true;
@@ -749,9 +768,10 @@ export class Mvcc {
   /**
    * The rows of a range from a revision or position on, and some others.
    *
-   * The index finds the first page. For further ones, a scan is faster if most changes are in the range,
-   * which isn't known in advance. So they scan until the rows of other keys have cost as much as the index
-   * would, and then use the index. That takes about twice as long as the better way at worst.
+   * The index finds the first page. For further ones, a scan is faster if most changes are in the
+   * range, which isn't known in advance. So they scan until the rows of other keys have cost as
+   * much as the index would, and then use the index. That takes about twice as long as the better
+   * way at worst.
    */
   *#historyRows(
     { range, fromRevision: revision, fromPosition: position, eventsMax }:
@@ -814,8 +834,8 @@ export class Mvcc {
   }
 
   /**
-   * Makes older revisions unreadable. `removeCompacted` removes their rows later. If the store hasn't
-   * reached the revision, it continues from there.
+   * Makes older revisions unreadable. `removeCompacted` removes their rows later. If the store
+   * hasn't reached the revision, it continues from there.
    */
   compact(revision: number, { isAutomatic = false } = {}): void {
     assert(
@@ -868,7 +888,10 @@ export class Mvcc {
     return dropped.size > 0 || target < wanted;
   }
 
-  /** Drops compacted versions from the index, and notes the deletes among them. True if more are left. */
+  /**
+   * Drops compacted versions from the index, and notes the deletes among them. True if more are
+   * left.
+   */
   #dropVersions(target: number, countMax: number): boolean {
     const spans: DeletedSpan[] = [];
     const hasMore = this.#keys.dropCompacted(

@@ -1,6 +1,6 @@
 /**
- * Divides the work of a log entry into steps. Where a step ends must have no effect on the result, because
- * each replica has its own pace.
+ * Divides the work of a log entry into steps. Where a step ends must have no effect on the result,
+ * because each replica has its own pace.
  *
  * @module
  */

@@ -25,7 +25,10 @@ export interface StoreBase {
   readonly rows: Rows;
   readonly limits: StoreLimits;
   readonly digest: Digest;
-  /** Each part changes its own fields. Between two steps of an entry, it includes the hidden changes. */
+  /**
+   * Each part changes its own fields. Between two steps of an entry, it includes the hidden
+   * changes.
+   */
   readonly state: Mutable<StoreState>;
 }
 

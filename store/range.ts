@@ -47,8 +47,8 @@ export function isOneKey({ start, end }: KeyRange): boolean {
 }
 
 /**
- * Where a range really ends: a range that starts among data has only data, and a range that starts in one
- * kind of bookkeeping has only that kind. Null for no upper bound.
+ * Where a range really ends: a range that starts among data has only data, and a range that starts
+ * in one kind of bookkeeping has only that kind. Null for no upper bound.
  */
 export function endOf({ start, end }: KeyRange): Key | null {
   const bound = isBookkeeping(start)

@@ -1,7 +1,7 @@
 /**
- * Finds the ranges that contain a key, without looking at the others: an interval tree. It is an AVL tree
- * of the distinct ranges, in which each node knows the highest end below it (Cormen et al., "Introduction
- * to Algorithms", 3rd edition, section 14.3).
+ * Finds the ranges that contain a key, without looking at the others: an interval tree. It is an
+ * AVL tree of the distinct ranges, in which each node knows the highest end below it (Cormen et
+ * al., "Introduction to Algorithms", 3rd edition, section 14.3).
  *
  * @module
  */

@@ -1,15 +1,17 @@
 /**
- * A summary of the deletes whose rows a compaction has removed. A deleted key leaves no other trace, so only
- * this summary can show that a range has had no delete since a compacted revision.
+ * A summary of the deletes whose rows a compaction has removed. A deleted key leaves no other
+ * trace, so only this summary can show that a range has had no delete since a compacted revision.
  *
- * The summary has a fixed size: it joins neighbors with a long common prefix into one span. So it may report
- * a delete for a range that had none, but it never misses one.
+ * The summary has a fixed size: it joins neighbors with a long common prefix into one span. So it
+ * may report a delete for a range that had none, but it never misses one.
  *
  * @module
  */
 import type { Key, KeyRange } from "./range.ts";
 
-/** Keys from `first` to `last`, both included, of which some were deleted at `revision` or earlier. */
+/**
+ * Keys from `first` to `last`, both included, of which some were deleted at `revision` or earlier.
+ */
 export interface DeletedSpan {
   readonly first: Key;
   readonly last: Key;

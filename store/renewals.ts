@@ -1,8 +1,8 @@
 /**
- * Renewals of TTLs. A version of a key has the deadline with which it was written (`proto/formats/deadline.ts`).
- * A renewal writes no version, so that it neither stores the value again nor fails the checks of other
- * clients. Instead, it writes a small row to the table of leases, which lasts as long as the row of the
- * version, so that a revert knows the deadline.
+ * Renewals of TTLs. A version of a key has the deadline with which it was written
+ * (`proto/formats/deadline.ts`). A renewal writes no version, so that it neither stores the value
+ * again nor fails the checks of other clients. Instead, it writes a small row to the table of
+ * leases, which lasts as long as the row of the version, so that a revert knows the deadline.
  *
  * @module
  */

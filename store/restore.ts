@@ -1,6 +1,6 @@
 /**
- * Installs the prepared blocks of a backup (`restore_block.ts`), which the log delivers. Clients can't use a
- * database from `begin` until `commit`, so they see all of it or nothing.
+ * Installs the prepared blocks of a backup (`restore_block.ts`), which the log delivers. Clients
+ * can't use a database from `begin` until `commit`, so they see all of it or nothing.
  *
  * ```text
  *   default        begin ─────────── load … load ─────────── commit
@@ -32,7 +32,10 @@ type RestoreTarget =
   & Omit<StoreParts, "keys" | "queues" | "sessions" | "restore">
   & { readonly renewals: Renewals };
 
-/** Some encodings double revisions, so the store can't go beyond 2^52. This leaves half for later changes. */
+/**
+ * Some encodings double revisions, so the store can't go beyond 2^52. This leaves half for later
+ * changes.
+ */
 const REVISION_MAX = 2 ** 51;
 const ID_BYTES_MAX = 32;
 /** Marks steps in the digest. */
@@ -129,7 +132,10 @@ export class Restore {
     return DONE;
   }
 
-  /** Deletes the data of the unfinished restores whose id matches. Roles keep their permissions for `repeated` databases. */
+  /**
+   * Deletes the data of the unfinished restores whose id matches. Roles keep their permissions for
+   * `repeated` databases.
+   */
   #discard(
     matches: (id: string | undefined) => boolean,
     repeated: readonly string[] = [],
@@ -190,7 +196,9 @@ export class Restore {
     return DONE;
   }
 
-  /** Indexes and appends the blocks of a step. Any invalid version ends the restore of this group. */
+  /**
+   * Indexes and appends the blocks of a step. Any invalid version ends the restore of this group.
+   */
   #install(data: Uint8Array, state: RestoreState): ErrorResult | null {
     const { rows, mvcc, leases } = this.#target;
     let { lastRevision, obsoleteRows } = state;

@@ -1,6 +1,6 @@
 /**
- * The versions in a step of a restore. They arrive in the blocks in which replicas store them, so a replica
- * only verifies and indexes each version, and copies whole blocks to its disk.
+ * The versions in a step of a restore. They arrive in the blocks in which replicas store them, so a
+ * replica only verifies and indexes each version, and copies whole blocks to its disk.
  *
  * @module
  */
@@ -35,8 +35,8 @@ export function encodeBlocks(blocks: readonly VersionBlock[]): Uint8Array {
 }
 
 /**
- * Places the blocks one after the other from `position` on, and verifies them. `visit` gets each version
- * that is valid by itself. The blocks are views of `data`.
+ * Places the blocks one after the other from `position` on, and verifies them. `visit` gets each
+ * version that is valid by itself. The blocks are views of `data`.
  *
  * @throws {DkvError} MALFORMED
  */

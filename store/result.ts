@@ -1,6 +1,6 @@
 /**
- * The results of commands and operations. Most of them are the responses of `proto/kvstore.proto`. Client
- * sessions store results, so that a retried write gets the result of the first attempt.
+ * The results of commands and operations. Most of them are the responses of `proto/kvstore.proto`.
+ * Client sessions store results, so that a retried write gets the result of the first attempt.
  *
  * @module
  */
@@ -83,8 +83,8 @@ export function errorResult(code: ErrorCode, message: string): ErrorResult {
 const OPERATION_OVERHEAD_BYTES = 16;
 
 /**
- * The size of a result for size limits, in bytes. Only entries and values count. It looks at all properties,
- * so that it knows the result of a new operation, too.
+ * The size of a result for size limits, in bytes. Only entries and values count. It looks at all
+ * properties, so that it knows the result of a new operation, too.
  */
 export function resultBytes(result: Result | OperationResult): number {
   // Nearly all results are such puts.
@@ -125,9 +125,9 @@ export function entryBytes(entry: StoredEntry): number {
 export const ENTRY_OVERHEAD_BYTES = 64;
 
 /**
- * Copies a result, so that its values are not views of a log entry or a row, which they would keep in
- * memory. The copy lacks the undefined properties that decoding adds, such as `header`. `convert`
- * replaces each entry.
+ * Copies a result, so that its values are not views of a log entry or a row, which they would keep
+ * in memory. The copy lacks the undefined properties that decoding adds, such as `header`.
+ * `convert` replaces each entry.
  */
 export function copyResult<Part>(
   part: Part,

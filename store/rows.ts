@@ -73,7 +73,10 @@ export interface Rows {
   readVersion(position: number): VersionRow;
   /** The values of several rows, in the same order. Throws like `readVersion`. */
   readValues(positions: readonly number[]): Uint8Array[];
-  /** Removes rows in ascending order, and returns how many: fewer than all if they are large, but at least one. */
+  /**
+   * Removes rows in ascending order, and returns how many: fewer than all if they are large, but at
+   * least one.
+   */
   removeVersions(positions: readonly number[]): number;
   /** Reads up to `limit` rows from position `from` on, in ascending order, without values. */
   scanVersions(from: number, limit: number): ScannedVersion[];
@@ -89,7 +92,9 @@ export interface Rows {
   /** Inserts or replaces, like the other methods whose names begin with `put`. */
   putLease(row: LeaseRow): void;
   removeLease(lease: bigint): void;
-  /** Up to `limit` leases after the given one, or from the first, in an order that the rows choose. */
+  /**
+   * Up to `limit` leases after the given one, or from the first, in an order that the rows choose.
+   */
   leases(after: bigint | null, limit: number): LeaseRow[];
 
   /** `data` is only called when the row is written, with the next commit. */
@@ -123,8 +128,8 @@ export interface StoreState extends TimeOfDay {
    */
   readonly physicalRevision: number;
   /**
-   * The position after the last removed row; 0 if the removal has reached `physicalRevision`. Differs
-   * between replicas. A backup uses it to detect a removal.
+   * The position after the last removed row; 0 if the removal has reached `physicalRevision`.
+   * Differs between replicas. A backup uses it to detect a removal.
    */
   readonly physicalPosition: number;
   /** Log time, in milliseconds. */
@@ -154,7 +159,9 @@ export interface RestoreState {
   /** Empty after it was discarded. */
   readonly id: string;
   readonly isLoading: boolean;
-  /** The revision from which the group continues. The revisions of the loaded versions are lower. */
+  /**
+   * The revision from which the group continues. The revisions of the loaded versions are lower.
+   */
   readonly revision: number;
   /** The number of loaded blocks. */
   readonly blocks: number;

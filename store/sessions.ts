@@ -9,8 +9,8 @@
  *
  * A client that closes ends its session. Other sessions expire when the client hasn't written for
  * `sessionTtlMs` of log time. If there are too many, a new client replaces the one that has been
- * idle for longest, but only after `sessionIdleMsMin`: without its session, a retried write would be
- * applied again.
+ * idle for longest, but only after `sessionIdleMsMin`: without its session, a retried write would
+ * be applied again.
  *
  * @module
  */
@@ -177,7 +177,9 @@ export class Sessions {
     return this.#makeRoom(at);
   }
 
-  /** Removes the longest-idle session if there are too many. Returns an error if it is too young. */
+  /**
+   * Removes the longest-idle session if there are too many. Returns an error if it is too young.
+   */
   #makeRoom(at: LogPosition): Result | null {
     const { sessionsMax, sessionIdleMsMin } = this.#store.limits;
     if (this.#sessions.size < sessionsMax || this.#removeIdle(at)) return null;
@@ -203,7 +205,8 @@ export class Sessions {
   ): void {
     const { client, sequence, doneBelow } = writeId;
     const { result, at } = options;
-    // A node that has placed replicas on a former member places them again, under the same write id.
+    // A node that has placed replicas on a former member places them again, under the same write
+    // id.
     const isReplanned = result.type === "error" &&
       result.code === "MEMBERSHIP_REFUSED";
     if (writeId.isStep || isReplanned) return;
@@ -229,7 +232,10 @@ export class Sessions {
     this.#bytes += memoryBytes(kept);
   }
 
-  /** Large results leave half of the memory to small ones, so that they never slow other clients down. */
+  /**
+   * Large results leave half of the memory to small ones, so that they never slow other clients
+   * down.
+   */
   #toKeep(result: Result): Result {
     const bytes = resultBytes(result);
     if (bytes === 0) return result;

@@ -102,7 +102,9 @@ export class Users {
     return this.tokenSecret !== "";
   }
 
-  /** Sorted, because a replica that has restarted has them in another order, but not another digest. */
+  /**
+   * Sorted, because a replica that has restarted has them in another order, but not another digest.
+   */
   userNames(): string[] {
     return [...this.#users.keys()].sort();
   }
@@ -128,7 +130,8 @@ export class Users {
 
   /** False for users who were added without a password. True if there is no such user. */
   mayGetPassword(name: string): boolean {
-    // As in etcd, except for root: a cluster that starts with certificates adds it without a password.
+    // As in etcd, except for root: a cluster that starts with certificates adds it without a
+    // password.
     return name === ROOT_USER || this.#users.get(name)?.password !== "";
   }
 
@@ -206,8 +209,8 @@ export class Users {
   }
 
   /**
-   * Revokes all permissions for a deleted database, and deletes the users who could use nothing else: a
-   * new database with its name is not the same.
+   * Revokes all permissions for a deleted database, and deletes the users who could use nothing
+   * else: a new database with its name is not the same.
    */
   databaseDeleted(database: string): void {
     for (const name of this.userNames()) {
@@ -224,8 +227,9 @@ export class Users {
   }
 
   /**
-   * Adds the users and roles of a backup, or returns an error and adds none. Users and roles that exist stay
-   * as they are. Only root gets its password if it has none, as in a new cluster with certificates.
+   * Adds the users and roles of a backup, or returns an error and adds none. Users and roles that
+   * exist stay as they are. Only root gets its password if it has none, as in a new cluster with
+   * certificates.
    */
   restore(rows: readonly UserRow[]): ErrorResult | null {
     const error = this.#checkRestored(rows);

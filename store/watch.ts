@@ -18,8 +18,9 @@
  *
  * Starting at its first revision, a watcher gets every matching change exactly once and in order,
  * and all changes of a revision together, unless they are too many for a page of history: then they
- * come in parts. If that becomes impossible, the watch is canceled with an error. Nothing is buffered
- * here: when a slow consumer has room again, it gets the changes that it missed from history.
+ * come in parts. If that becomes impossible, the watch is canceled with an error. Nothing is
+ * buffered here: when a slow consumer has room again, it gets the changes that it missed from
+ * history.
  *
  * @module
  */
@@ -59,8 +60,9 @@ export interface WatchOptions {
    */
   deliver(events: readonly WatchEvent[], throughRevision: number): boolean;
   /**
-   * Called from time to time with the revision up to which all changes have been delivered. A client
-   * that resumes after it needs no history that has been compacted, even if its keys never change.
+   * Called from time to time with the revision up to which all changes have been delivered. A
+   * client that resumes after it needs no history that has been compacted, even if its keys never
+   * change.
    */
   progressed?(throughRevision: number): void;
   /** Like `progressed`, but after a compaction beyond the last report. */
@@ -98,21 +100,23 @@ export type WatchLimits =
   >;
 
 /**
- * `publish` delivers at most this many events to all watchers together. Beyond it, they read the entry
- * from history, which costs a little more per event, but runs in time slices.
+ * `publish` delivers at most this many events to all watchers together. Beyond it, they read the
+ * entry from history, which costs a little more per event, but runs in time slices.
  */
 const DELIVERIES_PER_ENTRY_MAX = 1_000_000;
 
 /**
- * Beyond this, a watcher gets the changes of a log entry from history, in pages. By default, clients of gRPC
- * accept messages of 4 MiB.
+ * Beyond this, a watcher gets the changes of a log entry from history, in pages. By default,
+ * clients of gRPC accept messages of 4 MiB.
  */
 const DELIVERY_BYTES_MAX = 3 * 1024 * 1024;
 
 /** A page of history has at most this many events, and reads at most this many rows. */
 const PAGE_EVENTS_MAX = 1000;
 const PAGE_ROWS_MAX = 4096;
-/** `deliverHistory` returns after this many pages or rows, so that it takes only some milliseconds. */
+/**
+ * `deliverHistory` returns after this many pages or rows, so that it takes only some milliseconds.
+ */
 const PAGES_PER_CALL_MAX = 8;
 const ROWS_PER_CALL_MAX = 1000;
 
@@ -145,7 +149,10 @@ interface Watcher {
   isInRevision: boolean;
 }
 
-/** Changes of one command that were too many to keep: the bounds of their keys, and where they begin. */
+/**
+ * Changes of one command that were too many to keep: the bounds of their keys, and where they
+ * begin.
+ */
 interface Dropped {
   first: Key;
   last: Key;
@@ -172,7 +179,9 @@ export class Watchers {
   #toReport: Watcher[] = [];
   /** The revision at the last report, and the time since. */
   #reported: { revision: number; ticks: number };
-  /** The removed deletes at the last report. With further ones, a watch may need a report to resume. */
+  /**
+   * The removed deletes at the last report. With further ones, a watch may need a report to resume.
+   */
   #reportedDeletes: StoreState["removedDeletes"];
   /** The revision at the last checkpoint of all watchers. */
   #checkpointed = 0;
@@ -232,8 +241,9 @@ export class Watchers {
   }
 
   /**
-   * Delivers the changes of an applied log entry, or of one of its steps. Must be called for each, before the
-   * store is changed again. It holds up to `heldMax` changes back while the store hides them.
+   * Delivers the changes of an applied log entry, or of one of its steps. Must be called for each,
+   * before the store is changed again. It holds up to `heldMax` changes back while the store hides
+   * them.
    */
   publish(changes: readonly WatchEvent[], heldMax = Infinity): void {
     const { revision } = this.#store;
@@ -355,8 +365,8 @@ export class Watchers {
   }
 
   /**
-   * Delivers a page of history to late watchers that have room. Call it whenever there are late ones.
-   * Returns true if there is more to deliver right away.
+   * Delivers a page of history to late watchers that have room. Call it whenever there are late
+   * ones. Returns true if there is more to deliver right away.
    */
   deliverHistory(): boolean {
     let pages = 0;

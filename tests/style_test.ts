@@ -13,8 +13,8 @@ import { needs, ROOT } from "./harness/needs.ts";
 
 /**
  * Each area of the code, and the areas that its modules may import beside their own and the
- * {@linkcode SHARED_AREAS}. An area is a folder with its subfolders, unless a subfolder is listed itself.
- * An entry point and the folder of the same name (`store.ts` and `store/`) are one area.
+ * {@linkcode SHARED_AREAS}. An area is a folder with its subfolders, unless a subfolder is listed
+ * itself. An entry point and the folder of the same name (`store.ts` and `store/`) are one area.
  */
 const AREAS: Readonly<Record<string, readonly string[]>> = {
   "base": [],
@@ -132,7 +132,10 @@ const PURE_MODULES: readonly string[] = [
 const IMPURE_REGEXP =
   /\bDeno\.|(?<!\{ STATUS_CODES \} from )["']node:(?!zlib)|\bDate\.now\b|\bnew Date\b|\bperformance\.|\bMath\.random\b|\bcrypto\.|\bset(Timeout|Interval|Immediate)\b|\basync\b|\bawait\b|\bPromise\b/;
 
-/** Phrases that replace a noun, or a limit, with a pronoun. Write "the log of the leader", "at most this many". */
+/**
+ * Phrases that replace a noun, or a limit, with a pronoun. Write "the log of the leader", "at most
+ * this many".
+ */
 const DROPPED_NOUN_REGEXP =
   /\b(that of|those (of|that|who|which)|so many|(this|that) one(?=[.,;:]| (is|was|has)\b))\b/gi;
 
@@ -210,7 +213,9 @@ function modules(): Source[] {
   );
 }
 
-/** The key of {@linkcode AREAS} that a module belongs to; undefined for tests, scripts and the like. */
+/**
+ * The key of {@linkcode AREAS} that a module belongs to; undefined for tests, scripts and the like.
+ */
 function areaOf(path: string): string | undefined {
   const [first = "", second = ""] = path.split("/");
   return [`${first}/${second}`, first, first.replace(/\.ts$/, "")]

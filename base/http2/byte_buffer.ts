@@ -8,7 +8,10 @@ import { allocate } from "../buffer_pool.ts";
 
 const NO_BYTES = new Uint8Array(0);
 const BYTES_MIN = 4096;
-/** A larger buffer is released once its bytes were taken, because a node may have thousands of buffers. */
+/**
+ * A larger buffer is released once its bytes were taken, because a node may have thousands of
+ * buffers.
+ */
 const KEPT_BYTES_MAX = 16 * 1024;
 
 export class ByteBuffer {
@@ -73,7 +76,9 @@ export class ByteBuffer {
     if (this.#length + bytes > this.#bytes.length) this.#grow(bytes);
   }
 
-  /** Returns all bytes, which never change unless the caller recycles them, and empties the buffer. */
+  /**
+   * Returns all bytes, which never change unless the caller recycles them, and empties the buffer.
+   */
   take(): Uint8Array {
     if (this.#length === 0) return NO_BYTES;
     // A large buffer is released anyway, so it needs no copy unless much of it is unused.

@@ -1,7 +1,7 @@
 /**
- * One end of an HTTP/2 connection (RFC 9113) as a synchronous state machine: bytes from the peer go in,
- * events and bytes for the peer come out. It has no sockets, clocks or promises, so a test can replay
- * it from a seed.
+ * One end of an HTTP/2 connection (RFC 9113) as a synchronous state machine: bytes from the peer go
+ * in, events and bytes for the peer come out. It has no sockets, clocks or promises, so a test can
+ * replay it from a seed.
  *
  * ```text
  *   socket ─▶ receive(bytes) ─▶ events ─▶ application
@@ -35,13 +35,13 @@ import { type Http2Event, type Http2Limits, Http2Stream } from "./stream.ts";
 import { uint32 } from "./byte_buffer.ts";
 
 /**
- * The most frames that the peer may send between two calls of {@linkcode Http2Connection.tick} if they
- * cost this end work and achieve nothing: PING, SETTINGS, RST_STREAM, empty DATA and the like.
+ * The most frames that the peer may send between two calls of {@linkcode Http2Connection.tick} if
+ * they cost this end work and achieve nothing: PING, SETTINGS, RST_STREAM, empty DATA and the like.
  */
 const NUISANCES_MAX = 10_000;
 /**
- * A call that the peer cancels, or makes this end reset, counts as this many nuisances: work on it may
- * have begun.
+ * A call that the peer cancels, or makes this end reset, counts as this many nuisances: work on it
+ * may have begun.
  */
 const RESET_WEIGHT = 5;
 /** Data is put into frames until this many bytes wait for the socket. */
@@ -128,7 +128,9 @@ export class Http2Connection<Owner> {
       this.#sendable.size > 0 && this.#sendWindow > 0;
   }
 
-  /** Call about once per second: renews the budget for frames that cost more than they are worth. */
+  /**
+   * Call about once per second: renews the budget for frames that cost more than they are worth.
+   */
   tick(): void {
     this.#nuisances = 0;
     if (this.#queuedBytes > 0) this.#streams.forEach((stream) => stream.tick());
@@ -140,7 +142,9 @@ export class Http2Connection<Owner> {
 
   // ---------------------------------------------------------------- sending
 
-  /** Opens a stream, as a client. Check {@linkcode streamsLeft} first, and send the headers at once. */
+  /**
+   * Opens a stream, as a client. Check {@linkcode streamsLeft} first, and send the headers at once.
+   */
   open(): Http2Stream<Owner> {
     assert(!this.#isServer, "A server can't open streams");
     this.#lastStreamId += this.#lastStreamId === 0 ? 1 : 2;
@@ -194,8 +198,8 @@ export class Http2Connection<Owner> {
   }
 
   /**
-   * Asks the peer to open no more streams. All streams that it opens before it reads the request are
-   * served, so no call is lost.
+   * Asks the peer to open no more streams. All streams that it opens before it reads the request
+   * are served, so no call is lost.
    */
   goAway(): void {
     if (this.#isGoingAway || this.#hasFailed) return;
@@ -204,8 +208,8 @@ export class Http2Connection<Owner> {
   }
 
   /**
-   * Tells a client that the server is closing the connection, and which stream was its last. The client
-   * can safely repeat later ones elsewhere (RFC 9113, section 6.8).
+   * Tells a client that the server is closing the connection, and which stream was its last. The
+   * client can safely repeat later ones elsewhere (RFC 9113, section 6.8).
    */
   sayLastStream(): void {
     if (!this.#hasFailed) {
@@ -567,7 +571,10 @@ export class Http2Connection<Owner> {
     }
   }
 
-  /** Growing copies the buffer, so this leaves room for frame heads, trailers, and the frame that exceeds `OUTPUT_BYTES`. */
+  /**
+   * Growing copies the buffer, so this leaves room for frame heads, trailers, and the frame that
+   * exceeds `OUTPUT_BYTES`.
+   */
   #reserve(): void {
     const bytes = Math.min(this.#queuedBytes, this.#sendWindow, OUTPUT_BYTES);
     const frames = Math.ceil(bytes / frame.FRAME_BYTES_MAX) + 1;

@@ -1,5 +1,6 @@
 /**
- * The frames of HTTP/2 (RFC 9113): their types, flags, settings and error codes, a reader and a writer.
+ * The frames of HTTP/2 (RFC 9113): their types, flags, settings and error codes, a reader and a
+ * writer.
  *
  * ```text
  *   frame   length │ type │ flags │ stream id │ payload

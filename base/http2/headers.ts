@@ -36,8 +36,8 @@ export function headerOf(headers: Headers, name: string): string | undefined {
 }
 
 /**
- * Checks the first headers of a stream, or its trailers. Returns the announced size of the body; -1 if there
- * is none, and null if the headers are malformed.
+ * Checks the first headers of a stream, or its trailers. Returns the announced size of the body; -1
+ * if there is none, and null if the headers are malformed.
  */
 export function checkHeaders(headers: Headers, kind: Kind): number | null {
   let contentLength = -1;

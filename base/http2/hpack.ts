@@ -99,8 +99,8 @@ export class HpackDecoder {
   }
 
   /**
-   * Returns the headers, or null if there are too many. The table is up to date in both cases. Equal
-   * blocks usually give the same array: most calls of a client have equal headers.
+   * Returns the headers, or null if there are too many. The table is up to date in both cases.
+   * Equal blocks usually give the same array: most calls of a client have equal headers.
    *
    * @throws {HpackError}
    */
@@ -281,9 +281,9 @@ function writeString(output: ByteBuffer, text: string): void {
 // Decodes HPACK's Huffman code (RFC 7541, appendix B).
 
 /**
- * The length of each code in bits, in base 36: for the bytes 0 to 255, then for the end of the string.
- * Codes are consecutive numbers in the order of their lengths, then of their bytes, so the lengths
- * define them.
+ * The length of each code in bits, in base 36: for the bytes 0 to 255, then for the end of the
+ * string. Codes are consecutive numbers in the order of their lengths, then of their bytes, so the
+ * lengths define them.
  */
 const LENGTHS =
   "dnsssssssoussussssssssusssssssss6aacd68baa8b8666555666666678f6ca" +
@@ -305,7 +305,9 @@ function decodeHuffman(bytes: Uint8Array): string {
   let text = "";
   /** The bits since the last complete code. */
   let bits = 0;
-  /** How many codes have fewer bits, and how far the bits are above the first code of their length. */
+  /**
+   * How many codes have fewer bits, and how far the bits are above the first code of their length.
+   */
   let shorter = 0;
   let offset = 0;
   for (const byte of bytes) {

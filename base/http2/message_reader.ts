@@ -13,7 +13,10 @@ export const PREFIX_BYTES = 5;
 /** The reader reserves at most this many bytes for each byte of a message that has arrived. */
 const RESERVED_PER_BYTE = 7;
 
-/** The prefixes of short messages, by length: in Deno 2.9.3, even a tiny array takes 0.6 µs to allocate. */
+/**
+ * The prefixes of short messages, by length: in Deno 2.9.3, even a tiny array takes 0.6 µs to
+ * allocate.
+ */
 const PREFIXES = new Array<Uint8Array | undefined>(2048);
 
 /** What precedes an uncompressed message of `length` bytes. It must not be changed. */

@@ -22,9 +22,9 @@ export interface Http2Limits {
 }
 
 /**
- * A stream is stalled if the peer reads less than this share of its queue in a tick. The share refers
- * to the queue's peak since it was last empty; otherwise a peer could keep data queued forever by
- * reading less and less.
+ * A stream is stalled if the peer reads less than this share of its queue in a tick. The share
+ * refers to the queue's peak since it was last empty; otherwise a peer could keep data queued
+ * forever by reading less and less.
  */
 const PROGRESS_PER_TICK = 1 / 16;
 
@@ -54,7 +54,10 @@ export class Http2Stream<Owner> {
   turn = 0;
   sendWindow: number;
   receiveWindow: number;
-  /** While the application sets it, the peer gets no more window. `Http2Connection.resume` clears it. */
+  /**
+   * While the application sets it, the peer gets no more window. `Http2Connection.resume` clears
+   * it.
+   */
   isPaused = false;
   /** The application sets it once it has decided when to resume a stream that began paused. */
   isAdmitted = false;
@@ -73,8 +76,8 @@ export class Http2Stream<Owner> {
   }
 
   /**
-   * Call while the queue waits. Copies a small rest of the first piece, because a view would keep the
-   * whole piece in memory.
+   * Call while the queue waits. Copies a small rest of the first piece, because a view would keep
+   * the whole piece in memory.
    */
   shrinkQueue(): void {
     const piece = this.queue[0];

@@ -1,6 +1,6 @@
 /**
- * Reads certificates and private keys from PEM files, and names the file that can't be used. `node:tls`
- * accepts damaged files. Connections then fail with errors that don't point to the file.
+ * Reads certificates and private keys from PEM files, and names the file that can't be used.
+ * `node:tls` accepts damaged files. Connections then fail with errors that don't point to the file.
  *
  * @module
  */
@@ -27,7 +27,10 @@ export interface CertificatePaths {
   readonly key: string;
 }
 
-/** An optional file beside the trusted CAs, with one common name per line. They count as the user root. */
+/**
+ * An optional file beside the trusted CAs, with one common name per line. They count as the user
+ * root.
+ */
 export const ROOT_NAMES_FILE = "root-names";
 
 /** @param ca The path of the trusted CAs. */

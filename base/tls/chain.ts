@@ -1,10 +1,10 @@
 /**
- * Follows a node's own certificate through its intermediate CAs to a trusted one, to find mistakes in
- * the files before clients do.
+ * Follows a node's own certificate through its intermediate CAs to a trusted one, to find mistakes
+ * in the files before clients do.
  *
- * Issuers are matched by name and key identifier. The signatures are left to the TLS handshake: Deno
- * 2.9.3's `X509Certificate.verify` rejects valid ones (findings/deno-x509-verify.sh). So this module
- * must never decide whether to trust a certificate.
+ * Issuers are matched by name and key identifier. The signatures are left to the TLS handshake:
+ * Deno 2.9.3's `X509Certificate.verify` rejects valid ones (findings/deno-x509-verify.sh). So this
+ * module must never decide whether to trust a certificate.
  *
  * @module
  */
@@ -21,9 +21,11 @@ export interface Chain {
 }
 
 /**
- * The chain of the first certificate in `cert`. Intermediate CAs may be in either file, in any order.
+ * The chain of the first certificate in `cert`. Intermediate CAs may be in either file, in any
+ * order.
  *
- * @throws {DkvError} CONFIG_INVALID if it reaches no CA in `ca`, or if a part of it is not valid now.
+ * @throws {DkvError} CONFIG_INVALID if it reaches no CA in `ca`, or if a part of it is not valid
+ *   now.
  */
 export function chainOf(cert: PemFile, ca: PemFile): Chain {
   const [own, ...others] = certificatesIn(cert);

@@ -1,7 +1,7 @@
 /**
- * Reads the extensions of a certificate in DER (RFC 5280, 4.2) for which `node:crypto` is not enough. It
- * has no key identifiers, Deno 2.9.3 omits the extended key usage, and in its text of the alternative
- * names, a URI with a comma looks like several names.
+ * Reads the extensions of a certificate in DER (RFC 5280, 4.2) for which `node:crypto` is not
+ * enough. It has no key identifiers, Deno 2.9.3 omits the extended key usage, and in its text of
+ * the alternative names, a URI with a comma looks like several names.
  *
  * ```text
  *   certificate ─ body ─ extensions [3] ─ extension ─ subjectAltName: names ─ URI [6]

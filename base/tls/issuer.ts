@@ -1,9 +1,9 @@
 /**
- * Creates certificates: a certificate authority (CA), and certificates that it signs for nodes and for
- * users.
+ * Creates certificates: a certificate authority (CA), and certificates that it signs for nodes and
+ * for users.
  *
- * A certificate belongs to either a node or a user. The name of a node is in a URI of its own, so that
- * no user can act as a node, whatever its name:
+ * A certificate belongs to either a node or a user. The name of a node is in a URI of its own, so
+ * that no user can act as a node, whatever its name:
  *
  * ```text
  *   node    subject CN=node1   URI dkv:node:node1, and the hosts at which clients reach it

@@ -79,7 +79,10 @@ export class NodeCertificate {
     return (Date.parse(validTo) - Date.now()) / 1000;
   }
 
-  /** A warning if the node trusts a CA above or beside its own issuer, such as a company's root. Otherwise empty. */
+  /**
+   * A warning if the node trusts a CA above or beside its own issuer, such as a company's root.
+   * Otherwise empty.
+   */
   get trustWarning(): string {
     const { certificate, trusted, contents } = this.#current;
     const other = trusted.find(({ subject, raw }) =>

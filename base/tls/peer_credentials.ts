@@ -1,6 +1,6 @@
 /**
- * How a node connects to the others: with its own certificate, and only to the node that it means. The
- * address doesn't matter, so nodes can move without new certificates.
+ * How a node connects to the others: with its own certificate, and only to the node that it means.
+ * The address doesn't matter, so nodes can move without new certificates.
  *
  * @module
  */
@@ -19,8 +19,8 @@ export interface PeerTlsOptions extends TlsFiles {
 }
 
 /**
- * An option for connections with these credentials. Without it, grpc-js passes the host as the server
- * name, and Deno refuses an IP address.
+ * An option for connections with these credentials. Without it, grpc-js passes the host as the
+ * server name, and Deno refuses an IP address.
  */
 export const SERVER_NAME = { "grpc.ssl_target_name_override": "dkv" };
 

@@ -1,6 +1,6 @@
 /**
- * The commands `backup` and `restore`. Their actions import `cli/backup.ts` and `cli/restore.ts` dynamically,
- * because those modules load the store.
+ * The commands `backup` and `restore`. Their actions import `cli/backup.ts` and `cli/restore.ts`
+ * dynamically, because those modules load the store.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
  * `dkv bench`: measures the throughput and latency of puts and gets from one client process. It is
- * deliberately simple, for comparing machines or networks; the real benchmarks are in `scripts/bench/`.
+ * deliberately simple, for comparing machines or networks; the real benchmarks are in
+ * `scripts/bench/`.
  *
  * @module
  */

@@ -131,7 +131,10 @@ export function overviewOf(list: DatabaseList): string[] {
   ];
 }
 
-/** `no majority for 2 of 8 shards; replicas missing on node4, node5`. Null if all replicas are available. */
+/**
+ * `no majority for 2 of 8 shards; replicas missing on node4, node5`. Null if all replicas are
+ * available.
+ */
 function troubleOf(shards: DatabaseInfo["shards"]): string | null {
   const nodes = new Set(shards.flatMap(({ unavailable }) => unavailable));
   if (nodes.size === 0) return null;

@@ -168,7 +168,10 @@ export const revert = command({
   },
 });
 
-/** Calls `take` for each page of the keys and the period that the flags select. It returns the next page's start. */
+/**
+ * Calls `take` for each page of the keys and the period that the flags select. It returns the next
+ * page's start.
+ */
 async function forEachPage(
   cli: Invocation<typeof PERIOD_FLAGS>,
   take: (shard: Client, request: RevertRequest) => Promise<Uint8Array>,
@@ -276,7 +279,10 @@ export function connectReader(
   throw new UsageError("--at and --revision exclude each other");
 }
 
-/** The options with which the client of {@linkcode connectReader} reads the state that the flags select. */
+/**
+ * The options with which the client of {@linkcode connectReader} reads the state that the flags
+ * select.
+ */
 export async function stateOf(
   { flags: { at, revision, serializable } }: Invocation<typeof STATE_FLAGS>,
   client: Client,

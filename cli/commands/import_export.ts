@@ -1,6 +1,6 @@
 /**
- * The commands `export` and `import`. `json_lines.ts` defines the format, and `importer.ts` reads and writes
- * the records of an import.
+ * The commands `export` and `import`. `json_lines.ts` defines the format, and `importer.ts` reads
+ * and writes the records of an import.
  *
  * @module
  */
@@ -150,8 +150,9 @@ async function noteOtherDatabases(client: Client): Promise<void> {
 }
 
 /**
- * True for the key of a program that holds a lock, leads, or waits for its turn: such a key ends in the
- * id of its own lease. After an import, nobody would delete it, and `etcdctl lock` would wait for that.
+ * True for the key of a program that holds a lock, leads, or waits for its turn: such a key ends in
+ * the id of its own lease. After an import, nobody would delete it, and `etcdctl lock` would wait
+ * for that.
  */
 function isCandidate({ key, lease }: Entry): boolean {
   if (lease === 0n) return false;
@@ -207,7 +208,8 @@ export const importing = command({
     using stop = new StopSignals();
     let signals = 0;
     stop.onSignal((signal) => {
-      // After the first signal, wait for the transactions in flight; exit immediately on the second.
+      // After the first signal, wait for the transactions in flight; exit immediately on the
+      // second.
       if (++signals > 1 && !cli.shell) Deno.exit(exitCodeOf(signal));
     });
     let isFirst = true;
@@ -244,8 +246,9 @@ export const importing = command({
 });
 
 /**
- * Makes an empty cluster continue after the revisions of the exported cluster. Otherwise they would recur,
- * and with them the fencing tokens of its locks: writes of a former holder could then be accepted.
+ * Makes an empty cluster continue after the revisions of the exported cluster. Otherwise they would
+ * recur, and with them the fencing tokens of its locks: writes of a former holder could then be
+ * accepted.
  */
 async function continueAfter(
   revision: number,

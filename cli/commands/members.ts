@@ -1,6 +1,6 @@
 /**
- * The command `member`: lists, adds, drains, removes and replaces the nodes of a running cluster. The
- * cluster stores the result of every step, so an interrupted command can be repeated.
+ * The command `member`: lists, adds, drains, removes and replaces the nodes of a running cluster.
+ * The cluster stores the result of every step, so an interrupted command can be repeated.
  *
  * @module
  */
@@ -199,12 +199,15 @@ async function replace(context: Context, [old, id, address]: ActionWords) {
   await remove(context, [old, "", ""]);
 }
 
-/** Waits for all replicas that can move. Returns the databases with a replica that can't, as text. */
+/**
+ * Waits for all replicas that can move. Returns the databases with a replica that can't, as text.
+ */
 async function awaitDrain(context: Context, nodeId: string): Promise<string> {
   let stuck = "";
   await waitWhile(context, async () => {
     const list = await context.client.databases.list();
-    // The list omits the replicas of a database that is being restored, so this node may still have some.
+    // The list omits the replicas of a database that is being restored, so this node may still have
+    // some.
     const [hidden] = list.restoring ?? [];
     if (hidden) return `the restore of ${hidden} must finish, or be canceled`;
     const targets = (await membersIn(context.monitor)).filter((one) =>

@@ -25,9 +25,10 @@ const FLAGS = {
 };
 
 /**
- * The permissions of a node depend on its configuration, and a process can't narrow its own permissions to
- * some addresses and folders. So the command starts itself again, with the permissions of
- * `launch/launcher.ts`. The compiled binary can't, because its permissions are built in.
+ * The permissions of a node depend on its configuration, and a process can't narrow its own
+ * permissions to some addresses and folders. So the command starts itself again, with the
+ * permissions of `launch/launcher.ts`. The compiled binary can't, because its permissions are built
+ * in.
  */
 export const node = command({
   usage: [
@@ -57,7 +58,8 @@ export const node = command({
       extraArgs: cli.flagWords(["id", "config", "data"]),
     };
     nodeOf(spec.config, id);
-    // No task grants this permission. A user who runs `deno run -A` has chosen the flags of this process.
+    // No task grants this permission. A user who runs `deno run -A` has chosen the flags of this
+    // process.
     const isUnrestricted =
       Deno.permissions.querySync({ name: "ffi" }).state === "granted";
     if (!mayRunDeno() || isUnrestricted) return await runInProcess(spec, cli);

@@ -1,5 +1,6 @@
 /**
- * The command `queue`: shows queues and their messages, and adds, cancels, retries or drops messages.
+ * The command `queue`: shows queues and their messages, and adds, cancels, retries or drops
+ * messages.
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * The cluster that the demo uses: a private cluster that it starts and deletes, or a running cluster, in
- * which it only touches keys with a prefix of its own.
+ * The cluster that the demo uses: a private cluster that it starts and deletes, or a running
+ * cluster, in which it only touches keys with a prefix of its own.
  *
  * @module
  */

@@ -41,9 +41,9 @@ const PRIVATE_NODES = 3;
 const ADDRESSES_VARIABLE = "DKV_DEMO_ADDRESSES";
 
 /**
- * Runs the demo and returns the exit code. The ports of a private cluster aren't known before the start, so
- * the command starts itself again with `flagWords`, and with permission to connect only to its nodes.
- * Without either option, the demo looks for the cluster of the configuration file.
+ * Runs the demo and returns the exit code. The ports of a private cluster aren't known before the
+ * start, so the command starts itself again with `flagWords`, and with permission to connect only
+ * to its nodes. Without either option, the demo looks for the cluster of the configuration file.
  */
 export async function runDemo(
   { endpoints, isPrivate }: {
@@ -93,7 +93,10 @@ async function runningNodes({ cluster, nodes }: Config): Promise<string[]> {
   return found.flat();
 }
 
-/** The addresses for a private cluster, the addresses of a running cluster, and the file that lists them. */
+/**
+ * The addresses for a private cluster, the addresses of a running cluster, and the file that lists
+ * them.
+ */
 interface Places {
   readonly own: readonly string[];
   readonly running: readonly string[];

@@ -137,7 +137,9 @@ export async function compete(cluster: DemoCluster): Promise<MadeChange> {
   return { key, value: name, revision };
 }
 
-/** Shows the changes that the watch has received since before the first step, and ends the watch. */
+/**
+ * Shows the changes that the watch has received since before the first step, and ends the watch.
+ */
 export async function checkWatch(
   cluster: DemoCluster,
   watch: Watch,

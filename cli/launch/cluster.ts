@@ -1,6 +1,6 @@
 /**
- * The command `cluster`: runs all nodes of a configuration file, each as a process, until Ctrl-C. With
- * `--nodes`, it adds nodes.
+ * The command `cluster`: runs all nodes of a configuration file, each as a process, until Ctrl-C.
+ * With `--nodes`, it adds nodes.
  *
  * @module
  */
@@ -197,7 +197,10 @@ function hasListened(node: NodeProcess): boolean {
   return node.lines.some((line) => line.includes(LISTENING));
 }
 
-/** The launcher doesn't own a node that an operator has restarted, so it checks whether the node's port is in use. */
+/**
+ * The launcher doesn't own a node that an operator has restarted, so it checks whether the node's
+ * port is in use.
+ */
 function isRestarted(node: NodeProcess): boolean {
   const { port } = node.spec.config.nodes.find(({ id }) => id === node.id)!;
   return hasListened(node) && !isFree(port);

@@ -1,6 +1,7 @@
 /**
- * Starts nodes as processes with the narrowest permissions, follows their output and stops them. The
- * tasks, the demo and the tests all start nodes through this module, so they use the same flags.
+ * Starts nodes as processes with the narrowest permissions, follows their output and stops them.
+ * The tasks, the demo and the tests all start nodes through this module, so they use the same
+ * flags.
  *
  *     launcher ──── deno run <nodeFlags> cli/main.ts node --id node1 … ──▶ node1
  *        ▲ └─────── SIGTERM, and SIGKILL if that takes too long ────────────┤
@@ -37,7 +38,10 @@ import {
 } from "./node_flags.ts";
 import { NODE_FLAGS } from "./node_options.ts";
 
-/** The environment variables that a node may read: grpc-js reads them when it is imported and when it connects. */
+/**
+ * The environment variables that a node may read: grpc-js reads them when it is imported and when
+ * it connects.
+ */
 export const READABLE_VARIABLES: readonly string[] = manifest.permissions.dkv
   .env.filter((name) => /^GRPC_|_proxy$/.test(name));
 
@@ -98,7 +102,10 @@ export function nodeFlags(spec: NodeSpec): string[] {
   ];
 }
 
-/** Links stay unresolved, because Kubernetes renews a certificate by pointing them to another directory. */
+/**
+ * Links stay unresolved, because Kubernetes renews a certificate by pointing them to another
+ * directory.
+ */
 function certificatePathsOf({ certificates, dataDir, id }: NodeSpec): string[] {
   if (typeof certificates === "object") {
     return [...Object.values(certificates), rootNamesPath(certificates.ca)];
@@ -303,8 +310,8 @@ export class ClusterLauncher {
   /**
    * Starts a stopped or new node, which may have to wait for other nodes before it listens.
    *
-   * @throws {DkvError} `CANCELLED` after {@linkcode stopAll}, so that an interrupted program leaves no
-   * process behind.
+   * @throws {DkvError} `CANCELLED` after {@linkcode stopAll}, so that an interrupted program leaves
+   *   no process behind.
    */
   launch(id: string, moreArgs: readonly string[] = []): NodeProcess {
     if (this.#isStopped) {

@@ -1,7 +1,7 @@
 /**
- * Lets a cluster on one machine have more nodes, or fewer, than its configuration file lists. Each start
- * can add nodes. They get the next free ports, and keep them: `nodes.json` in the data directory lists
- * all nodes.
+ * Lets a cluster on one machine have more nodes, or fewer, than its configuration file lists. Each
+ * start can add nodes. They get the next free ports, and keep them: `nodes.json` in the data
+ * directory lists all nodes.
  *
  * ```text
  *   config/nodes.json   node1 node2 node3
@@ -21,7 +21,9 @@ import { LIMITS } from "../../base/limits.ts";
 export interface LocalClusterOptions {
   /** The directory with the data of all nodes. */
   readonly data: string;
-  /** The number of nodes. Null: as many as last time, or at first, all in the configuration file. */
+  /**
+   * The number of nodes. Null: as many as last time, or at first, all in the configuration file.
+   */
   readonly count: number | null;
   readonly isFree: (port: number) => boolean;
 }

@@ -1,9 +1,9 @@
 /**
  * The addresses that a node may use, for `--allow-net`. Every entry has a port.
  *
- * A process gets its permissions when it starts, so they must also cover the nodes that are added later.
- * Deno 2.9 accepts `name:port`, `*.domain:port`, single IP addresses, and IPv4 networks. It has no form
- * for any name, for an IPv6 network, or for a range of ports.
+ * A process gets its permissions when it starts, so they must also cover the nodes that are added
+ * later. Deno 2.9 accepts `name:port`, `*.domain:port`, single IP addresses, and IPv4 networks. It
+ * has no form for any name, for an IPv6 network, or for a range of ports.
  *
  * @module
  */
@@ -42,7 +42,9 @@ function listenAddresses(address: HostPort): string[] {
   return [host, ...resolved].map((host) => joinHostPort({ host, port }));
 }
 
-/** Where nodes like `node` are usually added: at its port on other machines, or at the next ports. */
+/**
+ * Where nodes like `node` are usually added: at its port on other machines, or at the next ports.
+ */
 function neighborsOf(node: HostPort, nodes: readonly HostPort[]): string[] {
   const { host, port } = node;
   const hosts = [isLoopback(host) ? "127.0.0.0/8" : "0.0.0.0/0"];

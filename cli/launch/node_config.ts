@@ -1,6 +1,6 @@
 /**
- * Builds the configuration of a node from a file, from options, or from both. An option replaces the
- * field of the same name, and both are checked by `base/config.ts`.
+ * Builds the configuration of a node from a file, from options, or from both. An option replaces
+ * the field of the same name, and both are checked by `base/config.ts`.
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * The flags of `dkv node`. `dkv certs` reads the cluster from the same flags, and the launcher clears their
- * environment variables.
+ * The flags of `dkv node`. `dkv certs` reads the cluster from the same flags, and the launcher
+ * clears their environment variables.
  *
  * @module
  */

@@ -8,16 +8,22 @@ import type { Keyspace } from "../client.ts";
 
 /** Where an adapter keeps its data. */
 export interface AdapterOptions {
-  /** A client, which the adapter never closes, or the promise of `connect`. If that rejects, calls connect again. */
+  /**
+   * A client, which the adapter never closes, or the promise of `connect`. If that rejects, calls
+   * connect again.
+   */
   readonly client: Keyspace | Promise<Keyspace>;
   /**
-   * Precedes all keys of the adapter, which may delete any key that has it. In a sharded database, a prefix
-   * with a `/` puts them all in one shard.
+   * Precedes all keys of the adapter, which may delete any key that has it. In a sharded database,
+   * a prefix with a `/` puts them all in one shard.
    */
   readonly prefix?: string;
 }
 
-/** @throws {TypeError} without a client, or for an empty prefix, with which `clear` would delete everything. */
+/**
+ * @throws {TypeError} without a client, or for an empty prefix, with which `clear` would delete
+ *   everything.
+ */
 export function keysOf(
   client: AdapterOptions["client"],
   prefix: string,

@@ -1,7 +1,6 @@
 /**
- * A store for express-rate-limit 8 and hono-rate-limiter 0.5. It behaves like rate-limit-redis 6.0.1, except
- * that a count never falls below 0.
- * `docs/redis.md` has an example.
+ * A store for express-rate-limit 8 and hono-rate-limiter 0.5. It behaves like rate-limit-redis
+ * 6.0.1, except that a count never falls below 0. `docs/redis.md` has an example.
  *
  * @module
  */

@@ -18,11 +18,17 @@ import {
 
 /** Options of {@linkcode DkvSessionStore}. The default prefix is `sess:`. */
 export interface SessionStoreOptions extends AdapterOptions {
-  /** How long a session whose cookie has no expiry time lasts after its last request. Default: a day. */
+  /**
+   * How long a session whose cookie has no expiry time lasts after its last request. Default: a
+   * day.
+   */
   readonly ttlMs?: number;
 }
 
-/** Gets an error, or null and the result. Without a callback, a method returns the result as a promise. */
+/**
+ * Gets an error, or null and the result. Without a callback, a method returns the result as a
+ * promise.
+ */
 export type Callback<Result> = (error: unknown, result?: Result) => void;
 
 const TTL_MS = 24 * 3600 * 1000;
@@ -111,7 +117,10 @@ export class DkvSessionStore extends Store {
     );
   }
 
-  /** Null if the key's TTL decides: a cookie that seems expired may have its time from another machine's clock. */
+  /**
+   * Null if the key's TTL decides: a cookie that seems expired may have its time from another
+   * machine's clock.
+   */
   #ttlOf({ cookie }: SessionData): number | null {
     if (!cookie?.expires) return this.#ttlMs;
     const ttlMs = new Date(cookie.expires).getTime() - Date.now();

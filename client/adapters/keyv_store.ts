@@ -1,6 +1,7 @@
 /**
- * What the stores for keyv 5 and 6 share. They are two classes, because the third argument of `set` is a
- * duration in one version and a Unix time in the other, and keyv 5 doesn't tell its version to a store.
+ * What the stores for keyv 5 and 6 share. They are two classes, because the third argument of `set`
+ * is a duration in one version and a Unix time in the other, and keyv 5 doesn't tell its version to
+ * a store.
  *
  * @module
  */

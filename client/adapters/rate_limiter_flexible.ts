@@ -20,7 +20,9 @@ import { addHits, type Hits, readHits } from "./window_counter.ts";
 
 const Base: typeof RateLimiterStoreAbstract = StoreAbstract;
 
-/** The options of the library's limiters, and a `prefix` for the keys, which is `rlf:` by default. */
+/**
+ * The options of the library's limiters, and a `prefix` for the keys, which is `rlf:` by default.
+ */
 export type RateLimiterDkvOptions =
   & Omit<
     ConstructorParameters<typeof RateLimiterStoreAbstract>[0],

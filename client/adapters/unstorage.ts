@@ -17,14 +17,19 @@ import {
 
 /** Options of {@linkcode dkvDriver}. The default prefix is `unstorage:`. */
 export interface DriverOptions extends AdapterOptions {
-  /** Seconds after which items are deleted, unless `setItem` has a `ttl`. Default, and for 0: never. */
+  /**
+   * Seconds after which items are deleted, unless `setItem` has a `ttl`. Default, and for 0: never.
+   */
   readonly ttl?: number;
 }
 
 /** Gets the changes that any program makes, expiry included. */
 export type WatchCallback = (event: "update" | "remove", key: string) => void;
 
-/** The part of unstorage's `Driver` that dkv implements. The client batches calls for several items by itself. */
+/**
+ * The part of unstorage's `Driver` that dkv implements. The client batches calls for several items
+ * by itself.
+ */
 export interface Driver {
   readonly name: string;
   readonly flags: { readonly ttl: boolean };

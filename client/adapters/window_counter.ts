@@ -1,5 +1,6 @@
 /**
- * The counter of a rate limit with fixed windows: the first hit creates it, and its TTL ends the window.
+ * The counter of a rate limit with fixed windows: the first hit creates it, and its TTL ends the
+ * window.
  *
  * @module
  */
@@ -13,7 +14,9 @@ export interface Hits {
   readonly endMs: number | null;
 }
 
-/** Adds to the counter and reads the end of its window, in one write. A `windowMs` of 0 never ends. */
+/**
+ * Adds to the counter and reads the end of its window, in one write. A `windowMs` of 0 never ends.
+ */
 export async function addHits(
   keys: Keyspace,
   { key, by, windowMs }: { key: string; by: number; windowMs: number },

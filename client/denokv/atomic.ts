@@ -1,6 +1,6 @@
 /**
- * `Deno.AtomicOperation`: the checks, mutations and messages of one write. Its errors match the errors of
- * Deno 2.9.3.
+ * `Deno.AtomicOperation`: the checks, mutations and messages of one write. Its errors match the
+ * errors of Deno 2.9.3.
  *
  * @module
  */
@@ -29,7 +29,8 @@ import { toInteger } from "../transport/messages.ts";
 import { enqueueRequest } from "../recipes/queue_message.ts";
 
 /**
- * A placeholder for the last part of a key. The store replaces it with the versionstamp of the write.
+ * A placeholder for the last part of a key. The store replaces it with the versionstamp of the
+ * write.
  *
  * @internal
  */
@@ -55,7 +56,10 @@ export interface AtomicTarget {
   ): Promise<api.AtomicWriteResponse>;
 }
 
-/** Changes that are applied together if all checks hold, and otherwise not at all. `Kv.atomic` begins one. */
+/**
+ * Changes that are applied together if all checks hold, and otherwise not at all. `Kv.atomic`
+ * begins one.
+ */
 export class AtomicOperation {
   readonly #target: AtomicTarget;
   readonly #checks: AtomicCheck[] = [];
@@ -182,11 +186,11 @@ export class AtomicOperation {
   }
 
   /**
-   * Applies the changes, exactly once even if the client has to send them again. Keys and values can have
-   * 1.5 MiB together.
+   * Applies the changes, exactly once even if the client has to send them again. Keys and values
+   * can have 1.5 MiB together.
    *
-   * @throws {TypeError} if a key is invalid, or `sum`, `min` or `max` meets another type. Nothing is
-   * changed then.
+   * @throws {TypeError} if a key is invalid, or `sum`, `min` or `max` meets another type. Nothing
+   *   is changed then.
    * @throws {OutcomeUnknownError} if the changes may or may not have been applied.
    * @throws {DkvError} REQUEST_TOO_LARGE, QUOTA_EXCEEDED, PERMISSION_DENIED, NO_LEADER
    */

@@ -1,6 +1,6 @@
 /**
- * Converts the keys, values and versionstamps of programs to their forms in the store, and back. The errors
- * match the errors of Deno 2.9.3.
+ * Converts the keys, values and versionstamps of programs to their forms in the store, and back.
+ * The errors match the errors of Deno 2.9.3.
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * The objects that V8 leaves to its host: a `DOMException`, and a secret `CryptoKey`. Deno 2.9.3 stores
- * V8's tag for host objects, the number 2^32 - 1, and then a plain object with a `type`.
+ * The objects that V8 leaves to its host: a `DOMException`, and a secret `CryptoKey`. Deno 2.9.3
+ * stores V8's tag for host objects, the number 2^32 - 1, and then a plain object with a `type`.
  *
  * @module
  */
@@ -17,7 +17,10 @@ const [BEGIN, END] = [randomUUID(), randomUUID()];
 /** The bytes of the wrapper before and after the plain object. `$` is the length of a UUID. */
 const [WRAPPER_HEAD, WRAPPER_TAIL] = [`o"$${BEGIN}`, `"$${END}0{\x02`];
 
-/** What to serialize in place of a host object; null for other objects. Call {@linkcode withHostTags} then. */
+/**
+ * What to serialize in place of a host object; null for other objects. Call
+ * {@linkcode withHostTags} then.
+ */
 export function hostObjectOf(value: object): object | null {
   const wrap = (fields: object) => ({ [BEGIN]: fields, [END]: null });
   if (value instanceof DOMException) {
@@ -46,7 +49,10 @@ type Extensible = new (
   bytes: Uint8Array,
 ) => DefaultDeserializer & { _readHostObject(): unknown };
 
-/** Reads the host objects of Deno, and the host objects of Node, as which `@deno/kv` stores typed arrays. */
+/**
+ * Reads the host objects of Deno, and the host objects of Node, as which `@deno/kv` stores typed
+ * arrays.
+ */
 export class Deserializer extends (DefaultDeserializer as Extensible) {
   /** The first number of a host object of Node, which the base class reads again. */
   #unread: number[] = [];

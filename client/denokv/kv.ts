@@ -1,7 +1,7 @@
 /**
- * The API of Deno KV on a dkv cluster, for Deno and Node. It sees the same data as `Deno.openKv` with the
- * address of a node. Unlike that, it has queues and larger values, uses all nodes, and applies each write
- * exactly once.
+ * The API of Deno KV on a dkv cluster, for Deno and Node. It sees the same data as `Deno.openKv`
+ * with the address of a node. Unlike that, it has queues and larger values, uses all nodes, and
+ * applies each write exactly once.
  *
  * ```ts
  * import { openKv } from "@dkv/dkv/kv";
@@ -62,7 +62,9 @@ export interface OpenKvOptions extends ConnectOptions {
   readonly serializer?: KvSerializer;
   /** The keys are stored under `denokv/NAME/`. Default: the name of the connection's database. */
   readonly name?: string;
-  /** How many handlers of each `listenQueue` run at the same time. Default: 1000; at most 10,000. */
+  /**
+   * How many handlers of each `listenQueue` run at the same time. Default: 1000; at most 10,000.
+   */
   readonly concurrency?: number;
 }
 
@@ -126,9 +128,10 @@ export async function openKv(
 }
 
 /**
- * A database with the methods of `Deno.Kv`. {@linkcode openKv} returns one. Each method throws a `TypeError`
- * for an invalid key or value, a `DkvError` if the cluster refuses or doesn't respond within the timeout,
- * and a `BadResource` after `close`. Calls on the same key take effect in the order in which they were made.
+ * A database with the methods of `Deno.Kv`. {@linkcode openKv} returns one. Each method throws a
+ * `TypeError` for an invalid key or value, a `DkvError` if the cluster refuses or doesn't respond
+ * within the timeout, and a `BadResource` after `close`. Calls on the same key take effect in the
+ * order in which they were made.
  */
 export class Kv implements Disposable, AsyncDisposable {
   readonly #client: Client;
@@ -237,9 +240,10 @@ export class Kv implements Disposable, AsyncDisposable {
   }
 
   /**
-   * Calls `handler` for messages, at least once for each, and resolves when this is closed. The listeners of
-   * all programs share the messages. A handler keeps its message however long it takes. If it throws, the
-   * message is retried; if its program dies, another listener gets it after ten seconds.
+   * Calls `handler` for messages, at least once for each, and resolves when this is closed. The
+   * listeners of all programs share the messages. A handler keeps its message however long it
+   * takes. If it throws, the message is retried; if its program dies, another listener gets it
+   * after ten seconds.
    */
   async listenQueue<T = unknown>(
     handler: (value: T) => Promise<void> | void,
@@ -270,8 +274,9 @@ export class Kv implements Disposable, AsyncDisposable {
   }
 
   /**
-   * Yields the entries of any number of keys: at once, and then after changes, of which it may combine
-   * several. It continues on another node if one fails, and ends when this is closed. `raw` has no effect.
+   * Yields the entries of any number of keys: at once, and then after changes, of which it may
+   * combine several. It continues on another node if one fails, and ends when this is closed. `raw`
+   * has no effect.
    */
   watch<T extends readonly unknown[]>(
     keys: readonly [...{ [K in keyof T]: KvKey }],
@@ -338,7 +343,10 @@ export class Kv implements Disposable, AsyncDisposable {
     }
   }
 
-  /** Returns a placeholder for the last part of a key. `set` replaces it with the versionstamp of the write. */
+  /**
+   * Returns a placeholder for the last part of a key. `set` replaces it with the versionstamp of
+   * the write.
+   */
   commitVersionstamp(): symbol {
     return COMMIT_VERSIONSTAMP;
   }

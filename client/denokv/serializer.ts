@@ -1,6 +1,6 @@
 /**
- * Converts JavaScript values to the bytes of Deno KV and back, with `node:v8`, so that Deno 2.9.3 and Node
- * read each other's values.
+ * Converts JavaScript values to the bytes of Deno KV and back, with `node:v8`, so that Deno 2.9.3
+ * and Node read each other's values.
  *
  * @module
  */
@@ -20,7 +20,10 @@ export interface KvSerializer {
 }
 
 const VERSION_TAG = 0xff;
-/** Deno KV writes version 16, which Node 20 to 26 refuse. It differs from 15 only for buffers from 4 GiB. */
+/**
+ * Deno KV writes version 16, which Node 20 to 26 refuse. It differs from 15 only for buffers from 4
+ * GiB.
+ */
 const DENO_VERSION = 16;
 const PORTABLE_VERSION = 15;
 const HEADER_BYTES = 2;
@@ -63,7 +66,10 @@ export function deserializeWith(
   }
 }
 
-/** Not `v8.serialize`, which writes typed arrays as host objects of Node. Deno KV can't read host objects. */
+/**
+ * Not `v8.serialize`, which writes typed arrays as host objects of Node. Deno KV can't read host
+ * objects.
+ */
 function serialize(value: unknown): Buffer {
   const serializer = new v8.Serializer();
   serializer.writeHeader();
@@ -128,8 +134,8 @@ function shellOf(
 /** @throws {TypeError} for an object such as a `Blob` or a `URL`, which would be read as `{}`. */
 function replacementOf(value: object): object {
   if (ArrayBuffer.isView(value)) {
-    // V8 stores a view with its whole buffer. A small `Buffer` shares that with others, whose data must
-    // not end up in the store.
+    // V8 stores a view with its whole buffer. A small `Buffer` shares that with others, whose data
+    // must not end up in the store.
     const isPooled = types.isUint8Array(value) &&
       value.length < Buffer.poolSize / 2 &&
       value.buffer.byteLength >= Buffer.poolSize;

@@ -1,6 +1,6 @@
 /**
- * The types of Deno KV's API, for runtimes that lack the namespace `Deno`. They have the shapes of the types in
- * Deno 2.9.3.
+ * The types of Deno KV's API, for runtimes that lack the namespace `Deno`. They have the shapes of
+ * the types in Deno 2.9.3.
  *
  * @module
  */
@@ -52,7 +52,9 @@ export interface KvListOptions {
   reverse?: boolean;
   /** Has no effect. */
   consistency?: KvConsistencyLevel;
-  /** How many entries are read at a time, each batch at one revision. Default: `limit` up to 500, or 100. */
+  /**
+   * How many entries are read at a time, each batch at one revision. Default: `limit` up to 500, or 100.
+   */
   batchSize?: number;
 }
 

@@ -1,9 +1,9 @@
 /**
  * A cache for the keys with a prefix. Reads fill it, and a feed (`feed.ts`) keeps it up to date.
  *
- * A key gets its slot before it is read, so no change can slip between the read and its response. Responses
- * and changes arrive in any order: the higher revision wins. An absent key has no revision, so the slot is
- * dropped if they disagree on whether the key exists.
+ * A key gets its slot before it is read, so no change can slip between the read and its response.
+ * Responses and changes arrive in any order: the higher revision wins. An absent key has no
+ * revision, so the slot is dropped if they disagree on whether the key exists.
  *
  * @module
  */
@@ -30,7 +30,10 @@ const EVICTED_TO = 0.98;
 interface Slot {
   /** The newest state that is known. */
   entry: Entry | null | undefined;
-  /** True once a read that began after the slot was made has returned. Until then, `entry` may be old. */
+  /**
+   * True once a read that began after the slot was made has returned. Until then, `entry` may be
+   * old.
+   */
   isFilled: boolean;
   /** True if it was hit since the last pass of the eviction. */
   isUsed: boolean;
@@ -38,8 +41,9 @@ interface Slot {
 }
 
 /**
- * Reads keys with a prefix from memory where it can. `Client.cache` returns it. A read sees the earlier writes
- * of its client, and nothing older than an earlier read of this cache has returned for the key.
+ * Reads keys with a prefix from memory where it can. `Client.cache` returns it. A read sees the
+ * earlier writes of its client, and nothing older than an earlier read of this cache has returned
+ * for the key.
  */
 export class Cache implements Disposable {
   /** How many reads were answered from memory. */
@@ -51,7 +55,10 @@ export class Cache implements Disposable {
   readonly #bytesMax: number;
   readonly #slots = new Map<string, Slot>();
   #bytes = 0;
-  /** The writes of this client whose keys are unknown, and which the feeds may not have delivered yet. */
+  /**
+   * The writes of this client whose keys are unknown, and which the feeds may not have delivered
+   * yet.
+   */
   #wideWrites = 0;
 
   /** @internal */
@@ -83,8 +90,9 @@ export class Cache implements Disposable {
   }
 
   /**
-   * Reads a key, given without the prefix; null if it doesn't exist. Reads share the entry, so don't change its
-   * bytes. While the cache is stale or closed, it reads from the cluster, with the errors of `Client.get`.
+   * Reads a key, given without the prefix; null if it doesn't exist. Reads share the entry, so
+   * don't change its bytes. While the cache is stale or closed, it reads from the cluster, with the
+   * errors of `Client.get`.
    */
   async get(key: Key, options?: CallOptions): Promise<Entry | null> {
     checkBytes("key", key);

@@ -1,6 +1,6 @@
 /**
- * A candidate for a lock or an election. The nodes keep the queue and wait in it (`service/locks.ts`). The
- * candidate keeps its lease alive, and notices when it has lost the lock.
+ * A candidate for a lock or an election. The nodes keep the queue and wait in it
+ * (`service/locks.ts`). The candidate keeps its lease alive, and notices when it has lost the lock.
  *
  * @module
  */
@@ -72,7 +72,10 @@ const TTL_MS = 10_000;
 /** A node responds after half of this time, so a node that is silent for longer has failed. */
 const CALL_MS = 6000;
 
-/** The error of a candidate that failed to leave the queue, and delays others until its lease expires. */
+/**
+ * The error of a candidate that failed to leave the queue, and delays others until its lease
+ * expires.
+ */
 class StillQueuedError extends DkvError {
   override get noEffect(): boolean {
     return false;
@@ -103,7 +106,8 @@ export function contestOf(requests: Requests, name: string): Contest {
 }
 
 /**
- * Enters the queue with a new lease, and resolves when this candidate is first. Null only with `ifFree`.
+ * Enters the queue with a new lease, and resolves when this candidate is first. Null only with
+ * `ifFree`.
  *
  * @throws the reason of the signal; {@linkcode DkvError} DEADLINE_EXCEEDED after `waitMs`,
  * LEASE_NOT_FOUND if the place in the queue was lost.
@@ -171,8 +175,8 @@ export abstract class Holding implements AsyncDisposable {
   /** The name of the lock or election. */
   readonly name: string;
   /**
-   * The fencing token: greater than the token of every earlier holder. Pass it to systems outside the
-   * store, and have them refuse requests with a smaller token than the largest they have seen.
+   * The fencing token: greater than the token of every earlier holder. Pass it to systems outside
+   * the store, and have them refuse requests with a smaller token than the largest they have seen.
    */
   readonly token: number;
   /** The id of the holder's lease. Revoking it ends the lock or leadership. */
@@ -241,7 +245,10 @@ export abstract class Holding implements AsyncDisposable {
 /** Bounds how long a call that was aborted still takes. */
 const REVOKE_MS = 1000;
 
-/** Revokes the lease of a candidate that leaves. False if that fails; the lease then expires on its own. */
+/**
+ * Revokes the lease of a candidate that leaves. False if that fails; the lease then expires on its
+ * own.
+ */
 async function revoke(lease: Lease): Promise<boolean> {
   try {
     await lease.revoke({ timeoutMs: REVOKE_MS });

@@ -74,8 +74,8 @@ export class Election {
   }
 
   /**
-   * Returns the entry of the leader, with its description as the value; null if there is no leader. The
-   * key is the leader's lease in hexadecimal, a space, and its host and process.
+   * Returns the entry of the leader, with its description as the value; null if there is no leader.
+   * The key is the leader's lease in hexadecimal, a space, and its host and process.
    */
   async leader(options: CallOptions = {}): Promise<Entry | null> {
     checkOptions(options, CALL_OPTIONS);

@@ -1,9 +1,10 @@
 /**
- * Keeps a local copy of a prefix up to date (`cache.ts`, `mirror.ts`), and knows how stale the copy can be.
+ * Keeps a local copy of a prefix up to date (`cache.ts`, `mirror.ts`), and knows how stale the copy
+ * can be.
  *
- * A silent watch proves nothing, because its node may be cut off. So a feed regularly asks the node to confirm
- * the watch, which is a linearizable read: the copy then has every write from before the question. No clocks
- * need to agree for that, and the writers of other clients wait for nobody.
+ * A silent watch proves nothing, because its node may be cut off. So a feed regularly asks the node
+ * to confirm the watch, which is a linearizable read: the copy then has every write from before the
+ * question. No clocks need to agree for that, and the writers of other clients wait for nobody.
  *
  * ```text
  *   open a watch ─▶ load ─▶ confirm ─▶ pause, or a write of this client ─┐
@@ -36,13 +37,13 @@ import { sizeOf, StoreWatch } from "../watch.ts";
 /** The options that a cache and a mirror share. */
 export interface LocalOptions {
   /**
-   * How long a write of another client may stay unseen, in milliseconds. It should be many round trips.
-   * Default: 2000.
+   * How long a write of another client may stay unseen, in milliseconds. It should be many round
+   * trips. Default: 2000.
    */
   readonly staleMsMax?: number;
   /**
-   * About how much memory the keys may take. Beyond that, a cache drops the keys that were not read lately, and a
-   * mirror throws QUOTA_EXCEEDED. Default: 32 MiB for a cache, 1 GiB for a mirror.
+   * About how much memory the keys may take. Beyond that, a cache drops the keys that were not read
+   * lately, and a mirror throws QUOTA_EXCEEDED. Default: 32 MiB for a cache, 1 GiB for a mirror.
    */
   readonly bytesMax?: number;
 }
@@ -57,16 +58,18 @@ export const LOCAL_OPTIONS = {
 export interface Copy {
   /** A new watch delivers the changes after `revision`. None is applied before this resolves. */
   load(feed: Feed, revision: number): Promise<void> | void;
-  /** Called before a feed that has loaded counts as fresh, when the time of the cluster is known. */
+  /**
+   * Called before a feed that has loaded counts as fresh, when the time of the cluster is known.
+   */
   prepare?(): Promise<void>;
   /** Takes the changes of whole revisions. */
   apply(feed: Feed, changes: readonly Change[]): void;
   /** The watch has failed, so changes will be missing. */
   lose(feed: Feed, error: unknown): void;
   /**
-   * This client begins a write of the keys with these names, or of any keys if `names` is null. The write
-   * returns when the result settles. `catchUp` resolves when the copy has all earlier writes or is stale,
-   * at the latest at the timeout or the abort of the write.
+   * This client begins a write of the keys with these names, or of any keys if `names` is null. The
+   * write returns when the result settles. `catchUp` resolves when the copy has all earlier writes
+   * or is stale, at the latest at the timeout or the abort of the write.
    */
   write<Result>(
     write: Promise<Result>,
@@ -83,7 +86,10 @@ const CONFIRMATIONS_PER_BOUND = 4;
 const RETRY_MS = 25;
 /** The longest pause after a watch has failed. */
 const RESTART_MS_MAX = 1000;
-/** A smaller step back of the cluster's time is a late response, and must not bring an expired key back. */
+/**
+ * A smaller step back of the cluster's time is a late response, and must not bring an expired key
+ * back.
+ */
 const CLOCK_STEP_MS_MIN = 1000;
 
 /** The feeds of one copy: one for each store with some of its keys. @internal */
@@ -100,7 +106,9 @@ export class Feeds {
   readonly confirmed: PromiseWithResolvers<void> = Promise.withResolvers();
   /** The copy is stale from this time on, by `performance.now()`. */
   freshUntilMs = -Infinity;
-  /** The Unix time of the cluster minus `performance.now()`. This program's own clock may be wrong. */
+  /**
+   * The Unix time of the cluster minus `performance.now()`. This program's own clock may be wrong.
+   */
   #clockOffsetMs = -Infinity;
   readonly #connections: Connections;
 
@@ -248,7 +256,10 @@ export class Feed {
     while (true) await this.#confirm(watch);
   }
 
-  /** Returns a function that passes the changes of complete revisions to the copy. Its errors end the watch. */
+  /**
+   * Returns a function that passes the changes of complete revisions to the copy. Its errors end
+   * the watch.
+   */
   #forwarder(watch: StoreWatch): () => void {
     const { copy, revisionBytesMax } = this.#feeds;
     const changes: Change[] = [];

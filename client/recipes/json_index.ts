@@ -1,6 +1,7 @@
 /**
- * The indexes of a JSON view. Their entries are keys below the view's prefix, so they share its permissions,
- * shard, backups and reverts. They begin with a byte that no text has, and so sort after all records:
+ * The indexes of a JSON view. Their entries are keys below the view's prefix, so they share its
+ * permissions, shard, backups and reverts. They begin with a byte that no text has, and so sort
+ * after all records:
  *
  * ```text
  *   key                                     value
@@ -9,10 +10,11 @@
  *   user/ ff "score" 7 ann                  ann
  * ```
  *
- * No key of a record contains that byte, so a view also recognizes the entries of views within its prefix.
+ * No key of a record contains that byte, so a view also recognizes the entries of views within its
+ * prefix.
  *
- * An entry counts only while its record has that value. So a write around the view can hide a record from an
- * index, but can't make an index return a wrong record, or block a unique value.
+ * An entry counts only while its record has that value. So a write around the view can hide a
+ * record from an index, but can't make an index return a wrong record, or block a unique value.
  *
  * @module
  */
@@ -50,8 +52,8 @@ export interface IndexProblem {
   /** The key of the record. */
   readonly key: string;
   /**
-   * `missing`: the record has no entry, or an entry with another TTL. `duplicate`: another record has its unique
-   * value. `stale`: the record is gone, or has another value.
+   * `missing`: the record has no entry, or an entry with another TTL. `duplicate`: another record
+   * has its unique value. `stale`: the record is gone, or has another value.
    */
   readonly problem: "missing" | "duplicate" | "stale";
 }
@@ -64,7 +66,9 @@ export interface Source {
   pin(options: ScanOptions): Promise<GetOptions>;
 }
 
-/** A key of a view with its record; null for a stale entry, or an entry of another view. @internal */
+/**
+ * A key of a view with its record; null for a stale entry, or an entry of another view. @internal
+ */
 export interface Row {
   readonly entry: Entry;
   readonly record: Entry | null;
@@ -116,7 +120,10 @@ export class Indexes {
     return entries;
   }
 
-  /** Reads the records, or the entries of an index, in steps and at one revision. `limit` counts the rows with a record. */
+  /**
+   * Reads the records, or the entries of an index, in steps and at one revision. `limit` counts the
+   * rows with a record.
+   */
   async *scan(
     source: Source,
     { limit: left = Infinity, ...options }: ScanOptions & { range: Range },
@@ -157,8 +164,8 @@ export class Indexes {
   }
 
   /**
-   * Stores a record with its entries, or deletes it if `text` is null. It writes unchanged entries, too: they
-   * need the record's new TTL, and may be missing.
+   * Stores a record with its entries, or deletes it if `text` is null. It writes unchanged entries,
+   * too: they need the record's new TTL, and may be missing.
    *
    * @throws {DkvError} UNIQUE_VIOLATION, before it has written anything.
    */
@@ -180,7 +187,8 @@ export class Indexes {
         throw violation({ index: field, key }, owner);
       }
     }
-    // Records from before an index was added may share a unique value. Its entry stays with its owner.
+    // Records from before an index was added may share a unique value. Its entry stays with its
+    // owner.
     for (const name of before.keys()) {
       if (owners.get(name) === undefined) tx.delete(fromLatin1(name));
     }
@@ -199,7 +207,10 @@ export class Indexes {
     return (await this.#recordOf(source, entry))?.key;
   }
 
-  /** Iterates over the differences between the indexes and the records, in steps and at one revision. */
+  /**
+   * Iterates over the differences between the indexes and the records, in steps and at one
+   * revision.
+   */
   async *problems(
     source: Source,
     options: GetOptions,
@@ -240,7 +251,10 @@ export class Indexes {
     return problems;
   }
 
-  /** Corrects the entry with this name, by the present state of the record `key`. False if the record is a duplicate. */
+  /**
+   * Corrects the entry with this name, by the present state of the record `key`. False if the
+   * record is a duplicate.
+   */
   async repair(
     tx: Tx,
     { name, key }: { name: string; key: string },
@@ -323,7 +337,10 @@ function startOf(field: string): string {
   return INDEXES + terminated(field);
 }
 
-/** Bytes that sort like the value, and are no prefix of another value's bytes. Null if it can't be sorted. */
+/**
+ * Bytes that sort like the value, and are no prefix of another value's bytes. Null if it can't be
+ * sorted.
+ */
 function sortable(value: unknown): string | null {
   if (typeof value === "boolean") return `b${Number(value)}`;
   if (typeof value === "string") return `s${terminated(inUtc(value))}`;
@@ -335,7 +352,10 @@ function terminated(text: string): string {
   return `${nameOf(text).replaceAll("\0", "\0\xff")}\0\x01`;
 }
 
-/** As in FoundationDB's tuples: the bits of a double, all inverted if it is negative, and otherwise the sign. */
+/**
+ * As in FoundationDB's tuples: the bits of a double, all inverted if it is negative, and otherwise
+ * the sign.
+ */
 function sortableNumber(number: number): string {
   const view = new DataView(new ArrayBuffer(8));
   view.setFloat64(0, number + 0); // The sum turns -0 into 0.

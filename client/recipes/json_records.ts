@@ -1,6 +1,6 @@
 /**
- * The records of a JSON view: the reads, which are the same in a transaction and outside, and the writes in a
- * transaction.
+ * The records of a JSON view: the reads, which are the same in a transaction and outside, and the
+ * writes in a transaction.
  *
  * @module
  */
@@ -80,7 +80,10 @@ const PUT = { lease: "lease", ttlMs: "number", keepTtl: "boolean" } as const;
 
 type Scan = Omit<PageOptions, "range"> & { range: Range };
 
-/** Reads JSON values of one type. Each read throws VALUE_INVALID if a value isn't JSON, or doesn't match the schema. */
+/**
+ * Reads JSON values of one type. Each read throws VALUE_INVALID if a value isn't JSON, or doesn't
+ * match the schema.
+ */
 export class JsonReader<
   Output,
   Field extends string = never,
@@ -198,8 +201,9 @@ export class JsonReader<
 }
 
 /**
- * A view in a transaction; `JsonView.in` returns it. Await each write before a read that must see it. The
- * writes throw like the writes of the view. An error that the function doesn't await fails the transaction.
+ * A view in a transaction; `JsonView.in` returns it. Await each write before a read that must see
+ * it. The writes throw like the writes of the view. An error that the function doesn't await fails
+ * the transaction.
  */
 export class JsonTx<Input, Output = Input, Field extends string = never>
   extends JsonReader<Output, Field, NoReadOptions> {
@@ -238,14 +242,18 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
     }));
   }
 
-  /** Replaces a value by what `change` makes of it, and returns the new value. The key keeps its TTL. */
+  /**
+   * Replaces a value by what `change` makes of it, and returns the new value. The key keeps its
+   * TTL.
+   */
   update(
     key: string,
     change: (current: Output | null) => Input | Promise<Input>,
   ): Promise<Output> {
     const { attempt } = this.#tx;
     const read = async () => (await this.#tx.get(key))?.text();
-    // An earlier update of the key may come in between, so this works like a transaction of its own.
+    // An earlier update of the key may come in between, so this works like a transaction of its
+    // own.
     const run = async (): Promise<Output> => {
       checkArgument("change", { kind: "callback", value: change });
       const text = await attempt.inOrder(read);

@@ -1,5 +1,6 @@
 /**
- * Checks JSON values with any validator that implements Standard Schema 1, such as Zod, Valibot or ArkType.
+ * Checks JSON values with any validator that implements Standard Schema 1, such as Zod, Valibot or
+ * ArkType.
  *
  * @module
  */
@@ -87,9 +88,10 @@ interface Stored<Output> {
 }
 
 /**
- * Checks a value, and chooses the JSON for which the schema always returns the same. That is the schema's output,
- * with its defaults and without unknown fields. If the schema would transform its own output again, or refuse
- * it, the fields that cause this are stored as in the input. Returns a promise only if the schema is asynchronous.
+ * Checks a value, and chooses the JSON for which the schema always returns the same. That is the
+ * schema's output, with its defaults and without unknown fields. If the schema would transform its
+ * own output again, or refuse it, the fields that cause this are stored as in the input. Returns a
+ * promise only if the schema is asynchronous.
  *
  * @throws {DkvError} VALUE_INVALID, MALFORMED
  * @internal
@@ -126,8 +128,9 @@ export function toStored<Output>(
 type Fields = Record<string, unknown>;
 
 /**
- * Takes each field from the output where that is stable, and otherwise from the input: an index must see a
- * normalized field, whatever the schema does to other fields. Null if no mixture is stable.
+ * Takes each field from the output where that is stable, and otherwise from the input: an index
+ * must see a normalized field, whatever the schema does to other fields. Null if no mixture is
+ * stable.
  */
 function stableFields(
   { given, output }: { given: Fields; output: unknown },

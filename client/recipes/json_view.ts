@@ -52,7 +52,10 @@ import {
 
 /** Options of `Client.json`. */
 export interface JsonOptions<Field extends string> {
-  /** The fields that `by` can search. All programs that write the records must declare the same indexes. */
+  /**
+   * The fields that `by` can search. All programs that write the records must declare the same
+   * indexes.
+   */
   readonly indexes?: { readonly [Name in Field]: IndexOptions };
 }
 
@@ -65,7 +68,10 @@ export type JsonChange<Value> =
     readonly value: null;
   });
 
-/** A {@linkcode Mirror} of a view. Its reads are synchronous, so they throw a `TypeError` if the schema isn't. */
+/**
+ * A {@linkcode Mirror} of a view. Its reads are synchronous, so they throw a `TypeError` if the
+ * schema isn't.
+ */
 export interface JsonMirror<Value>
   extends Pick<Mirror, "isStale" | "close">, Disposable {
   /** Reads a value; null if the key doesn't exist. */
@@ -77,15 +83,19 @@ export interface JsonMirror<Value>
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /**
- * Reads and writes JSON values of one type. It stores what the schema makes of a value, and changes the indexes in
- * the same commit.
+ * Reads and writes JSON values of one type. It stores what the schema makes of a value, and changes
+ * the indexes in the same commit.
  *
- * Writes throw like the same methods of `Client`, and a {@linkcode DkvError}: VALUE_INVALID if a value doesn't match
- * the schema, MALFORMED if JSON can't represent it, UNIQUE_VIOLATION if another record has its value of a unique index.
+ * Writes throw like the same methods of `Client`, and a {@linkcode DkvError}: VALUE_INVALID if a
+ * value doesn't match the schema, MALFORMED if JSON can't represent it, UNIQUE_VIOLATION if another
+ * record has its value of a unique index.
  */
 export class JsonView<Input, Output = Input, Field extends string = never>
   extends JsonReader<Output, Field> {
-  /** The same keys as text and bytes, with the entries of the indexes. Writes to them go around the schema and the indexes. */
+  /**
+   * The same keys as text and bytes, with the entries of the indexes. Writes to them go around the
+   * schema and the indexes.
+   */
   readonly keys: KeyValue;
   readonly #requests: Requests;
   readonly #definition: Definition<Input, Output>;
@@ -112,7 +122,10 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     return this.#definition.indexes.all.size > 0;
   }
 
-  /** Returns the view for use in a transaction of the same client, whatever the prefix of the transaction. */
+  /**
+   * Returns the view for use in a transaction of the same client, whatever the prefix of the
+   * transaction.
+   */
   in(tx: Tx): JsonTx<Input, Output, Field> {
     if (tx?.attempt?.requests.stores !== this.#requests.stores) {
       throw new TypeError("Expected a transaction of the view's client");
@@ -153,7 +166,9 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     };
   }
 
-  /** Replaces a value by what `change` makes of it, and returns the new value, like `Client.update`. */
+  /**
+   * Replaces a value by what `change` makes of it, and returns the new value, like `Client.update`.
+   */
   async update(
     key: string,
     change: (current: Output | null) => Input | Promise<Input>,
@@ -196,7 +211,10 @@ export class JsonView<Input, Output = Input, Field extends string = never>
       return { succeeded: true };
     }, options);
 
-  /** Deletes records, like `Client.delete`. With indexes, each record has a commit and a timeout of its own. */
+  /**
+   * Deletes records, like `Client.delete`. With indexes, each record has a commit and a timeout of
+   * its own.
+   */
   async delete(
     target: string | readonly string[] | Keys,
     options: DeleteOptions = {},
@@ -236,7 +254,10 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     return sumOf(results);
   }
 
-  /** Sets or removes the TTL of a record, like `Client.expire`. With indexes, it writes a new version. */
+  /**
+   * Sets or removes the TTL of a record, like `Client.expire`. With indexes, it writes a new
+   * version.
+   */
   async expire(
     key: string,
     ttlMs: number | null,
@@ -252,7 +273,10 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     return old !== null;
   }
 
-  /** Iterates over the changes of records, like `Client.watch`. A value that doesn't match the schema ends the watch. */
+  /**
+   * Iterates over the changes of records, like `Client.watch`. A value that doesn't match the
+   * schema ends the watch.
+   */
   watch(
     options: WatchOptions | (Target & WatchOptions) = {},
   ): Watch<JsonChange<Output>> {
@@ -299,7 +323,10 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     };
   }
 
-  /** Iterates over the differences between the indexes and the records, at one revision. `timeoutMs` is for each read. */
+  /**
+   * Iterates over the differences between the indexes and the records, at one revision. `timeoutMs`
+   * is for each read.
+   */
   async *checkIndexes(
     options: CallOptions = {},
   ): AsyncGenerator<IndexProblem, void, undefined> {
@@ -309,10 +336,11 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   }
 
   /**
-   * Builds new indexes, and repairs old ones, while programs write. Returns the number of differences that it
-   * has found. `timeoutMs` is for each read and write.
+   * Builds new indexes, and repairs old ones, while programs write. Returns the number of
+   * differences that it has found. `timeoutMs` is for each read and write.
    *
-   * @throws {DkvError} UNIQUE_VIOLATION if records share a unique value, after it has repaired everything else.
+   * @throws {DkvError} UNIQUE_VIOLATION if records share a unique value, after it has repaired
+   *   everything else.
    */
   async reindex(options: CallOptions = {}): Promise<number> {
     const { indexes } = this.#definition;
@@ -343,7 +371,10 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     return { ...options, targets: [this.#requests.prefix.key(key)] };
   }
 
-  /** Writes a record and its entries in a transaction, which keeps its place among the calls on the key. */
+  /**
+   * Writes a record and its entries in a transaction, which keeps its place among the calls on the
+   * key.
+   */
   #rewrite(
     key: string,
     options: CallOptions,

@@ -1,8 +1,8 @@
 /**
  * A complete local copy of the keys with a prefix, which a feed (`feed.ts`) keeps up to date.
  *
- * No watch delivers the renewal of a TTL. So the mirror reads a key again shortly before its TTL ends, and after
- * its own client has written the key.
+ * No watch delivers the renewal of a TTL. So the mirror reads a key again shortly before its TTL
+ * ends, and after its own client has written the key.
  *
  * @module
  */
@@ -20,7 +20,10 @@ import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
 import { nameOf } from "../turns.ts";
 
-/** Options of {@linkcode Client.mirror}. `timeoutMs` and `signal` end only the wait for the first copy. */
+/**
+ * Options of {@linkcode Client.mirror}. `timeoutMs` and `signal` end only the wait for the first
+ * copy.
+ */
 export interface MirrorOptions extends LocalOptions, CallOptions {}
 
 const BYTES_DEFAULT = 1024 * 1024 * 1024;
@@ -33,8 +36,9 @@ const RENEWAL_PAUSE_MS = 50;
 class TooLargeError extends DkvError {}
 
 /**
- * All keys with a prefix, in memory. `Client.mirror` returns it. It has a write of its client once that write has
- * returned, unless it is stale. It never goes back, and shows a transaction completely or not at all.
+ * All keys with a prefix, in memory. `Client.mirror` returns it. It has a write of its client once
+ * that write has returned, unless it is stale. It never goes back, and shows a transaction
+ * completely or not at all.
  */
 export class Mirror implements Disposable {
   readonly #bytesMax: number;
@@ -44,7 +48,10 @@ export class Mirror implements Disposable {
   readonly #items = new Map<string, { entry: Entry; readonly feed: Feed }>();
   /** The names of the keys with a TTL. */
   readonly #expiring = new Set<string>();
-  /** The names of the keys whose TTL may have been renewed, because the last read of them has failed. */
+  /**
+   * The names of the keys whose TTL may have been renewed, because the last read of them has
+   * failed.
+   */
   readonly #unverified = new Set<string>();
   /** Why feeds can't load their keys again, such as PERMISSION_DENIED. */
   readonly #refusals = new Map<Feed, unknown>();
@@ -92,17 +99,21 @@ export class Mirror implements Disposable {
     return mirror;
   }
 
-  /** True if writes from more than `staleMsMax` ago, or of this client, may be missing. Reads still work. */
+  /**
+   * True if writes from more than `staleMsMax` ago, or of this client, may be missing. Reads still
+   * work.
+   */
   get isStale(): boolean {
     return performance.now() >= this.#feeds.freshUntilMs ||
       this.#unverified.size > 0;
   }
 
   /**
-   * Reads a key, given without the prefix; null if it doesn't exist. Reads share the entry, so don't change its
-   * bytes.
+   * Reads a key, given without the prefix; null if it doesn't exist. Reads share the entry, so
+   * don't change its bytes.
    *
-   * @throws {DkvError} PERMISSION_DENIED, DATABASE_NOT_FOUND and the like, for as long as the cluster refuses.
+   * @throws {DkvError} PERMISSION_DENIED, DATABASE_NOT_FOUND and the like, for as long as the
+   *   cluster refuses.
    */
   get(key: Key): Entry | null {
     checkBytes("key", key);
@@ -222,14 +233,17 @@ export class Mirror implements Disposable {
     );
   }
 
-  /** Learns the current TTLs of keys. Only the feeds change values, so that transactions stay whole. */
+  /**
+   * Learns the current TTLs of keys. Only the feeds change values, so that transactions stay whole.
+   */
   async #reread(names: readonly string[]): Promise<void> {
     const { prefix, staleMsMax: timeoutMs } = this.#feeds;
     const withTtl = names.filter((name) => this.#expiring.has(name));
     await Promise.all(withTtl.map(async (name) => {
       const { entry: { keyBytes, modRevision }, feed } = this.#items.get(name)!;
       const key = prefix.add(keyBytes);
-      // In no order with other calls: the write that waits for this read may have the turn of the key.
+      // In no order with other calls: the write that waits for this read may have the turn of the
+      // key.
       const entry = await feed.store.pipeline.submit(
         { type: "get", key, revision: 0, serializable: false },
         {

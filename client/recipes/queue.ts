@@ -1,6 +1,6 @@
 /**
- * Named queues. The store decides about their messages (the service `Queues` in `proto/kvstore.proto`), and
- * `queue_listener.ts` runs the handlers.
+ * Named queues. The store decides about their messages (the service `Queues` in
+ * `proto/kvstore.proto`), and `queue_listener.ts` runs the handlers.
  *
  * @module
  */
@@ -48,7 +48,10 @@ import {
 
 /** How many messages a queue has in each state, at one moment. */
 export interface QueueStatus extends Readonly<Record<MessageState, number>> {
-  /** For how many milliseconds the oldest ready message has waited for a listener; 0 if none is ready. */
+  /**
+   * For how many milliseconds the oldest ready message has waited for a listener; 0 if none is
+   * ready.
+   */
   readonly ageMs: number;
 }
 
@@ -61,7 +64,10 @@ export interface ScheduleOptions
   readonly cron?: string;
   /** The zone of `cron`, such as `Europe/Berlin`. Default: UTC. */
   readonly timeZone?: string;
-  /** Also enqueue an occurrence while the previous one still waits for its first delivery. Default: skip it. */
+  /**
+   * Also enqueue an occurrence while the previous one still waits for its first delivery. Default:
+   * skip it.
+   */
   readonly pileUp?: boolean;
 }
 
@@ -91,7 +97,8 @@ const SCHEDULE_OPTIONS = {
 const ENQUEUE_OPTIONS = { ...MESSAGE_OPTIONS, ...CALL_OPTIONS } as const;
 
 /**
- * A queue of messages, which any number of programs add to and listen to. `Client.queue` returns one.
+ * A queue of messages, which any number of programs add to and listen to. `Client.queue` returns
+ * one.
  *
  * ```ts
  * import { connect, json } from "@dkv/dkv";
@@ -106,9 +113,10 @@ const ENQUEUE_OPTIONS = { ...MESSAGE_OPTIONS, ...CALL_OPTIONS } as const;
  * await listener.stop();
  * ```
  *
- * Each message is delivered at least once, and to one handler at a time. It is delivered again if the
- * handler throws, or if its program crashes or is cut off. In a sharded database, a queue is in one shard.
- * Every method throws PERMISSION_DENIED unless the user may use the keys that begin with its `path`.
+ * Each message is delivered at least once, and to one handler at a time. It is delivered again if
+ * the handler throws, or if its program crashes or is cut off. In a sharded database, a queue is in
+ * one shard. Every method throws PERMISSION_DENIED unless the user may use the keys that begin with
+ * its `path`.
  */
 export class Queue<Input = Value, Output = Uint8Array>
   implements QueueTarget<Input> {
@@ -148,12 +156,13 @@ export class Queue<Input = Value, Output = Uint8Array>
   }
 
   /**
-   * Adds a message of at most 1 MiB, and returns its id once a majority of the nodes has it on disk.
-   * {@linkcode Atomic.enqueue} does this together with other writes, and its result tells whether a chosen
-   * id was new. The enqueues of a client take effect in the order of their calls.
+   * Adds a message of at most 1 MiB, and returns its id once a majority of the nodes has it on
+   * disk. {@linkcode Atomic.enqueue} does this together with other writes, and its result tells
+   * whether a chosen id was new. The enqueues of a client take effect in the order of their calls.
    *
    * @throws {OutcomeUnknownError} if the message may or may not have been added.
-   * @throws {DkvError} VALUE_TOO_LARGE, QUOTA_EXCEEDED; VALUE_INVALID if it doesn't match the schema.
+   * @throws {DkvError} VALUE_TOO_LARGE, QUOTA_EXCEEDED; VALUE_INVALID if it doesn't match the
+   *   schema.
    */
   async enqueue(
     value: Input,
@@ -170,8 +179,8 @@ export class Queue<Input = Value, Output = Uint8Array>
 
   /**
    * Calls `handler` for messages until the listener is stopped, or the client closed. A message is
-   * completed when its handler returns, however long that takes. A message that doesn't match the schema
-   * fails without a call. Resolves when the listener has started.
+   * completed when its handler returns, however long that takes. A message that doesn't match the
+   * schema fails without a call. Resolves when the listener has started.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED if the cluster doesn't respond within `leaseTtlMs`.
    */
@@ -195,8 +204,8 @@ export class Queue<Input = Value, Output = Uint8Array>
   }
 
   /**
-   * Enqueues `value` again and again, also while no program runs. `name` identifies the schedule in its
-   * queue: declaring it again changes nothing, and declaring it with other options replaces it.
+   * Enqueues `value` again and again, also while no program runs. `name` identifies the schedule in
+   * its queue: declaring it again changes nothing, and declaring it with other options replaces it.
    *
    * @throws {DkvError} MALFORMED for an invalid expression, zone or interval; and like `enqueue`.
    */
@@ -243,8 +252,9 @@ export class Queue<Input = Value, Output = Uint8Array>
   }
 
   /**
-   * Iterates over the messages in a state; ready and delayed ones come in the order of their delivery. It
-   * reads one page at a time, so it can miss or repeat a message that changes its state meanwhile.
+   * Iterates over the messages in a state; ready and delayed ones come in the order of their
+   * delivery. It reads one page at a time, so it can miss or repeat a message that changes its
+   * state meanwhile.
    */
   async *messages(
     state: MessageState,
@@ -264,14 +274,19 @@ export class Queue<Input = Value, Output = Uint8Array>
     } while (start.length > 0);
   }
 
-  /** Iterates over the messages that have failed too often. They stay until you retry or drop them. */
+  /**
+   * Iterates over the messages that have failed too often. They stay until you retry or drop them.
+   */
   deadLetters(
     options: CallOptions = {},
   ): AsyncGenerator<QueueMessage, void, undefined> {
     return this.messages("dead", options);
   }
 
-  /** Removes messages that are ready, blocked or delayed. Returns their number, and throws like `retry`. */
+  /**
+   * Removes messages that are ready, blocked or delayed. Returns their number, and throws like
+   * `retry`.
+   */
   cancel(which: MessageChoice, options: CallOptions = {}): Promise<number> {
     return this.#change("cancel", which, options);
   }
@@ -282,10 +297,11 @@ export class Queue<Input = Value, Output = Uint8Array>
   }
 
   /**
-   * Enqueues dead letters again, with all their retries. Returns their number. `{ all: true }` takes
-   * several writes, and leaves out the messages that fail after it has begun.
+   * Enqueues dead letters again, with all their retries. Returns their number. `{ all: true }`
+   * takes several writes, and leaves out the messages that fail after it has begun.
    *
-   * @throws {OutcomeUnknownError} if it fails after some messages have been changed, or may have been.
+   * @throws {OutcomeUnknownError} if it fails after some messages have been changed, or may have
+   *   been.
    */
   retry(which: MessageChoice, options: CallOptions = {}): Promise<number> {
     return this.#change("retry", which, options);

@@ -2,8 +2,8 @@
  * Runs a handler for the messages that the store hands to a listener: see the service `Queues` in
  * `proto/kvstore.proto`.
  *
- * A listener holds messages by a lease. It gives the lease up while no messages come, and waits without one,
- * so that an idle queue writes nothing.
+ * A listener holds messages by a lease. It gives the lease up while no messages come, and waits
+ * without one, so that an idle queue writes nothing.
  *
  * @module
  */
@@ -45,12 +45,16 @@ export interface MessageContext {
   /** Aborted when the listener has lost the message, which another handler then gets. */
   readonly signal: AbortSignal;
   /**
-   * Begins a transaction like `Client.atomic`, whose commit also completes the message. So its writes
-   * happen exactly once. If a check fails, the handler keeps the message, and can begin another
-   * transaction. The commit throws MESSAGE_NOT_HELD if the message is lost, or completed already.
+   * Begins a transaction like `Client.atomic`, whose commit also completes the message. So its
+   * writes happen exactly once. If a check fails, the handler keeps the message, and can begin
+   * another transaction. The commit throws MESSAGE_NOT_HELD if the message is lost, or completed
+   * already.
    */
   readonly atomic: () => Atomic<CallOptions>;
-  /** Like `Client.transaction`. If the function writes, the commit also completes the message, and throws like `atomic`. */
+  /**
+   * Like `Client.transaction`. If the function writes, the commit also completes the message, and
+   * throws like `atomic`.
+   */
   readonly transaction: <Result>(
     run: TxFunction<Result>,
     options?: CallOptions,
@@ -58,8 +62,8 @@ export interface MessageContext {
 }
 
 /**
- * Handles one message. If it throws or rejects, the message is retried. `data` is what the schema of the
- * queue makes of the value; without a schema, it is the bytes.
+ * Handles one message. If it throws or rejects, the message is retried. `data` is what the schema
+ * of the queue makes of the value; without a schema, it is the bytes.
  */
 export type MessageHandler<Data = Uint8Array> = (
   message: QueueMessage & { readonly data: Data },
@@ -71,16 +75,19 @@ export interface ListenOptions {
   /** How many handlers of this listener run at the same time. Default: 1; at most 10,000. */
   readonly concurrency?: number;
   /**
-   * Milliseconds after which other listeners get the messages of this listener, if its program crashes, is cut
-   * off or blocks its event loop. Default: 10,000; at least 1000.
+   * Milliseconds after which other listeners get the messages of this listener, if its program
+   * crashes, is cut off or blocks its event loop. Default: 10,000; at least 1000.
    */
   readonly leaseTtlMs?: number;
   /**
-   * Called with each error of a handler and its message, and with errors of the cluster, after which the
-   * listener tries again. Default: a warning of the process.
+   * Called with each error of a handler and its message, and with errors of the cluster, after
+   * which the listener tries again. Default: a warning of the process.
    */
   readonly onError?: (error: unknown, message?: QueueMessage) => void;
-  /** Ends the wait for the start, with the signal's reason. A listener that has started ends with `stop`. */
+  /**
+   * Ends the wait for the start, with the signal's reason. A listener that has started ends with
+   * `stop`.
+   */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -114,7 +121,10 @@ class Shift {
   readonly lost = new AbortController();
   /** The messages that have arrived and aren't finished, by {@linkcode deliveryOf}. */
   readonly held = new Map<string, api.QueueMessage>();
-  /** The held messages that wait for a handler, because earlier handlers have outlived their messages. */
+  /**
+   * The held messages that wait for a handler, because earlier handlers have outlived their
+   * messages.
+   */
   readonly waiting: api.QueueMessage[] = [];
   /** False once a message arrives. The shift closes if this stays true for the TTL of the lease. */
   isIdle = false;
@@ -166,10 +176,10 @@ export class QueueListener implements AsyncDisposable {
   }
 
   /**
-   * Takes no more messages, and waits for the running handlers. After `timeoutMs`, it aborts their signals
-   * instead, and other listeners get their messages; it then returns within 250 ms, even without a cluster. By
-   * default, there is no timeout. A handler must not await it. Call it before you close the client, which
-   * doesn't wait for handlers.
+   * Takes no more messages, and waits for the running handlers. After `timeoutMs`, it aborts their
+   * signals instead, and other listeners get their messages; it then returns within 250 ms, even
+   * without a cluster. By default, there is no timeout. A handler must not await it. Call it before
+   * you close the client, which doesn't wait for handlers.
    */
   async stop(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     checkOptions(options, { timeoutMs: "duration" });
@@ -215,7 +225,10 @@ export class QueueListener implements AsyncDisposable {
     await this.#state.until(() => this.#handlers === 0 || this.#isOverdue);
   }
 
-  /** Keeps a stream open until the shift is closed. Without a shift, it waits until a message is ready. */
+  /**
+   * Keeps a stream open until the shift is closed. Without a shift, it waits until a message is
+   * ready.
+   */
   async #listen(shift: Shift | null): Promise<void> {
     const { signal } = shift?.closed ?? this.#stopping;
     const { endpoints } = this.#requests.storeOf(this.#options.queue);
@@ -249,7 +262,8 @@ export class QueueListener implements AsyncDisposable {
     const { queue, concurrency, leaseTtlMs: ttlMs } = this.#options;
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     const sentMs = performance.now();
-    // The stream begins with these messages again, even if they are finished by the time they arrive.
+    // The stream begins with these messages again, even if they are finished by the time they
+    // arrive.
     const known = new Set(shift?.held.keys());
     const call = endpoint.open(QUEUES_LISTEN, {
       onMessage: (bytes) => {
@@ -316,7 +330,10 @@ export class QueueListener implements AsyncDisposable {
     this.#state.notify();
   }
 
-  /** Waits for the handlers of a closed shift, and gives the other messages back. If that fails, the lease expires. */
+  /**
+   * Waits for the handlers of a closed shift, and gives the other messages back. If that fails, the
+   * lease expires.
+   */
   async #leave(shift: Shift): Promise<void> {
     const { held, lost } = shift;
     const { queue } = this.#options;

@@ -13,24 +13,27 @@ import { inspect } from "../transport/runtime.ts";
 /** When a message is delivered, and how often it is retried. */
 export interface MessageOptions {
   /**
-   * At most 255 bytes. While the queue has a message with this id, and for `keepIdMs` after its completion,
-   * another enqueue with the id changes nothing. Default: the store chooses an id.
+   * At most 255 bytes. While the queue has a message with this id, and for `keepIdMs` after its
+   * completion, another enqueue with the id changes nothing. Default: the store chooses an id.
    */
   readonly id?: string;
   /** Milliseconds for which `id` stays in use after the message is completed. Default: an hour. */
   readonly keepIdMs?: number;
   /** Milliseconds before the first delivery, by the cluster's clock. Default: 0. */
   readonly delayMs?: number;
-  /** From -1,000,000 to 1,000,000. Among the messages that are due, the highest comes first. Default: 0. */
+  /**
+   * From -1,000,000 to 1,000,000. Among the messages that are due, the highest comes first.
+   * Default: 0.
+   */
   readonly priority?: number;
   /**
-   * At most 255 bytes. Messages with the same key run one at a time, in the order of their enqueues,
-   * whatever their delays, priorities and retries. Default: none.
+   * At most 255 bytes. Messages with the same key run one at a time, in the order of their
+   * enqueues, whatever their delays, priorities and retries. Default: none.
    */
   readonly key?: string;
   /**
-   * The pause in milliseconds before each of up to 100 retries. A message whose handler throws once more
-   * becomes a dead letter. Default: 100, 1000, 5000, 30,000 and 60,000, as in Deno KV.
+   * The pause in milliseconds before each of up to 100 retries. A message whose handler throws once
+   * more becomes a dead letter. Default: 100, 1000, 5000, 30,000 and 60,000, as in Deno KV.
    */
   readonly backoffMs?: readonly number[];
 }
@@ -47,15 +50,22 @@ export const MESSAGE_OPTIONS = {
 
 /** What a transaction needs of a {@linkcode Queue}. */
 export interface QueueTarget<Input> {
-  /** The prefix of the queue's client, followed by `queue:NAME/`. It decides about permissions and the shard. */
+  /**
+   * The prefix of the queue's client, followed by `queue:NAME/`. It decides about permissions and
+   * the shard.
+   */
   readonly path: Key;
-  /** Checks a value, and returns what the queue stores for it. An asynchronous schema answers by `checked`. */
+  /**
+   * Checks a value, and returns what the queue stores for it. An asynchronous schema answers by
+   * `checked`.
+   */
   encode(value: Input): { stored: Value; checked?: Promise<unknown> };
 }
 
 /**
- * Where a message is. It waits for a listener (`ready`), for an earlier message with its key (`blocked`) or
- * for its time (`delayed`); a listener has it (`running`); or it has failed too often (`dead`).
+ * Where a message is. It waits for a listener (`ready`), for an earlier message with its key
+ * (`blocked`) or for its time (`delayed`); a listener has it (`running`); or it has failed too
+ * often (`dead`).
  */
 export type MessageState = "ready" | "blocked" | "delayed" | "running" | "dead";
 
@@ -65,13 +75,17 @@ const CHARACTERS_MAX = { name: 90, message: 1000, stack: 3000 } as const;
 
 /** A message of a queue. */
 export class QueueMessage {
-  /** The same in every delivery, so a handler can recognize a message that it has handled before. */
+  /**
+   * The same in every delivery, so a handler can recognize a message that it has handled before.
+   */
   readonly id: string;
   /** The value as bytes. */
   readonly value: Uint8Array;
   /** Where the message was when it was read. */
   readonly state: MessageState;
-  /** The number of this or the next delivery, from 1. Deliveries whose listener was lost count, too. */
+  /**
+   * The number of this or the next delivery, from 1. Deliveries whose listener was lost count, too.
+   */
   readonly attempt: number;
   /** Unix time in milliseconds, by the cluster's clock. */
   readonly enqueuedAtMs: number;
@@ -83,7 +97,10 @@ export class QueueMessage {
   readonly key: string | null;
   /** The host and the process that run it; null in other states, and in the handler itself. */
   readonly holder: string | null;
-  /** Why the previous delivery failed, with the name, stack and causes of the error; null if none has. */
+  /**
+   * Why the previous delivery failed, with the name, stack and causes of the error; null if none
+   * has.
+   */
   readonly error: Error | null;
   /** The name and the text of `error`. */
   readonly lastError: string | null;

@@ -1,16 +1,16 @@
 /**
- * Finds the earlier calls of a client that a new call must follow, so that calls on one key take effect in
- * the order in which the program made them, as on one connection to Redis.
+ * Finds the earlier calls of a client that a new call must follow, so that calls on one key take
+ * effect in the order in which the program made them, as on one connection to Redis.
  *
  * ```text
  *   put k ◀── get k ◀─┬─ put k ◀── put k
  *         ◀── get k ◀─┘
  * ```
  *
- * The store keeps the order of calls with sequence numbers (`after` in `proto/kvstore.proto`), so such a call
- * is sent right behind the previous calls. Writes have numbers, and a read between two writes gets a number.
- * Other reads cost no log entry: they wait for the write before them, and the next write waits for them.
- * So thousands of calls on one key take a few round trips.
+ * The store keeps the order of calls with sequence numbers (`after` in `proto/kvstore.proto`), so
+ * such a call is sent right behind the previous calls. Writes have numbers, and a read between two
+ * writes gets a number. Other reads cost no log entry: they wait for the write before them, and the
+ * next write waits for them. So thousands of calls on one key take a few round trips.
  *
  * @module
  */
@@ -50,8 +50,8 @@ const SEED = Math.random() * 2 ** 32 | 0;
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /**
- * The names of the single keys: ranges have no order with other calls. Binary keys that differ may get the
- * same name, which only orders more calls than necessary.
+ * The names of the single keys: ranges have no order with other calls. Binary keys that differ may
+ * get the same name, which only orders more calls than necessary.
  */
 export function namesOf(targets: readonly FullTarget[]): readonly string[] {
   if (targets.every(isText)) return targets;
@@ -66,8 +66,8 @@ function isText(target: FullTarget): target is string {
 
 export class CallOrder<Call extends OrderedCall<Call>> {
   /**
-   * A hash table with chaining. With a `Map`, which is rebuilt again and again while keys come and go, a
-   * call takes half as much CPU time again.
+   * A hash table with chaining. With a `Map`, which is rebuilt again and again while keys come and
+   * go, a call takes half as much CPU time again.
    */
   #buckets = emptyBuckets<Call>(BUCKETS_MIN);
   #size = 0;
@@ -97,7 +97,10 @@ export class CallOrder<Call extends OrderedCall<Call>> {
     }
   }
 
-  /** Call when a call is settled. If it has failed, later calls wait for the calls that it was waiting for. */
+  /**
+   * Call when a call is settled. If it has failed, later calls wait for the calls that it was
+   * waiting for.
+   */
   remove(call: Call): void {
     for (const key of call.keys) {
       const calls = this.#find(key, hashOf(key))!;

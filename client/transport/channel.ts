@@ -1,6 +1,6 @@
 /**
- * A connection to one node and the calls on it, whatever carries them: `socket_channel.ts` speaks gRPC,
- * and `fetch_channel.ts` gRPC-Web. The rest of the client knows only this module.
+ * A connection to one node and the calls on it, whatever carries them: `socket_channel.ts` speaks
+ * gRPC, and `fetch_channel.ts` gRPC-Web. The rest of the client knows only this module.
  *
  * @module
  */
@@ -54,17 +54,25 @@ export interface Connecting {
   token: string;
   /** True before the login, and after it has ended. */
   mustLogIn?: boolean;
-  /** How long the node may take for its first bytes, if that is more than it may be silent later. */
+  /**
+   * How long the node may take for its first bytes, if that is more than it may be silent later.
+   */
   readonly setupMsMax?: number;
 }
 
 /** The limits of the node or the proxy at an address, as earlier connections have shown them. */
 export class ServerLimits {
-  /** Calls on a new connection, until the server's first frame says how many it takes. RFC 9113, 6.5.2. */
+  /**
+   * Calls on a new connection, until the server's first frame says how many it takes. RFC 9113,
+   * 6.5.2.
+   */
   callsMax = 100;
   /** The total size of the requests of a call. Only proxies limit it. */
   callBytesMax = Infinity;
-  /** Messages share a POST up to this size, which nginx accepts by default. 0 once a proxy has refused such a POST. */
+  /**
+   * Messages share a POST up to this size, which nginx accepts by default. 0 once a proxy has
+   * refused such a POST.
+   */
   sharedBytesMax = 1_000_000;
 
   /**
@@ -115,7 +123,9 @@ export interface ChannelOptions {
   readonly limits: ServerLimits;
   /** Called when the connection has ended, for any reason. */
   readonly onClose: () => void;
-  /** Called if the connection is set up only after it was retired. Returns true to use it after all. */
+  /**
+   * Called if the connection is set up only after it was retired. Returns true to use it after all.
+   */
   readonly onLate: () => boolean;
 }
 
@@ -143,7 +153,10 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
   /** Sends everything that is ready. */
   flush(): void {}
 
-  /** Closes the connection when its calls have ended. A load balancer can give the next one to another node. */
+  /**
+   * Closes the connection when its calls have ended. A load balancer can give the next one to
+   * another node.
+   */
   retire(): void {}
 
   /** Closes the connection. Calls fail with UNREACHABLE. */
@@ -159,7 +172,10 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
 /** A call of one method. The node gets its messages in order. */
 export abstract class ClientCall {
   readonly channel: Channel;
-  /** False if a further message must wait until the node has ended its response to the earlier messages. */
+  /**
+   * False if a further message must wait until the node has ended its response to the earlier
+   * messages.
+   */
   abstract readonly isFullDuplex: boolean;
   /** True once the node has asked for a new connection. The call may go on. */
   isGoingAway = false;
@@ -189,7 +205,9 @@ export abstract class ClientCall {
 
   /** Sends a message in this event-loop iteration. */
   abstract send(message: Uint8Array): void;
-  /** Sends the message that `write` writes, at the latest when {@linkcode Channel.flush} is called. */
+  /**
+   * Sends the message that `write` writes, at the latest when {@linkcode Channel.flush} is called.
+   */
   abstract queue(write: (writer: Writer) => void, expectedBytes: number): void;
   /** Sends no more messages. */
   abstract end(): void;

@@ -1,6 +1,7 @@
 /**
- * The one cluster that a client belongs to: the cluster that an option names, or else the cluster at a
- * majority of the client's addresses. Every call carries its id, and nodes of other clusters refuse the call.
+ * The one cluster that a client belongs to: the cluster that an option names, or else the cluster
+ * at a majority of the client's addresses. Every call carries its id, and nodes of other clusters
+ * refuse the call.
  *
  * @module
  */
@@ -9,7 +10,9 @@ import { DkvError } from "../../base/errors.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { DEFAULT_ENDPOINTS } from "./addresses.ts";
 
-/** Takes the place of the id for good. No node has this id, so even the old disks refuse the client. */
+/**
+ * Takes the place of the id for good. No node has this id, so even the old disks refuse the client.
+ */
 const REPLACED = "replaced";
 
 export class ClusterChoice {
@@ -34,11 +37,11 @@ export class ClusterChoice {
   }
 
   /**
-   * Returns the result of a status query if the node is in the client's cluster. Until the cluster is
-   * chosen, it also waits for the queries of the other addresses.
+   * Returns the result of a status query if the node is in the client's cluster. Until the cluster
+   * is chosen, it also waits for the queries of the other addresses.
    *
-   * @throws {DkvError} the error of the query; WRONG_CLUSTER; NO_LEADER while the cluster is unknown;
-   * IDENTITY_MISMATCH once a restored cluster has replaced the client's cluster.
+   * @throws {DkvError} the error of the query; WRONG_CLUSTER; NO_LEADER while the cluster is
+   *   unknown; IDENTITY_MISMATCH once a restored cluster has replaced the client's cluster.
    */
   async admit(
     address: string,
@@ -84,8 +87,9 @@ export class ClusterChoice {
   }
 
   /**
-   * True if a cluster can be chosen without a majority, because its other members explain the silent
-   * addresses. A cluster that has a leader although most addresses are silent has its members elsewhere.
+   * True if a cluster can be chosen without a majority, because its other members explain the
+   * silent addresses. A cluster that has a leader although most addresses are silent has its
+   * members elsewhere.
    */
   #isEnough({ clusterId, memberCount, leader }: NodeStatus): boolean {
     const count = this.#count(clusterId);

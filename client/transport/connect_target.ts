@@ -1,6 +1,6 @@
 /**
- * Where a client connects to, and as whom: from a URL, or from the environment variables that the command
- * line reads, too.
+ * Where a client connects to, and as whom: from a URL, or from the environment variables that the
+ * command line reads, too.
  *
  * ```text
  *   dkvs://ann:secret@node1:50051,node2:50051/shop?ca=certs/ca.crt
@@ -24,8 +24,8 @@ export interface ConnectOptions extends CallOptions {
   /** Timeout in milliseconds for connecting, and by default for every operation. Default: 5000. */
   readonly timeoutMs?: number | undefined;
   /**
-   * Encrypt the connections. `true` is enough if the runtime trusts the certificates of the nodes. A
-   * function is called for each new connection, so it can return renewed certificates.
+   * Encrypt the connections. `true` is enough if the runtime trusts the certificates of the nodes.
+   * A function is called for each new connection, so it can return renewed certificates.
    */
   readonly tls?: boolean | TlsOptions | (() => TlsOptions);
   /** The user to log in as. */
@@ -36,26 +36,35 @@ export interface ConnectOptions extends CallOptions {
   readonly database?: string;
   /** The id of the only cluster to use. Default: the cluster at a majority of the addresses. */
   readonly clusterId?: string;
-  /** Resolve at once, even if the cluster is down. Each call then waits for it until its own timeout. */
+  /**
+   * Resolve at once, even if the cluster is down. Each call then waits for it until its own
+   * timeout.
+   */
   readonly lazy?: boolean;
   /** With `lazy` and a sharded `database`: its number of shards, for which the client can't ask. */
   readonly shards?: number;
-  /** Add keys and the ids of messages to the spans of OpenTelemetry. Values are never added. Default: false. */
+  /**
+   * Add keys and the ids of messages to the spans of OpenTelemetry. Values are never added.
+   * Default: false.
+   */
   readonly traceKeys?: boolean;
 }
 
 /** With which certificates to connect. */
 export interface TlsOptions {
   /**
-   * The certificate of the authority that signed the certificates of the nodes, in PEM format, as text or bytes.
-   * Default: the authorities that the runtime trusts.
+   * The certificate of the authority that signed the certificates of the nodes, in PEM format, as
+   * text or bytes. Default: the authorities that the runtime trusts.
    */
   readonly ca?: string | Uint8Array;
   /** The certificate of the user, in place of a password. */
   readonly cert?: string | Uint8Array;
   /** The private key of `cert`. */
   readonly key?: string | Uint8Array;
-  /** The name to send, and to expect in the certificates of the nodes. Default: the host of each address. */
+  /**
+   * The name to send, and to expect in the certificates of the nodes. Default: the host of each
+   * address.
+   */
   readonly servername?: string;
 }
 
@@ -127,7 +136,9 @@ export function parseTarget(
   }
 }
 
-/** Addresses that all begin with `http://` or `https://`, for `fetch`; null for any other endpoints. */
+/**
+ * Addresses that all begin with `http://` or `https://`, for `fetch`; null for any other endpoints.
+ */
 export function httpTarget(
   endpoints: string | readonly string[],
 ): ConnectTarget | null {

@@ -76,8 +76,8 @@ export class NodeConnection {
   }
 
   /**
-   * Uses a retired connection that was only slow to set up, unless a newer connection is ready. A new
-   * connection would take as long again.
+   * Uses a retired connection that was only slow to set up, unless a newer connection is ready. A
+   * new connection would take as long again.
    */
   #adopt(late: Channel): boolean {
     const newer = this.#channel;
@@ -105,7 +105,9 @@ export class NodeConnection {
   }
 }
 
-/** The limits of a write. With `targets`, it changes only these keys, in the store of `endpoints`. */
+/**
+ * The limits of a write. With `targets`, it changes only these keys, in the store of `endpoints`.
+ */
 export interface WriteScope extends CallOptions {
   readonly endpoints?: object;
   readonly targets?: readonly FullTarget[];
@@ -168,8 +170,8 @@ export class Connections {
   }
 
   /**
-   * Calls `send` at the end of this iteration of the event loop, and then writes once to each node. With
-   * many shards, this takes much less CPU time than a write for each.
+   * Calls `send` at the end of this iteration of the event loop, and then writes once to each node.
+   * With many shards, this takes much less CPU time than a write for each.
    */
   atEndOfIteration(send: () => void): void {
     if (this.#senders.push(send) > 1) return;
@@ -187,8 +189,8 @@ export class Connections {
   }
 
   /**
-   * Call when a node refuses the login. False if the client has just logged in: calls from before may
-   * still fail.
+   * Call when a node refuses the login. False if the client has just logged in: calls from before
+   * may still fail.
    */
   endLogin(): boolean {
     if (performance.now() - this.#loggedInMs <= LOGIN_MS_MIN) return false;
@@ -217,7 +219,8 @@ export class Connections {
     } catch (error) {
       // Without authentication, everyone may do everything.
       if (!hasCode(error, "AUTH_DISABLED")) throw error;
-      // A token with only the name. Once authentication is enabled, nodes refuse it, which causes a login.
+      // A token with only the name. Once authentication is enabled, nodes refuse it, which causes a
+      // login.
       this.#connecting.token = toBase64Url(toBytes(this.#login!.user));
     }
     this.#connecting.mustLogIn = false;
@@ -253,7 +256,9 @@ function kindOf(
   return address.includes("://") ? FetchChannel : DefaultChannel;
 }
 
-/** `fetch` would ignore the options, and send a password in plain text or trust other authorities. */
+/**
+ * `fetch` would ignore the options, and send a password in plain text or trust other authorities.
+ */
 function checkTls(address: string, read: () => TlsOptions): void {
   if (kindOf(address) !== FetchChannel) return;
   if (address.startsWith("http://") || Object.values(read()).some(Boolean)) {

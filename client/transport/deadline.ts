@@ -9,13 +9,16 @@ import type { CallOptions } from "../arguments.ts";
 import { attend } from "./worker_requests.ts";
 
 /**
- * After a conflict, no step begins in the last part of a timeout. It would end in NO_LEADER or an unknown outcome,
- * which hide that conflicts have used up the time. That part is twice the slowest commit, within these shares.
+ * After a conflict, no step begins in the last part of a timeout. It would end in NO_LEADER or an
+ * unknown outcome, which hide that conflicts have used up the time. That part is twice the slowest
+ * commit, within these shares.
  */
 const LAST_PART = { min: 0.05, max: 0.25 };
 const SWEEP_MS = 25;
 
-/** All waits share one timer: a timer for each is the largest cost that a short transaction adds. */
+/**
+ * All waits share one timer: a timer for each is the largest cost that a short transaction adds.
+ */
 let sweeper: ReturnType<typeof setInterval> | undefined;
 const checks = new Set<(nowMs: number) => void>();
 
@@ -24,7 +27,9 @@ function sweep(): void {
   for (const check of checks) check(nowMs);
 }
 
-/** Calls `check` with `performance.now()` every few milliseconds, until the result is called. @internal */
+/**
+ * Calls `check` with `performance.now()` every few milliseconds, until the result is called. @internal
+ */
 export function checkRegularly(check: (nowMs: number) => void): () => void {
   if (checks.size === 0) sweeper = setInterval(sweep, SWEEP_MS);
   checks.add(check);
@@ -67,7 +72,10 @@ export class Deadline {
     this.#lastPartMs = Math.max(this.#lastPartMs, ms, min * this.#timeoutMs);
   }
 
-  /** Waits for a step that changes nothing. Throws like `left`; `failure` says what has not happened in time. */
+  /**
+   * Waits for a step that changes nothing. Throws like `left`; `failure` says what has not happened
+   * in time.
+   */
   wait<Result>(step: Promise<Result>, failure?: string): Promise<Result> {
     const signal = this.#signal;
     return attend(

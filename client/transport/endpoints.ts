@@ -1,6 +1,6 @@
 /**
- * The nodes of a cluster as a client sees them: their connections, which node gets the next request,
- * and retries.
+ * The nodes of a cluster as a client sees them: their connections, which node gets the next
+ * request, and retries.
  *
  * ```text
  *             find(): query all nodes, prefer the leader
@@ -10,9 +10,9 @@
  *             or without a leader
  * ```
  *
- * Writes go to the current node, reads to the other serving nodes that are near, round-robin. A node is serving
- * if its last status named a leader and no request to it has failed since. The status of nodes that
- * aren't serving is queried every two seconds.
+ * Writes go to the current node, reads to the other serving nodes that are near, round-robin. A
+ * node is serving if its last status named a leader and no request to it has failed since. The
+ * status of nodes that aren't serving is queried every two seconds.
  *
  * @module
  */
@@ -54,7 +54,10 @@ import { responseReader } from "./messages.ts";
 import { isFinal, Session } from "./session.ts";
 import { keepRequestAlive, SHARED_WORK_MS_MAX } from "./worker_requests.ts";
 
-/** Timeout of a status query, which includes connecting; doubled while a node doesn't respond in time. */
+/**
+ * Timeout of a status query, which includes connecting; doubled while a node doesn't respond in
+ * time.
+ */
 const PROBE_MS = 1000;
 const PROBE_MS_MAX = 4000;
 /** How long `find` waits for the leader to respond once another node has. */
@@ -72,7 +75,10 @@ const BACKOFF_MS_MIN = 50;
 const LOGIN_MS = 5000;
 const BACKOFF_MS_MAX = 1000;
 
-/** A call with one request and one response. Of a method with streams, it uses only the first messages. */
+/**
+ * A call with one request and one response. Of a method with streams, it uses only the first
+ * messages.
+ */
 export interface Call<Response> {
   readonly method: Omit<ClientMethod<never, Response>, "writeRequest">;
   readonly request: Uint8Array;
@@ -129,8 +135,8 @@ export class Endpoint {
   }
 
   /**
-   * True if a write may have had an effect although the node has turned it away for now. A browser sends a POST
-   * again when its connection breaks, so the response may belong to a second copy.
+   * True if a write may have had an effect although the node has turned it away for now. A browser
+   * sends a POST again when its connection breaks, so the response may belong to a second copy.
    */
   mayHideEffect(error: DkvError | null): boolean {
     return this.connection.usesFetch &&
@@ -240,11 +246,12 @@ export class Endpoints {
   }
 
   /**
-   * The node for the next read; null if none is known. Round-robin over the near nodes with a replica,
-   * except the current node, which handles all writes and is used only if there is no other.
+   * The node for the next read; null if none is known. Round-robin over the near nodes with a
+   * replica, except the current node, which handles all writes and is used only if there is no
+   * other.
    *
-   * A follower asks the leader before a linearizable read, so the way to the follower adds to the time.
-   * For a serializable read, a node only has to be about as near as the nearest one.
+   * A follower asks the leader before a linearizable read, so the way to the follower adds to the
+   * time. For a serializable read, a node only has to be about as near as the nearest one.
    */
   nextReader({ serializable = false } = {}): Endpoint | null {
     const limitMs = NEAR_MS + (serializable ? this.#nearestMs : 0);
@@ -258,7 +265,10 @@ export class Endpoints {
     return this.#current;
   }
 
-  /** True if a get is faster at the current node with `reader` as its witness than at `reader` alone. */
+  /**
+   * True if a get is faster at the current node with `reader` as its witness than at `reader`
+   * alone.
+   */
   prefersParallel(reader: Endpoint): boolean {
     const leader = this.#current;
     if (!reader.isWitness || leader === reader || !leader?.hasData) {
@@ -277,7 +287,9 @@ export class Endpoints {
     return ms;
   }
 
-  /** Queries a node that seems far. Its first query includes connecting, and it may have been busy. */
+  /**
+   * Queries a node that seems far. Its first query includes connecting, and it may have been busy.
+   */
   #measure(endpoint: Endpoint): void {
     const nowMs = performance.now();
     if (nowMs < endpoint.connection.measureAtMs) return;
@@ -321,8 +333,8 @@ export class Endpoints {
   }
 
   /**
-   * Uses other nodes until the status of this node names a leader again. Logs in again if that is what
-   * the error asks for. Calls from before the last login may still fail with it.
+   * Uses other nodes until the status of this node names a leader again. Logs in again if that is
+   * what the error asks for. Calls from before the last login may still fail with it.
    */
   avoid(endpoint: Endpoint, error?: DkvError): void {
     const isLoginOver = hasCode(error, "AUTH_TOKEN_INVALID") &&
@@ -341,8 +353,8 @@ export class Endpoints {
    * Calls `attempt`, each time with a node that seems to be up, until it succeeds, fails with an
    * error that a retry can't fix, or times out. `attempt` must be safe to repeat.
    *
-   * @throws {DkvError} the error of the last attempt; OUTCOME_UNKNOWN for a write that may have been
-   * applied.
+   * @throws {DkvError} the error of the last attempt; OUTCOME_UNKNOWN for a write that may have
+   *   been applied.
    */
   async retry<Result>(
     attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
@@ -391,7 +403,10 @@ export class Endpoints {
     }
   }
 
-  /** Makes a call that is safe to repeat, with retries. With `write`, it is the same as {@linkcode write}. */
+  /**
+   * Makes a call that is safe to repeat, with retries. With `write`, it is the same as
+   * {@linkcode write}.
+   */
   async call<Request, Response>(
     method: ClientMethod<Request, Response>,
     request: NoInfer<Request>,
@@ -404,7 +419,10 @@ export class Endpoints {
     return await this.traced(method, () => this.retry(attempt, options));
   }
 
-  /** Makes a call with retries and a write id, so that it is applied once. The client waits for it before it closes. */
+  /**
+   * Makes a call with retries and a write id, so that it is applied once. The client waits for it
+   * before it closes.
+   */
   write<Request, Response>(
     method: ClientMethod<Request, Response>,
     request: NoInfer<Request>,
@@ -432,7 +450,10 @@ export class Endpoints {
     });
   }
 
-  /** Queries the status of one node. If the node tells little without a login, logs in and queries it again. */
+  /**
+   * Queries the status of one node. If the node tells little without a login, logs in and queries
+   * it again.
+   */
   async status(endpoint: Endpoint, limits: CallLimits): Promise<NodeStatus> {
     const { connections } = this;
     let isAnonymous = connections.mustLogIn;
@@ -523,10 +544,10 @@ export class Endpoints {
    * Queries all nodes at once. Prefers the leader, then a node that was not avoided recently, then
    * any that responds.
    *
-   * @throws {DkvError} CONFIG_INVALID if the program has no permission to connect to one of the nodes,
-   * because it would fail later, when it needs that node; or if no node responds, and one of the
-   * addresses is a port for HTTP. DATABASE_NOT_FOUND or DATABASE_INVALID if no node has the database.
-   * IDENTITY_MISMATCH if a restored cluster has replaced the client's cluster.
+   * @throws {DkvError} CONFIG_INVALID if the program has no permission to connect to one of the
+   *   nodes, because it would fail later, when it needs that node; or if no node responds, and one
+   *   of the addresses is a port for HTTP. DATABASE_NOT_FOUND or DATABASE_INVALID if no node has
+   *   the database. IDENTITY_MISMATCH if a restored cluster has replaced the client's cluster.
    */
   #probe(): Promise<Endpoint | null> {
     const { promise, resolve, reject } = Promise.withResolvers<
@@ -623,8 +644,8 @@ export class Endpoints {
   }
 
   /**
-   * Queries the nodes that are not serving, and stops the timer when there are none. Their replica may
-   * have moved, so it also queries the nodes that had none.
+   * Queries the nodes that are not serving, and stops the timer when there are none. Their replica
+   * may have moved, so it also queries the nodes that had none.
    */
   #queryAvoided(): void {
     if (this.all.every(({ serving }) => serving)) {

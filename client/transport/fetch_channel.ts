@@ -1,8 +1,9 @@
 /**
  * The calls to one node over `fetch`, in gRPC-Web (`doc/PROTOCOL-WEB.md` in gRPC's repository).
  *
- * `fetch` can't keep a request open. So a call with a stream of requests is a series of POSTs, each with
- * the messages that were queued meanwhile. They follow one another, which keeps the messages in order.
+ * `fetch` can't keep a request open. So a call with a stream of requests is a series of POSTs, each
+ * with the messages that were queued meanwhile. They follow one another, which keeps the messages
+ * in order.
  *
  * @module
  */
@@ -197,8 +198,8 @@ class FetchCall extends ClientCall {
   }
 
   /**
-   * In workerd, only the request that began this function may touch its I/O. So other requests start and
-   * abort the POST through promises, whose callbacks run in this request.
+   * In workerd, only the request that began this function may touch its I/O. So other requests
+   * start and abort the POST through promises, whose callbacks run in this request.
    */
   async #post(parts: Uint8Array[]): Promise<void> {
     const [turn, aborted] = [

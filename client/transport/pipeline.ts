@@ -10,14 +10,16 @@
  *              └── pause ◀─ NO_LEADER … ┘
  * ```
  *
- * All operations issued in one iteration of the event loop form one message. A message that contains a
- * write goes to the leader, whereas reads alone are divided among the followers. The only get of an idle
- * client goes to the leader, and a follower confirms it (`cluster/group/parallel_read.ts`).
+ * All operations issued in one iteration of the event loop form one message. A message that
+ * contains a write goes to the leader, whereas reads alone are divided among the followers. The
+ * only get of an idle client goes to the leader, and a follower confirms it
+ * (`cluster/group/parallel_read.ts`).
  *
- * An operation that must follow an earlier operation on its key (`call_order.ts`) is parked there, and the others
- * pass it.
+ * An operation that must follow an earlier operation on its key (`call_order.ts`) is parked there,
+ * and the others pass it.
  *
- * If a response is lost, the outcome of a write is unknown until a retry gets a response (`session.ts`).
+ * If a response is lost, the outcome of a write is unknown until a retry gets a response
+ * (`session.ts`).
  *
  * When the client is closed, it ends its session in the store, but only if every write that it sent
  * got a response. A copy that is still on its way would otherwise be applied again.
@@ -67,24 +69,32 @@ const SEQUENCES_MAX = 4000;
 const WAITING_BYTES_MAX = 256 * 1024 * 1024;
 /** Approximate memory of a waiting operation, besides its encoded bytes. */
 const OPERATION_OVERHEAD_BYTES = 400;
-/** An operation names at most this many earlier operations, and waits for the results of any others. */
+/**
+ * An operation names at most this many earlier operations, and waits for the results of any others.
+ */
 const FOLLOWED_MAX = 128;
 /** Operations share a message up to this size: see `LIMITS.requestElementsMax`. */
 const MESSAGE_BYTES = 128 * 1024;
-/** The client divides larger batches of reads among the followers, so that they work in parallel. */
+/**
+ * The client divides larger batches of reads among the followers, so that they work in parallel.
+ */
 const MESSAGE_READS_MAX = 128;
 /** More than a message needs besides its operations. */
 const HEAD_BYTES = 128;
-/** Larger operations are refused here: a node would end the stream, and with it all its operations. */
+/**
+ * Larger operations are refused here: a node would end the stream, and with it all its operations.
+ */
 const OPERATION_BYTES_MAX = 8 * 1024 * 1024;
-/** The most bytes that an operation needs in a message besides `encoded`: tag, length and timeout. */
+/**
+ * The most bytes that an operation needs in a message besides `encoded`: tag, length and timeout.
+ */
 const OPERATION_HEAD_BYTES = 10;
 /** The number of the field `operations` of a `PipelineRequest`. */
 const OPERATIONS_FIELD = 3;
 
 /**
- * Timeout of the first attempt; doubled with each attempt. With `GRACE_MS`, it is as long as the first
- * attempt of a unary call in `endpoints.ts`.
+ * Timeout of the first attempt; doubled with each attempt. With `GRACE_MS`, it is as long as the
+ * first attempt of a unary call in `endpoints.ts`.
  */
 const ATTEMPT_MS = 1300;
 /** A stream counts as dead when a response is this much later than the timeout of its attempt. */
@@ -96,7 +106,9 @@ const GRACE_MS = 200;
 const MARGIN_MS = 100;
 /** With less time left, a retry would only make the outcome of a write unknown. */
 const LAST_ATTEMPT_MS = 300;
-/** A get shares the response of an earlier get only if that shortens its timeout by less than this. */
+/**
+ * A get shares the response of an earlier get only if that shortens its timeout by less than this.
+ */
 const SHARING_MS = 50;
 /** Interval of the timer that checks all deadlines. */
 const SWEEP_MS = 25;
@@ -137,22 +149,26 @@ type PendingFields = Pick<
  * An operation whose promise is not settled.
  *
  * This is a class for the sake of garbage collection. When many objects of one literal have lived
- * for a while, V8 allocates the next ones in the old generation, where each would keep everything it
- * refers to alive long after its response. V8 doesn't do that for objects made by a constructor.
+ * for a while, V8 allocates the next ones in the old generation, where each would keep everything
+ * it refers to alive long after its response. V8 doesn't do that for objects made by a constructor.
  */
 class PendingOperation {
   /**
-   * A `PipelineOperation` without its timeout. It is encoded when it is issued, so that the program can
-   * reuse its buffers at once, and a retry sends the same bytes.
+   * A `PipelineOperation` without its timeout. It is encoded when it is issued, so that the program
+   * can reuse its buffers at once, and a retry sends the same bytes.
    */
   encoded: Uint8Array;
   readonly id: number;
   /** 0 for a read outside of the log. */
   sequence: number;
   readonly isWrite: boolean;
-  /** For a read that waits for a write: the last sequence number when it was issued. Otherwise 0. */
+  /**
+   * For a read that waits for a write: the last sequence number when it was issued. Otherwise 0.
+   */
   issuedAtSequence = 0;
-  /** For a get that waits for a write: resolve the later gets of its key that share its response. */
+  /**
+   * For a get that waits for a write: resolve the later gets of its key that share its response.
+   */
   sharers: ((result: unknown) => void)[] | null = null;
   readonly keys: readonly string[];
   /** See `OrderedCall`. */
@@ -351,7 +367,10 @@ export class Pipeline {
     return isEqual ? get.sharers : null;
   }
 
-  /** Call before a write of `keys`: numbers their waiting reads, so that the write needn't wait for them. */
+  /**
+   * Call before a write of `keys`: numbers their waiting reads, so that the write needn't wait for
+   * them.
+   */
   #logReads(keys: readonly string[]): void {
     for (const key of keys) {
       this.#order.readsOn(key)?.forEach((read) => {
@@ -363,7 +382,10 @@ export class Pipeline {
     }
   }
 
-  /** An operation that is `SEQUENCES_MAX` ahead stops the queue, so no much older write may be behind it. */
+  /**
+   * An operation that is `SEQUENCES_MAX` ahead stops the queue, so no much older write may be
+   * behind it.
+   */
   #canLog(read: PendingOperation): boolean {
     const { lastSequence, doneBelow } = this.#session;
     const isWaiting = read.issuedAtSequence > 0 && read.sequence === 0 &&
@@ -469,8 +491,8 @@ export class Pipeline {
   }
 
   /**
-   * Closes the streams on which a proxy would reject the next message. False if one of them still has
-   * operations in flight, which operations on a new stream could overtake.
+   * Closes the streams on which a proxy would reject the next message. False if one of them still
+   * has operations in flight, which operations on a new stream could overtake.
    */
   #dropFullStreams(): boolean {
     const { length } = this.#next!.encoded;
@@ -509,7 +531,8 @@ export class Pipeline {
         !hasWrite && batch.length >= MESSAGE_READS_MAX ||
         bytes > 0 && bytes + length > MESSAGE_BYTES ||
         count > 0 && this.#all.inFlightBytes > IN_FLIGHT_BYTES_MAX;
-      // Such a write isn't parked either: once unparked, it would hold up the older writes that it waits for.
+      // Such a write isn't parked either: once unparked, it would hold up the older writes that it
+      // waits for.
       const isEarly =
         pending.sequence >= this.#session.doneBelow + SEQUENCES_MAX;
       if (isEarly && !pending.settled) break;
@@ -537,7 +560,10 @@ export class Pipeline {
     return batch;
   }
 
-  /** False unless the batch is the first attempt of a single get. Under load, the followers share the work. */
+  /**
+   * False unless the batch is the first attempt of a single get. Under load, the followers share
+   * the work.
+   */
   #sendParallel(
     batch: readonly PendingOperation[],
     witness: Endpoint,
@@ -748,7 +774,8 @@ export class Pipeline {
     stream.inFlight.clear();
     this.#retire(stream, error);
     this.#drop(stream);
-    // A proxy has cut off the only message, so no node has decoded it, and a retry would end the same way.
+    // A proxy has cut off the only message, so no node has decoded it, and a retry would end the
+    // same way.
     const isRejected = error.code === "REQUEST_TOO_LARGE" &&
       stream.call.sentMessages === 1;
     // Over fetch, later messages have waited behind the rejected message.
@@ -922,8 +949,8 @@ function isInLog({ sequence, settled }: PendingOperation): boolean {
 }
 
 /**
- * Names the earlier operations of an operation in its request, so that it needn't wait for their results.
- * Returns by how many bytes it has grown.
+ * Names the earlier operations of an operation in its request, so that it needn't wait for their
+ * results. Returns by how many bytes it has grown.
  */
 function leaveOrderToStore(pending: PendingOperation): number {
   const { encoded, sequence } = pending;

@@ -1,6 +1,6 @@
 /**
- * All that the client needs from Node, Deno or Bun. The bundle for the web has `web_runtime.ts` in place of
- * this module, so no other module that `client.ts` imports may import from `node:`.
+ * All that the client needs from Node, Deno or Bun. The bundle for the web has `web_runtime.ts` in
+ * place of this module, so no other module that `client.ts` imports may import from `node:`.
  *
  * @module
  */
@@ -32,8 +32,9 @@ export function variable(name: string): string | undefined {
 }
 
 /**
- * How people recognize the program that holds a lock or a message: `build7, process 4711`. Deno needs `--allow-sys=hostname` for the
- * host. Without that permission, the name is `process 4711`, and the user isn't asked.
+ * How people recognize the program that holds a lock or a message: `build7, process 4711`. Deno
+ * needs `--allow-sys=hostname` for the host. Without that permission, the name is `process 4711`,
+ * and the user isn't asked.
  */
 export function holderName(): string {
   const { Deno: deno }: { Deno?: Pick<typeof Deno, "permissions"> } =
@@ -47,7 +48,10 @@ export function holderName(): string {
   return mayRead ? `${hostname()}, ${name}` : name;
 }
 
-/** Keeps the previous certificates while the new ones are unusable, as they are while files are being copied. */
+/**
+ * Keeps the previous certificates while the new ones are unusable, as they are while files are
+ * being copied.
+ */
 export function latestOf(read: () => Pems): () => Record<string, string> {
   const checked = () => {
     const options = withText(read());

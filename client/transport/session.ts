@@ -1,6 +1,6 @@
 /**
- * The client's side of a session (`store/sessions.ts`): numbers all writes, in the pipeline or in calls
- * of their own. A write keeps its number when it is sent again, so the store applies it once.
+ * The client's side of a session (`store/sessions.ts`): numbers all writes, in the pipeline or in
+ * calls of their own. A write keeps its number when it is sent again, so the store applies it once.
  *
  * @module
  */
@@ -9,9 +9,9 @@ import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { SlidingMap } from "../../base/sliding_map.ts";
 
 /**
- * All attempts of a write get the same error if it has one of these codes: the write itself is at fault,
- * or its session keeps the error. Limits and permissions don't belong here: a node checks them before the
- * store recognizes a retry.
+ * All attempts of a write get the same error if it has one of these codes: the write itself is at
+ * fault, or its session keeps the error. Limits and permissions don't belong here: a node checks
+ * them before the store recognizes a retry.
  */
 const FINAL_CODES: readonly ErrorCode[] = [
   "KEY_EMPTY",
@@ -47,7 +47,10 @@ export class Session {
   /** The sequence numbers of the writes that are not settled. */
   readonly unsettled: SlidingMap<true> = new SlidingMap();
 
-  /** A random id; with the sequence number it identifies a write. workerd has no random numbers at startup. */
+  /**
+   * A random id; with the sequence number it identifies a write. workerd has no random numbers at
+   * startup.
+   */
   get client(): Uint8Array {
     return this.#client ??= crypto.getRandomValues(new Uint8Array(16));
   }

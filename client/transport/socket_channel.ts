@@ -52,7 +52,9 @@ import {
 const HTTP2_LIMITS = {
   streamsMax: 0,
   headerBytesMax: 64 * KIB,
-  /** How much a node may send without a WINDOW_UPDATE. The default, 64 KiB, stalls large responses. */
+  /**
+   * How much a node may send without a WINDOW_UPDATE. The default, 64 KiB, stalls large responses.
+   */
   windowBytes: KIB * KIB,
 };
 

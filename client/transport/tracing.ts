@@ -1,6 +1,6 @@
 /**
- * Spans for OpenTelemetry, by its semantic conventions 1.37 for databases and for messaging. A client of a
- * program without OpenTelemetry has no `Tracing`, and loads no package.
+ * Spans for OpenTelemetry, by its semantic conventions 1.37 for databases and for messaging. A
+ * client of a program without OpenTelemetry has no `Tracing`, and loads no package.
  *
  * The texts of errors can contain keys, so spans get only the code of an error.
  *
@@ -67,7 +67,10 @@ export class Tracing {
     return this.#within(span, run);
   }
 
-  /** Runs an operation of the pipeline. Each message that it enqueues gets a span, and carries its id. */
+  /**
+   * Runs an operation of the pipeline. Each message that it enqueues gets a span, and carries its
+   * id.
+   */
   submit<T>(
     request: Request,
     submit: (request: Request) => Promise<T>,

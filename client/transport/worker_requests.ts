@@ -1,7 +1,7 @@
 /**
- * Lets the concurrent requests of a Cloudflare Worker share a client. In workerd, each timer and each `fetch`
- * belongs to the request that started it, and silently ends with that request. A request that waits
- * without a timer or I/O of its own counts as hung.
+ * Lets the concurrent requests of a Cloudflare Worker share a client. In workerd, each timer and
+ * each `fetch` belongs to the request that started it, and silently ends with that request. A
+ * request that waits without a timer or I/O of its own counts as hung.
  *
  * The bundle for the web uses the timers of this module in place of the global timers. In other
  * runtimes, they are the global timers.
@@ -13,7 +13,10 @@ const IS_WORKER = globalThis.navigator?.userAgent === "Cloudflare-Workers";
 /** How often a waiting request runs the timers of requests that have ended. */
 const POLL_MS = 25;
 
-/** Cloudflare ends a request 30 s after its response. Whoever still waited for its work would wait forever. */
+/**
+ * Cloudflare ends a request 30 s after its response. Whoever still waited for its work would wait
+ * forever.
+ */
 export const SHARED_WORK_MS_MAX: number = IS_WORKER ? 20_000 : Infinity;
 
 interface Timer {
@@ -30,7 +33,10 @@ let awaited: { count: number } | null = null;
 const WORKERS_MODULE = ["cloudflare", "workers"].join(":");
 let workers: { waitUntil(work: Promise<unknown>): void } | undefined;
 
-/** The running request goes on until the work is done, because other requests may depend on the work. */
+/**
+ * The running request goes on until the work is done, because other requests may depend on the
+ * work.
+ */
 export function keepRequestAlive(work: Promise<unknown>): void {
   if (!IS_WORKER) return;
   const done = work.catch(() => {});
@@ -39,7 +45,9 @@ export function keepRequestAlive(work: Promise<unknown>): void {
     .then((module) => (workers = module).waitUntil(done));
 }
 
-/** Returns a promise that the running request will wait for, and that another request may settle. */
+/**
+ * Returns a promise that the running request will wait for, and that another request may settle.
+ */
 export function attend<T>(result: Promise<T>): Promise<T> {
   if (!IS_WORKER) return result;
   if (awaited === null) {

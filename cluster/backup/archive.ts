@@ -26,7 +26,10 @@ import {
   type StoredSection,
 } from "./scan.ts";
 
-/** A search for a time reads the whole timeline of one section, so rounds are merged only for this long. */
+/**
+ * A search for a time reads the whole timeline of one section, so rounds are merged only for this
+ * long.
+ */
 const MERGED_MS = 5 * 60_000;
 
 export interface ArchiveFile {
@@ -152,8 +155,8 @@ export class Archive {
 }
 
 /**
- * Adds a section to its group's sections, merged into the last section if possible. A day has 300,000
- * rounds, and a merged round takes only four numbers.
+ * Adds a section to its group's sections, merged into the last section if possible. A day has
+ * 300,000 rounds, and a merged round takes only four numbers.
  */
 function append(sections: ArchivedSection[], next: ArchivedSection): void {
   const last = sections.at(-1);

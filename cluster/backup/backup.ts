@@ -17,8 +17,8 @@ import type { Block } from "../disk/version_block.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 
 /**
- * A backup whose checksums have been verified. Its groups can be read in any order, concurrently and
- * repeatedly. Reading throws `DkvError` BACKUP_INVALID if the source has changed since.
+ * A backup whose checksums have been verified. Its groups can be read in any order, concurrently
+ * and repeatedly. Reading throws `DkvError` BACKUP_INVALID if the source has changed since.
  */
 export interface Backup {
   /** The cluster that the data comes from. */
@@ -49,13 +49,16 @@ export interface BackupGroup {
   /** The number of keys that exist at `revision`; an estimate after going back in time. */
   readonly keys: number;
   /**
-   * The retained versions in the order of their revisions, in pages of about 256 KiB or one value. The
-   * last version of a key is its state. Because of compaction, a key's first version can be a delete or
-   * have any version number. Replaced versions may name leases that have ended. The lease of a key with a
-   * TTL is its deadline (`proto/formats/deadline.ts`).
+   * The retained versions in the order of their revisions, in pages of about 256 KiB or one value.
+   * The last version of a key is its state. Because of compaction, a key's first version can be a
+   * delete or have any version number. Replaced versions may name leases that have ended. The lease
+   * of a key with a TTL is its deadline (`proto/formats/deadline.ts`).
    */
   versions(): AsyncIterable<readonly BackupVersion[]>;
-  /** The same versions, in the blocks in which replicas store them. Null for other sources, and if `versions` changes them. */
+  /**
+   * The same versions, in the blocks in which replicas store them. Null for other sources, and if
+   * `versions` changes them.
+   */
   readonly blocks: (() => AsyncIterable<readonly Block[]>) | null;
   /** All leases, in pages. */
   leases(): AsyncIterable<readonly LeaseInfo[]>;
@@ -74,10 +77,14 @@ export const DEFAULT_DATABASE = {
 
 /** A replica applies a page in a few milliseconds, during which its other databases wait. */
 export const PAGE_BYTES = 256 * 1024;
-/** An upper bound for the encoding of a lease, or of a version or user besides its name and value. */
+/**
+ * An upper bound for the encoding of a lease, or of a version or user besides its name and value.
+ */
 const RECORD_OVERHEAD_BYTES = 48;
 
-/** Data of another store, as the only database. `versions` and `leases` may be called repeatedly. */
+/**
+ * Data of another store, as the only database. `versions` and `leases` may be called repeatedly.
+ */
 export function importedBackup(
   { versions, leases, revision, keys, ...backup }:
     & Omit<Backup, "databases">

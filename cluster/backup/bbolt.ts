@@ -1,6 +1,6 @@
 /**
- * Reads a file of bbolt, the B+tree in which etcd keeps its state (go.etcd.io/bbolt 1.3 and 1.4, format
- * 2, little-endian). It holds one page per level of a tree in memory.
+ * Reads a file of bbolt, the B+tree in which etcd keeps its state (go.etcd.io/bbolt 1.3 and 1.4,
+ * format 2, little-endian). It holds one page per level of a tree in memory.
  *
  * ```text
  *   page     id u64, flags u16, count u16, overflow pages u32; then `count` elements of 16 bytes
@@ -10,7 +10,8 @@
  *   bucket   a value in the root's tree: root page u64, sequence u64; with root 0, its only page follows
  * ```
  *
- * Data pages have no checksums. This finds damage to their structure, but not inside keys and values.
+ * Data pages have no checksums. This finds damage to their structure, but not inside keys and
+ * values.
  *
  * @module
  */

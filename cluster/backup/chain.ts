@@ -1,6 +1,6 @@
 /**
- * A chain is a full state of a group and the changes that follow it without a gap. Replaying it up to
- * a time or a revision gives the group's state at that point.
+ * A chain is a full state of a group and the changes that follow it without a gap. Replaying it up
+ * to a time or a revision gives the group's state at that point.
  *
  * @module
  */
@@ -139,7 +139,10 @@ export class Chain {
     return this.#through(stop).at(-1)!;
   }
 
-  /** The versions up to `stop`, in pages. A block is decoded only if the replay may need just a part of it. */
+  /**
+   * The versions up to `stop`, in pages. A block is decoded only if the replay may need just a part
+   * of it.
+   */
   async *blocks(stop: Stop): AsyncGenerator<Block[]> {
     let last = 0;
     let isOver = false;
@@ -238,7 +241,9 @@ export class Chain {
     return leases.difference(new Set(attached.values()));
   }
 
-  /** Calls `apply` once for each effect of the entries after the start, with the index of its entry. */
+  /**
+   * Calls `apply` once for each effect of the entries after the start, with the index of its entry.
+   */
   async #replay(
     stop: Stop,
     apply: (event: TimelineEvent, index: number) => void,

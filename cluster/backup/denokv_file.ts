@@ -1,6 +1,6 @@
 /**
- * Reads a local file of Deno KV as a backup of the database `default`. Entries keep their bytes and their
- * versionstamps. Deno 2.9.3 has these tables:
+ * Reads a local file of Deno KV as a backup of the database `default`. Entries keep their bytes and
+ * their versionstamps. Deno 2.9.3 has these tables:
  *
  * ```text
  *   kv                     k, v, v_encoding, version, expiration_ms (-1 for never)
@@ -8,8 +8,8 @@
  *   data_version           the version of the last write
  * ```
  *
- * The file has no checksums. An index repeats each key and expiry time, so damage to these is found, but a
- * damaged value is found only if it can't be decoded any more.
+ * The file has no checksums. An index repeats each key and expiry time, so damage to these is
+ * found, but a damaged value is found only if it can't be decoded any more.
  *
  * @module
  */
@@ -71,8 +71,8 @@ export function isSqlite(path: string): boolean {
 }
 
 /**
- * Copies the file and its write-ahead log to `scratch`, a directory, because SQLite changes files even to
- * read them. The warnings name the entries and messages that are left out.
+ * Copies the file and its write-ahead log to `scratch`, a directory, because SQLite changes files
+ * even to read them. The warnings name the entries and messages that are left out.
  *
  * @param options `isUnverified` accepts values that can't be decoded, and a log with a damaged end.
  * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED

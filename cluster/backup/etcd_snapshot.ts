@@ -1,6 +1,6 @@
 /**
- * Reads a snapshot of etcd as a backup of the database `default`. `etcdctl snapshot save` writes a bbolt
- * file, followed by its SHA-256 digest; `member/snap/db` in a data directory has no digest.
+ * Reads a snapshot of etcd as a backup of the database `default`. `etcdctl snapshot save` writes a
+ * bbolt file, followed by its SHA-256 digest; `member/snap/db` in a data directory has no digest.
  * etcd 3.5.30 has these buckets:
  *
  * ```text
@@ -130,7 +130,8 @@ function survey(path: string): { revision: number; keys: number } {
 
 function* versionsOf(path: string): Generator<BackupVersion> {
   for (const { key, value } of readBucket(path, "key")) {
-    // `etcdutl snapshot restore --bump-revision` writes a revision without a record, and compacts up to it.
+    // `etcdutl snapshot restore --bump-revision` writes a revision without a record, and compacts
+    // up to it.
     if (value.length === 0) continue;
     const revision = numberOf(key);
     const type = key.length > REVISION_BYTES ? "delete" : "put";
@@ -147,8 +148,8 @@ function* versionsOf(path: string): Generator<BackupVersion> {
 }
 
 /**
- * Keeps the last change of each key in a revision, because the store allows only one. etcd 3.5.30 accepts a
- * put and a delete of the same key if they are in two nested transactions.
+ * Keeps the last change of each key in a revision, because the store allows only one. etcd 3.5.30
+ * accepts a put and a delete of the same key if they are in two nested transactions.
  */
 function* lastPerRevision(
   versions: Iterable<BackupVersion>,
@@ -203,7 +204,8 @@ function* usersOf(path: string): Generator<UserRow> {
 }
 
 function encodeUser({ password, roles, options }: etcd.User): Uint8Array {
-  // In dkv, a user without a hash can never get a password. In etcd, only a user with this option can't.
+  // In dkv, a user without a hash can never get a password. In etcd, only a user with this option
+  // can't.
   if (!options?.noPassword) password ||= NO_MATCH;
   return encode(writeUser, { password, roles, credential: 0 });
 }

@@ -1,6 +1,7 @@
 /**
- * Keeps a directory (`archive.ts`) up to date: appends an incremental backup several times a second,
- * writes a new base now and then, and deletes the files that the retention period no longer needs.
+ * Keeps a directory (`archive.ts`) up to date: appends an incremental backup several times a
+ * second, writes a new base now and then, and deletes the files that the retention period no longer
+ * needs.
  *
  * @module
  */
@@ -15,7 +16,10 @@ import { type BackupRequest, FULL_BACKUP } from "./request.ts";
 import { copyBackup, saveBackup, type Saved } from "./save.ts";
 import type { Cursor } from "./section.ts";
 
-/** The pause between two rounds. It grows with their duration, which grows with the number of groups. */
+/**
+ * The pause between two rounds. It grows with their duration, which grows with the number of
+ * groups.
+ */
 const PAUSE_MS = { min: 250, max: 2000 };
 /** A new base is written this many times per retention period. */
 const BASES_PER_RETENTION = 4;
@@ -37,10 +41,12 @@ export interface FollowOptions {
 }
 
 /**
- * Creates the directory or resumes it, and returns after the signal. It outlasts outages of the cluster.
+ * Creates the directory or resumes it, and returns after the signal. It outlasts outages of the
+ * cluster.
  *
- * @throws {DkvError} CONFIG_INVALID if another process writes to the directory; BACKUP_INVALID if it is
- * damaged; IDENTITY_MISMATCH if it belongs to another cluster; a lasting error of the first base
+ * @throws {DkvError} CONFIG_INVALID if another process writes to the directory; BACKUP_INVALID if
+ *   it is damaged; IDENTITY_MISMATCH if it belongs to another cluster; a lasting error of the first
+ *   base
  */
 export async function follow(
   directory: string,
@@ -98,7 +104,9 @@ class Follower implements AsyncDisposable {
   #nextBaseMs: number;
   /** The Unix time of the last round by the clocks of the cluster. */
   #clusterMs = 0;
-  /** The Unix time at which the monotonic clock was 0, at the latest. Known after the first round. */
+  /**
+   * The Unix time at which the monotonic clock was 0, at the latest. Known after the first round.
+   */
   #originMs: number | undefined;
   #base: Promise<void> = Promise.resolve();
   #status = "";
@@ -213,8 +221,9 @@ class Follower implements AsyncDisposable {
   }
 
   /**
-   * Deletes the files before the newest base that is older than the retention period. This machine, the
-   * cluster and the monotonic clock must all say so, because any of the first two may jump ahead.
+   * Deletes the files before the newest base that is older than the retention period. This machine,
+   * the cluster and the monotonic clock must all say so, because any of the first two may jump
+   * ahead.
    */
   #prune(): void {
     const clocks = [Date.now(), this.#clusterMs];

@@ -1,6 +1,7 @@
 /**
- * Converts the messages in a backup of dkv 0.2.0, or in a file of Deno KV, to the keys of `store/queues/keys.ts`.
- * dkv 0.2.0 had one ordinary key for each message, whose value was the byte 3, a line of JSON, and the message:
+ * Converts the messages in a backup of dkv 0.2.0, or in a file of Deno KV, to the keys of
+ * `store/queues/keys.ts`. dkv 0.2.0 had one ordinary key for each message, whose value was the byte
+ * 3, a line of JSON, and the message:
  *
  * ```text
  *   PREFIX queue:NAME/ready/ID              PREFIX queue:NAME/running/LEASE/ID
@@ -35,7 +36,10 @@ interface OldHeader {
   readonly keysIfUndelivered?: readonly Key[];
 }
 
-/** A message of another store. Times are Unix times. Messages become ready in the order of `enqueuedAtMs` and `id`. */
+/**
+ * A message of another store. Times are Unix times. Messages become ready in the order of
+ * `enqueuedAtMs` and `id`.
+ */
 export interface ForeignMessage extends OldHeader {
   readonly queue: Key;
   readonly id: string;
@@ -97,7 +101,8 @@ export function withConvertedMessages(group: BackupGroup): BackupGroup {
     ...group,
     blocks: null,
     async *versions() {
-      // A message has moved from key to key. Only a first pass can tell which version is its last one.
+      // A message has moved from key to key. Only a first pass can tell which version is its last
+      // one.
       const last = new Map<Key, number>();
       for await (const page of group.versions()) {
         for (const { key, type, revision } of page) {

@@ -7,11 +7,12 @@
  *   frame     type (1 byte) │ length (4) │ CRC-32 of the body (4) │ CRC-32 of these 9 bytes (4) │ body
  * ```
  *
- * A section holds one group: its full state, or its changes since an earlier section. A section without
- * an end is void, so a node can start over with another replica in the middle of a stream.
+ * A section holds one group: its full state, or its changes since an earlier section. A section
+ * without an end is void, so a node can start over with another replica in the middle of a stream.
  *
- * Descriptions are JSON. Data keeps the encoding of the nodes' files (`cluster/disk/version_block.ts`,
- * `cluster/disk/timeline_block.ts`), so a node does no work per key. Integers in the prefix are big-endian.
+ * Descriptions are JSON. Data keeps the encoding of the nodes' files
+ * (`cluster/disk/version_block.ts`, `cluster/disk/timeline_block.ts`), so a node does no work per
+ * key. Integers in the prefix are big-endian.
  *
  * @module
  */
@@ -25,12 +26,17 @@ import { LIMITS } from "../../base/limits.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 
-/** Every later format must keep the magic, the header frame and its `format`. dkv 0.2.0 wrote format 1. */
+/**
+ * Every later format must keep the magic, the header frame and its `format`. dkv 0.2.0 wrote format 1.
+ */
 export const FORMAT = 2;
 export const MAGIC: Uint8Array = new TextEncoder().encode("dkv backup\n");
 const PREFIX_BYTES = 13;
 const CHUNK_BYTES = 1024 * 1024;
-/** Offsets in the prefix. It has its own checksum, so that a damaged length never looks like a truncation. */
+/**
+ * Offsets in the prefix. It has its own checksum, so that a damaged length never looks like a
+ * truncation.
+ */
 const AT = { type: 0, length: 1, bodyCrc: 5, prefixCrc: 9 } as const;
 /**
  * etcdctl 3.5 accepts a snapshot only if it has a multiple of this size, followed by 32 bytes: its
@@ -49,7 +55,10 @@ export interface Header {
   readonly groups: number;
   /** True if it continues an earlier backup. It then omits the groups that haven't changed. */
   readonly isIncremental: boolean;
-  /** Numbers the incremental backups of a directory. A base has the number of the last one before it. */
+  /**
+   * Numbers the incremental backups of a directory. A base has the number of the last one before
+   * it.
+   */
   readonly round: number;
   /** True if padding and a SHA-256 follow the trailer. */
   readonly hasDigest: boolean;
@@ -123,12 +132,16 @@ export function frameOf(type: FrameType, body: Uint8Array): Frame {
   return frame;
 }
 
-/** The checksum of a frame's prefix. For the trailer, it continues the one of the earlier frames. */
+/**
+ * The checksum of a frame's prefix. For the trailer, it continues the one of the earlier frames.
+ */
 export function prefixCrc(frame: Frame, earlier = 0): number {
   return crc32(frame.subarray(0, AT.prefixCrc), earlier);
 }
 
-/** The stream ends inside a backup. That is normal only for a file that `--follow` is appending to. */
+/**
+ * The stream ends inside a backup. That is normal only for a file that `--follow` is appending to.
+ */
 export class TruncatedError extends DkvError {
   constructor(path: string, bytes: number) {
     super(

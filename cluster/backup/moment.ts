@@ -1,9 +1,10 @@
 /**
- * Finds the log entry that was current at a time. Every `--at` ends here, in a running group or in a backup.
+ * Finds the log entry that was current at a time. Every `--at` ends here, in a running group or in
+ * a backup.
  *
- * Each step of the clocks begins a new era (`store/eras.ts`), and nobody knows in which era the clocks were
- * right. A time is certain if only clocks that agree with the current clocks have shown it. Otherwise, it
- * is read by the clocks of each era, and all must arrive at the same revision.
+ * Each step of the clocks begins a new era (`store/eras.ts`), and nobody knows in which era the
+ * clocks were right. A time is certain if only clocks that agree with the current clocks have shown
+ * it. Otherwise, it is read by the clocks of each era, and all must arrive at the same revision.
  *
  * ```text
  *   stamps   10:00  10:01 │ 15:02  15:03 │ 10:04  10:05  now
@@ -104,7 +105,10 @@ function* read(
   };
 }
 
-/** True if the outage around a reading may really be a step forward, by as much as other clocks were ahead. */
+/**
+ * True if the outage around a reading may really be a step forward, by as much as other clocks were
+ * ahead.
+ */
 function mayHide({ unobservedMs }: Reading, { aheadMs }: Reading): boolean {
   return aheadMs > CLOCK_ERROR_MS_MAX &&
     unobservedMs >= aheadMs - CLOCK_ERROR_MS_MAX;

@@ -42,12 +42,13 @@ interface Newest extends ReplicaCopy {
 }
 
 /**
- * Yields the bytes of the backup. A group without an intact copy is saved as empty, and listed as missing.
- * It needs as much memory as a node with `default` and the largest other group.
+ * Yields the bytes of the backup. A group without an intact copy is saved as empty, and listed as
+ * missing. It needs as much memory as a node with `default` and the largest other group.
  *
  * @param scratch An empty directory with space for those two groups, the larger one twice.
- * @throws {DkvError} CONFIG_INVALID if a directory doesn't belong to a stopped node; IDENTITY_MISMATCH if they
- * are from different clusters; BACKUP_INCOMPLETE if they have no data; FORMAT_UNSUPPORTED
+ * @throws {DkvError} CONFIG_INVALID if a directory doesn't belong to a stopped node;
+ *   IDENTITY_MISMATCH if they are from different clusters; BACKUP_INCOMPLETE if they have no data;
+ *   FORMAT_UNSUPPORTED
  */
 export async function* offlineBackup(
   directories: readonly string[],
@@ -164,7 +165,9 @@ class Salvage {
     return settings!;
   }
 
-  /** A database for each group that is newer than the catalogue. Older unlisted ones were deleted. */
+  /**
+   * A database for each group that is newer than the catalogue. Older unlisted ones were deleted.
+   */
   #orphans({ rows, state }: Settings): SettingRow[] {
     const unlisted = new Set(this.#nodes.flatMap(({ groups }) => groups));
     for (const { kind, name } of rows) {

@@ -1,5 +1,6 @@
 /**
- * Opens a backup file, a snapshot of etcd, or a directory of `dkv backup --follow` at a point in time.
+ * Opens a backup file, a snapshot of etcd, or a directory of `dkv backup --follow` at a point in
+ * time.
  *
  * @module
  */
@@ -42,7 +43,9 @@ export interface OpenOptions {
   readonly atMs?: number | undefined;
   /** Takes `atMs` as the clocks showed it, even if they have jumped since. */
   readonly isAsStamped?: boolean | undefined;
-  /** A revision of `database`, or of `default`. The other groups end at the time of that revision. */
+  /**
+   * A revision of `database`, or of `default`. The other groups end at the time of that revision.
+   */
   readonly atRevision?: number | undefined;
   /** Leaves out the other databases. */
   readonly database?: string | undefined;
@@ -61,9 +64,9 @@ const MAIN: GroupName = { group: DEFAULT, name: DEFAULT };
 /**
  * Verifies all checksums, and returns the contents.
  *
- * @throws {DkvError} BACKUP_INVALID if it is damaged or truncated; FORMAT_UNSUPPORTED if it is too new;
- * BACKUP_INCOMPLETE if it lacks the time or revision; TIME_AMBIGUOUS; DATABASE_NOT_FOUND; DATABASE_INVALID for a revision
- * of a sharded database
+ * @throws {DkvError} BACKUP_INVALID if it is damaged or truncated; FORMAT_UNSUPPORTED if it is too
+ *   new; BACKUP_INCOMPLETE if it lacks the time or revision; TIME_AMBIGUOUS; DATABASE_NOT_FOUND;
+ *   DATABASE_INVALID for a revision of a sharded database
  */
 export async function openBackup(
   path: string,
@@ -152,7 +155,10 @@ export async function backupOf(
   };
 }
 
-/** The databases in the rows of a catalogue, sorted by name, except databases whose restore is unfinished. */
+/**
+ * The databases in the rows of a catalogue, sorted by name, except databases whose restore is
+ * unfinished.
+ */
 export function databasesIn(rows: readonly SettingRow[]): Database[] {
   const databases = rows.filter(({ kind }) => kind === "database")
     .map(({ name, data }) => ({ ...decodeRow(readDatabase, data), name }));

@@ -1,5 +1,6 @@
 /**
- * Brings the versions of a backup into the form in which replicas store them, once for all replicas.
+ * Brings the versions of a backup into the form in which replicas store them, once for all
+ * replicas.
  *
  * @module
  */
@@ -15,7 +16,10 @@ export interface PreparedBlock extends VersionBlock {
   readonly versions: number;
 }
 
-/** Compaction and rare writes leave small blocks. Below this average size, packing them again saves time. */
+/**
+ * Compaction and rare writes leave small blocks. Below this average size, packing them again saves
+ * time.
+ */
 const KEPT_BYTES_MIN = BLOCK_BYTES / 4;
 /** Other stores may leave anything in these fields of a delete. */
 const DELETE = { createRevision: 0, version: 0, lease: 0n, value: NO_BYTES };

@@ -1,6 +1,6 @@
 /**
- * The messages of `Cluster.Backup` in `proto/kvstore.proto`, as the command line and other nodes send
- * and receive them.
+ * The messages of `Cluster.Backup` in `proto/kvstore.proto`, as the command line and other nodes
+ * send and receive them.
  *
  * @module
  */
@@ -29,7 +29,10 @@ export const FULL_BACKUP: BackupRequest = {
   group: "",
 };
 
-/** Where the section of a group begins; undefined in a full backup. A new group is followed from its start. */
+/**
+ * Where the section of a group begins; undefined in a full backup. A new group is followed from its
+ * start.
+ */
 export function cursorOf(
   { cursors }: BackupRequest,
   group: GroupId,

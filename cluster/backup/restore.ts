@@ -37,7 +37,10 @@ export interface RestoreOptions {
   /** The revision from which all groups continue: see {@linkcode revisionAfter}. */
   readonly revision: number;
   readonly enablesAuthentication: boolean;
-  /** Called once the databases are hidden, with 0, and then with the number of versions in each block. */
+  /**
+   * Called once the databases are hidden, with 0, and then with the number of versions in each
+   * block.
+   */
   readonly onProgress: (versions: number) => void;
   /** Called before the last step, which shows the databases. */
   readonly onCommit?: () => Promise<void>;
@@ -46,19 +49,24 @@ export interface RestoreOptions {
 const BLOCKS_IN_FLIGHT = 4;
 const GROUPS_IN_FLIGHT = 4;
 const USER_BYTES_PER_STEP = MIB;
-/** The bytes that each version adds to the size of a step, so that a step with tiny keys doesn't take much longer. */
+/**
+ * The bytes that each version adds to the size of a step, so that a step with tiny keys doesn't
+ * take much longer.
+ */
 const INDEX_COST_BYTES = 16;
 
 const CLOCK_ORIGIN_MS = Date.UTC(2020, 0);
 /** More than a group can make. The store accepts the resulting revisions until 2091. */
 const REVISIONS_PER_MS = 1000;
-/** The distance that etcd's documentation suggests for `etcdutl snapshot restore --bump-revision`. */
+/**
+ * The distance that etcd's documentation suggests for `etcdutl snapshot restore --bump-revision`.
+ */
 const REVISION_GAP = 1_000_000_000;
 
 /**
- * The revision from which a restored cluster continues. Clients may have seen revisions that the backup
- * doesn't have, even from an earlier restore of the same file. No fixed distance covers these, so the
- * revision is the time in microseconds, which advances faster than any group.
+ * The revision from which a restored cluster continues. Clients may have seen revisions that the
+ * backup doesn't have, even from an earlier restore of the same file. No fixed distance covers
+ * these, so the revision is the time in microseconds, which advances faster than any group.
  */
 export function revisionAfter(backup: Backup, nowMs: number): number {
   const newest = backup.databases.flatMap(({ groups }) => groups)
@@ -71,8 +79,8 @@ export function revisionAfter(backup: Backup, nowMs: number): number {
 }
 
 /**
- * Reduces a backup to one of its databases, under the name `as`. Users and roles belong to the whole
- * cluster, so only the access tokens of the database remain, and only if it keeps its name.
+ * Reduces a backup to one of its databases, under the name `as`. Users and roles belong to the
+ * whole cluster, so only the access tokens of the database remain, and only if it keeps its name.
  *
  * @throws {DkvError} DATABASE_INVALID
  */
@@ -122,8 +130,8 @@ function withSwappedKeys(
 }
 
 /**
- * Restores all databases and users of a backup. After a failure the databases stay hidden, and another
- * call starts over.
+ * Restores all databases and users of a backup. After a failure the databases stay hidden, and
+ * another call starts over.
  *
  * @throws {DkvError} RESTORE_REFUSED if it would overwrite data, or another restore takes over
  */
@@ -234,7 +242,10 @@ async function load(
   while (inFlight.length > 0) await awaitOldest();
 }
 
-/** Fills each step, whatever the size of the pages: calls share a connection, so a short step overtakes. */
+/**
+ * Fills each step, whatever the size of the pages: calls share a connection, so a short step
+ * overtakes.
+ */
 async function* versionBlocks(group: BackupGroup): Blocks {
   const stepOf = (some: readonly PreparedBlock[]) => ({
     value: encodeBlocks(some),

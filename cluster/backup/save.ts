@@ -14,7 +14,10 @@ export interface Saved extends Contents {
 
 type Sink = Pick<Deno.FsFile, "write">;
 
-/** @throws {DkvError} the error of the source, or BACKUP_INVALID if its bytes are not one whole backup */
+/**
+ * @throws {DkvError} the error of the source, or BACKUP_INVALID if its bytes are not one whole
+ *   backup
+ */
 export async function copyBackup(
   chunks: AsyncIterable<Uint8Array>,
   { sink, onProgress }: { sink: Sink; onProgress?: OnProgress | undefined },

@@ -28,7 +28,10 @@ const SHA256_BYTES = 32;
 /** A complete section, and where its data is. */
 export interface StoredSection extends Section {
   readonly path: string;
-  /** For each type of frame, the parts of the file that include all such frames: start, end, start, … */
+  /**
+   * For each type of frame, the parts of the file that include all such frames: start, end, start,
+   * …
+   */
   readonly extents: Partial<Record<DataType, number[]>>;
 }
 

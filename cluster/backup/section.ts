@@ -1,9 +1,9 @@
 /**
  * Turns a replica into a section of a backup while the replica keeps applying entries.
  *
- * Versions and the timeline are only appended to, so their ends at the first step define a consistent
- * state. Leases are a copy-on-write view. The section needs no copy of the file and no open transaction;
- * it only needs compacted rows to stay until it is done (`RowRemoval.pin`).
+ * Versions and the timeline are only appended to, so their ends at the first step define a
+ * consistent state. Leases are a copy-on-write view. The section needs no copy of the file and no
+ * open transaction; it only needs compacted rows to stay until it is done (`RowRemoval.pin`).
  *
  * @module
  */
@@ -29,12 +29,14 @@ export interface SectionSource extends GroupName {
 /** The end of an earlier section. It is valid on every replica of the group. */
 export type Cursor = Pick<Point, "appliedIndex" | "position" | "revision">;
 
-/** Each page takes about a millisecond. With its prefixes, it fits a receiver's buffer of 256 KiB. */
+/**
+ * Each page takes about a millisecond. With its prefixes, it fits a receiver's buffer of 256 KiB.
+ */
 const PAGE_BYTES = 240 * 1024;
 
 /**
- * The state of the replica at the first step. Returns false, and leaves the section void, if the replica
- * removes rows meanwhile.
+ * The state of the replica at the first step. Returns false, and leaves the section void, if the
+ * replica removes rows meanwhile.
  *
  * @param otherSettings In place of the replica's users and catalogue.
  * @throws {DkvError} DATA_CORRUPT
@@ -63,8 +65,9 @@ export function* fullSection(
 }
 
 /**
- * The changes from a cursor to the first step; nothing if there are none. Returns false, and leaves the
- * section void, if the replica no longer has all of them. The first blocks may begin before the cursor.
+ * The changes from a cursor to the first step; nothing if there are none. Returns false, and leaves
+ * the section void, if the replica no longer has all of them. The first blocks may begin before the
+ * cursor.
  *
  * @throws {DkvError} DATA_CORRUPT; IDENTITY_MISMATCH if the cursor is ahead of the replica
  */
@@ -132,7 +135,9 @@ function begin(
   return describe("section", { group, name, sinceIndex, end, keys });
 }
 
-/** The blocks with a range of positions. Returns false as soon as rows of it may have been removed. */
+/**
+ * The blocks with a range of positions. Returns false as soon as rows of it may have been removed.
+ */
 function* versionFrames(
   rows: SqliteRows,
   range: { after: number; last: number; isIntact(): boolean },

@@ -14,7 +14,9 @@ import { integrityProblem, pragmaOf } from "../disk/schema.ts";
 const PAGE_ROWS = 256;
 /** The header of the log. Frames with another salt are from before the log started over. */
 const LOG = { bytes: 32, salt: 16 } as const;
-/** The header of a frame, before its page. `commit` is 0 except in the last frame of a transaction. */
+/**
+ * The header of a frame, before its page. `commit` is 0 except in the last frame of a transaction.
+ */
 const FRAME = { bytes: 24, commit: 4, salt: 8 } as const;
 
 /** @throws {Error} with the damage, if the structure of the open file at `path` shows any */
@@ -67,8 +69,9 @@ function isLogWhole(
 }
 
 /**
- * The rows of a query, a page at a time. In Deno 2.9.3 to 2.9.6, `iterate` ends silently at an error of SQLite,
- * and `all` needs the whole result in memory. So the result goes into a temporary table first.
+ * The rows of a query, a page at a time. In Deno 2.9.3 to 2.9.6, `iterate` ends silently at an
+ * error of SQLite, and `all` needs the whole result in memory. So the result goes into a temporary
+ * table first.
  */
 export function* rowsOf<Row>(db: DatabaseSync, query: string): Generator<Row> {
   db.exec(`CREATE TEMP TABLE result AS ${query}`);

@@ -1,6 +1,6 @@
 /**
- * Reads the data directory of a stopped node without changing it. SQLite writes next to a file even to
- * read its write-ahead log, so each replica is opened as a temporary copy.
+ * Reads the data directory of a stopped node without changing it. SQLite writes next to a file even
+ * to read its write-ahead log, so each replica is opened as a temporary copy.
  *
  * @module
  */
@@ -91,8 +91,8 @@ export class StoppedNode implements Disposable {
   }
 
   /**
-   * The most that the directory has of a group: its file and its log, or else the file alone, or else a
-   * log that is still complete. Null if it has none of these.
+   * The most that the directory has of a group: its file and its log, or else the file alone, or
+   * else a log that is still complete. Null if it has none of these.
    */
   open(group: GroupId): ReplicaCopy | null {
     using cleanup = new DisposableStack();
@@ -221,8 +221,8 @@ export class StoppedNode implements Disposable {
 }
 
 /**
- * Applies the whole log. The leader may have acknowledged entries before this replica learned that they
- * were committed, so the commit index is not a safe place to stop.
+ * Applies the whole log. The leader may have acknowledged entries before this replica learned that
+ * they were committed, so the commit index is not a safe place to stop.
  */
 export function replay({ storage, last }: ReplicaCopy): Store {
   const { rows } = storage;

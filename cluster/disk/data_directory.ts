@@ -1,5 +1,6 @@
 /**
- * The files of a node's replicas, and what they share: the journal, the reserve, the checkpointer and a cache.
+ * The files of a node's replicas, and what they share: the journal, the reserve, the checkpointer
+ * and a cache.
  *
  * ```text
  *   default.db, g1.db, …     one SQLite file per replica
@@ -105,8 +106,8 @@ export class DataDirectory implements ReplicaFiles {
   #verified: Promise<void> = Promise.resolve();
 
   /**
-   * @throws {DkvError} FORMAT_UNSUPPORTED before anything changes; CONFIG_INVALID if another process
-   * uses the directory; DATA_CORRUPT, DISK_FULL, DISK_FAILED
+   * @throws {DkvError} FORMAT_UNSUPPORTED before anything changes; CONFIG_INVALID if another
+   *   process uses the directory; DATA_CORRUPT, DISK_FULL, DISK_FAILED
    */
   constructor(path: string, options: DataDirectoryOptions) {
     this.path = path;
@@ -224,7 +225,10 @@ export class DataDirectory implements ReplicaFiles {
     this.journal.abandon();
   }
 
-  /** A running node locks the file of `default`. Its journal would look damaged, and must not be touched. */
+  /**
+   * A running node locks the file of `default`. Its journal would look damaged, and must not be
+   * touched.
+   */
   #openJournal(): Journal {
     const path = this.#pathOf(DEFAULT);
     let lock: SqliteRows;

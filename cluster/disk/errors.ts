@@ -18,8 +18,8 @@ const SQLITE_IOERR_WRITE = 10 + (3 << 8);
 const SQLITE_IOERR_SHMSIZE = 10 + (19 << 8);
 
 /**
- * What the errors of SQLite mean, by their primary codes (https://sqlite.org/rescode.html), or else by their
- * texts: in Deno, errors of `exec` and of opening a file have no code.
+ * What the errors of SQLite mean, by their primary codes (https://sqlite.org/rescode.html), or else
+ * by their texts: in Deno, errors of `exec` and of opening a file have no code.
  */
 const FAULTS = [
   ["damaged", [11], /malformed|corrupt|unsupported file format/],
@@ -40,8 +40,8 @@ export function corruptError(
 }
 
 /**
- * Damage that a node can't repair by copying one replica again: damage to the journal, which holds the
- * votes of all replicas, or to `default`, which says what the other replicas are.
+ * Damage that a node can't repair by copying one replica again: damage to the journal, which holds
+ * the votes of all replicas, or to `default`, which says what the other replicas are.
  */
 export class NodeDamageError extends DkvError {
   /** Turns damage into a {@linkcode NodeDamageError}, and returns any other error as it is. */
@@ -126,8 +126,8 @@ function faultOf(path: string, error: unknown) {
         ? text.test(message)
         : codes.some((code) => code === (errcode & 0xff))
     ) ?? [];
-  // Without a code, a log index that can't grow looks like any other I/O error, and so does an exceeded
-  // quota. Only the file system can tell them apart.
+  // Without a code, a log index that can't grow looks like any other I/O error, and so does an
+  // exceeded quota. Only the file system can tell them apart.
   const isUnclear = fault === "failed" &&
     [undefined, SQLITE_IOERR, SQLITE_IOERR_WRITE].includes(errcode);
   return isUnclear && lacksSpace(path) ? "full" : fault;

@@ -1,6 +1,6 @@
 /**
- * The part of a node's journal that belongs to one group: its log, term and vote. Memory holds only the
- * location of each written entry.
+ * The part of a node's journal that belongs to one group: its log, term and vote. Memory holds only
+ * the location of each written entry.
  *
  * @module
  */
@@ -121,7 +121,9 @@ export class GroupLog {
     return found;
   }
 
-  /** The index of the last entry before the entries that end at `last` and fit into these limits. */
+  /**
+   * The index of the last entry before the entries that end at `last` and fit into these limits.
+   */
   before(
     last: Index,
     { entriesMax, bytesMax }: { entriesMax: number; bytesMax: number },

@@ -1,7 +1,7 @@
 /**
- * The journal of a node: the logs, terms and votes of all its groups, in files that are only appended
- * to. One write and one fsync make all changes of a Ready cycle durable. The rows in SQLite are committed
- * later; after a crash, the stores apply the entries in the journal again.
+ * The journal of a node: the logs, terms and votes of all its groups, in files that are only
+ * appended to. One write and one fsync make all changes of a Ready cycle durable. The rows in
+ * SQLite are committed later; after a crash, the stores apply the entries in the journal again.
  *
  * ```text
  *   segment 4              segment 5                        segment 6 (spare)
@@ -14,8 +14,8 @@
  * system metadata, and succeeds even when the disk is full, which terms, votes and deletes depend
  * on.
  *
- * The fsync runs in the background, unless the disk is fast and the frame is small. Records that arrive
- * meanwhile share the next frame.
+ * The fsync runs in the background, unless the disk is fast and the frame is small. Records that
+ * arrive meanwhile share the next frame.
  *
  * A frame is written only after the frame before it has been synced. So a broken frame at the end
  * was interrupted by a crash and never acknowledged, while a broken frame before an intact one is
@@ -87,9 +87,9 @@ const FRAME_BYTES_MAX = 2 * 1024 * 1024;
 /** Space is allocated in steps of this size, so that no step takes long. */
 const EXTENSION = new Uint8Array(1024 * 1024);
 /**
- * The journal keeps this many used segments as spares, and more until twice the reserve is allocated.
- * With less room for what a commit releases, a busy journal would fill new segments with zeros, and so
- * write everything twice.
+ * The journal keeps this many used segments as spares, and more until twice the reserve is
+ * allocated. With less room for what a commit releases, a busy journal would fill new segments with
+ * zeros, and so write everything twice.
  */
 const SPARES_MIN = 2;
 
@@ -114,12 +114,15 @@ export class Journal {
   /** The last frame and index that each group has written. */
   readonly #lastUses = new Map<string, SegmentUse>();
   /**
-   * The last frame and index of each group in the segments that were released before the journal was
-   * opened.
+   * The last frame and index of each group in the segments that were released before the journal
+   * was opened.
    */
   readonly #releasedUses = new Map<string, SegmentUse>();
   #unwritten: JournalRecord[] = [];
-  /** Callers that wait for `#unwritten`, and earlier callers that wait for the sync in the background. */
+  /**
+   * Callers that wait for `#unwritten`, and earlier callers that wait for the sync in the
+   * background.
+   */
   #waitingForWrite: OnDurable[] = [];
   #waitingForSync: OnDurable[] = [];
   #isSyncing = false;
@@ -207,8 +210,8 @@ export class Journal {
   }
 
   /**
-   * Calls `done` when all records so far are durable, at once or later, in the order of the calls. After
-   * an error, the journal must not be used.
+   * Calls `done` when all records so far are durable, at once or later, in the order of the calls.
+   * After an error, the journal must not be used.
    */
   afterSync(done: OnDurable): void {
     const isWritten = this.#unwritten.length + this.#waitingForWrite.length ===
@@ -247,8 +250,8 @@ export class Journal {
   }
 
   /**
-   * Notifies the callers whose records are durable, and starts the next sync. Even after a blocking sync,
-   * they wait for the one in the background: only one of two concurrent fsyncs gets an error.
+   * Notifies the callers whose records are durable, and starts the next sync. Even after a blocking
+   * sync, they wait for the one in the background: only one of two concurrent fsyncs gets an error.
    */
   #continueSyncing(): void {
     if (this.#isSyncing || this.#isClosed) return;
@@ -293,8 +296,8 @@ export class Journal {
   }
 
   /**
-   * Writes the next records, usually all. Several megabytes are split, because a frame must fit into the
-   * space that is allocated in one segment.
+   * Writes the next records, usually all. Several megabytes are split, because a frame must fit
+   * into the space that is allocated in one segment.
    */
   #writeFrame(): void {
     let bytes = 0;
@@ -336,8 +339,8 @@ export class Journal {
   }
 
   /**
-   * Removes or reuses the segments that no group needs: the SQLite files have what they contain. Call
-   * it after a group's {@linkcode GroupLog.mark} has changed.
+   * Removes or reuses the segments that no group needs: the SQLite files have what they contain.
+   * Call it after a group's {@linkcode GroupLog.mark} has changed.
    */
   release(): void {
     // Only the end of the sync in the background shows whether the last frame is durable.
@@ -359,8 +362,8 @@ export class Journal {
   }
 
   /**
-   * The groups that keep the journal from releasing outdated segments: segments followed by more than
-   * `bytesMax` bytes.
+   * The groups that keep the journal from releasing outdated segments: segments followed by more
+   * than `bytesMax` bytes.
    */
   holders(bytesMax: number): ReadonlySet<string> {
     const uses = this.#outdated(bytesMax).flatMap((live) => [...live.uses]);
@@ -368,7 +371,10 @@ export class Journal {
     return new Set(needed.map(([group]) => group));
   }
 
-  /** The last entry of a group in the outdated segments (see {@linkcode holders}); 0 if there is none. */
+  /**
+   * The last entry of a group in the outdated segments (see {@linkcode holders}); 0 if there is
+   * none.
+   */
   outdated(group: string, bytesMax: number): Index {
     return this.#outdated(bytesMax).reduce(
       (index, { uses }) => Math.max(index, uses.get(group)?.index ?? 0),
@@ -476,7 +482,10 @@ export class Journal {
     return segment;
   }
 
-  /** A full disk may have cut any segment short, so a frame goes to the next spare rather than make one grow. */
+  /**
+   * A full disk may have cut any segment short, so a frame goes to the next spare rather than make
+   * one grow.
+   */
   #segmentFor(bytes: number): LiveSegment {
     const { end, number, segment } = this.#current;
     const roomBytes = this.#spares.length > 0
@@ -562,8 +571,8 @@ export class Journal {
   }
 
   /**
-   * The next frame is missing or broken. Throws if there is a later frame, because then the next frame
-   * was once synced, not interrupted by a crash.
+   * The next frame is missing or broken. Throws if there is a later frame, because then the next
+   * frame was once synced, not interrupted by a crash.
    */
   #checkInterrupted(bytes: Uint8Array, from: number): void {
     const number = this.#lastFrame + 1;

@@ -6,8 +6,8 @@
  *   crc32 4 │ length 4 │ number 8 │ format 1 │ JournalRecords of proto/journal.proto │ padding
  * ```
  *
- * Each field is followed by its size in bytes. Numbers are little-endian, and `number` is a double. The
- * checksum covers everything after itself except for the padding, which ends at a multiple of 8.
+ * Each field is followed by its size in bytes. Numbers are little-endian, and `number` is a double.
+ * The checksum covers everything after itself except for the padding, which ends at a multiple of 8.
  *
  * @module
  */
@@ -94,8 +94,8 @@ export function decodeFrame(
 }
 
 /**
- * Where an entry is in a segment. With a checksum of its own, which only exists in memory, it can be read
- * without the rest of its frame: the entries of all other groups.
+ * Where an entry is in a segment. With a checksum of its own, which only exists in memory, it can
+ * be read without the rest of its frame: the entries of all other groups.
  */
 export interface EntryLocation {
   readonly segment: Segment;
@@ -104,7 +104,10 @@ export interface EntryLocation {
   readonly crc: number;
 }
 
-/** The locations of the entries among the `records` of an intact frame, which begins at `start` in `segment`. */
+/**
+ * The locations of the entries among the `records` of an intact frame, which begins at `start` in
+ * `segment`.
+ */
 export function locateEntries(
   frame: Uint8Array,
   { records, segment, start }: {

@@ -9,8 +9,8 @@ import { DkvError } from "../../base/errors.ts";
 import { isNoSpace, syncDirectory } from "../../base/files.ts";
 
 /**
- * Handing a sync to another thread makes a single write an eighth slower on a disk that syncs in 0.5
- * ms. So syncs block until `count` syncs in a row have each taken `durationMs`.
+ * Handing a sync to another thread makes a single write an eighth slower on a disk that syncs in
+ * 0.5 ms. So syncs block until `count` syncs in a row have each taken `durationMs`.
  */
 const SLOW_SYNCS = { count: 4, durationMs: 1 } as const;
 /** A frame of this size means that the node is busy, so its sync runs in the background. */
@@ -28,7 +28,10 @@ export interface Segment {
   write(at: number, bytes: Uint8Array): void;
   /** Makes everything written durable. */
   sync(): void;
-  /** Like `sync`, but blocks only if that is cheaper. Calls `done` at once or later, with the error or null. */
+  /**
+   * Like `sync`, but blocks only if that is cheaper. Calls `done` at once or later, with the error
+   * or null.
+   */
   startSync(done: (error: unknown, durationMs: number) => void): void;
   close(): void;
 }
@@ -160,7 +163,8 @@ class SegmentFile implements Segment {
       }
       return end(null);
     }
-    // A busy event loop notices the end late, which must not look like a slow disk. It skips timers, too.
+    // A busy event loop notices the end late, which must not look like a slow disk. It skips
+    // timers, too.
     let boundMs = TIMING_STEP_MS;
     const timer = setInterval(() => boundMs += TIMING_STEP_MS, TIMING_STEP_MS);
     this.#file.syncData().then(() => null, (error) => error).then((error) => {

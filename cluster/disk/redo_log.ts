@@ -1,7 +1,8 @@
 /**
- * The statements of an open SQLite transaction, in memory. SQLite rolls a transaction back if the disk
- * has no space for its pages, while the store still refers to its rows. Running the statements again
- * restores the transaction, and the commit can wait for space: the journal has all acknowledged writes.
+ * The statements of an open SQLite transaction, in memory. SQLite rolls a transaction back if the
+ * disk has no space for its pages, while the store still refers to its rows. Running the statements
+ * again restores the transaction, and the commit can wait for space: the journal has all
+ * acknowledged writes.
  *
  * @module
  */

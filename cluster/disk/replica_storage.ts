@@ -1,6 +1,6 @@
 /**
- * The disk of a replica: its log, term and vote in the journal of the node, and a SQLite file with the
- * rows of the store.
+ * The disk of a replica: its log, term and vote in the journal of the node, and a SQLite file with
+ * the rows of the store.
  *
  * ```text
  *   each cycle         log, term, vote ─▶ journal ── fsync ─▶ votes and acknowledgements are sent
@@ -45,7 +45,9 @@ import { DEFAULT } from "../../store/catalogue.ts";
 interface LogStart extends JournalMark {
   /** The term of the entry at `index`. */
   readonly term: Term;
-  /** See {@linkcode ReplicaStorage.wasOutvoted}. It is here because a snapshot replaces this record. */
+  /**
+   * See {@linkcode ReplicaStorage.wasOutvoted}. It is here because a snapshot replaces this record.
+   */
   readonly wasOutvoted?: boolean;
 }
 
@@ -101,7 +103,9 @@ export class ReplicaStorage implements LogStorage {
   readonly rows: SqliteRows;
   /** The SQLite file. */
   readonly path: string;
-  /** True while the rows have a part of a log entry. Commits wait, so a crash discards that part. */
+  /**
+   * True while the rows have a part of a log entry. Commits wait, so a crash discards that part.
+   */
   isInEntry = false;
   readonly #options: ReplicaStorageOptions;
   readonly #commitBytes: number;
@@ -206,8 +210,8 @@ export class ReplicaStorage implements LogStorage {
   }
 
   /**
-   * The last entry that is so old that it keeps the journal from releasing more than `bytesMax`; 0 if
-   * there is none.
+   * The last entry that is so old that it keeps the journal from releasing more than `bytesMax`; 0
+   * if there is none.
    */
   outdatedIndex(bytesMax: number): Index {
     return this.#journal.outdated(this.#log.group, bytesMax);
@@ -306,12 +310,13 @@ export class ReplicaStorage implements LogStorage {
   }
 
   /**
-   * Makes everything written so far durable. If the rows have to wait for space or for the end of an entry,
-   * the journal keeps their entries.
-   * With `inBackground`, it doesn't wait for the sync of the rows, unless an earlier one is still
-   * running. The journal then keeps their entries until that sync has ended.
+   * Makes everything written so far durable. If the rows have to wait for space or for the end of
+   * an entry, the journal keeps their entries. With `inBackground`, it doesn't wait for the sync of
+   * the rows, unless an earlier one is still running. The journal then keeps their entries until
+   * that sync has ended.
    *
-   * @throws {DkvError} as {@linkcode ReplicaStorage.sync}, also for an earlier commit in the background
+   * @throws {DkvError} as {@linkcode ReplicaStorage.sync}, also for an earlier commit in the
+   *   background
    */
   commit({ inBackground = false } = {}): void {
     if (this.#failure !== null) throw this.#failure;
@@ -396,9 +401,10 @@ export class ReplicaStorage implements LogStorage {
   // ---------------------------------------------------------------- snapshots
 
   /**
-   * Replaces all rows with the rows in `file`, and keeps this replica's term and vote. The switch is
-   * one rename, so a crash leaves either the old state or the new one. The new rows mark the frames of
-   * the old journal as void. The file must have passed `verifyDatabase` and `metaOf` of `sqlite.ts`.
+   * Replaces all rows with the rows in `file`, and keeps this replica's term and vote. The switch
+   * is one rename, so a crash leaves either the old state or the new one. The new rows mark the
+   * frames of the old journal as void. The file must have passed `verifyDatabase` and `metaOf` of
+   * `sqlite.ts`.
    */
   installSnapshot(file: SqliteFile, { index, term }: SnapshotMeta): void {
     const incoming = new SqliteRows(file);

@@ -2,8 +2,8 @@
  * The disk space that all groups of a node share for commits on a full disk: a file
  * of zeros, which shrinks when a group needs space.
  *
- * Another program can take the released space first. So a group must be able to postpone its commit;
- * see `redo_log.ts`.
+ * Another program can take the released space first. So a group must be able to postpone its
+ * commit; see `redo_log.ts`.
  *
  * @module
  */
@@ -39,7 +39,10 @@ export class DiskReserve {
       bytes <= this.#bytes + availableBytes(dirname(this.#path));
   }
 
-  /** Returns `bytes` or more to the file system, as far as the reserve has them. False if nothing is left. */
+  /**
+   * Returns `bytes` or more to the file system, as far as the reserve has them. False if nothing is
+   * left.
+   */
   release(bytes = 0): boolean {
     if (this.#bytes === 0) return false;
     this.#resize(Math.max(0, this.#bytes - Math.max(bytes, RELEASE_BYTES)));

@@ -21,7 +21,10 @@ export type LeaseColumns = [
   crc: number,
 ];
 
-/** The rows of the tables with a kind, a name and data. In separate tables, damage to one spares the others. */
+/**
+ * The rows of the tables with a kind, a name and data. In separate tables, damage to one spares the
+ * others.
+ */
 interface Records {
   session: SessionRow;
   user: UserRow;

@@ -25,12 +25,17 @@ export function fileFormatAt(clusterVersion: number): number {
   return clusterVersion + 3;
 }
 
-/** A new file has the oldest format, until its store applies an entry of a later cluster version. */
+/**
+ * A new file has the oldest format, until its store applies an entry of a later cluster version.
+ */
 const FORMAT_OLDEST = fileFormatAt(CLUSTER_VERSION_MIN);
 const FORMAT_NEWEST = fileFormatAt(CLUSTER_VERSION_MAX);
 /** No release will have a higher format, so a higher number is damage. */
 const FORMAT_MAX = 200;
-/** How a SQLite file begins, and where it has its `user_version` (https://sqlite.org/fileformat2.html). */
+/**
+ * How a SQLite file begins, and where it has its `user_version`
+ * (https://sqlite.org/fileformat2.html).
+ */
 const HEADER = { magic: "SQLite format 3", versionOffset: 60 } as const;
 
 const recordSchema = (table: string) => `
@@ -72,7 +77,10 @@ export const PAGE_BYTES = 8192;
  */
 const CACHE_BYTES = 16 * 1024 * 1024;
 
-/** How many free pages a file returns at a time. As many may have to move, through the write-ahead log. */
+/**
+ * How many free pages a file returns at a time. As many may have to move, through the write-ahead
+ * log.
+ */
 const SHRINK_PAGES = 256;
 
 /** Methods of Deno's `DatabaseSync` that its types lack. */
@@ -87,8 +95,8 @@ export function imageOf(db: DatabaseSync): Uint8Array {
 }
 
 /**
- * Checks the format of a file without changing it. Damage is left for {@linkcode openDatabase} to find.
- * With `readsWal`, SQLite may create a file next to it.
+ * Checks the format of a file without changing it. Damage is left for {@linkcode openDatabase} to
+ * find. With `readsWal`, SQLite may create a file next to it.
  *
  * @throws {DkvError} FORMAT_UNSUPPORTED
  */
@@ -123,8 +131,8 @@ function checkFormat(path: string, format: number): void {
 }
 
 /**
- * Opens a file or creates it with its tables, and begins a transaction. A commit is durable only after
- * the sync of `wal.ts`, and SQLite's automatic checkpoints are off.
+ * Opens a file or creates it with its tables, and begins a transaction. A commit is durable only
+ * after the sync of `wal.ts`, and SQLite's automatic checkpoints are off.
  *
  * @throws {DkvError} FORMAT_UNSUPPORTED, or an error of SQLite
  */
@@ -161,9 +169,9 @@ export function openDatabase(
 }
 
 /**
- * Keeps changed pages in memory until the commit, so that the next statements can't fail for lack of space. It
- * sets the highest threshold for spills, because SQLite 3.53 can't switch `cache_spill` on or off within a
- * transaction (`findings/sqlite-cache-spill.sh`).
+ * Keeps changed pages in memory until the commit, so that the next statements can't fail for lack
+ * of space. It sets the highest threshold for spills, because SQLite 3.53 can't switch
+ * `cache_spill` on or off within a transaction (`findings/sqlite-cache-spill.sh`).
  */
 export function keepPages(db: DatabaseSync, cacheBytes = CACHE_BYTES): void {
   db.exec(
@@ -181,7 +189,10 @@ export function pragmaOf(db: DatabaseSync, name: string): number {
   return Number(Object.values(db.prepare(`PRAGMA ${name}`).get() ?? {})[0]);
 }
 
-/** Reads every page. Returns the first fault in the structure, the order of rows or an index; null if there is none. */
+/**
+ * Reads every page. Returns the first fault in the structure, the order of rows or an index; null
+ * if there is none.
+ */
 export function integrityProblem(db: DatabaseSync): string | null {
   const report = db.prepare("PRAGMA integrity_check(1)").get()
     ?.["integrity_check"];
@@ -189,8 +200,8 @@ export function integrityProblem(db: DatabaseSync): string | null {
 }
 
 /**
- * A statement that returns each row as an array, which takes a third less time than an object. It has no
- * `iterate`: in Deno 2.9.3 to 2.9.6, that method ends silently at an error of SQLite.
+ * A statement that returns each row as an array, which takes a third less time than an object. It
+ * has no `iterate`: in Deno 2.9.3 to 2.9.6, that method ends silently at an error of SQLite.
  */
 export interface Query<Columns> {
   setReturnArrays(on: boolean): void;
@@ -273,7 +284,8 @@ function rowStatements({ write, rows }: {
     eventRangePacked: rows<[Uint8Array | null]>(
       `SELECT CAST(group_concat(${PACKED_BLOCK}, '') AS BLOB) FROM (SELECT * ${EVENT_RANGE})`,
     ),
-    // Returns the block of each position in a JSON array. It skips large blocks, which are slow to copy.
+    // Returns the block of each position in a JSON array. It skips large blocks, which are slow to
+    // copy.
     eventsPacked: rows<[Uint8Array | null]>(
       `SELECT CAST(group_concat((SELECT CASE WHEN length(value) < ${PAGE_BYTES} THEN ${PACKED_BLOCK} END ` +
         "FROM event WHERE position <= atom ORDER BY position DESC LIMIT 1), '') AS BLOB) FROM json_each(?)",

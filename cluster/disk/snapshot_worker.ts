@@ -2,8 +2,8 @@
  * The worker of `snapshots.ts`: copies the committed state of a SQLite file into a new file, and
  * verifies files, on its own thread and connection.
  *
- * It must not import a `.proto` file, even indirectly: in a worker, Deno 2.9.3 requires read permission
- * for that, and a node may read only its data.
+ * It must not import a `.proto` file, even indirectly: in a worker, Deno 2.9.3 requires read
+ * permission for that, and a node may read only its data.
  *
  * @module
  */

@@ -17,8 +17,8 @@ const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
 /** After this time, the worker is considered hung: it copies a gigabyte in a few seconds. */
 const COPY_TIMEOUT_MS = 10 * 60_000;
 /**
- * Starting a worker takes longer than copying a small shard, so an idle worker waits this long for more
- * work.
+ * Starting a worker takes longer than copying a small shard, so an idle worker waits this long for
+ * more work.
  */
 const WORKER_IDLE_MS = 3000;
 const STOPPING = {
@@ -42,10 +42,11 @@ export class SnapshotWorkers {
   #isClosed = false;
 
   /**
-   * Copies the committed state of the SQLite file `source`. The receiver verifies the copy. Remove it
-   * afterwards, with {@linkcode removeSnapshot}.
+   * Copies the committed state of the SQLite file `source`. The receiver verifies the copy. Remove
+   * it afterwards, with {@linkcode removeSnapshot}.
    *
-   * @throws {DkvError} DATA_CORRUPT if its saved values are damaged; DISK_FULL, DISK_FAILED, INTERNAL, SHUTTING_DOWN
+   * @throws {DkvError} DATA_CORRUPT if its saved values are damaged; DISK_FULL, DISK_FAILED,
+   *   INTERNAL, SHUTTING_DOWN
    */
   async copy(source: string, bootstrap: Configuration) {
     // A copy that fills the disk would make the node refuse writes.

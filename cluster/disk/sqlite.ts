@@ -244,12 +244,17 @@ export class SqliteRows implements Rows {
 
   // ---------------------------------------------------------------- backups
 
-  /** Adds an applied entry to the timeline, with the rows that were written since the previous one. */
+  /**
+   * Adds an applied entry to the timeline, with the rows that were written since the previous one.
+   */
   endEntry(state: StoreState): void {
     this.#write(() => this.#timeline.endEntry(state));
   }
 
-  /** Writes the buffers, so that a block of versions and one of the timeline end with the last entry. */
+  /**
+   * Writes the buffers, so that a block of versions and one of the timeline end with the last
+   * entry.
+   */
   endBlocks(): void {
     this.#flushVersions();
     this.#run(() => this.#timeline.flush());
@@ -313,7 +318,10 @@ export class SqliteRows implements Rows {
     return this.#isCommitPostponed;
   }
 
-  /** About how much space the next commit and checkpoint need. Rows go to the log, and then to the file. */
+  /**
+   * About how much space the next commit and checkpoint need. Rows go to the log, and then to the
+   * file.
+   */
   get pendingBytes(): number {
     return 2 * (this.#redo.bytes + this.#versions.bufferBytes) +
       this.#wal.restBytes;
@@ -325,8 +333,8 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * The error that has cost the open transaction: SQLite rolls back after an I/O error, even in a read. All
-   * later operations throw the error, because they would save a state without its rows.
+   * The error that has cost the open transaction: SQLite rolls back after an I/O error, even in a
+   * read. All later operations throw the error, because they would save a state without its rows.
    */
   get failure(): Error | null {
     return this.#failure;
@@ -338,9 +346,9 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * Makes everything written so far durable, unless {@linkcode isCommitPostponed} afterwards. Starts or
-   * makes a checkpoint if one is due. With `onDurable`, it doesn't wait for the disk, and calls
-   * `onDurable` at once or later, unless the commit is postponed.
+   * Makes everything written so far durable, unless {@linkcode isCommitPostponed} afterwards.
+   * Starts or makes a checkpoint if one is due. With `onDurable`, it doesn't wait for the disk, and
+   * calls `onDurable` at once or later, unless the commit is postponed.
    */
   commit(onDurable?: OnDurable): void {
     this.#run(() => {
@@ -354,8 +362,8 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * Commits, and copies SQLite's write-ahead log into the file if the disk has space for it. Returns the
-   * space of the log, and some free pages, to the other files.
+   * Commits, and copies SQLite's write-ahead log into the file if the disk has space for it.
+   * Returns the space of the log, and some free pages, to the other files.
    */
   checkpoint(): void {
     this.#run(() => {
@@ -423,7 +431,10 @@ export class SqliteRows implements Rows {
     return this.#wal.full || this.#isCommitPostponed || isReserveInUse;
   }
 
-  /** True if, in addition, the reserved space is nearly used up, and no more rows may wait in memory. */
+  /**
+   * True if, in addition, the reserved space is nearly used up, and no more rows may wait in
+   * memory.
+   */
   get exhausted(): boolean {
     return this.#isCommitPostponed && this.#redo.isFull;
   }
@@ -504,7 +515,8 @@ export class SqliteRows implements Rows {
   /** Writes everything that is buffered and commits. False if the transaction stays open. */
   #end(onDurable?: OnDurable): boolean {
     const { reserve } = this.#options;
-    // Each attempt writes the whole transaction, which blocks the node for a second after a large delete.
+    // Each attempt writes the whole transaction, which blocks the node for a second after a large
+    // delete.
     const isHopeless = this.#isCommitPostponed &&
       reserve?.hasRoomFor(2 * this.#redo.bytes) === false;
     if (isHopeless) return false;
@@ -526,8 +538,9 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * While a commit is overdue, usually because it waits for the end of a long log entry, each insert writes
-   * pages to the disk. Otherwise, a commit with the pages of a million keys would block the node for half a second.
+   * While a commit is overdue, usually because it waits for the end of a long log entry, each
+   * insert writes pages to the disk. Otherwise, a commit with the pages of a million keys would
+   * block the node for half a second.
    */
   #spilling(insert: WriteStatement): WriteStatement {
     const run: WriteStatement["run"] = (...values) => {
@@ -545,7 +558,10 @@ export class SqliteRows implements Rows {
     return { run };
   }
 
-  /** Runs a statement that writes pages. False if the disk has no space: the transaction is then open as before. */
+  /**
+   * Runs a statement that writes pages. False if the disk has no space: the transaction is then
+   * open as before.
+   */
   #tryWriting(run: () => void): boolean {
     try {
       run();

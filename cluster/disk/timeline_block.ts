@@ -1,13 +1,14 @@
 /**
- * The encoding of a group's timeline: the time of each log entry, and the entry's effects on leases,
- * users and the catalogue. Together with the versions of keys, it describes every past state.
+ * The encoding of a group's timeline: the time of each log entry, and the entry's effects on
+ * leases, users and the catalogue. Together with the versions of keys, it describes every past
+ * state.
  *
  * ```text
  *   lease 7 │ entry 41, 10:15:00.120 │ entry 42, 10:15:00.125 │ row of user ann │ auth │ entry 43, …
  * ```
  *
- * An entry's effects precede it. Backups contain these blocks, so a change here needs a new format in
- * `cluster/backup/frame.ts`.
+ * An entry's effects precede it. Backups contain these blocks, so a change here needs a new format
+ * in `cluster/backup/frame.ts`.
  *
  * @module
  */

@@ -2,8 +2,8 @@
  * Table `timeline` of a replica's SQLite file, and a buffer for its newest events. It lets a backup
  * continue from any entry of the retained history, long after the log has dropped that entry.
  *
- * The timeline is derived from the replicated state and never affects it. Each block names the entry that
- * precedes it, so that a reader notices a gap.
+ * The timeline is derived from the replicated state and never affects it. Each block names the
+ * entry that precedes it, so that a reader notices a gap.
  *
  * @module
  */
@@ -37,7 +37,9 @@ export interface TimelineBlock {
 /** Blocks before this revision or this log time are no longer needed. */
 export type TimelineHorizon = Pick<TimelineBlock, "revision" | "timeMs">;
 
-/** The two adjacent points at which a condition becomes true. Null at either end of the timeline. */
+/**
+ * The two adjacent points at which a condition becomes true. Null at either end of the timeline.
+ */
 export interface Boundary {
   readonly before: Point | null;
   readonly after: Point | null;
@@ -146,8 +148,8 @@ export class TimelineTable {
   }
 
   /**
-   * Removes some blocks that are too old or too many. The last old block stays, because it says which
-   * revision was current at the horizon. Returns true if it changed the table.
+   * Removes some blocks that are too old or too many. The last old block stays, because it says
+   * which revision was current at the horizon. Returns true if it changed the table.
    */
   prune({ revision, timeMs }: TimelineHorizon): boolean {
     const isNeeded = (block: TimelineBlock) =>

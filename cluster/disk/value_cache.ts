@@ -1,9 +1,9 @@
 /**
- * Keeps the values that reads have needed, for all replicas of a node. A statement of SQLite and its
- * checksums cost several times as much as sending a small value.
+ * Keeps the values that reads have needed, for all replicas of a node. A statement of SQLite and
+ * its checksums cost several times as much as sending a small value.
  *
- * Values are packed into chunks outside the heap, so the garbage collector has no object per value. A chunk
- * is never overwritten, so readers get views. A full cache starts over.
+ * Values are packed into chunks outside the heap, so the garbage collector has no object per value.
+ * A chunk is never overwritten, so readers get views. A full cache starts over.
  *
  * @module
  */
@@ -45,8 +45,8 @@ export class ValueCache {
   }
 
   /**
-   * Like {@linkcode add}, but only for a value that is read again soon. So a scan of a large range leaves
-   * the cache alone (the "doorkeeper" of Einziger et al., "TinyLFU", 2017).
+   * Like {@linkcode add}, but only for a value that is read again soon. So a scan of a large range
+   * leaves the cache alone (the "doorkeeper" of Einziger et al., "TinyLFU", 2017).
    */
   offer(table: CachedValues, position: number, value: Uint8Array): void {
     const slot = position % RECENT_POSITIONS;

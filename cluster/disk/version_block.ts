@@ -69,8 +69,8 @@ export function blocksOf(versions: readonly VersionRow[]): BlockColumns[] {
 }
 
 /**
- * Encodes one block. `position` identifies its row: it is the position of the block's first version, or
- * of an earlier version that has been removed since.
+ * Encodes one block. `position` identifies its row: it is the position of the block's first
+ * version, or of an earlier version that has been removed since.
  */
 export function blockOf(
   position: number,
@@ -106,8 +106,9 @@ function seal(
 }
 
 /**
- * Splits the blocks in a page of a backup. Each has big-endian numbers: its position (8 bytes), `crc`,
- * `value_crc`, and the lengths of `meta` and `value` (4 bytes each). These two columns follow.
+ * Splits the blocks in a page of a backup. Each has big-endian numbers: its position (8 bytes),
+ * `crc`, `value_crc`, and the lengths of `meta` and `value` (4 bytes each). These two columns
+ * follow.
  */
 export function* packedBlocks(packed: Uint8Array): Generator<BlockColumns> {
   const view = new DataView(packed.buffer, packed.byteOffset, packed.length);
@@ -199,7 +200,10 @@ export class Block extends BlockMeta {
     this.values = value;
   }
 
-  /** The versions in the block, except at the positions in `without`. Their values are views of the row. */
+  /**
+   * The versions in the block, except at the positions in `without`. Their values are views of the
+   * row.
+   */
   versions(without?: ReadonlySet<number>): VersionRow[] {
     const versions: VersionRow[] = [];
     for (const row = this.cursor(); row.next();) {
@@ -228,7 +232,9 @@ export class Block extends BlockMeta {
     return row && this.#valueOf(row);
   }
 
-  /** Continues from the last version that was found, because ranges read in the order of the file. */
+  /**
+   * Continues from the last version that was found, because ranges read in the order of the file.
+   */
   #find(position: number): VersionCursor | undefined {
     let row = this.#found;
     if (row?.position === position) return row;

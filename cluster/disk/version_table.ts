@@ -48,7 +48,9 @@ export interface BlockRange {
   readonly bytesMax: number;
 }
 
-/** Verified blocks with all versions up to position `last`. The first may begin before the range. */
+/**
+ * Verified blocks with all versions up to position `last`. The first may begin before the range.
+ */
 export interface BlockPage {
   /** See {@linkcode packedBlocks}. */
   readonly packed: Uint8Array;
@@ -77,7 +79,9 @@ export class VersionTable {
     this.#cache = valueCache;
   }
 
-  /** Adds a version to the buffer. The caller flushes it when {@linkcode VersionTable.mustFlush}. */
+  /**
+   * Adds a version to the buffer. The caller flushes it when {@linkcode VersionTable.mustFlush}.
+   */
   append(row: VersionRow): void {
     const last = this.#buffer.at(-1);
     // Not a condition of `assert`, which would build the message for each version.
@@ -172,7 +176,10 @@ export class VersionTable {
     return value;
   }
 
-  /** Reads most of the blocks of ascending positions that are far apart, with one statement for many. */
+  /**
+   * Reads most of the blocks of ascending positions that are far apart, with one statement for
+   * many.
+   */
   *#scatteredBlocks(positions: readonly number[]): Generator<Block, undefined> {
     const buffered = this.#buffer[0]?.position ?? Infinity;
     const apart: number[] = [];

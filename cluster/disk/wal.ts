@@ -1,9 +1,10 @@
 /**
- * The write-ahead log (WAL) of a replica's SQLite file: syncs it, and decides when it is copied into the
- * file, which SQLite calls a checkpoint.
+ * The write-ahead log (WAL) of a replica's SQLite file: syncs it, and decides when it is copied
+ * into the file, which SQLite calls a checkpoint.
  *
- * SQLite could sync the log itself, but only inside a commit, which blocks the node. With `synchronous=NORMAL`,
- * it leaves out just that sync (https://sqlite.org/wal.html#performance_considerations).
+ * SQLite could sync the log itself, but only inside a commit, which blocks the node. With
+ * `synchronous=NORMAL`, it leaves out just that sync
+ * (https://sqlite.org/wal.html#performance_considerations).
  *
  * A checkpoint of a whole log takes tens of milliseconds, and all replicas would stop for it at the
  * same time, because their logs are equally large. So a {@linkcode Checkpointer} copies the log in
@@ -62,7 +63,9 @@ export class WriteAheadLog {
   #restBytes = 0;
   /** The size up to which the checkpointer has been started. */
   #begunBytes = 0;
-  /** Room beyond the limit for one very large commit, until the checkpointer has copied that commit. */
+  /**
+   * Room beyond the limit for one very large commit, until the checkpointer has copied that commit.
+   */
   #extraBytes = 0;
   /** True if the last checkpoint failed because the file couldn't grow. */
   #full = false;
@@ -104,7 +107,8 @@ export class WriteAheadLog {
   /**
    * Starts or makes a checkpoint if the log has grown enough. Call it between two transactions.
    *
-   * @param largeBytes The approximate size of the last commit if the commit was very large, otherwise 0.
+   * @param largeBytes The approximate size of the last commit if the commit was very large,
+   *   otherwise 0.
    */
   checkpointIfDue(largeBytes: number): void {
     const restBytes = this.#measure();
@@ -112,7 +116,8 @@ export class WriteAheadLog {
     if (restBytes <= this.#limitBytes) this.#extraBytes = 0;
     // Pages are at least half full.
     this.#extraBytes = Math.max(this.#extraBytes, 2 * largeBytes);
-    // On a full disk, only `ReplicaStorage.makeSpace` retries, because a checkpoint costs more than a commit.
+    // On a full disk, only `ReplicaStorage.makeSpace` retries, because a checkpoint costs more than
+    // a commit.
     if (this.#full) return;
     const limitBytes = this.#limitBytes;
     const isLate =

@@ -16,7 +16,9 @@ import { LIMITS } from "../../base/limits.ts";
 import type { StoreMetrics } from "../../store.ts";
 import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
 
-/** At most this many compactions by age in `historyMs`: each compaction costs an entry in the log. */
+/**
+ * At most this many compactions by age in `historyMs`: each compaction costs an entry in the log.
+ */
 const AGE_STEPS = 64;
 /** A compaction by count takes at least this many revisions, for the same reason. */
 const STEP_REVISIONS = 1000;
@@ -41,15 +43,20 @@ export function hasHistory(
 }
 
 /**
- * Chooses the revision to compact to, by age and by count. Leader only. The ages come from the timeline on
- * disk, so they outlast restarts and changes of the leader.
+ * Chooses the revision to compact to, by age and by count. Leader only. The ages come from the
+ * timeline on disk, so they outlast restarts and changes of the leader.
  */
 export class CompactionPolicy {
   readonly #settings: HistorySettings;
   readonly #timeline: Timeline;
-  /** The first change that is left to compact. A search of the timeline is too slow for every call. */
+  /**
+   * The first change that is left to compact. A search of the timeline is too slow for every call.
+   */
   #oldest: Point | null = null;
-  /** The highest revision returned so far, whose command may not be applied yet, and the log time then. */
+  /**
+   * The highest revision returned so far, whose command may not be applied yet, and the log time
+   * then.
+   */
   #last = { revision: 0, timeMs: -Infinity };
 
   constructor(settings: HistorySettings, timeline: Timeline) {
@@ -110,35 +117,36 @@ const STEP_ROWS = 125;
 const REMOVED_PER_NEW_ROW = 2;
 const TICK_STEPS_MIN = 4;
 /**
- * Compacted rows may wait until they are this share of the history, but at most `perKeyMax` rows for
- * each key.
+ * Compacted rows may wait until they are this share of the history, but at most `perKeyMax` rows
+ * for each key.
  */
 const WAITING_ROWS = { historyPart: 1 / 2, perKeyMax: 3 } as const;
 /**
- * A few rows can have any size. So a removal also begins when the previous removal is this long ago for each
- * compacted row, which keeps removals below 1% of the time, or at the latest after this share of `historyMs`.
+ * A few rows can have any size. So a removal also begins when the previous removal is this long ago
+ * for each compacted row, which keeps removals below 1% of the time, or at the latest after this
+ * share of `historyMs`.
  */
 const WAITING_TIME = { perRowMs: 10, historyPart: 1 / 8 } as const;
 
 /**
- * The pin of a full backup, which also pauses a removal in progress. It lasts too long for a waiting
- * client or a full disk, so both override it, and the backup starts over.
+ * The pin of a full backup, which also pauses a removal in progress. It lasts too long for a
+ * waiting client or a full disk, so both override it, and the backup starts over.
  */
 export const ALL_ROWS = -1;
 
 /**
  * Deletes the rows of compacted versions from one replica's disk.
  *
- * A removal rewrites each block that loses a row. One removal per compaction would cost more than the
- * writes themselves, so a removal waits until there may be as many rows to delete as there are keys. If
- * the history is long anyway, it waits for more: then most blocks are deleted instead of rewritten. It
- * then keeps pace with the writes: all replicas begin at the same time, and at full speed, they would
- * slow a busy cluster to a quarter for seconds.
+ * A removal rewrites each block that loses a row. One removal per compaction would cost more than
+ * the writes themselves, so a removal waits until there may be as many rows to delete as there are
+ * keys. If the history is long anyway, it waits for more: then most blocks are deleted instead of
+ * rewritten. It then keeps pace with the writes: all replicas begin at the same time, and at full
+ * speed, they would slow a busy cluster to a quarter for seconds.
  */
 export class RowRemoval {
   /**
-   * A removal begins at this many compacted rows per key. A node that is short of memory lowers it, to
-   * begin sooner.
+   * A removal begins at this many compacted rows per key. A node that is short of memory lowers it,
+   * to begin sooner.
    */
   rowsPerKeyMin = 1;
   /** The current log time. In an idle group, the time of the store stands still. */
@@ -158,8 +166,9 @@ export class RowRemoval {
   }
 
   /**
-   * Keeps the rows of a revision and all later ones, or {@linkcode ALL_ROWS}, even if they are compacted, until
-   * the returned function is called. A pin expires, so that a client that never reads can't fill the disk.
+   * Keeps the rows of a revision and all later ones, or {@linkcode ALL_ROWS}, even if they are
+   * compacted, until the returned function is called. A pin expires, so that a client that never
+   * reads can't fill the disk.
    */
   pin(revision: number, timeMs: number): () => void {
     const pin = { revision, timeMs };
@@ -239,7 +248,8 @@ function compactedRows(state: StoreState): number {
   const { isLoading, revision = 0, lastPosition = 0 } = state.restore ?? {};
   // A restore counts its rows, and compacts when a removal is worthwhile.
   if (isLoading) return revisions > 0 ? Infinity : 0;
-  // A revision has one row per key that it changed. Restores and imports skip revisions without rows.
+  // A revision has one row per key that it changed. Restores and imports skip revisions without
+  // rows.
   const average = (state.position - lastPosition) /
     Math.max(1, state.revision - revision);
   return revisions * Math.max(1, average);

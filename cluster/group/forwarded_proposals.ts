@@ -1,11 +1,12 @@
 /**
  * Proposals that other nodes have forwarded to this leader, waiting for its next log entry.
  *
- * A node forwards a proposal again if it gets no response, so the leader remembers which proposals it
- * has accepted or refused in this term and ignores duplicates. A refusal is final: the client may
- * already have been told that nothing was changed.
+ * A node forwards a proposal again if it gets no response, so the leader remembers which proposals
+ * it has accepted or refused in this term and ignores duplicates. A refusal is final: the client
+ * may already have been told that nothing was changed.
  *
- * Commands are checked like requests of clients: once in the log, a broken command stops every replica.
+ * Commands are checked like requests of clients: once in the log, a broken command stops every
+ * replica.
  *
  * @module
  */
@@ -52,8 +53,8 @@ export class ForwardedProposals {
   }
 
   /**
-   * Queues the proposals of a message, unless they are duplicates or it refuses them. With `isFull`, it
-   * refuses proposals that need disk space.
+   * Queues the proposals of a message, unless they are duplicates or it refuses them. With
+   * `isFull`, it refuses proposals that need disk space.
    */
   accept(
     message: Message & { type: "forward" },
@@ -101,8 +102,9 @@ export class ForwardedProposals {
   }
 
   /**
-   * The writes of the next entry, from this queue and the leader's own queue. They stay queued. An entry must
-   * fit into one message to a follower, so it has at most `batchBytesMax` of commands and one more command.
+   * The writes of the next entry, from this queue and the leader's own queue. They stay queued. An
+   * entry must fit into one message to a follower, so it has at most `batchBytesMax` of commands
+   * and one more command.
    */
   nextWith(
     proposals: Proposals,

@@ -3,7 +3,8 @@
  * store, the watchers and the disk. It is synchronous, so that it can be simulated.
  *
  * It works in Ready cycles. A slow fsync runs in the background, as with `AsyncStorageWrites` in
- * etcd-io/raft, so reads and heartbeats go on. Writes that arrive meanwhile share the next log entry:
+ * etcd-io/raft, so reads and heartbeats go on. Writes that arrive meanwhile share the next log
+ * entry:
  *
  * ```text
  *   messages ──▶ core ──▶ the leader's appends are sent
@@ -94,14 +95,16 @@ const PLANS_PER_TICK_MAX = 20;
 /** After its start, a replica of a small group waits this long for the clocks of the cluster. */
 const CLOCK_WAIT_TICKS = 60;
 /**
- * The most syncs, and the most messages, that may wait for a stalled disk. Beyond it, the group drops
- * the oldest message.
+ * The most syncs, and the most messages, that may wait for a stalled disk. Beyond it, the group
+ * drops the oldest message.
  */
 const WAITING_FOR_DISK_MAX = 2 * LIMITS.inflightMessagesMax;
 /** Entries that are applied in one step, unless they delete or compare many keys. */
 const APPLY_STEP_BYTES = 64 * 1024;
 
-/** The work of a group that may take longer than a time slice. "resume" continues a paused entry. */
+/**
+ * The work of a group that may take longer than a time slice. "resume" continues a paused entry.
+ */
 type Job = "apply" | "resume" | "deliverHistory" | "removeRows";
 const DIVERGED = "The replica on this node has other data than the others";
 
@@ -137,7 +140,9 @@ export class Group {
   readonly #readTimer = new RequestTimer(this.#now);
   readonly watchers: Watchers;
   readonly #endedSessions = new EndedSessions();
-  /** The last membership change that this replica has sent to the leader. Only it can get a refusal. */
+  /**
+   * The last membership change that this replica has sent to the leader. Only it can get a refusal.
+   */
   #lastChange: { id: number; refused?: (refusal: ChangeRefusal) => void };
   #store: Store;
 
@@ -217,7 +222,8 @@ export class Group {
     });
     this.#forwarded = new ForwardedProposals(budgets.forwardedBytes);
     this.leadership = new Leadership(this, options.outputs);
-    // Responses to an earlier process must not confirm reads of this process, or refuse its changes.
+    // Responses to an earlier process must not confirm reads of this process, or refuse its
+    // changes.
     const firstId = (origin % 2 ** 20) * 2 ** 32;
     this.#reads = new PendingReads({ budget: budgets.reads, firstId });
     this.#lastChange = { id: firstId };
@@ -262,7 +268,9 @@ export class Group {
     return this.#clock.timeMs;
   }
 
-  /** The Unix time by which keys expire. Without readings of a majority, this node's clock decides. */
+  /**
+   * The Unix time by which keys expire. Without readings of a majority, this node's clock decides.
+   */
   get wallMs(): number {
     return this.#majorityWallMs() ?? this.#out.wallMsOf?.(this.member) ?? 0;
   }
@@ -275,7 +283,10 @@ export class Group {
     return Math.abs(aheadMs) > CLOCK_ERROR_MS_MAX;
   }
 
-  /** The Unix time by the clocks of a majority. Null if it is unknown; 0 if the group has no time of day. */
+  /**
+   * The Unix time by the clocks of a majority. Null if it is unknown; 0 if the group has no time of
+   * day.
+   */
   #majorityWallMs(): number | null {
     const { wallMsOf, clusterConfiguration } = this.#out;
     if (wallMsOf === undefined) return 0;
@@ -283,7 +294,8 @@ export class Group {
     const reachedMs = wallTimeMs + this.#clock.timeMs - timeMs;
     const readings = { own: this.member, wallMsOf, reachedMs };
     const { configuration } = this.#core;
-    // Fewer than three replicas can't outvote a wrong clock, so they ask the cluster if they reach it.
+    // Fewer than three replicas can't outvote a wrong clock, so they ask the cluster if they reach
+    // it.
     if (configuration.voters.length < 3 && clusterConfiguration) {
       const wallMs = majorityWallMs(clusterConfiguration(), readings);
       if (wallMs !== null || this.#ticks < CLOCK_WAIT_TICKS) return wallMs;
@@ -326,9 +338,10 @@ export class Group {
   }
 
   /**
-   * True if this replica has had no leader for the longest election timeout, or for `requestTimeoutMs` since its
-   * start. etcd's client for Go ends a watch at "no leader", and doesn't expect that error earlier: a member of
-   * etcd notices a dead leader only by the timeout, and accepts no connections before its first leader.
+   * True if this replica has had no leader for the longest election timeout, or for
+   * `requestTimeoutMs` since its start. etcd's client for Go ends a watch at "no leader", and
+   * doesn't expect that error earlier: a member of etcd notices a dead leader only by the timeout,
+   * and accepts no connections before its first leader.
    */
   get lacksLeader(): boolean {
     return this.#core.leader === null && this.#ticks > this.#leaderDueTick;
@@ -511,7 +524,8 @@ export class Group {
 
   /**
    * Calls `done(null)` when this replica has applied every write that any node acknowledged before
-   * this call. Read the store inside the callback. A probe of the node itself doesn't count as a slow request.
+   * this call. Read the store inside the callback. A probe of the node itself doesn't count as a
+   * slow request.
    *
    * @throws {DkvError} OVERLOADED, SHUTTING_DOWN
    */
@@ -524,8 +538,8 @@ export class Group {
   }
 
   /**
-   * Calls `done(null)` when this replica has deleted the keys that have expired by now. Only the log deletes
-   * keys, so a key that one read has missed never comes back, whatever the clocks show.
+   * Calls `done(null)` when this replica has deleted the keys that have expired by now. Only the
+   * log deletes keys, so a key that one read has missed never comes back, whatever the clocks show.
    *
    * @throws {DkvError} OVERLOADED, SHUTTING_DOWN
    */
@@ -536,8 +550,8 @@ export class Group {
         "The read has waited in vain for the deletion of expired keys";
       done(new DkvError("NO_LEADER", text, { cause: outcome }));
     };
-    // The store deletes expired keys before any command, so propose a command that has no effect of its
-    // own.
+    // The store deletes expired keys before any command, so propose a command that has no effect of
+    // its own.
     const options = { caller: TRUSTED, writeId: null, timeoutMs, settle };
     this.propose({ type: "endSessions", clients: [] }, options);
   }
@@ -555,8 +569,8 @@ export class Group {
   // ---------------------------------------------------------------- the cycle
 
   /**
-   * Handles the inputs of a cycle. Returns true if it has sent entries or their acknowledgements. Other
-   * nodes wait for these messages, so they should leave before {@linkcode endCycle}.
+   * Handles the inputs of a cycle. Returns true if it has sent entries or their acknowledgements.
+   * Other nodes wait for these messages, so they should leave before {@linkcode endCycle}.
    */
   beginCycle(): boolean {
     this.#hasUrgentMessages = false;
@@ -593,8 +607,8 @@ export class Group {
   }
 
   /**
-   * Ends all pending writes, reads and watches, and refuses new ones. The store stays readable until
-   * the disk is closed, which makes everything durable.
+   * Ends all pending writes, reads and watches, and refuses new ones. The store stays readable
+   * until the disk is closed, which makes everything durable.
    */
   close(): void {
     this.isClosed = true;
@@ -641,7 +655,10 @@ export class Group {
       : this.#out.refusalToRemove?.(remove) ?? this.#pendingPlacement();
   }
 
-  /** A removal follows every entry in the log, so the catalogue that permits it must include them all. */
+  /**
+   * A removal follows every entry in the log, so the catalogue that permits it must include them
+   * all.
+   */
   #pendingPlacement(): ChangeRefusal | null {
     const reason = "a change of the databases is in progress";
     const first = this.#store.appliedIndex + 1;
@@ -779,7 +796,10 @@ export class Group {
     if (this.#disk.isCommitOverdue) this.#disk.commit({ inBackground: true });
   }
 
-  /** Sends the messages that have waited for the disk, and tells the core. False if no sync has ended. */
+  /**
+   * Sends the messages that have waited for the disk, and tells the core. False if no sync has
+   * ended.
+   */
   #finishSyncs(): boolean {
     const before = this.#syncs.length;
     while (this.#syncs[0]?.isDone) {
@@ -790,7 +810,8 @@ export class Group {
         this.#hasUrgentMessages = true;
         this.#send(message);
       }
-      // The core would count a newer vote as durable. The sync of that vote covers these entries, too.
+      // The core would count a newer vote as durable. The sync of that vote covers these entries,
+      // too.
       const { term, vote } = this.#disk.hardState;
       if (term !== hardState.term || vote !== hardState.vote) continue;
       this.#step({ type: "persisted", ...written });
@@ -855,7 +876,8 @@ export class Group {
   }
 
   #proposeBatches(): void {
-    // Fewer, larger entries cost less. But if this disk hangs, the disks of the followers are enough.
+    // Fewer, larger entries cost less. But if this disk hangs, the disks of the followers are
+    // enough.
     const isSyncing = this.#ticks <= (this.#syncs[0]?.beganTick ?? -1);
     if (!this.#core.canPropose || isSyncing) return;
     this.#refuseGrowth();
@@ -873,7 +895,10 @@ export class Group {
     }
   }
 
-  /** Proposes an entry that deletes expired keys, unless an entry that isn't applied yet may do that. */
+  /**
+   * Proposes an entry that deletes expired keys, unless an entry that isn't applied yet may do
+   * that.
+   */
   #proposeExpiry(): void {
     const { applied, lastIndex } = this.#core;
     if (applied === lastIndex && this.#majorityWallMs()) this.#proposeBatch([]);
@@ -914,7 +939,9 @@ export class Group {
     return { term, wallMs, logMs, nowMs: this.#now().nowMs };
   }
 
-  /** True if the clocks have jumped. That needs an entry at once, which says when the new era began. */
+  /**
+   * True if the clocks have jumped. That needs an entry at once, which says when the new era began.
+   */
   #hasClockStep(): boolean {
     const wallMs = this.#majorityWallMs();
     if (!wallMs) return false;
@@ -972,7 +999,8 @@ export class Group {
   }
 
   #applyStep(job: Job): boolean {
-    // Outside a Ready cycle, request one: it sends the messages, serves the reads and starts the next job.
+    // Outside a Ready cycle, request one: it sends the messages, serves the reads and starts the
+    // next job.
     if (this.#jobs.has(job)) this.#out.wake();
     if (job !== this.#applyJob) return false; // A snapshot has replaced the paused entry.
     this.#store.beginStep(this.#stepLimits.keysPerStep);
@@ -1172,7 +1200,10 @@ export class Group {
     this.#forward(leader, again);
   }
 
-  /** Proposes the id of a new cluster, a new cluster version, and the times at which leases and keys expire. */
+  /**
+   * Proposes the id of a new cluster, a new cluster version, and the times at which leases and keys
+   * expire.
+   */
   #onLeaderTick(): void {
     if (!this.#core.canPropose || !this.#core.hasCommittedInTerm) return;
     if (!this.#hasIdentified && this.#store.state.clusterId === "") {
@@ -1192,7 +1223,9 @@ export class Group {
     }
   }
 
-  /** Proposes the next occurrences of cron expressions. Proposing an occurrence again has no effect. */
+  /**
+   * Proposes the next occurrences of cron expressions. Proposing an occurrence again has no effect.
+   */
   #planSchedules(): void {
     const occurrences = this.#store.unplannedSchedules(PLANS_PER_TICK_MAX)
       .map((one) => {
@@ -1207,7 +1240,10 @@ export class Group {
     this.proposeOwn({ type: "planSchedules", occurrences });
   }
 
-  /** Proposes a command of this node itself. `settle` also gets refusals. By default, it logs a failure. */
+  /**
+   * Proposes a command of this node itself. `settle` also gets refusals. By default, it logs a
+   * failure.
+   */
   proposeOwn(
     request: Request,
     settle = (outcome: Result | Error): void => {
@@ -1264,7 +1300,8 @@ export class Group {
     this.#postponed = [];
     this.#hasIdentified = false;
     this.#writtenVersion = 0;
-    // Followers repeat the writes that the last leader has lost once they see a commit of the new term.
+    // Followers repeat the writes that the last leader has lost once they see a commit of the new
+    // term.
     if (role === "leader") this.#pacing.clientsWait();
     if (role === "leader") this.#out.log("info", "became leader", { term });
     else if (leader !== null) {

@@ -29,8 +29,8 @@ export interface GroupOutputs {
   /** Schedules a Ready cycle. */
   wake(): void;
   /**
-   * Runs long work with `Scheduler.run`, and returns true if it is done already. Absent in tests without
-   * a clock, where all steps run at once.
+   * Runs long work with `Scheduler.run`, and returns true if it is done already. Absent in tests
+   * without a clock, where all steps run at once.
    */
   runJob?(step: Step, priority: Priority): boolean;
   /** Whole milliseconds since the last tick. Absent in tests without a clock. */
@@ -45,11 +45,17 @@ export interface GroupOutputs {
   timed?(request: string, times: RequestTimes): void;
   /** The cluster version that the node knows. Default: the newest. */
   clusterVersion?(): number;
-  /** Calls `run` after a delay. A group has one such timer at a time. Absent in tests without a clock. */
+  /**
+   * Calls `run` after a delay. A group has one such timer at a time. Absent in tests without a
+   * clock.
+   */
   after?(delayMs: number, run: () => void): void;
   /** Makes a snapshot, sends it with `snapshotMessage`, and then calls `snapshotSent`. */
   sendSnapshot(to: MemberId, term: Term): void;
-  /** Replaces the state on disk with the snapshot that was received for `meta`, and returns its keys. */
+  /**
+   * Replaces the state on disk with the snapshot that was received for `meta`, and returns its
+   * keys.
+   */
   installSnapshot(meta: SnapshotMeta): KeyLoader;
   /** Whether the node of a member is up. Absent for a group that never quiesces. */
   isReachable?(member: MemberId): boolean;
@@ -84,16 +90,17 @@ export interface GroupOptions {
   /** A random id for the cluster, used if this node becomes its first leader. */
   clusterId: string;
   /**
-   * If this replica leads a new cluster, it enables authentication with this secret; empty to leave it
-   * disabled.
+   * If this replica leads a new cluster, it enables authentication with this secret; empty to leave
+   * it disabled.
    */
   tokenSecret: string;
   outputs: GroupOutputs;
   /** May have read the keys on the disk already. */
   loader?: KeyLoader | undefined;
   /**
-   * If false, followers whose clients aren't waiting get the commit index only with the next entry or
-   * heartbeat, unless they have much to apply. That halves the messages of shards. Default: true.
+   * If false, followers whose clients aren't waiting get the commit index only with the next entry
+   * or heartbeat, unless they have much to apply. That halves the messages of shards. Default:
+   * true.
    */
   announcesCommits?: boolean;
   /** Default: `STEP_LIMITS`. */

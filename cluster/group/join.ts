@@ -83,8 +83,8 @@ function inheritedPlace(old: Place, member: MemberId): Place {
 }
 
 /**
- * The learners that the leader promotes now: {@linkcode votersAmong} chooses them, and they have caught
- * up.
+ * The learners that the leader promotes now: {@linkcode votersAmong} chooses them, and they have
+ * caught up.
  */
 export function promotableLearners(
   core: Pick<Replica, "configuration" | "lastIndex" | "progress">,
@@ -104,11 +104,11 @@ export function promotableLearners(
 /**
  * Chooses which learners become voters, without being promoted by name.
  *
- * - A node that an operator has added always does, if there are fewer than seven voters. Such a node
- *   has a place in the configuration.
- * - Others do if that makes the number of voters odd: four voters tolerate as many failures as three.
- *   So they also replace voters that have left. Two voters are better than one, because every write
- *   is then on two disks.
+ * - A node that an operator has added always does, if there are fewer than seven voters. Such a
+ *   node has a place in the configuration.
+ * - Others do if that makes the number of voters odd: four voters tolerate as many failures as
+ *   three. So they also replace voters that have left. Two voters are better than one, because
+ *   every write is then on two disks.
  */
 export function votersAmong(
   learners: readonly MemberId[],
@@ -129,7 +129,10 @@ export function votersAmong(
   return [...added, ...others];
 }
 
-/** Why the leader refused a membership change. Accepted changes have no response: they appear in the configuration. */
+/**
+ * Why the leader refused a membership change. Accepted changes have no response: they appear in the
+ * configuration.
+ */
 export interface ChangeRefusal {
   readonly reason: string;
   /** True if the same change may be accepted soon. */

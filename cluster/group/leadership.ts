@@ -1,9 +1,11 @@
 /**
- * Decides when a leader hands its group to another replica, and when it refuses writes for lack of space.
+ * Decides when a leader hands its group to another replica, and when it refuses writes for lack of
+ * space.
  *
- * A replica is _unfit_ to lead if its disk is full, filling up or slow, or if its data is wrong. Followers
- * say so in their responses to heartbeats. An unfit leader steps down in favor of a fit follower, and a leader
- * hands over to the replica that the balancer prefers only if that replica is fit.
+ * A replica is _unfit_ to lead if its disk is full, filling up or slow, or if its data is wrong.
+ * Followers say so in their responses to heartbeats. An unfit leader steps down in favor of a fit
+ * follower, and a leader hands over to the replica that the balancer prefers only if that replica
+ * is fit.
  *
  * @module
  */
@@ -17,8 +19,8 @@ import type { GroupOutputs } from "./group_options.ts";
 /** The pause between two transfers, each of which holds up writes. */
 const PAUSE_TICKS_MIN = 40;
 /**
- * A node can also lose its groups again and again for a reason that it doesn't report, such as a lack of
- * CPU time. So each further transfer to the same replica waits longer by this factor.
+ * A node can also lose its groups again and again for a reason that it doesn't report, such as a
+ * lack of CPU time. So each further transfer to the same replica waits longer by this factor.
  */
 const BACKOFF_FACTOR = 8;
 const PAUSE_TICKS_MAX = 6000;
@@ -99,8 +101,8 @@ export class Leadership {
   }
 
   /**
-   * Call regularly on the leader while its node stops. Chooses a fit voter if there is one, and then the
-   * longest log. False if no voter can take over.
+   * Call regularly on the leader while its node stops. Chooses a fit voter if there is one, and
+   * then the longest log. False if no voter can take over.
    */
   resign(isConnected: (member: MemberId) => boolean): boolean {
     const { core, stateCheck, ticks } = this.#group;

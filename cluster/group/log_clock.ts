@@ -22,7 +22,10 @@ import type { StoreState } from "../../store/rows.ts";
 
 /** While leases exist, log time is written at least this often: a new leader continues from it. */
 const ENTRY_INTERVAL_MS = 1000;
-/** While there is history to compact, log time is written this many times in `historyMs`, for restarts. */
+/**
+ * While there is history to compact, log time is written this many times in `historyMs`, for
+ * restarts.
+ */
 const ENTRIES_PER_HISTORY = 32;
 
 export interface LogClockOptions {
@@ -63,7 +66,9 @@ export class LogClock {
       idleMs >= ENTRY_INTERVAL_MS;
   }
 
-  /** True if the leader must write an entry, so that a restart doesn't make the history young again. */
+  /**
+   * True if the leader must write an entry, so that a restart doesn't make the history young again.
+   */
   isEntryDueForHistory(historyMs: number): boolean {
     return this.#timeMs - this.#writtenMs >=
       Math.max(ENTRY_INTERVAL_MS, historyMs / ENTRIES_PER_HISTORY);

@@ -2,8 +2,9 @@
  * Keeps log entries for the members that a snapshot was made for, until they have caught up.
  *
  * Usually, only the newest applied entries stay in the log: at most `catchUpEntries`, and at most
- * `catchUpBytesMax`. Sending a snapshot may take longer than writing that many entries. The entries after the snapshot would then be gone by
- * the time it is installed, and the member would need one snapshot after another.
+ * `catchUpBytesMax`. Sending a snapshot may take longer than writing that many entries. The entries
+ * after the snapshot would then be gone by the time it is installed, and the member would need one
+ * snapshot after another.
  *
  * ```text
  *   ──[ dropped ········ | kept for the member ········ | kept for every follower ]── applied index

@@ -1,9 +1,11 @@
 /**
- * Decides which of a leader's messages may wait a few milliseconds, so that they share a packet and a sync.
+ * Decides which of a leader's messages may wait a few milliseconds, so that they share a packet and
+ * a sync.
  *
- * A request needs only a majority. So after a busy leader has sent one request to all followers, it sends
- * the next requests to the majority that has answered first. The others get them together when the pause ends
- * (the "thrifty" variant in Moraru et al., "There Is More Consensus in Egalitarian Parliaments", 2013).
+ * A request needs only a majority. So after a busy leader has sent one request to all followers, it
+ * sends the next requests to the majority that has answered first. The others get them together
+ * when the pause ends (the "thrifty" variant in Moraru et al., "There Is More Consensus in
+ * Egalitarian Parliaments", 2013).
  *
  * ```text
  *   entry              1    2    3    4  │                5  …
@@ -12,8 +14,9 @@
  *                      └───── pause ─────┘
  * ```
  *
- * To Raft, this is a slow network. If a prompt follower stalls, requests wait until the pause ends, and the
- * follower that answers then takes its place. Nothing waits while a follower has clients that need it.
+ * To Raft, this is a slow network. If a prompt follower stalls, requests wait until the pause ends,
+ * and the follower that answers then takes its place. Nothing waits while a follower has clients
+ * that need it.
  *
  * @module
  */
@@ -24,15 +27,20 @@ import { entryBytes } from "../../replicate/log.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
 import type { GroupOutputs } from "./group_options.ts";
 
-/** How long a commit index waits for the next entry. Requests that are closer together make the leader thrifty. */
+/**
+ * How long a commit index waits for the next entry. Requests that are closer together make the
+ * leader thrifty.
+ */
 const PAUSE_MS = 5;
-/** The pause of a thrifty leader. Each pause ends with a message and a sync for the other followers. */
+/**
+ * The pause of a thrifty leader. Each pause ends with a message and a sync for the other followers.
+ */
 const THRIFTY_PAUSE_MS = 25;
 /** About a hundred small puts. */
 const ANNOUNCED_BYTES_MIN = 16 * 1024;
 /**
- * After a request from a follower, the leader assumes for this many ticks that the follower's clients
- * are waiting.
+ * After a request from a follower, the leader assumes for this many ticks that the follower's
+ * clients are waiting.
  */
 const CLIENTS_WAIT_TICKS = 3;
 
@@ -51,7 +59,9 @@ export interface PacingOptions {
 export class Pacing {
   readonly #options: PacingOptions;
   #clientsWaitTicks = 0;
-  /** The leader sends this commit index to each follower that lacks it, even without new entries. */
+  /**
+   * The leader sends this commit index to each follower that lacks it, even without new entries.
+   */
   #dueCommit: Index = 0;
   /** The commit index that becomes due when the pause ends. */
   #nextCommit: Index = 0;
@@ -77,9 +87,9 @@ export class Pacing {
   }
 
   /**
-   * Call with the entries that this replica is about to apply. If that takes longer than a message, followers
-   * should apply them at the same time. Otherwise, they would still be busy when the next entry arrives.
-   * Returns true if the next flush tells them.
+   * Call with the entries that this replica is about to apply. If that takes longer than a message,
+   * followers should apply them at the same time. Otherwise, they would still be busy when the next
+   * entry arrives. Returns true if the next flush tells them.
    */
   willApply(entries: readonly Entry[]): boolean {
     const { core } = this.#options;

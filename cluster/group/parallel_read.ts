@@ -26,8 +26,8 @@ export function ownStatement(group: Group): string {
 }
 
 /**
- * The statements of which any one proves that this replica has applied every acknowledged write, if the
- * witness made it after the read began. Empty if the read needs a read index.
+ * The statements of which any one proves that this replica has applied every acknowledged write, if
+ * the witness made it after the read began. Empty if the read needs a read index.
  */
 export function confirmingStatements(group: Group): string[] {
   const { core, store, member } = group;

@@ -207,8 +207,9 @@ export class Proposals {
   }
 
   /**
-   * Ends the proposals that the leader of `term` has refused. The refusal can arrive after a proposal has
-   * gone to the next leader. Then it doesn't count, because that leader may append the proposal.
+   * Ends the proposals that the leader of `term` has refused. The refusal can arrive after a
+   * proposal has gone to the next leader. Then it doesn't count, because that leader may append the
+   * proposal.
    */
   refused(
     { ids, term }: { ids: readonly number[]; term: Term },
@@ -311,7 +312,10 @@ export class Proposals {
   }
 }
 
-/** The first proposals of a queue, up to `bytesMax` but at least one; none if `bytesMax` isn't positive. */
+/**
+ * The first proposals of a queue, up to `bytesMax` but at least one; none if `bytesMax` isn't
+ * positive.
+ */
 export function oldest<Queued extends { readonly data: Uint8Array }>(
   queue: Queued[],
   bytesMax: number,

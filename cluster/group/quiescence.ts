@@ -1,6 +1,6 @@
 /**
- * Lets an idle group quiesce, so that thousands of groups cost nothing: its replicas have no Ready cycles, send
- * no heartbeats, and start no elections.
+ * Lets an idle group quiesce, so that thousands of groups cost nothing: its replicas have no Ready
+ * cycles, send no heartbeats, and start no elections.
  *
  * ```text
  *   leader      idle for a while, and all running followers have the whole log
@@ -63,7 +63,10 @@ export class Quiescence {
     return this.#isQuiescent;
   }
 
-  /** True if a follower reaches its leader, or a leader a majority. Otherwise, watches may miss changes. */
+  /**
+   * True if a follower reaches its leader, or a leader a majority. Otherwise, watches may miss
+   * changes.
+   */
   #isConnected(): boolean {
     const { member, core: { leader, configuration } } = this.#group;
     const reaches = (id: MemberId) =>

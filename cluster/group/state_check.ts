@@ -1,10 +1,10 @@
 /**
- * Notices if the replicas have different data. Raft can't: it compares only the index and the term of
- * log entries. Two different entries can have the same index and term if older copies of data directories were
- * restored while a node with newer data was down.
+ * Notices if the replicas have different data. Raft can't: it compares only the index and the term
+ * of log entries. Two different entries can have the same index and term if older copies of data
+ * directories were restored while a node with newer data was down.
  *
- * So the replicas regularly send each other the hash of their state. All of them send the hash after
- * the same log entry, which the leader chooses, so the hashes differ only if the data does:
+ * So the replicas regularly send each other the hash of their state. All of them send the hash
+ * after the same log entry, which the leader chooses, so the hashes differ only if the data does:
  *
  * ```text
  *   leader        hash after entry 70 ─▶ all
@@ -45,11 +45,11 @@ interface StateHash {
 }
 
 /**
- * Compares the hash of a replica with the hashes of the voters after the same entry; null if too few
- * are known.
+ * Compares the hash of a replica with the hashes of the voters after the same entry; null if too
+ * few are known.
  *
- * A member may send any hash. Its hash is only one vote, so it takes a majority to declare the data of
- * a replica wrong.
+ * A member may send any hash. Its hash is only one vote, so it takes a majority to declare the data
+ * of a replica wrong.
  */
 export function compareHashes(
   own: number,
@@ -93,7 +93,9 @@ export class StateCheck {
   #ticks = 0;
   #verdict: StateVerdict;
   #isDiverged: boolean;
-  /** The voters whose hash has differed from the hash of a majority, and hasn't been the same since. */
+  /**
+   * The voters whose hash has differed from the hash of a majority, and hasn't been the same since.
+   */
   readonly #outvoted = new Set<MemberId>();
   readonly #onChange: () => void;
 
@@ -105,8 +107,8 @@ export class StateCheck {
   }
 
   /**
-   * True if this replica must not serve clients. While no majority decides, the leader's data counts: all
-   * clients then see the same, and a follower can't stop the group with a false hash.
+   * True if this replica must not serve clients. While no majority decides, the leader's data
+   * counts: all clients then see the same, and a follower can't stop the group with a false hash.
    */
   get isDiverged(): boolean {
     return this.#isDiverged;
@@ -117,7 +119,9 @@ export class StateCheck {
     return this.#outvoted.has(member);
   }
 
-  /** True if the hash of another voter after this entry has arrived, and any difference is reported. */
+  /**
+   * True if the hash of another voter after this entry has arrived, and any difference is reported.
+   */
   hasCompared(member: MemberId, index: Index): boolean {
     const other = this.#others.get(member);
     return other?.index === index &&

@@ -1,6 +1,6 @@
 /**
- * The time of day by which the keys of a group expire. It must be right even if the clock of one node is
- * wrong, so a replica takes the latest time that the clocks of a majority have reached.
+ * The time of day by which the keys of a group expire. It must be right even if the clock of one
+ * node is wrong, so a replica takes the latest time that the clocks of a majority have reached.
  *
  * ```text
  *   node1 12:00:00   node2 12:00:00   node3 19:30:00 (wrong)   ──▶   12:00:00, whichever node leads
@@ -18,13 +18,13 @@ import { CLOCK_ERROR_MS_MAX } from "../../store/eras.ts";
 export interface ClockReadings {
   readonly own: MemberId;
   /**
-   * Unix time in milliseconds by a member's clock; null if the member hasn't reported it recently. With
-   * `isAlone`, one clock decides, so this node's reading leaves out a recent jump.
+   * Unix time in milliseconds by a member's clock; null if the member hasn't reported it recently.
+   * With `isAlone`, one clock decides, so this node's reading leaves out a recent jump.
    */
   readonly wallMsOf: (member: MemberId, isAlone?: boolean) => number | null;
   /**
-   * A lower bound of the current time, used in place of missing readings. Otherwise, one clock that is
-   * behind would decide while a node is down.
+   * A lower bound of the current time, used in place of missing readings. Otherwise, one clock that
+   * is behind would decide while a node is down.
    */
   readonly reachedMs: number;
 }
@@ -41,7 +41,8 @@ export function majorityWallMs(
     (id) => wallMsOf(id, isAlone) ?? reachedMs,
   );
   const ownMs = wallMsOf(own, isAlone) ?? wallMs;
-  // Readings of other clocks arrive late, so this node's own clock is more exact if it agrees with them.
+  // Readings of other clocks arrive late, so this node's own clock is more exact if it agrees with
+  // them.
   return Math.abs(ownMs - wallMs) <= CLOCK_ERROR_MS_MAX ? ownMs : wallMs;
 }
 
@@ -55,7 +56,10 @@ export interface LeaderClocks {
   readonly nowMs: number;
 }
 
-/** How far the time of day has jumped between two moments; 0 if it hasn't, or if another leader may have seen it. */
+/**
+ * How far the time of day has jumped between two moments; 0 if it hasn't, or if another leader may
+ * have seen it.
+ */
 export function stepBetween(
   last: LeaderClocks | null,
   next: LeaderClocks,

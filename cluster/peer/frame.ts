@@ -1,5 +1,6 @@
 /**
- * Encodes the data that nodes exchange, as defined in `proto/peer.proto`, and checks what they receive.
+ * Encodes the data that nodes exchange, as defined in `proto/peer.proto`, and checks what they
+ * receive.
  *
  * Encoders use assertions, because an invalid value is a bug in this node. Decoders throw
  * `MALFORMED`, because invalid bytes are a bug in the other node. Large decoded values are views
@@ -20,7 +21,9 @@ import {
 } from "../../proto/generated/peer.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 
-/** The protocol had one version before there were cluster versions. Since then, they rise together. */
+/**
+ * The protocol had one version before there were cluster versions. Since then, they rise together.
+ */
 const PROTOCOL_OFFSET = 1;
 /** The newest version of the peer protocol. */
 export const PROTOCOL_VERSION = CLUSTER_VERSION_MAX + PROTOCOL_OFFSET;
@@ -72,7 +75,9 @@ export function encodeFrame(frame: Frame): Buffer {
   return encodeForPeer(writeFrame, frame, { expectedBytes });
 }
 
-/** Entries are checked later, against the state of their replica: see `replicate/message_check.ts`. */
+/**
+ * Entries are checked later, against the state of their replica: see `replicate/message_check.ts`.
+ */
 export function decodeFrame(bytes: Uint8Array): Frame {
   const reader = new Reader(bytes, "Frame");
   const frame = readFrame(reader);

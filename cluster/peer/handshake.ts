@@ -21,7 +21,10 @@ export type NodeId = string;
 export interface Expectation {
   /** The hello of this node. */
   readonly own: Hello;
-  /** The acceptable ids: the id of the dialed node, or for incoming calls, the ids of all other nodes. */
+  /**
+   * The acceptable ids: the id of the dialed node, or for incoming calls, the ids of all other
+   * nodes.
+   */
   readonly nodes: readonly NodeId[];
   /** The last check: returns a reason to refuse, or null. The hello has only the digest. */
   readonly admit: (hello: Hello) => string | null;
@@ -31,8 +34,8 @@ export interface Expectation {
 const QUOTED_CHARACTERS_MAX = 64;
 
 /**
- * Replaces the incarnation with its digest: in responses, because anyone can ask, and in what others
- * send, because this node remembers only digests.
+ * Replaces the incarnation with its digest: in responses, because anyone can ask, and in what
+ * others send, because this node remembers only digests.
  */
 export function withDigest(hello: Hello): Hello {
   const { incarnation } = hello;
@@ -65,8 +68,9 @@ function firstMismatch(
     return differs("cluster", "clusterName") +
       "Correct the configuration file of the node that is wrong";
   }
-  // Initial members must agree on the list of initial members, or they would disagree on what a majority is.
-  // A node that joined later learned the voters from the cluster, so its configuration file may differ.
+  // Initial members must agree on the list of initial members, or they would disagree on what a
+  // majority is. A node that joined later learned the voters from the cluster, so its configuration
+  // file may differ.
   const areInitial = !isRejoined(hello.memberId) && !isRejoined(own.memberId);
   if (areInitial && hello.fingerprint !== own.fingerprint) {
     return differs("fingerprint of the initial members", "fingerprint") +

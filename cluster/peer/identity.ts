@@ -18,8 +18,9 @@
  * position means that its data directory is an older copy.
  *
  * A program that knows a member's incarnation can pose as that member. Therefore, a node sends its
- * incarnation only to nodes that it connects to, and a digest to nodes that connect to it. This doesn't
- * protect a node that may connect to any address: an unauthenticated client can give it the address of a false peer.
+ * incarnation only to nodes that it connects to, and a digest to nodes that connect to it. This
+ * doesn't protect a node that may connect to any address: an unauthenticated client can give it the
+ * address of a false peer.
  *
  * @module
  */
@@ -62,7 +63,10 @@ const IDENTITY = z.object({
   memberId: TEXT.nullable(),
   /** The random id of this data directory: 32 hexadecimal digits. */
   incarnation: TEXT,
-  /** True if another node had data while this directory was empty. Then it never bootstraps a cluster. */
+  /**
+   * True if another node had data while this directory was empty. Then it never bootstraps a
+   * cluster.
+   */
   hasSeenData: z.boolean().default(false),
 });
 
@@ -158,8 +162,8 @@ export function openIdentity(options: IdentityOptions): Identity {
       );
     }
   }
-  // An empty directory keeps its incarnation, which other initial members may have saved. The rest may
-  // have been corrected in the configuration file.
+  // An empty directory keeps its incarnation, which other initial members may have saved. The rest
+  // may have been corrected in the configuration file.
   const identity = {
     ...newIdentity(options, TEXT.safeParse(incarnation).data ?? randomHex(16)),
     hasSeenData: hasSeenData === true,
@@ -191,7 +195,10 @@ export function saveIdentity(directory: string, identity: Identity): void {
   writeJson(`${directory}/identity.json`, identity);
 }
 
-/** Makes the node a member of a cluster: an initial member, or a new member in place of its former one. */
+/**
+ * Makes the node a member of a cluster: an initial member, or a new member in place of its former
+ * one.
+ */
 export function asMember(
   identity: Identity,
   { isInitialMember, clusterVersion = CLUSTER_VERSION_MAX }: {

@@ -1,6 +1,6 @@
 /**
- * The calls that other nodes open to this node. A stream checks the handshake, delivers the messages and
- * acknowledges them. {@linkcode Outbound} is the other end.
+ * The calls that other nodes open to this node. A stream checks the handshake, delivers the
+ * messages and acknowledges them. {@linkcode Outbound} is the other end.
  *
  * @module
  */
@@ -98,7 +98,9 @@ export abstract class AcceptedCall {
   }
 }
 
-/** A stream of messages. It opens once the dialer accepts this node, too: the address may be wrong. */
+/**
+ * A stream of messages. It opens once the dialer accepts this node, too: the address may be wrong.
+ */
 export class Inbound extends AcceptedCall {
   /** Size of all delivered frames after the hello. */
   #bytes = 0;

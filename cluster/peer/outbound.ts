@@ -36,7 +36,9 @@ import { type Dial, dial } from "./rpc.ts";
 class Attempt {
   readonly dial: Dial;
   isOpen = false;
-  /** When the attempt began, and then when the other node last responded, as `performance.now()`. */
+  /**
+   * When the attempt began, and then when the other node last responded, as `performance.now()`.
+   */
   movedMs = performance.now();
   /** Set once this node has sent a goodbye and is waiting for the other one to end the call. */
   leaving: DkvError | null = null;
@@ -125,7 +127,9 @@ export class Outbound {
     return this.#attempt?.isOpen ?? false;
   }
 
-  /** False as soon as the response to a ping is overdue, which is long before the connection ends. */
+  /**
+   * False as soon as the response to a ping is overdue, which is long before the connection ends.
+   */
   get isResponsive(): boolean {
     const { peerPingMs } = this.#context.limits;
     return this.open &&

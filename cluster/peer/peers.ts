@@ -69,8 +69,8 @@ export interface PeersOptions {
   /** Whether this node is permitted to connect to an address that another node has reported. */
   readonly mayReach: (address: string) => boolean;
   /**
-   * Receives the messages from another node, in order. They are acknowledged after this returns. The
-   * handshake has verified its hello, but not the `from` of each message.
+   * Receives the messages from another node, in order. They are acknowledged after this returns.
+   * The handshake has verified its hello, but not the `from` of each message.
    */
   readonly onMessages: (from: Hello, messages: Messages) => void;
   /** Called when the other node no longer has a stream to this node. */
@@ -187,8 +187,8 @@ export class Peers {
 
   /**
    * Queues a message for another node. It is sent with the next {@linkcode flush}, or at the latest
-   * at the end of this iteration of the event loop. It is dropped if the node has no address, is not
-   * connected, or is too far behind.
+   * at the end of this iteration of the event loop. It is dropped if the node has no address, is
+   * not connected, or is too far behind.
    */
   send(nodeId: NodeId, group: string, message: Message): void {
     if (this.#stopped) return;
@@ -319,7 +319,9 @@ export class Peers {
     };
   }
 
-  /** Refuses the call if this node is stopping, or if too many calls are still in their handshake. */
+  /**
+   * Refuses the call if this node is stopping, or if too many calls are still in their handshake.
+   */
   #accept(call: ServerCall, calls: Set<AcceptedCall>): void {
     const options = this.#acceptOptions(call, calls);
     const accepted = calls === this.#streams
@@ -360,8 +362,8 @@ export class Peers {
   }
 
   /**
-   * True if the refusal must be logged. Logging every refusal would let anyone who can connect fill the
-   * log.
+   * True if the refusal must be logged. Logging every refusal would let anyone who can connect fill
+   * the log.
    */
   #isNews(claimedId: string, reason: string): boolean {
     const nowMs = performance.now();

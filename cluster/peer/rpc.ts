@@ -28,7 +28,9 @@ const REASON_CHARACTERS_MAX = 1000;
 export const PEER_LIMITS = {
   /** Messages are combined into frames of about this size. */
   peerFrameBytes: 1 * MIB,
-  /** The maximum number of unacknowledged bytes, sent or queued. Beyond it, messages are dropped. */
+  /**
+   * The maximum number of unacknowledged bytes, sent or queued. Beyond it, messages are dropped.
+   */
   peerUnackedBytesMax: LIMITS.peerUnackedBytesMax,
   /** The same, as a number of messages. */
   peerQueueMessagesMax: 8192,
@@ -50,7 +52,9 @@ export const PEER_LIMITS = {
   peerBackoffMsMax: 1000,
   /** Failures to connect are logged as warnings after this time: a restart is shorter. */
   peerQuietMs: 3000,
-  /** The maximum number of bytes of a snapshot that are sent but not yet written by the receiver. */
+  /**
+   * The maximum number of bytes of a snapshot that are sent but not yet written by the receiver.
+   */
   snapshotUnackedBytesMax: 4 * MIB,
   /** A transfer ends after this time without progress. */
   snapshotStallMsMax: 10_000,
@@ -93,7 +97,10 @@ export const PEER_SERVICE = {
   Ask: methodOf("Ask", { isStream: false }),
 } as const;
 
-/** A reason to refuse a caller that can't prove its node id, or null. Without TLS, nodes have no certificates. */
+/**
+ * A reason to refuse a caller that can't prove its node id, or null. Without TLS, nodes have no
+ * certificates.
+ */
 export function certificateRefusal(
   { certifiedId }: Partial<CertifiedCall>,
   { nodeId, isSecure }: { nodeId: string; isSecure: boolean },
@@ -205,7 +212,10 @@ const SYSTEM_REASONS: Readonly<Record<string, string>> = {
   ENETUNREACH: "its network is unreachable",
 };
 
-/** Explanations of the errors of TLS, and of grpc-js if a node with TLS ends a connection without it. */
+/**
+ * Explanations of the errors of TLS, and of grpc-js if a node with TLS ends a connection without
+ * it.
+ */
 const TLS_REASONS: readonly (readonly [error: RegExp, reason: string])[] = [
   [
     /wrong version number/,

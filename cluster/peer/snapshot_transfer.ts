@@ -82,8 +82,8 @@ export class SnapshotSender {
   /**
    * Resolves when the receiver has stored the snapshot and delivered its message.
    *
-   * @throws {DkvError} `DEADLINE_EXCEEDED` without progress for `snapshotStallMsMax`; `UNREACHABLE`;
-   * `IDENTITY_MISMATCH`; or the receiver's error.
+   * @throws {DkvError} `DEADLINE_EXCEEDED` without progress for `snapshotStallMsMax`;
+   *   `UNREACHABLE`; `IDENTITY_MISMATCH`; or the receiver's error.
    */
   async run(): Promise<void> {
     const { call, ended, close } = this.#dial;
@@ -157,7 +157,10 @@ export class SnapshotSender {
     if (reply.done && this.#state === "sent") this.#result.resolve();
   }
 
-  /** Waits for replies until the condition holds. Throws if the transfer has failed, even if it holds. */
+  /**
+   * Waits for replies until the condition holds. Throws if the transfer has failed, even if it
+   * holds.
+   */
   async #until(holds: () => boolean): Promise<void> {
     do await Promise.race([
       this.#result.promise,
@@ -221,7 +224,10 @@ export class SnapshotReceiver extends AcceptedCall {
     });
   }
 
-  /** Runs a step after the earlier ones. An {@linkcode AssertionError} is not caught, so that it stops the node. */
+  /**
+   * Runs a step after the earlier ones. An {@linkcode AssertionError} is not caught, so that it
+   * stops the node.
+   */
   #enqueue(step: () => Promise<void>): void {
     this.#handled = this.#handled
       .then(() => this.isEnded ? undefined : step())

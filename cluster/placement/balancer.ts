@@ -1,15 +1,15 @@
 /**
- * Decides where the replicas and leaders of all groups should be. It runs on the leader of `default`,
- * which calls it regularly with the state of the cluster and carries out its decisions:
+ * Decides where the replicas and leaders of all groups should be. It runs on the leader of
+ * `default`, which calls it regularly with the state of the cluster and carries out its decisions:
  *
- * - `place`: a new list of hosts for a group, which differs from the current list by one replica. If
- *   it replaces the leader's replica, the leadership goes to the new replica.
+ * - `place`: a new list of hosts for a group, which differs from the current list by one replica.
+ *   If it replaces the leader's replica, the leadership goes to the new replica.
  * - `transferLeadership`: another replica of a group becomes its leader.
  *
- * Repairs come first, and then the places that operators have chosen for leaders. Then the balancer makes the nodes more even
- * (`planned_cluster.ts`), and prefers transfers, which copy nothing. To avoid moves that would soon be
- * undone, it acts only on nodes that have had too much or too little for a while, and then doesn't move
- * the same group for a while.
+ * Repairs come first, and then the places that operators have chosen for leaders. Then the balancer
+ * makes the nodes more even (`planned_cluster.ts`), and prefers transfers, which copy nothing. To
+ * avoid moves that would soon be undone, it acts only on nodes that have had too much or too little
+ * for a while, and then doesn't move the same group for a while.
  *
  * Like the Raft core, it has no clock, no random numbers and no I/O. What it remembers between two
  * calls only delays decisions, so a new leader can begin without it.
@@ -107,7 +107,9 @@ export class Balancer {
     this.#options = { ...BALANCER_DEFAULTS, ...options };
   }
 
-  /** Decides on at most one change per group. It changes a moving group only if the move has failed. */
+  /**
+   * Decides on at most one change per group. It changes a moving group only if the move has failed.
+   */
   decide(state: ClusterState): Decision[] {
     const cluster = new PlannedCluster(state, this.#options.replaceAfterMs);
     return [
@@ -117,7 +119,10 @@ export class Balancer {
     ];
   }
 
-  /** Brings a leader to its place. Moves a replica there if necessary, unless the replicas would be closer. */
+  /**
+   * Brings a leader to its place. Moves a replica there if necessary, unless the replicas would be
+   * closer.
+   */
   #placeLeader(
     planned: PlannedGroup,
     cluster: PlannedCluster,
@@ -197,8 +202,8 @@ export class Balancer {
   }
 
   /**
-   * The best change that makes a node more even with the others; "none" if there is none, "later" if
-   * too many replicas are being copied. Considers the `searched` fullest and emptiest nodes.
+   * The best change that makes a node more even with the others; "none" if there is none, "later"
+   * if too many replicas are being copied. Considers the `searched` fullest and emptiest nodes.
    */
   #improve(
     node: PlannedNode,
@@ -344,16 +349,19 @@ function repairReplicas(
   return repairs;
 }
 
-/** Returns a group's new hosts when no node can take the replica, or null if the hosts don't change. */
+/**
+ * Returns a group's new hosts when no node can take the replica, or null if the hosts don't change.
+ */
 function withoutTarget(
   cluster: PlannedCluster,
   { planned, from }: Need,
 ): HostId[] | null {
   const { group: { hosts, voters }, isMoving } = planned;
   if (from === null) return null;
-  // The balancer undoes a move to a node that is down or gone, because the move blocks the group's other
-  // repairs. It lets a move to a full disk wait: an undo would free the space, and the move would begin again.
-  // It drops a replica on a removed node, which would otherwise count toward the majority for ever.
+  // The balancer undoes a move to a node that is down or gone, because the move blocks the group's
+  // other repairs. It lets a move to a full disk wait: an undo would free the space, and the move
+  // would begin again. It drops a replica on a removed node, which would otherwise count toward the
+  // majority for ever.
   const isHopeless = isMoving
     ? !cluster.nodes.get(from)?.isUp
     : cluster.isRemoved(from);
@@ -416,7 +424,8 @@ function needOf(
     const lost = hosts.filter((host) =>
       replicas.every((node) => node.host !== host)
     );
-    // Replicas of nodes that have a new disk or were removed come first: the others may have no node to go to.
+    // Replicas of nodes that have a new disk or were removed come first: the others may have no
+    // node to go to.
     const first = lost.find((host) => cluster.storingNodeOf(host)) ??
       lost.find((host) => cluster.isRemoved(host));
     return { reason: "lost", from: first ?? lost[0]! };
@@ -453,7 +462,10 @@ function hasMajority(
   return up * 2 > voters.length;
 }
 
-/** Returns the best node for a new replica, even if that node is busy with other copies; null if there is none. */
+/**
+ * Returns the best node for a new replica, even if that node is busy with other copies; null if
+ * there is none.
+ */
 function chooseTarget(
   cluster: PlannedCluster,
   { planned, from, reason }: Need,
@@ -482,7 +494,8 @@ function chooseTarget(
     !taken.includes(nodeId) && host !== from
   );
   const best = bestNode(free, { others, cost, conflictsMax });
-  // A draining node keeps the replicas that no other node can take, even if it has lost its disk or a file.
+  // A draining node keeps the replicas that no other node can take, even if it has lost its disk or
+  // a file.
   const keeper = from ?? group.vacated;
   if (best !== null || keeper === undefined) return best;
   const node = cluster.storingNodeOf(keeper);

@@ -2,11 +2,12 @@
  * Where the replicas of a group may be: never two on one machine or in one zone, while the cluster
  * has enough machines and zones.
  *
- * If it has fewer, the replicas are spread as evenly as possible. On three nodes of one laptop, each
- * node has a replica. Two replicas of a group never share a node, so on two nodes a group has two.
+ * If it has fewer, the replicas are spread as evenly as possible. On three nodes of one laptop,
+ * each node has a replica. Two replicas of a group never share a node, so on two nodes a group has
+ * two.
  *
- * A zone can be anything that fails as a whole, such as a rack. A machine belongs to one zone, or to
- * none.
+ * A zone can be anything that fails as a whole, such as a rack. A machine belongs to one zone, or
+ * to none.
  *
  * This module chooses the nodes of new groups, and computes the steps in which a group moves.
  *
@@ -26,7 +27,9 @@ import { isJoint, membersOf } from "../../replicate/members.ts";
 import type { ConfigurationChange, MemberId } from "../../replicate/message.ts";
 import type { Replica } from "../../replicate.ts";
 
-/** Groups have at most seven replicas, so 21 pairs: one shared machine outweighs all shared zones. */
+/**
+ * Groups have at most seven replicas, so 21 pairs: one shared machine outweighs all shared zones.
+ */
 const MACHINE_CONFLICT = 100;
 const ZONE_CONFLICT = 1;
 
@@ -65,8 +68,8 @@ export function conflictsAmong(nodes: readonly NodeLocation[]): number {
 }
 
 /**
- * The node for one more replica next to `others`: among the nodes that break the rule least, the node with
- * the lowest `cost`. Null if no node has at most `conflictsMax` conflicts.
+ * The node for one more replica next to `others`: among the nodes that break the rule least, the
+ * node with the lowest `cost`. Null if no node has at most `conflictsMax` conflicts.
  */
 export function bestNode<T extends NodeLocation>(
   nodes: readonly T[],
@@ -89,8 +92,8 @@ export function bestNode<T extends NodeLocation>(
 }
 
 /**
- * Chooses nodes for the replicas of one group; fewer than `count` only if there aren't enough. Taking the
- * best node at each step gives the best set, because machines are nested in zones.
+ * Chooses nodes for the replicas of one group; fewer than `count` only if there aren't enough.
+ * Taking the best node at each step gives the best set, because machines are nested in zones.
  */
 export function chooseNodes<T extends NodeLocation>(
   nodes: readonly T[],
@@ -107,11 +110,12 @@ export function chooseNodes<T extends NodeLocation>(
 }
 
 /**
- * Returns the hosts of each group of a new database. The first host should lead. If the cluster has fewer
- * nodes than `replicas`, the groups have fewer replicas, and the balancer adds the others later.
+ * Returns the hosts of each group of a new database. The first host should lead. If the cluster has
+ * fewer nodes than `replicas`, the groups have fewer replicas, and the balancer adds the others
+ * later.
  *
- * Nobody knows yet which shards will be busy, so each node gets the same number of them. Where that leaves
- * a choice, the nodes with the least to do get more.
+ * Nobody knows yet which shards will be busy, so each node gets the same number of them. Where that
+ * leaves a choice, the nodes with the least to do get more.
  */
 export function placeNewGroups(
   state: ClusterState,
@@ -141,9 +145,9 @@ export function placeNewGroups(
 }
 
 /**
- * The next change that moves a group to the members that the catalogue wants; null if the group has these
- * members, or if its leader must wait. The old replica stays until the new replica can replace it, so the
- * group never has fewer copies than before.
+ * The next change that moves a group to the members that the catalogue wants; null if the group has
+ * these members, or if its leader must wait. The old replica stays until the new replica can
+ * replace it, so the group never has fewer copies than before.
  *
  * ```text
  *   {a b c}  ── d instead of c ──▶  {a b c}, learner d  ── d has the log ──▶  {a b d}
@@ -157,7 +161,8 @@ export function placementChange(
   if (isJoint(configuration)) return null;
   const members = membersOf(configuration);
   const missing = wanted.filter((id) => !members.includes(id));
-  // Hold the learners. Otherwise, the leader would promote them before it can remove the old replicas.
+  // Hold the learners. Otherwise, the leader would promote them before it can remove the old
+  // replicas.
   if (missing.length > 0) return { addLearners: missing, hold: missing };
   const followers = leader.progress();
   const promote = wanted.filter((id) => configuration.learners.includes(id));

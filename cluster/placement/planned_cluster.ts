@@ -1,6 +1,6 @@
 /**
- * The cluster as it will be when all moves are complete: the moves in progress, and the moves that the
- * balancer has just decided. So the balancer doesn't send everything to the same empty node.
+ * The cluster as it will be when all moves are complete: the moves in progress, and the moves that
+ * the balancer has just decided. So the balancer doesn't send everything to the same empty node.
  *
  * @module
  */
@@ -12,7 +12,10 @@ import type { GroupId, HostId } from "../../store/catalogue.ts";
 
 /** A copy counts as at least this many bytes: it also costs files, syncs and membership changes. */
 const SMALL_COPY_BYTES = MIB;
-/** A copy counts as at most this many bytes, so that one huge replica doesn't hold up all other repairs. */
+/**
+ * A copy counts as at most this many bytes, so that one huge replica doesn't hold up all other
+ * repairs.
+ */
 export const LARGE_COPY_BYTES = 32 * MIB;
 
 /** Where a node runs. */
@@ -39,7 +42,10 @@ export interface BalancerGroup {
   readonly hosts: readonly HostId[];
   /** The hosts of the voters that the group has now. They differ from `hosts` during a move. */
   readonly voters: readonly HostId[];
-  /** True while the catalogue lists former replicas, which the group's leader may not have removed yet. */
+  /**
+   * True while the catalogue lists former replicas, which the group's leader may not have removed
+   * yet.
+   */
   readonly hasFormer: boolean;
   /** The host that has lost its replica without a replacement, as after damage. */
   readonly vacated?: HostId | undefined;
@@ -155,7 +161,10 @@ export class PlannedCluster {
     return planned;
   }
 
-  /** Returns a host's node, with any data directory, if it can store replicas, even while it is draining. */
+  /**
+   * Returns a host's node, with any data directory, if it can store replicas, even while it is
+   * draining.
+   */
   storingNodeOf(host: HostId): PlannedNode | undefined {
     const nodeId = nodeOfMember(host);
     return this.nodes.values().find((node) =>
@@ -163,7 +172,9 @@ export class PlannedCluster {
     );
   }
 
-  /** True if the host's node has left the cluster, and hasn't returned with a new data directory. */
+  /**
+   * True if the host's node has left the cluster, and hasn't returned with a new data directory.
+   */
   isRemoved(host: HostId): boolean {
     const nodeId = nodeOfMember(host);
     return this.nodes.values().every((node) => node.nodeId !== nodeId);
@@ -249,18 +260,20 @@ function add({ amounts }: PlannedNode, added: Amounts, sign: 1 | -1 = 1): void {
 // What each node has to do and to store, and how much more even it would get if a replica moved.
 //
 // The balancer compares nodes by four measures: load, bytes, replicas and leaders. The last two
-// matter for groups that are idle now and could be busy later. A measure is _even_ if all nodes have
-// the mean. The sum of the squared distances from the mean, over all nodes and measures, says how
-// uneven the cluster is. Each move of the balancer lowers it by a minimum amount, so a series of
-// moves can't return to where it began.
+// matter for groups that are idle now and could be busy later. A measure is _even_ if all nodes
+// have the mean. The sum of the squared distances from the mean, over all nodes and measures, says
+// how uneven the cluster is. Each move of the balancer lowers it by a minimum amount, so a series
+// of moves can't return to where it began.
 //
-// A node's load is the sum over its groups, so a move changes it at once, while a measurement of the
-// node itself would follow late and cause further moves.
+// A node's load is the sum over its groups, so a move changes it at once, while a measurement of
+// the node itself would follow late and cause further moves.
 
 interface Measure {
   /** How much the measure counts, compared with the others. */
   readonly weight: number;
-  /** If the mean is lower than this, differences are relative to this instead: they don't matter. */
+  /**
+   * If the mean is lower than this, differences are relative to this instead: they don't matter.
+   */
   readonly unitMin: number;
   /** A node is uneven if it differs from the mean by this share of the mean, */
   readonly shareMin: number;
@@ -296,7 +309,8 @@ export class Evenness {
       const unit = Math.max(mean, unitMin);
       // What a difference counts.
       const factor = weight / unit ** 2;
-      // What each unit of a move must gain at least. Otherwise, two nodes could exchange their roles again and again.
+      // What each unit of a move must gain at least. Otherwise, two nodes could exchange their
+      // roles again and again.
       const margin = weight * shareMin / 2 / unit;
       return { ...measure, mean, unit, factor, margin };
     });

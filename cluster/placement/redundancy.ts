@@ -6,9 +6,9 @@
  * - Does a node that has just started still wait for replicas?
  *
  * A replica counts if its node runs with the same data directory, and has reported that the replica
- * votes. Every node reports to every other one, so all nodes can answer, also right after an election.
- * A report names the epoch of the catalogue that it is about, and ends with the connection: it never
- * vouches for a newer replica, or for a process that has since restarted.
+ * votes. Every node reports to every other one, so all nodes can answer, also right after an
+ * election. A report names the epoch of the catalogue that it is about, and ends with the
+ * connection: it never vouches for a newer replica, or for a process that has since restarted.
  *
  * @module
  */
@@ -69,7 +69,10 @@ export class Redundancy {
   readonly #running = new Map<HostId, ReplicaReport | null>();
   /** Groups in which {@linkcode awaitedGroups} has found this node's replica without a vote. */
   readonly #awaited = new Set<GroupId>();
-  /** {@linkcode weakest} visits all groups, so it is kept until the catalogue, the members or a node change. */
+  /**
+   * {@linkcode weakest} visits all groups, so it is kept until the catalogue, the members or a node
+   * change.
+   */
   #cached:
     | {
       readonly epoch: number;
@@ -134,7 +137,8 @@ export class Redundancy {
     let weakest: GroupId | null = null;
     let spareReplicas = Infinity;
     for (const group of this.#catalogue.groups()) {
-      // Until the reports are in, no node may be stopped, but there is no reason for an alarm either.
+      // Until the reports are in, no node may be stopped, but there is no reason for an alarm
+      // either.
       const known = this.#spare(group);
       const spare = known >= 0
         ? known
@@ -146,8 +150,8 @@ export class Redundancy {
   }
 
   /**
-   * True if waiting makes the stop of a node no safer: every group can lose one, or has all the replicas
-   * that its settings and the number of nodes allow.
+   * True if waiting makes the stop of a node no safer: every group can lose one, or has all the
+   * replicas that its settings and the number of nodes allow.
    */
   get isReplicated(): boolean {
     if ((this.weakest?.spareReplicas ?? 1) > 0) return true;
@@ -230,9 +234,9 @@ export class Redundancy {
   }
 
   /**
-   * The groups that a node waits for after its start, until it is ready: an operator takes that as the
-   * signal to stop the next node. Groups that can't be repaired aren't among them, since they would keep
-   * all nodes from serving the other databases.
+   * The groups that a node waits for after its start, until it is ready: an operator takes that as
+   * the signal to stop the next node. Groups that can't be repaired aren't among them, since they
+   * would keep all nodes from serving the other databases.
    */
   awaitedGroups(): GroupId[] {
     const members = this.#hosts;
@@ -331,8 +335,8 @@ function isReplacement(replica: PlacedReplica, group: GroupPlacement): boolean {
 }
 
 /**
- * The sets of voters that a group may have. Only its leader knows how far a move has come, so each of
- * them needs a majority. If a move was redirected, any of the former replicas may hold the seat.
+ * The sets of voters that a group may have. Only its leader knows how far a move has come, so each
+ * of them needs a majority. If a move was redirected, any of the former replicas may hold the seat.
  */
 function voterSetsOf(group: GroupPlacement): (readonly PlacedReplica[])[] {
   const { replicas, former } = group;

@@ -1,6 +1,6 @@
 /**
- * A web server whose settings can be changed while it runs. All copies of the server follow the same
- * keys, so they change at the same time:
+ * A web server whose settings can be changed while it runs. All copies of the server follow the
+ * same keys, so they change at the same time:
  *
  *     dkv put settings/greeting "Good evening"
  */

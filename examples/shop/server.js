@@ -1,4 +1,6 @@
-/** A shop that keeps nothing in memory: any number of copies can run, and any node of dkv can fail. */
+/**
+ * A shop that keeps nothing in memory: any number of copies can run, and any node of dkv can fail.
+ */
 
 import { DkvRateLimitStore } from "@dkv/client/express-rate-limit";
 import { DkvSessionStore } from "@dkv/client/express-session";

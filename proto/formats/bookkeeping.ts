@@ -1,6 +1,6 @@
 /**
- * The keys in which the store keeps its queues and locks. They sort after all keys of programs, like the
- * system keys of FoundationDB:
+ * The keys in which the store keeps its queues and locks. They sort after all keys of programs,
+ * like the system keys of FoundationDB:
  *
  * ```text
  *   data          orders/17
@@ -8,16 +8,19 @@
  *                 BOOKKEEPING  kind   path
  * ```
  *
- * A range ends where its part of the key space ends (`endOf` in `store/range.ts`). So lists, counts, watches,
- * deletes and reverts of data never reach bookkeeping, while snapshots, backups and quotas cover bookkeeping
- * like any key. Permissions and shards go by the path, as if the path were the key.
+ * A range ends where its part of the key space ends (`endOf` in `store/range.ts`). So lists,
+ * counts, watches, deletes and reverts of data never reach bookkeeping, while snapshots, backups
+ * and quotas cover bookkeeping like any key. Permissions and shards go by the path, as if the path
+ * were the key.
  *
  * @module
  */
 
 import type { Key } from "../../base/latin1.ts";
 
-/** The first key after the data. It is longer than the highest UUID, which programs do use as a key. */
+/**
+ * The first key after the data. It is longer than the highest UUID, which programs do use as a key.
+ */
 export const BOOKKEEPING: Key = "\xff".repeat(17);
 /** The bytes before the path. */
 export const BOOKKEEPING_HEAD_BYTES: number = BOOKKEEPING.length + 1;

@@ -1,6 +1,6 @@
 /**
- * The first line of `dkv status` and of the console: whether the cluster accepts writes, and how many nodes it can lose
- * before it doesn't.
+ * The first line of `dkv status` and of the console: whether the cluster accepts writes, and how
+ * many nodes it can lose before it doesn't.
  *
  * @module
  */
@@ -16,13 +16,18 @@ export interface Row {
   readonly error?: string;
   /** The client's error if the node is unreachable. */
   readonly cause?: string;
-  /** True if the unreachable node's port accepts connections: its process exists, but doesn't run. */
+  /**
+   * True if the unreachable node's port accepts connections: its process exists, but doesn't run.
+   */
   readonly isStalled?: boolean;
   /** True if the node is in another cluster, which `error` names. */
   readonly isForeign?: boolean;
 }
 
-/** Drops the status of the nodes in other clusters than `clusterId`. Default: the cluster with most rows. */
+/**
+ * Drops the status of the nodes in other clusters than `clusterId`. Default: the cluster with most
+ * rows.
+ */
 export function inOneCluster(rows: readonly Row[], clusterId?: string): Row[] {
   const ids = rows.flatMap(({ status }) => status?.clusterId || []);
   const count = (id: string) => ids.filter((one) => one === id).length;
@@ -42,7 +47,10 @@ export const STALLED =
 
 export interface ClusterSummary {
   readonly acceptsWrites: boolean;
-  /** True if every database keeps its majority when any one node stops, or has too few replicas by design. */
+  /**
+   * True if every database keeps its majority when any one node stops, or has too few replicas by
+   * design.
+   */
   readonly mayStopNode?: true;
   readonly text: string;
 }

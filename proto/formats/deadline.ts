@@ -8,8 +8,8 @@
  * ```
  *
  * So rows, snapshots, backups and all protocols carry deadlines without a field of their own, and a
- * write that keeps the lease of a key also keeps its TTL. No lease can be granted with such an id. The
- * ids are negative, and etcd and dkv choose only positive ones.
+ * write that keeps the lease of a key also keeps its TTL. No lease can be granted with such an id.
+ * The ids are negative, and etcd and dkv choose only positive ones.
  *
  * @module
  */
@@ -19,7 +19,10 @@ const FIRST_DEADLINE = BigInt.asIntN(64, 0xdead0n << 44n);
 const FIRST_RENEWAL = FIRST_DEADLINE + BigInt(NUMBERS);
 const END = FIRST_RENEWAL + BigInt(NUMBERS);
 
-/** The id for a deadline in Unix milliseconds. One beyond the range becomes its first or last moment. */
+/**
+ * The id for a deadline in Unix milliseconds. One beyond the range becomes its first or last
+ * moment.
+ */
 export function leaseOfDeadline(deadlineMs: number): bigint {
   const wholeMs = Math.max(1, Math.min(Math.ceil(deadlineMs), NUMBERS - 1));
   return FIRST_DEADLINE + BigInt(wholeMs);

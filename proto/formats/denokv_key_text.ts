@@ -1,5 +1,6 @@
 /**
- * Parses a key of Deno KV as the command line and the console show it: `denokv/default/["users", 1]`.
+ * Parses a key of Deno KV as the command line and the console show it:
+ * `denokv/default/["users", 1]`.
  *
  * @module
  */

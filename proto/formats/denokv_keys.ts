@@ -49,8 +49,8 @@ export function commitKey(database: string): Key {
 }
 
 /**
- * Turns a key of either database into the same key of the other one, and returns other keys unchanged.
- * Unlike a change in one direction, this never makes two keys equal.
+ * Turns a key of either database into the same key of the other one, and returns other keys
+ * unchanged. Unlike a change in one direction, this never makes two keys equal.
  */
 export function swapDatabases(
   key: Key,

@@ -1,6 +1,6 @@
 /**
- * The folders in which people browse keys. A folder is a prefix that ends in `/` or `:`, or with a part of a
- * Deno KV key. This module also runs in the console.
+ * The folders in which people browse keys. A folder is a prefix that ends in `/` or `:`, or with a
+ * part of a Deno KV key. This module also runs in the console.
  *
  * @module
  */
@@ -21,8 +21,9 @@ export function denoKvParts(key: Key, start = 0): KeyPart[] {
 }
 
 /**
- * Returns the range of the keys below a prefix; `end` is empty if it has no upper bound. Like Deno KV's `list`,
- * it excludes the keys `["a"]` and `["a\0"]` from the folder `["a"]`, although both begin with its bytes.
+ * Returns the range of the keys below a prefix; `end` is empty if it has no upper bound. Like Deno
+ * KV's `list`, it excludes the keys `["a"]` and `["a\0"]` from the folder `["a"]`, although both
+ * begin with its bytes.
  */
 export function folderRange(prefix: Key): { start: Key; end: Key } {
   return denoKvParts(prefix).length > 0
@@ -48,7 +49,8 @@ export function folderOf(key: Key, prefix: Key): Key | null {
     ? prefix.length + encodeKey(parts.slice(0, 1)).length
     : prefix.length + separator + 1;
   const folder = key.slice(0, end);
-  // Browsing goes on after the folder, so bytes that only look like a part must not make it go back.
+  // Browsing goes on after the folder, so bytes that only look like a part must not make it go
+  // back.
   const { start, end: after } = folderRange(folder);
   return key >= start && (after === "" || key < after) ? folder : null;
 }

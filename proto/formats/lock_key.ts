@@ -6,7 +6,8 @@
  *   etcd's API   data with the key           NAME / LEASE
  * ```
  *
- * `LEASE` is hexadecimal. The zero byte keeps the candidates for `a/b` out of the range of the lock `a`.
+ * `LEASE` is hexadecimal. The zero byte keeps the candidates for `a/b` out of the range of the lock
+ * `a`.
  *
  * @module
  */
@@ -36,7 +37,10 @@ export function isLockKey(key: Key): boolean {
   return key.startsWith(LOCKS);
 }
 
-/** Reads the key of a candidate of either API; null for another key. `holder` is empty for etcd's API. */
+/**
+ * Reads the key of a candidate of either API; null for another key. `holder` is empty for etcd's
+ * API.
+ */
 export function parseCandidateKey(
   key: Key,
   lease: bigint,

@@ -1,6 +1,6 @@
 /**
- * The path by which requests name a queue: any prefix, followed by `queue:NAME/`. A queue has the permissions
- * and the shard of the keys that begin with its path.
+ * The path by which requests name a queue: any prefix, followed by `queue:NAME/`. A queue has the
+ * permissions and the shard of the keys that begin with its path.
  *
  * @module
  */
@@ -8,8 +8,8 @@
 /** The name of the only queue of a Deno KV database. */
 export const DENO_KV_QUEUE = "denokv";
 /**
- * Follows the prefix of a Deno KV database in the path of its queue, as latin1. No key of Deno KV begins with
- * this byte, and a permission for the database includes it.
+ * Follows the prefix of a Deno KV database in the path of its queue, as latin1. No key of Deno KV
+ * begins with this byte, and a permission for the database includes it.
  */
 export const DENO_KV_QUEUES = "\xff";
 

@@ -10,8 +10,9 @@
  * ```
  *
  * Keys with the same shard key are in the same shard, so a transaction can use them together. The
- * prefix `ann/` determines the shard, so that its keys can be listed and watched in one shard. That is
- * why later braces don't count. A queue or a lock is in the shard of its path (`bookkeeping.ts`).
+ * prefix `ann/` determines the shard, so that its keys can be listed and watched in one shard. That
+ * is why later braces don't count. A queue or a lock is in the shard of its path
+ * (`bookkeeping.ts`).
  *
  * @module
  */
@@ -40,8 +41,8 @@ export function shardKeyOf(key: Uint8Array): Uint8Array {
 }
 
 /**
- * The shard key of all keys from `start` to `end`, which is exclusive, or empty for no upper bound. Null
- * if they can have different ones.
+ * The shard key of all keys from `start` to `end`, which is exclusive, or empty for no upper bound.
+ * Null if they can have different ones.
  */
 export function shardKeyOfRange(
   start: Uint8Array,
@@ -61,8 +62,8 @@ export function shardKeyOfRange(
 
 /** The number of the shard with a key, from 0. Text counts as its UTF-8 bytes. */
 export function shardOf(key: string | Uint8Array, shards: number): number {
-  // Every operation comes here. Most keys are short, in ASCII and without braces, and this takes a tenth
-  // of the time that it takes to encode them.
+  // Every operation comes here. Most keys are short, in ASCII and without braces, and this takes a
+  // tenth of the time that it takes to encode them.
   let hash = HASH_START;
   for (let at = 0; at < key.length; at++) {
     const byte = typeof key === "string" ? key.charCodeAt(at) : key[at]!;

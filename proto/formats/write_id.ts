@@ -1,5 +1,6 @@
 /**
- * The message `WriteId` as the metadata of a call: `CLIENT/SEQUENCE/DONE_BELOW`, such as `c0ffee/7/5`.
+ * The message `WriteId` as the metadata of a call: `CLIENT/SEQUENCE/DONE_BELOW`, such as
+ * `c0ffee/7/5`.
  *
  * @module
  */

@@ -50,10 +50,10 @@ import base_latin1_ts from "../../base/latin1.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
 import base_text_ts from "../../base/text.ts" with { type: "text" };
 import base_timer_ts from "../../base/timer.ts" with { type: "text" };
-import client_channel_ts from "../../client/transport/channel.ts" with { type: "text" };
-import client_fetch_channel_ts from "../../client/transport/fetch_channel.ts" with { type: "text" };
-import client_messages_ts from "../../client/transport/messages.ts" with { type: "text" };
-import client_worker_requests_ts from "../../client/transport/worker_requests.ts" with { type: "text" };
+import client_transport_channel_ts from "../../client/transport/channel.ts" with { type: "text" };
+import client_transport_fetch_channel_ts from "../../client/transport/fetch_channel.ts" with { type: "text" };
+import client_transport_messages_ts from "../../client/transport/messages.ts" with { type: "text" };
+import client_transport_worker_requests_ts from "../../client/transport/worker_requests.ts" with { type: "text" };
 import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" with { type: "text" };
 import proto_formats_cluster_summary_ts from "../../proto/formats/cluster_summary.ts" with { type: "text" };
 import proto_formats_deadline_ts from "../../proto/formats/deadline.ts" with { type: "text" };
@@ -97,10 +97,10 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/protobuf.ts": base_protobuf_ts,
   "base/text.ts": base_text_ts,
   "base/timer.ts": base_timer_ts,
-  "client/transport/channel.ts": client_channel_ts,
-  "client/transport/fetch_channel.ts": client_fetch_channel_ts,
-  "client/transport/messages.ts": client_messages_ts,
-  "client/transport/worker_requests.ts": client_worker_requests_ts,
+  "client/transport/channel.ts": client_transport_channel_ts,
+  "client/transport/fetch_channel.ts": client_transport_fetch_channel_ts,
+  "client/transport/messages.ts": client_transport_messages_ts,
+  "client/transport/worker_requests.ts": client_transport_worker_requests_ts,
   "proto/formats/bookkeeping.ts": proto_formats_bookkeeping_ts,
   "proto/formats/cluster_summary.ts": proto_formats_cluster_summary_ts,
   "proto/formats/deadline.ts": proto_formats_deadline_ts,

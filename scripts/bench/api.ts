@@ -1,6 +1,6 @@
 /**
- * Compares the servers of dkv and etcd through etcd's API. The client is h2load, the load generator of
- * nghttp2: it is written in C and needs far less CPU time per call than the servers.
+ * Compares the servers of dkv and etcd through etcd's API. The client is h2load, the load generator
+ * of nghttp2: it is written in C and needs far less CPU time per call than the servers.
  *
  * @module
  */
@@ -36,7 +36,9 @@ const LIST = {
   request: { key: Buffer.from("list/"), range_end: Buffer.from("list0") },
 };
 const LISTED = { keys: 500, valueBytes: 2000 };
-/** In multiples of a measurement. V8 collects garbage three times in the first 20 s after a load. */
+/**
+ * In multiples of a measurement. V8 collects garbage three times in the first 20 s after a load.
+ */
 const IDLE = { settleRounds: 20, measureRounds: 2 } as const;
 
 interface ApiWorkload extends Load {

@@ -1,5 +1,6 @@
 /**
- * Backup and restore next to etcd's, with the commands that an operator runs. README.md has the results.
+ * Backup and restore next to etcd's, with the commands that an operator runs. README.md has the
+ * results.
  *
  * @module
  */
@@ -166,7 +167,10 @@ async function seconds(process: Subprocess): Promise<number> {
   return (performance.now() - startMs) / 1000;
 }
 
-/** The highest memory of any of `pids` while a process runs. Sampling is costly, so this run isn't timed. */
+/**
+ * The highest memory of any of `pids` while a process runs. Sampling is costly, so this run isn't
+ * timed.
+ */
 async function peakMib(
   process: Subprocess,
   pids: readonly number[] = [process.pid],

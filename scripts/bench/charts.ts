@@ -1,6 +1,6 @@
 /**
- * The charts of the benchmarks, drawn as SVG by Vega-Lite. Like ioredis, it is imported dynamically and
- * listed only in `scripts/bench/deno.lock`, so that other tasks don't download it.
+ * The charts of the benchmarks, drawn as SVG by Vega-Lite. Like ioredis, it is imported dynamically
+ * and listed only in `scripts/bench/deno.lock`, so that other tasks don't download it.
  *
  * @module
  */
@@ -97,7 +97,9 @@ export async function comparisonChart({ conditions, rows }: Results) {
   return { "chart.svg": await draw({ title, columns: 2, concat }) };
 }
 
-/** Returns the chart of `bench api` by file name: dkv's rate divided by etcd's, in wins and losses. */
+/**
+ * Returns the chart of `bench api` by file name: dkv's rate divided by etcd's, in wins and losses.
+ */
 export async function ratioChart(
   bars: readonly { workload: string; ratio: number }[],
   conditions: readonly string[],
@@ -144,7 +146,10 @@ export async function ratioChart(
   return { "api.svg": svg };
 }
 
-/** Returns a chart of everything that was measured, by file name. Proportional growth is a straight line. */
+/**
+ * Returns a chart of everything that was measured, by file name. Proportional growth is a straight
+ * line.
+ */
 export async function growthCharts({ conditions, tables }: Growth) {
   const files: Record<string, string> = {};
   for (const { file, title, x, lines } of GROWTH_CHARTS) {

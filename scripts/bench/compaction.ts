@@ -1,5 +1,6 @@
 /**
- * What a busy cluster loses once it compacts its history: the same load before and after the first compaction.
+ * What a busy cluster loses once it compacts its history: the same load before and after the first
+ * compaction.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
- * Compares dkv with etcd and Valkey, with another checkout, or with itself under TLS. Within a round, all
- * systems run one workload before the next workload starts. Each round starts with a different system.
+ * Compares dkv with etcd and Valkey, with another checkout, or with itself under TLS. Within a
+ * round, all systems run one workload before the next workload starts. Each round starts with a
+ * different system.
  *
  * ```text
  *   round 1   put 64: dkv etcd valkey     put 256: dkv etcd valkey   …
@@ -169,7 +170,8 @@ async function measureAll(plan: Plan, cleanup: Cleanup): Promise<Results> {
   ];
   const results: Results = { conditions, rows: [] };
   const rounds = Array.from({ length: plan.rounds }, (_, round) => round);
-  // Apart, stores can't disturb each other, but compared measurements are minutes apart, not seconds.
+  // Apart, stores can't disturb each other, but compared measurements are minutes apart, not
+  // seconds.
   const apart = rounds.flatMap((round) =>
     rotated(stores, round).map((one) => ({ stores: [one], rounds: [round] }))
   );

@@ -1,6 +1,6 @@
 /**
- * Measures puts, gets and the catch-up of a follower with each node in a region of its own, next to etcd.
- * A client shares the region of one node, and proxies delay everything that leaves a region.
+ * Measures puts, gets and the catch-up of a follower with each node in a region of its own, next to
+ * etcd. A client shares the region of one node, and proxies delay everything that leaves a region.
  *
  * @module
  */
@@ -114,8 +114,8 @@ async function tasksOf(regions: Regions): Promise<Tasks> {
 }
 
 /**
- * From when a restarted follower opens its port until it has the last of the writes that it has missed.
- * The first response is no start: a member of etcd responds only after it has caught up.
+ * From when a restarted follower opens its port until it has the last of the writes that it has
+ * missed. The first response is no start: a member of etcd responds only after it has caught up.
  */
 async function catchUpMs(
   regions: Regions,

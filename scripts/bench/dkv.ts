@@ -126,7 +126,10 @@ export async function connectOf(dir?: string): Promise<typeof connect> {
   return (await import(`${pathToFileURL(dir)}/client/client.ts`)).connect;
 }
 
-/** `default` through both APIs, and a sharded database, with the nodes and the client of a checkout. Default: this checkout. */
+/**
+ * `default` through both APIs, and a sharded database, with the nodes and the client of a checkout.
+ * Default: this checkout.
+ */
 export const deployCheckout = (wrapper: readonly string[], dir?: string) =>
   deploy(async (stack) => {
     const name = dir === undefined ? "dkv" : "other";

@@ -1,6 +1,6 @@
 /**
- * Runs etcd for the benchmarks: three members with default settings, called through plain gRPC, with
- * one put per call or up to 64 puts per transaction.
+ * Runs etcd for the benchmarks: three members with default settings, called through plain gRPC,
+ * with one put per call or up to 64 puts per transaction.
  *
  * @module
  */
@@ -14,7 +14,10 @@ import { deploy, type System, versionOf } from "./system.ts";
 import { type Dialect, unarySystem, type WireEntry } from "./unary.ts";
 
 const TRANSACTION_PUTS_MAX = 64;
-/** 8 GiB, the largest quota that etcd accepts without a warning, so that large values don't exceed it. */
+/**
+ * 8 GiB, the largest quota that etcd accepts without a warning, so that large values don't exceed
+ * it.
+ */
 const QUOTA = "--quota-backend-bytes=8589934592";
 
 type Got = { kvs: WireEntry[] };
@@ -46,7 +49,9 @@ export const ETCD_DIALECT: Dialect = {
     events.map(({ kv }) => kv),
 };
 
-/** Combines the puts of one iteration of the event loop into transactions. Their keys must differ. */
+/**
+ * Combines the puts of one iteration of the event loop into transactions. Their keys must differ.
+ */
 function transactionSystem(findLeader: () => Promise<GrpcClient>): System {
   let leader: GrpcClient;
   let open: { success: object[]; done: Promise<unknown> } | null = null;

@@ -1,6 +1,6 @@
 /**
- * How cost grows with keys, nodes, value sizes and watchers, measured with the client library. README.md
- * explains the columns.
+ * How cost grows with keys, nodes, value sizes and watchers, measured with the client library.
+ * README.md explains the columns.
  *
  * @module
  */

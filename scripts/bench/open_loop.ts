@@ -12,7 +12,8 @@ const OUTSTANDING_MAX = 20_000;
 
 /**
  * Starts operations at a fixed rate, for `forMs` or until `signal`. Latency counts from the time an
- * operation was due, so that a stall shows in every operation it delays. Timers add up to a millisecond.
+ * operation was due, so that a stall shows in every operation it delays. Timers add up to a
+ * millisecond.
  */
 export async function openLoop(
   issue: (n: number) => Promise<unknown>,

@@ -9,7 +9,10 @@ import type { Cleanup } from "./cleanup.ts";
 
 /** A subcommand. */
 export interface Benchmark {
-  /** The help text, which also defines the options: `--name VALUE` or `--flag` at the start of a line. */
+  /**
+   * The help text, which also defines the options: `--name VALUE` or `--flag` at the start of a
+   * line.
+   */
   readonly usage: string;
   run(options: Options, cleanup: Cleanup): Promise<void>;
 }
@@ -39,7 +42,9 @@ const PARTIAL = [
   "slow",
 ];
 
-/** The options that a user has given. The constructor and all methods throw {@linkcode BadOption}. */
+/**
+ * The options that a user has given. The constructor and all methods throw {@linkcode BadOption}.
+ */
 export class Options {
   readonly #given: Readonly<Record<string, unknown>>;
 
@@ -96,7 +101,10 @@ export class Options {
     return all.filter((one) => wanted.includes(one));
   }
 
-  /** The output directory, relative to the checkout. Only a complete run replaces the published results. */
+  /**
+   * The output directory, relative to the checkout. Only a complete run replaces the published
+   * results.
+   */
   get out(): string {
     const isPartial = PARTIAL.some((name) => this.#given[name]);
     return this.text("out") ?? (isPartial ? ".tmp/bench" : "scripts/bench");

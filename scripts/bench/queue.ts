@@ -1,7 +1,7 @@
 /**
- * Compares dkv's queues with BullMQ on Valkey: jobs per second, from the first enqueue to the last completion,
- * and traffic. Also compares dkv with itself under a large backlog, and with many listeners. BullMQ is listed
- * only in `scripts/bench/deno.lock`, like ioredis.
+ * Compares dkv's queues with BullMQ on Valkey: jobs per second, from the first enqueue to the last
+ * completion, and traffic. Also compares dkv with itself under a large backlog, and with many
+ * listeners. BullMQ is listed only in `scripts/bench/deno.lock`, like ioredis.
  *
  * @module
  */
@@ -104,7 +104,10 @@ const openBullMq = (address: string): Open => (load, onJob) =>
     };
   });
 
-/** Handlers never get ahead of the senders, so a backlog keeps its size, and the work is the same as without. */
+/**
+ * Handlers never get ahead of the senders, so a backlog keeps its size, and the work is the same as
+ * without.
+ */
 async function jobsPerSecond(open: Open, load: Load): Promise<number> {
   const done = Promise.withResolvers<void>();
   const early: (() => void)[] = [];
@@ -131,7 +134,10 @@ async function jobsPerSecond(open: Open, load: Load): Promise<number> {
   return rate;
 }
 
-/** The bytes that clients and servers exchange for a job, counted by a relay in front of each server. */
+/**
+ * The bytes that clients and servers exchange for a job, counted by a relay in front of each
+ * server.
+ */
 async function bytesPerJob(
   openAt: (addresses: string[]) => Open,
   { servers, load }: { servers: readonly string[]; load: Load },

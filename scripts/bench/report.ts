@@ -1,5 +1,6 @@
 /**
- * What the reports of all benchmarks share: statistics, tables, the description of the machine, and files.
+ * What the reports of all benchmarks share: statistics, tables, the description of the machine, and
+ * files.
  *
  * @module
  */
@@ -93,7 +94,10 @@ function textsOf(tables: Tables) {
   })).filter(({ headings }) => headings.length > 1);
 }
 
-/** Describes the date and the machine. No durable put can be faster than the sync that this measures. */
+/**
+ * Describes the date and the machine. No durable put can be faster than the sync that this
+ * measures.
+ */
 export async function describeConditions(): Promise<string> {
   await using dir = await tempDir();
   using file = await Deno.create(`${dir.path}/sync`);
@@ -140,7 +144,10 @@ export async function publish(
   });
 }
 
-/** Replaces the text between `<!-- name -->` and `<!-- end of name -->`, if `out` has such a README.md. */
+/**
+ * Replaces the text between `<!-- name -->` and `<!-- end of name -->`, if `out` has such a
+ * README.md.
+ */
 export async function saveSection(
   out: string,
   { name, paragraphs }: { name: string; paragraphs: readonly string[] },

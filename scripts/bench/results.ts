@@ -1,5 +1,6 @@
 /**
- * The results of a comparison, as in `results.json`, their tables, and the targets that dkv should meet.
+ * The results of a comparison, as in `results.json`, their tables, and the targets that dkv should
+ * meet.
  *
  * @module
  */
@@ -26,7 +27,9 @@ const METRICS = {
 };
 export type Metric = keyof typeof METRICS;
 
-/** The results of one system in one workload: for each metric a number per round, null if it failed. */
+/**
+ * The results of one system in one workload: for each metric a number per round, null if it failed.
+ */
 export interface Row extends Partial<Record<Metric, (number | null)[]>> {
   readonly workload: string;
   readonly system: SystemName;
@@ -45,7 +48,9 @@ export interface Results {
   readonly rows: Row[];
 }
 
-/** A metric of `system` divided by the same metric of `other`. Defaults: `dkv`, `etcd`, `perSecond`. */
+/**
+ * A metric of `system` divided by the same metric of `other`. Defaults: `dkv`, `etcd`, `perSecond`.
+ */
 interface Ratio {
   readonly workload: string;
   readonly system?: SystemName;

@@ -1,5 +1,6 @@
 /**
- * Measures the figures in docs/scaling.md. CPU time, memory and syncs come from the metrics of the nodes.
+ * Measures the figures in docs/scaling.md. CPU time, memory and syncs come from the metrics of the
+ * nodes.
  *
  * @module
  */

@@ -1,8 +1,8 @@
 /**
  * Measures how long small requests wait while a node does long work.
  *
- * As a program, this module makes the large reads. They need a process of their own, because receiving
- * them would delay the small requests in the client.
+ * As a program, this module makes the large reads. They need a process of their own, because
+ * receiving them would delay the small requests in the client.
  *
  * @module
  */

@@ -30,7 +30,9 @@ export type SystemName = keyof typeof TITLES;
 /** For {@linkcode System.updateFrom}. */
 export const CLIENTS = 4;
 
-/** Every sync returns 5 ms late, as on a cloud volume. With `-D`, the server keeps its process id. */
+/**
+ * Every sync returns 5 ms late, as on a cloud volume. With `-D`, the server keeps its process id.
+ */
 export const SLOW_DISK = [
   ...["strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null"],
   ...["-e", "trace=fsync,fdatasync"],
@@ -86,7 +88,10 @@ export interface EtcdApi extends Deployment {
   findLeader(): Promise<number>;
 }
 
-/** Makes the result of `start` own what `start` puts on the stack. Disposes of that if `start` fails. */
+/**
+ * Makes the result of `start` own what `start` puts on the stack. Disposes of that if `start`
+ * fails.
+ */
 export async function deploy<T>(
   start: (stack: AsyncDisposableStack) => Promise<T>,
 ): Promise<T & AsyncDisposable> {

@@ -1,6 +1,6 @@
 /**
- * Measures both sides of the sizes at which dkv changes its way of doing something, or once did. The cost
- * per unit of work must not jump there. etcd gets the same requests, as a control.
+ * Measures both sides of the sizes at which dkv changes its way of doing something, or once did.
+ * The cost per unit of work must not jump there. etcd gets the same requests, as a control.
  *
  * @module
  */

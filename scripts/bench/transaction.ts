@@ -1,5 +1,6 @@
 /**
- * Compares a transaction of one read and one write with the loop that a program would write instead.
+ * Compares a transaction of one read and one write with the loop that a program would write
+ * instead.
  *
  * @module
  */

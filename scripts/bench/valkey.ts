@@ -2,8 +2,8 @@
  * Runs Valkey for the benchmark: a primary and two replicas that sync an append-only file before
  * they respond, called through ioredis with automatic pipelining.
  *
- * ioredis isn't a dependency of dkv. It is imported dynamically, only if Valkey is installed, and is
- * listed only in `scripts/bench/deno.lock`, so that other tasks don't download it.
+ * ioredis isn't a dependency of dkv. It is imported dynamically, only if Valkey is installed, and
+ * is listed only in `scripts/bench/deno.lock`, so that other tasks don't download it.
  *
  * @module
  */
@@ -102,8 +102,9 @@ function plainSystem(
 }
 
 /**
- * Puts are acknowledged when a replica has received them, too. As with automatic pipelining, one batch is in
- * flight at a time. WAIT covers all earlier writes of its connection, so each batch needs only one.
+ * Puts are acknowledged when a replica has received them, too. As with automatic pipelining, one
+ * batch is in flight at a time. WAIT covers all earlier writes of its connection, so each batch
+ * needs only one.
  */
 function waitSystem(primary: Valkey): System {
   let next: Pipeline | null = null;

@@ -48,7 +48,10 @@ export interface Workload {
   readonly paced: boolean;
   /** The method that a system needs, besides `put`. */
   readonly needs: keyof System;
-  /** Runs before the first round: a measurement without any warm-up, which it returns, and a long warm-up. */
+  /**
+   * Runs before the first round: a measurement without any warm-up, which it returns, and a long
+   * warm-up.
+   */
   warmUp?(system: Required<System>, context: Context): Promise<Sample>;
   /** Runs a short warm-up and then the measurement. */
   measure(system: Required<System>, context: Context): Promise<Sample>;
@@ -135,7 +138,10 @@ export const WORKLOADS: readonly Workload[] = [
   closed("put 1 MiB", { run: largePuts(1024) })(4),
 ];
 
-/** A transaction of one put is a unary call, and one of large values would exceed etcd's request limit. */
+/**
+ * A transaction of one put is a unary call, and one of large values would exceed etcd's request
+ * limit.
+ */
 const NOT_IN_TRANSACTIONS = ["put 1", "put 64 KiB 16", "put 1 MiB 4"];
 
 export function supports(system: System, { name, needs }: Workload): boolean {
@@ -211,7 +217,10 @@ function warmUpOf(inFlight: number, { forMs }: Context) {
   return { inFlight, count: Math.ceil(share * WARM_SINGLE_CALLS) };
 }
 
-/** Gets go through a cache. Each measurement fills a new one, so that no other workload pays for its watch. */
+/**
+ * Gets go through a cache. Each measurement fills a new one, so that no other workload pays for its
+ * watch.
+ */
 function cached(name: string, run: Operation): Workload {
   const inFlight = 256;
   const measure =

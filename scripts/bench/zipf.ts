@@ -16,7 +16,10 @@ export function randomOf(seed: number): () => number {
   return () => random.next() / 2 ** 32;
 }
 
-/** Returns a generator of ranks from 0, with probabilities proportional to 1 / (rank + 1) ^ exponent. */
+/**
+ * Returns a generator of ranks from 0, with probabilities proportional to 1 / (rank + 1) ^
+ * exponent.
+ */
 export function zipfOf(count: number, random: () => number): () => number {
   let sum = 0;
   const cumulative = new Float64Array(count)

@@ -1,8 +1,8 @@
 /**
  * The functions that read and write a message or an enum, as lines of TypeScript.
  *
- * A reader collects the fields in local variables and creates the message with one object literal. So all
- * messages of a type have the same hidden class in V8, whichever fields were sent.
+ * A reader collects the fields in local variables and creates the message with one object literal.
+ * So all messages of a type have the same hidden class in V8, whichever fields were sent.
  *
  * @module
  */

@@ -1,11 +1,14 @@
 /**
- * The text of `proto/generated/console_files.ts`, which imports the scripts of the console as text: the
- * modules that `service/console/app.ts` leads to, and the packages that they use.
+ * The text of `proto/generated/console_files.ts`, which imports the scripts of the console as text:
+ * the modules that `service/console/app.ts` leads to, and the packages that they use.
  *
  * @module
  */
 
-/** The packages that browsers load as modules, with their dependencies. `imports.json` pins the versions. */
+/**
+ * The packages that browsers load as modules, with their dependencies. `imports.json` pins the
+ * versions.
+ */
 export const BROWSER_PACKAGES: readonly string[] = [
   "@codemirror/commands",
   "@codemirror/lang-json",

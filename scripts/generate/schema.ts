@@ -1,5 +1,6 @@
 /**
- * Parses the `.proto` files of a target with protobufjs, and decides the name and the shape of each part.
+ * Parses the `.proto` files of a target with protobufjs, and decides the name and the shape of each
+ * part.
  *
  * @module
  */
@@ -14,7 +15,8 @@ export const FIXED64 = 1;
 export const BYTES = 2;
 
 /**
- * Each scalar is read by the method of this name in `Reader`: `[type, default, wire type, method of Writer]`.
+ * Each scalar is read by the method of this name in `Reader`:
+ * `[type, default, wire type, method of Writer]`.
  */
 export const SCALARS = {
   bigint: ["bigint", "0n", VARINT, "bigint"],
@@ -82,7 +84,10 @@ export class Schema {
     visit(root.lookup(name) as protobuf.Namespace, "");
   }
 
-  /** The name of a type, or of the function that begins with `verb`, as the target's module refers to it. */
+  /**
+   * The name of a type, or of the function that begins with `verb`, as the target's module refers
+   * to it.
+   */
   nameOf(definition: protobuf.ReflectionObject, verb = ""): string {
     const module = this.definitions.includes(definition) ? "" : "imported.";
     return module + verb + this.#names.get(definition);

@@ -1,5 +1,6 @@
 /**
- * The modules in `proto/generated/`, and the fields that get another type than their `.proto` file implies.
+ * The modules in `proto/generated/`, and the fields that get another type than their `.proto` file
+ * implies.
  *
  * @module
  */
@@ -10,30 +11,45 @@ import type { Scalar } from "./schema.ts";
 export interface Target {
   /** The module is `proto/generated/NAME.ts`. */
   readonly name: string;
-  /** Files in `proto/`. If two of them have messages of the same name, the later one gets its package as a prefix. */
+  /**
+   * Files in `proto/`. If two of them have messages of the same name, the later one gets its
+   * package as a prefix.
+   */
   readonly files: readonly string[];
   /** The module with the messages that these files import. */
   readonly imports?: Target;
   /** Which end of its services the module is for. */
   readonly side: "server" | "client";
-  /** If set, the module has only these methods, by `.package.Service.Method`, and only the code that they need. */
+  /**
+   * If set, the module has only these methods, by `.package.Service.Method`, and only the code that
+   * they need.
+   */
   readonly methods?: RegExp;
   /** Other types for fields of a type of protobuf. The first rule that matches counts. */
   readonly scalars?: readonly (readonly [type: string, RegExp, Scalar])[];
   /** Messages and oneofs that are never null. An absent message is read like an empty message. */
   readonly required?: RegExp;
-  /** Oneofs of messages whose members stand next to the other fields: `{ type, ...member, ...others }`. */
+  /**
+   * Oneofs of messages whose members stand next to the other fields:
+   * `{ type, ...member, ...others }`.
+   */
   readonly flat?: RegExp;
-  /** Messages and lists that are treated as if they were `optional`, so that code which doesn't need them can omit them. */
+  /**
+   * Messages and lists that are treated as if they were `optional`, so that code which doesn't need
+   * them can omit them.
+   */
   readonly optional?: RegExp;
   /**
-   * Lets the handlers decide about what only a newer client sends: an unknown value of an enum is its
-   * number, and a message with only a oneof keeps its outer object, so that the oneof can be null.
+   * Lets the handlers decide about what only a newer client sends: an unknown value of an enum is
+   * its number, and a message with only a oneof keeps its outer object, so that the oneof can be
+   * null.
    */
   readonly isOpen?: true;
 }
 
-/** The node keeps keys as latin1 strings, which sort like their bytes and can be keys of a `Map`. */
+/**
+ * The node keeps keys as latin1 strings, which sort like their bytes and can be keys of a `Map`.
+ */
 const KVSTORE: Target = {
   name: "kvstore",
   files: ["kvstore.proto"],
@@ -54,7 +70,8 @@ const KVSTORE: Target = {
       /\.(id|orderKey|started|traceParent)$|^(ScheduleRequest|QueueSchedule)\.name$/,
       "utf8",
     ],
-    // The log has this message, and a replica must be able to read whatever a node has written there.
+    // The log has this message, and a replica must be able to read whatever a node has written
+    // there.
     ["string", /^Membership\./, "latin1"],
     ["int64", /\.lease$/, "bigint"],
     ["int64", /\.(id|watchId)$/, "wide"],

@@ -1,6 +1,7 @@
 /**
- * The command `dkv` of the npm package `dkv`. Node runs this file. A command for one key runs right here,
- * because starting Deno would take longer than the command. All others run on the Deno that npm has installed:
+ * The command `dkv` of the npm package `dkv`. Node runs this file. A command for one key runs right
+ * here, because starting Deno would take longer than the command. All others run on the Deno that
+ * npm has installed:
  *
  * ```text
  *   npx dkv watch a ──▶ bin/dkv.js on Node ──▶ lib/main.js on Deno
@@ -26,14 +27,18 @@ import { findDeno, runArguments } from "./packaged_deno.ts";
 /** The folder of the package, with a final slash. `bundle.ts` defines it. */
 declare const PACKAGE_ROOT: string;
 
-/** The permission sets of the commands that start `deno` themselves, as in the tasks of a checkout. */
+/**
+ * The permission sets of the commands that start `deno` themselves, as in the tasks of a checkout.
+ */
 const LAUNCHERS: ReadonlyMap<string, string> = new Map([
   ["cluster", "cluster"],
   ["demo", "demo-launcher"],
   ["node", "launch"],
 ]);
 
-/** The parent of a process if that process is a shell; null if it isn't, or without Linux's `/proc`. */
+/**
+ * The parent of a process if that process is a shell; null if it isn't, or without Linux's `/proc`.
+ */
 function parentOfShell(pid: number): string | null {
   try {
     const status = readFileSync(`/proc/${pid}/status`, "utf8");
@@ -44,8 +49,8 @@ function parentOfShell(pid: number): string | null {
 }
 
 /**
- * Calls `stop` when the npx that has started this process has exited. npm 10 runs commands in a shell. That
- * shell may end without forwarding a signal, or outlive npx.
+ * Calls `stop` when the npx that has started this process has exited. npm 10 runs commands in a
+ * shell. That shell may end without forwarding a signal, or outlive npx.
  */
 function stopWithNpx(stop: () => void): void {
   const { npm_lifecycle_event: event, npm_lifecycle_script: script = "" } =
@@ -60,7 +65,10 @@ function stopWithNpx(stop: () => void): void {
   }, PARENT_POLL_MS).unref();
 }
 
-/** False if the command may need more than `deno_on_node.ts` has, or the CAs that Deno trusts by default. */
+/**
+ * False if the command may need more than `deno_on_node.ts` has, or the CAs that Deno trusts by
+ * default.
+ */
 function runsOnNode(args: readonly string[]): boolean {
   const { DKV_ENDPOINTS = "", DKV_USER, DKV_PASSWORD, DKV_CERT, DKV_CA } =
     process.env;

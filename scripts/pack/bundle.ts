@@ -17,7 +17,10 @@ import { webBundle } from "./web_bundle.ts";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
 const { client: CLIENT, kv: KV } = CLIENT_ENTRIES;
-/** The modules that `dkv` imports from `@dkv/client`, by their entry points. A copy of a class would be another class. */
+/**
+ * The modules that `dkv` imports from `@dkv/client`, by their entry points. A copy of a class would
+ * be another class.
+ */
 const SHARED = {
   "client": CLIENT,
   "errors": "base/errors.ts",
@@ -62,7 +65,10 @@ const LIBRARY_OPTIONS = {
   inject: ["scripts/pack/with_resolvers.ts"],
 } as const satisfies esbuild.BuildOptions;
 
-/** The command line uses the client's internals, in a process of its own, so it shares only the errors. */
+/**
+ * The command line uses the client's internals, in a process of its own, so it shares only the
+ * errors.
+ */
 const IMPORT_SHARED: esbuild.Plugin = {
   name: "import from @dkv/client",
   setup: (build) =>
@@ -125,7 +131,10 @@ async function main(): Promise<void> {
   await esbuild.stop();
 }
 
-/** Writes each entry point as an ECMAScript module and as CommonJS. They share one copy of the client. */
+/**
+ * Writes each entry point as an ECMAScript module and as CommonJS. They share one copy of the
+ * client.
+ */
 async function bundleClient(dir: string): Promise<void> {
   const { outputFiles } = await esbuild.build({
     ...LIBRARY_OPTIONS,
@@ -171,9 +180,10 @@ const PACKAGE_ROOT = pathOfUrl(new URL(".", import.meta.url));`,
 }
 
 /**
- * `bin/dkv.js`, a script for both sh and Node. If NODE_EXTRA_CA_CERTS is set, Node 20 parses all root
- * certificates at its start, which takes longer than `dkv get`. `bin.ts` passes the variable on to Deno.
- * Only the version of Node that has packed the command uses the bytecode; other versions compile the source.
+ * `bin/dkv.js`, a script for both sh and Node. If NODE_EXTRA_CA_CERTS is set, Node 20 parses all
+ * root certificates at its start, which takes longer than `dkv get`. `bin.ts` passes the variable
+ * on to Deno. Only the version of Node that has packed the command uses the bytecode; other
+ * versions compile the source.
  */
 const BIN_START = `#!/usr/bin/env sh
 ":" //; export DKV_HIDDEN_CA_CERTS="$NODE_EXTRA_CA_CERTS"; unset NODE_EXTRA_CA_CERTS; exec node "$0" "$@"
@@ -185,7 +195,10 @@ const script = new Script(readFileSync(filename, "utf8"), { filename, cachedData
 script.runInThisContext()(require, require("node:path").dirname(__dirname) + "/");
 `;
 
-/** A program for Node that saves the bytecode of all functions in a file. V8 only accepts it under the same flags. */
+/**
+ * A program for Node that saves the bytecode of all functions in a file. V8 only accepts it under
+ * the same flags.
+ */
 const WRITE_BYTECODE = `const [, path] = process.argv;
 v8.setFlagsFromString("--no-lazy");
 const script = new vm.Script(fs.readFileSync(path, "utf8"));
@@ -250,7 +263,10 @@ async function bundleDkv(dir: string): Promise<void> {
   );
 }
 
-/** For each module, the declarations of its exports and of all that they refer to, except `@internal` ones. */
+/**
+ * For each module, the declarations of its exports and of all that they refer to, except
+ * `@internal` ones.
+ */
 function declarationsOf(modules: readonly string[]): string[] {
   const output = { noBanner: true, exportReferencedTypes: false };
   return generateDtsBundle(
@@ -261,8 +277,8 @@ function declarationsOf(modules: readonly string[]): string[] {
 }
 
 /**
- * The types of the adapters import the types of the client: a second copy of a class would be another
- * type.
+ * The types of the adapters import the types of the client: a second copy of a class would be
+ * another type.
  */
 function writeAdapterTypes(dir: string): void {
   for (const { name } of Deno.readDirSync(`${ROOT}client/adapters`)) {

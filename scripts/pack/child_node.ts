@@ -1,6 +1,6 @@
 /**
- * What Node and Bun import from the package `dkv`: the client, and a `startNode` that runs the node in a
- * child process, on Deno. `../child_node_main.ts` is that process.
+ * What Node and Bun import from the package `dkv`: the client, and a `startNode` that runs the node
+ * in a child process, on Deno. `../child_node_main.ts` is that process.
  *
  * @module
  */

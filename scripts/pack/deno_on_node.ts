@@ -1,6 +1,7 @@
 /**
- * The part of `Deno` that the commands for one key use, for Node. `bundle.ts` puts it in place of the global
- * in `bin/command.js`. `bin.ts` leaves everything else to Deno: input, passwords and the values of Deno KV.
+ * The part of `Deno` that the commands for one key use, for Node. `bundle.ts` puts it in place of
+ * the global in `bin/command.js`. `bin.ts` leaves everything else to Deno: input, passwords and the
+ * values of Deno KV.
  *
  * @module
  */

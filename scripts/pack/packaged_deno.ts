@@ -1,5 +1,6 @@
 /**
- * Starts the programs of the package `dkv` from Node or Bun, with the Deno that npm has installed for it.
+ * Starts the programs of the package `dkv` from Node or Bun, with the Deno that npm has installed
+ * for it.
  *
  * @module
  */
@@ -15,7 +16,10 @@ export function findDeno(root: string): string {
   return runInstall();
 }
 
-/** The arguments of Deno that precede a program. `root` is the folder of the package, with a final slash. */
+/**
+ * The arguments of Deno that precede a program. `root` is the folder of the package, with a final
+ * slash.
+ */
 export function runArguments(root: string, permissionSet: string): string[] {
   return [
     ...["run", "--quiet", "--no-prompt", "--cached-only"],

@@ -8,7 +8,10 @@ import * as esbuild from "esbuild";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
 
-/** Returns the code. It fails if the client imports from `node:` outside of `client/transport/runtime.ts`. */
+/**
+ * Returns the code. It fails if the client imports from `node:` outside of
+ * `client/transport/runtime.ts`.
+ */
 export async function webBundle(): Promise<string> {
   const { outputFiles } = await esbuild.build({
     absWorkingDir: ROOT,

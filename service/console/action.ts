@@ -1,5 +1,6 @@
 /**
- * The dialog in which a user confirms a change. It always shows the `dkv` command that does the same.
+ * The dialog in which a user confirms a change. It always shows the `dkv` command that does the
+ * same.
  *
  * @module
  */
@@ -32,7 +33,10 @@ export interface Action {
   readonly questions?: readonly Question[];
   /** Gets a placeholder such as `NAME` for each missing answer. */
   command(answers: Answers): string;
-  /** The dialog stays open to show a result other than undefined. `signal` is aborted when it closes. */
+  /**
+   * The dialog stays open to show a result other than undefined. `signal` is aborted when it
+   * closes.
+   */
   run(
     answers: Answers,
     context: { signal: AbortSignal; report: (progress: string) => void },

@@ -1,6 +1,6 @@
 /**
- * Calls the node that served the page, through the client's channel for `fetch`. The whole client would
- * double the download. Messages have their bytes as {@linkcode Bytes}.
+ * Calls the node that served the page, through the client's channel for `fetch`. The whole client
+ * would double the download. Messages have their bytes as {@linkcode Bytes}.
  *
  * @module
  */
@@ -149,7 +149,9 @@ function lost(isWrite: boolean, { message }: DkvError): DkvError {
   return new DkvError("UNREACHABLE", text);
 }
 
-/** Runs operations if all comparisons hold. Otherwise, it throws an error with the text `refusal`. */
+/**
+ * Runs operations if all comparisons hold. Otherwise, it throws an error with the text `refusal`.
+ */
 export async function writeIf(
   compares: readonly Compare[],
   then: readonly Operation[],
@@ -164,7 +166,10 @@ export function keyRange(key: Bytes): Range {
   return { start: key, end: `${key}\0` };
 }
 
-/** What to pass as `database` for the keys of a range: the database, one of its shards, or all of them. */
+/**
+ * What to pass as `database` for the keys of a range: the database, one of its shards, or all of
+ * them.
+ */
 export function shardsOf(
   { name, isSharded, shards }: Database,
   range: Range,

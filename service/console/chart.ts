@@ -38,7 +38,10 @@ const POWERS_OF_TEN: uPlot.Axis = {
     ),
   filter: (_chart, all) => all,
 };
-/** uPlot 1.6.32 steps from one minute to five, and then draws a first label even if it is beyond the chart's end. */
+/**
+ * uPlot 1.6.32 steps from one minute to five, and then draws a first label even if it is beyond the
+ * chart's end.
+ */
 const ROUND_TIMES: uPlot.Axis = {
   incrs: [5, 10, 15, 30, 60, 120, 300, 600],
   filter: ({ scales }, all) => all.map((s) => s <= scales.x!.max! ? s : null),

@@ -1,6 +1,6 @@
 /**
- * A text field with CodeMirror: line numbers, undo, and the syntax of JSON. CodeMirror is larger than the rest
- * of the console, so import this module dynamically.
+ * A text field with CodeMirror: line numbers, undo, and the syntax of JSON. CodeMirror is larger
+ * than the rest of the console, so import this module dynamically.
  *
  * @module
  */
@@ -53,7 +53,8 @@ export function CodeEditor(
   useLayoutEffect(() => {
     const view = editor.current = new EditorView({
       doc: text,
-      // Outside a shadow root, CodeMirror adds a <style>, which the content security policy forbids.
+      // Outside a shadow root, CodeMirror adds a <style>, which the content security policy
+      // forbids.
       parent: host.current!.attachShadow({ mode: "open" }),
       extensions: [
         isJson ? [json(), bracketMatching(), syntaxHighlighting(COLORS)] : [],

@@ -68,7 +68,10 @@ export function keyView(key: Bytes, href?: string): VNode {
   return href === undefined ? text : tags.a({ href }, text);
 }
 
-/** A field for the key or prefix in a parameter of the URL. By default, Enter drops the other parameters. */
+/**
+ * A field for the key or prefix in a parameter of the URL. By default, Enter drops the other
+ * parameters.
+ */
 export function keyField(
   name: string,
   parameter: string,
@@ -89,7 +92,10 @@ export function keyField(
   return tags.form({ class: "field", onSubmit }, labeled(name, input));
 }
 
-/** Formats a key or prefix as a command-line argument. Returns the placeholder `KEY` for a binary or very long key. */
+/**
+ * Formats a key or prefix as a command-line argument. Returns the placeholder `KEY` for a binary or
+ * very long key.
+ */
 export function keyWord(key: Bytes): string {
   const text = keyText(key);
   const isExact = denoKvParts(key).length > 0
@@ -98,7 +104,10 @@ export function keyWord(key: Bytes): string {
   return isExact ? text : "KEY";
 }
 
-/** The value as a Deno program would write it; null if it isn't a value of Deno KV, or can't be decoded. */
+/**
+ * The value as a Deno program would write it; null if it isn't a value of Deno KV, or can't be
+ * decoded.
+ */
 export function denoKvText(
   { key, value }: Pick<Entry, "key" | "value">,
 ): string | null {
@@ -138,8 +147,8 @@ export function quoted(words: readonly string[]): string {
 }
 
 /**
- * A `dkv` command. An option that is false is left out, and an option that is true has no value. The option
- * `database` may name a shard. Pass it even for `default`: a user may have another home.
+ * A `dkv` command. An option that is false is left out, and an option that is true has no value.
+ * The option `database` may name a shard. Pass it even for `default`: a user may have another home.
  */
 export function commandText(
   name: string,

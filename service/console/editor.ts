@@ -17,7 +17,9 @@ export interface Editable {
 
 const ROW_BYTES = 16;
 
-/** `value` has one code unit per byte. Text that a text field would change is edited as hexadecimal. */
+/**
+ * `value` has one code unit per byte. Text that a text field would change is edited as hexadecimal.
+ */
 export function editable(value: string): Editable {
   const text = decodeUtf8(fromLatin1(value));
   // A text field turns every line break into \n.
@@ -79,7 +81,10 @@ export function jsonProblem(text: string): string | null {
   }
 }
 
-/** Indents an object or array; null for any other text. Numbers keep their digits, unlike with `JSON.stringify`. */
+/**
+ * Indents an object or array; null for any other text. Numbers keep their digits, unlike with
+ * `JSON.stringify`.
+ */
 export function indentedJson(text: string): string | null {
   if (!/^\s*[[{]/.test(text) || jsonProblem(text) !== null) return null;
   let depth = 0;
@@ -97,7 +102,10 @@ export function indentedJson(text: string): string | null {
 
 export type DiffLine = readonly [mark: " " | "-" | "+", text: string];
 
-/** Above this product of the numbers of lines, all lines between the first and last change count as changed. */
+/**
+ * Above this product of the numbers of lines, all lines between the first and last change count as
+ * changed.
+ */
 const DIFF_CELLS_MAX = 250_000;
 
 /** The lines of both texts, by their longest common subsequence. A missing text has no lines. */

@@ -1,8 +1,8 @@
 /**
- * The files of the console. They are imported as text, so that every form of dkv has them: a checkout, the
- * npm package and the binary. A node strips the types from a module when a browser first requests it, so the
- * console needs no build step. `deno task generate` lists the modules, which must not import anything of Deno
- * or Node.
+ * The files of the console. They are imported as text, so that every form of dkv has them: a
+ * checkout, the npm package and the binary. A node strips the types from a module when a browser
+ * first requests it, so the console needs no build step. `deno task generate` lists the modules,
+ * which must not import anything of Deno or Node.
  *
  * @module
  */
@@ -45,7 +45,10 @@ export interface ConsoleFile {
 
 const prepared = new Map<string, ConsoleFile>();
 
-/** The file for the path of a URL; null if there is none. The first call for a path takes some milliseconds. */
+/**
+ * The file for the path of a URL; null if there is none. The first call for a path takes some
+ * milliseconds.
+ */
 export function fileOf(path: string): ConsoleFile | null {
   const [type, textOf] = SOURCES.get(path) ?? [];
   if (textOf !== undefined && !prepared.has(path)) {
@@ -59,7 +62,10 @@ export function fileOf(path: string): ConsoleFile | null {
   return prepared.get(path) ?? null;
 }
 
-/** Comments and indentation would be a third of the download. Line breaks stay, for the lines in stack traces. */
+/**
+ * Comments and indentation would be a third of the download. Line breaks stay, for the lines in
+ * stack traces.
+ */
 function scriptOf(module: string): string {
   return linked(module)
     .replace(/^ *\/\*\*[^]*?\*\//gm, (text) => text.replace(/.+/g, ""))

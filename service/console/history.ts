@@ -1,6 +1,6 @@
 /**
- * The History page. It shows a key or prefix at an earlier moment, compares two moments, and reverts the
- * differences.
+ * The History page. It shows a key or prefix at an earlier moment, compares two moments, and
+ * reverts the differences.
  *
  * @module
  */
@@ -145,7 +145,9 @@ function fromText({ revision, atMs }: Span): string {
   return revision ? `revision ${revision}` : timeText(atMs);
 }
 
-/** Moves the first moment to just before the previous change of the keys. False if there is none. */
+/**
+ * Moves the first moment to just before the previous change of the keys. False if there is none.
+ */
 async function stepBack(
   { range, shards, revisions }: Span,
   options: { signal?: AbortSignal } = {},

@@ -75,7 +75,10 @@ interface Query {
 }
 
 const PAGE_NODES = 200;
-/** How often the page looks for changes. A search reads through all keys, so it is repeated less often. */
+/**
+ * How often the page looks for changes. A search reads through all keys, so it is repeated less
+ * often.
+ */
 const POLL = { everyMs: 2000 };
 const SEARCH_POLL = { everyMs: 20_000 };
 
@@ -111,7 +114,10 @@ async function browse(
   return { nodes: nodes.filter(({ key }) => next === "" || key < next), next };
 }
 
-/** The folders and keys that the user's roles allow reading. They replace a top level that is forbidden. */
+/**
+ * The folders and keys that the user's roles allow reading. They replace a top level that is
+ * forbidden.
+ */
 async function permitted(
   { name }: Database,
   signal: AbortSignal,
@@ -226,7 +232,10 @@ function Branch(
   return li(null, row, isOpen && ul(null, h(Level, below)));
 }
 
-/** Follows a key; null while it doesn't exist. A value may have megabytes, so it is loaded only after a change. */
+/**
+ * Follows a key; null while it doesn't exist. A value may have megabytes, so it is loaded only
+ * after a change.
+ */
 function useEntry(
   key: Bytes,
   { database, serializable }: { database: string; serializable: boolean },

@@ -35,7 +35,10 @@ import {
 const { button, code, div } = tags;
 
 const CHANGES_MAX = 100;
-/** After more bytes from one shard in one round, the page skips changes: reading all would slow down the node. */
+/**
+ * After more bytes from one shard in one round, the page skips changes: reading all would slow down
+ * the node.
+ */
 const ROUND_BYTES_MAX = 64 * 1024;
 const CHANGE_BYTES = 200;
 /** Between two rounds. With many shards, the pause grows with their number. */
@@ -65,8 +68,9 @@ interface Feed {
 }
 
 /**
- * Adds the new changes of one shard to the feed. The watch ends once a majority has confirmed it: an open
- * watch would hold one of the browser's few connections, and look merely quiet when the majority is lost.
+ * Adds the new changes of one shard to the feed. The watch ends once a majority has confirmed it:
+ * an open watch would hold one of the browser's few connections, and look merely quiet when the
+ * majority is lost.
  */
 async function catchUp(
   feed: Feed,

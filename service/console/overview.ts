@@ -1,6 +1,6 @@
 /**
- * The page with the state of the cluster. It needs no majority: the node that served it asks each other
- * node for its own status.
+ * The page with the state of the cluster. It needs no majority: the node that served it asks each
+ * other node for its own status.
  *
  * @module
  */
@@ -253,7 +253,10 @@ function legend(): ComponentChildren {
   );
 }
 
-/** A square for each replica, by database and node. Without a leader that has a majority, its role is unknown. */
+/**
+ * A square for each replica, by database and node. Without a leader that has a majority, its role
+ * is unknown.
+ */
 function replicaMap(
   rows: readonly Row[],
   databases: readonly Database[],
@@ -310,7 +313,10 @@ function isNotable({ level, text }: ActivityEvent): boolean {
   return level !== "info" || /^became leader|\bmov(e|ed|ing)\b/.test(text);
 }
 
-/** The elections, moves and warnings of the nodes that respond. Rejects for users without the role root. */
+/**
+ * The elections, moves and warnings of the nodes that respond. Rejects for users without the role
+ * root.
+ */
 export async function notableEvents(signal: AbortSignal): Promise<NodeEvent[]> {
   const { members } = await statusOf({ database: "default", signal });
   const nodeIds = members.map(({ nodeId }) => nodeId);
@@ -361,7 +367,10 @@ export function eventList(events: readonly NodeEvent[]): VNode {
   return ol({ class: "events", tabIndex: 0 }, lines);
 }
 
-/** For each second: the sum of the nodes' rates, the weighted mean of their medians, and their worst percentile. */
+/**
+ * For each second: the sum of the nodes' rates, the weighted mean of their medians, and their worst
+ * percentile.
+ */
 function curvesOf(nodes: readonly Activity[]) {
   const allS = nodes.flatMap(({ samples }) =>
     samples.map(({ timeMs }) => Math.ceil(timeMs / 1000))

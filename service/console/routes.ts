@@ -1,5 +1,6 @@
 /**
- * Serves the files of the console. All other modules of this folder run in the browser, except for `files.ts`.
+ * Serves the files of the console. All other modules of this folder run in the browser, except for
+ * `files.ts`.
  *
  * ```text
  *   GET /                               index.html

@@ -20,7 +20,9 @@ const { a, code } = tags;
 
 const NONE = { none: "No requests in the last 20 seconds." };
 
-/** The decoders of Deno KV would be a tenth of the first view, so they are loaded only for its keys. */
+/**
+ * The decoders of Deno KV would be a tenth of the first view, so they are loaded only for its keys.
+ */
 async function loadTop(signal: AbortSignal) {
   const top = await call(CLUSTER_METHODS.Top, {}, { signal });
   const rows = [...top.keys, ...top.prefixes, ...top.slowest];

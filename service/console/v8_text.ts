@@ -1,9 +1,10 @@
 /**
- * Shows a value in V8's serialization format, in which Deno KV stores most values. Browsers can't read that
- * format, and nodes must not spend their time on it. The format is defined by `src/objects/value-serializer.cc`
- * in V8, versions 13 to 15.
+ * Shows a value in V8's serialization format, in which Deno KV stores most values. Browsers can't
+ * read that format, and nodes must not spend their time on it. The format is defined by
+ * `src/objects/value-serializer.cc` in V8, versions 13 to 15.
  *
- * The text is at most a few times as long as the data: a second reference to an object isn't expanded.
+ * The text is at most a few times as long as the data: a second reference to an object isn't
+ * expanded.
  *
  * @module
  */

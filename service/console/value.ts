@@ -98,7 +98,10 @@ export function ValueView({ entry }: { entry: Value }): VNode {
   );
 }
 
-/** The changed lines, in the best form that suits both values and shows a difference. Null is a missing key. */
+/**
+ * The changed lines, in the best form that suits both values and shows a difference. Null is a
+ * missing key.
+ */
 export function ValueDiff(
   { from, to }: { from: Value | null; to: Value | null },
 ): VNode {

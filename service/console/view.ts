@@ -1,6 +1,6 @@
 /**
- * The building blocks of all pages: elements, loading data, and the states of a view. Text only ever becomes a
- * text node, never markup.
+ * The building blocks of all pages: elements, loading data, and the states of a view. Text only
+ * ever becomes a text node, never markup.
  *
  * @module
  */
@@ -26,7 +26,10 @@ type Tag<Name extends keyof JSX.IntrinsicElements> = (
   ...children: ComponentChildren[]
 ) => VNode;
 
-/** A function for each element, such as `tags.a({ href }, "text")`. Unlike JSX, they need no compiler. */
+/**
+ * A function for each element, such as `tags.a({ href }, "text")`. Unlike JSX, they need no
+ * compiler.
+ */
 export const tags = new Proxy({}, {
   get: (_, name: string) => h.bind(null, name),
 }) as { readonly [Name in keyof JSX.IntrinsicElements]: Tag<Name> };
@@ -38,14 +41,20 @@ export interface PageProps {
   readonly parameters: Parameters;
   /** The selected database. */
   readonly database: Database;
-  /** The last list that the node has sent. Its shards have no `leader` while the list may be outdated. */
+  /**
+   * The last list that the node has sent. Its shards have no `leader` while the list may be
+   * outdated.
+   */
   readonly databases: readonly Database[];
   readonly drainingNodes: readonly string[];
   /** True while the node can only show its own copy of the data, which may be outdated. */
   readonly isStale: boolean;
 }
 
-/** Both are undefined while the first attempt runs. After an error, `data` is the result of the last success. */
+/**
+ * Both are undefined while the first attempt runs. After an error, `data` is the result of the last
+ * success.
+ */
 export interface Loaded<T> {
   readonly data?: T | undefined;
   readonly error?: Error | undefined;
@@ -68,7 +77,9 @@ export function reload(): void {
   changes.dispatchEvent(new Event("change"));
 }
 
-/** Loads data whenever an input changes, and `everyMs` after each attempt while the page is visible. */
+/**
+ * Loads data whenever an input changes, and `everyMs` after each attempt while the page is visible.
+ */
 export function useLoad<T>(
   load: (signal: AbortSignal) => Promise<T>,
   inputs: readonly unknown[],
@@ -116,7 +127,10 @@ export function useCall<Request extends object, Response>(
   return useLoad(load, [request, options], options);
 }
 
-/** For forms and buttons: `handler` makes the handler of their event from the work that the event starts. */
+/**
+ * For forms and buttons: `handler` makes the handler of their event from the work that the event
+ * starts.
+ */
 export function useAttempt(firstProblem = "") {
   /** Null during the work. */
   const [problem, setProblem] = useState<string | null>(firstProblem);
@@ -199,8 +213,9 @@ export function cardOf<T>(
 }
 
 /**
- * A heading that begins with `#` is for numbers, and a heading that begins with `_` only for screen readers.
- * Where the table is too narrow for columns, each cell shows its heading. Without rows, it shows `none`.
+ * A heading that begins with `#` is for numbers, and a heading that begins with `_` only for screen
+ * readers. Where the table is too narrow for columns, each cell shows its heading. Without rows, it
+ * shows `none`.
  */
 export function grid(
   headings: readonly string[],

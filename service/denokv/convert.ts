@@ -1,6 +1,6 @@
 /**
- * Decodes and validates the requests of KV Connect, and converts between its messages and the types of
- * the store. Clients don't retry after any of the statuses here.
+ * Decodes and validates the requests of KV Connect, and converts between its messages and the types
+ * of the store. Clients don't retry after any of the statuses here.
  *
  * @module
  */
@@ -91,8 +91,8 @@ export function toReads(
 }
 
 /**
- * The watched keys, as keys of the store. @throws {RequestError | DkvError} if the body isn't a valid
- * `Watch`.
+ * The watched keys, as keys of the store. @throws {RequestError | DkvError} if the body isn't a
+ * valid `Watch`.
  */
 export function toWatchedKeys(
   body: Uint8Array,

@@ -1,6 +1,6 @@
 /**
- * The access that a token of Deno KV gives. Users have tokens (`service/authentication.ts`), and a cluster
- * on one machine also has a built-in token.
+ * The access that a token of Deno KV gives. Users have tokens (`service/authentication.ts`), and a
+ * cluster on one machine also has a built-in token.
  *
  * @module
  */
@@ -12,7 +12,10 @@ import { DEFAULT } from "../../store/catalogue.ts";
 import type { TokenUser } from "../authentication.ts";
 import type { ApiOptions } from "../server/handler.ts";
 
-/** The built-in token, for the database `default`. While authentication is enabled, it gives no access. */
+/**
+ * The built-in token, for the database `default`. While authentication is enabled, it gives no
+ * access.
+ */
 export const DEVELOPMENT_TOKEN = "development";
 
 /** A database of Deno KV, and who uses it. */
@@ -28,8 +31,8 @@ export interface Access {
 }
 
 /**
- * The access of {@linkcode DEVELOPMENT_TOKEN}; null if other machines can reach a node. All nodes count,
- * because they proxy requests to each other.
+ * The access of {@linkcode DEVELOPMENT_TOKEN}; null if other machines can reach a node. All nodes
+ * count, because they proxy requests to each other.
  */
 export function developmentAccess(config: Config): Access | null {
   if (!config.nodes.every(isLocal) || isBehindProxy(config)) return null;

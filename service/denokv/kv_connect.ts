@@ -137,7 +137,8 @@ export class KvConnect {
       const user = authentication.userOfToken(token);
       return user && accessOf(user, this.#options);
     }
-    // Authentication would refuse the requests of this token anyway, but with a less helpful message.
+    // Authentication would refuse the requests of this token anyway, but with a less helpful
+    // message.
     if (!authentication.isEnabled) return this.#development;
     const text = "Authentication is enabled, which ends the built-in token";
     throw new RequestError(401, `${text}. ${ADVICE}`);
@@ -273,8 +274,8 @@ function checkHeaders(request: HttpRequest, database: Access): void {
   if (version !== null && version !== "2" && version !== "3") {
     refuse(SUPPORTED);
   }
-  // A database of the catalogue gets a new id in a restore, which running programs don't know. Their token
-  // is enough, because it is deleted with its database.
+  // A database of the catalogue gets a new id in a restore, which running programs don't know.
+  // Their token is enough, because it is deleted with its database.
   if (database.home !== DEFAULT || id?.toLowerCase() === database.id) return;
   refuse(`The token is for database ${database.id}`);
 }

@@ -1,7 +1,7 @@
 /**
- * Reads ranges for clients of Deno KV, all at one revision. A response has no pages and may be large,
- * so it is read in steps. Its size depends on the encodings in the values, so the entries of a large
- * response are read twice: to measure them, and to send them.
+ * Reads ranges for clients of Deno KV, all at one revision. A response has no pages and may be
+ * large, so it is read in steps. Its size depends on the encodings in the values, so the entries of
+ * a large response are read twice: to measure them, and to send them.
  *
  * @module
  */

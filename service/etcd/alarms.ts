@@ -1,7 +1,7 @@
 /**
- * etcd's alarms. A node derives most of them from the current state, so they end with their cause: a full
- * disk, a database at its quota, or a replica with wrong data. An administrator can also raise NOSPACE,
- * which is replicated, and stops all writes that need space until it is disarmed.
+ * etcd's alarms. A node derives most of them from the current state, so they end with their cause:
+ * a full disk, a database at its quota, or a replica with wrong data. An administrator can also
+ * raise NOSPACE, which is replicated, and stops all writes that need space until it is disarmed.
  *
  * @module
  */
@@ -19,8 +19,8 @@ export interface Alarm extends AlarmMember {
 }
 
 /**
- * The alarms that this node knows for the database of a call, at most one per member and type. Of the other
- * nodes, only `nodes` count.
+ * The alarms that this node knows for the database of a call, at most one per member and type. Of
+ * the other nodes, only `nodes` count.
  */
 export function alarmsOf(
   context: EtcdContext,
@@ -62,7 +62,9 @@ function quotaProblem({ service, host, config }: EtcdContext): string | null {
     : `database ${service.database} uses ${usedBytes} of the ${bytesMax} bytes of its quota`;
 }
 
-/** The handler of `Maintenance.Alarm`. It returns the alarms that were found, raised or disarmed. */
+/**
+ * The handler of `Maintenance.Alarm`. It returns the alarms that were found, raised or disarmed.
+ */
 export async function alarm(
   { action, alarm: type, memberID }: AlarmRequest,
   context: EtcdContext,

@@ -43,7 +43,9 @@ function changing<Request>(
   };
 }
 
-/** @throws {DkvError} MALFORMED if the request has only a hash: its cost would be up to the client. */
+/**
+ * @throws {DkvError} MALFORMED if the request has only a hash: its cost would be up to the client.
+ */
 function plainPassword(
   { password, hashedPassword }: etcd.AuthUserChangePasswordRequest,
 ): string {
@@ -56,8 +58,8 @@ function plainPassword(
 
 export function serveAuth(context: EtcdContext): Served[] {
   const member = memberContext(context);
-  // etcd's Go client (3.5) logs in again for each stream, and cancels its watches if the login fails with
-  // "no leader". So a node accepts logins during an election.
+  // etcd's Go client (3.5) logs in again for each stream, and cancels its watches if the login
+  // fails with "no leader". So a node accepts logins during an election.
   const forLogins = { ...context, inDatabase: null, needsNoLeader: true };
   return [
     ...serve(etcd.AUTH_METHODS, member, AUTH),

@@ -74,7 +74,10 @@ export const CLUSTER: EtcdHandlers<typeof CLUSTER_METHODS> = {
   },
 };
 
-/** By default, the members in this node's own state, which has the change that the node has just made. */
+/**
+ * By default, the members in this node's own state, which has the change that the node has just
+ * made.
+ */
 function toMembers(
   context: EtcdContext,
   members = context.admin.membership.list(),

@@ -1,6 +1,6 @@
 /**
- * Converts the requests of etcd's API to the operations of the store, and validates them. The order of
- * the checks is etcd's, so that a request with several mistakes gets the same error.
+ * Converts the requests of etcd's API to the operations of the store, and validates them. The order
+ * of the checks is etcd's, so that a request with several mistakes gets the same error.
  *
  * @module
  */
@@ -38,7 +38,10 @@ function checkKey({ key }: { key: Key }): void {
   if (key === "") throw new EtcdError("KEY_EMPTY");
 }
 
-/** True for a valid read of one key's current entry. Neither a limit nor an order changes its result. */
+/**
+ * True for a valid read of one key's current entry. Neither a limit nor an order changes its
+ * result.
+ */
 export function isPlainGet(request: etcd.RangeRequest): boolean {
   return request.key !== "" && request.rangeEnd === "" &&
     request.revision === 0 && !request.keysOnly && !request.countOnly &&

@@ -77,7 +77,9 @@ const TABLE = {
   sessionExpired: [UNKNOWN, "mutex: session is expired"],
 } as const satisfies Record<string, Row>;
 
-/** dkv's errors that have an equivalent in etcd. The other errors keep their own status and message. */
+/**
+ * dkv's errors that have an equivalent in etcd. The other errors keep their own status and message.
+ */
 const EQUIVALENTS = {
   KEY_EMPTY: [INVALID_ARGUMENT, "key is not provided"],
   KEY_NOT_FOUND: [INVALID_ARGUMENT, "key not found"],
@@ -154,7 +156,10 @@ export class EtcdError extends Error {
   }
 }
 
-/** The gRPC status that etcd has for an error. dkv's errors also have their own code in the trailer `dkv-code`. */
+/**
+ * The gRPC status that etcd has for an error. dkv's errors also have their own code in the trailer
+ * `dkv-code`.
+ */
 export function etcdStatus(error: DkvError | EtcdError): grpc.ServiceError {
   if (error instanceof EtcdError) return grpcStatus(error);
   const { code, cause } = error;
@@ -164,8 +169,8 @@ export function etcdStatus(error: DkvError | EtcdError): grpc.ServiceError {
 }
 
 /**
- * etcd's lock and election services are clients of its other services, and pass their errors on with the
- * status UNKNOWN. dkv keeps the statuses after which clients retry or log in.
+ * etcd's lock and election services are clients of its other services, and pass their errors on
+ * with the status UNKNOWN. dkv keeps the statuses after which clients retry or log in.
  */
 export function asLockStatus(status: grpc.ServiceError): grpc.ServiceError {
   return status.code === NOT_FOUND

@@ -1,6 +1,6 @@
 /**
- * The paths of etcd's HTTP/JSON gateway. Every method in `proto/etcd/` has one, derived from its name.
- * `service/server/json_call.ts` serves them with the handlers for gRPC.
+ * The paths of etcd's HTTP/JSON gateway. Every method in `proto/etcd/` has one, derived from its
+ * name. `service/server/json_call.ts` serves them with the handlers for gRPC.
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * The common parts of the handlers of the etcd v3 API: their context, and etcd's ids of the cluster and
- * its members.
+ * The common parts of the handlers of the etcd v3 API: their context, and etcd's ids of the cluster
+ * and its members.
  *
  * @module
  */
@@ -53,8 +53,9 @@ export function makeEtcdContext(
 ): EtcdContext {
   const { admin, router, config, nodeId } = options;
   const clusterIds = new WeakMap<KeyValueService, bigint>();
-  // Patroni rejects a response whose term is lower than an earlier term with the same cluster id. So each
-  // group has its own id, and a cluster that is created again under the same name has new ids.
+  // Patroni rejects a response whose term is lower than an earlier term with the same cluster id.
+  // So each group has its own id, and a cluster that is created again under the same name has new
+  // ids.
   const clusterId = (service: KeyValueService) => {
     const known = clusterIds.get(service);
     if (known !== undefined) return known;
@@ -92,8 +93,8 @@ export function makeEtcdContext(
 }
 
 /**
- * The context of handlers that every node serves, with or without a replica of the client's database.
- * Without a replica, headers have the cluster id and term of `default`, and no revision.
+ * The context of handlers that every node serves, with or without a replica of the client's
+ * database. Without a replica, headers have the cluster id and term of `default`, and no revision.
  *
  * @param revision replaces the current revision in all headers.
  */

@@ -61,7 +61,8 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
       then: [operation],
       else: [],
     }, options).catch(async (error) => {
-      // As in etcd, an unknown lease is reported before an unknown key, except inside a transaction.
+      // As in etcd, an unknown lease is reported before an unknown key, except inside a
+      // transaction.
       if (error.code === "KEY_NOT_FOUND" && operation.lease) {
         await service.timeToLive(operation.lease, options);
       }

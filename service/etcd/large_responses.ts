@@ -1,7 +1,7 @@
 /**
- * Encodes the responses of etcd's API that can have any size, in pieces. Protobuf merges messages that
- * follow each other, so each piece is a message with only some of the fields, from the generated codec.
- * Only the heads of nested messages, which announce their size, are written here.
+ * Encodes the responses of etcd's API that can have any size, in pieces. Protobuf merges messages
+ * that follow each other, so each piece is a message with only some of the fields, from the
+ * generated codec. Only the heads of nested messages, which announce their size, are written here.
  *
  * @module
  */
@@ -34,7 +34,9 @@ const RESPONSE_OP = { range: 1, put: 2, modify: 2, delete: 3, transact: 4 };
 /** Approximate size of an event on the wire, besides its keys and values. */
 const EVENT_OVERHEAD_BYTES = 40;
 
-/** Separate from the writer of `encode`, so that small responses don't keep large buffers in memory. */
+/**
+ * Separate from the writer of `encode`, so that small responses don't keep large buffers in memory.
+ */
 const writer = new Writer();
 
 type Entries = readonly StoredEntry[];
@@ -79,7 +81,10 @@ export function encodeRangeChunk(pieces: Pieces): Pieces {
 
 interface ResultContext {
   readonly ranges: RangeReader;
-  /** As in etcd, operations report the revision before their transaction until one changes something. */
+  /**
+   * As in etcd, operations report the revision before their transaction until one changes
+   * something.
+   */
   revision: number;
   readonly lastRevision: number;
 }
@@ -144,7 +149,10 @@ function* responseOf(
   }
 }
 
-/** As in etcd, the header of an operation has only the revision, and a nested transaction has an empty header. */
+/**
+ * As in etcd, the header of an operation has only the revision, and a nested transaction has an
+ * empty header.
+ */
 function headerOf(
   result: OperationResult,
   context: ResultContext,
@@ -226,7 +234,10 @@ export const EMPTY_WATCH_RESPONSE: etcd.WatchResponse = {
   events: [],
 };
 
-/** Encodes a `WatchResponse`. One revision can have any size, and a single buffer would be copied each time it grows. */
+/**
+ * Encodes a `WatchResponse`. One revision can have any size, and a single buffer would be copied
+ * each time it grows.
+ */
 export function encodeEvents(
   events: readonly WatchEvent[],
   fields: Pick<etcd.WatchResponse, "header" | "watchId" | "fragment">,
@@ -275,7 +286,10 @@ export function splitEvents(
 
 // ------------------------------------------------------------------ Lease
 
-/** Encodes a list that can have a million elements. Each step writes a message with one slice of the list. */
+/**
+ * Encodes a list that can have a million elements. Each step writes a message with one slice of the
+ * list.
+ */
 export function* encodeList<T, Message>(
   steps: Steps<readonly T[]>,
   write: (writer: Writer, message: Message) => void,

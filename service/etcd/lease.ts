@@ -111,7 +111,10 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
   },
 };
 
-/** Catches the error for a missing lease. No lease has the id 0, but the response to that id needs a permission, too. */
+/**
+ * Catches the error for a missing lease. No lease has the id 0, but the response to that id needs a
+ * permission, too.
+ */
 function nullIfMissing(service: KeyValueService, options: CallOptions) {
   return async (error: unknown) => {
     if (hasCode(error, "LEASE_INVALID")) {

@@ -3,8 +3,9 @@
  *
  * Each lock or election is a queue (`service/locks.ts`) of the keys `NAME/LEASE`, as in etcd.
  *
- * A waiting call outlasts elections and compactions, and follows its database to another node. If it ends
- * without the lock, it deletes its key, which would otherwise block the queue as long as the lease lives.
+ * A waiting call outlasts elections and compactions, and follows its database to another node. If
+ * it ends without the lock, it deletes its key, which would otherwise block the queue as long as
+ * the lease lives.
  *
  * @module
  */
@@ -161,8 +162,8 @@ async function* leadersOf(
 }
 
 /**
- * If the error means that the replica has left this node, passes the call on to another node, and resolves
- * with true when the call is over.
+ * If the error means that the replica has left this node, passes the call on to another node, and
+ * resolves with true when the call is over.
  */
 async function followReplica(
   error: unknown,
@@ -237,8 +238,9 @@ async function acquire(
 /**
  * Deletes the key of a call that has failed, even if its user has lost the permission.
  *
- * After an outage, the client may have repeated its call on another node, and hold the lock with this
- * very key. So an attempt from `lateAtMs` on, by `performance.now()`, deletes it only while another key is ahead.
+ * After an outage, the client may have repeated its call on another node, and hold the lock with
+ * this very key. So an attempt from `lateAtMs` on, by `performance.now()`, deletes it only while
+ * another key is ahead.
  */
 async function leave(
   service: KeyValueService,
@@ -301,8 +303,8 @@ async function enqueue(
 }
 
 /**
- * Changes the value of a key. Throws if the key has left the queue. With the lease 0, the key keeps its lease:
- * otherwise it would leave the queue, and a second leader would be elected.
+ * Changes the value of a key. Throws if the key has left the queue. With the lease 0, the key keeps
+ * its lease: otherwise it would leave the queue, and a second leader would be elected.
  */
 async function proclaim(
   client: LockClient,

@@ -19,7 +19,9 @@ type ReplicaMethod = "Hash" | "HashKV" | "MoveLeader";
 export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
   Alarm: alarm,
 
-  /** Needs the role root, as in etcd 3.5.30. Monitoring calls it all the time, so it isn't audited. */
+  /**
+   * Needs the role root, as in etcd 3.5.30. Monitoring calls it all the time, so it isn't audited.
+   */
   async Status(_request, context, options) {
     const { service, admin, memberId, host } = context;
     await admin.authorize("read the status", options);
@@ -67,8 +69,8 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
 
   /**
    * Sends a backup of the whole cluster in dkv's format, so that existing backup jobs protect all
-   * databases. As in etcd 3.5, it is padded to whole sectors, and its SHA-256 follows. The size isn't
-   * known in advance, so `remainingBytes` is 1 until the digest.
+   * databases. As in etcd 3.5, it is padded to whole sectors, and its SHA-256 follows. The size
+   * isn't known in advance, so `remainingBytes` is 1 until the digest.
    */
   async *Snapshot(_request, { backups, header }, call) {
     const digest = createHash("sha256");

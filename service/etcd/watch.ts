@@ -60,14 +60,19 @@ const REFUSALS: Readonly<Partial<Record<ErrorCode, string>>> = {
 };
 const DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream";
 
-/** etcd's client for Go gives up a watch after "no leader", and resumes it after "leader changed". */
+/**
+ * etcd's client for Go gives up a watch after "no leader", and resumes it after "leader changed".
+ */
 export function resumable(error: unknown): unknown {
   const isResumed = hasCode(error, "NO_LEADER") &&
     !(error instanceof LeaderRequired);
   return isResumed ? new EtcdError("leaderChanged") : error;
 }
 
-/** The error as etcd 3.5.30 formats it in `cancel_reason`. Throws it if it must end the whole stream. */
+/**
+ * The error as etcd 3.5.30 formats it in `cancel_reason`. Throws it if it must end the whole
+ * stream.
+ */
 function cancelReasonOf(error: unknown): string {
   if (!(error instanceof DkvError && error.code in REFUSALS)) throw error;
   return `rpc error: code = ${REFUSALS[error.code]} desc = ${
@@ -171,7 +176,8 @@ class EtcdWatchStream {
     if (range.end !== null && range.end <= range.start) {
       return this.#refuse(EMPTY_RANGE);
     }
-    // The node needn't catch up if it just did: etcd's client for Go opens thousands of watches, one after the other.
+    // The node needn't catch up if it just did: etcd's client for Go opens thousands of watches,
+    // one after the other.
     const nowMs = performance.now();
     const serializable = nowMs - this.#readyMs < READY_MS;
     await admission.readyFor(access, { ...call, serializable });
@@ -227,8 +233,8 @@ class EtcdWatchStream {
         return true;
       },
       progressed: (revision) => {
-        // etcd sends no progress that a client didn't ask for, and programs may take it for a change.
-        // So only a watch that would otherwise end at its next reconnect gets it.
+        // etcd sends no progress that a client didn't ask for, and programs may take it for a
+        // change. So only a watch that would otherwise end at its next reconnect gets it.
         const { resumeRevision } = this.#watches.get(watchId)!;
         const { ranges, state } = this.#context.service.group.store;
         // The history is gone, but only because of automatic compactions.
@@ -274,9 +280,9 @@ class EtcdWatchStream {
   // ---------------------------------------------------------------- progress
 
   /**
-   * Responds once all watches have caught up, because the response must not overtake events. As in etcd,
-   * there is no response without a watch, or before the start revision of a watch: a client that resumed from
-   * the reported revision would get changes that it didn't ask for.
+   * Responds once all watches have caught up, because the response must not overtake events. As in
+   * etcd, there is no response without a watch, or before the start revision of a watch: a client
+   * that resumed from the reported revision would get changes that it didn't ask for.
    */
   #pollProgress(): void {
     this.#progressPoll = undefined;
@@ -313,7 +319,10 @@ class EtcdWatchStream {
     this.#write({ watchId }, revision);
   }
 
-  /** Sends a response without events. Its header has this revision; by default, the current revision. */
+  /**
+   * Sends a response without events. Its header has this revision; by default, the current
+   * revision.
+   */
   #write(fields: Partial<etcd.WatchResponse>, revision?: number): void {
     if (this.#isStopped) return;
     const header = this.#context.header(revision);

@@ -1,15 +1,15 @@
 /**
- * Writes the responses of a stream of etcd's watches. A large revision arrives here in parts, and leaves at
- * the pace of the client, so the node never holds all of it.
+ * Writes the responses of a stream of etcd's watches. A large revision arrives here in parts, and
+ * leaves at the pace of the client, so the node never holds all of it.
  *
  * ```text
  *   with `fragment`   part, part, part ──▶ one response for each
  *   without           part, part, part ──▶ size      again: part, part, part ──▶ one response, in pieces
  * ```
  *
- * Without `fragment`, etcd guarantees that a response has whole revisions, and clients resume after the
- * revision of their last event. Nothing may come between the pieces, nor between fragments: etcd's client
- * for Go 3.5 drops a response of another watch there.
+ * Without `fragment`, etcd guarantees that a response has whole revisions, and clients resume after
+ * the revision of their last event. Nothing may come between the pieces, nor between fragments:
+ * etcd's client for Go 3.5 drops a response of another watch there.
  *
  * @module
  */
@@ -35,7 +35,9 @@ export interface Receiver {
   readonly watchId: etcd.WatchResponse["watchId"];
   readonly watch: Watch;
   readonly fragment: boolean;
-  /** Of a large revision without `fragment`: the encoded size of the events that are not sent yet. */
+  /**
+   * Of a large revision without `fragment`: the encoded size of the events that are not sent yet.
+   */
   large?: { bytes: number; isMeasured: boolean } | undefined;
 }
 
@@ -108,7 +110,10 @@ export class WatchWriter {
     return true;
   }
 
-  /** A message of gRPC begins with its size. So the parts are first only measured, and then read again. */
+  /**
+   * A message of gRPC begins with its size. So the parts are first only measured, and then read
+   * again.
+   */
   #deliverPiece(
     to: Receiver,
     events: Events,

@@ -45,7 +45,10 @@ const { header: _, ...EMPTY_STATUS } = readStatusResponse(new Reader(NO_BYTES));
 
 /** The handlers that serve the whole cluster, whichever database the client uses. */
 export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
-  /** Clients look for the leader before they log in, so clients without permissions get a part of the status. */
+  /**
+   * Clients look for the leader before they log in, so clients without permissions get a part of
+   * the status.
+   */
   async Status(
     _request,
     { admin, service, status, header },

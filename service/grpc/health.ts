@@ -21,7 +21,9 @@ type HealthCall = DuplexStream<never, HealthCheckResponse>;
 /** Sets the status that load balancers get. At first, the node isn't serving. */
 export type SetServing = (isServing: boolean) => void;
 
-/** These services share one status. A health check with the empty name asks about the whole node. */
+/**
+ * These services share one status. A health check with the empty name asks about the whole node.
+ */
 const SERVICES = ["", "kvstore.v1.KeyValue", "kvstore.v1.Cluster"];
 
 /** Unlike the handlers of `serve`, these handlers need neither a login nor a database. */

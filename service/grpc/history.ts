@@ -1,6 +1,6 @@
 /**
- * The service `History` of `proto/kvstore.proto`: finds the revision for a time, compares two revisions, and
- * reverts changes.
+ * The service `History` of `proto/kvstore.proto`: finds the revision for a time, compares two
+ * revisions, and reverts changes.
  *
  * ```text
  *   time ──locate──▶ revision ──diff──▶ keys ──revert──▶ one transaction per page
@@ -94,8 +94,9 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
   },
 
   /**
-   * Undoes one page of the differences in one transaction. Keys that have changed since `toRevision` stay as
-   * they are, so it does no more than a preview has shown, and repeating it has no effect.
+   * Undoes one page of the differences in one transaction. Keys that have changed since
+   * `toRevision` stay as they are, so it does no more than a preview has shown, and repeating it
+   * has no effect.
    */
   async Revert(query, { service }, options) {
     if (options.writeId && query.toRevision === 0) {
@@ -120,8 +121,8 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
 /**
  * `timeMs` 0 means now.
  *
- * @throws {DkvError} REVISION_COMPACTED if the history doesn't reach back that far; REVISION_FUTURE;
- * TIME_AMBIGUOUS
+ * @throws {DkvError} REVISION_COMPACTED if the history doesn't reach back that far;
+ *   REVISION_FUTURE; TIME_AMBIGUOUS
  */
 export function* locateSteps(
   group: Group,
@@ -278,7 +279,9 @@ async function undoAll(
   return { reverted, conflicts, skipped: some.length - wanted.length };
 }
 
-/** Of keys that have changed since `to`, a key that equals `from` again doesn't count as a conflict. */
+/**
+ * Of keys that have changed since `to`, a key that equals `from` again doesn't count as a conflict.
+ */
 function* countConflicts(
   group: Group,
   changed: readonly Difference[],

@@ -43,7 +43,10 @@ export const METHODS = {
   Pipeline: { ...KEY_VALUE_METHODS.Pipeline, readRequest: readReceivedRequest },
 };
 
-/** Pages have their own writer, so that small responses don't keep the large buffers of pages in memory. */
+/**
+ * Pages have their own writer, so that small responses don't keep the large buffers of pages in
+ * memory.
+ */
 const pageWriter = new Writer();
 
 export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {

@@ -1,6 +1,6 @@
 /**
- * The handler of `KeyValue.Lock`. Unlike a call of etcd's API, a call that ends leaves its candidate in the
- * queue: the client calls again, at any node, or revokes its lease.
+ * The handler of `KeyValue.Lock`. Unlike a call of etcd's API, a call that ends leaves its
+ * candidate in the queue: the client calls again, at any node, or revokes its lease.
  *
  * @module
  */

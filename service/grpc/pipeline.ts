@@ -193,7 +193,8 @@ class PipelineStream {
       return this.fail(this.#context.toError(error));
     }
     const gets: PendingGet[] = [];
-    // One error for all operations: an unauthenticated client sends them faster than the node could serve them.
+    // One error for all operations: an unauthenticated client sends them faster than the node could
+    // serve them.
     const refusal = admission.refusalOfUnauthenticated(this.caller);
     for (const [at, operation] of request.operations.entries()) {
       if (this.#inFlight >= IN_FLIGHT_HARD_MAX) {
@@ -219,7 +220,10 @@ class PipelineStream {
     if (endsSession && refusal === null) group.endSession(sender.session);
   }
 
-  /** Sends an error per operation if possible, because a failed stream leaves their outcomes unknown. */
+  /**
+   * Sends an error per operation if possible, because a failed stream leaves their outcomes
+   * unknown.
+   */
   refuse({ error, undecoded }: InvalidRequest): void {
     const ids = undecoded && readOperationIds(undecoded, error);
     if (ids === null || this.#inFlight + ids.length > IN_FLIGHT_HARD_MAX) {
@@ -255,7 +259,8 @@ class PipelineStream {
   /** Called once the outcome of a write is known. */
   settle(write: PendingWrite, outcome: Result | Error): void {
     const { id, type } = write;
-    // A get in the log is a transaction. A client that reuses a sequence number gets another result.
+    // A get in the log is a transaction. A client that reuses a sequence number gets another
+    // result.
     const isGet = type === "get" && "results" in outcome;
     const result = expectResult(isGet && outcome.results[0] || outcome, type);
     if (result instanceof Error) return this.#fail(write, result);
@@ -267,8 +272,8 @@ class PipelineStream {
   }
 
   /**
-   * Counts an operation as in flight. Returns false if it was refused: with `refusal`, or because there
-   * are too many.
+   * Counts an operation as in flight. Returns false if it was refused: with `refusal`, or because
+   * there are too many.
    */
   #admit(
     id: OperationId,
@@ -291,7 +296,8 @@ class PipelineStream {
   }
 
   /**
-   * Starts a write. Returns a get instead of starting it, because the gets of a request run together.
+   * Starts a write. Returns a get instead of starting it, because the gets of a request run
+   * together.
    *
    * @throws {DkvError} if the operation is invalid or cannot be accepted
    */
@@ -335,8 +341,8 @@ class PipelineStream {
   }
 
   /**
-   * Runs a get at once if a witness can confirm it. Errors have no confirmation, so a get that may fail
-   * because this replica is stale takes the usual way.
+   * Runs a get at once if a witness can confirm it. Errors have no confirmation, so a get that may
+   * fail because this replica is stale takes the usual way.
    */
   #runParallel(read: PendingGet): boolean {
     if (read.get.revision !== 0 || !this.#writer.hasRoom) return false;

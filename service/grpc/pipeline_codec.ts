@@ -1,7 +1,7 @@
 /**
- * Reads the requests of the `Pipeline` stream. The generated codec would refuse a whole request because of
- * one invalid operation, and the outcomes of all operations on the stream would then be unknown. So this
- * module reads the operations one by one.
+ * Reads the requests of the `Pipeline` stream. The generated codec would refuse a whole request
+ * because of one invalid operation, and the outcomes of all operations on the stream would then be
+ * unknown. So this module reads the operations one by one.
  *
  * @module
  */
@@ -66,8 +66,8 @@ export function readReceivedRequest(
 }
 
 /**
- * Reads only the ids of a request's operations, for a client that may do nothing. Null if the request is
- * malformed, or has far more fields than the request of a correct client.
+ * Reads only the ids of a request's operations, for a client that may do nothing. Null if the
+ * request is malformed, or has far more fields than the request of a correct client.
  */
 export function readOperationIds(
   bytes: Uint8Array,

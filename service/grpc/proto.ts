@@ -1,6 +1,6 @@
 /**
- * Turns `.proto` files and handlers into the services of a server. The files are imported as text, not
- * read: a program that gets dkv from JSR has no files of it.
+ * Turns `.proto` files and handlers into the services of a server. The files are imported as text,
+ * not read: a program that gets dkv from JSR has no files of it.
  *
  * @module
  */
@@ -70,8 +70,8 @@ export function addService(
           ? response.encoded
           : encode(writeResponse, response as never),
     };
-    // The types describe the server of grpc-js. dkv's server needs no codecs for clients, also sends
-    // pieces and streams, and has its own calls.
+    // The types describe the server of grpc-js. dkv's server needs no codecs for clients, also
+    // sends pieces and streams, and has its own calls.
     server.addService(
       { [name]: definition as grpc.MethodDefinition<unknown, object> },
       { [name]: run as unknown as grpc.UntypedHandleCall },

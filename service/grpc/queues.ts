@@ -1,7 +1,7 @@
 /**
- * The handlers of the service `Queues` of `proto/kvstore.proto`. The store chooses the messages of a listener
- * (`store/queues/listeners.ts`). So a stream only watches the keys of its listener, on any replica, and losing
- * the stream loses nothing.
+ * The handlers of the service `Queues` of `proto/kvstore.proto`. The store chooses the messages of
+ * a listener (`store/queues/listeners.ts`). So a stream only watches the keys of its listener, on
+ * any replica, and losing the stream loses nothing.
  *
  * @module
  */
@@ -262,7 +262,10 @@ class ListenerStream implements Disposable {
     this.#wake();
   }
 
-  /** Keeps further messages from a program that may be dead. If that fails, the end of its lease frees them. */
+  /**
+   * Keeps further messages from a program that may be dead. If that fails, the end of its lease
+   * frees them.
+   */
   [Symbol.dispose](): void {
     this.#watches.dispose();
     const { queue, lease } = this.#request;

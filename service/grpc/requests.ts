@@ -1,6 +1,6 @@
 /**
- * What dkv's own API does to a request before the service gets it. Most requests go into the log as they
- * are; this module has the exceptions, and the checks that etcd's API must not make.
+ * What dkv's own API does to a request before the service gets it. Most requests go into the log as
+ * they are; this module has the exceptions, and the checks that etcd's API must not make.
  *
  * @module
  */
@@ -57,8 +57,9 @@ export function checkRanges<Some extends Request>(request: Some): Some {
 // ------------------------------------------------------------------ write ids
 
 /**
- * The session in which the results of a client's writes are kept. Users have different sessions even if
- * their clients have equal ids: a repeated write gets the first result, which may contain a value.
+ * The session in which the results of a client's writes are kept. Users have different sessions
+ * even if their clients have equal ids: a repeated write gets the first result, which may contain a
+ * value.
  */
 export function sessionOf(client: string, caller: Caller): string {
   if (caller.type !== "user") return client;
@@ -78,7 +79,8 @@ export function checkClient(client: string): string {
 }
 
 /**
- * Checks the write id of a client, and returns the write id for the log, with {@linkcode sessionOf} the client.
+ * Checks the write id of a client, and returns the write id for the log, with {@linkcode sessionOf}
+ * the client.
  *
  * @throws {DkvError} MALFORMED
  */

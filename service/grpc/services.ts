@@ -1,5 +1,6 @@
 /**
- * dkv's own gRPC services (`proto/kvstore.proto`): joins their handlers, and adds health checks and reflection.
+ * dkv's own gRPC services (`proto/kvstore.proto`): joins their handlers, and adds health checks and
+ * reflection.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
- * Offers every method of `proto/kvstore.proto` in gRPC-Web, under its path in gRPC. `service/server/json_call.ts`
- * serves the calls with the handlers for gRPC, so they have the same permissions and limits.
+ * Offers every method of `proto/kvstore.proto` in gRPC-Web, under its path in gRPC.
+ * `service/server/json_call.ts` serves the calls with the handlers for gRPC, so they have the same
+ * permissions and limits.
  *
  * A login is a token in a header and never a cookie, so other sites can't act as a user.
  *

@@ -49,8 +49,8 @@ export type CallStream = Http2Stream<StreamOwner>;
 /** Takes the response of a call. */
 export interface Responder {
   /**
-   * False if more than `bytesMax` is queued. While clients leave too much unread, false if anything is
-   * queued.
+   * False if more than `bytesMax` is queued. While clients leave too much unread, false if anything
+   * is queued.
    */
   hasRoom(stream: CallStream, bytesMax: number): boolean;
   sendHeaders(stream: CallStream, headers: HeaderList): void;
@@ -96,7 +96,10 @@ export interface CallPlace {
 /** The metadata with the token of a user, as in etcd. */
 export const TOKEN_HEADER = "token";
 
-/** The token of a call. Like etcd 3.5.30, dkv also takes it from `authorization`; like 3.6, after `Bearer`. */
+/**
+ * The token of a call. Like etcd 3.5.30, dkv also takes it from `authorization`; like 3.6, after
+ * `Bearer`.
+ */
 export function tokenOf(headers: Headers): string | undefined {
   return headerOf(headers, TOKEN_HEADER) ??
     headerOf(headers, "authorization")?.replace(/^Bearer /, "");
@@ -111,7 +114,10 @@ export const DATABASE_HEADER = "dkv-database";
 /** The metadata with the id of the client's cluster; without it, any cluster serves a call. */
 export const CLUSTER_HEADER = "dkv-cluster";
 
-/** The metadata with the id of the node whose `Status` or `Activity` is wanted. A browser reaches only one node. */
+/**
+ * The metadata with the id of the node whose `Status` or `Activity` is wanted. A browser reaches
+ * only one node.
+ */
 export const NODE_HEADER = "dkv-node";
 
 /** A response that its handler has encoded, because it is too large to encode at once. */
@@ -119,7 +125,9 @@ export interface EncodedResponse {
   readonly encoded: Uint8Array | Encoded;
 }
 
-/** A call with a stream of responses, as its handler sees it. `ServerCall` describes the members. */
+/**
+ * A call with a stream of responses, as its handler sees it. `ServerCall` describes the members.
+ */
 export interface DuplexStream<Request = unknown, Response = unknown> {
   readonly cancelled: boolean;
   readonly writableNeedDrain: boolean;

@@ -101,9 +101,8 @@ export class CallStatistics {
   }
 }
 
-// ------------------------------------------------------------------ pipelined operations
-// Measures the operations of dkv's own client. They share one call, so the metrics of calls don't show
-// them.
+// ------------------------------------------------------------------ pipelined operations Measures
+// the operations of dkv's own client. They share one call, so the metrics of calls don't show them.
 
 export type OperationType = "get" | "put" | "delete" | "transact";
 

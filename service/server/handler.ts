@@ -81,7 +81,9 @@ export interface UnaryContext extends ApiOptions {
   readonly service: KeyValueService;
   /** Returns the context for another database. Null if the handlers serve the whole cluster. */
   readonly inDatabase: ((name: string) => UnaryContext) | null;
-  /** True if the handlers run without a leader, even for a client that {@linkcode requiresLeader}. */
+  /**
+   * True if the handlers run without a leader, even for a client that {@linkcode requiresLeader}.
+   */
   readonly needsNoLeader?: boolean;
   /** Reads the write id of a call. Absent if the API has no write ids. */
   writeIdOf?(call: ServerCall, caller: Caller): WriteId | null;
@@ -160,7 +162,10 @@ const ADAPTERS: Record<
   (context: UnaryContext, handler: never) => Served["run"]
 > = { unary: unaryHandler, stream: streamHandler, duplex: duplexHandler };
 
-/** Joins the handlers of some methods with their entries in the generated table, and with their context. */
+/**
+ * Joins the handlers of some methods with their entries in the generated table, and with their
+ * context.
+ */
 export function serve<
   Methods extends Record<Names, Served["method"]>,
   C extends UnaryContext,
@@ -195,7 +200,10 @@ function contextOf<C extends UnaryContext>(context: C, call: ServerCall): C {
   return inDatabase(database) as C;
 }
 
-/** Like {@linkcode contextOf}, but waits for a replica that is opening: etcd's clients don't retry writes. */
+/**
+ * Like {@linkcode contextOf}, but waits for a replica that is opening: etcd's clients don't retry
+ * writes.
+ */
 function contextOrWait<C extends UnaryContext>(
   context: C,
   call: ServerCall,
@@ -224,8 +232,8 @@ export function contextsByService<C extends UnaryContext>(
 const INSPECT = { type: "inspect" } as const;
 
 /**
- * The context with headers that hide the current revision while the caller may not use the database. The
- * revision reveals how much others write.
+ * The context with headers that hide the current revision while the caller may not use the
+ * database. The revision reveals how much others write.
  */
 export function visibleTo<C extends UnaryContext>(
   caller: Caller,
@@ -248,7 +256,10 @@ export function requiresLeader(call: Pick<DuplexStream, "header">): boolean {
 /** Refuses a new call that {@linkcode requiresLeader}. */
 export class LeaderRequired extends DkvError {}
 
-/** As in etcd, a call that requires a leader fails at once without one, whether or not it is a stream. */
+/**
+ * As in etcd, a call that requires a leader fails at once without one, whether or not it is a
+ * stream.
+ */
 function checkLeader(context: UnaryContext, call: ServerCall): void {
   const { lacksLeader } = context.service.group;
   if (lacksLeader && !context.needsNoLeader && requiresLeader(call)) {
@@ -350,8 +361,8 @@ export class ResponseWriter<Response = unknown> {
   #cancelWait: Cancel | null = null;
 
   /**
-   * `onRoom` is called when a client that was behind has caught up. With the node's `unsentBytes`, there
-   * is also no room while that budget is exceeded.
+   * `onRoom` is called when a client that was behind has caught up. With the node's `unsentBytes`,
+   * there is also no room while that budget is exceeded.
    */
   constructor(
     call: DuplexStream<unknown, Response>,
@@ -382,8 +393,8 @@ export class ResponseWriter<Response = unknown> {
 }
 
 /**
- * Pauses a stream while it has many requests without a response. Call the returned function for each
- * request, and its result when that request is done.
+ * Pauses a stream while it has many requests without a response. Call the returned function for
+ * each request, and its result when that request is done.
  */
 export function limitInFlight(
   call: Pick<DuplexStream, "pause" | "resume">,
@@ -456,8 +467,8 @@ export function timeoutOf(
 }
 
 /**
- * Converts anything thrown to an error for the client. Corrupt data also stops its replica, and a failed
- * assertion the node; with any other unexpected error, only this call fails.
+ * Converts anything thrown to an error for the client. Corrupt data also stops its replica, and a
+ * failed assertion the node; with any other unexpected error, only this call fails.
  */
 export function toError(
   error: unknown,

@@ -76,7 +76,9 @@ export class Http1Connection<Owner> {
     return this.#isClosing && this.#stream === null;
   }
 
-  /** True if the next request may have arrived: call {@linkcode receive}, even without new bytes. */
+  /**
+   * True if the next request may have arrived: call {@linkcode receive}, even without new bytes.
+   */
   get hasInput(): boolean {
     return this.#stream === null && !this.#isClosing &&
       this.#input.length > this.#searched;
@@ -209,7 +211,8 @@ export class Http1Connection<Owner> {
 
   #fail({ code: status, message: reason }: ConnectionError): void {
     const stream = this.#stream;
-    // Once a part of another response has been sent, the client would read this response as more of it.
+    // Once a part of another response has been sent, the client would read this response as more of
+    // it.
     const canRespond = stream === null || this.#head !== null;
     this.#stopReading();
     if (stream !== null) {

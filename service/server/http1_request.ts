@@ -1,6 +1,7 @@
 /**
- * Parses an HTTP/1.1 request (RFC 9112), strictly: it refuses anything that servers could understand in
- * different ways, because a proxy in front of this server may have understood it differently.
+ * Parses an HTTP/1.1 request (RFC 9112), strictly: it refuses anything that servers could
+ * understand in different ways, because a proxy in front of this server may have understood it
+ * differently.
  *
  * @module
  */
@@ -23,7 +24,10 @@ export interface RequestHead {
 const TOKEN_REGEXP = /^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/;
 /** Printable characters, spaces and tabs, and the bytes above ASCII. */
 const VALUE_REGEXP = /^[\t\x20-\x7e\x80-\xff]*$/;
-/** Without the lookbehind, the search would start again at each space inside a value, and take quadratic time. */
+/**
+ * Without the lookbehind, the search would start again at each space inside a value, and take
+ * quadratic time.
+ */
 const PADDING_REGEXP = /^[ \t]+|(?<![ \t])[ \t]+$/g;
 
 /** @throws {ConnectionError} */

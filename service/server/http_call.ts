@@ -158,8 +158,8 @@ export class HttpCall implements StreamOwner, CallHandle {
   }
 
   #growBody(bytes: number, bytesMax: number): void {
-    // Larger steps save copies, and waste nothing if the final size is known. But after its first part, a
-    // request may have to wait for memory.
+    // Larger steps save copies, and waste nothing if the final size is known. But after its first
+    // part, a request may have to wait for memory.
     const capacity = bytes <= this.#announcedBytes
       ? Math.min(8 * this.#bodyBytes, this.#announcedBytes)
       : Math.min(2 * this.#body.length, bytesMax);

@@ -1,6 +1,6 @@
 /**
- * What a node serves over plain HTTP: routes for JSON and Deno KV clients, monitoring tools and load balancers.
- * The same routes work over HTTP/1.1 and HTTP/2.
+ * What a node serves over plain HTTP: routes for JSON and Deno KV clients, monitoring tools and
+ * load balancers. The same routes work over HTTP/1.1 and HTTP/2.
  *
  * @module
  */
@@ -73,7 +73,10 @@ export interface AcceptedRequest {
 /** A request that calls a gRPC method of the server with JSON: see `json_call.ts`. */
 export interface JsonMethod {
   readonly method: protobuf.Method;
-  /** If set, the call uses gRPC-Web instead of JSON. Its errors have the status 200, which browsers don't log. */
+  /**
+   * If set, the call uses gRPC-Web instead of JSON. Its errors have the status 200, which browsers
+   * don't log.
+   */
   readonly browser?: Browser;
 }
 
@@ -87,7 +90,9 @@ export interface HttpRoutesOptions {
   readonly routes: readonly Route[];
   /** Tried first, and under any host name, because they give web pages no data. Default: none. */
   readonly routesForAnyHost?: readonly Route[];
-  /** The names under which clients may reach the other routes, besides IP addresses and localhost. */
+  /**
+   * The names under which clients may reach the other routes, besides IP addresses and localhost.
+   */
   readonly hostNames: ReadonlySet<string>;
   /** The origins of other servers whose pages may use gRPC-Web. Default: none. */
   readonly origins?: readonly string[];
@@ -190,7 +195,10 @@ export class HttpRoutes {
     return textResponse(403, text);
   }
 
-  /** A web page can let its own name point to this node (DNS rebinding), but can't change the header. */
+  /**
+   * A web page can let its own name point to this node (DNS rebinding), but can't change the
+   * header.
+   */
   #checkHost({ authority }: HttpRequest): HttpResponse | null {
     const { hostNames } = this.#options;
     if (authority === "") return null;

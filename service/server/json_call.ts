@@ -6,8 +6,8 @@
  *   body ─▶ JsonSplitter ─▶ encodeJson ─▶ ServerCall ─▶ JsonResponse ─▶ connection
  * ```
  *
- * A route offers a method in this way by returning its definition: see `service/etcd/gateway.ts`. Clients of
- * gRPC-Web send and get the messages as they are, so their calls skip the translation.
+ * A route offers a method in this way by returning its definition: see `service/etcd/gateway.ts`.
+ * Clients of gRPC-Web send and get the messages as they are, so their calls skip the translation.
  *
  * @module
  */

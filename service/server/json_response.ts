@@ -7,8 +7,8 @@
  *   stream   {"result": MESSAGE}, one per line  {"error": {"code": N, "message": TEXT, …}}
  * ```
  *
- * Errors have the fields of both versions of that library, because clients depend on either: Patroni
- * 4.0.7 reads only the fields of version 1.
+ * Errors have the fields of both versions of that library, because clients depend on either:
+ * Patroni 4.0.7 reads only the fields of version 1.
  *
  * gRPC-Web has the messages as they are, and then a frame with the trailers.
  *
@@ -57,9 +57,15 @@ const WEB_TYPE = "application/grpc-web+proto";
 
 /** The protobuf bytes that are printed in one step. */
 const STEP_BYTES = 32 * 1024;
-/** A unary response begins when it is complete or has this size. Until then, an error can replace it. */
+/**
+ * A unary response begins when it is complete or has this size. Until then, an error can replace
+ * it.
+ */
 const BUFFERED_BYTES_MAX = 64 * 1024;
-/** A larger message of a stream is sent in several chunks: the events of one revision can have any size. */
+/**
+ * A larger message of a stream is sent in several chunks: the events of one revision can have any
+ * size.
+ */
 const CHUNK_BYTES_MAX = 8 * 1024 * 1024;
 /**
  * A smaller response, such as a response with a token, isn't compressed. Nor is a response that has

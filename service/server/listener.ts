@@ -23,7 +23,10 @@ import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
 export interface ListenerOptions extends Address {
   /** The certificate; null for connections without TLS. */
   readonly tls: NodeCertificate | null;
-  /** Called for each connection as soon as it takes a file descriptor. Returns false if few are left. */
+  /**
+   * Called for each connection as soon as it takes a file descriptor. Returns false if few are
+   * left.
+   */
   readonly onAccept: () => boolean;
   /** With TLS, called after the handshake. */
   readonly onConnection: (socket: Socket | TLSSocket) => void;
@@ -50,8 +53,8 @@ export class Listener {
   }
 
   /**
-   * @throws {DkvError} UNREACHABLE if the host is a name that doesn't resolve to this machine, which may
-   * change; CONFIG_INVALID if it can't listen for another reason.
+   * @throws {DkvError} UNREACHABLE if the host is a name that doesn't resolve to this machine,
+   *   which may change; CONFIG_INVALID if it can't listen for another reason.
    */
   async open(): Promise<void> {
     const { host, port, onAccept, onConnection } = this.#options;

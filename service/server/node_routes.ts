@@ -1,6 +1,6 @@
 /**
- * The plain HTTP that a node serves: monitoring and gRPC-Web on both of its ports, etcd's gateway on the
- * gRPC port, and Deno KV and the console on the HTTP port.
+ * The plain HTTP that a node serves: monitoring and gRPC-Web on both of its ports, etcd's gateway
+ * on the gRPC port, and Deno KV and the console on the HTTP port.
  *
  * @module
  */
@@ -19,8 +19,8 @@ import type { Credentials } from "../authentication.ts";
 import { isProxied } from "./proxy.ts";
 
 /**
- * The release of etcd that the tests compare dkv with. The patch number counts: kube-apiserver 1.34 sends
- * progress requests only from 3.5.13 on, and kubeadm 1.34 requires 3.5.24.
+ * The release of etcd that the tests compare dkv with. The patch number counts: kube-apiserver 1.34
+ * sends progress requests only from 3.5.13 on, and kubeadm 1.34 requires 3.5.24.
  */
 export const ETCD_VERSION = "3.5.30";
 /** As in etcd, the version of a cluster has no patch number. */
@@ -122,7 +122,10 @@ function monitoringRoute(options: NodeRoutesOptions): Route {
   };
 }
 
-/** With the parameters of etcd 3.5.30, whose liveness probes use `?exclude=NOSPACE&serializable=true`. */
+/**
+ * With the parameters of etcd 3.5.30, whose liveness probes use
+ * `?exclude=NOSPACE&serializable=true`.
+ */
 function healthOf(
   options: NodeRoutesOptions,
   query: URLSearchParams,

@@ -3,8 +3,8 @@
  * https://protobuf.dev/programming-guides/json/. It doesn't cover maps, floating-point fields and
  * Google's well-known types.
  *
- * Requests are read as leniently as by either version of grpc-gateway, except that an unknown enum name
- * is an error: version 2 takes it as 0, which turns a misspelled `NOT_EQUAL` into `EQUAL`.
+ * Requests are read as leniently as by either version of grpc-gateway, except that an unknown enum
+ * name is an error: version 2 takes it as 0, which turns a misspelled `NOT_EQUAL` into `EQUAL`.
  *
  * @module
  */
@@ -17,9 +17,9 @@ import { DkvError } from "../../base/errors.ts";
 // ------------------------------------------------------------------ from JSON
 
 /**
- * Encodes the JSON text of a message. Fields have their names from the `.proto` file, or the same names
- * in camel case. Unknown fields and nulls are ignored. The caller bounds the size and depth of the
- * text.
+ * Encodes the JSON text of a message. Fields have their names from the `.proto` file, or the same
+ * names in camel case. Unknown fields and nulls are ignored. The caller bounds the size and depth
+ * of the text.
  *
  * @throws {DkvError} MALFORMED
  */
@@ -151,8 +151,9 @@ interface OpenMessage {
 }
 
 /**
- * Prints an encoded message as JSON while its bytes arrive, so it holds at most one scalar field in memory.
- * It omits default values and unknown fields. The elements of a list must follow each other.
+ * Prints an encoded message as JSON while its bytes arrive, so it holds at most one scalar field in
+ * memory. It omits default values and unknown fields. The elements of a list must follow each
+ * other.
  */
 export class JsonPrinter {
   readonly #bytes: number;

@@ -2,8 +2,9 @@
  * Passes calls of clients on to another node if this node can't serve them itself: because its full
  * disk takes no more log entries, or because it has no intact replica of the database.
  *
- * The messages are passed on without decoding them, so this works for all methods of gRPC, and for Deno
- * KV. All go to the other node's address for gRPC, the only one that every node may connect to.
+ * The messages are passed on without decoding them, so this works for all methods of gRPC, and for
+ * Deno KV. All go to the other node's address for gRPC, the only one that every node may connect
+ * to.
  *
  * @module
  */
@@ -35,8 +36,8 @@ import { joinBytes, lengthOf } from "../../base/bytes.ts";
 import type { HttpRequest, HttpResponse } from "./http_routes.ts";
 
 /**
- * Methods that need the current state of the store, not this node's own state. Logins stay here, where
- * the address of the client limits its attempts.
+ * Methods that need the current state of the store, not this node's own state. Logins stay here,
+ * where the address of the client limits its attempts.
  */
 const PATH_REGEXP =
   /^\/(kvstore\.v1\.(KeyValue|Queues|History|Databases)|etcdserverpb\.(KV|Watch|Lease|Auth)|v3(lock|election)pb\.\w+)\/(?!Authenticate$)/;
@@ -111,7 +112,10 @@ export class CallProxy {
     this.#options = options;
   }
 
-  /** Returns a call that passes `info` on to another node, or `info` itself if this node can serve it. */
+  /**
+   * Returns a call that passes `info` on to another node, or `info` itself if this node can serve
+   * it.
+   */
   route(info: CallInfo): CallInfo {
     const { path } = info.method.definition;
     const { credentials, database, headers } = info;
@@ -131,8 +135,8 @@ export class CallProxy {
   }
 
   /**
-   * Passes on a running call with a single request, which must be safe to repeat. Its handler must not
-   * respond any more. False if this node is the one to serve it.
+   * Passes on a running call with a single request, which must be safe to repeat. Its handler must
+   * not respond any more. False if this node is the one to serve it.
    *
    * @param login Replaces the token of the call, which may have expired while the call was waiting.
    */
@@ -152,7 +156,8 @@ export class CallProxy {
   /**
    * Passes a request of Deno KV on, and returns the response of the other node.
    *
-   * @throws {DkvError} UNREACHABLE if the node didn't get the request, OUTCOME_UNKNOWN if it may have.
+   * @throws {DkvError} UNREACHABLE if the node didn't get the request, OUTCOME_UNKNOWN if it may
+   *   have.
    */
   forward(
     request: HttpRequest,
@@ -219,8 +224,8 @@ export class CallProxy {
   }
 
   /**
-   * Calls a gRPC method with a stream of responses, which arrive only as fast as they are read. The stream
-   * fails with the other node's {@linkcode DkvError}, or with UNREACHABLE.
+   * Calls a gRPC method with a stream of responses, which arrive only as fast as they are read. The
+   * stream fails with the other node's {@linkcode DkvError}, or with UNREACHABLE.
    */
   stream(path: string, call: OwnCall): ReadableStream<Uint8Array> {
     const target = { ...call, via: [], epoch: 0 };
@@ -258,7 +263,9 @@ export class CallProxy {
     });
   }
 
-  /** Call every second. Without it, a request to a node that has become silent would wait forever. */
+  /**
+   * Call every second. Without it, a request to a node that has become silent would wait forever.
+   */
   tick(): void {
     for (const upstream of this.#upstreams) {
       const { nodeId } = upstream.options;
@@ -428,8 +435,8 @@ function withHandler(
 }
 
 /**
- * What the other node needs to know. Other headers of the client could break the connection, which all
- * clients of this node share.
+ * What the other node needs to know. Other headers of the client could break the connection, which
+ * all clients of this node share.
  */
 function grpcHeadersOf(
   info: Partial<Omit<CallInfo, "credentials">> & {

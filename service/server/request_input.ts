@@ -9,7 +9,10 @@ import { DkvError } from "../../base/errors.ts";
 import { ByteBuffer } from "../../base/http2/byte_buffer.ts";
 import type { MessageReader } from "../../base/http2/message_reader.ts";
 
-/** Data is split into messages in pieces of this size, which may decompress to 1000 times their size. */
+/**
+ * Data is split into messages in pieces of this size, which may decompress to 1000 times their
+ * size.
+ */
 const PIECE_BYTES = 16 * 1024;
 /** The memory of a message besides its bytes, approximately. */
 const MESSAGE_OVERHEAD_BYTES = 100;
@@ -103,7 +106,8 @@ export class RequestQueue {
 }
 
 /**
- * Decompresses a message of a request. Responses are never compressed. `encoding` is the header `grpc-encoding`.
+ * Decompresses a message of a request. Responses are never compressed. `encoding` is the header
+ * `grpc-encoding`.
  *
  * @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED
  */

@@ -14,7 +14,10 @@ const REQUEST_LIMITS: ReaderLimits = {
   depthMax: 100,
 };
 
-/** A reader with the limits for the request of a client. Its errors begin with "`name` is malformed". */
+/**
+ * A reader with the limits for the request of a client. Its errors begin with "`name` is
+ * malformed".
+ */
 export function requestReader(bytes: Uint8Array, name: string): Reader {
   return new Reader(bytes, name).limit(REQUEST_LIMITS);
 }

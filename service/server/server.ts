@@ -1,7 +1,8 @@
 /**
- * The server of a node, for gRPC and plain HTTP, on plain sockets. It serves the same definitions and
- * handlers as the server of grpc-js, on the implementations of HTTP/2 and HTTP/1.1 in `base/http2/` and
- * `service/server/http1_connection.ts`, and limits what clients can make a node do.
+ * The server of a node, for gRPC and plain HTTP, on plain sockets. It serves the same definitions
+ * and handlers as the server of grpc-js, on the implementations of HTTP/2 and HTTP/1.1 in
+ * `base/http2/` and `service/server/http1_connection.ts`, and limits what clients can make a node
+ * do.
  *
  * @module
  */
@@ -183,7 +184,8 @@ export class GrpcServer {
     this.#options.onTick?.();
     this.proxy.tick();
     for (const connection of this.#connections) connection.tick();
-    // After a stall, the node only seems cut off, and connections idle, until it has read its sockets.
+    // After a stall, the node only seems cut off, and connections idle, until it has read its
+    // sockets.
     if (this.#options.isCutOff?.()) {
       this.resources.scheduler.clock.afterPoll(() => {
         if (!this.#options.isCutOff?.()) return;
@@ -202,8 +204,8 @@ export class GrpcServer {
   }
 
   /**
-   * Stops listening, sends the clients elsewhere, and waits up to `graceMs` for their calls. By default,
-   * the connections of other nodes stay open, because the clients' calls need Raft.
+   * Stops listening, sends the clients elsewhere, and waits up to `graceMs` for their calls. By
+   * default, the connections of other nodes stay open, because the clients' calls need Raft.
    */
   async drain(graceMs: number, { withPeers = false } = {}): Promise<void> {
     for (const listener of this.#listeners) listener.close();
@@ -321,9 +323,9 @@ export class GrpcServer {
 }
 
 /**
- * The connection whose requests take the most memory. If unauthenticated clients take much of it, it is
- * one of their connections: otherwise, many small connections could get the connections of users and
- * nodes closed.
+ * The connection whose requests take the most memory. If unauthenticated clients take much of it,
+ * it is one of their connections: otherwise, many small connections could get the connections of
+ * users and nodes closed.
  */
 export function connectionToClose<
   T extends Pick<ServerConnection, "requestBytes" | "isUnauthenticated">,

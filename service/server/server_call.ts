@@ -52,7 +52,9 @@ export interface ServerMethod {
 
 /** What a request's headers say about the call. Calls with equal headers share one object. */
 export interface CallInfo {
-  /** Set if the handler passes the call on to another node: the method that the client has called. */
+  /**
+   * Set if the handler passes the call on to another node: the method that the client has called.
+   */
   readonly original?: ServerMethod;
   readonly method: ServerMethod;
   readonly headers: Headers;
@@ -79,7 +81,9 @@ const RESPONSE_HEADERS: HeaderList = {
 /** Methods with one request whose responses never end. */
 const ENDLESS_REGEXP = /\/(Watch|Observe|Listen)$/;
 const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
-/** Above this, flow control stops a client whose requests arrive faster than the node handles them. */
+/**
+ * Above this, flow control stops a client whose requests arrive faster than the node handles them.
+ */
 const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
 /** A unary request up to this size costs little more than its call, and never waits. */
 const SMALL_REQUEST_BYTES = 512;
@@ -96,7 +100,10 @@ const MS_PER_UNIT: Readonly<Record<string, number>> = {
 
 export class ServerCall extends EventEmitter
   implements StreamOwner, CertifiedCall {
-  /** The only message of the request, which is decoded when the request ends: decoded, it may be far larger. */
+  /**
+   * The only message of the request, which is decoded when the request ends: decoded, it may be far
+   * larger.
+   */
   message: Uint8Array | null = null;
   request: unknown;
   cancelled = false;
@@ -299,7 +306,8 @@ export class ServerCall extends EventEmitter
   tick(): void {
     this.onSent();
     if (Date.now() >= this.#deadline) {
-      // Most clients cancel by themselves. Without an error code of dkv: the call may have had an effect.
+      // Most clients cancel by themselves. Without an error code of dkv: the call may have had an
+      // effect.
       const code = grpc.status.DEADLINE_EXCEEDED;
       return this.#abort({ code, details: "Deadline exceeded" });
     }
@@ -323,7 +331,8 @@ export class ServerCall extends EventEmitter
 
   /** Ends the call, and tells its handler to stop. */
   fail(error: DkvError): void {
-    // The other node may still apply the request, so the code must not promise that it had no effect.
+    // The other node may still apply the request, so the code must not promise that it had no
+    // effect.
     const code = this.#isRunning && this.info.original
       ? "UNREACHABLE"
       : error.code;
@@ -405,7 +414,8 @@ export class ServerCall extends EventEmitter
           `The response has ${message.bytes} bytes, but gRPC allows ${GRPC_MESSAGE_BYTES_MAX}`;
         return this.#fail({ code: grpc.status.RESOURCE_EXHAUSTED, details });
       }
-      // A variable would keep the last piece in memory during the wait, and no budget would count it.
+      // A variable would keep the last piece in memory during the wait, and no budget would count
+      // it.
       const send = (piece: Uint8Array | null) => {
         if (piece !== null) this.writeEncoded(piece);
         return piece !== null;

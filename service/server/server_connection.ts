@@ -60,7 +60,9 @@ export interface ServerConnectionOptions {
   /** Empty until the node has learned the id of its cluster. */
   readonly clusterId: () => string;
   readonly resources: NodeResources;
-  /** The unauthenticated connections with unread responses, in the order in which they fell behind. */
+  /**
+   * The unauthenticated connections with unread responses, in the order in which they fell behind.
+   */
   readonly behind: Set<ServerConnection>;
   /** Why a client must log in first; null if it has, or doesn't have to. */
   readonly refusalOfLogin: (credentials: Credentials) => DkvError | null;
@@ -71,7 +73,10 @@ export interface ServerConnectionOptions {
   readonly tls: NodeCertificate | null;
   /** Why methods may be missing; null once all have been added. */
   readonly notReady: () => string | null;
-  /** True while calls of missing methods should wait for {@linkcode ServerConnection.handleEarlyCalls}. */
+  /**
+   * True while calls of missing methods should wait for
+   * {@linkcode ServerConnection.handleEarlyCalls}.
+   */
   readonly isStarting: () => boolean;
   /** Calls `flush` soon. */
   readonly scheduleFlush: () => void;
@@ -94,17 +99,24 @@ const STALLED_TICKS_MAX = 2;
 const SPARE_TICKS_MAX = 3;
 /** How long a stopping node waits for a request that an idle client may have sent already. */
 const LINGER_MS = 250;
-/** How long a stopping node waits for the first request of a client that has only connected so far. */
+/**
+ * How long a stopping node waits for the first request of a client that has only connected so far.
+ */
 const FIRST_REQUEST_MS = 1000;
 const HANG_UP_MS = 1000;
 
-/** These methods ignore a token: a client that logs in again may still send the one that has ended. */
+/**
+ * These methods ignore a token: a client that logs in again may still send the one that has ended.
+ */
 const LOGIN_PATHS: readonly string[] = [
   "/etcdserverpb.Auth/Authenticate",
   "/kvstore.v1.Users/LogIn",
 ];
 
-/** Tells the clients of other clusters which cluster this is. Their token and database mean nothing here. */
+/**
+ * Tells the clients of other clusters which cluster this is. Their token and database mean nothing
+ * here.
+ */
 const STATUS_PATH = "/kvstore.v1.Cluster/Status";
 
 /** Like streams, these calls wait for other clients, for any time. */
@@ -115,10 +127,15 @@ const WAITING_PATHS: readonly string[] = [
 ];
 /** The announced limit of streams follows the number of long-lived calls in steps of this size. */
 const STREAMS_STEP = 256;
-/** The memory that a slot of `NodeResources.longLivedCalls` covers: an idle call with ordinary headers. */
+/**
+ * The memory that a slot of `NodeResources.longLivedCalls` covers: an idle call with ordinary
+ * headers.
+ */
 const LONG_LIVED_BYTES = 4096;
 
-/** Unauthenticated input is handled in pieces of this size, because a few bytes can start a call. */
+/**
+ * Unauthenticated input is handled in pieces of this size, because a few bytes can start a call.
+ */
 const INPUT_PIECE_BYTES = 1024;
 /** After writing this many bytes at once, a connection continues in a time slice. */
 const WRITE_STEP_BYTES = 256 * 1024;
@@ -149,8 +166,8 @@ export class ServerConnection implements Sender {
   #first: Uint8Array = new Uint8Array(0);
   readonly #calls = new Set<StreamOwner>();
   /**
-   * Watches and the like. If they counted for the limit of streams, other calls would wait forever. The
-   * value is true if the call has a slot of `NodeResources.longLivedCalls`.
+   * Watches and the like. If they counted for the limit of streams, other calls would wait forever.
+   * The value is true if the call has a slot of `NodeResources.longLivedCalls`.
    */
   readonly #longLived = new Map<StreamOwner, boolean>();
   readonly #slots: Budget;
@@ -162,13 +179,15 @@ export class ServerConnection implements Sender {
   /** True until the first valid login, and never again: streams outlive their tokens. */
   isUnauthenticated: boolean;
   /**
-   * Input that waits for a time slice while the client is unauthenticated, or until `#heldCall` may go
-   * on. It counts as request bytes.
+   * Input that waits for a time slice while the client is unauthenticated, or until `#heldCall` may
+   * go on. It counts as request bytes.
    */
   #input = new ByteQueue();
   /** HTTP/1.1 has no windows, so the whole connection waits while this upload does. */
   #heldCall: StreamOwner | null = null;
-  /** The first call that came before its method, and what was read with it. Later input waits, too. */
+  /**
+   * The first call that came before its method, and what was read with it. Later input waits, too.
+   */
   #earlyEvents: Http2Event<StreamOwner>[] = [];
   /** Headers on a stream up to this id are trailers. */
   #lastStreamId = 0;
@@ -181,9 +200,14 @@ export class ServerConnection implements Sender {
   #isFinishing = false;
   /** True if another node has opened the connection: it must reach this very node. */
   #isFromNode = false;
-  /** The console must work on a cut-off node, and Chromium 156 fails a request that races with a GOAWAY. */
+  /**
+   * The console must work on a cut-off node, and Chromium 156 fails a request that races with a
+   * GOAWAY.
+   */
   #isFromConsole = false;
-  /** True until the next tick if the client must reconnect, and had no open call to learn it with. */
+  /**
+   * True until the next tick if the client must reconnect, and had no open call to learn it with.
+   */
   #owesGoAway = false;
   /** True if another node uses the connection for Raft. */
   isPeer = false;
@@ -312,8 +336,8 @@ export class ServerConnection implements Sender {
   }
 
   /**
-   * Makes the client open a new connection, which a load balancer can give to another node. Calls in
-   * flight go on.
+   * Makes the client open a new connection, which a load balancer can give to another node. Calls
+   * in flight go on.
    */
   askToReconnect(): void {
     if (this.#busyMs !== null) return; // `drain` does it.
@@ -416,14 +440,17 @@ export class ServerConnection implements Sender {
     if (isFlood && this.isUnauthenticated) this.destroy();
   }
 
-  /** Each piece is a job of its own, so that it waits for the calls that the last one has started. */
+  /**
+   * Each piece is a job of its own, so that it waits for the calls that the last one has started.
+   */
   #scheduleInput(): void {
     this.#cancelInput ??= this.#options.resources.scheduler.schedule(
       () => this.#handleInput(),
       {
         priority: this.isUnauthenticated ? "unauthenticated" : "request",
         owner: this,
-        // The start of a connection doesn't wait for floods: it is enough to log in and make a call.
+        // The start of a connection doesn't wait for floods: it is enough to log in and make a
+        // call.
         isUrgent: this.#handledBytes < INPUT_PIECE_BYTES,
       },
     );
@@ -525,7 +552,8 @@ export class ServerConnection implements Sender {
         ? this.#infoOf(headers)
         : refusal(12, noGrpc, "CONFIG_INVALID"));
     if ("constant" in info) {
-      // A node may wait for an operator, so a load balancer must get the chance to choose another one.
+      // A node may wait for an operator, so a load balancer must get the chance to choose another
+      // one.
       if (this.#options.notReady() !== null) this.askToReconnect();
       this.#http?.sendHeaders(stream, info, { isEnd: true });
       return;
@@ -601,7 +629,9 @@ export class ServerConnection implements Sender {
     this.#admit(stream, 0);
   }
 
-  /** Lets the client send the rest of a request, at once or later. `bytes` is null if it is unknown. */
+  /**
+   * Lets the client send the rest of a request, at once or later. `bytes` is null if it is unknown.
+   */
   #admitUpload(stream: CallStream, bytes: number | null): void {
     const { owner, isPaused, isRemoteClosed } = stream;
     stream.isAdmitted = true;
@@ -664,7 +694,8 @@ export class ServerConnection implements Sender {
     const isProxy = headerOf(headers, PROXIED) !== undefined;
     const isTrusted = !isSecure || this.#subject.nodeId !== null;
     if (isProxy && isTrusted && !this.#isFromNode) {
-      // All clients of the other node share this connection: a slow one must not use up its budgets.
+      // All clients of the other node share this connection: a slow one must not use up its
+      // budgets.
       this.output = this.#options.resources.newOutput(Infinity);
     }
     this.isPeer ||= hasPriority(path);
@@ -721,7 +752,8 @@ export class ServerConnection implements Sender {
   }
 
   end(stream: CallStream, trailers: HeaderList | null = null): void {
-    // The stream stays until the client has read the response, but the request no longer counts for the limits.
+    // The stream stays until the client has read the response, but the request no longer counts for
+    // the limits.
     stream.owner = null;
     this.#http?.end(stream, trailers);
     this.#schedule();
@@ -775,7 +807,10 @@ export class ServerConnection implements Sender {
     return stream.queuedBytes <= (isFull ? 0 : bytesMax);
   }
 
-  /** Refuses a call before it gets more bytes: they may start its handler, and OVERLOADED means no effect. */
+  /**
+   * Refuses a call before it gets more bytes: they may start its handler, and OVERLOADED means no
+   * effect.
+   */
   #admit(stream: CallStream, bytes: number): void {
     const { used, limit } = this.#requestBytes;
     if (used + bytes <= limit) return;
@@ -824,8 +859,8 @@ export class ServerConnection implements Sender {
     const { behind, resources: { unauthenticatedBytes } } = this.#options;
     unauthenticatedBytes.charge(unauthenticated - before.unauthenticated);
     if (unauthenticated === 0) return void behind.delete(this);
-    // Close the connection that fell behind first. The largest may be a monitoring tool that is about
-    // to read its response.
+    // Close the connection that fell behind first. The largest may be a monitoring tool that is
+    // about to read its response.
     for (const oldest of behind.add(this)) {
       if (!unauthenticatedBytes.isExceeded) return;
       oldest.destroy();
@@ -872,7 +907,10 @@ function messageBytesOf(data: Uint8Array): number | null {
   return data.length < PREFIX_BYTES ? null : uint32(data, 1);
 }
 
-/** True for clients that a stopping node notifies at once. The others learn it with their next response. */
+/**
+ * True for clients that a stopping node notifies at once. The others learn it with their next
+ * response.
+ */
 function takesNotice(headers: Headers): boolean {
   return headerOf(headers, PROXIED) !== undefined ||
     /\bgrpc-(?!node)/.test(headerOf(headers, "user-agent") ?? "");

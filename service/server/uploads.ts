@@ -1,11 +1,12 @@
 /**
- * Backpressure for the large requests of one connection. With HTTP/2, a call begins with a small window, and
- * gets the rest once the node has memory for its whole request. So a client can start a thousand large
- * writes at once, and they wait in the client. Pausing the whole connection would deadlock, because
- * clients interleave their requests. With HTTP/1.1, a connection has one request at a time, and pauses.
+ * Backpressure for the large requests of one connection. With HTTP/2, a call begins with a small
+ * window, and gets the rest once the node has memory for its whole request. So a client can start a
+ * thousand large writes at once, and they wait in the client. Pausing the whole connection would
+ * deadlock, because clients interleave their requests. With HTTP/1.1, a connection has one request
+ * at a time, and pauses.
  *
- * Waiting for the window costs a round trip. So after a large request, the next calls of the connection
- * begin with a wide window, until a request has to wait for memory.
+ * Waiting for the window costs a round trip. So after a large request, the next calls of the
+ * connection begin with a wide window, until a request has to wait for memory.
  *
  * @module
  */
@@ -16,11 +17,14 @@ import { LIMITS } from "../../base/limits.ts";
 import type { StreamOwner } from "./call.ts";
 
 /**
- * In ticks of about a second. A slower call goes on without its reservation, so that it can't block the
- * others. It still counts for `LIMITS.requestBytesMax`.
+ * In ticks of about a second. A slower call goes on without its reservation, so that it can't block
+ * the others. It still counts for `LIMITS.requestBytesMax`.
  */
 const RESERVED_TICKS = 5;
-/** Without large requests, a connection leaves its wide window to another connection after this time. */
+/**
+ * Without large requests, a connection leaves its wide window to another connection after this
+ * time.
+ */
 const WIDE_TICKS = 60;
 
 interface WindowOptions {

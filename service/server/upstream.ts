@@ -1,6 +1,6 @@
 /**
- * A connection of the proxy to another node. Responses arrive in pieces, and only as fast as the client
- * reads them: a large one stays on the node that has made it, whose budgets count it.
+ * A connection of the proxy to another node. Responses arrive in pieces, and only as fast as the
+ * client reads them: a large one stays on the node that has made it, whose budgets count it.
  *
  * @module
  */
@@ -58,8 +58,8 @@ export class Upstream {
     windowBytes: WINDOW_BYTES,
   });
   /**
-   * Requests wait for the response to this preface, because the kernel also connects to a node that is
-   * about to stop.
+   * Requests wait for the response to this preface, because the kernel also connects to a node that
+   * is about to stop.
    */
   readonly #preface = this.#http.takeOutput().slice();
   /** The handlers of the calls whose response is incomplete. */

@@ -1,6 +1,6 @@
 /**
- * The keys with a TTL, the next one to expire first: a binary heap of the ids of the key index. It takes
- * 16 bytes per key, in typed arrays, which the garbage collector doesn't visit.
+ * The keys with a TTL, the next one to expire first: a binary heap of the ids of the key index. It
+ * takes 16 bytes per key, in typed arrays, which the garbage collector doesn't visit.
  *
  * @module
  */
@@ -9,7 +9,9 @@ const CAPACITY_MIN = 64;
 
 export class DeadlineHeap {
   readonly #positionOf: (id: number) => number;
-  /** By slot. The root is in slot 1, and the children of a slot are in `2 * slot` and the next one. */
+  /**
+   * By slot. The root is in slot 1, and the children of a slot are in `2 * slot` and the next one.
+   */
   #deadlines: Float64Array = new Float64Array(CAPACITY_MIN);
   #ids: Int32Array = new Int32Array(CAPACITY_MIN);
   /** By id; 0 for a key without a deadline. */
@@ -17,8 +19,8 @@ export class DeadlineHeap {
   #size = 0;
 
   /**
-   * Ids differ between replicas. So keys with equal deadlines are ordered by the position of their newest
-   * version, and must be `set` again when that changes.
+   * Ids differ between replicas. So keys with equal deadlines are ordered by the position of their
+   * newest version, and must be `set` again when that changes.
    */
   constructor(positionOf: (id: number) => number) {
     this.#positionOf = positionOf;

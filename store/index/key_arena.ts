@@ -1,6 +1,6 @@
 /**
- * The bytes of all keys of the key index (`key_index.ts`), packed into arrays. A string for each key would
- * take 26 bytes more, and the garbage collector would have to visit each.
+ * The bytes of all keys of the key index (`key_index.ts`), packed into arrays. A string for each
+ * key would take 26 bytes more, and the garbage collector would have to visit each.
  *
  * ```text
  *   id       1      2        3     4
@@ -15,8 +15,8 @@ import { latin1At } from "../../base/latin1.ts";
 import type { Key } from "../command.ts";
 
 /**
- * The arena holds at most this many bytes of a key: its head. A key of this length or more also stays a
- * string, so that listing it copies nothing, and comparing it doesn't run in JavaScript.
+ * The arena holds at most this many bytes of a key: its head. A key of this length or more also
+ * stays a string, so that listing it copies nothing, and comparing it doesn't run in JavaScript.
  */
 const HEAD_BYTES_MAX = 255;
 const LENGTH_BITS = 8;
@@ -84,7 +84,10 @@ class Chunk {
     this.bytes = new Uint8Array(Math.ceil(expectedBytes * (1 + SPARE_PART)));
   }
 
-  /** Drops the bytes of deleted keys, and makes room for more keys of this size, up to one for each id. */
+  /**
+   * Drops the bytes of deleted keys, and makes room for more keys of this size, up to one for each
+   * id.
+   */
   repack(moreBytes: number): void {
     const { bytes: old, spans } = this;
     let keys = 1;
@@ -109,7 +112,10 @@ class Chunk {
   }
 }
 
-/** Keys by id. Ids are small positive integers, and a new one is at most one above the highest so far. */
+/**
+ * Keys by id. Ids are small positive integers, and a new one is at most one above the highest so
+ * far.
+ */
 export class KeyArena {
   readonly #chunks: Chunk[] = [];
 
@@ -155,7 +161,9 @@ export class KeyArena {
     return headBytes + (long === null ? 0 : long.length);
   }
 
-  /** Negative if the key of an id comes before another key, 0 if they are equal, otherwise positive. */
+  /**
+   * Negative if the key of an id comes before another key, 0 if they are equal, otherwise positive.
+   */
   compare(id: number, other: KeyView): number {
     const { bytes, start, headBytes, long } = this.view(id, stored);
     const { bytes: otherBytes, start: otherStart } = other;

@@ -1,6 +1,7 @@
 /**
  * The index of all keys, in memory: for each key the revisions and row positions of its versions.
- * Values stay on disk. A key's record has its newest version, and a link to the others (`older_versions.ts`).
+ * Values stay on disk. A key's record has its newest version, and a link to the others
+ * (`older_versions.ts`).
  *
  * Each key has an id, a small integer, under which its record is stored. A hash index finds the id
  * of a single key, and a sorted list contains the ids of a range.
@@ -34,8 +35,8 @@ type Version = Omit<VersionView, "key">;
 type FirstVersions = Record<"revision" | "position" | "count", number>;
 
 /**
- * A copy of a version of a key, usually the newest. After a delete, `createRevision`, `version` and `lease`
- * are 0. `lease` may be the current deadline: see `proto/formats/deadline.ts`.
+ * A copy of a version of a key, usually the newest. After a delete, `createRevision`, `version` and
+ * `lease` are 0. `lease` may be the current deadline: see `proto/formats/deadline.ts`.
  */
 export interface KeyRecord extends EntryMeta {
   /** The id of the key in this index. It is reused after the key is removed. */
@@ -89,8 +90,9 @@ class Records {
   #free = 0;
   #size = 0;
   /**
-   * A key whose only version is a delete is about to be removed, and doesn't count. A compaction keeps the
-   * deletes of its own revision, and must still make room: a full node has no later revisions.
+   * A key whose only version is a delete is about to be removed, and doesn't count. A compaction
+   * keeps the deletes of its own revision, and must still make room: a full node has no later
+   * revisions.
    */
   #keyBytes = 0;
 
@@ -142,7 +144,10 @@ class Records {
     this.#write(id, row);
   }
 
-  /** Forgets the next version that was replaced up to a revision. Returns its place, or 0 if there is none. */
+  /**
+   * Forgets the next version that was replaced up to a revision. Returns its place, or 0 if there
+   * is none.
+   */
   dropReplaced(revision: number): number {
     const dropped = this.#older.shift(revision);
     if (dropped === null) return 0;
@@ -283,7 +288,10 @@ class Records {
   }
 }
 
-/** Selects the `count` lowest positions from a revision and a position on, in memory for twice as many. */
+/**
+ * Selects the `count` lowest positions from a revision and a position on, in memory for twice as
+ * many.
+ */
 class LowestPositions {
   readonly revision: number;
   readonly from: number;
@@ -373,7 +381,9 @@ export class KeyIndex {
     return this.#live;
   }
 
-  /** About how much memory the keys and their versions take. The memory of removed keys is reused. */
+  /**
+   * About how much memory the keys and their versions take. The memory of removed keys is reused.
+   */
   get bytes(): number {
     return this.#records.bytes + DEADLINE_BYTES * this.deadlines.size;
   }
@@ -405,8 +415,8 @@ export class KeyIndex {
   }
 
   /**
-   * Like {@linkcode append}, for a version in a block. Returns the id of its key. Check {@linkcode mustSort} first.
-   * If the key has a version already, `beforeReplace` gets its record.
+   * Like {@linkcode append}, for a version in a block. Returns the id of its key. Check
+   * {@linkcode mustSort} first. If the key has a version already, `beforeReplace` gets its record.
    */
   load(row: VersionView, beforeReplace?: (record: KeyRecord) => void): number {
     const hash = hashOf(row.key);
@@ -471,8 +481,9 @@ export class KeyIndex {
   }
 
   /**
-   * Forgets up to `countMax` versions that no read or watch from `revision` on needs, and passes the
-   * positions of their rows to `onDropped`, for a delete with its key's id and its revision. Returns false if none is left.
+   * Forgets up to `countMax` versions that no read or watch from `revision` on needs, and passes
+   * the positions of their rows to `onDropped`, for a delete with its key's id and its revision.
+   * Returns false if none is left.
    */
   dropCompacted(
     revision: number,

@@ -1,6 +1,6 @@
 /**
- * Builds the indexes of keys and of their leases from the rows. A million keys take seconds, so a node
- * does this in steps, and serves its other databases in between.
+ * Builds the indexes of keys and of their leases from the rows. A million keys take seconds, so a
+ * node does this in steps, and serves its other databases in between.
  *
  * @module
  */
@@ -31,7 +31,9 @@ export class KeyLoader {
     return this.#position;
   }
 
-  /** Adds the next rows; false after the last ones. All steps must get rows with the same content. */
+  /**
+   * Adds the next rows; false after the last ones. All steps must get rows with the same content.
+   */
   step(rows: Pick<Rows, "visitVersions" | "leases">): boolean {
     this.#rows = rows;
     return !this.#steps.next().done;

@@ -1,7 +1,7 @@
 /**
- * The ids of all keys in key order: the ordered half of the key index (`key_index.ts`).
- * Each leaf knows how many of its keys exist now, so that the keys of a range
- * are counted without visiting them, and when one of them last changed, so that watches skip quiet keys.
+ * The ids of all keys in key order: the ordered half of the key index (`key_index.ts`). Each leaf
+ * knows how many of its keys exist now, so that the keys of a range are counted without visiting
+ * them, and when one of them last changed, so that watches skip quiet keys.
  *
  * ```text
  *   leaves   ids     7 4 9      2 5      1 8 3 6
@@ -20,7 +20,9 @@ import { type KeyArena, KeyView } from "./key_arena.ts";
 /** A full leaf is divided into two halves. */
 const LEAF_IDS_MAX = 512;
 const PUSHED_IDS_MAX = 3 / 4 * LEAF_IDS_MAX;
-/** The references from ids to leaves are allocated in chunks, so that they never have to be copied. */
+/**
+ * The references from ids to leaves are allocated in chunks, so that they never have to be copied.
+ */
 const CHUNK_BITS = 13;
 const CHUNK_IDS = 1 << CHUNK_BITS;
 
@@ -107,8 +109,8 @@ export class KeyOrder {
   }
 
   /**
-   * Like {@linkcode add}, for a key after all others. It leaves room in each leaf for later ones. Call
-   * {@linkcode addLive} if the key exists now.
+   * Like {@linkcode add}, for a key after all others. It leaves room in each leaf for later ones.
+   * Call {@linkcode addLive} if the key exists now.
    */
   push(id: number): void {
     let leaf = this.#leaves.at(-1)!;

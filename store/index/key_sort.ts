@@ -1,7 +1,8 @@
 /**
- * Sorts the ids of millions of keys in short steps, with an in-place radix sort (McIlroy, Bostic and McIlroy,
- * "Engineering Radix Sort", 1993). Reading a key takes several cache misses, so the next characters of each
- * key move along with its id (Kärkkäinen and Rantala, "Engineering Radix Sort for Strings", 2008).
+ * Sorts the ids of millions of keys in short steps, with an in-place radix sort (McIlroy, Bostic
+ * and McIlroy, "Engineering Radix Sort", 1993). Reading a key takes several cache misses, so the
+ * next characters of each key move along with its id (Kärkkäinen and Rantala, "Engineering Radix
+ * Sort for Strings", 2008).
  *
  * ```text
  *   item   id   word    word    word    a word has three characters of nine bits each:
@@ -19,8 +20,8 @@ const STEP_IDS = 8192;
 /** Up to this many ids, comparing is faster than counting. */
 const INSERTION_IDS_MAX = 16;
 /**
- * A pass skips at most this many characters of a common prefix. Without a limit, it could compare long
- * keys again and again.
+ * A pass skips at most this many characters of a common prefix. Without a limit, it could compare
+ * long keys again and again.
  */
 const SKIP_CHARACTERS_MAX = 64;
 /** One for each byte, after one for the key that has ended. */
@@ -133,7 +134,10 @@ class Items {
     while (this.#moveSome(part.used)) yield;
   }
 
-  /** Turns the sizes of the buckets into their bounds, and adds the buckets with several items to `parts`. */
+  /**
+   * Turns the sizes of the buckets into their bounds, and adds the buckets with several items to
+   * `parts`.
+   */
   #placeBuckets({ start, depth, used }: Part, parts: Part[]): void {
     const ends = this.#ends;
     for (let digit = 0, from = start; digit < BUCKETS; digit++) {

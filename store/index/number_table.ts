@@ -1,6 +1,6 @@
 /**
- * Rows of integers from 0 to 2^53, in typed arrays. With an object or an array for each row, the garbage
- * collector would have to copy and visit millions of them.
+ * Rows of integers from 0 to 2^53, in typed arrays. With an object or an array for each row, the
+ * garbage collector would have to copy and visit millions of them.
  *
  * @module
  */
@@ -13,9 +13,14 @@ const WORD = 2 ** 32;
 /** Rows are numbered from 1. They are added at the end, and removed from the start. */
 export class NumberTable {
   readonly #columns: number;
-  /** The lower 32 bits of each number. The numbers of a row are adjacent, so that they share a cache line. */
+  /**
+   * The lower 32 bits of each number. The numbers of a row are adjacent, so that they share a cache
+   * line.
+   */
   readonly #low: Uint32Array[] = [];
-  /** The higher bits, for the chunks that need them. Null if no chunk ever has, as in most stores. */
+  /**
+   * The higher bits, for the chunks that need them. Null if no chunk ever has, as in most stores.
+   */
   #high: (Uint32Array | undefined)[] | null = null;
   /** The number of the row with which the first chunk begins. */
   #base = 0;

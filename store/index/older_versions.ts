@@ -1,7 +1,7 @@
 /**
- * The versions that newer ones have replaced, for all keys of the key index (`key_index.ts`). They form one
- * queue, in the order in which they were replaced. So a write only appends, and a compaction removes from
- * the front, without looking up any key.
+ * The versions that newer ones have replaced, for all keys of the key index (`key_index.ts`). They
+ * form one queue, in the order in which they were replaced. So a write only appends, and a
+ * compaction removes from the front, without looking up any key.
  *
  * ```text
  *   link         1      2      3      4           each key's record has its newest link
@@ -10,16 +10,20 @@
  *   previous     -      -      1      3
  * ```
  *
- * The links of a key form a chain from the newest to the oldest. A key may have millions, so each link also
- * has a jump, which skips as many links as the lowest bit of its depth says (Fenwick, "A New Data Structure
- * for Cumulative Frequency Tables", 1994). A search among n links takes O(log² n) steps.
+ * The links of a key form a chain from the newest to the oldest. A key may have millions, so each
+ * link also has a jump, which skips as many links as the lowest bit of its depth says (Fenwick, "A
+ * New Data Structure for Cumulative Frequency Tables", 1994). A search among n links takes O(log²
+ * n) steps.
  *
  * @module
  */
 
 import { NumberTable } from "./number_table.ts";
 
-/** Identifies a version in the queue. A link that is 0, or whose version was removed, ends its chain. */
+/**
+ * Identifies a version in the queue. A link that is 0, or whose version was removed, ends its
+ * chain.
+ */
 export type Link = number;
 
 /** A version that has been replaced. */
@@ -74,7 +78,10 @@ export class OlderVersions {
     return link;
   }
 
-  /** Removes the first version if it was replaced at `revision` or earlier. Returns null if it wasn't. */
+  /**
+   * Removes the first version if it was replaced at `revision` or earlier. Returns null if it
+   * wasn't.
+   */
   shift(
     revision: number,
   ): { link: Link; place: number; deletedId: number } | null {
@@ -110,7 +117,10 @@ export class OlderVersions {
     return this.#newestUpTo(newest, REVISION, revision);
   }
 
-  /** Visits the positions of the oldest `count` versions of a chain within these bounds, in no particular order. */
+  /**
+   * Visits the positions of the oldest `count` versions of a chain within these bounds, in no
+   * particular order.
+   */
   visitPositions(
     newest: Link,
     bounds: Record<"revision" | "from" | "through" | "count", number>,

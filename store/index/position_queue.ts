@@ -1,6 +1,6 @@
 /**
- * Takes row positions in any order, and returns them in ascending order. It sorts millions of them one
- * bucket at a time, so that no step takes long.
+ * Takes row positions in any order, and returns them in ascending order. It sorts millions of them
+ * one bucket at a time, so that no step takes long.
  *
  * @module
  */

@@ -43,7 +43,10 @@ interface Slot {
   readonly expireAtMs: number;
 }
 
-/** By the key of the store, in the order in which the write first mentions them. Null for an unchanged key. */
+/**
+ * By the key of the store, in the order in which the write first mentions them. Null for an
+ * unchanged key.
+ */
 type Overlay = Map<Key, Slot | null>;
 
 /** A longer bigint takes every node too long to decode, add and encode. */
@@ -133,7 +136,8 @@ function mutate(
   } else if (mutation.type === "set" || mutation.type === "setSuffixed") {
     overlay.set(key, mutation);
   } else {
-    // Only arithmetic reads a stored value, and it fails at the first large value. So a write reads few bytes.
+    // Only arithmetic reads a stored value, and it fails at the first large value. So a write reads
+    // few bytes.
     const entry = overlay.get(key) ? null : mvcc.get(key, 0);
     const current = overlay.get(key)?.value ??
       (entry && decodeStoredValue(entry.value));

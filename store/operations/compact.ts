@@ -1,6 +1,7 @@
 /**
- * `compact` discards the history before a revision: reads at older revisions fail from then on. With
- * `raise`, the store continues from that revision, so that the revisions of imported data don't recur.
+ * `compact` discards the history before a revision: reads at older revisions fail from then on.
+ * With `raise`, the store continues from that revision, so that the revisions of imported data
+ * don't recur.
  *
  * @module
  */

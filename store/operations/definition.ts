@@ -36,14 +36,16 @@ export type Change = () => Work<OperationResult>;
 /** An operation on keys, which can be part of a transaction. */
 export interface OperationDefinition<Request> extends Definition<Request> {
   /**
-   * Looks at the state before the transaction and changes nothing. Returns an error or the change. So a
-   * transaction takes effect completely or not at all.
+   * Looks at the state before the transaction and changes nothing. Returns an error or the change.
+   * So a transaction takes effect completely or not at all.
    */
   apply(
     request: Request,
     execution: Execution,
   ): Work<ErrorResult | Change>;
-  /** Runs the operation in steps and without a log entry. Only operations that never write have it. */
+  /**
+   * Runs the operation in steps and without a log entry. Only operations that never write have it.
+   */
   query?(request: Request, query: Query): Steps<OperationResult>;
 }
 
@@ -59,7 +61,10 @@ export interface CommandDefinition<Request, Type extends Result["type"]>
   extends Definition<Request> {
   /** The type of the result, unless the command fails. */
   readonly result: Type;
-  /** Makes the change. If it returns an error, nothing was changed. All replicas must get the same result. */
+  /**
+   * Makes the change. If it returns an error, nothing was changed. All replicas must get the same
+   * result.
+   */
   apply(request: Request, context: CommandContext): Work<Result>;
 }
 

@@ -1,6 +1,6 @@
 /**
- * `modify` computes the new value of a key from its current value while the log entry is applied, so that
- * clients don't have to read and compare first.
+ * `modify` computes the new value of a key from its current value while the log entry is applied,
+ * so that clients don't have to read and compare first.
  *
  * ```text
  *   current      function  encoding  operand    new

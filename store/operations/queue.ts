@@ -1,6 +1,7 @@
 /**
- * The operations and commands of queues: their checks and footprints. `store/queues/queues.ts` makes their changes,
- * after all other changes of a transaction, and in the order of the operations.
+ * The operations and commands of queues: their checks and footprints. `store/queues/queues.ts`
+ * makes their changes, after all other changes of a transaction, and in the order of the
+ * operations.
  *
  * @module
  */
@@ -54,7 +55,10 @@ function malformed(text: string): DkvError {
   return new DkvError("MALFORMED", text);
 }
 
-/** Changes of a queue that add no message need no room, so listeners can empty a queue on a full disk. */
+/**
+ * Changes of a queue that add no message need no room, so listeners can empty a queue on a full
+ * disk.
+ */
 function use(queue: Key, addedBytes = 0): Footprint {
   return { type: "useQueue", queue, addedBytes };
 }

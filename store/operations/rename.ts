@@ -1,6 +1,6 @@
 /**
- * `rename` moves a value to another key, with its lease or TTL, and replaces any entry of that key. It
- * follows RENAME of Redis: a missing key is an error, and a key can be renamed to itself.
+ * `rename` moves a value to another key, with its lease or TTL, and replaces any entry of that key.
+ * It follows RENAME of Redis: a missing key is an error, and a key can be renamed to itself.
  *
  * @module
  */
@@ -33,7 +33,8 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     }
     const { value } = mvcc.read(record.position);
     const write = { key: to, value, lease: record.lease };
-    // Without `spend`, one small transaction could make every replica copy hundreds of large values.
+    // Without `spend`, one small transaction could make every replica copy hundreds of large
+    // values.
     const error = execution.announcePut(write) ?? execution.spend(value.length);
     if (error !== null) return error;
     execution.announceDelete(rangeOf(from));

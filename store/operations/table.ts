@@ -1,6 +1,6 @@
 /**
- * All operations and commands. The compiler rejects a message of `Operation` in `proto/kvstore.proto`, or of
- * `Command` in `proto/entry.proto`, that has no line here.
+ * All operations and commands. The compiler rejects a message of `Operation` in
+ * `proto/kvstore.proto`, or of `Command` in `proto/entry.proto`, that has no line here.
  *
  * @module
  */

@@ -1,7 +1,7 @@
 /**
- * `transact` runs the operations of `then` if all comparisons are true, otherwise the operations of `else`.
- * A transaction can be an operation of another transaction. As in etcd, its comparisons then see the state
- * before the outermost transaction.
+ * `transact` runs the operations of `then` if all comparisons are true, otherwise the operations of
+ * `else`. A transaction can be an operation of another transaction. As in etcd, its comparisons
+ * then see the state before the outermost transaction.
  *
  * @module
  */
@@ -26,10 +26,16 @@ import type { OperationResult } from "../result.ts";
 import type { Change, OperationDefinition } from "./definition.ts";
 import { refuseWriteId } from "./validate.ts";
 
-/** Finds the definition of an operation. It is a parameter, because the table of operations imports this module. */
+/**
+ * Finds the definition of an operation. It is a parameter, because the table of operations imports
+ * this module.
+ */
 type DefinitionOf = (operation: Operation) => OperationDefinition<Operation>;
 
-/** Deeper transactions would exceed the levels of a log entry. A request of a client has fewer levels. */
+/**
+ * Deeper transactions would exceed the levels of a log entry. A request of a client has fewer
+ * levels.
+ */
 const DEPTH_MAX = 64;
 
 export function defineTransact(
@@ -91,7 +97,10 @@ export function defineTransact(
   };
 }
 
-/** This function is at the top level because V8 makes a new prototype for each closure of a generator, which slows every caller down. */
+/**
+ * This function is at the top level because V8 makes a new prototype for each closure of a
+ * generator, which slows every caller down.
+ */
 function* makeAll(
   changes: readonly Change[],
   { mvcc, succeeded }: { mvcc: Mvcc; succeeded: boolean },
@@ -107,8 +116,8 @@ function* makeAll(
 }
 
 /**
- * Gives a result the revision of its transaction, which a later operation may have begun. As in etcd, a
- * range keeps the revision that it has read.
+ * Gives a result the revision of its transaction, which a later operation may have begun. As in
+ * etcd, a range keeps the revision that it has read.
  */
 export function atRevision(
   result: OperationResult,
@@ -123,8 +132,8 @@ export function atRevision(
 }
 
 /**
- * Returns the number of comparisons and operations, nested ones included. As in etcd, a nested transaction
- * can use the part of `max` that the outer transaction doesn't use.
+ * Returns the number of comparisons and operations, nested ones included. As in etcd, a nested
+ * transaction can use the part of `max` that the outer transaction doesn't use.
  */
 function checkBranches(
   request: TransactRequest,

@@ -23,8 +23,8 @@ export function checkTarget({ key, range }: Target): void {
 }
 
 /**
- * Checks the keys and values of a write. As in etcd, each may be as large as a request. The keys of queues
- * are only for the operations of queues.
+ * Checks the keys and values of a write. As in etcd, each may be as large as a request. The keys of
+ * queues are only for the operations of queues.
  */
 export function checkWrite(footprint: Footprint, bytesMax: number): void {
   const check = (what: "key" | "value", bytes: number) => {
@@ -109,7 +109,10 @@ export function checkTtl(
   }
 }
 
-/** The write id of a call moves to its command before the checks. Any other write id would be ignored. */
+/**
+ * The write id of a call moves to its command before the checks. Any other write id would be
+ * ignored.
+ */
 export function refuseWriteId(
   { writeId }: { writeId?: WriteId | undefined },
 ): void {
@@ -120,7 +123,9 @@ export function refuseWriteId(
   );
 }
 
-/** A read inside a transaction sees the state of the transaction, so these options would be ignored. */
+/**
+ * A read inside a transaction sees the state of the transaction, so these options would be ignored.
+ */
 export function refuseReadOptions(
   { revision, serializable }: { revision: number; serializable: boolean },
 ): void {

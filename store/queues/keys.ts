@@ -1,6 +1,6 @@
 /**
- * The keys of a queue. They are bookkeeping (`proto/formats/bookkeeping.ts`) whose path is the queue, a zero
- * byte, and one of these:
+ * The keys of a queue. They are bookkeeping (`proto/formats/bookkeeping.ts`) whose path is the
+ * queue, a zero byte, and one of these:
  *
  * ```text
  *   m ID                      StoredMessage with the value. Written once
@@ -19,8 +19,9 @@
  *   t NAME                    ScheduleTimer, whose deadline is the next occurrence
  * ```
  *
- * A delayed message has a deadline, like a key with a TTL. When the store deletes such a key, or the key of
- * a listener, `queues.ts` reacts. So queues have no timers of their own. Numbers have a fixed width, in base 36.
+ * A delayed message has a deadline, like a key with a TTL. When the store deletes such a key, or
+ * the key of a listener, `queues.ts` reacts. So queues have no timers of their own. Numbers have a
+ * fixed width, in base 36.
  *
  * @module
  */
@@ -96,7 +97,9 @@ export function listenerOf(lease: bigint): string {
   return digits(BigInt.asUintN(64, lease), DIGITS.lease);
 }
 
-/** A place is the part of a message's key between the base and the id. These lack their sequence. */
+/**
+ * A place is the part of a message's key between the base and the id. These lack their sequence.
+ */
 export const PLACE = {
   ready: (priority: number): string =>
     KIND.ready + digits(LIMITS.messagePriorityMax + 1 - priority, DIGITS.rank),
@@ -141,7 +144,10 @@ export function readStored<Stored>(
   return record ? decodeRow(read, mvcc.read(record.position).value) : null;
 }
 
-/** The bases of the queues that begin with `prefix`, from the queue `start` on. The store may change meanwhile. */
+/**
+ * The bases of the queues that begin with `prefix`, from the queue `start` on. The store may change
+ * meanwhile.
+ */
 export function* basesIn(
   mvcc: () => Pick<Mvcc, "visit">,
   { prefix = "", start = "" }: { prefix?: Key; start?: Key } = {},
@@ -160,7 +166,10 @@ export function* basesIn(
 /** The base of keys that concern all queues. */
 export const NO_QUEUE: Key = baseOf("/");
 
-/** Changes the keys of queues. A key changes once per revision, so a second change begins the next revision. */
+/**
+ * Changes the keys of queues. A key changes once per revision, so a second change begins the next
+ * revision.
+ */
 export class QueueWriter {
   readonly mvcc: Mvcc;
   readonly #keys: Keys;
@@ -178,7 +187,9 @@ export class QueueWriter {
     return this.#keys.wallTimeMs;
   }
 
-  /** Call before each group of changes: with the revision of their transaction, if they have one. */
+  /**
+   * Call before each group of changes: with the revision of their transaction, if they have one.
+   */
   begin(revision: number = this.mvcc.revision + 1): void {
     if (revision !== this.#revision) this.#count = 0;
     this.#revision = revision;

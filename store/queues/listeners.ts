@@ -1,10 +1,10 @@
 /**
- * The listeners of queues, and the choice of their messages. At the end of each log entry, the store hands
- * the first ready messages to the listeners with room. So the commit that enqueues a message, or completes
- * the previous one, also claims it, and listeners neither poll nor compete.
+ * The listeners of queues, and the choice of their messages. At the end of each log entry, the
+ * store hands the first ready messages to the listeners with room. So the commit that enqueues a
+ * message, or completes the previous one, also claims it, and listeners neither poll nor compete.
  *
- * The messages of a lost listener are suspects: one of them may have crashed its program. A suspect runs on
- * a listener that holds nothing else, so the next loss has only one possible cause.
+ * The messages of a lost listener are suspects: one of them may have crashed its program. A suspect
+ * runs on a listener that holds nothing else, so the next loss has only one possible cause.
  *
  * @module
  */
@@ -38,8 +38,9 @@ import { type Messages, readMessage, type Release } from "./messages.ts";
 import type { Key } from "../range.ts";
 
 /**
- * The messages of a log entry go to this many listeners, if these have room. A listener's batch costs a
- * response, a request and another response, which together take as long as several messages.
+ * The messages of a log entry go to this many listeners, if these have room. A listener's batch
+ * costs a response, a request and another response, which together take as long as several
+ * messages.
  */
 const BATCHES_PER_ENTRY = 2;
 
@@ -213,7 +214,9 @@ export class Listeners {
     return { name, concurrency, running: held.length, hasSuspect };
   }
 
-  /** Hands out messages, at the end of a log entry. A restore's keys are incomplete until its end. */
+  /**
+   * Hands out messages, at the end of a log entry. A restore's keys are incomplete until its end.
+   */
   handOut({ isRestoring }: { isRestoring: boolean }): void {
     if (this.#changed.size === 0) return;
     this.#writer.begin();
@@ -284,7 +287,9 @@ function hasRoom(load: Load): boolean {
   return roomOf(load) > 0;
 }
 
-/** The least busy listener first. Among equals, the revision decides, so that all get their share. */
+/**
+ * The least busy listener first. Among equals, the revision decides, so that all get their share.
+ */
 function inTurn(loads: Load[], revision: number): Load[] {
   loads.sort((a, b) => a.name < b.name ? -1 : 1);
   const first = (Math.imul(revision, 0x9e3779b1) >>> 16) % loads.length;

@@ -1,5 +1,6 @@
 /**
- * The life of a message in a queue. `queue_keys.ts` shows its keys, and `queue_listeners.ts` hands it out.
+ * The life of a message in a queue. `queue_keys.ts` shows its keys, and `queue_listeners.ts` hands
+ * it out.
  *
  * ```text
  *   enqueue ──▶ blocked ──▶ delayed ──▶ ready ──▶ running ──▶ completed: removed
@@ -53,7 +54,9 @@ const BACKOFF_MS: readonly number[] = [100, 1000, 5000, 30_000, 60_000];
 const KEEP_ID_MS = 3_600_000;
 /** A message that crashes its programs must not do so forever. */
 const CRASHES_MAX = 10;
-/** A message with a larger value always has a second record, so that its steps never read the value. */
+/**
+ * A message with a larger value always has a second record, so that its steps never read the value.
+ */
 const SMALL_VALUE_BYTES_MAX = 2048;
 /** Bounds the work of one operation. */
 const PAGE_MESSAGES = 256;
@@ -69,7 +72,10 @@ export interface Message extends StoredMessage {
   readonly id: string;
 }
 
-/** Why a listener gives a message back. A message is guilty if its listener was lost with no other message. */
+/**
+ * Why a listener gives a message back. A message is guilty if its listener was lost with no other
+ * message.
+ */
 export type Release = "unstarted" | "stopped" | "suspect" | "guilty";
 
 /** The current record of a message; null if it doesn't exist. */
@@ -169,7 +175,10 @@ export class Messages {
       : PLACE.ready(priority) + sequence;
   }
 
-  /** Writes the record of a message that has no place at the moment, and puts the message into its place. */
+  /**
+   * Writes the record of a message that has no place at the moment, and puts the message into its
+   * place.
+   */
   #save(message: Message): void {
     this.#writer.put(
       message.base + KIND.progress + message.id,
@@ -190,7 +199,10 @@ export class Messages {
     return readMessage(this.#writer.mvcc, base, idOf(base, key))!;
   }
 
-  /** Call when the key of a delayed message has expired. It comes after the messages that were due before. */
+  /**
+   * Call when the key of a delayed message has expired. It comes after the messages that were due
+   * before.
+   */
   becomeDue(base: Key, key: Key): void {
     const message = this.#at(base, key);
     const place = PLACE.ready(message.priority) + this.#writer.nextSequence();
@@ -290,7 +302,8 @@ export class Messages {
     if (id !== "") return { count: Number(this.#changeOne(base, id, action)) };
     const { mvcc } = this.#writer;
     let [count, left] = [0, PAGE_MESSAGES];
-    // In the order of their keys. Waiting messages only move forward in it, so no page misses a message.
+    // In the order of their keys. Waiting messages only move forward in it, so no page misses a
+    // message.
     const waiting = [KIND.blocked, KIND.delayed, KIND.ready];
     for (const kind of action === "cancel" ? waiting : [KIND.dead]) {
       const range = rangeWith(base + kind);

@@ -1,6 +1,7 @@
 /**
- * The queues of a store. All their state is in keys (`queue_keys.ts`), so snapshots, backups, the digest and
- * quotas cover them. This module joins their parts, and tells them of expired keys and ended leases.
+ * The queues of a store. All their state is in keys (`queue_keys.ts`), so snapshots, backups, the
+ * digest and quotas cover them. This module joins their parts, and tells them of expired keys and
+ * ended leases.
  *
  * @module
  */
@@ -52,7 +53,10 @@ export class Queues {
     }
   }
 
-  /** Call at the end of a restore. The listeners belonged to another cluster, so their messages run again. */
+  /**
+   * Call at the end of a restore. The listeners belonged to another cluster, so their messages run
+   * again.
+   */
   restored(): void {
     this.writer.begin();
     for (const base of basesIn(() => this.writer.mvcc)) {

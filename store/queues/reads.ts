@@ -1,5 +1,6 @@
 /**
- * Reads the counts, listeners, schedules and messages of queues, for the service `Queues` and for metrics.
+ * Reads the counts, listeners, schedules and messages of queues, for the service `Queues` and for
+ * metrics.
  *
  * @module
  */

@@ -1,10 +1,11 @@
 /**
- * Recurring messages. The deadline of a schedule's timer is its next occurrence. When the timer expires, the
- * store enqueues that occurrence, and sets the timer to the first occurrence after the present. So any number
- * of missed occurrences becomes one message.
+ * Recurring messages. The deadline of a schedule's timer is its next occurrence. When the timer
+ * expires, the store enqueues that occurrence, and sets the timer to the first occurrence after the
+ * present. So any number of missed occurrences becomes one message.
  *
- * Replicas may have different data of time zones. So the timer of a cron expression is unplanned at first:
- * it has no deadline until the leader has computed one, and proposed it with `planSchedules`.
+ * Replicas may have different data of time zones. So the timer of a cron expression is unplanned at
+ * first: it has no deadline until the leader has computed one, and proposed it with
+ * `planSchedules`.
  *
  * @module
  */
@@ -123,7 +124,10 @@ export class Schedules {
     this.#wind(timer, { everyMs, lastMs });
   }
 
-  /** Sets a timer to the first occurrence after the present. If the clock has gone back, none is repeated. */
+  /**
+   * Sets a timer to the first occurrence after the present. If the clock has gone back, none is
+   * repeated.
+   */
   #wind(
     timer: Key,
     { everyMs, lastMs }: { everyMs: number; lastMs: number },
@@ -153,7 +157,9 @@ export class Schedules {
     });
   }
 
-  /** Gives a timer its deadline, unless it has been planned or set again since the leader saw it. */
+  /**
+   * Gives a timer its deadline, unless it has been planned or set again since the leader saw it.
+   */
   plan({ timer, revision, atMs }: PlannedOccurrence): void {
     const writer = this.#writer;
     if (writer.mvcc.find(NO_QUEUE + timer)?.modRevision !== revision) return;

@@ -1,6 +1,6 @@
 /**
- * Shows the keys as a tree, one level at a time. The work depends on the size of that level, not on the
- * number of keys below it: the key index counts a range without visiting it.
+ * Shows the keys as a tree, one level at a time. The work depends on the size of that level, not on
+ * the number of keys below it: the key index counts a range without visiting it.
  *
  * ```text
  *   keys     users/ann/mail   users/ann/name   users/bob   zone
@@ -51,7 +51,9 @@ export interface TreeQuery {
   readonly prefix: Key;
   /** The `next` of the previous page; empty for the first. */
   readonly start: Key;
-  /** Unless empty: find keys at any depth that contain this after the prefix, instead of one level. */
+  /**
+   * Unless empty: find keys at any depth that contain this after the prefix, instead of one level.
+   */
   readonly search: Key;
 }
 
@@ -65,7 +67,10 @@ const PAGE_NODES = 200;
 const SAMPLE_KEYS = 64;
 /** In the worst case, a search compares each byte of a key with each byte of its text. */
 const SEARCHED_BYTES_MAX = 2048;
-/** Comparing this many bytes takes as long as visiting a key. Decoding a byte costs many comparisons. */
+/**
+ * Comparing this many bytes takes as long as visiting a key. Decoding a byte costs many
+ * comparisons.
+ */
 const BYTES_PER_VISIT = 1024;
 const DECODING_COST = 64;
 /** One call visits about this many keys at most, because other long reads wait for it. */
@@ -147,7 +152,10 @@ function folderNode(source: RangeSource, key: Key): TreeNode {
 
 const CANDIDATES_MAX = 1000;
 
-/** The locks of both APIs whose names have a prefix. With `more`, there are too many candidates, and any may be missing. */
+/**
+ * The locks of both APIs whose names have a prefix. With `more`, there are too many candidates, and
+ * any may be missing.
+ */
 export function* findLocks(
   store: () => Store,
   prefix: Key,

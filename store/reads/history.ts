@@ -47,9 +47,9 @@ export function* versionsOf(
 }
 
 /**
- * The last revision up to `revision` that has changed a range; 0 if the state before it is compacted. It
- * bisects, because the index skips the keys without a change since some revision, and can stop at the first
- * one that has one.
+ * The last revision up to `revision` that has changed a range; 0 if the state before it is
+ * compacted. It bisects, because the index skips the keys without a change since some revision, and
+ * can stop at the first one that has one.
  */
 export function* lastChange(
   store: () => Store,
@@ -79,7 +79,10 @@ export function* lastChange(
   return low > oldest ? low : 0;
 }
 
-/** For each two neighbours among rising revisions, how many keys of a range have changed between them. */
+/**
+ * For each two neighbours among rising revisions, how many keys of a range have changed between
+ * them.
+ */
 export function* countChanges(
   store: () => Store,
   { range, bounds }: { range: KeyRange; bounds: readonly number[] },
@@ -121,7 +124,10 @@ export interface DiffPage {
   /** How many keys of this page exist only in `to`, in both, and only in `from`. */
   readonly counts: { created: number; changed: number; deleted: number };
   readonly toRevision: number;
-  /** The start of the range of the next page; empty after the last one. A page before it may be empty. */
+  /**
+   * The start of the range of the next page; empty after the last one. A page before it may be
+   * empty.
+   */
   readonly next: Key;
 }
 
@@ -131,7 +137,8 @@ const STEPS_MAX = VISITED_KEYS_MAX / KEYS_PER_STEP;
 const READ_COST_BYTES = 512;
 
 /**
- * Finds the keys that aren't {@linkcode isSame} at both revisions. A page with several keys has at most `PAGE_BYTES`.
+ * Finds the keys that aren't {@linkcode isSame} at both revisions. A page with several keys has at
+ * most `PAGE_BYTES`.
  *
  * @throws {DkvError} REVISION_COMPACTED, REVISION_FUTURE
  */
@@ -203,8 +210,8 @@ export function isSame(a: StoredEntry | null, b: StoredEntry | null): boolean {
 }
 
 /**
- * False if going back to `from` would do harm: a key with a lease belongs to a running program, such as
- * the holder of a lock, and a key whose TTL has ended since must stay gone.
+ * False if going back to `from` would do harm: a key with a lease belongs to a running program,
+ * such as the holder of a lock, and a key whose TTL has ended since must stay gone.
  */
 export function mayRevert({ from, to }: Difference, wallMs: number): boolean {
   const lease = from?.lease ?? 0n;

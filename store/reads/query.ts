@@ -1,6 +1,6 @@
 /**
- * Runs a transaction that only reads, in steps and without a log entry. All steps read the same revision,
- * so the transaction gets the result that it would get in the log at that revision.
+ * Runs a transaction that only reads, in steps and without a log entry. All steps read the same
+ * revision, so the transaction gets the result that it would get in the log at that revision.
  *
  * @module
  */

@@ -1,14 +1,14 @@
 /**
- * Reads a range of any size in short steps and little memory. The key index knows everything about an
- * entry except its value, so the size of a response is known before the first value is read.
+ * Reads a range of any size in short steps and little memory. The key index knows everything about
+ * an entry except its value, so the size of a response is known before the first value is read.
  *
  * ```text
  *   select   key index ─▶ count ─▶ filter ─▶ sort ─▶ limit      gives `count`, `more` and the size
  *   pages    the same keys again ─▶ their values from disk      at the pace of the client
  * ```
  *
- * Both passes see the same state. A read that waits between them keeps nothing, or its keys if it is sorted.
- * One that fits a single step doesn't search the index twice.
+ * Both passes see the same state. A read that waits between them keeps nothing, or its keys if it
+ * is sorted. One that fits a single step doesn't search the index twice.
  *
  * @module
  */
@@ -93,8 +93,8 @@ export interface Selection {
 export type SizeOf = (meta: EntryMeta, valueBytes: number) => number;
 
 /**
- * Reads the ranges of one request. All steps throw `DkvError` DATA_CORRUPT, and UNREACHABLE if the rows
- * of their revision have been removed, which `RowRemoval.pin` prevents.
+ * Reads the ranges of one request. All steps throw `DkvError` DATA_CORRUPT, and UNREACHABLE if the
+ * rows of their revision have been removed, which `RowRemoval.pin` prevents.
  */
 export class RangeReader {
   /** Becomes true one step before the reader begins to sort more keys than fit a step. */

@@ -1,7 +1,7 @@
 /**
  * A stable three-way quicksort in short steps. It needs only the pivot and the ranks of one step in
- * memory, so it can sort by values that are on disk. It leaves the items beyond a limit unsorted, which
- * makes the search for the first few linear on average.
+ * memory, so it can sort by values that are on disk. It leaves the items beyond a limit unsorted,
+ * which makes the search for the first few linear on average.
  *
  * @module
  */

@@ -1,7 +1,7 @@
 /**
  * A model of a cluster for the balancer: it carries out the decisions and takes the time that real
- * nodes would need to copy the data. There are no logs and no messages, so it runs with thousands of
- * groups.
+ * nodes would need to copy the data. There are no logs and no messages, so it runs with thousands
+ * of groups.
  *
  * @module
  */

@@ -1,5 +1,6 @@
 /**
- * What can happen to a large cluster, one thing after the other, and how the balancer copes with it.
+ * What can happen to a large cluster, one thing after the other, and how the balancer copes with
+ * it.
  *
  * @module
  */

@@ -33,8 +33,8 @@ const WATCH_CANVASES = `{
 }`;
 
 /**
- * Runs in the page. Returns the texts that the window or a box cuts off. A box may scroll down, or end its
- * line with an ellipsis. Only editors and dumps of bytes may scroll sideways.
+ * Runs in the page. Returns the texts that the window or a box cuts off. A box may scroll down, or
+ * end its line with an ellipsis. Only editors and dumps of bytes may scroll sideways.
  */
 const CLIPPED_TEXTS = `{
   const clipped = [...clippedLabels];
@@ -83,7 +83,10 @@ export async function launch(): Promise<Browser> {
 /** One tab with its own storage. */
 export class Tab implements AsyncDisposable {
   readonly page: Page;
-  /** Errors in the browser's console, clipped text, dialogs that a script has opened, and requests to other servers. */
+  /**
+   * Errors in the browser's console, clipped text, dialogs that a script has opened, and requests
+   * to other servers.
+   */
   readonly problems: string[] = [];
   readonly #url: string;
 
@@ -161,7 +164,10 @@ export class Tab implements AsyncDisposable {
     return this.page.getByRole("dialog");
   }
 
-  /** Presses a button, answers the questions of its dialog, and confirms. Returns the command that it showed. */
+  /**
+   * Presses a button, answers the questions of its dialog, and confirms. Returns the command that
+   * it showed.
+   */
   async act(
     name: string | RegExp,
     verb: string | RegExp,

@@ -1,6 +1,6 @@
 /**
- * The client over `fetch`: its size, in workerd, and in Chromium while the leader is killed. Also the
- * official client of gRPC-Web.
+ * The client over `fetch`: its size, in workerd, and in Chromium while the leader is killed. Also
+ * the official client of gRPC-Web.
  *
  * @module
  */

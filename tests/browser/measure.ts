@@ -1,5 +1,6 @@
 /**
- * Measures what the console costs: its download, the time to open the tree, and the rate of puts beside it.
+ * Measures what the console costs: its download, the time to open the tree, and the rate of puts
+ * beside it.
  *
  * @module
  */

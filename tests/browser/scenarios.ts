@@ -27,8 +27,9 @@ interface Setting {
 const MARKUP = "<b id=stored>bold";
 
 /**
- * Runs in the page. Draws a narrow chart with two gaps, and tells for each ninth of its width whether it has a
- * curve. Its three minutes end shortly before a multiple of five minutes, where uPlot 1.6.32 would put a label.
+ * Runs in the page. Draws a narrow chart with two gaps, and tells for each ninth of its width
+ * whether it has a curve. Its three minutes end shortly before a multiple of five minutes, where
+ * uPlot 1.6.32 would put a label.
  */
 const CURVE_BY_NINTH = `(async () => {
   const { h, render } = await import("/static/service/lib/preact.js");

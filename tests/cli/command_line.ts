@@ -1,6 +1,7 @@
 /**
- * Runs command lines of `dkv` and checks their output. A command runs in the process of the test, unless the
- * test has to send it a signal. Words are separated by spaces, and single quotes keep a word together.
+ * Runs command lines of `dkv` and checks their output. A command runs in the process of the test,
+ * unless the test has to send it a signal. Words are separated by spaces, and single quotes keep a
+ * word together.
  *
  * @module
  */
@@ -19,7 +20,10 @@ import {
 /** The whole output, or a pattern. */
 type Expected = string | RegExp;
 
-/** `dkv` with the endpoints of a cluster, if there is one, and with further options for every command. */
+/**
+ * `dkv` with the endpoints of a cluster, if there is one, and with further options for every
+ * command.
+ */
 export class CommandLine {
   readonly #options: RunOptions;
 

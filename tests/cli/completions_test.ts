@@ -1,4 +1,6 @@
-/** The definitions of the commands, and what derives from them. `help_slow_test.ts` runs the shells. */
+/**
+ * The definitions of the commands, and what derives from them. `help_slow_test.ts` runs the shells.
+ */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { COMMANDS } from "../../cli/commands/all.ts";

@@ -134,7 +134,8 @@ test("a signal interrupts the wait for a connection", async () => {
     signal: Deno.Signal,
     isClosed = false,
   ) => {
-    // The command prints nothing while it waits, but it connects to this server, which never responds.
+    // The command prints nothing while it waits, but it connects to this server, which never
+    // responds.
     using server = new DisposableStack();
     const listener = server.use(
       Deno.listen({ hostname: "127.0.0.1", port: 0 }),

@@ -1,4 +1,6 @@
-/** The client on three real nodes. `faults_slow_test.ts` has the tests with failures of the network. */
+/**
+ * The client on three real nodes. `faults_slow_test.ts` has the tests with failures of the network.
+ */
 
 import {
   assert,
@@ -32,7 +34,10 @@ async function hoursLeft(kv: Client, key: string): Promise<number> {
   return Math.round((await kv.ttl(key))! / HOUR_MS);
 }
 
-/** Issues calls on a few keys without awaiting any, and checks each result against the order of the calls. */
+/**
+ * Issues calls on a few keys without awaiting any, and checks each result against the order of the
+ * calls.
+ */
 async function checkOrder(kv: Client, count: number): Promise<void> {
   await kv.delete({ prefix: "order/" });
   const model = new Map<string, number>();

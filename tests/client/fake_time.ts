@@ -1,5 +1,6 @@
 /**
- * Replaces the timers of the runtime, which the client library uses, by a clock that the test advances.
+ * Replaces the timers of the runtime, which the client library uses, by a clock that the test
+ * advances.
  *
  * @module
  */

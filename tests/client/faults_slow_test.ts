@@ -166,7 +166,10 @@ function assertComplete(changes: readonly Change[]): void {
   }
 }
 
-/** Starts counters, a watch of them, a lease and a lock. `check` ends the counters and verifies all four. */
+/**
+ * Starts counters, a watch of them, a lease and a lock. `check` ends the counters and verifies all
+ * four.
+ */
 async function startWork(kv: Client) {
   const watch = kv.watch({ prefix: "counter" });
   await watch.started();

@@ -27,7 +27,10 @@ const timeoutMs = 60_000;
 
 type Step = (kv: Client, cluster: TestCluster) => Promise<void>;
 
-/** Runs steps on one cluster, by default of one node. Each gets a new client, and `default` without keys. */
+/**
+ * Runs steps on one cluster, by default of one node. Each gets a new client, and `default` without
+ * keys.
+ */
 export function clientSteps(
   name: string,
   steps: Readonly<Record<string, Step>>,
@@ -96,7 +99,10 @@ export function keysOf(
   return Array.fromAsync(kv.list(options), ({ key }) => key);
 }
 
-/** Waits until this many programs hold a lock of either API or wait for it, in a database without shards. */
+/**
+ * Waits until this many programs hold a lock of either API or wait for it, in a database without
+ * shards.
+ */
 export async function untilCandidates(
   kv: Client,
   name: string,

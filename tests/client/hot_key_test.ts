@@ -276,7 +276,9 @@ clientSteps("hot key", {
     const options = { timeoutMs: 3000 };
     const endMs = performance.now() + options.timeoutMs;
     const seen = new Set<string>();
-    /** The first attempt for a key has a conflict. The second attempt ends just before the timeout. */
+    /**
+     * The first attempt for a key has a conflict. The second attempt ends just before the timeout.
+     */
     const change = async (key: string) => {
       if (seen.has(key)) await delay(endMs - 100 - performance.now());
       else await kv.put(key, "1");

@@ -1,4 +1,7 @@
-/** `noEffect` of methods that make several calls or attempts, with a fake node that fails a later one. */
+/**
+ * `noEffect` of methods that make several calls or attempts, with a fake node that fails a later
+ * one.
+ */
 
 import { assertEquals, assertRejects } from "@std/assert";
 import { KeyvDkv } from "../../client/adapters/keyv6.ts";
@@ -77,7 +80,10 @@ async function errorOf(run: Case[0], responses: Response[]): Promise<DkvError> {
   return await assertRejects(() => run(kv), DkvError);
 }
 
-/** The error of a method whose first attempt is refused. A second attempt would leave the outcome unknown. */
+/**
+ * The error of a method whose first attempt is refused. A second attempt would leave the outcome
+ * unknown.
+ */
 async function refusalOf(run: Case[0]): Promise<DkvError> {
   using _clock = stopClock();
   return await errorOf(run, []);

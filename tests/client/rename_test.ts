@@ -1,4 +1,7 @@
-/** `rename` together with the other features of a database. The model test covers its effect on the store. */
+/**
+ * `rename` together with the other features of a database. The model test covers its effect on the
+ * store.
+ */
 
 import { assert, assertEquals } from "@std/assert";
 import { shardOf } from "../../proto/formats/shard_key.ts";

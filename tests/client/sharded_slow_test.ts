@@ -1,4 +1,6 @@
-/** What is particular to shards. `faults_slow_test.ts` has the guarantees that all databases share. */
+/**
+ * What is particular to shards. `faults_slow_test.ts` has the guarantees that all databases share.
+ */
 
 import { assertEquals } from "@std/assert";
 import { connect } from "../../client/client.ts";
@@ -41,7 +43,8 @@ clusterTest(
     await using events = await create(cluster, "events", { shards: 32 });
     await using _other = await create(cluster, "other");
     await events.count();
-    // One client stays within the limit. Writes that are refused and retried would change their order.
+    // One client stays within the limit. Writes that are refused and retried would change their
+    // order.
     const keys = 1000;
     const puts = Array.from(
       { length: 5 * LIMITS.pendingProposalsMax },

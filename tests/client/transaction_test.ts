@@ -1,4 +1,6 @@
-/** Transactions as functions, and views with indexes. `tests/torture/transactions.ts` adds faults. */
+/**
+ * Transactions as functions, and views with indexes. `tests/torture/transactions.ts` adds faults.
+ */
 
 import {
   assert,

@@ -196,7 +196,8 @@ clusterTest(
         }),
     );
     await cluster.agreed();
-    // node2 must hear nothing from node3 after the copy, or it would recognize the copy as outdated.
+    // node2 must hear nothing from node3 after the copy, or it would recognize the copy as
+    // outdated.
     cluster.freeze("node3");
     await cluster.copyData("node3", `${directory}-old`);
     await cluster.kill("node2");
@@ -217,7 +218,8 @@ clusterTest(
     await cluster.restart("node1");
     await eventually("the status says what happened", async () => {
       const { out } = await runOn(cluster, "status");
-      // After an election without node2, both histories have the same terms, and only the hashes differ.
+      // After an election without node2, both histories have the same terms, and only the hashes
+      // differ.
       return /^cannot .*node1 .*(lost acknowledged writes|other data than the majority)/
         .test(out);
     }, WAIT_MS);

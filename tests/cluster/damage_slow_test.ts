@@ -33,7 +33,10 @@ async function assertValues(
   for (const key of KEYS) assert((await kv.get(key))?.text() === value, key);
 }
 
-/** Changes the values in the last pages, in place. Only a read of one, or of the whole file, notices. */
+/**
+ * Changes the values in the last pages, in place. Only a read of one, or of the whole file,
+ * notices.
+ */
 function flipValue(path: string): void {
   const bytes = Deno.readFileSync(path);
   const text = new TextDecoder("latin1").decode(bytes);

@@ -40,7 +40,10 @@ async function becomes(
   });
 }
 
-/** Waits until `dkv status` begins with `start`, because an election may change the status for a moment. */
+/**
+ * Waits until `dkv status` begins with `start`, because an election may change the status for a
+ * moment.
+ */
 async function statusBecomes(
   cluster: TestCluster,
   start: string,

@@ -1,4 +1,7 @@
-/** Several faults of one group at once, on simulated nodes. Random runs always leave a group its majority. */
+/**
+ * Several faults of one group at once, on simulated nodes. Random runs always leave a group its
+ * majority.
+ */
 
 import { assert, assertEquals } from "@std/assert";
 import type { CatalogueChange } from "../../proto/generated/entry.ts";

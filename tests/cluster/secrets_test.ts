@@ -1,4 +1,7 @@
-/** Everything that a node prints and stores while clients use passwords and tokens, right and wrong ones. */
+/**
+ * Everything that a node prints and stores while clients use passwords and tokens, right and wrong
+ * ones.
+ */
 
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";

@@ -12,7 +12,8 @@ const SYNCS = 30;
 
 clusterTest(
   "slow disk: its node says so, gives up all its groups, and doesn't get them back",
-  // The longest election timeout for which the syncs count as slow: a slow node may win an election.
+  // The longest election timeout for which the syncs count as slow: a slow node may win an
+  // election.
   { program, settings: { electionTicksMin: 24 } },
   async (cluster) => {
     const kinds = await createKinds(cluster);

@@ -104,7 +104,8 @@ clusterTest(
       assertStringIncludes(details, "belongs to node2, not to node3");
     }
 
-    // This peer uses the server of grpc-js, which doesn't set `certifiedId`. The peer must refuse the call.
+    // This peer uses the server of grpc-js, which doesn't set `certifiedId`. The peer must refuse
+    // the call.
     await using peer = await testPeer("node2", {
       credentials: node2,
       invites: () => true,

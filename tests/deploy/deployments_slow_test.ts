@@ -1,4 +1,7 @@
-/** The files in `config/deploy/` pass the checks of their tools, and their commands and probes run a cluster. */
+/**
+ * The files in `config/deploy/` pass the checks of their tools, and their commands and probes run a
+ * cluster.
+ */
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
@@ -223,7 +226,9 @@ interface PodSpec {
   }];
 }
 
-/** Starts a node and an API server that use kubeadm's certificates, as docs/security.md describes. */
+/**
+ * Starts a node and an API server that use kubeadm's certificates, as docs/security.md describes.
+ */
 async function startWithKubeadm(
   machines: Machines,
   stack: AsyncDisposableStack,

@@ -22,8 +22,9 @@ export interface LoadBalancer extends AsyncDisposable {
   /** Its output reports timeouts and rejected requests. */
   readonly process: Subprocess;
   /**
-   * Reloads the configuration, and waits until the old worker has exited. From the first reload on, idle
-   * timeouts are short. Before, nginx would take a node for dead that needs as long for a burst of calls.
+   * Reloads the configuration, and waits until the old worker has exited. From the first reload on,
+   * idle timeouts are short. Before, nginx would take a node for dead that needs as long for a
+   * burst of calls.
    */
   reload(): Promise<void>;
 }

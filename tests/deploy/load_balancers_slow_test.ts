@@ -54,7 +54,8 @@ async function exceedCallLimits(kv: Client): Promise<void> {
   }
 }
 
-// Each of these functions opens long-lived calls, and returns the check to run after the disruptions.
+// Each of these functions opens long-lived calls, and returns the check to run after the
+// disruptions.
 
 async function watchAndLock(kv: Client) {
   const signal = AbortSignal.timeout(300_000);

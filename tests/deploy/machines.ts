@@ -1,6 +1,7 @@
 /**
- * Imitates machines and containers, so that the files of `config/deploy/` run with their real addresses,
- * paths and users. Each machine has a network namespace and a root directory. Needs root.
+ * Imitates machines and containers, so that the files of `config/deploy/` run with their real
+ * addresses, paths and users. Each machine has a network namespace and a root directory. Needs
+ * root.
  *
  * ```text
  *   node1 (10.0.0.1) ─┐
@@ -96,7 +97,10 @@ export class Machines implements AsyncDisposable {
     await this.#addNamespace("admin", "type bridge");
   }
 
-  /** Adds a machine with the next address, and publishes its name. An existing one gets a new address. */
+  /**
+   * Adds a machine with the next address, and publishes its name. An existing one gets a new
+   * address.
+   */
   async add(host: string): Promise<void> {
     this.#numbers.set(host, ++this.#lastNumber);
     const [peer, admin] = [`veth${this.#lastNumber}`, this.#namespace("admin")];
@@ -135,7 +139,10 @@ export class Machines implements AsyncDisposable {
     return process.output;
   }
 
-  /** Fetches a URL from `admin` without verifying the certificate, like a kubelet. Returns the HTTP status. */
+  /**
+   * Fetches a URL from `admin` without verifying the certificate, like a kubelet. Returns the HTTP
+   * status.
+   */
   async probe(url: string): Promise<number> {
     const curl = "curl -sk --noproxy '*' -m 5 -o /dev/null -w '%{http_code}'";
     return Number(

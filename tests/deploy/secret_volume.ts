@@ -1,5 +1,6 @@
 /**
- * Writes files the way the kubelet updates the volume of a Secret (`atomic_writer.go` in Kubernetes):
+ * Writes files the way the kubelet updates the volume of a Secret (`atomic_writer.go` in
+ * Kubernetes):
  *
  * ```text
  *   ..VERSION/NAME        the files, in a new directory for each update

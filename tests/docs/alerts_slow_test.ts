@@ -1,6 +1,6 @@
 /**
- * The alerts of config/alerts.yml on healthy and on broken clusters. `promtool` evaluates them on the
- * metrics of real nodes.
+ * The alerts of config/alerts.yml on healthy and on broken clusters. `promtool` evaluates them on
+ * the metrics of real nodes.
  */
 
 import { assertEquals } from "@std/assert";
@@ -99,7 +99,9 @@ function assertFired(
   assertEquals(fired.filter((one) => expected.includes(one)), expected, state);
 }
 
-/** The alerts that fire if the metrics stay as they are in the first scrape that shows the fault. */
+/**
+ * The alerts that fire if the metrics stay as they are in the first scrape that shows the fault.
+ */
 async function alertsWhen(
   cluster: TestCluster,
   showsFault: (values: (metric: string) => number[]) => boolean,

@@ -24,7 +24,9 @@ class Example {
     this.url = `http://${address}`;
   }
 
-  /** Copies an example next to `dist`. Its programs use free ports and the nodes of this cluster. */
+  /**
+   * Copies an example next to `dist`. Its programs use free ports and the nodes of this cluster.
+   */
   static async install(
     name: string,
     { dir, endpoints }: { dir: string; endpoints: string },
@@ -92,7 +94,9 @@ async function testSeats(example: Example): Promise<void> {
   await events.cancel();
 }
 
-/** The arguments of npx. With `exec`, Bun replaces the shell, and so gets the signal that ends it. */
+/**
+ * The arguments of npx. With `exec`, Bun replaces the shell, and so gets the signal that ends it.
+ */
 function onBun(file: string): string[] {
   return ["--call", `exec bun ${file}`];
 }

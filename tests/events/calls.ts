@@ -1,5 +1,6 @@
 /**
- * The streams and waiting calls for keys, in all three APIs. `events_slow_test.ts` runs each across every event.
+ * The streams and waiting calls for keys, in all three APIs. `events_slow_test.ts` runs each across
+ * every event.
  *
  * @module
  */
@@ -22,7 +23,9 @@ export const LONG_MS = 60_000;
 /** The status of gRPC after which clients repeat a call on another node. */
 export const UNAVAILABLE = 14;
 
-/** The clients of one database. All but `root` log in as an ordinary user, and know only one node. */
+/**
+ * The clients of one database. All but `root` log in as an ordinary user, and know only one node.
+ */
 export interface Scene {
   /** For keys of this call only. They are all in one shard. */
   readonly name: string;
@@ -42,9 +45,14 @@ export interface Scene {
 
 /** A call that is open. */
 export interface OpenCall {
-  /** Causes the change that the call waits for, and checks the response. Rejects with the call's error. */
+  /**
+   * Causes the change that the call waits for, and checks the response. Rejects with the call's
+   * error.
+   */
   finish(): Promise<void>;
-  /** Only without a client library: repeats the call, as libraries do after the status UNAVAILABLE. */
+  /**
+   * Only without a client library: repeats the call, as libraries do after the status UNAVAILABLE.
+   */
   resume?(): Promise<void>;
   /** Checks that a refused call has left nothing behind. */
   checkGone?(): Promise<unknown>;
@@ -241,7 +249,9 @@ export async function holdInEtcd(root: Scene["root"], name: string) {
   return { proclaim, release: () => lease.revoke() };
 }
 
-/** @param open Sends a request on a new stream, and returns a function that reads the next response. */
+/**
+ * @param open Sends a request on a new stream, and returns a function that reads the next response.
+ */
 async function watchInEtcd(
   { name, root }: Scene,
   open: (request: object) => () => Promise<Wire>,

@@ -45,7 +45,9 @@ interface Event {
   cause(world: World): Promise<unknown>;
   /** The calls that may end with UNAVAILABLE, and then must be resumable. */
   readonly interrupts?: RegExp;
-  /** A list of the client library fails: it makes a call for each page, and needs the old revision. */
+  /**
+   * A list of the client library fails: it makes a call for each page, and needs the old revision.
+   */
   readonly compacts?: true;
   /** All calls must fail. */
   readonly refuses?: true;
@@ -153,7 +155,8 @@ async function compact(world: World): Promise<void> {
     const { revision } = await put().then(put);
     await unary("KeyValue.Compact", { revision });
   });
-  // A node that is cut off before it learns of the compaction can't know that its watches missed nothing.
+  // A node that is cut off before it learns of the compaction can't know that its watches missed
+  // nothing.
   for (const { kv } of world.databases) await kv.get(TAG);
 }
 
@@ -381,7 +384,8 @@ clusterTest(
       async () => await statusOf("/health") === 503,
     );
     assertEquals(await statusOf("/health?serializable=true"), 200);
-    // Their watches end at the same time, so the waiters notice the abort only when their next read returns.
+    // Their watches end at the same time, so the waiters notice the abort only when their next read
+    // returns.
     await ended;
     abort.abort();
     await holder.release();

@@ -1,5 +1,6 @@
 /**
- * Runs `dkv` with a wall clock that SIGUSR2 advances by the lifetime of a token, and SIGWINCH sets back as far.
+ * Runs `dkv` with a wall clock that SIGUSR2 advances by the lifetime of a token, and SIGWINCH sets
+ * back as far.
  *
  * @module
  */
@@ -11,7 +12,8 @@ import { AdminService } from "../../service/admin_service.ts";
 const { now } = Date;
 let jumps = 0;
 Date.now = () => now() + jumps * LIMITS.tokenMs;
-// A test can expire the logins on one node, without a jump of the cluster's time that expires keys, too.
+// A test can expire the logins on one node, without a jump of the cluster's time that expires keys,
+// too.
 AdminService.prototype.wallMs = () => Date.now();
 for (const [signal, step] of [["SIGUSR2", 1], ["SIGWINCH", -1]] as const) {
   Deno.addSignalListener(signal, () => {

@@ -59,7 +59,9 @@ function runAtRandom(
   }
 }
 
-/** Fields that JSON leaves out: they never change, are derived from other fields, or cache the disk. */
+/**
+ * Fields that JSON leaves out: they never change, are derived from other fields, or cache the disk.
+ */
 const OMITTED: readonly string[] = [
   "replicate.ts #options",
   "replicate.ts #effects", // Replaced by each step.

@@ -1,7 +1,7 @@
 /**
- * What has happened in a run so far, as far as the rules for whole runs need it. These are the rules
- * of the simulator (`tests/sim/checks/`), for states that are compared instead of runs that are
- * followed.
+ * What has happened in a run so far, as far as the rules for whole runs need it. These are the
+ * rules of the simulator (`tests/sim/checks/`), for states that are compared instead of runs that
+ * are followed.
  *
  * @module
  */

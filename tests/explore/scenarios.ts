@@ -1,6 +1,6 @@
 /**
- * What the search explores: where it starts, and how often each kind of event may happen. The network
- * is not limited: it may deliver each message at any time, several times or never.
+ * What the search explores: where it starts, and how often each kind of event may happen. The
+ * network is not limited: it may deliver each message at any time, several times or never.
  *
  * @module
  */

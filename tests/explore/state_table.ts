@@ -21,7 +21,9 @@ const CHUNK_ROWS = 1 << CHUNK_BITS;
 /** A set of rows that remembers where each one came from. */
 export class StateTable {
   readonly #chunks: Uint32Array[] = [];
-  /** By the hash of the keys: the position of the newest row with these keys plus one; 0 if free. */
+  /**
+   * By the hash of the keys: the position of the newest row with these keys plus one; 0 if free.
+   */
   #slots = new Uint32Array(1 << 16);
   #keys = 0;
   #size = 0;
@@ -80,8 +82,8 @@ export class StateTable {
   }
 
   /**
-   * Removes the rows with fewer messages than `row` from the list that begins at `newest`, and returns
-   * the new beginning; {@linkcode COVERED} if the list has a row with at least as many.
+   * Removes the rows with fewer messages than `row` from the list that begins at `newest`, and
+   * returns the new beginning; {@linkcode COVERED} if the list has a row with at least as many.
    */
   #dropCovered(row: Uint32Array, newest: number): number {
     let first = newest;

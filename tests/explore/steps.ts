@@ -1,7 +1,7 @@
 /**
- * Remembers how a replica in a given state reacts to an event. A search visits millions of states of
- * the cluster, but only thousands of different states of one replica, so it hardly ever has to run
- * the Raft core.
+ * Remembers how a replica in a given state reacts to an event. A search visits millions of states
+ * of the cluster, but only thousands of different states of one replica, so it hardly ever has to
+ * run the Raft core.
  *
  * @module
  */
@@ -57,8 +57,8 @@ export interface Outcome {
   /** The reads that were started or answered. */
   readonly reads: readonly ReadEvent[];
   /**
-   * True if nothing has changed, except for replies to a message. The replies are in flight already, as
-   * {@linkcode Steps.replies}.
+   * True if nothing has changed, except for replies to a message. The replies are in flight
+   * already, as {@linkcode Steps.replies}.
    */
   readonly isIdle: boolean;
   /**
@@ -161,8 +161,8 @@ export class Steps {
   }
 
   /**
-   * Everything that a replica in this state replies to a set of messages without changing its state,
-   * as a set for each receiver.
+   * Everything that a replica in this state replies to a set of messages without changing its
+   * state, as a set for each receiver.
    */
   replies(state: ReplicaState, inbox: number): readonly number[] {
     let replies = state.replies.get(inbox);

@@ -11,8 +11,8 @@ import type { Result } from "./search.ts";
 import type { ReplicaState, Steps } from "./steps.ts";
 
 /**
- * One line for each turn, followed by its effects. Messages that changed nothing are not part of the
- * trace, only the replies to them that were received.
+ * One line for each turn, followed by its effects. Messages that changed nothing are not part of
+ * the trace, only the replies to them that were received.
  */
 export function traceText(
   { error, trace }: NonNullable<Result["violation"]>,

@@ -10,7 +10,10 @@ export function hex(text: string): Uint8Array<ArrayBuffer> {
   return Uint8Array.from(pairs, (pair) => Number.parseInt(pair, 16));
 }
 
-/** Replaces all bytes in a value by arrays, so that a `Buffer` equals a `Uint8Array`. Drops undefined properties. */
+/**
+ * Replaces all bytes in a value by arrays, so that a `Buffer` equals a `Uint8Array`. Drops
+ * undefined properties.
+ */
 export function plain(value: unknown): unknown {
   if (value instanceof Uint8Array) return [...value];
   if (Array.isArray(value)) return value.map(plain);

@@ -42,8 +42,8 @@ export interface TestClusterOptions {
   /** The number of nodes. Default: 3. */
   readonly nodes?: number;
   /**
-   * Run the nodes in the process of the test, which is much cheaper. They can be stopped and restarted, but
-   * not killed or frozen.
+   * Run the nodes in the process of the test, which is much cheaper. They can be stopped and
+   * restarted, but not killed or frozen.
    */
   readonly inProcess?: boolean;
   /** Connect the nodes through proxies, one for each ordered pair. */
@@ -72,7 +72,9 @@ export interface TestClusterOptions {
   readonly program?: string;
   /** See {@linkcode NodeSpec.wrapper}. */
   readonly wrapper?: readonly string[];
-  /** Returns the absolute path of another checkout for a node to run. Called at each of its starts. */
+  /**
+   * Returns the absolute path of another checkout for a node to run. Called at each of its starts.
+   */
   readonly checkout?: (id: string) => string | undefined;
 }
 
@@ -125,9 +127,9 @@ export function clusterTest(
 }
 
 /**
- * Waits until `condition` returns anything but undefined or false, and returns that value. A call that fails
- * counts as false, because nodes refuse calls while they start or elect. A failed assertion ends the wait:
- * wait for a condition here, and assert afterwards.
+ * Waits until `condition` returns anything but undefined or false, and returns that value. A call
+ * that fails counts as false, because nodes refuse calls while they start or elect. A failed
+ * assertion ends the wait: wait for a condition here, and assert afterwards.
  *
  * @param what What the test waits for, for the error message. A function can add what it saw last.
  */
@@ -471,8 +473,8 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
   }
 
   /**
-   * Waits until all replicas of a database have the same applied index, and checks that their states
-   * match. Default: the replicas of `default`, on all running nodes.
+   * Waits until all replicas of a database have the same applied index, and checks that their
+   * states match. Default: the replicas of `default`, on all running nodes.
    */
   async agreed(
     database = "default",
@@ -502,7 +504,9 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     return this.#nodes.get(id)?.lines ?? [];
   }
 
-  /** Waits until a node has logged a line with this text since its last start, and returns the line. */
+  /**
+   * Waits until a node has logged a line with this text since its last start, and returns the line.
+   */
   logLine(id: string, text: string): Promise<string> {
     return eventually(
       `${id} logs "${text}"`,
@@ -565,8 +569,9 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
       return first !== undefined && first.leader !== "" &&
         states.every((state) => state.leader === first.leader);
     }, START_MS_MAX);
-    // The leader proposes the cluster's id at its next tick. A test that copies a data directory before then
-    // can end up with two clusters. The status of an older checkout doesn't have the id.
+    // The leader proposes the cluster's id at its next tick. A test that copies a data directory
+    // before then can end up with two clusters. The status of an older checkout doesn't have the
+    // id.
     const current = this.ids.filter((id) => !this.#options.checkout?.(id));
     await eventually("the cluster's id on all nodes", async () => {
       const states = await Promise.all(current.map((id) => this.status(id)));

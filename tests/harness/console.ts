@@ -6,7 +6,10 @@
 
 import { assert, assertEquals } from "@std/assert";
 
-/** Fetches the page and all that it refers to. Fails if a file is missing, or imports anything but a path. */
+/**
+ * Fetches the page and all that it refers to. Fails if a file is missing, or imports anything but a
+ * path.
+ */
 export async function assertConsoleComplete(url: string): Promise<void> {
   const urls = new Set([new URL(url).href]);
   for (const one of urls) {

@@ -14,9 +14,9 @@ import { putEntry } from "./put_entry.ts";
 const VICTIM = "node1";
 
 /**
- * Gives one node a write of the key `lost`, while the others have one of `kept` with the same index and
- * term, as if old copies of their disks had been restored. Restarts all nodes, and returns the node
- * with `lost`.
+ * Gives one node a write of the key `lost`, while the others have one of `kept` with the same index
+ * and term, as if old copies of their disks had been restored. Restarts all nodes, and returns the
+ * node with `lost`.
  */
 export async function diverge(
   cluster: TestCluster,

@@ -31,7 +31,9 @@ export interface RunOptions {
   /** Addresses it may connect to, besides the addresses in the permission set. */
   readonly net?: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
-  /** Run it in the process of the test, which is much cheaper, but ignores `permissions` and `net`. */
+  /**
+   * Run it in the process of the test, which is much cheaper, but ignores `permissions` and `net`.
+   */
   readonly inProcess?: boolean;
 }
 
@@ -48,7 +50,8 @@ export function denoArgs(
     "--frozen",
     "--no-prompt",
     "--cached-only",
-    // Nodes and commands share one code cache, and V8 discards code that was compiled with other flags.
+    // Nodes and commands share one code cache, and V8 discards code that was compiled with other
+    // flags.
     `--v8-flags=${NODE_V8_FLAGS}`,
     `-P=${permissions}`,
     ...net.length > 0 ? [`--allow-net=${net.join(",")}`] : [],
@@ -95,7 +98,10 @@ export async function runRaw(
   return { code, out: stdout, err };
 }
 
-/** Commands that write files or run programs. Only a process shows that they keep the permissions for that. */
+/**
+ * Commands that write files or run programs. Only a process shows that they keep the permissions
+ * for that.
+ */
 const PROCESS_COMMANDS =
   /^(backup|restore|export|import|lock|elect|certs|bench)$/;
 
@@ -213,7 +219,9 @@ export class Terminal {
     await this.#keys.write(new Uint8Array([0x03]));
   }
 
-  /** Types keys, and waits until the screen shows something new that matches. Returns the new text. */
+  /**
+   * Types keys, and waits until the screen shows something new that matches. Returns the new text.
+   */
   async type(keys: string, wanted: RegExp): Promise<string> {
     this.screen.text = "";
     await this.#keys.write(new TextEncoder().encode(keys));

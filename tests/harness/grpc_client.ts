@@ -1,6 +1,6 @@
 /**
- * A plain gRPC client (grpc-js with proto-loader), as a program without a client library has. Tests and
- * benchmarks call dkv and etcd with it. grpc-js is imported dynamically; see needs.ts.
+ * A plain gRPC client (grpc-js with proto-loader), as a program without a client library has. Tests
+ * and benchmarks call dkv and etcd with it. grpc-js is imported dynamically; see needs.ts.
  *
  * @module
  */
@@ -43,7 +43,10 @@ export const ETCD_API: GrpcOptions = {
   keepCase: true,
 };
 
-/** A connection to one server. Methods have names such as `KV.Put`. A `Buffer` is an encoded request. */
+/**
+ * A connection to one server. Methods have names such as `KV.Put`. A `Buffer` is an encoded
+ * request.
+ */
 export class GrpcClient implements Disposable {
   readonly grpc: typeof Grpc;
   readonly client: Grpc.Client;

@@ -16,8 +16,8 @@ export function resolved(path: string, specifier: string): string {
 }
 
 /**
- * Returns the modules that the module at `path` imports or re-exports, relative to the checkout. An import
- * of text runs no code, and doesn't count.
+ * Returns the modules that the module at `path` imports or re-exports, relative to the checkout. An
+ * import of text runs no code, and doesn't count.
  */
 export function importsOf(path: string, text: string): string[] {
   const specifiers = withoutComments(text).matchAll(

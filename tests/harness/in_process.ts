@@ -1,6 +1,7 @@
 /**
- * Runs nodes and the `dkv` command inside the process of a test. A new process spends about a second of
- * CPU time on loading modules before it is a node, and a third of a second before it runs a command.
+ * Runs nodes and the `dkv` command inside the process of a test. A new process spends about a
+ * second of CPU time on loading modules before it is a node, and a third of a second before it runs
+ * a command.
  *
  * Tests of signals, crashes, memory, permissions of Deno or terminals need real processes.
  *

@@ -87,7 +87,10 @@ export function createKinds(cluster: TestCluster): Promise<TestDatabase[]> {
   return Promise.all(KINDS.map((kind) => createDatabase(cluster, kind)));
 }
 
-/** Registers a test that calls `fn` for each kind. They share a cluster, so `fn` must repair its faults. */
+/**
+ * Registers a test that calls `fn` for each kind. They share a cluster, so `fn` must repair its
+ * faults.
+ */
 export function kindsTest(
   name: string,
   options: TestClusterOptions,

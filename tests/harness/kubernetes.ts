@@ -69,7 +69,10 @@ export class ControlPlane implements AsyncDisposable {
     return plane;
   }
 
-  /** Starts it on the store at `addresses`, over TLS if `args` has `--etcd-cafile`. Waits until it is ready. */
+  /**
+   * Starts it on the store at `addresses`, over TLS if `args` has `--etcd-cafile`. Waits until it
+   * is ready.
+   */
   async startApiserver(
     addresses: readonly string[],
     args: readonly string[] = [],
@@ -162,7 +165,8 @@ export class ControlPlane implements AsyncDisposable {
       },
     });
     if (response.ok) return response;
-    // As Kubernetes' clients do. The apiserver fills the cache of a custom resource at its first use.
+    // As Kubernetes' clients do. The apiserver fills the cache of a custom resource at its first
+    // use.
     if (response.status === 429 && retries > 0) {
       await response.body?.cancel();
       await delay(1000 * Number(response.headers.get("retry-after") ?? 1));

@@ -4,7 +4,10 @@
  * @module
  */
 
-/** @param options `isCut`: the writer may have been killed within a line, so a line without its end is dropped. */
+/**
+ * @param options `isCut`: the writer may have been killed within a line, so a line without its end
+ *   is dropped.
+ */
 export async function* linesOf(
   stream: ReadableStream<Uint8Array<ArrayBuffer>>,
   { isCut = false } = {},

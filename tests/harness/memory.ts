@@ -48,14 +48,19 @@ export async function memoryOf(...pids: number[]): Promise<number | null> {
   return sizes.length === 0 ? null : Math.max(...sizes);
 }
 
-/** Prints the peak of the resident memory in KiB. With a second argument, resets it first: see proc(5). */
+/**
+ * Prints the peak of the resident memory in KiB. With a second argument, resets it first: see
+ * proc(5).
+ */
 const PEAK_SAMPLER = `
 const [pid, resets] = Deno.args;
 if (resets) Deno.writeTextFileSync("/proc/" + pid + "/clear_refs", "5");
 console.log(/VmHWM:\\s+(\\d+)/.exec(Deno.readTextFileSync("/proc/" + pid + "/status"))[1]);
 `;
 
-/** By how much the resident memory of a process grows at most while `run` runs; NaN without `/proc`. */
+/**
+ * By how much the resident memory of a process grows at most while `run` runs; NaN without `/proc`.
+ */
 export async function peakGrowthOf<T>(pid: number, run: () => Promise<T>) {
   const peakBytes = async (...more: string[]) => {
     const args = ["eval", "--quiet", "--no-config", PEAK_SAMPLER, String(pid)];

@@ -1,6 +1,7 @@
 /**
  * Runs the commands of docs/operations.md on real nodes with TLS, users and a sharded database, and
- * compares their output with the page. A test provides the faults, and the page provides the commands:
+ * compares their output with the page. A test provides the faults, and the page provides the
+ * commands:
  *
  *     operationsTest("operations: …", {}, async (page) => {
  *       const steps = page.section("A node is down");
@@ -42,8 +43,8 @@ export function readOperationsPage(): string {
 }
 
 /**
- * Registers a test with the cluster of {@linkcode fill}. It fails unless it runs all commands of the
- * sections that it opens.
+ * Registers a test with the cluster of {@linkcode fill}. It fails unless it runs all commands of
+ * the sections that it opens.
  *
  * @param options `programs` are the programs that the commands need, besides dkv.
  */
@@ -85,8 +86,9 @@ export async function fill({ addresses, tls }: TestCluster): Promise<void> {
 }
 
 /**
- * True if a command has printed what the page shows. `…` stands for any text, a number with its unit
- * for any other, and `leader` and `follower` for each other. The amount of white space doesn't count.
+ * True if a command has printed what the page shows. `…` stands for any text, a number with its
+ * unit for any other, and `leader` and `follower` for each other. The amount of white space doesn't
+ * count.
  */
 export function matchesShown(output: string, shown: string): boolean {
   const masked = (text: string) =>
@@ -222,7 +224,9 @@ export class Section {
     while (this.commands.length > 0) await this.next();
   }
 
-  /** Starts the next command, which keeps running. The caller checks its output, and disposes of it. */
+  /**
+   * Starts the next command, which keeps running. The caller checks its output, and disposes of it.
+   */
   start(): Subprocess {
     const { line, machine } = this.#take();
     return this.#page.start(line, machine);

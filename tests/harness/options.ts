@@ -9,7 +9,10 @@ import { parseArgs } from "@std/cli/parse-args";
 /** The default of `--seed`. */
 export const NEW_SEED = 1 + Date.now() % 1_000_000;
 
-/** Parses `--name value` for each name in `defaults`, as the type of its default. Exits if a number is invalid. */
+/**
+ * Parses `--name value` for each name in `defaults`, as the type of its default. Exits if a number
+ * is invalid.
+ */
 export function optionsOf<
   Options extends Record<string, unknown>,
 >(defaults: Options): Options {

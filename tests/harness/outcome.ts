@@ -1,5 +1,6 @@
 /**
- * Runs a command, usually `deno` in the checkout, and returns its output, for tests of tasks and programs.
+ * Runs a command, usually `deno` in the checkout, and returns its output, for tests of tasks and
+ * programs.
  *
  * @module
  */
@@ -28,7 +29,10 @@ export interface OutcomeOptions {
   readonly command?: string;
 }
 
-/** Starts `deno`, or another command. With `input`, its standard input is a pipe, which the caller writes to. */
+/**
+ * Starts `deno`, or another command. With `input`, its standard input is a pipe, which the caller
+ * writes to.
+ */
 export function spawn(
   args: readonly string[],
   { env = {}, cwd = ROOT, command = "deno", input }: OutcomeOptions = {},
@@ -68,7 +72,10 @@ export async function outcomeOf(
   return { code, success, stdout: text(stdout), stderr: text(stderr) };
 }
 
-/** Returns the standard output of a command. Throws if it fails, but no failed assertion: `eventually` may repeat it. */
+/**
+ * Returns the standard output of a command. Throws if it fails, but no failed assertion:
+ * `eventually` may repeat it.
+ */
 export async function outputOf(
   args: readonly string[],
   options: OutcomeOptions = {},

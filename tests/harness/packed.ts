@@ -14,8 +14,8 @@ import { cannotFetch, outcomeOf, outputOf } from "./outcome.ts";
 export const BUNDLER = ["-q", "--config=scripts/pack/deno.json"] as const;
 
 /**
- * Packs `@dkv/client` and `dkv` into a directory. Returns false, and adds an ignored step to the test,
- * if the packages of the bundler can't be downloaded.
+ * Packs `@dkv/client` and `dkv` into a directory. Returns false, and adds an ignored step to the
+ * test, if the packages of the bundler can't be downloaded.
  */
 export async function packInto(
   path: string,
@@ -73,8 +73,8 @@ export class PackedProject {
   }
 
   /**
-   * Does what `npx --no-install dkv cluster` does, with the nodes of the project. npx hides its exit code after
-   * SIGTERM, so the test starts the command of the package itself.
+   * Does what `npx --no-install dkv cluster` does, with the nodes of the project. npx hides its
+   * exit code after SIGTERM, so the test starts the command of the package itself.
    */
   startCluster(): ClusterTask {
     const shipped = `${this.path}/node_modules/dkv/config/nodes.json`;

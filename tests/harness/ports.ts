@@ -1,7 +1,7 @@
 /**
- * Ports for the servers that tests start and restart. Nothing listens on such a port for seconds at a
- * time, so it must not be one that the kernel gives to other sockets meanwhile: these ports begin at
- * 32768 on Linux.
+ * Ports for the servers that tests start and restart. Nothing listens on such a port for seconds at
+ * a time, so it must not be one that the kernel gives to other sockets meanwhile: these ports begin
+ * at 32768 on Linux.
  *
  * @module
  */
@@ -13,14 +13,16 @@ const BLOCKS = 110;
 const BLOCK_PORTS = 200;
 
 /**
- * Test files run in parallel, and one must not take the port of another one's stopped node. So each uses
- * its own block of ports, and claims it by listening on the first one.
+ * Test files run in parallel, and one must not take the port of another one's stopped node. So each
+ * uses its own block of ports, and claims it by listening on the first one.
  */
 const block = claimBlock();
 /** Counts up, so that a port recurs only after all others of the block. */
 let next = 0;
 
-/** The first port of a block. It is shared if all blocks are taken, or without permission to listen. */
+/**
+ * The first port of a block. It is shared if all blocks are taken, or without permission to listen.
+ */
 function claimBlock(): { port: number; claim: Deno.TcpListener | null } {
   const first = Math.floor(Math.random() * BLOCKS);
   const portOf = (at: number) =>

@@ -1,6 +1,6 @@
 /**
- * `deno task test` loads this module before each test file. It takes all permissions from the tests that don't
- * ask for any with `needs`, so the task also shows that plain `deno test` passes.
+ * `deno task test` loads this module before each test file. It takes all permissions from the tests
+ * that don't ask for any with `needs`, so the task also shows that plain `deno test` passes.
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * Evaluates alert rules on the metrics of a cluster. An alert needs a condition to last for minutes,
- * so a test scrapes the nodes twice, and `promtool` extrapolates the changes over an hour.
+ * Evaluates alert rules on the metrics of a cluster. An alert needs a condition to last for
+ * minutes, so a test scrapes the nodes twice, and `promtool` extrapolates the changes over an hour.
  *
  * @module
  */

@@ -47,7 +47,10 @@ export class Proxy implements AsyncDisposable {
   readonly #connections = new Set<Deno.TcpConn>();
   readonly #running = new Set<Promise<void>>();
   #refusing = false;
-  /** The distance that the proxy simulates. Unlike {@linkcode delay}, it doesn't limit the bandwidth. */
+  /**
+   * The distance that the proxy simulates. Unlike {@linkcode delay}, it doesn't limit the
+   * bandwidth.
+   */
   roundTripMs = 0;
 
   /**
@@ -88,7 +91,9 @@ export class Proxy implements AsyncDisposable {
     for (const gate of this.#gatesOf(directions)) gate.delayMs = delayMs;
   }
 
-  /** Awaits `inspect` before each chunk. If it throws, the chunk is lost, and its connection closes. */
+  /**
+   * Awaits `inspect` before each chunk. If it throws, the chunk is lost, and its connection closes.
+   */
   before(direction: Direction, inspect: Inspect): void {
     this.#gates[direction].inspect = inspect;
   }

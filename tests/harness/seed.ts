@@ -1,6 +1,6 @@
 /**
- * The seed of random tests: new in each run, unless the variable SEED has one. Importing this module also
- * gives it to fast-check.
+ * The seed of random tests: new in each run, unless the variable SEED has one. Importing this
+ * module also gives it to fast-check.
  *
  * @module
  */

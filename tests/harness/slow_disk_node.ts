@@ -1,6 +1,6 @@
 /**
- * Runs `dkv` with a slow disk: while its data directory has a file `slow`, every fsync and every commit
- * takes longer. While it has a file `stalled`, they hang.
+ * Runs `dkv` with a slow disk: while its data directory has a file `slow`, every fsync and every
+ * commit takes longer. While it has a file `stalled`, they hang.
  *
  * @module
  */

@@ -45,7 +45,10 @@ export function mayMount(): boolean {
   }
 }
 
-/** Registers a test with a cluster whose nodes have disks of `diskBytes`. It is ignored if mounting fails. */
+/**
+ * Registers a test with a cluster whose nodes have disks of `diskBytes`. It is ignored if mounting
+ * fails.
+ */
 export function smallDisksTest(
   name: string,
   { diskBytes, ...options }: TestClusterOptions & {
@@ -101,8 +104,8 @@ export class SmallDisks implements Disposable {
   }
 
   /**
-   * Fills the disk of a node, except for `freeBytes`. Not even for a moment is less free: a node that
-   * noticed it would refuse a write, and accept the next one.
+   * Fills the disk of a node, except for `freeBytes`. Not even for a moment is less free: a node
+   * that noticed it would refuse a write, and accept the next one.
    */
   addBallast(id: string, freeBytes: number): void {
     const piece = new Uint8Array(MIB).fill(1);

@@ -22,8 +22,8 @@ const BUN = "bun@1.4.5";
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 
 /**
- * The size of the client, bundled and minified, which is 211 KB. The goal is 60 KB, but even without
- * HTTP/2, the client would be larger:
+ * The size of the client, bundled and minified, which is 211 KB. The goal is 60 KB, but even
+ * without HTTP/2, the client would be larger:
  *
  * ```text
  *   21  base/http2/
@@ -35,8 +35,8 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
  *   60  transactions, indexes, caches, mirrors, fetch and tracing
  * ```
  *
- * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a feature
- * that is worth it.
+ * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a
+ * feature that is worth it.
  */
 const CLIENT_BYTES_MAX = 220_000;
 
@@ -333,7 +333,8 @@ needs(
     await project.run("node", "server_name.mjs");
     project.write("first_put.mjs", FIRST_PUT);
     await project.run("node", "first_put.mjs", endpoints);
-    // Without the argument, the addresses are in this variable, which Deno hides without permission.
+    // Without the argument, the addresses are in this variable, which Deno hides without
+    // permission.
     const env = "--allow-env=DKV_*";
     await project.run(program, ...options, env, "first_put.mjs");
     await checkOwnNodes(project);

@@ -1,4 +1,7 @@
-/** Uses `startNode` and `openKv` on Node or Bun. The arguments: a free address, and a folder from `dkv certs`. */
+/**
+ * Uses `startNode` and `openKv` on Node or Bun. The arguments: a free address, and a folder from
+ * `dkv certs`.
+ */
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";

@@ -45,7 +45,9 @@ const SCALARS: Record<Scalar, fc.Arbitrary<unknown>> = {
   ),
 };
 
-/** Random messages with the shapes that `scripts/generate.ts` documents. Lists end at some `depth`. */
+/**
+ * Random messages with the shapes that `scripts/generate.ts` documents. Lists end at some `depth`.
+ */
 export function anyOf(
   kind: Kind,
   schema: Schema,

@@ -1,4 +1,6 @@
-/** Properties of all messages in `proto/generated/`. protobufjs is the reference for their bytes. */
+/**
+ * Properties of all messages in `proto/generated/`. protobufjs is the reference for their bytes.
+ */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";

@@ -156,7 +156,10 @@ export type TestLimits = typeof TEST_LIMITS;
 
 export const THREE = simpleConfiguration(["1", "2", "3"]);
 
-/** Starts the replica 1 of {@linkcode THREE} in term 1, without the others. Its writes aren't synced by themselves. */
+/**
+ * Starts the replica 1 of {@linkcode THREE} in term 1, without the others. Its writes aren't synced
+ * by themselves.
+ */
 export function startReplica(
   limits: Partial<TestLimits> = {},
   disk = new MemoryDisk(THREE),

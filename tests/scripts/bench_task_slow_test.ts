@@ -1,4 +1,7 @@
-/** Short runs of `deno task bench`, which show that its programs still work and leave nothing behind. */
+/**
+ * Short runs of `deno task bench`, which show that its programs still work and leave nothing
+ * behind.
+ */
 
 import {
   assert,
@@ -133,7 +136,10 @@ function bench(...more: string[]): ClusterTask {
   return new ClusterTask(command, { args: [...args, ...more], cwd: ROOT });
 }
 
-/** Waits until a run has started its nodes. Returns their pids and data directories; none without `/proc`. */
+/**
+ * Waits until a run has started its nodes. Returns their pids and data directories; none without
+ * `/proc`.
+ */
 async function nodesOf(run: ClusterTask): Promise<string[][]> {
   await run.waitForLine("measurements, about");
   // A separate process may read `/proc`, unlike the tests.

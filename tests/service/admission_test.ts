@@ -1,4 +1,6 @@
-/** Reads of keys that have expired and aren't deleted yet, on a single replica with a manual clock. */
+/**
+ * Reads of keys that have expired and aren't deleted yet, on a single replica with a manual clock.
+ */
 
 import { assertEquals } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";

@@ -19,7 +19,10 @@ import { bytes } from "../harness/load.ts";
 const timeoutMs = 20_000;
 const database = "orders";
 
-/** Puts the key `a` through one node, without the retries of the client library. Returns the revision. */
+/**
+ * Puts the key `a` through one node, without the retries of the client library. Returns the
+ * revision.
+ */
 async function put(
   cluster: TestCluster,
   { id = "node1", value = "1", into = database } = {},

@@ -46,7 +46,10 @@ async function stateOf(kv: Client): Promise<State> {
   );
 }
 
-/** Returns the state at each revision. Each write is its own log entry, so the timeline has several blocks. */
+/**
+ * Returns the state at each revision. Each write is its own log entry, so the timeline has several
+ * blocks.
+ */
 async function randomWrites(kv: Client, random: Random): Promise<State[]> {
   const states: State[] = [new Map(), new Map()];
   const keyOf = () =>
@@ -133,7 +136,10 @@ async function checkDiff(
   );
 }
 
-/** The number of keys that have changed from a time until now, each counted once per part of that period. */
+/**
+ * The number of keys that have changed from a time until now, each counted once per part of that
+ * period.
+ */
 async function densitySince(kv: Client, fromMs: number): Promise<number> {
   const range = { start: NONE, end: NONE };
   const period = { range, fromMs, untilMs: (await kv.status()).timeMs + 1 };

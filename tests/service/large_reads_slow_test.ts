@@ -1,4 +1,7 @@
-/** Large reads on real nodes. `deno task bench stall` measures how long small requests wait meanwhile. */
+/**
+ * Large reads on real nodes. `deno task bench stall` measures how long small requests wait
+ * meanwhile.
+ */
 
 import { assert, assertEquals } from "@std/assert";
 import { Writer } from "../../base/protobuf.ts";

@@ -482,7 +482,9 @@ export class Client {
     );
   }
 
-  /** Asks any replica, even one that can't be a witness. A replica that is down has no statement. */
+  /**
+   * Asks any replica, even one that can't be a witness. A replica that is down has no statement.
+   */
   #askWitness(done: (statement: string) => void): void {
     const witness = this.#random.pick(this.#host.clientTargets());
     if (!witness.isUp) return done("");

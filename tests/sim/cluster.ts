@@ -1,7 +1,7 @@
 /**
  * A whole cluster in one thread, determined by one seed: real nodes on simulated machines, clients,
- * faults and checkers. In the first phase anything may fail, but no response may be wrong. In the second
- * phase, enough machines work again and the cluster must make progress in bounded time.
+ * faults and checkers. In the first phase anything may fail, but no response may be wrong. In the
+ * second phase, enough machines work again and the cluster must make progress in bounded time.
  *
  * ```text
  *   0 ───────── safety ─────────▶ heal ── progress ──▶ clients stop ── replicas placed and equal ──▶ end
@@ -33,12 +33,14 @@ import { Trace } from "./trace.ts";
 import { must } from "./violation.ts";
 
 /**
- * After healing, every client must write again within `progressMs`. Then the replicas must be equal and
- * where they belong within `settleMs`, with no change of the catalogue for `calmMs`.
+ * After healing, every client must write again within `progressMs`. Then the replicas must be equal
+ * and where they belong within `settleMs`, with no change of the catalogue for `calmMs`.
  */
 const ONE_GROUP = { progressMs: 20_000, settleMs: 20_000, calmMs: 0 };
 const MANY_GROUPS = { progressMs: 60_000, settleMs: 300_000, calmMs: 20_000 };
-/** How often the goal of a phase is tested. No multiple of a tick, so that it also meets idle nodes. */
+/**
+ * How often the goal of a phase is tested. No multiple of a tick, so that it also meets idle nodes.
+ */
 const POLL_MS = 73;
 /** A run waits for the end of a history that is at most this long. */
 const HISTORY_END_MS = 5000;

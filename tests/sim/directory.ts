@@ -1,6 +1,6 @@
 /**
- * A data directory in memory, in place of `cluster/disk/data_directory.ts`. The machine may lose power before or
- * after each change.
+ * A data directory in memory, in place of `cluster/disk/data_directory.ts`. The machine may lose
+ * power before or after each change.
  *
  * @module
  */

@@ -286,8 +286,9 @@ export function damageRows(rows: Uint8Array, random: Random): Uint8Array {
 }
 
 /**
- * A copy of a SQLite file with the hash of a replica that has applied another write. That is all that
- * dkv can see of different data. The values stay right, so that all checks of responses still hold.
+ * A copy of a SQLite file with the hash of a replica that has applied another write. That is all
+ * that dkv can see of different data. The values stay right, so that all checks of responses still
+ * hold.
  */
 export function withOtherHash(rows: Uint8Array): Uint8Array {
   return edited(rows, (db) => {

@@ -164,7 +164,8 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
     const change = main.leader && changeOfMembers(target);
     if (!change) return null;
     main.leader!.whenAvailable((group) => {
-      // After healing, the machines that stay dead are already chosen, so a late change could leave no majority.
+      // After healing, the machines that stay dead are already chosen, so a late change could leave
+      // no majority.
       if (cluster.isHealed) return;
       // The leader can't know of a disk that was lost a moment ago.
       const { promote = [], demote = [], remove = [] } = change;
@@ -248,7 +249,9 @@ function damage(target: Target): string | null {
   return "the file is deleted";
 }
 
-/** Copies a directory, or goes back to the copy. That must be harmless, or the node must refuse it. */
+/**
+ * Copies a directory, or goes back to the copy. That must be harmless, or the node must refuse it.
+ */
 function restore({ cluster, machine, random }: Target): string | null {
   const { backup, directory } = machine;
   if (machine.member === null) return null;

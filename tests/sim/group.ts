@@ -198,7 +198,10 @@ export class SimGroup {
         .some((one) => !futureMembersOf(one).includes(host));
   }
 
-  /** False if removing these hosts costs the group its majority, because of a loss that dkv may not know of yet. */
+  /**
+   * False if removing these hosts costs the group its majority, because of a loss that dkv may not
+   * know of yet.
+   */
   mayRemove(hosts: readonly MemberId[]): boolean {
     const { main, machines } = this.cluster;
     const removed = machines.filter(({ member }) => hosts.includes(member!));

@@ -23,8 +23,9 @@ function write(call: number, end: number, value: string): Op {
 }
 
 /**
- * Parses a history such as `0-1 write a, 2-? cas a b true, 3-4 read a`. `?` stands for an unknown outcome,
- * and a missing value for a missing key. `swap a b` writes b and returns the previous value a.
+ * Parses a history such as `0-1 write a, 2-? cas a b true, 3-4 read a`. `?` stands for an unknown
+ * outcome, and a missing value for a missing key. `swap a b` writes b and returns the previous
+ * value a.
  */
 function parse(text: string): Op[] {
   return text.split(", ").filter(Boolean).map((operation) => {

@@ -1,6 +1,6 @@
 /**
- * A simulated machine, and the process of its node: the real `Bootstrap` and `NodeHost` on a simulated
- * clock, network and data directory. The process can be paused, slowed down and killed.
+ * A simulated machine, and the process of its node: the real `Bootstrap` and `NodeHost` on a
+ * simulated clock, network and data directory. The process can be paused, slowed down and killed.
  *
  * @module
  */
@@ -160,7 +160,10 @@ export class Process implements Clock {
     return Math.floor(this.#cluster.clock.nowMs * this.#rate) + this.jumpedMs;
   }
 
-  /** The machines disagree by up to a few hundred milliseconds, unless a fault has set the clock of one. */
+  /**
+   * The machines disagree by up to a few hundred milliseconds, unless a fault has set the clock of
+   * one.
+   */
   wallMs(): number {
     const skewMs = Math.floor(1000 * (this.#rate - 1));
     const errorMs = this.#cluster.wallErrorMs + this.machine.wallErrorMs;
@@ -190,7 +193,9 @@ export class Process implements Clock {
     return this.machine.process === this;
   }
 
-  /** Runs a function in the process as soon as it is neither paused nor busy, unless it dies before. */
+  /**
+   * Runs a function in the process as soon as it is neither paused nor busy, unless it dies before.
+   */
   run(callback: () => void): void {
     if (this.#callbacks.push(callback) === 1) this.#runCallbacks();
   }
@@ -216,7 +221,10 @@ export class Process implements Clock {
     }
   }
 
-  /** Writes to the disk. Throws before or after the write if the machine loses power, or the disk fails. */
+  /**
+   * Writes to the disk. Throws before or after the write if the machine loses power, or the disk
+   * fails.
+   */
   mayFail(write: () => void): void {
     const death = this.writesUntilCrash;
     const failing = death !== null && --death.count < 0 ? death.phase : null;
@@ -242,7 +250,8 @@ export class Process implements Clock {
     machine.crash(error.message);
   }
 
-  // ---------------------------------------------------------------- start, in the order of `node.ts`
+  // ---------------------------------------------------------------- start, in the order of
+  // `node.ts`
 
   start(): void {
     this.run(() => {
@@ -263,7 +272,8 @@ export class Process implements Clock {
         this.#cluster.bootstrapped(decision.founders);
         this.#known.bootstrap(decision.founders);
       }
-      // With odd seeds, the cluster begins one version lower, so that the operator can finalize an upgrade.
+      // With odd seeds, the cluster begins one version lower, so that the operator can finalize an
+      // upgrade.
       const isOld = isInitialMember && this.#cluster.plan.seed % 2 === 1;
       const clusterVersion = isOld
         ? CLUSTER_VERSION_MAX - 1

@@ -13,11 +13,16 @@ export interface Mutant {
   /** Must occur exactly once in the file. */
   readonly find: string;
   readonly replace: string;
-  /** Options of `deno task sim` with which fewer or shorter runs detect it. Default: `--groups 1`. */
+  /**
+   * Options of `deno task sim` with which fewer or shorter runs detect it. Default: `--groups 1`.
+   */
   readonly options?: string;
   /** The first seed to try: one whose plan suits it. Only the time depends on it. Default: 1. */
   readonly seed?: number;
-  /** For code that the simulator doesn't run, such as the client library: the test file that detects it. */
+  /**
+   * For code that the simulator doesn't run, such as the client library: the test file that detects
+   * it.
+   */
   readonly test?: string;
 }
 

@@ -1,6 +1,7 @@
 /**
- * The operator of a simulated cluster: creates the databases, replaces disks when the nodes say that it
- * is safe, sometimes starts a node on the wrong directory, and follows the advice of the nodes.
+ * The operator of a simulated cluster: creates the databases, replaces disks when the nodes say
+ * that it is safe, sometimes starts a node on the wrong directory, and follows the advice of the
+ * nodes.
  *
  * @module
  */
@@ -137,7 +138,9 @@ export class Operator {
     }
   }
 
-  /** Empties the directory of a node as soon as the previous one is ready. That must lose no data. */
+  /**
+   * Empties the directory of a node as soon as the previous one is ready. That must lose no data.
+   */
   continueRollout(next: Machine): string | null {
     const { liveGroups, machines } = this.#cluster;
     const awaited = this.#replaced ? [this.#replaced] : machines;
@@ -157,8 +160,8 @@ export class Operator {
   }
 
   /**
-   * Starts a node on an empty directory, however unsafe that is. Returns to the right one after a while,
-   * unless the cluster has accepted the replacement.
+   * Starts a node on an empty directory, however unsafe that is. Returns to the right one after a
+   * while, unless the cluster has accepted the replacement.
    */
   useWrongDirectory(machine: Machine): string | null {
     const { clock, machines, main } = this.#cluster;

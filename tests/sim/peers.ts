@@ -1,7 +1,7 @@
 /**
- * The connections of a simulated node, in place of `cluster/peer/peers.ts`. Both ends check the handshake as real
- * nodes do, and notice only after a while that the other one is down, paused or cut off. Nodes find each
- * other by id, whatever their addresses are.
+ * The connections of a simulated node, in place of `cluster/peer/peers.ts`. Both ends check the
+ * handshake as real nodes do, and notice only after a while that the other one is down, paused or
+ * cut off. Nodes find each other by id, whatever their addresses are.
  *
  * @module
  */

@@ -60,8 +60,8 @@ const CAREFUL: readonly Fault[] = [
   "membership",
 ];
 /**
- * With these, only dkv protects the data. It can't know of a loss that has just happened, so a run has at
- * most one of them, and then none of the above.
+ * With these, only dkv protects the data. It can't know of a loss that has just happened, so a run
+ * has at most one of them, and then none of the above.
  */
 const RECKLESS: readonly Fault[] = ["disaster", "rollout", "wrongDirectory"];
 /** Most runs are small, because they find more in the same time. */
@@ -123,7 +123,9 @@ export interface Plan {
   readonly limits: Limits;
   /** The speed of each machine's clock; 1000 is exact. */
   readonly clockRates: readonly number[];
-  /** True if `clockJump` sets the time of day of all machines, instead of the clocks of one machine. */
+  /**
+   * True if `clockJump` sets the time of day of all machines, instead of the clocks of one machine.
+   */
   readonly setsAllClocks: boolean;
   readonly network: NetworkPlan;
   /** Like the next two, for each group. */
@@ -156,7 +158,9 @@ export interface PlanChanges {
   readonly isQuiet?: boolean;
 }
 
-/** Draws the plan of a seed. Changes other than `only` and `groups` don't affect the other parts. */
+/**
+ * Draws the plan of a seed. Changes other than `only` and `groups` don't affect the other parts.
+ */
 export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   const random = new Random(seed, "plan");
   const kinds = changes.only ?? drawFaults(random);
@@ -267,7 +271,8 @@ function drawDatabases(random: Random, { groups, kinds }: Outline) {
   const databases: DatabasePlan[] = [];
   for (let left = groups - 1; left > 0;) {
     const shards = random.chance(500) ? random.between(1, left) : null;
-    // dkv would rightly refuse the new disk of a node with an only replica, and the rollout would end.
+    // dkv would rightly refuse the new disk of a node with an only replica, and the rollout would
+    // end.
     const fewest = kinds.includes("rollout") ? 3 : 1;
     const replicas = random.pick([3, 3, 3, 5, fewest]);
     databases.push({ name: `d${databases.length + 1}`, shards, replicas });

@@ -1,6 +1,6 @@
 /**
- * The replica of one group on one machine, as clients and checkers see it. It outlives restarts, and
- * continues with another id if the group returns to the machine later.
+ * The replica of one group on one machine, as clients and checkers see it. It outlives restarts,
+ * and continues with another id if the group returns to the machine later.
  *
  * @module
  */

@@ -44,7 +44,9 @@ export class Trace {
   }
 }
 
-/** Formats a message in one line. Entries appear as their index and term, and bytes as their number. */
+/**
+ * Formats a message in one line. Entries appear as their index and term, and bytes as their number.
+ */
 function describe({ type, from, to, term, ...body }: Message): string {
   const fields = JSON.stringify(body, (name, value) => {
     if (name === "entries") {

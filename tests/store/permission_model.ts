@@ -1,7 +1,7 @@
 /**
- * A simple model of permissions, for the simulator: the guest, who may access all keys or none, and a
- * user who can only use one database of Deno KV, until an administrator deletes it. The model knows
- * only the changes that this module defines.
+ * A simple model of permissions, for the simulator: the guest, who may access all keys or none, and
+ * a user who can only use one database of Deno KV, until an administrator deletes it. The model
+ * knows only the changes that this module defines.
  *
  * @module
  */

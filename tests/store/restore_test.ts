@@ -97,7 +97,9 @@ function userOf(name: string, password: string) {
   } as const;
 }
 
-/** Applies a request as it arrives from the log. Returns its error code, or the type of its result. */
+/**
+ * Applies a request as it arrives from the log. Returns its error code, or the type of its result.
+ */
 function outcomeOf(store: Store, request: Request, timeMs = 0): string {
   const command = { origin: 1, id: 1, writeId: null, caller: TRUSTED, request };
   const { result } = applyEntry(store, [

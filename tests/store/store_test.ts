@@ -376,7 +376,8 @@ Deno.test("store: the digest depends on the type and the content of every change
     !hashes.includes(withId.store.state.hash),
     "a session changes the digest",
   );
-  // The digest must stay the same, or nodes with different versions of dkv would report different data.
+  // The digest must stay the same, or nodes with different versions of dkv would report different
+  // data.
   const all = new TestStore();
   all.apply(...base, ...last.filter((request) => request !== null));
   all.apply([write("c", 1), put("b")]);

@@ -1,6 +1,6 @@
 /**
- * Adds and deletes a role by turns, with the client library, while nodes stall and fail. Nobody else uses
- * the role, so it is only missing or there unexpectedly if a change was applied twice.
+ * Adds and deletes a role by turns, with the client library, while nodes stall and fail. Nobody
+ * else uses the role, so it is only missing or there unexpectedly if a change was applied twice.
  *
  * @module
  */

@@ -3,8 +3,9 @@
  * read all accounts of a bank, or change two of them. All accounts are one object, so the search
  * checks strict serializability.
  *
- * A state has the highest revision in any response so far, and each account with the revision of its last
- * change. Nearly every response includes a revision, so few orders are possible, and the search is short.
+ * A state has the highest revision in any response so far, and each account with the revision of
+ * its last change. Nearly every response includes a revision, so few orders are possible, and the
+ * search is short.
  *
  * @module
  */

@@ -93,7 +93,10 @@ export class ClientProcesses implements AsyncDisposable {
     await Promise.all(this.#workers.map((worker) => this.#kill(worker)));
   }
 
-  /** Ends all faults of the proxies of a slot. Closes all connections, so requests in flight get no response. */
+  /**
+   * Ends all faults of the proxies of a slot. Closes all connections, so requests in flight get no
+   * response.
+   */
   mend(slot: number): void {
     for (const proxy of this.proxies[slot] ?? []) {
       proxy.drop();
@@ -197,7 +200,9 @@ class Worker {
   watched = 0;
   /** The reason why it exited by itself. */
   failure: string | null = null;
-  /** Its clients must not start before, because the times of their records could not be converted. */
+  /**
+   * Its clients must not start before, because the times of their records could not be converted.
+   */
   isSynchronized = false;
   readonly #child: Deno.ChildProcess;
   readonly #input: WritableStreamDefaultWriter<Uint8Array>;

@@ -1,7 +1,7 @@
 /**
- * `deno task torture crash`: repeatedly kills nodes of a real cluster with SIGKILL at random moments under
- * write load. After each kill, it checks that no acknowledged write is lost and that the replicas
- * are equal.
+ * `deno task torture crash`: repeatedly kills nodes of a real cluster with SIGKILL at random
+ * moments under write load. After each kill, it checks that no acknowledged write is lost and that
+ * the replicas are equal.
  *
  *     deno task torture crash -- --runs 200 --seed 7 --seconds 1500
  *

@@ -1,6 +1,6 @@
 /**
- * `deno task torture files`: damages files of each kind that dkv reads, and prints what becomes of them. It
- * fails if damage to a format with checksums goes unnoticed.
+ * `deno task torture files`: damages files of each kind that dkv reads, and prints what becomes of
+ * them. It fails if damage to a format with checksums goes unnoticed.
  *
  * @module
  */

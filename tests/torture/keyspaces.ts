@@ -1,6 +1,6 @@
 /**
- * What the clients of a round use: a database, or the keys in one shard of a sharded database. Each has
- * its own revisions, so each is checked by itself.
+ * What the clients of a round use: a database, or the keys in one shard of a sharded database. Each
+ * has its own revisions, so each is checked by itself.
  *
  * @module
  */

@@ -1,7 +1,7 @@
 /**
- * `deno task torture kubernetes`: runs the same scenario with Kubernetes' control plane on three members
- * of etcd and on three nodes of dkv, and compares the errors in its logs. It also moves the control plane
- * from etcd to dkv with a snapshot. `.ci/programs` installs the programs.
+ * `deno task torture kubernetes`: runs the same scenario with Kubernetes' control plane on three
+ * members of etcd and on three nodes of dkv, and compares the errors in its logs. It also moves the
+ * control plane from etcd to dkv with a snapshot. `.ci/programs` installs the programs.
  *
  *     deno task torture kubernetes --megabytes 500
  *
@@ -53,8 +53,9 @@ export function storeOf(cluster: TestCluster): Store {
 }
 
 /**
- * Uses a running control plane, with `megabytes` of Secrets. Throws if a result is wrong. Returns the number
- * of elections before the first fault, which other programs on the machine can cause, too.
+ * Uses a running control plane, with `megabytes` of Secrets. Throws if a result is wrong. Returns
+ * the number of elections before the first fault, which other programs on the machine can cause,
+ * too.
  */
 export async function exercise(
   plane: ControlPlane,
@@ -107,7 +108,9 @@ export async function migrate(
   return before.size;
 }
 
-/** The versions of all objects, except objects that a starting apiserver rewrites or that expire. */
+/**
+ * The versions of all objects, except objects that a starting apiserver rewrites or that expire.
+ */
 async function resourceVersions(
   plane: ControlPlane,
 ): Promise<Map<string, string>> {
@@ -226,7 +229,8 @@ async function deployment(plane: ControlPlane): Promise<void> {
     },
   });
   await count("pods", 10);
-  // A controller that still updates the status of a deleted ReplicaSet logs an error, with any store.
+  // A controller that still updates the status of a deleted ReplicaSet logs an error, with any
+  // store.
   await eventually(
     "the status has all Pods",
     async () => {
@@ -270,7 +274,8 @@ async function checkLists(
   assertEquals(namesOf(await list(`labelSelector=name=${names[0]}`)), [
     names[0],
   ]);
-  // The cache of Secrets reaches the revision of another resource only through progress notifications.
+  // The cache of Secrets reaches the revision of another resource only through progress
+  // notifications.
   const { metadata } = await plane.request("POST", `${CORE}/configmaps`, {
     metadata: { generateName: "mark-" },
   });

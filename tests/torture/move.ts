@@ -1,11 +1,12 @@
 /**
- * `deno task torture move`: moves a database to another node while clients use it. Takes about two minutes.
+ * `deno task torture move`: moves a database to another node while clients use it. Takes about two
+ * minutes.
  *
  *     deno task torture move -- --keys 1000000 --clients 64
  *
- * The node that leads the database is drained, so the leadership moves, too. Fails if a request fails,
- * or if a key is missing afterwards. Prints the longest wait of each kind of client. Clients with plain gRPC
- * stay with one node and never retry.
+ * The node that leads the database is drained, so the leadership moves, too. Fails if a request
+ * fails, or if a key is missing afterwards. Prints the longest wait of each kind of client. Clients
+ * with plain gRPC stay with one node and never retry.
  *
  * @module
  */

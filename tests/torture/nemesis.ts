@@ -565,8 +565,8 @@ export class Nemesis {
   }
 
   /**
-   * Takes the data of a majority away for a while. Without it, no node may accept a write, and there
-   * must be no second cluster.
+   * Takes the data of a majority away for a while. Without it, no node may accept a write, and
+   * there must be no second cluster.
    */
   async #wipeMajority(): Promise<void> {
     const { cluster, onFault, onStart, random } = this.#options;
@@ -601,8 +601,8 @@ export class Nemesis {
   }
 
   /**
-   * A new node joins, gets data from a draining one and is lost forever. Then the others have to copy
-   * that data again.
+   * A new node joins, gets data from a draining one and is lost forever. Then the others have to
+   * copy that data again.
    */
   async #loseNewNode(): Promise<void> {
     const { cluster, databases, onFault, onStart, random } = this.#options;
@@ -622,7 +622,9 @@ export class Nemesis {
     await databases.settled();
   }
 
-  /** Damages a database on a node. The node must still work correctly, or exit with an explanation. */
+  /**
+   * Damages a database on a node. The node must still work correctly, or exit with an explanation.
+   */
   async #damage(id: string): Promise<void> {
     const { cluster, random } = this.#options;
     await this.#stop(id);
@@ -679,7 +681,10 @@ export class Nemesis {
 
   // ---------------------------------------------------------------- the cluster
 
-  /** Waits until all members are up to date, and no voter is missing. Returns false after {@linkcode end}. */
+  /**
+   * Waits until all members are up to date, and no voter is missing. Returns false after
+   * {@linkcode end}.
+   */
   async #waitUntilUpToDate(): Promise<boolean> {
     await eventually("all nodes are up to date", async () => {
       if (this.#abort.signal.aborted) return true;

@@ -11,7 +11,9 @@ import { eventually, type TestCluster } from "../harness/cluster.ts";
 /** On a busy machine, a new node needs half a minute to start. */
 const CHANGE_MS_MAX = 90_000;
 
-/** Starts a new node, and waits until it is a voter, or a learner if the cluster has enough voters. */
+/**
+ * Starts a new node, and waits until it is a voter, or a learner if the cluster has enough voters.
+ */
 export async function addNode(
   cluster: TestCluster,
   { id, onStart }: { id: string; onStart?: (id: string) => void },

@@ -1,7 +1,7 @@
 /**
- * `deno task torture pressure`: tests that slow clients and paused nodes receive everything eventually, and
- * that the data held for them doesn't increase the memory of a node. It writes hundreds of
- * megabytes.
+ * `deno task torture pressure`: tests that slow clients and paused nodes receive everything
+ * eventually, and that the data held for them doesn't increase the memory of a node. It writes
+ * hundreds of megabytes.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
- * `deno task torture queue`: sends messages through listeners in processes of their own, and kills leaders
- * and listeners. Fails unless the transaction of each message is applied exactly once, in the order of its key.
+ * `deno task torture queue`: sends messages through listeners in processes of their own, and kills
+ * leaders and listeners. Fails unless the transaction of each message is applied exactly once, in
+ * the order of its key.
  *
  *     deno task torture queue --messages 100000 --listeners 8 --kills 20
  *
@@ -15,7 +16,10 @@ import { Programs } from "./programs.ts";
 
 const SENDERS = 64;
 const KEYS = 500;
-/** This many messages in a row have the same key, so that they would overtake each other if they could. */
+/**
+ * This many messages in a row have the same key, so that they would overtake each other if they
+ * could.
+ */
 const RUN_MESSAGES = 4;
 const TIMEOUT_MS = 120_000;
 
@@ -27,7 +31,10 @@ async function counter(kv: Client, key: string): Promise<number> {
   return Number((await kv.get(key))?.text() ?? 0);
 }
 
-/** Enqueues the messages from `start` to before `end`. Each key has one sender, which keeps its order. */
+/**
+ * Enqueues the messages from `start` to before `end`. Each key has one sender, which keeps its
+ * order.
+ */
 async function send(
   kv: Client,
   { start, end }: { start: number; end: number },
@@ -42,7 +49,10 @@ async function send(
   }));
 }
 
-/** Returns a line with the figures. Each of the `kills` hits a listener, and every other one the leader, too. */
+/**
+ * Returns a line with the figures. Each of the `kills` hits a listener, and every other one the
+ * leader, too.
+ */
 export async function tortureQueue(
   cluster: TestCluster,
   size: { messages: number; listeners: number; kills: number },

@@ -1,6 +1,6 @@
 /**
- * A listener of `queue.ts`. Each message is a number. Its handler counts it, and appends it to the list of
- * its key, in the commit that completes the message.
+ * A listener of `queue.ts`. Each message is a number. Its handler counts it, and appends it to the
+ * list of its key, in the commit that completes the message.
  *
  * @module
  */

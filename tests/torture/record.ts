@@ -137,8 +137,8 @@ export type Event = readonly [
 ];
 
 /**
- * A record that a worker writes, with its own times. The file has the same records, converted and with
- * the worker's database.
+ * A record that a worker writes, with its own times. The file has the same records, converted and
+ * with the worker's database.
  */
 export type WorkerRecord =
   | {

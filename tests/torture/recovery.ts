@@ -3,9 +3,10 @@
  *
  *     deno task torture recovery --moments 10 --steps 300 --seed 7
  *
- * Clients run transactions, TTLs and leases on every kind of database, while nodes, `backup --follow` and
- * `backup FILE` are killed. Random moments are then restored into new clusters, where the first attempt or a
- * node is killed. Fails if a file or a database is ever visible with other contents than the model's.
+ * Clients run transactions, TTLs and leases on every kind of database, while nodes,
+ * `backup --follow` and `backup FILE` are killed. Random moments are then restored into new
+ * clusters, where the first attempt or a node is killed. Fails if a file or a database is ever
+ * visible with other contents than the model's.
  *
  * @module
  */

@@ -29,7 +29,10 @@ export const LOADED = { secure: true, kvConnect: {} } as const;
 const PAUSE_MS = 20;
 /** Under this load, a node takes longer to catch up. */
 const READY_MS_MAX = 90_000;
-/** The same as for the client library. The defaults, 2 and 5 seconds, are too short for a busy machine. */
+/**
+ * The same as for the client library. The defaults, 2 and 5 seconds, are too short for a busy
+ * machine.
+ */
 const ETCDCTL_TIMEOUTS = ["--dial-timeout=20s", "--command-timeout=20s"];
 
 interface Writer {
@@ -67,7 +70,10 @@ async function etcdctlWriter(
   return { name, database, put };
 }
 
-/** Writes new keys until `signal` is aborted, and checks that each acknowledged one was written once. */
+/**
+ * Writes new keys until `signal` is aborted, and checks that each acknowledged one was written
+ * once.
+ */
 async function write(
   { name, database, put }: Writer,
   { signal, failures }: { signal: AbortSignal; failures: string[] },
@@ -91,7 +97,9 @@ async function write(
   return `${name} ${size}`;
 }
 
-/** Runs `action` while all kinds of clients write. Returns their failed requests and their counts. */
+/**
+ * Runs `action` while all kinds of clients write. Returns their failed requests and their counts.
+ */
 export async function underLoad(
   cluster: TestCluster,
   action: () => Promise<void>,

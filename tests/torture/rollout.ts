@@ -1,6 +1,7 @@
 /**
- * `deno task torture rollout`: replaces the disks of all nodes under load, one after the other. Like an
- * orchestrator, it waits only for the health check of each node. Fails if an acknowledged key is lost.
+ * `deno task torture rollout`: replaces the disks of all nodes under load, one after the other.
+ * Like an orchestrator, it waits only for the health check of each node. Fails if an acknowledged
+ * key is lost.
  *
  *     deno task torture rollout --runs 10 --shards 64 --nodes 3
  *

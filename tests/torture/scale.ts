@@ -1,6 +1,6 @@
 /**
- * `deno task torture scale`: tests the client with many changes and keys, on a three-node cluster. Takes
- * about three minutes.
+ * `deno task torture scale`: tests the client with many changes and keys, on a three-node cluster.
+ * Takes about three minutes.
  *
  *     deno task torture scale -- --changes 100000 --keys 1000000
  *

@@ -1,6 +1,6 @@
 /**
- * Lists all keys that `deno task torture scale` has imported, and prints their number and the highest
- * memory of this process.
+ * Lists all keys that `deno task torture scale` has imported, and prints their number and the
+ * highest memory of this process.
  *
  *     deno run -P=test tests/torture/scale_list.ts ENDPOINTS
  *

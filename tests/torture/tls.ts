@@ -1,12 +1,12 @@
 /**
- * `deno task torture tls`: a soak test of TLS. Many clients put, read and watch large values on encrypted
- * connections, read slowly, reset their calls, or close connections while both sides are writing.
- * Meanwhile, nodes are stopped and killed.
+ * `deno task torture tls`: a soak test of TLS. Many clients put, read and watch large values on
+ * encrypted connections, read slowly, reset their calls, or close connections while both sides are
+ * writing. Meanwhile, nodes are stopped and killed.
  *
  *     deno task torture tls -- --seconds 600 --seed 7
  *
- * A node fails the test if it exits by itself, or not as it should. Versions of Deno differ in their
- * implementation of TLS, so run this test on a version before the project supports it.
+ * A node fails the test if it exits by itself, or not as it should. Versions of Deno differ in
+ * their implementation of TLS, so run this test on a version before the project supports it.
  *
  * @module
  */

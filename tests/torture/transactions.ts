@@ -1,6 +1,7 @@
 /**
- * `deno task torture transactions`: runs `transactions_worker.ts` while it and the leaders are killed. Fails
- * unless the transactions are strictly serializable, and every index equals its records.
+ * `deno task torture transactions`: runs `transactions_worker.ts` while it and the leaders are
+ * killed. Fails unless the transactions are strictly serializable, and every index equals its
+ * records.
  *
  *     deno task torture transactions --changes 100000 --clients 4 --kills 20 --seed 1
  *
@@ -66,7 +67,10 @@ async function checkHistory(kv: Client, revision: number): Promise<number> {
   return log.length;
 }
 
-/** Compares the indexes with the sorted records. `count` would include stale entries, which `list` skips. */
+/**
+ * Compares the indexes with the sorted records. `count` would include stale entries, which `list`
+ * skips.
+ */
 async function checkIndexes(kv: Client, revision: number): Promise<void> {
   const members = membersOf(kv);
   const records = await Array.fromAsync(members.list({ revision }));
@@ -81,7 +85,10 @@ async function checkIndexes(kv: Client, revision: number): Promise<void> {
   }
 }
 
-/** Returns a line with the figures. Each of the `kills` hits a client, and every other one the leader, too. */
+/**
+ * Returns a line with the figures. Each of the `kills` hits a client, and every other one the
+ * leader, too.
+ */
 export async function tortureTransactions(
   cluster: TestCluster,
   size: { changes: number; clients: number; kills: number; seed: number },

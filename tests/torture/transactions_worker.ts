@@ -1,6 +1,7 @@
 /**
- * A client of `transactions.ts`. It changes records with indexes, and runs random transactions. Each transaction
- * stores what it has read and written in its own commit, so the history survives the kills.
+ * A client of `transactions.ts`. It changes records with indexes, and runs random transactions.
+ * Each transaction stores what it has read and written in its own commit, so the history survives
+ * the kills.
  *
  * @module
  */

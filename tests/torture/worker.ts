@@ -228,8 +228,9 @@ class Sequence {
   }
 
   /**
-   * Runs and records an operation. `request` gets its id, which is also a unique value to write. A local read
-   * must be right for a moment within its bound, so its record says that it began that much earlier.
+   * Runs and records an operation. `request` gets its id, which is also a unique value to write. A
+   * local read must be right for a moment within its bound, so its record says that it began that
+   * much earlier.
    */
   async #do(
     request: (name: string) => Request,

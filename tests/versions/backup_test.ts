@@ -1,7 +1,7 @@
 /**
- * The backups that dkv 0.2.0 wrote can be restored. `0.2.0/all.backup` and the last moment of `0.2.0/followed`
- * have the same data. `dkv backup --follow` began before that data was written, so its leases, users and
- * databases come from the timeline.
+ * The backups that dkv 0.2.0 wrote can be restored. `0.2.0/all.backup` and the last moment of
+ * `0.2.0/followed` have the same data. `dkv backup --follow` began before that data was written, so
+ * its leases, users and databases come from the timeline.
  */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
@@ -20,14 +20,19 @@ const EARLIER = "2026-12-27T10:23:36.517Z";
 const KEYS = ["a/1", "b/1", "c/1", "d/1"];
 const LEASE_TTL_MS = 3_600_000;
 
-/** What 0.2.0 returned: the revisions of `a/1`, and the deadlines of two keys, which are centuries away. */
+/**
+ * What 0.2.0 returned: the revisions of `a/1`, and the deadlines of two keys, which are centuries
+ * away.
+ */
 const SAVED = {
   default: { revisions: [3, 8], deadlines: [4951967017864, 8105567017960] },
   plain: { revisions: [2, 7], deadlines: [4951967018436, 8105567018460] },
   sharded: { revisions: [2, 5], deadlines: [4951967018725, 8105567018765] },
 };
 
-/** The databases of Deno KV. The configuration file listed `forum`, so its entries are in `default`. */
+/**
+ * The databases of Deno KV. The configuration file listed `forum`, so its entries are in `default`.
+ */
 const DENO_KV = [{
   name: "default",
   database: "default",

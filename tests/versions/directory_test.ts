@@ -1,4 +1,7 @@
-/** A data directory of dkv 0.2.0 is refused, and stays as it is. Its node was killed, so a start would repair it. */
+/**
+ * A data directory of dkv 0.2.0 is refused, and stays as it is. Its node was killed, so a start
+ * would repair it.
+ */
 
 import { assertEquals, assertMatch, assertNotEquals } from "@std/assert";
 import { Buffer } from "node:buffer";

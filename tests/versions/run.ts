@@ -1,6 +1,7 @@
 /**
- * Upgrades a cluster to another version of Deno, from npm. Then runs a cluster and a client on that version:
- * with a restart under load, a node that is killed, and clients that leave with calls in flight.
+ * Upgrades a cluster to another version of Deno, from npm. Then runs a cluster and a client on that
+ * version: with a restart under load, a node that is killed, and clients that leave with calls in
+ * flight.
  *
  *     deno run -A tests/versions/run.ts 2.9.6
  *
@@ -27,7 +28,8 @@ async function runOn(version: string): Promise<number> {
   const program = await install(version);
   if (program === null) return CANNOT_INSTALL;
   const programs = [program, Deno.execPath()];
-  // With permission for all programs, the launcher would start this version instead of the `deno` in PATH.
+  // With permission for all programs, the launcher would start this version instead of the `deno`
+  // in PATH.
   const run = `--allow-run=${programs}`;
   const flags = ["run", "-q", "-RWNES", run, "--lock", "--frozen"];
   const args = [...flags, fileURLToPath(import.meta.url), version];

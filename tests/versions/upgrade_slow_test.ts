@@ -1,4 +1,6 @@
-/** Nodes of the next release work with the running nodes and the data directories of this release. */
+/**
+ * Nodes of the next release work with the running nodes and the data directories of this release.
+ */
 
 import { assert, assertEquals, assertRejects, fail } from "@std/assert";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";

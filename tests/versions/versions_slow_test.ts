@@ -1,4 +1,7 @@
-/** A cluster and its clients work on the newest version of Deno, too. `run.ts` takes any other version. */
+/**
+ * A cluster and its clients work on the newest version of Deno, too. `run.ts` takes any other
+ * version.
+ */
 
 import { assert } from "@std/assert";
 import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";

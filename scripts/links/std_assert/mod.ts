@@ -1,7 +1,7 @@
 /**
  * The part of `jsr:@std/assert` that dkv uses, with the same names and signatures, built on
- * `node:assert`. Thanks to `scripts/links/`, a build needs only the npm registry. Unlike the original,
- * `assertEquals` tells 0 from -0.
+ * `node:assert`. Thanks to `scripts/links/`, a build needs only the npm registry. Unlike the
+ * original, `assertEquals` tells 0 from -0.
  */
 import nodeAssert, { AssertionError } from "node:assert";
 

@@ -43,7 +43,10 @@ function peerOf(role: "server" | "client"): Peer {
   return peer;
 }
 
-/** For each rule, sends frames to a connection with the open stream 1, and checks that the last is rejected. */
+/**
+ * For each rule, sends frames to a connection with the open stream 1, and checks that the last is
+ * rejected.
+ */
 function rejects(
   role: "server" | "client",
   reaction: Reaction,

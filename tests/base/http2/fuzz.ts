@@ -36,7 +36,10 @@ export interface FuzzResult {
   slowestMs: number;
 }
 
-/** Runs sessions until they have this many bytes. The error of a failed check has the session's seed. */
+/**
+ * Runs sessions until they have this many bytes. The error of a failed check has the session's
+ * seed.
+ */
 export function fuzz(
   { bytes, seed }: { bytes: number; seed: number },
 ): FuzzResult {

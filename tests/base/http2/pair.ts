@@ -1,6 +1,6 @@
 /**
- * A client and a server, connected by bytes that arrive in random pieces. Both do random things with
- * their streams, and a simple model checks what each receives.
+ * A client and a server, connected by bytes that arrive in random pieces. Both do random things
+ * with their streams, and a simple model checks what each receives.
  *
  * @module
  */

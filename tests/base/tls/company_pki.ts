@@ -1,5 +1,6 @@
 /**
- * A company's PKI, made with OpenSSL: the CA `Root`, the intermediate CA `Issuer`, and their certificates.
+ * A company's PKI, made with OpenSSL: the CA `Root`, the intermediate CA `Issuer`, and their
+ * certificates.
  *
  * @module
  */
@@ -22,7 +23,9 @@ export interface SignOptions {
   readonly by?: string;
   readonly extensions: string;
   readonly days?: number;
-  /** Default: a key on the curve P-384, whose signatures with SHA-256 Deno can verify only in TLS. */
+  /**
+   * Default: a key on the curve P-384, whose signatures with SHA-256 Deno can verify only in TLS.
+   */
   readonly isRsa?: boolean;
 }
 

@@ -1,4 +1,6 @@
-/** `dkv certs` with lost and damaged files: the message names the file and the command that helps. */
+/**
+ * `dkv certs` with lost and damaged files: the message names the file and the command that helps.
+ */
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { run, runHere } from "../../harness/dkv.ts";

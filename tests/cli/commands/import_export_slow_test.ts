@@ -182,7 +182,10 @@ async function repeated(dkv: CommandLine, cluster: TestCluster) {
   await dkv.prints(line);
 }
 
-/** The node runs in this process too, but a single node ignores a jump. So only the export has a wrong clock. */
+/**
+ * The node runs in this process too, but a single node ignores a jump. So only the export has a
+ * wrong clock.
+ */
 async function wrongClock(dkv: CommandLine) {
   const [{ lease }] = await dkv.json("lease grant 60s");
   await dkv.prints(`put leased yes --lease ${lease}`);

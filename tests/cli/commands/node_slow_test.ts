@@ -1,4 +1,6 @@
-/** `dkv node` without a file, behind NAT, with names and IPv6; and nodes whose wrapper is killed. */
+/**
+ * `dkv node` without a file, behind NAT, with names and IPv6; and nodes whose wrapper is killed.
+ */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../../base/host_port.ts";

@@ -1,4 +1,7 @@
-/** The adapters of the npm package, with the real libraries. `adapters/` has the project that uses them. */
+/**
+ * The adapters of the npm package, with the real libraries. `adapters/` has the project that uses
+ * them.
+ */
 
 import { assertEquals } from "@std/assert";
 import { pathToFileURL } from "node:url";

@@ -1,4 +1,6 @@
-/** A client belongs to one cluster: the choice by itself, and with real nodes of several clusters. */
+/**
+ * A client belongs to one cluster: the choice by itself, and with real nodes of several clusters.
+ */
 
 import { assertEquals, assertMatch, assertNotEquals } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
@@ -28,7 +30,9 @@ function choiceOf(count: number, id?: string): ClusterChoice {
   );
 }
 
-/** The nodes respond in order. Returns the admitted nodes' cluster, or the error, for each address. */
+/**
+ * The nodes respond in order. Returns the admitted nodes' cluster, or the error, for each address.
+ */
 async function ask(choice: ClusterChoice, nodes: Node[]): Promise<string> {
   let earlier: Promise<unknown> = Promise.resolve();
   const results = await Promise.all(nodes.map((node, at) => {

@@ -9,7 +9,10 @@ import { KEY_VALUE_GRANT } from "../../../proto/generated/kvstore_client.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { clientSteps, rejectsWith } from "../helpers.ts";
 
-/** A proxy that lets `respond` decide about each POST of the pipeline. `forward` passes the POST to the node. */
+/**
+ * A proxy that lets `respond` decide about each POST of the pipeline. `forward` passes the POST to
+ * the node.
+ */
 function proxyOf(
   address: string,
   respond: (bytes: number, forward: () => Promise<Response>) => unknown,

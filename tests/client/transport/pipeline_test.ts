@@ -1,4 +1,7 @@
-/** Tests what the client sends, when and how often, with fake nodes whose responses the test chooses. */
+/**
+ * Tests what the client sends, when and how often, with fake nodes whose responses the test
+ * chooses.
+ */
 
 import {
   assert,
@@ -407,7 +410,10 @@ function counts(nodes: readonly FakeNode[]): number[] {
 
 type Three = [leader: FakeNode, FakeNode, FakeNode];
 
-/** A test with three fake nodes. The client has found all of them, and they have forgotten their messages. */
+/**
+ * A test with three fake nodes. The client has found all of them, and they have forgotten their
+ * messages.
+ */
 function testThree(
   name: string,
   fn: (kv: Client, nodes: Three) => Promise<void>,

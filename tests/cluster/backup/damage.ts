@@ -1,6 +1,6 @@
 /**
- * Damages files at random, and reads them as `dkv restore`, `dkv backup --data` and `dkv import` do. The
- * result must be the exact data, an error, or a warning.
+ * Damages files at random, and reads them as `dkv restore`, `dkv backup --data` and `dkv import`
+ * do. The result must be the exact data, an error, or a warning.
  *
  * @module
  */

@@ -1,4 +1,6 @@
-/** Damaged files are refused before anything changes. `deno task torture files` damages many more. */
+/**
+ * Damaged files are refused before anything changes. `deno task torture files` damages many more.
+ */
 
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
@@ -19,7 +21,10 @@ import {
 
 const UNSANITIZED = { sanitizeOps: false, sanitizeResources: false };
 
-/** Without checksums, only the way of failing is certain: `fuzzFiles` throws at a crash or a late error. */
+/**
+ * Without checksums, only the way of failing is certain: `fuzzFiles` throws at a crash or a late
+ * error.
+ */
 async function fuzzAll(samples: readonly Sample[]): Promise<void> {
   for (const sample of samples) {
     // Reading a node's directory takes twenty times as long as reading a file.

@@ -26,7 +26,10 @@ async function etcdctl(address: string, line: string): Promise<string> {
   return stdout || stderr;
 }
 
-/** Writes enough for a tree of three levels, with overflow pages, and with history around a compaction. */
+/**
+ * Writes enough for a tree of three levels, with overflow pages, and with history around a
+ * compaction.
+ */
 async function fill(client: GrpcClient): Promise<void> {
   for (const ID of ["7", "-5", "9"]) {
     await client.unary("Lease.LeaseGrant", { ID, TTL: 3600 });

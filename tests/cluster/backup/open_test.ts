@@ -1,4 +1,7 @@
-/** Backups of one real store, without a cluster: every point of its history, and every kind of damage. */
+/**
+ * Backups of one real store, without a cluster: every point of its history, and every kind of
+ * damage.
+ */
 
 import {
   assertEquals,
@@ -208,8 +211,9 @@ const HOUR_MS = 3_600_000;
 const MINUTE_MS = 60_000;
 
 /**
- * Entry N creates revision N + 1 in minute N. `hours` says how wrong the clocks are at each entry, and `found`
- * which revision the middle of each minute leads to; 0 for a refusal. The leader misses the steps at `restarts`.
+ * Entry N creates revision N + 1 in minute N. `hours` says how wrong the clocks are at each entry,
+ * and `found` which revision the middle of each minute leads to; 0 for a refusal. The leader misses
+ * the steps at `restarts`.
  */
 const JUMPS = [
   { hours: [0, 0, 5, 5, 0, 0], restarts: [], found: [2, 3, 0, 0, 6] },

@@ -50,7 +50,10 @@ async function codeOf(call: Promise<unknown>): Promise<string> {
   return (await assertRejects(() => call, DkvError)).code;
 }
 
-/** Saves a cluster with databases of all kinds. Returns a session of Deno KV in `plain`, and its entries. */
+/**
+ * Saves a cluster with databases of all kinds. Returns a session of Deno KV in `plain`, and its
+ * entries.
+ */
 async function save(path: string) {
   await using source = await TestCluster.start({
     nodes: 1,
@@ -172,7 +175,8 @@ clusterTest(
     assertMatch(merged.err, /DATABASE_INVALID/);
     await using early = await open(cluster);
     await new Users(early).add("ann");
-    // A client of the lost cluster has reconnected, and waits for a revision that it considers the next one.
+    // A client of the lost cluster has reconnected, and waits for a revision that it considers the
+    // next one.
     await using watch = early.watch({ prefix: "", from: 500 });
     await watch.started();
     const pause = async () => {

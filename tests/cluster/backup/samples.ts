@@ -51,7 +51,10 @@ async function fill(kv: Client, round: number): Promise<void> {
   await kv.delete(`users/${round}`);
 }
 
-/** A backup, a directory of `--follow`, an export, and the directories of a stopped and of a killed node. */
+/**
+ * A backup, a directory of `--follow`, an export, and the directories of a stopped and of a killed
+ * node.
+ */
 export async function dkvSamples(directory: string): Promise<Sample[]> {
   const [backup, followed, exported, stopped, killed] = [
     `${directory}/all.backup`,
@@ -85,7 +88,8 @@ export async function dkvSamples(directory: string): Promise<Sample[]> {
   const nodeSample = (kind: string, path: string) => ({
     kind,
     paths: filesIn(path).filter((one) => !one.endsWith("-shm")),
-    // A journal whose last frames are damaged looks like the journal of a node that crashed earlier.
+    // A journal whose last frames are damaged looks like the journal of a node that crashed
+    // earlier.
     hasChecksums: path === stopped,
     read: () => readDirectory(path),
   });
@@ -113,7 +117,10 @@ export async function dkvSamples(directory: string): Promise<Sample[]> {
   ];
 }
 
-/** A directory that ends exactly after an earlier round is intact, and `dkv restore` prints its time. */
+/**
+ * A directory that ends exactly after an earlier round is intact, and `dkv restore` prints its
+ * time.
+ */
 async function readFollowed(path: string): Promise<Reading> {
   const backup = await openBackup(path);
   const { data, notes } = await readingOf(backup);

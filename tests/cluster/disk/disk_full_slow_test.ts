@@ -102,7 +102,8 @@ async function allFull(small: SmallCluster): Promise<void> {
     return (alarms as unknown[]).length === count;
   };
   await eventually("an alarm for each node", async () => {
-    // Writes stop when two disks are full, so they may never fill the third. A commit can also free space.
+    // Writes stop when two disks are full, so they may never fill the third. A commit can also free
+    // space.
     for (const id of cluster.ids) {
       if ((await cluster.status(id)).writeRefusal !== "") continue;
       disks.addBallast(id, 0);
@@ -243,7 +244,8 @@ smallDisksTest(
       rpcs.set(id, stack.use(await Rpc.open(cluster.address(id))));
     }
     const small = { cluster, disks, rpc: (id: string) => rpcs.get(id)! };
-    // These two need nodes with much more space than the full nodes, so they come before data fills every disk.
+    // These two need nodes with much more space than the full nodes, so they come before data fills
+    // every disk.
     await oneFull(small);
     await followersFull(small);
     await fullOfData(small);

@@ -55,7 +55,10 @@ function batch(index: number, term = 1, bytes = 20): Entry {
   return { index, term, type: "batch", data };
 }
 
-/** Writes entries, each in a frame of its own. Unless `isBusy`, it refills the reserve after each frame. */
+/**
+ * Writes entries, each in a frame of its own. Unless `isBusy`, it refills the reserve after each
+ * frame.
+ */
 function fill(
   { journal, log }: OneGroup,
   { count = 1, bytes = 500, isBusy = false },

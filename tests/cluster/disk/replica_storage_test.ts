@@ -214,7 +214,10 @@ directoryTest(
   },
 );
 
-/** A storage whose journal has filled two segments, with entries that the next commit makes unnecessary. */
+/**
+ * A storage whose journal has filled two segments, with entries that the next commit makes
+ * unnecessary.
+ */
 function withDroppedEntries(path: string) {
   const disk = open(path);
   const data = new Uint8Array(1024 * 1024);

@@ -54,7 +54,10 @@ async function groupOf(kind: TestDatabase, part: string): Promise<string> {
   return shards[kind.parts.indexOf(part)]?.group ?? "default";
 }
 
-/** Alone after a restart, the node has nothing to compare its data with. A backup still saves that data. */
+/**
+ * Alone after a restart, the node has nothing to compare its data with. A backup still saves that
+ * data.
+ */
 async function rescue(cluster: TestCluster, id: string): Promise<void> {
   await cluster.restart(id);
   const endpoints = ["--endpoints", cluster.address(id)];

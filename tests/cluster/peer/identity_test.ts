@@ -323,7 +323,8 @@ needs(
       async () => (await foreign.status("node1")).appliedIndex >= 2,
     );
     await foreign.stop("node1");
-    // The other cluster has the same node ids. Its node1 now connects to node2 and node3 of this cluster.
+    // The other cluster has the same node ids. Its node1 now connects to node2 and node3 of this
+    // cluster.
     const text = (text: string) =>
       text.replace(foreign.address("node2"), cluster.address("node2"))
         .replace(foreign.address("node3"), cluster.address("node3"));

@@ -141,7 +141,10 @@ export async function startedPeer(
   return peer;
 }
 
-/** The peers n1 and n2, which connect to each other and to `addresses`. `second` overrides options for n2. */
+/**
+ * The peers n1 and n2, which connect to each other and to `addresses`. `second` overrides options
+ * for n2.
+ */
 export async function pair(
   options: TestPeerOptions = {},
   second: TestPeerOptions = {},

@@ -1,4 +1,7 @@
-/** The section "Members" of docs/operations.md. The first nodes get no `allowedPeers`, edit or restart. */
+/**
+ * The section "Members" of docs/operations.md. The first nodes get no `allowedPeers`, edit or
+ * restart.
+ */
 
 import { assertEquals, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../../base/host_port.ts";

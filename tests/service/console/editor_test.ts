@@ -68,7 +68,10 @@ Deno.test("console: JSON is indented like JSON.stringify, with the digits of its
   assertEquals(indentedJson("{oops"), null);
 });
 
-/** `version` 15 of V8's format, as `Deno.openKv` writes it: unlike Node's format, it has no host objects. */
+/**
+ * `version` 15 of V8's format, as `Deno.openKv` writes it: unlike Node's format, it has no host
+ * objects.
+ */
 async function serialized(value: unknown): Promise<Uint8Array> {
   const { Serializer } = await import("node:v8");
   const serializer = new Serializer();

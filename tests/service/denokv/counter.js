@@ -1,6 +1,6 @@
 /**
- * Increments a new counter until its input ends. Fails if a call fails, or if the counter differs from
- * the number of calls, which it prints.
+ * Increments a new counter until its input ends. Fails if a call fails, or if the counter differs
+ * from the number of calls, which it prints.
  *
  *     counter.js URL
  *

@@ -324,7 +324,10 @@ async function incrementers(
 }
 
 interface Load {
-  /** Where sums go; by default, to the balancer. Clients that lose a connection may send a sum twice. */
+  /**
+   * Where sums go; by default, to the balancer. Clients that lose a connection may send a sum
+   * twice.
+   */
   readonly sumUrls?: readonly string[];
   /** Where writes with a check go; by default, to the balancer. */
   readonly checkUrls?: readonly string[];
@@ -332,7 +335,10 @@ interface Load {
   readonly watch?: { url: string; clients?: readonly Client[] };
 }
 
-/** Lets clients watch keys and increment two counters during a fault. No increment is lost or invented. */
+/**
+ * Lets clients watch keys and increment two counters during a fault. No increment is lost or
+ * invented.
+ */
 async function underLoad(
   cluster: TestCluster,
   fault: () => Promise<unknown>,

@@ -1,5 +1,6 @@
 /**
- * `deno task diff denokv` and `deno task torture denokv`: tests of Deno KV on a cluster that they start.
+ * `deno task diff denokv` and `deno task torture denokv`: tests of Deno KV on a cluster that they
+ * start.
  *
  *     diff     runs random sequences of 40 operations on the cluster and on `:memory:`; all results
  *              must be equal
@@ -77,7 +78,9 @@ async function rates(cluster: TestCluster, seconds: number): Promise<void> {
   }
 }
 
-/** Lets clients increment a key while leaders are killed. True if no increment is lost or invented. */
+/**
+ * Lets clients increment a key while leaders are killed. True if no increment is lost or invented.
+ */
 async function increments(
   cluster: TestCluster,
   { kind, urls, seconds, every }: {

@@ -1,5 +1,6 @@
 /**
- * Watches a key. When its input is closed, it changes the key, and exits once the watch has reported that.
+ * Watches a key. When its input is closed, it changes the key, and exits once the watch has
+ * reported that.
  *
  *     own_change.js URL
  *

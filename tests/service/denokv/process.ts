@@ -47,7 +47,9 @@ export interface Increments {
   readonly attempted: number;
   readonly errors: number;
   readonly longestMs: number;
-  /** Numbers written with a check. If a number occurs twice, two writes have passed the same check. */
+  /**
+   * Numbers written with a check. If a number occurs twice, two writes have passed the same check.
+   */
   readonly written: readonly number[];
 }
 

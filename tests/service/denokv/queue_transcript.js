@@ -1,7 +1,6 @@
 /**
- * Uses the queue of Deno KV and prints the results, which must equal the results for `:memory:`. Deno's
- * own store
- * delivers in any order, so they are sorted.
+ * Uses the queue of Deno KV and prints the results, which must equal the results for `:memory:`.
+ * Deno's own store delivers in any order, so they are sorted.
  *
  *     queue_transcript.js ADDRESS|:memory:
  *

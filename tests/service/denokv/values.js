@@ -1,6 +1,6 @@
 /**
- * Writes values of all kinds under a name, and checks the values that all clients have written so far. Prints
- * their names.
+ * Writes values of all kinds under a name, and checks the values that all clients have written so
+ * far. Prints their names.
  *
  *     values.js URL NAME
  *

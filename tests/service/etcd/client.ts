@@ -70,7 +70,10 @@ export class EtcdClient implements Disposable {
     throw new Error(`${this.address}: ${name}: ${code}: ${message}`);
   }
 
-  /** Resolves with a response or an error; never rejects. A bidirectional stream gets one request, and must send one response. */
+  /**
+   * Resolves with a response or an error; never rejects. A bidirectional stream gets one request,
+   * and must send one response.
+   */
   tryCall(
     name: string,
     request: object = {},

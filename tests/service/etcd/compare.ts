@@ -20,7 +20,10 @@ export interface Difference {
   readonly right: Exchange | null;
 }
 
-/** What the comparison ignores or requests avoid, and why. `deno task diff etcd -- --help` prints it. */
+/**
+ * What the comparison ignores or requests avoid, and why. `deno task diff etcd -- --help` prints
+ * it.
+ */
 export const KNOWN_DIFFERENCES: Readonly<Record<string, string>> = {
   "header.cluster_id, header.member_id, header.raft_term":
     "they identify a cluster and its elections; none may be missing, " +

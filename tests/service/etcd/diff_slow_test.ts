@@ -1,6 +1,6 @@
 /**
- * The differential fuzzer of the etcd API: a short run against etcd, and tests of the fuzzer itself,
- * which must notice every difference and find a short sequence for it. A longer run:
+ * The differential fuzzer of the etcd API: a short run against etcd, and tests of the fuzzer
+ * itself, which must notice every difference and find a short sequence for it. A longer run:
  * `deno task diff etcd`.
  */
 

@@ -1,6 +1,7 @@
 /**
  * A client of etcd's HTTP/JSON gateway for tests, with the requests and outcomes of `client.ts`. It
- * shares no code with the server, and accepts only the one JSON form that etcd prints for a message.
+ * shares no code with the server, and accepts only the one JSON form that etcd prints for a
+ * message.
  *
  * @module
  */

@@ -1,7 +1,7 @@
 /**
- * Generates random sequences for the differential fuzzer. They use every field of every request. Most
- * have few keys and values, so that requests affect each other; some have the sizes and counts of a
- * Kubernetes cluster.
+ * Generates random sequences for the differential fuzzer. They use every field of every request.
+ * Most have few keys and values, so that requests affect each other; some have the sizes and counts
+ * of a Kubernetes cluster.
  *
  * @module
  */
@@ -372,7 +372,8 @@ class Generator {
         String(request["range_end"] ?? ""),
         key,
       );
-    // The player waits for a watch by writing `KEYS`, so it could end this watch before its last event.
+    // The player waits for a watch by writing `KEYS`, so it could end this watch before its last
+    // event.
     if (LONG_KEYS.some(isWatched) && !KEYS.some(isWatched)) {
       return this.#watch();
     }

@@ -1,4 +1,6 @@
-/** Large but ordinary use of etcd's API. etcd 3.5.30 accepts all of it with its default settings. */
+/**
+ * Large but ordinary use of etcd's API. etcd 3.5.30 accepts all of it with its default settings.
+ */
 
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";

@@ -1,6 +1,7 @@
 /**
  * Random requests of several users to dkv and to a real etcd, both with authentication, while an
- * administrator changes roles. It sends only requests that all supported versions of etcd treat alike.
+ * administrator changes roles. It sends only requests that all supported versions of etcd treat
+ * alike.
  *
  * @module
  */

@@ -24,7 +24,10 @@ export interface Etcd extends AsyncDisposable {
   restart(at: number): Promise<unknown>;
 }
 
-/** Starts a member for each name, from the file `snapshot` if there is one, and waits until the cluster is healthy. */
+/**
+ * Starts a member for each name, from the file `snapshot` if there is one, and waits until the
+ * cluster is healthy.
+ */
 export async function startEtcd(
   { names = ["default"], args = [], snapshot, wrapper = [], advertised }: {
     names?: string[];
@@ -32,7 +35,10 @@ export async function startEtcd(
     snapshot?: string;
     /** A command that runs each member in its own process. */
     wrapper?: readonly string[];
-    /** Returns the address at which the other members reach a member's port for peers. Default: that port. */
+    /**
+     * Returns the address at which the other members reach a member's port for peers. Default: that
+     * port.
+     */
     advertised?: (address: string) => string;
   } = {},
 ): Promise<Etcd> {

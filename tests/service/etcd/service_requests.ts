@@ -1,6 +1,6 @@
 /**
- * Random requests about members, maintenance, locks and elections for the differential fuzzer. None of
- * them waits or changes the members: `etcdctl_commands.ts` compares such requests.
+ * Random requests about members, maintenance, locks and elections for the differential fuzzer. None
+ * of them waits or changes the members: `etcdctl_commands.ts` compares such requests.
  *
  * @module
  */

@@ -1,4 +1,6 @@
-/** What etcd's clients expect beyond the requests of the differential fuzzer, and hostile requests. */
+/**
+ * What etcd's clients expect beyond the requests of the differential fuzzer, and hostile requests.
+ */
 
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";

@@ -63,7 +63,9 @@ export const KEYS: readonly string[] = [
 ];
 
 const BYTES_FIELDS = new Set(["key", "range_end", "value"]);
-/** `name` is text in the requests about users, and bytes in the requests about locks and elections. */
+/**
+ * `name` is text in the requests about users, and bytes in the requests about locks and elections.
+ */
 const LOCK_NAME_REGEXP = /^of-?\d+$/;
 const REPEATED_REGEXP = /^(.+)\*(\d+)$/;
 const RELATIVE_REGEXP = /^(start|current|compacted)([+-]\d+)?$/;

@@ -10,7 +10,9 @@ import { assertRefused, type Duplex, refused, Rpc } from "../../harness/rpc.ts";
 import { clusterSteps, type Steps } from "../../harness/steps.ts";
 import { kindsTest } from "../../harness/kinds.ts";
 
-/** A request, its expected error code, and what the message must contain: the limit and the value. */
+/**
+ * A request, its expected error code, and what the message must contain: the limit and the value.
+ */
 type Case = readonly [
   method: string,
   request: object,

@@ -19,7 +19,9 @@ const value = bytes("value");
 /** Longer than the test, so that only the deadline of a call can end it. */
 const settings = { requestTimeoutMs: 60_000, electionTicksMin: 50 };
 
-/** The error with which the node ends a call. The client announces a deadline, but waits beyond it. */
+/**
+ * The error with which the node ends a call. The client announces a deadline, but waits beyond it.
+ */
 function inTime(
   rpc: Rpc,
   call: { method: string; request: object; timeoutMs: number },

@@ -1,7 +1,7 @@
 /**
- * Calls every method of every service as an unauthenticated client, as a user without roles, and with certificates
- * that belong to someone else. A new method fails here until it is listed, with a request that would
- * succeed.
+ * Calls every method of every service as an unauthenticated client, as a user without roles, and
+ * with certificates that belong to someone else. A new method fails here until it is listed, with a
+ * request that would succeed.
  */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
@@ -23,8 +23,8 @@ const { createAuthority, createCertificate } = await imported(() =>
 );
 
 /**
- * Methods that everyone may call: clients need them before they log in. So is reflection, which only
- * describes the methods.
+ * Methods that everyone may call: clients need them before they log in. So is reflection, which
+ * only describes the methods.
  */
 const PUBLIC: readonly string[] = [
   "grpc.health.v1.Health.Check",

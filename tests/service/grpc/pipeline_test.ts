@@ -25,7 +25,10 @@ const { servePipeline } = await imported(() =>
   import("../../../service/grpc/pipeline.ts")
 );
 
-/** The client's end of a stream, and the replica, whose Ready cycles run only in {@linkcode results}. */
+/**
+ * The client's end of a stream, and the replica, whose Ready cycles run only in
+ * {@linkcode results}.
+ */
 class Fixture {
   readonly responses: PipelineResponse[] = [];
   readonly group = singleGroup();

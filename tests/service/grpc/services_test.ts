@@ -1,6 +1,7 @@
 /**
- * Every method of `proto/kvstore.proto` and `proto/health.proto`, on real nodes, with a plain gRPC client.
- * `tests/store/` checks what the operations do against a model, and `tests/client/` through the library.
+ * Every method of `proto/kvstore.proto` and `proto/health.proto`, on real nodes, with a plain gRPC
+ * client. `tests/store/` checks what the operations do against a model, and `tests/client/` through
+ * the library.
  */
 
 import {

@@ -1,4 +1,6 @@
-/** The server with certificates: errors that name the cause, new certificates, hostile handshakes. */
+/**
+ * The server with certificates: errors that name the cause, new certificates, hostile handshakes.
+ */
 
 import { LIMITS } from "../../../base/limits.ts";
 import { assertEquals, assertStringIncludes } from "@std/assert";
@@ -42,7 +44,9 @@ async function startServer(dir: TempDir) {
   return { server, port, tls, use, authority };
 }
 
-/** The error of a client. If the client could connect, the error says that the service is missing. */
+/**
+ * The error of a client. If the client could connect, the error says that the service is missing.
+ */
 async function errorOf(port: number, options: ConnectOptions): Promise<string> {
   try {
     await using _ = await connect(`127.0.0.1:${port}`, {

@@ -1,6 +1,6 @@
 /**
- * Clients know only the address of a TCP load balancer. Their node loses its peers, and the load balancer
- * sends new connections to another node. It leaves the existing connections alone.
+ * Clients know only the address of a TCP load balancer. Their node loses its peers, and the load
+ * balancer sends new connections to another node. It leaves the existing connections alone.
  */
 
 import { assertEquals, assertRejects } from "@std/assert";

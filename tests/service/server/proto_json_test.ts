@@ -1,4 +1,7 @@
-/** The JSON mapping, with messages of its own. `tests/service/etcd/` compares the gateway with etcd's gateway. */
+/**
+ * The JSON mapping, with messages of its own. `tests/service/etcd/` compares the gateway with
+ * etcd's gateway.
+ */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";

@@ -1,4 +1,7 @@
-/** The server as the client of grpc-js sees it. Clients in other languages are in `foreign_clients_test.ts`. */
+/**
+ * The server as the client of grpc-js sees it. Clients in other languages are in
+ * `foreign_clients_test.ts`.
+ */
 
 import type * as Grpc from "@grpc/grpc-js";
 import { assert, assertEquals } from "@std/assert";

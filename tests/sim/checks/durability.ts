@@ -113,7 +113,9 @@ const NEEDS_DURABLE_TERM: ReadonlySet<Message["type"]> = new Set([
   "timeoutNow",
 ]);
 
-/** Checks that the sender of a message will keep its term, its vote and its entries after a crash. */
+/**
+ * Checks that the sender of a message will keep its term, its vote and its entries after a crash.
+ */
 export function checkPromise(message: Message, durable: DiskContents): void {
   const { from, term } = message;
   const { hardState } = durable;

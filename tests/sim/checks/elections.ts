@@ -1,7 +1,7 @@
 /**
  * Election safety and leader completeness: each term has at most one leader, and each leader has
- * all committed entries (Raft paper, figure 3). A term starts only with a candidate: a pre-vote doesn't
- * raise any term (Raft thesis, 9.6).
+ * all committed entries (Raft paper, figure 3). A term starts only with a candidate: a pre-vote
+ * doesn't raise any term (Raft thesis, 9.6).
  *
  * @module
  */

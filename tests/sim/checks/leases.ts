@@ -13,7 +13,10 @@ const SLACK_TICKS = 1;
 /** As in `cluster/host.ts`. */
 const CATCH_UP_TICKS_MAX = 2;
 
-/** The skew of clocks, what `cluster/group/wall_clock.ts` tolerates, and a jump that leaves readings valid. */
+/**
+ * The skew of clocks, what `cluster/group/wall_clock.ts` tolerates, and a jump that leaves readings
+ * valid.
+ */
 const WALL_ERROR_MS_MAX = 6000;
 
 interface LeaseState {

@@ -1,5 +1,6 @@
 /**
- * A time leads to the revision that was current at that true time, or is refused, however the clocks have jumped.
+ * A time leads to the revision that was current at that true time, or is refused, however the
+ * clocks have jumped.
  *
  * @module
  */
@@ -35,7 +36,8 @@ export class Moments {
   /** Asks a replica for all moments of the run. Call when the clocks are right again. */
   check(replica: Group): void {
     const { clock, cluster } = this.#group;
-    // If the history begins with wrong clocks that a restart has corrected, nothing shows that they were wrong.
+    // If the history begins with wrong clocks that a restart has corrected, nothing shows that they
+    // were wrong.
     const { after: first } = replica.timeline(({ revision, wallTimeMs }) =>
       revision >= replica.store.compactRevision && wallTimeMs > 0
     );

@@ -1,6 +1,6 @@
 /**
- * What holds for the groups of all databases together: a key is served by one group, no group loses its
- * majority to a replaced node, and in the end every replica runs where it belongs.
+ * What holds for the groups of all databases together: a key is served by one group, no group loses
+ * its majority to a replaced node, and in the end every replica runs where it belongs.
  *
  * @module
  */

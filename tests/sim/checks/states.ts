@@ -1,6 +1,7 @@
 /**
  * State machine safety: replicas with the same applied index have the same hash, revision and
- * contents as the model, none of them reports different data, and the applied index never decreases.
+ * contents as the model, none of them reports different data, and the applied index never
+ * decreases.
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
- * A watch delivers exactly the history of its range, in order and in whole revisions or their parts, however often
- * it moves between nodes. It may end only because of a compaction or a missing leader.
+ * A watch delivers exactly the history of its range, in order and in whole revisions or their
+ * parts, however often it moves between nodes. It may end only because of a compaction or a missing
+ * leader.
  *
  * @module
  */

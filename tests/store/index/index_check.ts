@@ -1,5 +1,6 @@
 /**
- * Checks that the parts of a store's key index agree: the order, the hash index, the counts and the deadlines.
+ * Checks that the parts of a store's key index agree: the order, the hash index, the counts and the
+ * deadlines.
  *
  * @module
  */

@@ -127,8 +127,8 @@ class Pair {
   }
 
   /**
-   * Checks what each leaf of the key order knows about its keys. A check of all keys would miss a change
-   * that was booked to the wrong leaf.
+   * Checks what each leaf of the key order knows about its keys. A check of all keys would miss a
+   * change that was booked to the wrong leaf.
    */
   #compareLeaves(order: readonly string[]): void {
     const newest = (key: string) => this.model.get(key)!.at(-1)!;

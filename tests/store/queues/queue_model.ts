@@ -1,7 +1,7 @@
 /**
- * What a queue must do, written with plain arrays and without regard for speed. The model follows the log
- * next to a store, and compares all results and all messages with it after each entry. Only the choice among
- * listeners is left to the store.
+ * What a queue must do, written with plain arrays and without regard for speed. The model follows
+ * the log next to a store, and compares all results and all messages with it after each entry. Only
+ * the choice among listeners is left to the store.
  *
  * @module
  */
@@ -317,7 +317,10 @@ export class QueueModel {
     return released.length;
   }
 
-  /** Learns which listeners the store has chosen, and checks that it has handed out the right messages. */
+  /**
+   * Learns which listeners the store has chosen, and checks that it has handed out the right
+   * messages.
+   */
   #followDeliveries(): void {
     const ready = this.#inState("ready");
     for (const { id, holder, delivery } of messagesIn(this.store, "running")) {

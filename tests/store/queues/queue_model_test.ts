@@ -212,7 +212,10 @@ Deno.test("queues: after a restore, running messages are ready again and keep th
   assertEquals(idsIn(restored, "ready"), ["a", "b", "c", "d"]);
 });
 
-/** Declares a schedule at the first time and again at each other time. Returns the times of the occurrences. */
+/**
+ * Declares a schedule at the first time and again at each other time. Returns the times of the
+ * occurrences.
+ */
 function occurrences(
   timing: Partial<ScheduleRequest>,
   timesMs: readonly number[],

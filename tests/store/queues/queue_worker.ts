@@ -1,6 +1,6 @@
 /**
- * The requests of a program that uses the queue of `queue_model.ts` at random: it enqueues, listens, finishes,
- * stops and crashes.
+ * The requests of a program that uses the queue of `queue_model.ts` at random: it enqueues,
+ * listens, finishes, stops and crashes.
  *
  * @module
  */
