@@ -24,6 +24,7 @@ import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
 import { KvConnect } from "./service/denokv/kv_connect.ts";
 import { addEtcdServices, type EtcdServices } from "./service/etcd/services.ts";
+import type { Space } from "./service/etcd/handler.ts";
 import type { Credentials } from "./service/authentication.ts";
 import { NodeRoutes } from "./service/server/node_routes.ts";
 import { consoleFiles } from "./service/console/routes.ts";
@@ -32,6 +33,7 @@ import { type Route, textResponse } from "./service/server/http_routes.ts";
 import type { ProxiedCall } from "./service/server/proxy.ts";
 import { GrpcServer } from "./service/server/server.ts";
 import { BackupService } from "./service/backup_service.ts";
+import { ReplicaReader } from "./service/replica_reader.ts";
 import type { StatusResponse } from "./proto/generated/kvstore.ts";
 import { relayBackup } from "./service/grpc/cluster.ts";
 import { addGrpcServices, type GrpcServices } from "./service/grpc/services.ts";
@@ -546,13 +548,14 @@ export class Node {
       router,
       proxy,
       nodeId: id,
-      backups: new BackupService(host, admin, relayBackup.bind(null, proxy)),
+      backups: this.#makeBackups(host, admin),
       isSecure: this.#credentials.isSecure,
       config,
       onFatalError: (error: unknown) => this.#fail(error),
       log: (text: string, fields: LogFields) => logger.error(text, fields),
     };
-    const etcd = addEtcdServices(this.#server, { ...context, host });
+    const space = spaceOf(host);
+    const etcd = addEtcdServices(this.#server, { ...context, space });
     const grpc = addGrpcServices(this.#server, {
       ...context,
       sampler: this.#sampler,
@@ -566,6 +569,33 @@ export class Node {
       }),
     }, etcd.definitions);
     return { ...context, grpc, etcd, denoKv: new KvConnect(context) };
+  }
+
+  #makeBackups(host: NodeHost<Peers>, admin: AdminService): BackupService {
+    const { config, id } = this.#options;
+    const { group: main, replicas } = host;
+    return new BackupService({
+      nodeId: id,
+      cluster: {
+        id: () => main.store.state.clusterId,
+        catalogue: () => main.store.catalogue,
+        wallMs: () => main.wallMs,
+        isUp: (member) => host.isUp(member),
+        addressOf: (nodeId) => host.addresses.of(nodeId),
+      },
+      admin,
+      reader: new ReplicaReader({
+        replicaOf: (group) => replicas.get(group),
+        commandsApplied: () =>
+          replicas.all.reduce(
+            (sum, { group }) => sum + group.commandsApplied,
+            0,
+          ),
+        scheduler: this.#scheduler,
+        requestTimeoutMs: config.settings.requestTimeoutMs,
+      }),
+      relay: relayBackup.bind(null, this.#server.proxy),
+    });
   }
 
   // ---------------------------------------------------------------- end
@@ -610,6 +640,18 @@ export class Node {
     this.#scheduler.stop();
     this.#ended.resolve(error);
   }
+}
+
+/** Connects etcd's alarms and its `Maintenance` service to the parts of a node. */
+function spaceOf(host: NodeHost): Space {
+  return {
+    refusal: () => host.writeRefusal ?? host.memory.refusal,
+    nodesWithFullDisk: () => host.balancing.nodesWithFullDisk,
+    raisedAlarms: () => host.group.store.catalogue.alarms(),
+    sizeOf: (group) =>
+      host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
+    defragment: () => host.maintenance.defragment(),
+  };
 }
 
 function isMember(identity: Identity): identity is MemberIdentity {

@@ -221,6 +221,13 @@ export class Balancing {
     };
   }
 
+  /** The ids of the running nodes whose last report said that their disk is full. */
+  get nodesWithFullDisk(): string[] {
+    return this.#locations.map(({ host }) => host)
+      .filter((host) => this.#fullDisks.has(host) && this.#host.isUp(host))
+      .map(nodeOfMember);
+  }
+
   #decide(): void {
     const { catalogue } = this.#main.store;
     for (const group of this.#reports.keys()) {

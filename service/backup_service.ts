@@ -28,12 +28,15 @@ import type { MetricsText } from "../base/metrics.ts";
 import { RELEASE } from "../base/version.ts";
 import { formatTime } from "../base/text.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
-import { DEFAULT, type HostId } from "../store/catalogue.ts";
+import {
+  type CatalogueReader,
+  DEFAULT,
+  type HostId,
+} from "../store/catalogue.ts";
 import type { AdminService } from "./admin_service.ts";
 import type { CallOptions } from "./admission.ts";
 import type { Credentials } from "./authentication.ts";
-import { ReplicaReader } from "./replica_reader.ts";
-import type { NodeHost } from "../cluster/host.ts";
+import type { ReplicaReader } from "./replica_reader.ts";
 
 const ACTION = "read a backup";
 /** A full backup waits this long for a group, which is enough for an election. */
@@ -60,8 +63,33 @@ interface Job extends BackupRequest, BackupCall {
   hasGap?: boolean;
 }
 
+/** What this node knows about the cluster. Its replica of `default` may be behind the leader. */
+export interface BackedUpCluster {
+  /** Empty until the first leader has written the id. */
+  id(): string;
+  catalogue(): CatalogueReader;
+  /** The Unix time by the clocks of a majority. */
+  wallMs(): number;
+  /** True if the node of a member is running with that member's data directory. */
+  isUp(host: HostId): boolean;
+  addressOf(nodeId: string): string | undefined;
+}
+
+export interface BackupServiceOptions {
+  /** The id of this node. */
+  readonly nodeId: string;
+  readonly cluster: BackedUpCluster;
+  /** Checks and audits the caller. */
+  readonly admin: AdminService;
+  /** Reads the groups that have a replica on this node. */
+  readonly reader: ReplicaReader;
+  /** Reads the other groups. */
+  readonly relay: Relay;
+}
+
 export class BackupService {
-  readonly #host: NodeHost;
+  readonly #nodeId: string;
+  readonly #cluster: BackedUpCluster;
   readonly #admin: AdminService;
   readonly #relay: Relay;
   readonly #reader: ReplicaReader;
@@ -72,11 +100,12 @@ export class BackupService {
   /** When this node last sent a complete backup of each kind, by `performance.now()`. */
   readonly #sentMs = { full: -Infinity, follow: -Infinity };
 
-  constructor(host: NodeHost, admin: AdminService, relay: Relay) {
-    this.#host = host;
-    this.#admin = admin;
-    this.#relay = relay;
-    this.#reader = new ReplicaReader(host);
+  constructor(options: BackupServiceOptions) {
+    this.#nodeId = options.nodeId;
+    this.#cluster = options.cluster;
+    this.#admin = options.admin;
+    this.#relay = options.relay;
+    this.#reader = options.reader;
   }
 
   writeMetrics(text: MetricsText): void {
@@ -105,7 +134,7 @@ export class BackupService {
     this.#running.check(1, "backups are being read");
     this.#running.charge(1);
     try {
-      if (job.group === "") yield* this.#cluster(job);
+      if (job.group === "") yield* this.#wholeBackup(job);
       else yield* this.#reader.section(this.#nameOf(job.group), job);
     } finally {
       this.#running.release(1);
@@ -123,11 +152,10 @@ export class BackupService {
     this.#audited.set(connection, user);
   }
 
-  async *#cluster(job: Job): AsyncGenerator<Uint8Array> {
-    const main = this.#host.group;
-    const wallTimeMs = main.wallMs;
-    await this.#reader.catchUp(main);
-    const { clusterId } = main.store.state;
+  async *#wholeBackup(job: Job): AsyncGenerator<Uint8Array> {
+    const wallTimeMs = this.#cluster.wallMs();
+    await this.#reader.catchUp(DEFAULT);
+    const clusterId = this.#cluster.id();
     if (clusterId === "") {
       throw new DkvError("NO_LEADER", "The cluster is still starting");
     }
@@ -153,18 +181,19 @@ export class BackupService {
   }
 
   async *#sections(job: Job): AsyncGenerator<Frame> {
-    const main = this.#host.group;
     let groups: GroupName[] = [];
     let hidden: string[] = [];
     // Both lists must match the catalogue in the backup, even if the catalogue changes afterwards.
     const onBegin = () => {
       groups = this.#groups();
-      if (job.cursors.size === 0) hidden = main.store.catalogue.restoring();
+      if (job.cursors.size === 0) {
+        hidden = this.#cluster.catalogue().restoring();
+      }
     };
     yield* this.#reader.section(this.#nameOf(DEFAULT), { ...job, onBegin });
     for (const name of hidden) {
       const text = `Database ${name} was left out at ${
-        formatTime(main.wallMs)
+        formatTime(this.#cluster.wallMs())
       }: its restore had not finished`;
       yield describe("warning", text);
     }
@@ -179,12 +208,11 @@ export class BackupService {
    * Tries one replica after the other. An incremental backup leaves a failed group to the next one.
    */
   async *#group(name: GroupName, job: Job): AsyncGenerator<Frame> {
-    const { group: main } = this.#host;
-    const nodeId = nodeOfMember(main.member);
-    const isUp = (host: HostId) => this.#host.isUp(host);
+    const nodeId = this.#nodeId;
+    const isUp = (host: HostId) => this.#cluster.isUp(host);
     let deadlineMs: number | undefined;
     while (!job.signal.aborted) {
-      const placement = main.store.catalogue.group(name.group);
+      const placement = this.#cluster.catalogue().group(name.group);
       if (placement === null) return yield deleted(name);
       const hosts = [...placement.replicas, ...placement.former]
         .map(({ host }) => host);
@@ -220,7 +248,7 @@ export class BackupService {
   #relayed(nodeId: string, { group }: GroupName, job: Job) {
     const since = cursorOf(job, group);
     const cursors = new Map(since && [[group, since]]);
-    const address = this.#host.addresses.of(nodeId) ?? "";
+    const address = this.#cluster.addressOf(nodeId) ?? "";
     const login = this.#admin.authentication.credentialsOf(job.caller);
     return this.#relay({ ...login, nodeId, address }, {
       ...job,
@@ -231,16 +259,16 @@ export class BackupService {
 
   /** All groups except `default` and the groups of unfinished restores. */
   #groups(): GroupName[] {
-    return this.#host.group.store.catalogue.databases()
+    return this.#cluster.catalogue().databases()
       .filter(({ name, isRestoring }) => name !== DEFAULT && !isRestoring)
       .flatMap(groupNames);
   }
 
   #nameOf(group: string): GroupName {
-    const { catalogue } = this.#host.group.store;
+    const catalogue = this.#cluster.catalogue();
     const name = catalogue.group(group)?.database ?? DEFAULT;
     return groupNames(catalogue.database(name)!)
-      .find((one) => one.group === group) ?? { group, name: group };
+      .find((shard) => shard.group === group) ?? { group, name: group };
   }
 }
 

@@ -15,11 +15,11 @@ import {
 } from "../cluster/backup/section.ts";
 import type { Cancel } from "../base/clock.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
-import type { Priority } from "../base/scheduler.ts";
+import type { Priority, Scheduler } from "../base/scheduler.ts";
 import { ALL_ROWS } from "../cluster/group/compaction.ts";
 import type { Group } from "../cluster/group/group.ts";
-import type { NodeHost } from "../cluster/host.ts";
 import type { HostedReplica } from "../cluster/hosted_replica.ts";
+import type { GroupId } from "../store/catalogue.ts";
 
 /** Compacted rows wait this long for a client to read the next page… */
 const STALLED_PIN_MS = 60_000;
@@ -44,23 +44,50 @@ interface Reading {
   readonly since?: Cursor;
 }
 
+/** The members of a running replica that a backup uses. */
+type SourceReplica = Pick<
+  HostedReplica,
+  "group" | "disk" | "isHalted" | "fail"
+>;
+
+export interface ReplicaReaderOptions {
+  /** This node's running replica of a group; undefined if the node has none. */
+  readonly replicaOf: (id: GroupId) => SourceReplica | undefined;
+  /** How many commands the replicas of this node have applied together. Its growth is the load. */
+  readonly commandsApplied: () => number;
+  readonly scheduler: Scheduler;
+  /** How long a linearizable read may take. */
+  readonly requestTimeoutMs: number;
+}
+
 export class ReplicaReader {
-  readonly #host: NodeHost;
+  readonly #options: ReplicaReaderOptions;
   readonly #followerPins = new WeakMap<Group, Cancel>();
   #load = { sampledMs: 0, commands: 0, isBusy: false };
 
-  constructor(host: NodeHost) {
-    this.#host = host;
+  constructor(options: ReplicaReaderOptions) {
+    this.#options = options;
   }
 
-  /** Resolves when a replica has every write that was acknowledged before this call. */
-  catchUp(group: Group): Promise<void> {
+  /**
+   * Resolves when this node's replica of a group has every write that was acknowledged before this
+   * call.
+   *
+   * @throws {DkvError} NO_LEADER
+   */
+  catchUp(id: GroupId): Promise<void> {
     return new Promise((resolve, reject) =>
-      group.read(
+      this.#replicaOf(id).group.read(
         (error) => error === null ? resolve() : reject(error),
-        this.#host.settings.requestTimeoutMs,
+        this.#options.requestTimeoutMs,
       )
     );
+  }
+
+  #replicaOf(id: GroupId): SourceReplica {
+    const replica = this.#options.replicaOf(id);
+    if (replica !== undefined) return replica;
+    throw new DkvError("NO_LEADER", "The replica is not open");
   }
 
   /**
@@ -73,12 +100,11 @@ export class ReplicaReader {
     name: GroupName,
     request: SectionRequest,
   ): AsyncGenerator<Frame> {
-    const replica = this.#host.replicas.get(name.group);
-    if (replica === undefined || replica.group.core.leader === null) {
-      const lack = replica ? "has no leader" : "is not open";
-      throw new DkvError("NO_LEADER", `The replica ${lack}`);
+    const replica = this.#replicaOf(name.group);
+    if (replica.group.core.leader === null) {
+      throw new DkvError("NO_LEADER", "The replica has no leader");
     }
-    await this.catchUp(replica.group);
+    await this.catchUp(name.group);
     const since = cursorOf(request, name.group);
     if (since && (yield* this.#read(replica, { name, request, since }))) return;
     for (let restarts = 0; restarts <= RESTARTS_MAX; restarts++) {
@@ -94,7 +120,7 @@ export class ReplicaReader {
 
   /** Returns false if the replica lacks rows that the section needs. */
   async *#read(
-    replica: HostedReplica,
+    replica: SourceReplica,
     { name, request, since }: Reading,
   ): AsyncGenerator<Frame, boolean> {
     // A section begins at the end of an entry.
@@ -128,7 +154,7 @@ export class ReplicaReader {
       let next = step();
       while (!next.done) {
         yield next.value;
-        next = await this.#host.environment.scheduler.complete(
+        next = await this.#options.scheduler.complete(
           { next: () => ({ done: true, value: step() }) },
           { priority: this.#priorityOf(request) },
         );
@@ -157,8 +183,7 @@ export class ReplicaReader {
     const sampledMs = performance.now();
     const elapsedMs = sampledMs - this.#load.sampledMs;
     if (elapsedMs >= SAMPLE_MS) {
-      const commands = this.#host.replicas.all
-        .reduce((sum, { group }) => sum + group.commandsApplied, 0);
+      const commands = this.#options.commandsApplied();
       const perSecond = 1000 * (commands - this.#load.commands) / elapsedMs;
       const isBusy = perSecond > BUSY_WRITES_PER_SECOND;
       this.#load = { sampledMs, commands, isBusy };

@@ -10,7 +10,6 @@ import { DkvError } from "../../base/errors.ts";
 import type { AlarmMember, AlarmRequest } from "../../proto/generated/etcd.ts";
 import type { CallOptions } from "../admission.ts";
 import type { EtcdContext } from "./handler.ts";
-import { nodeOfMember } from "../../cluster/peer/identity.ts";
 
 export interface Alarm extends AlarmMember {
   readonly alarm: "nospace" | "corrupt";
@@ -20,42 +19,39 @@ export interface Alarm extends AlarmMember {
 
 /**
  * The alarms that this node knows for the database of a call, at most one per member and type. Of
- * the other nodes, only `nodes` count.
+ * the other nodes, only `fullNodes` count.
  */
 export function alarmsOf(
   context: EtcdContext,
-  nodes = context.host.balancing.state.nodes,
+  fullNodes = context.space.nodesWithFullDisk(),
 ): Alarm[] {
-  const { service, host, nodeId, memberId } = context;
+  const { service, space, nodeId, memberId } = context;
   const alarms = new Map<string, Alarm>();
   const add = (one: Alarm) => alarms.set(`${one.memberID} ${one.alarm}`, one);
   const memberID = memberId(nodeId);
-  for (const node of nodes) {
-    const other = nodeOfMember(node.host);
-    const isFull = node.isDiskFull && node.downSinceMs === null;
-    if (!isFull || other === nodeId) continue;
+  for (const other of fullNodes) {
+    if (other === nodeId) continue;
     const cause = `the disk of ${other} is full`;
     add({ memberID: memberId(other), alarm: "nospace", cause });
   }
-  const cause = host.writeRefusal ?? host.memory.refusal ??
+  const cause = space.refusal() ??
     quotaProblem(context);
   if (cause !== null) add({ memberID, alarm: "nospace", cause });
   if (service.isDiverged) {
     const cause = `the data of ${nodeId} differs from the other nodes' data`;
     add({ memberID, alarm: "corrupt", cause });
   }
-  for (const name of host.group.store.catalogue.alarms()) {
+  for (const name of space.raisedAlarms()) {
     add({ memberID: BigInt(name), alarm: "nospace", cause: null });
   }
   return [...alarms.values()];
 }
 
 /** The data never quite reaches the quota, because the write that would exceed it fails. */
-function quotaProblem({ service, host, config }: EtcdContext): string | null {
+function quotaProblem({ service, space, config }: EtcdContext): string | null {
   const { bytesMax } = service.quota;
   if (bytesMax === 0) return null;
-  const usedBytes = host.replicas.get(service.group.id)?.disk.rows.usedBytes ??
-    0;
+  const { usedBytes } = space.sizeOf(service.group.id);
   const marginBytes = Math.min(config.settings.requestBytesMax, bytesMax / 4);
   return usedBytes + marginBytes < bytesMax
     ? null

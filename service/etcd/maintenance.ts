@@ -23,10 +23,10 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
    * Needs the role root, as in etcd 3.5.30. Monitoring calls it all the time, so it isn't audited.
    */
   async Status(_request, context, options) {
-    const { service, admin, memberId, host } = context;
+    const { service, admin, memberId, space } = context;
     await admin.authorize("read the status", options);
     const { id, core, store, configuration, member } = service.group;
-    const { bytes = 0, usedBytes = 0 } = host.replicas.get(id)?.disk.rows ?? {};
+    const { bytes, usedBytes } = space.sizeOf(id);
     const errors = alarmsOf(context).map(({ memberID, alarm, cause }) => {
       // etcd prints the message in protobuf's text format, which omits zeros.
       const member = memberID === 0n ? "" : `memberID:${memberID} `;
@@ -53,9 +53,9 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
     };
   },
 
-  async Defragment(_request, { admin, host }, options) {
+  async Defragment(_request, { admin, space }, options) {
     await admin.administer("defragment the store", options);
-    await host.maintenance.defragment();
+    await space.defragment();
   },
 
   /** dkv cannot be downgraded to an older etcd, so no version is a valid target. */
