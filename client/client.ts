@@ -52,7 +52,7 @@ import {
 } from "./transport/endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
 import { Requests } from "./requests.ts";
-import { Stores } from "./stores.ts";
+import { Stores } from "./shards.ts";
 import { Tracing } from "./transport/tracing.ts";
 
 export { Keyspace } from "./keyspace.ts";

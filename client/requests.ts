@@ -33,7 +33,7 @@ import type {
 } from "./transport/pipeline.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
-import type { Store, Stores } from "./stores.ts";
+import type { Store, Stores } from "./shards.ts";
 
 /** One operation of {@linkcode Client.batch}. */
 export type BatchOperation = Extract<

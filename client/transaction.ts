@@ -13,7 +13,7 @@ import {
   checkBytes,
   checkOptions,
 } from "./arguments.ts";
-import { Attempt, type Commit } from "./attempt.ts";
+import { Attempt, type Commit } from "./transaction_run.ts";
 import { delay } from "./transport/endpoints.ts";
 import {
   checkKeys,

@@ -24,7 +24,7 @@ import { type Key, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
-import type { Store } from "./stores.ts";
+import type { Store } from "./shards.ts";
 import { nameOf, type Turn } from "./turns.ts";
 import { attend, keepRequestAlive } from "./transport/worker_requests.ts";
 

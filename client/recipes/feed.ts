@@ -30,7 +30,7 @@ import { isKey, toBytes } from "../keys.ts";
 import type { Prefix } from "../prefix.ts";
 import type { Requests } from "../requests.ts";
 import type { Change, Entry } from "../result.ts";
-import type { Store } from "../stores.ts";
+import type { Store } from "../shards.ts";
 import { nameOf } from "../turns.ts";
 import { sizeOf, StoreWatch } from "../watch.ts";
 

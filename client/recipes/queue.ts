@@ -29,7 +29,7 @@ import {
 import { compareBytes, json, type Key, type Value } from "../keys.ts";
 import { Atomic } from "../operation.ts";
 import type { Requests } from "../requests.ts";
-import type { Store } from "../stores.ts";
+import type { Store } from "../shards.ts";
 import { parseJson, type StandardSchema } from "./json_schema.ts";
 import {
   LISTEN_OPTIONS,
