@@ -150,7 +150,7 @@ function groupsOf(requests: Requests, keys: readonly Key[]): Key[][] {
   const groups = new Map<string, Key[]>();
   for (const key of new Set(keys)) {
     checkBytes("key", key);
-    const shardKey = requests.store
+    const shardKey = requests.shard
       ? ""
       : toLatin1(shardKeyOf(toBytes(requests.prefix.add(key))));
     groups.get(shardKey)?.push(key) ?? groups.set(shardKey, [key]);

@@ -52,7 +52,7 @@ import {
 } from "./transport/endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
 import { Requests } from "./requests.ts";
-import { Stores } from "./shards.ts";
+import { Shards } from "./shards.ts";
 import { Tracing } from "./transport/tracing.ts";
 
 export { Keyspace } from "./keyspace.ts";
@@ -133,12 +133,12 @@ export type {
   DeleteResult,
   EnqueueOperation,
   Expected,
+  Expiry,
   GetOperation,
   GetOptions,
   Increment,
   IncrementOptions,
   KeyProperty,
-  Life,
   ListingOptions,
   ListOperation,
   ModifyOperation,
@@ -305,7 +305,7 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   /** @internal */
   constructor(endpoints: Endpoints) {
-    const requests = new Requests(new Stores(endpoints));
+    const requests = new Requests(new Shards(endpoints));
     super(requests);
     this.#endpoints = endpoints;
     this.#requests = requests;
@@ -457,13 +457,13 @@ export class Client extends Keyspace implements AsyncDisposable {
    * @internal
    */
   atomicWrite(write: api.AtomicWriteRequest): Promise<api.AtomicWriteResponse> {
-    const { prefix, store } = this.#requests.within(
+    const { prefix, shard } = this.#requests.within(
       `denokv/${write.database}/`,
     );
     const keys = [...write.checks, ...write.mutations].map(({ key }) =>
       prefix.key(key)
     );
-    return store!.pipeline.submit({ type: "atomicWrite", ...write }, {
+    return shard!.pipeline.submit({ type: "atomicWrite", ...write }, {
       write: true,
       targets: keys.concat(write.enqueues?.[0]?.queue ?? []),
       convert: (response) => response,
@@ -481,7 +481,7 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   async #close(): Promise<void> {
     const { connections } = this.#endpoints;
-    const turns = this.#requests.stores.turns.finish();
+    const turns = this.#requests.shards.turns.finish();
     if (turns !== null) await turns;
     const writes = connections.finish();
     if (writes !== null) await writes;

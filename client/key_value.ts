@@ -22,9 +22,7 @@ import {
   splitOptions,
 } from "./arguments.ts";
 import { batch, deleteMany, getMany } from "./batch.ts";
-import { Cache, type CacheOptions } from "./recipes/cache.ts";
 import { callOf, type Endpoints } from "./transport/endpoints.ts";
-import { LOCAL_OPTIONS } from "./recipes/feed.ts";
 import {
   checkKeys,
   checkTarget,
@@ -55,7 +53,6 @@ import {
   type PageOptions,
 } from "./list.ts";
 import { errorOf, toInteger } from "./transport/messages.ts";
-import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
 import {
   Atomic,
   type AtomicResult,
@@ -173,8 +170,8 @@ export class KeyValue {
     options: PutIfAbsentOptions = {},
   ): Promise<boolean> {
     checkOptions(options, { ...CALL_OPTIONS, lease: "lease", ttlMs: "number" });
-    const [call, life] = splitOptions(options);
-    const write = this.atomic().check(key, null).put(key, value, life);
+    const [call, expiry] = splitOptions(options);
+    const write = this.atomic().check(key, null).put(key, value, expiry);
     return (await write.commit(call)).ok;
   }
 
@@ -695,48 +692,6 @@ export class KeyValue {
     return new Watch(this.#requests, options, (change) => change);
   }
 
-  /**
-   * Returns a {@linkcode Cache} for the keys that start with `prefix`. Its reads may miss the
-   * writes of other clients for up to `staleMsMax`. All other reads of this client stay
-   * linearizable.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * using users = kv.cache("user/", { bytesMax: 64 * 1024 * 1024 });
-   * console.log((await users.get("ann"))?.text());
-   * ```
-   */
-  cache(prefix: Key, options: CacheOptions = {}): Cache {
-    checkBytes("prefix", prefix);
-    checkOptions(options, LOCAL_OPTIONS);
-    return new Cache(this.#requests.within(prefix), options);
-  }
-
-  /**
-   * Loads all keys that start with `prefix` into a {@linkcode Mirror}, which has synchronous reads
-   * and follows their changes. This client's writes of these keys take a round trip more, to reach
-   * the mirror.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * using flags = await kv.mirror("flag/");
-   * await kv.put("flag/dark", "on");
-   * console.log(flags.get("dark")?.text(), flags.isStale); // on false
-   * ```
-   *
-   * @throws {DkvError} PERMISSION_DENIED unless the user may read the whole prefix; QUOTA_EXCEEDED
-   *   above `bytesMax`.
-   */
-  async mirror(prefix: Key, options: MirrorOptions = {}): Promise<Mirror> {
-    checkBytes("prefix", prefix);
-    checkOptions(options, { ...LOCAL_OPTIONS, ...CALL_OPTIONS });
-    return await Mirror.open(this.#requests.within(prefix), options);
-  }
-
   // ---------------------------------------------------------------- leases
 
   /**
@@ -843,7 +798,7 @@ export class KeyValue {
 
   /** @throws {DkvError} CROSS_SHARD unless all keys of this client are in one store. */
   #leaseEndpoints(): Endpoints {
-    if (this.#requests.store) return this.#requests.store.endpoints;
+    if (this.#requests.shard) return this.#requests.shard.endpoints;
     const text =
       'A lease belongs to one shard. Create and use it with a client for a prefix, such as kv.prefix("ann/")';
     throw new DkvError("CROSS_SHARD", text);

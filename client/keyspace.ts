@@ -1,26 +1,35 @@
 /**
- * The keys with a prefix, and the recipes that build on their operations: views, queues, locks and
- * elections.
+ * The keys with a prefix, and the recipes that build on their operations: views, caches, mirrors,
+ * queues, locks and elections.
  *
  * @module
  */
 
 import { queuePath } from "../proto/formats/queue_path.ts";
-import { type CallOptions, checkBytes, checkOptions } from "./arguments.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkBytes,
+  checkOptions,
+} from "./arguments.ts";
 import { KeyValue } from "./key_value.ts";
 import type { Key, Value } from "./keys.ts";
+import { Cache, type CacheOptions } from "./recipes/cache.ts";
 import { contestOf, WAIT_OPTIONS, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
+import { LOCAL_OPTIONS } from "./recipes/feed.ts";
 import type { IndexField } from "./recipes/json_index.ts";
 import { checkSchema, type StandardSchema } from "./recipes/json_schema.ts";
 import { type JsonOptions, JsonView } from "./recipes/json_view.ts";
 import { Lock, type LockOptions } from "./recipes/lock.ts";
+import { Mirror, type MirrorOptions } from "./recipes/mirror.ts";
 import { Queue, queuesOf } from "./recipes/queue.ts";
 import { checkQueueName } from "./recipes/queue_message.ts";
 import type { Requests } from "./requests.ts";
 
 /**
- * The keys of a database, or the keys with a prefix, and their views, queues, locks and elections.
+ * The keys of a database, or the keys with a prefix, and their views, caches, mirrors, queues,
+ * locks and elections.
  */
 export class Keyspace extends KeyValue {
   readonly #requests: Requests;
@@ -79,6 +88,48 @@ export class Keyspace extends KeyValue {
     options: JsonOptions<Field> = {},
   ): JsonView<Input, Output, Field> {
     return new JsonView(this.prefix(prefix).#requests, schema, options);
+  }
+
+  /**
+   * Returns a {@linkcode Cache} for the keys that start with `prefix`. Its reads may miss the
+   * writes of other clients for up to `staleMsMax`. All other reads of this client stay
+   * linearizable.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * using users = kv.cache("user/", { bytesMax: 64 * 1024 * 1024 });
+   * console.log((await users.get("ann"))?.text());
+   * ```
+   */
+  cache(prefix: Key, options: CacheOptions = {}): Cache {
+    checkBytes("prefix", prefix);
+    checkOptions(options, LOCAL_OPTIONS);
+    return new Cache(this.#requests.within(prefix), options);
+  }
+
+  /**
+   * Loads all keys that start with `prefix` into a {@linkcode Mirror}, which has synchronous reads
+   * and follows their changes. This client's writes of these keys take a round trip more, to reach
+   * the mirror.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * using flags = await kv.mirror("flag/");
+   * await kv.put("flag/dark", "on");
+   * console.log(flags.get("dark")?.text(), flags.isStale); // on false
+   * ```
+   *
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read the whole prefix; QUOTA_EXCEEDED
+   *   above `bytesMax`.
+   */
+  async mirror(prefix: Key, options: MirrorOptions = {}): Promise<Mirror> {
+    checkBytes("prefix", prefix);
+    checkOptions(options, { ...LOCAL_OPTIONS, ...CALL_OPTIONS });
+    return await Mirror.open(this.#requests.within(prefix), options);
   }
 
   /**

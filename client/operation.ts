@@ -65,7 +65,7 @@ export interface PutOptions extends CallOptions {
 }
 
 /** What ends a key. */
-export type Life = Pick<PutOptions, "lease" | "ttlMs">;
+export type Expiry = Pick<PutOptions, "lease" | "ttlMs">;
 
 /** Options of {@linkcode Client.putIfAbsent}. */
 export type PutIfAbsentOptions = Omit<PutOptions, "keepTtl" | "returnPrevious">;
@@ -749,7 +749,7 @@ export class Atomic<CommitOptions> {
   }
 
   /** Stores a value. The options mean the same as in `Client.put`. */
-  put(key: Key, value: Value, options: Life = {}): this {
+  put(key: Key, value: Value, options: Expiry = {}): this {
     checkOptions(options, WRITE_OPTIONS);
     return this.add({ type: "put", key, value, ...options });
   }

@@ -33,7 +33,7 @@ import type {
 } from "./transport/pipeline.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
-import type { Store, Stores } from "./shards.ts";
+import type { Shard, Shards } from "./shards.ts";
 
 /** One operation of {@linkcode Client.batch}. */
 export type BatchOperation = Extract<
@@ -43,51 +43,51 @@ export type BatchOperation = Extract<
 
 /** @internal */
 export class Requests {
-  readonly stores: Stores;
+  readonly shards: Shards;
   readonly connections: Connections;
   readonly prefix: Prefix;
   /** The store with all keys of this client; null if they can be in different shards. */
-  readonly store: Store | null;
+  readonly shard: Shard | null;
   /** True for the requests of a call that has its turn, and so must not wait for another turn. */
   readonly hasTurn: boolean;
   #root: Requests | undefined;
 
   /** By default, the requests for the whole database. */
   constructor(
-    stores: Stores,
+    shards: Shards,
     {
       prefix = new Prefix(""),
-      store = stores.storeWith(prefix.range({ prefix: "" })),
+      shard = shards.shardWith(prefix.range({ prefix: "" })),
       hasTurn = false,
-    }: Partial<Pick<Requests, "prefix" | "store" | "hasTurn">> = {},
+    }: Partial<Pick<Requests, "prefix" | "shard" | "hasTurn">> = {},
   ) {
-    this.stores = stores;
-    this.connections = stores.endpoints.connections;
+    this.shards = shards;
+    this.connections = shards.endpoints.connections;
     this.prefix = prefix;
-    this.store = store;
+    this.shard = shard;
     this.hasTurn = hasTurn;
   }
 
   /** The requests for the keys that start with `start`. */
   within(start: Key): Requests {
     const prefix = new Prefix(this.prefix.add(start));
-    return new Requests(this.stores, { prefix });
+    return new Requests(this.shards, { prefix });
   }
 
   /** The requests for a prefix in the store of `key`. Neither gets the prefix of this client. */
   beside(key: Key, prefix: Prefix = new Prefix("")): Requests {
-    return new Requests(this.stores, { prefix, store: this.storeOf(key) });
+    return new Requests(this.shards, { prefix, shard: this.shardOf(key) });
   }
 
   /** The same requests without the prefix. */
   get root(): Requests {
-    return this.#root ??= new Requests(this.stores, { hasTurn: this.hasTurn });
+    return this.#root ??= new Requests(this.shards, { hasTurn: this.hasTurn });
   }
 
   /** The same requests for a call that has its turn. */
   get withTurn(): Requests {
-    const { stores, prefix, store } = this;
-    return new Requests(stores, { prefix, store, hasTurn: true });
+    const { shards, prefix, shard } = this;
+    return new Requests(shards, { prefix, shard, hasTurn: true });
   }
 
   deadline(limits: CallOptions): Deadline {
@@ -104,7 +104,7 @@ export class Requests {
   ): Promise<Result> {
     const deadline = this.deadline(options);
     const { targets, write = true } = options;
-    const turn = this.stores.turns[write ? "take" : "share"](targets);
+    const turn = this.shards.turns[write ? "take" : "share"](targets);
     try {
       await deadline.wait(turn.ready);
       return await call(this.withTurn, deadline);
@@ -118,14 +118,14 @@ export class Requests {
    * turns on its keys.
    */
   #submit<Sent extends Request, Result>(
-    { pipeline }: Store,
+    { pipeline }: Shard,
     request: Sent,
     options:
       & SubmitOptions<PipelineResponse<Sent["type"]>, Result>
       & Pick<CheckedTransaction, "checked">,
   ): Promise<Result> {
     const mustWait = options.checked ||
-      !this.hasTurn && this.stores.turns.isTaken(options.targets);
+      !this.hasTurn && this.shards.turns.isTaken(options.targets);
     if (!mustWait) return pipeline.submit(request, options);
     const [copy, targets] = copyOf([request, options.targets] as const);
     return this.inTurn(options, async (_, deadline) => {
@@ -158,10 +158,10 @@ export class Requests {
       timeoutMs: operation.timeoutMs,
       signal: operation.signal,
     };
-    const store = this.store ?? this.stores.storeWith(targets[0]);
-    if (store !== null) return this.#submit(store, request, options);
+    const shard = this.shard ?? this.shards.shardWith(targets[0]);
+    if (shard !== null) return this.#submit(shard, request, options);
     // Only a delete can have a range.
-    const deletes = this.storesWith(targets[0]).map(({ pipeline }) =>
+    const deletes = this.shardsWith(targets[0]).map(({ pipeline }) =>
       pipeline.submit(request, options)
     );
     return allDeleted(deletes as Promise<DeleteResult>[]);
@@ -178,8 +178,8 @@ export class Requests {
   ): Promise<TransactResult> {
     const request = transactRequest(transaction, this.prefix);
     const { targets, write } = footprintOf(request);
-    this.stores.checkShardKeys(targets);
-    return this.#submit(this.storeOf(targets[0] ?? NO_BYTES), request, {
+    this.shards.checkShardKeys(targets);
+    return this.#submit(this.shardOf(targets[0] ?? NO_BYTES), request, {
       write,
       targets,
       checked: transaction.checked,
@@ -214,10 +214,10 @@ export class Requests {
   ): Promise<TransactResult & api.QueueChangeResponse> {
     const request = transactRequest(transaction, this.prefix);
     const { targets } = footprintOf(request);
-    this.stores.checkShardKeys([queue, ...targets]);
+    this.shards.checkShardKeys([queue, ...targets]);
     if (change.type !== "finish") targets.push(queue);
     const then = [change, ...request.then];
-    return this.#submit(this.storeOf(queue), { ...request, then }, {
+    return this.#submit(this.shardOf(queue), { ...request, then }, {
       write: true,
       targets,
       checked: transaction.checked,
@@ -231,14 +231,14 @@ export class Requests {
   }
 
   /** The store of a key that has the prefix of this client already. */
-  storeOf(key: FullTarget): Store {
-    return this.store ?? this.stores.storeWith(key)!;
+  shardOf(key: FullTarget): Shard {
+    return this.shard ?? this.shards.shardWith(key)!;
   }
 
   list(options: ScanOptions): AsyncGenerator<Entry, void, undefined> {
     const { prefix } = this;
     const range = prefix.range(listedKeys(options));
-    const lists = this.storesWith(range, options.revision).map((
+    const lists = this.shardsWith(range, options.revision).map((
       { endpoints },
     ) => list(endpoints, { ...options, prefix, range }));
     return lists.length === 1 ? lists[0]! : merge(lists, options);
@@ -250,7 +250,7 @@ export class Requests {
     const request = { range, revision, serializable, isTextOnly };
     const call = { ...options, read: { serializable } };
     const responses = await Promise.all(
-      this.storesWith(range, revision).map(({ endpoints }) =>
+      this.shardsWith(range, revision).map(({ endpoints }) =>
         endpoints.call(KEY_VALUE_COUNT, request, call)
       ),
     );
@@ -262,10 +262,10 @@ export class Requests {
    *
    * @throws {DkvError} CROSS_SHARD for a revision of several shards.
    */
-  storesWith(target: FullTarget, revision = 0): Store[] {
-    const store = this.store ?? this.stores.storeWith(target);
-    if (store !== null) return [store];
-    if (revision === 0) return this.stores.all;
+  shardsWith(target: FullTarget, revision = 0): Shard[] {
+    const shard = this.shard ?? this.shards.shardWith(target);
+    if (shard !== null) return [shard];
+    if (revision === 0) return this.shards.all;
     throw new DkvError(
       "CROSS_SHARD",
       `Each shard has its own revisions, so revision ${revision} needs a key, or a prefix such as ann/`,

@@ -33,7 +33,7 @@ import { Pipeline } from "./transport/pipeline.ts";
 import { Turns } from "./turns.ts";
 
 /** A database without shards, or one shard. */
-export interface Store {
+export interface Shard {
   readonly endpoints: Endpoints;
   readonly pipeline: Pipeline;
 }
@@ -42,7 +42,7 @@ export interface Store {
  * What the requests of a client share, whatever their prefix. Each store is opened when it is first
  * used.
  */
-export class Stores {
+export class Shards {
   /** For the whole database. Each shard gets its own endpoints, with the same connections. */
   readonly endpoints: Endpoints;
   readonly isSharded: boolean;
@@ -50,27 +50,27 @@ export class Stores {
   readonly turns: Turns = new Turns();
   /** The transactions that run again after a conflict. */
   readonly retries: Turns = new Turns();
-  readonly #stores: (Store | undefined)[];
+  readonly #shards: (Shard | undefined)[];
 
   constructor(endpoints: Endpoints) {
     this.endpoints = endpoints;
     this.isSharded = endpoints.shards > 0;
-    this.#stores = this.isSharded
+    this.#shards = this.isSharded
       ? Array.from({ length: endpoints.shards })
       : [{ endpoints, pipeline: new Pipeline(endpoints) }];
   }
 
   /** The store with all keys of a target; null if they can be in different shards. */
-  storeWith(target: FullTarget): Store | null {
-    if (!this.isSharded) return this.#stores[0]!;
+  shardWith(target: FullTarget): Shard | null {
+    if (!this.isSharded) return this.#shards[0]!;
     if (!isKey(target) && shardKeyIn(target) === null) return null;
-    return this.#store(
-      shardOf(isKey(target) ? target : target.start, this.#stores.length),
+    return this.#open(
+      shardOf(isKey(target) ? target : target.start, this.#shards.length),
     );
   }
 
-  get all(): Store[] {
-    return this.#stores.map((_, shard) => this.#store(shard));
+  get all(): Shard[] {
+    return this.#shards.map((_, index) => this.#open(index));
   }
 
   /**
@@ -91,14 +91,14 @@ export class Stores {
     }
   }
 
-  #store(shard: number): Store {
-    const known = this.#stores[shard];
+  #open(index: number): Shard {
+    const known = this.#shards[index];
     if (known !== undefined) return known;
     const { connections, shardedDatabase } = this.endpoints;
-    const name = `${shardedDatabase}#${shard}/${this.#stores.length}`;
+    const name = `${shardedDatabase}#${index}/${this.#shards.length}`;
     const endpoints = new Endpoints(connections, name);
     const pipeline = new Pipeline(endpoints);
-    return this.#stores[shard] = { endpoints, pipeline };
+    return this.#shards[index] = { endpoints, pipeline };
   }
 }
 

@@ -13,7 +13,7 @@ import {
   checkBytes,
   checkOptions,
 } from "./arguments.ts";
-import { Attempt, type Commit } from "./transaction_run.ts";
+import { type Commit, TransactionRun } from "./transaction_run.ts";
 import { delay } from "./transport/endpoints.ts";
 import {
   checkKeys,
@@ -25,7 +25,7 @@ import {
   type Value,
 } from "./keys.ts";
 import { listedKeys, type ListOptions, type ScanOptions } from "./list.ts";
-import { type Compare, type Life, LISTING } from "./operation.ts";
+import { type Compare, type Expiry, LISTING } from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
 import {
   checkQueueName,
@@ -56,18 +56,18 @@ const PAUSE_MS_MAX = 100;
  */
 export class Tx {
   /** @internal */
-  readonly attempt: Attempt;
+  readonly run: TransactionRun;
   readonly #prefix: Prefix;
 
   /** @internal */
-  constructor(attempt: Attempt, prefix: Prefix) {
-    this.attempt = attempt;
+  constructor(run: TransactionRun, prefix: Prefix) {
+    this.run = run;
     this.#prefix = prefix;
   }
 
   /** Reads a key; null if it doesn't exist. */
   async get(key: Key): Promise<Entry | null> {
-    const entry = await this.attempt.get(this.#full(key));
+    const entry = await this.run.get(this.#full(key));
     return entry && this.#stripped(entry);
   }
 
@@ -91,7 +91,7 @@ export class Tx {
   /** Like `list`, without a limit. @internal */
   async *scan(options: ScanOptions): AsyncGenerator<Entry> {
     const range = this.#prefix.range(listedKeys(options));
-    for await (const entry of this.attempt.list(range, options)) {
+    for await (const entry of this.run.list(range, options)) {
       yield this.#stripped(entry);
     }
   }
@@ -107,26 +107,26 @@ export class Tx {
   }
 
   /** Stores a value. The options mean the same as in `Client.put`. */
-  put(key: Key, value: Value, options: Life = {}): void {
+  put(key: Key, value: Value, options: Expiry = {}): void {
     checkBytes("value", value);
     checkOptions(options, { lease: "lease", ttlMs: "number" });
-    this.attempt.put(this.#full(key), value, { ...options });
+    this.run.put(this.#full(key), value, { ...options });
   }
 
   /** Deletes a key, or all keys in a `{ prefix }` or `{ range }`. */
   delete(target: Key | Keys): void {
-    if (isKey(target)) return this.attempt.delete(this.#full(target));
+    if (isKey(target)) return this.run.delete(this.#full(target));
     checkOptions(target, KEYS);
     checkTarget(target);
-    this.attempt.clear(this.#prefix.range(target));
+    this.run.clear(this.#prefix.range(target));
   }
 
   /**
    * Reads the TTL or lease of a key, as options for {@linkcode Tx.put}; undefined if the key
    * doesn't exist.
    */
-  lifeOf(key: Key): Promise<Life | undefined> {
-    return this.attempt.lifeOf(this.#full(key));
+  expiryOf(key: Key): Promise<Expiry | undefined> {
+    return this.run.expiryOf(this.#full(key));
   }
 
   /** Adds a message to a queue, or to the queue with this name, like {@linkcode Atomic.enqueue}. */
@@ -135,11 +135,11 @@ export class Tx {
     value: NoInfer<Input>,
     options: MessageOptions = {},
   ): void {
-    const { attempt } = this;
+    const { run } = this;
     const target = typeof queue === "object" ? queue : this.#queue(queue);
-    attempt.use(target.path);
-    attempt.atomic.enqueue(target, value, options);
-    attempt.hasMessages = true;
+    run.use(target.path);
+    run.atomic.enqueue(target, value, options);
+    run.hasMessages = true;
   }
 
   /**
@@ -148,8 +148,8 @@ export class Tx {
    */
   guard(holding: { readonly guard: Compare }): void {
     checkArgument("guard", { kind: "object", value: holding?.guard });
-    this.attempt.use(holding.guard.key);
-    this.attempt.guards.push(holding.guard);
+    this.run.use(holding.guard.key);
+    this.run.guards.push(holding.guard);
   }
 
   #queue(name: string): QueueTarget<unknown> {
@@ -179,10 +179,10 @@ export class Tx {
  */
 export async function transaction<Result>(
   requests: Requests,
-  run: TxFunction<Result>,
+  body: TxFunction<Result>,
   { commit, ...options }: CallOptions & { commit?: Commit },
 ): Promise<Result> {
-  checkArgument("function", { kind: "callback", value: run });
+  checkArgument("function", { kind: "callback", value: body });
   checkOptions(options, CALL_OPTIONS);
   const { root } = requests;
   const deadline = requests.deadline(options);
@@ -191,32 +191,32 @@ export async function transaction<Result>(
   try {
     for (let conflicts = 0;; conflicts++) {
       deadline.left();
-      const attempt = new Attempt(root, { deadline, commit });
+      const run = new TransactionRun(root, { deadline, commit });
       const runAll = async () => {
-        const result = await run(new Tx(attempt, requests.prefix));
-        await attempt.finishWrites();
+        const result = await body(new Tx(run, requests.prefix));
+        await run.finishWrites();
         return { result };
       };
       let done: { result: Result } | undefined;
       try {
         done = await deadline.wait(runAll());
       } catch (error) {
-        if (!attempt.isOvertaken) throw error;
+        if (!run.isOvertaken) throw error;
       } finally {
-        attempt.isOver = true;
+        run.isOver = true;
       }
       const startMs = performance.now();
-      if (done && !attempt.isOvertaken && await attempt.commit()) {
+      if (done && !run.isOvertaken && await run.commit()) {
         return done.result;
       }
       deadline.noteConflict(startMs);
       // The losers of one client try again one at a time: otherwise n of them would take n² / 2
       // attempts.
-      const { contested } = attempt;
+      const { contested } = run;
       // A call that has the turn of its key must not wait for them, because their reads wait for
       // that call.
       if (contested.length > 0 && !root.hasTurn) {
-        turn ??= root.stores.retries.take(contested);
+        turn ??= root.shards.retries.take(contested);
       }
       if (turn) await deadline.wait(turn.ready);
       if (conflicts === 0) continue;

@@ -26,7 +26,7 @@ import {
   Atomic,
   type CheckedTransaction,
   type Compare,
-  type Life,
+  type Expiry,
   type Operation,
   type TransactResult,
 } from "./operation.ts";
@@ -46,7 +46,7 @@ interface Span {
   end: string;
 }
 
-type Write = { readonly value: Value; readonly life: Life } | null;
+type Write = { readonly value: Value; readonly expiry: Expiry } | null;
 
 type Scan = Pick<ScanOptions, "expected" | "reverse" | "keysOnly">;
 
@@ -71,7 +71,7 @@ class WritePromise<Result> extends Promise<Result> {
 }
 
 /** @internal */
-export class Attempt {
+export class TransactionRun {
   /** The requests for the whole database. */
   readonly requests: Requests;
   /** Collects the messages, and at the commit everything else. */
@@ -138,13 +138,13 @@ export class Attempt {
       const text = "The transaction is over: await all calls in its function";
       throw new DkvError("CANCELLED", text);
     }
-    this.requests.stores.checkShardKeys([this.#first ??= target, target]);
+    this.requests.shards.checkShardKeys([this.#first ??= target, target]);
   }
 
-  put(key: Key, value: Value, life: Life): void {
+  put(key: Key, value: Value, expiry: Expiry): void {
     this.use(key);
     const copy = typeof value === "string" ? value : new Uint8Array(value);
-    this.#writes.set(nameOf(key), { value: copy, life });
+    this.#writes.set(nameOf(key), { value: copy, expiry });
   }
 
   delete(key: Key): void {
@@ -182,10 +182,10 @@ export class Attempt {
   }
 
   /** What ends a key now, for a write that keeps it; undefined if the key doesn't exist. */
-  async lifeOf(key: Key): Promise<Life | undefined> {
+  async expiryOf(key: Key): Promise<Expiry | undefined> {
     const entry = await this.get(key);
     const name = nameOf(key);
-    if (this.#own(name) !== undefined) return this.#writes.get(name)?.life;
+    if (this.#own(name) !== undefined) return this.#writes.get(name)?.expiry;
     if (entry === null) return undefined;
     const lease = this.#ttls.get(name) ?? entry.lease;
     if (entry.expiresAtMs) this.#ttls.set(name, lease);
@@ -265,7 +265,7 @@ export class Attempt {
     for (const span of this.#cleared) this.#deleteAroundWrites(span);
     for (const [name, write] of this.#writes) {
       if (write === null) atomic.delete(keyOf(name));
-      else atomic.put(keyOf(name), write.value, write.life);
+      else atomic.put(keyOf(name), write.value, write.expiry);
     }
     const { ok, revision } = await atomic.commit();
     if (ok) this.committedAt = revision;
@@ -298,7 +298,7 @@ export class Attempt {
       createRevision: 0,
       modRevision: 0,
       version: 0,
-      lease: write.life.lease ?? 0n,
+      lease: write.expiry.lease ?? 0n,
     });
   }
 

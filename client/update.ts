@@ -24,7 +24,7 @@ import { type Key, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
-import type { Store } from "./shards.ts";
+import type { Shard } from "./shards.ts";
 import { nameOf, type Turn } from "./turns.ts";
 import { attend, keepRequestAlive } from "./transport/worker_requests.ts";
 
@@ -91,7 +91,7 @@ const SHARED_BYTES_MAX = 1024 * 1024;
 const ROUND_MS = 50;
 
 /** The updates that wait for their turn in each store, by their key in Latin-1. */
-const queues = new WeakMap<Store, Map<string, Update[]>>();
+const queues = new WeakMap<Shard, Map<string, Update[]>>();
 
 /** @internal */
 export async function update(
@@ -108,7 +108,7 @@ export async function update(
   const deadline = new Deadline({ timeoutMs, signal });
   // The program may reuse its buffer.
   if (typeof key !== "string") key = new Uint8Array(key);
-  const turn = requests.stores.turns.share([requests.prefix.key(key)]);
+  const turn = requests.shards.turns.share([requests.prefix.key(key)]);
   const one: Update = {
     change,
     writer,
@@ -140,9 +140,9 @@ export async function update(
 /** Adds updates to the queue of their key, and serves the queue if it is new. */
 function enqueue(requests: Requests, key: Key, added: Update[]): void {
   const fullKey = requests.prefix.key(key);
-  const store = requests.storeOf(fullKey);
-  const updates = queues.get(store) ?? new Map<string, Update[]>();
-  queues.set(store, updates);
+  const shard = requests.shardOf(fullKey);
+  const updates = queues.get(shard) ?? new Map<string, Update[]>();
+  queues.set(shard, updates);
   const name = nameOf(fullKey);
   const waiting = updates.get(name);
   if (waiting !== undefined) return added.forEach((one) => waiting.push(one));

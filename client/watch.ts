@@ -158,11 +158,11 @@ export class Watch<Item = Change>
     const target = key === undefined
       ? prefix.range(listedKeys(options))
       : prefix.key(key);
-    const stores = requests.storesWith(target, revision);
-    const tokens = typeof from === "string" && splitToken(from, stores.length);
+    const shards = requests.shardsWith(target, revision);
+    const tokens = typeof from === "string" && splitToken(from, shards.length);
     this.#convert = convert;
     this.#signal = signal;
-    this.#parts = stores.map(({ endpoints }, at) => {
+    this.#parts = shards.map(({ endpoints }, at) => {
       const onReady = () => (this.#ready.add(part), this.#state.notify());
       const start = tokens ? tokens[at]! : from;
       const own = { ...options, target, prefix, from: start, onReady };

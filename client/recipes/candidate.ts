@@ -98,7 +98,7 @@ export function contestOf(requests: Requests, name: string): Contest {
   const prefix = new Prefix(fromLatin1(lockPrefix(nameOf(path))));
   const own = requests.beside(requests.prefix.add(`${name}/`), prefix);
   const lock: Contest["lock"] = (request, options) =>
-    own.store!.endpoints.call(KEY_VALUE_LOCK, { ...request, name: path }, {
+    own.shard!.endpoints.call(KEY_VALUE_LOCK, { ...request, name: path }, {
       ...options,
       firstAttemptMs: CALL_MS,
     });

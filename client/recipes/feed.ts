@@ -30,7 +30,7 @@ import { isKey, toBytes } from "../keys.ts";
 import type { Prefix } from "../prefix.ts";
 import type { Requests } from "../requests.ts";
 import type { Change, Entry } from "../result.ts";
-import type { Store } from "../shards.ts";
+import type { Shard } from "../shards.ts";
 import { nameOf } from "../turns.ts";
 import { sizeOf, StoreWatch } from "../watch.ts";
 
@@ -122,8 +122,8 @@ export class Feeds {
     this.range = this.prefix.range({ prefix: "" });
     this.staleMsMax = options.staleMsMax ?? STALE_MS_DEFAULT;
     this.revisionBytesMax = Math.max(options.bytesMax, REVISION_BYTES_MIN);
-    this.all = requests.storesWith(this.range)
-      .map((store) => new Feed(store, this));
+    this.all = requests.shardsWith(this.range)
+      .map((shard) => new Feed(shard, this));
     this.#connections = requests.connections;
     if (this.#connections.isClosing) throw closedError();
     this.#connections.feeds.add(this);
@@ -151,8 +151,8 @@ export class Feeds {
   }
 
   track<Result>(write: Promise<Result>, scope: WriteScope): Promise<Result> {
-    const feeds = this.all.filter(({ store }) =>
-      !scope.targets || store.endpoints === scope.endpoints
+    const feeds = this.all.filter(({ shard }) =>
+      !scope.targets || shard.endpoints === scope.endpoints
     );
     const { prefix } = this;
     const names = scope.targets?.every(isKey)
@@ -176,7 +176,7 @@ export class Feeds {
 
 /** Follows one store. @internal */
 export class Feed {
-  readonly store: Store;
+  readonly shard: Shard;
   /** See {@linkcode Feeds.freshUntilMs}. */
   freshUntilMs = -Infinity;
   readonly #feeds: Feeds;
@@ -187,8 +187,8 @@ export class Feed {
   #waiters = new Set<() => void>();
   #endPause = () => {};
 
-  constructor(store: Store, feeds: Feeds) {
-    this.store = store;
+  constructor(shard: Shard, feeds: Feeds) {
+    this.shard = shard;
     this.#feeds = feeds;
   }
 
@@ -242,7 +242,7 @@ export class Feed {
   /** Rejects when the watch has ended. */
   async #follow(): Promise<never> {
     const { copy, prefix, range: target } = this.#feeds;
-    const { endpoints } = this.store;
+    const { endpoints } = this.shard;
     // Until the copy is loaded, the changes wait in the watch, whose buffer is bounded.
     let forward = () => {};
     const options = { target, prefix, onReady: () => forward() };

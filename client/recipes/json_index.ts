@@ -25,7 +25,7 @@ import type { Range } from "../../proto/generated/kvstore_client.ts";
 import { checkArgument, checkOptions } from "../arguments.ts";
 import { checkTarget, type Key, toRange } from "../keys.ts";
 import { listedKeys, type ScanOptions } from "../list.ts";
-import type { GetOptions, Life } from "../operation.ts";
+import type { Expiry, GetOptions } from "../operation.ts";
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
 import { nameOf } from "../turns.ts";
@@ -171,7 +171,11 @@ export class Indexes {
    */
   async write(
     tx: Tx,
-    { key, text, life = {} }: { key: string; text: string | null; life?: Life },
+    { key, text, expiry = {} }: {
+      key: string;
+      text: string | null;
+      expiry?: Expiry;
+    },
   ): Promise<void> {
     const old = this.all.size > 0 ? await tx.get(key) : null;
     const entries = this.entriesOf(
@@ -192,9 +196,9 @@ export class Indexes {
     for (const name of before.keys()) {
       if (owners.get(name) === undefined) tx.delete(fromLatin1(name));
     }
-    for (const name of entries.keys()) tx.put(fromLatin1(name), key, life);
+    for (const name of entries.keys()) tx.put(fromLatin1(name), key, expiry);
     if (text === null) tx.delete(key);
-    else tx.put(key, text, life);
+    else tx.put(key, text, expiry);
   }
 
   /** The key of the record that has the entry with this name, unless it is `key`. */
@@ -263,7 +267,7 @@ export class Indexes {
     if (await this.otherOwner(tx, { name, key }) !== undefined) {
       return !isNeeded;
     }
-    if (isNeeded) tx.put(fromLatin1(name), key, await tx.lifeOf(key));
+    if (isNeeded) tx.put(fromLatin1(name), key, await tx.expiryOf(key));
     else tx.delete(fromLatin1(name));
     return true;
   }

@@ -20,7 +20,7 @@ import {
   page,
   type PageOptions,
 } from "../list.ts";
-import { GET_OPTIONS, type GetOptions, type Life } from "../operation.ts";
+import { type Expiry, GET_OPTIONS, type GetOptions } from "../operation.ts";
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
 import {
@@ -233,10 +233,10 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
   put(
     key: string,
     value: Input,
-    options: Life & { readonly keepTtl?: boolean } = {},
+    options: Expiry & { readonly keepTtl?: boolean } = {},
   ): Promise<void> {
-    const { attempt } = this.#tx;
-    return attempt.track(attempt.inOrder(async () => {
+    const { run } = this.#tx;
+    return run.track(run.inOrder(async () => {
       checkOptions(options, PUT);
       await this.#write(key, value, options);
     }));
@@ -250,41 +250,41 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
     key: string,
     change: (current: Output | null) => Input | Promise<Input>,
   ): Promise<Output> {
-    const { attempt } = this.#tx;
+    const { run } = this.#tx;
     const read = async () => (await this.#tx.get(key))?.text();
     // An earlier update of the key may come in between, so this works like a transaction of its
     // own.
-    const run = async (): Promise<Output> => {
+    const updateUntilDone = async (): Promise<Output> => {
       checkArgument("change", { kind: "callback", value: change });
-      const text = await attempt.inOrder(read);
+      const text = await run.inOrder(read);
       const old = text === undefined ? null : { key, text: () => text };
       const { schema } = this.#definition;
       const value = await change(old && await parseJson(old, schema));
-      const done = await attempt.inOrder(async () =>
+      const done = await run.inOrder(async () =>
         await read() === text &&
         { output: await this.#write(key, value, { keepTtl: true }) }
       );
-      return done ? done.output : await run();
+      return done ? done.output : await updateUntilDone();
     };
-    return attempt.track(run());
+    return run.track(updateUntilDone());
   }
 
   /** Deletes a record. */
   delete(key: string): Promise<void> {
-    const { attempt } = this.#tx, { indexes } = this.#definition;
+    const { run } = this.#tx, { indexes } = this.#definition;
     const remove = () => indexes.write(this.#tx, { key, text: null });
-    return attempt.track(attempt.inOrder(remove));
+    return run.track(run.inOrder(remove));
   }
 
   async #write(
     key: string,
     value: Input,
-    { keepTtl, ...life }: Life & { keepTtl?: boolean },
+    { keepTtl, ...expiry }: Expiry & { keepTtl?: boolean },
   ): Promise<Output> {
     const { schema, indexes } = this.#definition;
     const { text, output } = await toStored({ key, value }, schema);
-    if (keepTtl) life = await this.#tx.lifeOf(key) ?? life;
-    await indexes.write(this.#tx, { key, text, life });
+    if (keepTtl) expiry = await this.#tx.expiryOf(key) ?? expiry;
+    await indexes.write(this.#tx, { key, text, expiry });
     return output;
   }
 }

@@ -15,7 +15,8 @@ import {
 } from "../arguments.ts";
 import { KeyValue } from "../key_value.ts";
 import { checkTarget, isKey, KEYS, type Keys, type Target } from "../keys.ts";
-import type { Mirror, MirrorOptions } from "./mirror.ts";
+import { LOCAL_OPTIONS } from "./feed.ts";
+import { Mirror, type MirrorOptions } from "./mirror.ts";
 import {
   DELETE_OPTIONS,
   type DeleteOptions,
@@ -114,7 +115,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     this.#requests = requests;
     this.#definition = definition;
     if (this.#hasIndexes) {
-      requests.stores.checkShardKeys([requests.prefix.range({ prefix: "" })]);
+      requests.shards.checkShardKeys([requests.prefix.range({ prefix: "" })]);
     }
   }
 
@@ -127,10 +128,10 @@ export class JsonView<Input, Output = Input, Field extends string = never>
    * transaction.
    */
   in(tx: Tx): JsonTx<Input, Output, Field> {
-    if (tx?.attempt?.requests.stores !== this.#requests.stores) {
+    if (tx?.run?.requests.shards !== this.#requests.shards) {
       throw new TypeError("Expected a transaction of the view's client");
     }
-    const own = new Tx(tx.attempt, this.#requests.prefix);
+    const own = new Tx(tx.run, this.#requests.prefix);
     return new JsonTx(own, this.#definition);
   }
 
@@ -145,7 +146,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     if (!this.#hasIndexes && !(stored instanceof Promise)) {
       return await this.keys.put(key, stored.text, options);
     }
-    const [, { keepTtl, returnPrevious, ...life }] = splitOptions(options);
+    const [, { keepTtl, returnPrevious, ...expiry }] = splitOptions(options);
     Promise.resolve(stored).catch(() => {}); // The error is thrown in the turn.
     if (!this.#hasIndexes) {
       const turn = this.#turnOf(key, options);
@@ -157,7 +158,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     }
     const { old, revision } = await this.#rewrite(key, options, async (tx) => ({
       text: (await stored).text,
-      life: keepTtl && await tx.lifeOf(key) || life,
+      expiry: keepTtl && await tx.expiryOf(key) || expiry,
     }));
     return {
       revision,
@@ -205,7 +206,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
       const write = {
         key: String(key),
         text: decoder.decode(value),
-        life: await tx.lifeOf(key) ?? {},
+        expiry: await tx.expiryOf(key) ?? {},
       };
       await this.#definition.indexes.write(tx, write);
       return { succeeded: true };
@@ -268,7 +269,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     checkOptions(options, CALL_OPTIONS);
     const { old } = await this.#rewrite(key, options, async (tx) => ({
       text: (await tx.get(key))?.text() ?? null,
-      life: ttlMs === null ? {} : { ttlMs },
+      expiry: ttlMs === null ? {} : { ttlMs },
     }));
     return old !== null;
   }
@@ -300,7 +301,8 @@ export class JsonView<Input, Output = Input, Field extends string = never>
 
   /** Keeps all records in memory, like `Client.mirror`. */
   async mirror(options: MirrorOptions = {}): Promise<JsonMirror<Output>> {
-    const mirror = await this.keys.mirror("", options);
+    checkOptions(options, { ...LOCAL_OPTIONS, ...CALL_OPTIONS });
+    const mirror = await Mirror.open(this.#requests, options);
     const parse = (entry: Entry) => {
       const value = parseJson(entry, this.#definition.schema);
       if (!(value instanceof Promise)) return value;
@@ -382,12 +384,12 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   ) {
     const turn = this.#turnOf(key, options);
     return this.#requests.inTurn(turn, async (requests, deadline) => {
-      const { old, attempt } = await transaction(requests, async (tx) => {
+      const { old, run } = await transaction(requests, async (tx) => {
         const old = await tx.get(key);
         await this.#definition.indexes.write(tx, { key, ...await next(tx) });
-        return { old, attempt: tx.attempt };
+        return { old, run: tx.run };
       }, deadline.left());
-      return { old, revision: attempt.committedAt };
+      return { old, revision: run.committedAt };
     });
   }
 }

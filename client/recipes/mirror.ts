@@ -161,7 +161,7 @@ export class Mirror implements Disposable {
     const options = { prefix, range, revision, signal };
     const entries: Entry[] = [];
     let bytes = 0;
-    for await (const entry of list(feed.store.endpoints, options)) {
+    for await (const entry of list(feed.shard.endpoints, options)) {
       entries.push(entry);
       this.#checkSize(bytes += bytesOf(nameOf(entry.keyBytes), entry));
     }
@@ -244,7 +244,7 @@ export class Mirror implements Disposable {
       const key = prefix.add(keyBytes);
       // In no order with other calls: the write that waits for this read may have the turn of the
       // key.
-      const entry = await feed.store.pipeline.submit(
+      const entry = await feed.shard.pipeline.submit(
         { type: "get", key, revision: 0, serializable: false },
         {
           write: false,

@@ -29,7 +29,7 @@ import {
 import { compareBytes, json, type Key, type Value } from "../keys.ts";
 import { Atomic } from "../operation.ts";
 import type { Requests } from "../requests.ts";
-import type { Store } from "../shards.ts";
+import type { Shard } from "../shards.ts";
 import { parseJson, type StandardSchema } from "./json_schema.ts";
 import {
   LISTEN_OPTIONS,
@@ -370,7 +370,7 @@ export class Queue<Input = Value, Output = Uint8Array>
     options: CallOptions,
   ): Promise<Response> {
     checkOptions(options, CALL_OPTIONS);
-    const { endpoints } = this.#requests.storeOf(this.path);
+    const { endpoints } = this.#requests.shardOf(this.path);
     return endpoints.call(method, request, options);
   }
 }
@@ -383,7 +383,7 @@ export async function* queuesOf(
   checkOptions(options, CALL_OPTIONS);
   const range = requests.prefix.range({ prefix: "" });
   const paths: Uint8Array[] = [];
-  const listIn = async ({ endpoints }: Store) => {
+  const listIn = async ({ endpoints }: Shard) => {
     let start = NO_BYTES;
     do {
       const request = { prefix: range.start, start };
@@ -392,7 +392,7 @@ export async function* queuesOf(
       start = page.next;
     } while (start.length > 0);
   };
-  await Promise.all(requests.storesWith(range).map(listIn));
+  await Promise.all(requests.shardsWith(range).map(listIn));
   for (const path of paths.sort(compareBytes)) {
     const parts = queuePartsOf(toLatin1(requests.prefix.strip(path)));
     if (parts === null) continue;

@@ -111,7 +111,7 @@ const STOP_GRACE_MS = 250;
 const PAUSE_MS = 1000;
 
 /** The time in which a listener has one lease. */
-class Shift {
+class ListenerSession {
   readonly leaseId = randomLeaseId();
   /** Null until the node has created the lease. */
   lease: Lease | null = null;
@@ -126,7 +126,7 @@ class Shift {
    * messages.
    */
   readonly waiting: api.QueueMessage[] = [];
-  /** False once a message arrives. The shift closes if this stays true for the TTL of the lease. */
+  /** False once a message arrives. The session closes if this stays true for the TTL of the lease. */
   isIdle = false;
 }
 
@@ -138,7 +138,7 @@ export class QueueListener implements AsyncDisposable {
   #starting: PromiseWithResolvers<void> | null = Promise.withResolvers();
   readonly #stopping = new AbortController();
   readonly #finished: Promise<void>;
-  #shift = new Shift();
+  #session = new ListenerSession();
   /** The handlers that run, of all shifts. */
   #handlers = 0;
   /** True once the timeout of `stop` has passed. */
@@ -185,13 +185,13 @@ export class QueueListener implements AsyncDisposable {
     checkOptions(options, { timeoutMs: "duration" });
     const { timeoutMs = Infinity } = options;
     this.#stopping.abort();
-    this.#shift.closed.abort();
+    this.#session.closed.abort();
     this.#state.notify();
     const late = Promise.withResolvers<void>();
     const timers = [
       after(timeoutMs, () => {
         this.#isOverdue = true;
-        this.#lose(this.#shift, new Error("The listener was stopped"));
+        this.#lose(this.#session, new Error("The listener was stopped"));
       }),
       after(timeoutMs + STOP_GRACE_MS, late.resolve),
     ];
@@ -208,15 +208,15 @@ export class QueueListener implements AsyncDisposable {
     const { signal } = this.#stopping;
     const { concurrency, leaseTtlMs } = this.#options;
     while (!signal.aborted) {
-      const shift = this.#shift;
+      const session = this.#session;
       const idleTimer = setInterval(() => {
-        if (shift.isIdle && shift.held.size === 0) shift.closed.abort();
-        shift.isIdle = true;
+        if (session.isIdle && session.held.size === 0) session.closed.abort();
+        session.isIdle = true;
       }, Math.min(leaseTtlMs / 2, TIMER_MS_MAX));
-      await this.#listen(shift);
+      await this.#listen(session);
       clearInterval(idleTimer);
-      await this.#leave(shift);
-      this.#shift = new Shift();
+      await this.#leave(session);
+      this.#session = new ListenerSession();
       await this.#state.until(() =>
         this.#handlers < concurrency || signal.aborted
       );
@@ -226,16 +226,17 @@ export class QueueListener implements AsyncDisposable {
   }
 
   /**
-   * Keeps a stream open until the shift is closed. Without a shift, it waits until a message is
+   * Keeps a stream open until the session is closed. Without a session, it waits until a message is
    * ready.
    */
-  async #listen(shift: Shift | null): Promise<void> {
-    const { signal } = shift?.closed ?? this.#stopping;
-    const { endpoints } = this.#requests.storeOf(this.#options.queue);
+  async #listen(session: ListenerSession | null): Promise<void> {
+    const { signal } = session?.closed ?? this.#stopping;
+    const { endpoints } = this.#requests.shardOf(this.#options.queue);
     while (!signal.aborted) {
       try {
         return await endpoints.retry(
-          (endpoint, attempt) => this.#stream(endpoint, { ...attempt, shift }),
+          (endpoint, attempt) =>
+            this.#stream(endpoint, { ...attempt, session }),
           { timeoutMs: Infinity, signal },
         );
       } catch (error) {
@@ -245,8 +246,8 @@ export class QueueListener implements AsyncDisposable {
         if (this.#starting || hasCode(error, "CANCELLED")) {
           return this.#stopping.abort();
         }
-        if (shift && hasCode(error, "LEASE_NOT_FOUND")) {
-          return this.#lose(shift, error);
+        if (session && hasCode(error, "LEASE_NOT_FOUND")) {
+          return this.#lose(session, error);
         }
         this.#report(error);
         await delay(PAUSE_MS, signal);
@@ -257,27 +258,29 @@ export class QueueListener implements AsyncDisposable {
   /** One call of `Listen`, which must open within `timeoutMs`. */
   #stream(
     endpoint: Endpoint,
-    { shift, signal, timeoutMs }: CallLimits & { shift: Shift | null },
+    { session, signal, timeoutMs }: CallLimits & {
+      session: ListenerSession | null;
+    },
   ): Promise<void> {
     const { queue, concurrency, leaseTtlMs: ttlMs } = this.#options;
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     const sentMs = performance.now();
     // The stream begins with these messages again, even if they are finished by the time they
     // arrive.
-    const known = new Set(shift?.held.keys());
+    const known = new Set(session?.held.keys());
     const call = endpoint.open(QUEUES_LISTEN, {
       onMessage: (bytes) => {
         clearTimeout(timer);
-        if (shift === null) return;
-        if (shift.lease === null) this.#begin(shift, sentMs);
+        if (session === null) return;
+        if (session.lease === null) this.#begin(session, sentMs);
         try {
           for (
             const one of readListenResponse(responseReader(bytes)).messages
           ) {
             if (known.has(deliveryOf(one))) continue;
-            shift.held.set(deliveryOf(one), one);
-            shift.waiting.push(one);
-            shift.isIdle = false;
+            session.held.set(deliveryOf(one), one);
+            session.waiting.push(one);
+            session.isIdle = false;
           }
           this.#dispatch();
         } catch (error) {
@@ -287,7 +290,7 @@ export class QueueListener implements AsyncDisposable {
       },
       onEnd: (error) => {
         clearTimeout(timer);
-        if (error === null && shift === null) resolve();
+        if (error === null && session === null) resolve();
         else reject(error ?? cannotReach(endpoint.address, "the stream ended"));
       },
     }, { signal });
@@ -297,8 +300,8 @@ export class QueueListener implements AsyncDisposable {
     );
     call.send(encode(QUEUES_LISTEN.writeRequest, {
       queue,
-      lease: shift?.leaseId ?? 0n,
-      ttlMs: shift?.lease === null ? ttlMs : 0,
+      lease: session?.leaseId ?? 0n,
+      ttlMs: session?.lease === null ? ttlMs : 0,
       concurrency: toInt32(concurrency),
       holder: holderName(),
     }));
@@ -306,44 +309,44 @@ export class QueueListener implements AsyncDisposable {
     return promise;
   }
 
-  /** Renews the lease that the node has created for a shift. */
-  #begin(shift: Shift, sentMs: number): void {
+  /** Renews the lease that the node has created for a session. */
+  #begin(session: ListenerSession, sentMs: number): void {
     const { queue, leaseTtlMs: ttlMs } = this.#options;
     const requests = this.#requests.beside(queue);
-    const granted = { id: shift.leaseId, ttlMs, sentMs };
-    shift.lease = new Lease(
+    const granted = { id: session.leaseId, ttlMs, sentMs };
+    session.lease = new Lease(
       new KeyValue(requests),
       granted,
       requests.connections,
     );
-    const { signal } = shift.lease;
-    signal.addEventListener("abort", () => this.#lose(shift, signal.reason));
+    const { signal } = session.lease;
+    signal.addEventListener("abort", () => this.#lose(session, signal.reason));
     this.#starting?.resolve();
     this.#starting = null;
   }
 
-  #lose(shift: Shift, reason: unknown): void {
-    const isNews = !shift.lost.signal.aborted;
+  #lose(session: ListenerSession, reason: unknown): void {
+    const isNews = !session.lost.signal.aborted;
     if (isNews && hasCode(reason, "LEASE_NOT_FOUND")) this.#report(reason);
-    shift.closed.abort();
-    shift.lost.abort(reason);
+    session.closed.abort();
+    session.lost.abort(reason);
     this.#state.notify();
   }
 
   /**
-   * Waits for the handlers of a closed shift, and gives the other messages back. If that fails, the
+   * Waits for the handlers of a closed session, and gives the other messages back. If that fails, the
    * lease expires.
    */
-  async #leave(shift: Shift): Promise<void> {
-    const { held, lost } = shift;
+  async #leave(session: ListenerSession): Promise<void> {
+    const { held, lost } = session;
     const { queue } = this.#options;
-    for (const one of shift.waiting.splice(0)) held.delete(deliveryOf(one));
+    for (const one of session.waiting.splice(0)) held.delete(deliveryOf(one));
     const stop = (leave: boolean) =>
       this.#requests.changeQueue(queue, {
         change: {
           type: "stopListening",
           queue,
-          lease: shift.leaseId,
+          lease: session.leaseId,
           started: Array.from(held.values(), ({ id }) => id),
           leave,
         },
@@ -351,24 +354,29 @@ export class QueueListener implements AsyncDisposable {
     if (held.size > 0) stop(false).catch(() => {});
     await this.#state.until(() => held.size === 0 || lost.signal.aborted);
     // Revoking the lease of a listener that hasn't left would count as a crash.
-    await stop(true).then(() => shift.lease?.revoke())
-      .catch((error) => shift.lease?.fail(error));
+    await stop(true).then(() => session.lease?.revoke())
+      .catch((error) => session.lease?.fail(error));
   }
 
   #dispatch(): void {
-    const shift = this.#shift;
+    const session = this.#session;
     while (this.#handlers < this.#options.concurrency) {
-      const next = shift.closed.signal.aborted ? null : shift.waiting.shift();
+      const next = session.closed.signal.aborted
+        ? null
+        : session.waiting.shift();
       if (!next) return;
-      void this.#handle(next, shift);
+      void this.#handle(next, session);
     }
   }
 
-  async #handle(delivered: api.QueueMessage, shift: Shift): Promise<void> {
+  async #handle(
+    delivered: api.QueueMessage,
+    session: ListenerSession,
+  ): Promise<void> {
     const { queue, handler } = this.#options;
-    const { signal } = shift.lost;
+    const { signal } = session.lost;
     const { id, delivery } = delivered;
-    const lease = shift.leaseId;
+    const lease = session.leaseId;
     const change = { type: "finish", queue, lease, id, delivery } as const;
     let isFinished = false;
     /** The commit that the handler has begun. The completion must not overtake it. */
@@ -422,7 +430,7 @@ export class QueueListener implements AsyncDisposable {
         await delay(PAUSE_MS, signal);
       }
     }
-    shift.held.delete(deliveryOf(delivered));
+    session.held.delete(deliveryOf(delivered));
     this.#state.notify();
   }
 
