@@ -13,11 +13,11 @@ import {
   type Frame,
   type FrameReply,
   type Hello,
+  type Messages,
   writeFrameReply,
 } from "../../proto/generated/peer.ts";
 import { decodeFrame, encodeForPeer } from "./frame.ts";
-import type { PeerContext } from "./peers.ts";
-import { statusOfError } from "./rpc.ts";
+import { type PeerLimits, statusOfError } from "./rpc.ts";
 
 /** The accepting end of a call from another node. */
 export type ServerCall =
@@ -25,9 +25,12 @@ export type ServerCall =
   & Partial<CertifiedCall>;
 
 /** What the accepting end of a call needs from its node. */
-export interface AcceptOptions
-  extends
-    Pick<PeerContext, "limits" | "hello" | "onMessages" | "snapshotSink"> {
+export interface AcceptOptions {
+  readonly limits: PeerLimits;
+  /** Returns the hello with which this node welcomes the other node. */
+  readonly hello: () => Hello;
+  /** Receives the messages of the other node, in order. */
+  readonly onMessages: (from: Hello, messages: Messages) => void;
   /** A reason to refuse the other node, or null. */
   readonly refusalOf: (hello: Hello) => string | null;
   /** Called when both nodes have accepted each other. */

@@ -18,8 +18,10 @@
 import type { Buffer } from "node:buffer";
 import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { Logger, LogLevel } from "../../base/log.ts";
 import { Histogram, NETWORK_BOUNDS_S } from "../../base/metrics.ts";
 import { Reader } from "../../base/protobuf.ts";
+import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import {
   type Envelope,
   type Frame,
@@ -29,11 +31,27 @@ import {
 } from "../../proto/generated/peer.ts";
 import { encodeFrame, messageBytes } from "./frame.ts";
 import { type NodeId, refusalOf } from "./handshake.ts";
-import type { PeerContext } from "./peers.ts";
-import { type Dial, dial } from "./rpc.ts";
+import { type Dial, dial, type PeerLimits } from "./rpc.ts";
+
+/** What an {@linkcode Outbound} needs from its node. */
+export interface OutboundOptions {
+  readonly limits: PeerLimits;
+  readonly credentials: Pick<PeerCredentials, "to">;
+  readonly logger: Pick<Logger, LogLevel>;
+  /** Returns the hello with which this node introduces itself. */
+  readonly hello: () => Hello;
+  /** Returns the number of the last synced frame of this node's journal. */
+  readonly position: () => number;
+  /** Returns the cluster version that this node knows. */
+  readonly clusterVersion: () => number;
+  /** The last check of the handshake. Returns a reason to refuse the other node, or null. */
+  readonly admit: (hello: Hello) => string | null;
+  /** Called when messages to the other node were dropped, or may have been lost in flight. */
+  readonly onUnreachable: (nodeId: NodeId) => void;
+}
 
 /** One attempt to connect, and the connection that results from it. */
-class Attempt {
+class OutboundStream {
   readonly dial: Dial;
   isOpen = false;
   /**
@@ -90,7 +108,7 @@ export class Outbound {
   /** The address that was dialed last, as `host:port`. */
   dialed: string;
   readonly #nodeId: NodeId;
-  readonly #context: PeerContext;
+  readonly #options: OutboundOptions;
   /** The configured address. */
   #address: string;
   /**
@@ -105,7 +123,7 @@ export class Outbound {
   #knownReport = "";
   #isStopped = false;
   /** Null while waiting or stopped. */
-  #attempt: Attempt | null = null;
+  #stream: OutboundStream | null = null;
   #timer: ReturnType<typeof setTimeout> | undefined;
   /** Failed attempts since the connection was last open. */
   #failures = 0;
@@ -116,30 +134,31 @@ export class Outbound {
   /** True if a message has been dropped since the last flush. */
   #dropped = false;
 
-  constructor(nodeId: NodeId, address: string, context: PeerContext) {
+  constructor(nodeId: NodeId, address: string, options: OutboundOptions) {
     this.#nodeId = nodeId;
-    this.#context = context;
+    this.#options = options;
     this.#address = this.#reported = this.dialed = address;
   }
 
   /** True while messages can be sent. */
   get open(): boolean {
-    return this.#attempt?.isOpen ?? false;
+    return this.#stream?.isOpen ?? false;
   }
 
   /**
    * False as soon as the response to a ping is overdue, which is long before the connection ends.
    */
   get isResponsive(): boolean {
-    const { peerPingMs } = this.#context.limits;
+    const { peerPingMs } = this.#options.limits;
     return this.open &&
-      performance.now() - this.#attempt!.movedMs < 1.5 * peerPingMs;
+      performance.now() - this.#stream!.movedMs < 1.5 * peerPingMs;
   }
 
   /** Bytes that are sent or queued, and not acknowledged. */
   get unackedBytes(): number {
-    const one = this.#attempt;
-    return one ? one.sentBytes - one.acknowledgedBytes + one.queueBytes : 0;
+    const stream = this.#stream;
+    if (stream === null) return 0;
+    return stream.sentBytes - stream.acknowledgedBytes + stream.queueBytes;
   }
 
   /** Starts to connect. */
@@ -158,23 +177,23 @@ export class Outbound {
       () =>
         `Message is too large: ${bytes} bytes, at most ${LIMITS.peerFrameBytesMax}`,
     );
-    const attempt = this.#attempt;
-    if (!attempt?.isOpen || !this.#hasRoom(attempt, bytes)) {
+    const stream = this.#stream;
+    if (!stream?.isOpen || !this.#hasRoom(stream, bytes)) {
       this.#dropped = true;
       this.dropped++;
       return;
     }
-    attempt.queue.push({ group, message });
-    attempt.queueBytes += bytes;
-    attempt.messages++;
+    stream.queue.push({ group, message });
+    stream.queueBytes += bytes;
+    stream.messages++;
   }
 
   /** Sends the queue. Calls `onUnreachable` if a message was dropped since the last flush. */
   flush(): void {
-    if (this.#attempt?.queue.length) this.#sendQueue(this.#attempt);
+    if (this.#stream?.queue.length) this.#sendQueue(this.#stream);
     if (!this.#dropped) return;
     this.#dropped = false;
-    if (!this.#isStopped) this.#context.onUnreachable(this.#nodeId);
+    if (!this.#isStopped) this.#options.onUnreachable(this.#nodeId);
   }
 
   /**
@@ -185,7 +204,7 @@ export class Outbound {
   retryNow(reported = this.#address): void {
     this.#reported = reported === this.#knownReport ? this.#address : reported;
     this.#isReportedNext = false;
-    if (this.#attempt !== null || this.#isStopped) return;
+    if (this.#stream !== null || this.#isStopped) return;
     this.#failures = 0;
     this.#dial();
   }
@@ -195,57 +214,57 @@ export class Outbound {
     if (address === this.#address) return;
     this.#address = address;
     this.#knownReport = "";
-    const attempt = this.#attempt;
-    if (attempt?.isOpen === false) {
-      this.#lose(attempt, new DkvError("UNREACHABLE", "its address changed"));
+    const stream = this.#stream;
+    if (stream?.isOpen === false) {
+      this.#lose(stream, new DkvError("UNREACHABLE", "its address changed"));
     }
     this.retryNow();
   }
 
   /** Sends a ping, and ends the connection after a timeout. Called every `peerPingMs`. */
   tick({ wasPaused }: { wasPaused: boolean }): void {
-    const attempt = this.#attempt;
-    if (attempt === null) return;
-    const { isOpen, leaving } = attempt;
-    const { peerSilenceMsMax, peerHandshakeMsMax } = this.#context.limits;
+    const stream = this.#stream;
+    if (stream === null) return;
+    const { isOpen, leaving } = stream;
+    const { peerSilenceMsMax, peerHandshakeMsMax } = this.#options.limits;
     // If this process was paused, responses may be waiting in the socket.
-    if (wasPaused && isOpen) attempt.movedMs = performance.now();
-    const silentMs = Math.round(performance.now() - attempt.movedMs);
+    if (wasPaused && isOpen) stream.movedMs = performance.now();
+    const silentMs = Math.round(performance.now() - stream.movedMs);
     if (silentMs > (isOpen ? peerSilenceMsMax : peerHandshakeMsMax)) {
       const text = `no ${isOpen ? "response" : "handshake"} for ${silentMs} ms`;
-      this.#lose(attempt, leaving ?? new DkvError("UNREACHABLE", text));
-    } else if (isOpen) attempt.write({ type: "ping" });
+      this.#lose(stream, leaving ?? new DkvError("UNREACHABLE", text));
+    } else if (isOpen) stream.write({ type: "ping" });
   }
 
   /** Ends the connection permanently. Resolves when gRPC reports the end of the call. */
   async stop(): Promise<void> {
     this.#isStopped = true;
     clearTimeout(this.#timer);
-    const attempt = this.#attempt;
-    this.#attempt = null;
-    await attempt?.dial.close();
+    const stream = this.#stream;
+    this.#stream = null;
+    await stream?.dial.close();
   }
 
-  #hasRoom({ messages }: Attempt, bytes: number): boolean {
-    const { limits } = this.#context;
+  #hasRoom({ messages }: OutboundStream, bytes: number): boolean {
+    const { limits } = this.#options;
     // A message that exceeds the limit is sent if nothing else is in flight.
     if (messages === 0) return true;
     return messages < limits.peerQueueMessagesMax &&
       this.unackedBytes + bytes <= limits.peerUnackedBytesMax;
   }
 
-  #sendQueue(attempt: Attempt): void {
-    const { limits, position, clusterVersion } = this.#context;
-    const { queue } = attempt;
-    attempt.queue = [];
-    attempt.queueBytes = 0;
+  #sendQueue(stream: OutboundStream): void {
+    const { limits, position, clusterVersion } = this.#options;
+    const { queue } = stream;
+    stream.queue = [];
+    stream.queueBytes = 0;
     for (let start = 0, end = 1; start < queue.length; start = end++) {
       let bytes = messageBytes(queue[start]!.message);
       for (; end < queue.length; end++) {
         bytes += messageBytes(queue[end]!.message);
         if (bytes > limits.peerFrameBytes) break;
       }
-      attempt.write({
+      stream.write({
         type: "messages",
         envelopes: end - start < queue.length ? queue.slice(start, end) : queue,
         position: position(),
@@ -257,79 +276,79 @@ export class Outbound {
 
   #dial(): void {
     clearTimeout(this.#timer);
-    const credentials = this.#context.credentials.to(this.#nodeId);
+    const credentials = this.#options.credentials.to(this.#nodeId);
     this.dialed = this.#isReportedNext ? this.#reported : this.#address;
     this.#isReportedNext = !this.#isReportedNext;
-    const attempt = this.#attempt = new Attempt(
+    const stream = this.#stream = new OutboundStream(
       dial(this.dialed, { method: "Exchange", credentials }),
     );
-    const { call, ended } = attempt.dial;
-    call.on("data", (bytes: Buffer) => this.#receive(attempt, bytes));
-    ended.then((error) => this.#lose(attempt, attempt.leaving ?? error));
-    call.write(encodeFrame({ ...this.#context.hello(), type: "hello" }));
+    const { call, ended } = stream.dial;
+    call.on("data", (bytes: Buffer) => this.#receive(stream, bytes));
+    ended.then((error) => this.#lose(stream, stream.leaving ?? error));
+    call.write(encodeFrame({ ...this.#options.hello(), type: "hello" }));
   }
 
-  #receive(attempt: Attempt, bytes: Buffer): void {
-    if (attempt !== this.#attempt || attempt.leaving !== null) return;
+  #receive(stream: OutboundStream, bytes: Buffer): void {
+    if (stream !== this.#stream || stream.leaving !== null) return;
     try {
       const reply = readFrameReply(new Reader(bytes, "FrameReply"));
-      if ((reply.type === "welcome") === attempt.isOpen) {
-        const text = `it sent ${attempt.isOpen ? "a second" : "no"} welcome`;
+      if ((reply.type === "welcome") === stream.isOpen) {
+        const text = `it sent ${stream.isOpen ? "a second" : "no"} welcome`;
         throw new DkvError("MALFORMED", text);
       }
-      if (reply.type === "welcome") this.#welcome(attempt, reply);
-      else this.#acknowledge(attempt, reply.bytes);
+      if (reply.type === "welcome") this.#welcome(stream, reply);
+      else this.#acknowledge(stream, reply.bytes);
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
-      this.#lose(attempt, error);
+      this.#lose(stream, error);
     }
   }
 
   /** A reason to refuse the node that has responded to a call of this node, or null. */
   refusalOf(welcome: Hello): string | null {
-    const { hello, admit } = this.#context;
+    const { hello, admit } = this.#options;
     return refusalOf(welcome, { own: hello(), nodes: [this.#nodeId], admit });
   }
 
-  #welcome(attempt: Attempt, welcome: Hello): void {
+  #welcome(stream: OutboundStream, welcome: Hello): void {
     const refusal = this.refusalOf(welcome);
     if (refusal !== null) {
       // The other node has accepted the connection. It logs the reason and ends the call.
-      attempt.leaving = new DkvError("IDENTITY_MISMATCH", refusal);
-      const { call } = attempt.dial;
+      stream.leaving = new DkvError("IDENTITY_MISMATCH", refusal);
+      const { call } = stream.dial;
       call.write(encodeFrame({ type: "goodbye", reason: refusal }));
       call.end();
       return;
     }
-    attempt.isOpen = true;
+    stream.isOpen = true;
     if (this.dialed === this.#address) this.#knownReport = welcome.address;
     this.#failures = 0;
     this.#reason = "";
     this.refusal = null;
-    attempt.movedMs = performance.now();
+    stream.movedMs = performance.now();
     // Tells the other node that this node has accepted it.
-    attempt.write({ type: "ping" });
-    this.#context.logger.info(`connected to ${this.#nodeId}`, {
+    stream.write({ type: "ping" });
+    this.#options.logger.info(`connected to ${this.#nodeId}`, {
       address: this.dialed,
       version: welcome.softwareVersion,
     });
   }
 
-  #acknowledge(attempt: Attempt, bytes: number): void {
-    const { acknowledgedBytes, sentBytes, inFlight } = attempt;
+  #acknowledge(stream: OutboundStream, bytes: number): void {
+    const { acknowledgedBytes, sentBytes, inFlight } = stream;
     if (bytes < acknowledgedBytes || bytes > sentBytes) {
       throw new DkvError(
         "MALFORMED",
         `it acknowledged ${bytes} bytes, after ${acknowledgedBytes} of ${sentBytes}`,
       );
     }
-    attempt.movedMs = performance.now();
-    attempt.acknowledgedBytes = bytes;
+    stream.movedMs = performance.now();
+    stream.acknowledgedBytes = bytes;
     const count = inFlight.findLastIndex((one) => one.endBytes <= bytes) + 1;
     for (const { messages, pingMs } of inFlight.splice(0, count)) {
-      attempt.messages -= messages;
+      stream.messages -= messages;
       if (pingMs > 0) {
-        this.roundTrips.observe((attempt.movedMs - pingMs) / 1000);
+        this.roundTrips.observe((stream.movedMs - pingMs) / 1000);
       }
     }
   }
@@ -337,14 +356,14 @@ export class Outbound {
   /**
    * Ends an attempt or its connection, if it is the current one, and schedules the next attempt.
    */
-  #lose(attempt: Attempt, error: DkvError): void {
-    if (attempt !== this.#attempt) return;
-    this.#attempt = null;
-    attempt.dial.close();
+  #lose(stream: OutboundStream, error: DkvError): void {
+    if (stream !== this.#stream) return;
+    this.#stream = null;
+    stream.dial.close();
     const isRefusal = error.code === "IDENTITY_MISMATCH";
     this.refusal = isRefusal ? error.message : null;
-    this.#report(error, attempt.isOpen);
-    const { limits, onUnreachable } = this.#context;
+    this.#report(error, stream.isOpen);
+    const { limits, onUnreachable } = this.#options;
     const ceiling = Math.min(
       limits.peerBackoffMsMax,
       limits.peerBackoffMsMin * 2 ** Math.min(this.#failures, 30),
@@ -353,11 +372,11 @@ export class Outbound {
     // Half of the time is random, so that nodes that lost each other don't dial at the same moment.
     const waitMs = ceiling * (0.5 + Math.random() / 2);
     this.#timer = setTimeout(() => this.#dial(), waitMs);
-    if (attempt.isOpen) onUnreachable(this.#nodeId);
+    if (stream.isOpen) onUnreachable(this.#nodeId);
   }
 
   #report(error: DkvError, wasOpen: boolean): void {
-    const { limits, logger } = this.#context;
+    const { limits, logger } = this.#options;
     const nodeId = this.#nodeId;
     const fields = { address: this.dialed, code: error.code };
     const isRefusal = error.code === "IDENTITY_MISMATCH";

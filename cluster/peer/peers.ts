@@ -89,14 +89,14 @@ export interface PeersOptions {
 }
 
 /** The options with their defaults. */
-export type PeerContext = PeersOptions & {
+type CompleteOptions = PeersOptions & {
   readonly limits: PeerLimits;
   readonly credentials: PeerCredentials;
 };
 
 /** All connections of one node. */
 export class Peers {
-  readonly #options: PeerContext;
+  readonly #options: CompleteOptions;
   /** To each other node. Only this class changes the map. */
   readonly outbound = new Map<NodeId, Outbound>();
   /** The accepted calls. After the handshake, each node has at most one call in each set. */
@@ -227,7 +227,8 @@ export class Peers {
       credentials,
     });
     const sender = new SnapshotSender(call, snapshot, {
-      ...this.#options,
+      limits: this.#options.limits,
+      hello: this.#options.hello,
       refusalOf: (welcome) => outbound.refusalOf(welcome),
     });
     this.#senders.set(nodeId, sender);
@@ -286,7 +287,7 @@ export class Peers {
     const isStream = calls === this.#streams;
     const { isSecure } = this.#options.credentials;
     return {
-      ...this.#options,
+      limits: this.#options.limits,
       hello: () => withDigest(this.#options.hello()),
       refusalOf: (hello) =>
         certificateRefusal(call, { nodeId: hello.nodeId, isSecure }) ??
@@ -324,9 +325,10 @@ export class Peers {
    */
   #accept(call: ServerCall, calls: Set<AcceptedCall>): void {
     const options = this.#acceptOptions(call, calls);
+    const { snapshotSink } = this.#options;
     const accepted = calls === this.#streams
       ? new Inbound(call, options)
-      : new SnapshotReceiver(call, options);
+      : new SnapshotReceiver(call, { ...options, snapshotSink });
     calls.add(accepted);
     if (this.#stopped) return accepted.end(shuttingDown());
     const max = this.#options.limits.peerHandshakesMax;

@@ -24,18 +24,24 @@ import { AssertionError, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { Reader } from "../../base/protobuf.ts";
 import {
+  type Hello,
   readSnapshotChunk,
   readSnapshotReply,
   type SnapshotChunk,
   type SnapshotData,
   type SnapshotHeader,
+  type SnapshotMeta,
   type SnapshotReply,
   writeSnapshotChunk,
   writeSnapshotReply,
 } from "../../proto/generated/peer.ts";
 import { encodeForPeer, type SnapshotMessage } from "./frame.ts";
-import { type Dial, toDkvError } from "./rpc.ts";
-import { AcceptedCall, type AcceptOptions } from "./inbound.ts";
+import { type Dial, type PeerLimits, toDkvError } from "./rpc.ts";
+import {
+  AcceptedCall,
+  type AcceptOptions,
+  type ServerCall,
+} from "./inbound.ts";
 
 /** How much larger the encoded chunks in flight can be than their data. */
 const HEADERS_BYTES_MAX = 64 * 1024;
@@ -51,10 +57,28 @@ export interface SnapshotSource {
   readonly bytes: number;
 }
 
+/** What a {@linkcode SnapshotSender} needs from its node. */
+export interface SnapshotSenderOptions {
+  readonly limits: PeerLimits;
+  /** Returns the hello with which this node introduces itself. */
+  readonly hello: () => Hello;
+  /** Returns a reason to refuse the node that has answered the call, or null. */
+  readonly refusalOf: (welcome: Hello) => string | null;
+}
+
+/** What a {@linkcode SnapshotReceiver} needs from its node. */
+export interface SnapshotReceiverOptions extends AcceptOptions {
+  /** Opens the file for an incoming snapshot. Throws a {@linkcode DkvError} to refuse it. */
+  readonly snapshotSink: (
+    group: string,
+    meta: SnapshotMeta,
+  ) => IncomingSnapshot;
+}
+
 /** The sender of one snapshot. */
 export class SnapshotSender {
   readonly #snapshot: SnapshotSource;
-  readonly #options: Pick<AcceptOptions, "limits" | "hello" | "refusalOf">;
+  readonly #options: SnapshotSenderOptions;
   readonly #dial: Dial;
   /** Settles when the transfer ends, even if its source hangs. */
   readonly #result = Promise.withResolvers<void>();
@@ -69,7 +93,7 @@ export class SnapshotSender {
   constructor(
     dial: Dial,
     snapshot: SnapshotSource,
-    options: Pick<AcceptOptions, "limits" | "hello" | "refusalOf">,
+    options: SnapshotSenderOptions,
   ) {
     this.#dial = dial;
     this.#snapshot = snapshot;
@@ -180,6 +204,7 @@ export class SnapshotSender {
 
 /** The receiver of one snapshot. It delivers the snapshot's message once the snapshot is stored. */
 export class SnapshotReceiver extends AcceptedCall {
+  readonly #openSink: SnapshotReceiverOptions["snapshotSink"];
   readonly #hash = createHash("sha256");
   /** Resolves when all chunks so far are handled. */
   #handled: Promise<void> = Promise.resolve();
@@ -191,6 +216,11 @@ export class SnapshotReceiver extends AcceptedCall {
   #receivedBytes = 0;
   /** True while the sink stores the complete snapshot. There is no time limit for this here. */
   #finishing = false;
+
+  constructor(call: ServerCall, options: SnapshotReceiverOptions) {
+    super(call, options);
+    this.#openSink = options.snapshotSink;
+  }
 
   get silenceMsMax(): number {
     return this.#finishing ? Infinity : this.options.limits.snapshotStallMsMax;
@@ -244,7 +274,7 @@ export class SnapshotReceiver extends AcceptedCall {
     }
     if (!this.admit(header.hello)) return;
     this.open();
-    this.#sink = this.options.snapshotSink(group, message.meta);
+    this.#sink = this.#openSink(group, message.meta);
     this.#header = header;
     this.#write({ ...this.options.hello(), type: "welcome" });
   }
