@@ -19,7 +19,6 @@ import { hasCode } from "../../base/errors.ts";
 import { translateErrors } from "./errors.ts";
 import type { OnDurable } from "./journal.ts";
 import { PAGE_BYTES, type Statements } from "./schema.ts";
-import type { SqliteRowsOptions } from "./sqlite.ts";
 
 /** Makes checkpoints while commits continue. */
 export interface Checkpointer {
@@ -35,6 +34,22 @@ export interface Checkpointer {
   /** Settles, then becomes absent. */
   close(): void;
 }
+
+/** How to open a {@linkcode WriteAheadLog}. */
+export interface WriteAheadLogOptions {
+  /** The SQLite file, or ":memory:". */
+  readonly path: string;
+  /** When the log has reached this size, it is copied into the file and reused. Default: 2 MiB. */
+  readonly walBytes?: number | undefined;
+  /** Makes checkpoints in the background. Default: none, so commits make the checkpoints. */
+  readonly checkpointer?: Checkpointer | undefined;
+}
+
+/** The statements that a {@linkcode WriteAheadLog} runs. */
+type WalStatements = Pick<
+  Statements,
+  "location" | "walFrames" | "checkpoint" | "truncateWal"
+>;
 
 /** The default limit of the log: earlier checkpoints aren't worth their cost. */
 const LIMIT_BYTES = 2 * 1024 * 1024;
@@ -55,7 +70,7 @@ export class WriteAheadLog {
   readonly #path: string;
   /** Null in memory. SQLite has no locks on this file that closing it could release. */
   #file: Deno.FsFile | null;
-  readonly #sql: Statements;
+  readonly #sql: WalStatements;
   readonly #limitBytes: number;
   readonly #checkpointer: Checkpointer | undefined;
   /** Size of the log since SQLite last restarted it. */
@@ -70,7 +85,7 @@ export class WriteAheadLog {
   /** True if the last checkpoint failed because the file couldn't grow. */
   #full = false;
 
-  constructor(sql: Statements, options: SqliteRowsOptions) {
+  constructor(sql: WalStatements, options: WriteAheadLogOptions) {
     const { path, walBytes = LIMIT_BYTES, checkpointer } = options;
     this.#path = path;
     this.#sql = sql;
