@@ -127,7 +127,8 @@ export class NodeHost<N extends Network = Network> {
     this.users = new KnownUsers(this.group, () => clock.nowMs());
     this.redundancy = new Redundancy({
       host: identity.memberId,
-      main: this.group,
+      configuration: () => this.group.core.configuration,
+      catalogue: () => this.group.store.catalogue,
       isUp: (host) => this.isUp(host),
       votesIn: (id) => this.replicas.votesIn(id),
     });

@@ -52,11 +52,10 @@ export interface GroupHealth {
 export interface RedundancyOptions {
   /** This node's member id in `default`. */
   readonly host: HostId;
-  /** The group `default`. */
-  readonly main: {
-    readonly core: { readonly configuration: Configuration };
-    readonly store: { readonly catalogue: CatalogueReader };
-  };
+  /** Returns the members of `default`: the same object for as long as they don't change. */
+  readonly configuration: () => Configuration;
+  /** Returns the catalogue, as far as this node has applied it. */
+  readonly catalogue: () => CatalogueReader;
   /** True if the node runs with the data directory of this host, and is connected. */
   readonly isUp: (host: HostId) => boolean;
   /** Whether this node's replica of a group votes, and has the right data. */
@@ -123,7 +122,7 @@ export class Redundancy {
   /** The weakest group other than `default`; null if there are no others. */
   get weakest(): WeakestGroup | null {
     const { epoch } = this.#catalogue;
-    const { configuration } = this.#options.main.core;
+    const configuration = this.#options.configuration();
     if (
       this.#cached?.epoch !== epoch ||
       this.#cached.configuration !== configuration
@@ -188,7 +187,7 @@ export class Redundancy {
 
   /** How many nodes may fail before any group refuses writes; negative if one already does. */
   get failuresTolerated(): number {
-    const { voters, votersOutgoing } = this.#options.main.core.configuration;
+    const { voters, votersOutgoing } = this.#options.configuration();
     const sets = [voters, votersOutgoing].filter(({ length }) => length > 0);
     return Math.min(
       spareOf(sets, (host) => this.#votes(DEFAULT, { host }) ?? true),
@@ -288,12 +287,12 @@ export class Redundancy {
   }
 
   get #catalogue(): CatalogueReader {
-    return this.#options.main.store.catalogue;
+    return this.#options.catalogue();
   }
 
   /** The members of `default` that aren't leaving. */
   get #hosts(): HostId[] {
-    return futureMembersOf(this.#options.main.core.configuration);
+    return futureMembersOf(this.#options.configuration());
   }
 
   /** `unknown`: whether to count the replicas that no report covers yet. */

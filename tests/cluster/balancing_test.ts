@@ -19,7 +19,13 @@ Deno.test("balancing: the load of a replaced replica counts from zero", () => {
     settings: { tickMs: 25 },
     writeRefusal: null,
     isUp,
-    redundancy: new Redundancy({ host: "n1", main, isUp, votesIn: () => true }),
+    redundancy: new Redundancy({
+      host: "n1",
+      configuration: () => main.core.configuration,
+      catalogue: () => main.store.catalogue,
+      isUp,
+      votesIn: () => true,
+    }),
     replicas: {
       get all() {
         return [{ group, disk: { rows: { usedBytes: 0 } } }];

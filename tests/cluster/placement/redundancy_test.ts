@@ -22,13 +22,11 @@ function clusterOf(hosts: string, members = "a b c d e f") {
   const all = members.split(" ");
   const up = new Set(all);
   const own = new Set(["default"]);
-  const main = {
-    core: { configuration: simpleConfiguration(all) },
-    store: { catalogue },
-  };
+  const configuration = simpleConfiguration(all);
   const redundancy = new Redundancy({
     host: all.at(-1)!,
-    main,
+    configuration: () => configuration,
+    catalogue: () => catalogue,
     isUp: (host) => up.has(host),
     votesIn: (id) => own.has(id),
   });
