@@ -15,16 +15,28 @@ import {
   type Point,
   type SettingRow,
 } from "../disk/timeline_block.ts";
-import type { Store } from "../../store.ts";
+import type { LeaseRow } from "../../store/leases.ts";
 import type { StoreState } from "../../store/rows.ts";
 import { divide, settingBytes } from "./backup.ts";
 import { describe, type Frame, frameOf, type GroupName } from "./frame.ts";
 
 /** A replica to read from. */
 export interface SectionSource extends GroupName {
-  readonly store: Store;
-  readonly rows: SqliteRows;
+  /** The state in memory. It keeps changing between the steps of a section. */
+  readonly store: {
+    readonly state: StoreState;
+    readonly metrics: { readonly keys: number };
+    /** Returns the current leases. Later changes of leases don't affect the result. */
+    leaseRows(): Iterable<LeaseRow>;
+  };
+  readonly rows: SectionRows;
 }
+
+/** What a section reads from the SQLite file of a replica. */
+type SectionRows = Pick<
+  SqliteRows,
+  "users" | "catalogueRows" | "endBlocks" | "timelineAfter" | "versionBlocks"
+>;
 
 /** The end of an earlier section. It is valid on every replica of the group. */
 export type Cursor = Pick<Point, "appliedIndex" | "position" | "revision">;
@@ -139,7 +151,7 @@ function begin(
  * The blocks with a range of positions. Returns false as soon as rows of it may have been removed.
  */
 function* versionFrames(
-  rows: SqliteRows,
+  rows: SectionRows,
   range: { after: number; last: number; isIntact(): boolean },
 ): Generator<Frame, boolean> {
   const { last, isIntact } = range;
