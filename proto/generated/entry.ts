@@ -17,9 +17,15 @@ export interface CommandBatch {
   readonly clusterVersion?: number | undefined;
   /** The leader's clock as Unix time in milliseconds. Keys with a TTL expire by it. */
   readonly wallTimeMs?: number | undefined;
-  /** How far the clocks have jumped since the previous entry, if the leader has seen it. Negative for back. */
+  /**
+   * How far the clocks have jumped since the previous entry, if the leader has seen it. Negative
+   * for back.
+   */
   readonly clockStepMs?: number | undefined;
-  /** The leader knows that the disks or the quota have no room, so the occurrences of schedules wait. */
+  /**
+   * The leader knows that the disks or the quota have no room, so the occurrences of schedules
+   * wait.
+   */
   readonly isFull?: boolean | undefined;
 }
 
@@ -98,7 +104,10 @@ export interface Command {
   readonly writeId: imported.WriteId | null;
   /** Who sent the request, so that every replica decides alike whether it is allowed. */
   readonly caller: Caller;
-  /** The result only says where to read its entries. So they can have any size, and only the client's node reads them. Not for commands with a write id, whose results are stored. */
+  /**
+   * The result only says where to read its entries. So they can have any size, and only the
+   * client's node reads them. Not for commands with a write id, whose results are stored.
+   */
   readonly deferReads?: boolean | undefined;
   /** The change to make. store/operations/ has a module for each. */
   readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules;
@@ -894,7 +903,10 @@ export function writeLogin(writer: pb.Writer, message: Login): void {
 export interface Revoke {
   /** The id of the lease. */
   readonly lease: bigint;
-  /** If present, the lease is only revoked if all of its keys are in these ranges, which the user may write. Groups other than `default` need them, since these groups don't have the users. */
+  /**
+   * If present, the lease is only revoked if all of its keys are in these ranges, which the user
+   * may write. Groups other than `default` need them, since these groups don't have the users.
+   */
   readonly writable?: Ranges | undefined;
 }
 
@@ -1574,7 +1586,10 @@ export function writeChangeUsers(writer: pb.Writer, message: ChangeUsers): void 
   }
 }
 
-/** A change of users and roles: `ChangeUsersRequest`, with hashes instead of secrets, and with ranges of keys in etcd's form. Names are in UTF-8. */
+/**
+ * A change of users and roles: `ChangeUsersRequest`, with hashes instead of secrets, and with
+ * ranges of keys in etcd's form. Names are in UTF-8.
+ */
 export type UserChange = { readonly type: "addUser" } & UserWithPassword | { readonly type: "setPassword" } & UserWithPassword | { readonly type: "deleteUser" } & UserName | { readonly type: "grantRole" } & imported.ChangeUsersRequestMembership | { readonly type: "revokeRole" } & imported.ChangeUsersRequestMembership | { readonly type: "addRole" } & RoleName | { readonly type: "deleteRole" } & RoleName | { readonly type: "grantPermission" } & RolePermission | { readonly type: "revokePermission" } & RoleRange | { readonly type: "enableAuth" } & EnableAuth | { readonly type: "disableAuth" } & DisableAuth | { readonly type: "addTokenUser" } & TokenUser;
 
 export function readUserChange(reader: pb.Reader): UserChange {
@@ -2262,7 +2277,10 @@ export interface DatabaseAccess {
   readonly database: string;
   /** Refuse writes. */
   readonly isReadOnly: boolean;
-  /** False if the data is in `default`: for that database itself, and for users from backups of dkv 0.2.0, whose configuration file could list further databases. */
+  /**
+   * False if the data is in `default`: for that database itself, and for users from backups of dkv
+   * 0.2.0, whose configuration file could list further databases.
+   */
   readonly isInCatalogue: boolean;
 }
 
@@ -3173,7 +3191,11 @@ export function writePlannedOccurrence(writer: pb.Writer, message: PlannedOccurr
   }
 }
 
-/** A message of a queue, as the value of a key (store/queues/keys.ts). Backups contain this message and the next two, so their fields must stay. Fields without more words are as in EnqueueRequest and QueueMessage. */
+/**
+ * A message of a queue, as the value of a key (store/queues/keys.ts). Backups contain this message
+ * and the next two, so their fields must stay. Fields without more words are as in EnqueueRequest
+ * and QueueMessage.
+ */
 export interface StoredMessage {
   /** Only in the first record of a message. */
   readonly value: Uint8Array;
@@ -3193,7 +3215,10 @@ export interface StoredMessage {
   readonly dueAtMs: number;
   /** Sorts the messages with one order key. */
   readonly sequence: string;
-  /** The part of its state's key before the id. A running message has the place that it had when it was ready. */
+  /**
+   * The part of its state's key before the id. A running message has the place that it had when it
+   * was ready.
+   */
   readonly place: string;
   /** The deliveries that have ended. */
   readonly attempts: number;
@@ -3728,7 +3753,10 @@ export interface RestoreLoad {
   readonly id: string;
   /** Numbers the blocks of a group, from 0. */
   readonly block: number;
-  /** Versions of keys, in the order of their revisions, as replicas store them. Two fields repeat: `bytes meta = 1`, which `store/block_meta.ts` describes, and `bytes values = 2`. */
+  /**
+   * Versions of keys, in the order of their revisions, as replicas store them. Two fields repeat:
+   * `bytes meta = 1`, which `store/block_meta.ts` describes, and `bytes values = 2`.
+   */
   readonly value: Uint8Array;
   /** No version may follow a lease. */
   readonly leases: readonly (RestoredLease)[];
@@ -4024,9 +4052,14 @@ export function readRestoreCancel(reader: pb.Reader): RestoreCancel {
 export function writeRestoreCancel(_writer: pb.Writer, _message: RestoreCancel): void {
 }
 
-/** A user, stored in its own row. Backups contain this row and the next three, so their fields must stay. */
+/**
+ * A user, stored in its own row. Backups contain this row and the next three, so their fields must
+ * stay.
+ */
 export interface User {
-  /** Hashed. Empty for a user without a password. Except for root, such a user can't get one later. */
+  /**
+   * Hashed. Empty for a user without a password. Except for root, such a user can't get one later.
+   */
   readonly password: string;
   /** The names of the user's roles, sorted. */
   readonly roles: readonly (string)[];
@@ -4226,13 +4259,18 @@ export interface GroupPlacement {
   readonly founders: readonly (Replica)[];
   /** Where the group should be. The first replica should lead. */
   readonly replicas: readonly (Replica)[];
-  /** No longer wanted, but perhaps still members. They keep their data until the group's leader reports that they aren't members. */
+  /**
+   * No longer wanted, but perhaps still members. They keep their data until the group's leader
+   * reports that they aren't members.
+   */
   readonly former: readonly (Replica)[];
   /** The epoch of the catalogue in which the placement last changed. */
   readonly epoch: number;
   /** The id of the replica that may not vote yet; empty if all replicas vote. */
   readonly incoming: string;
-  /** The host that last lost its replica without a replacement, until the group gets a new replica. */
+  /**
+   * The host that last lost its replica without a replacement, until the group gets a new replica.
+   */
   readonly vacated?: string | undefined;
 }
 

@@ -14,7 +14,10 @@ export const HEALTH_CHECK: pb.ServerMethod<HealthCheckRequest, HealthCheckRespon
   writeResponse: writeHealthCheckResponse,
 };
 
-/** Returns the status of a service now and after every change. It is SERVICE_UNKNOWN if this node doesn't have the service. */
+/**
+ * Returns the status of a service now and after every change. It is SERVICE_UNKNOWN if this node
+ * doesn't have the service.
+ */
 export const HEALTH_WATCH: pb.ServerMethod<HealthCheckRequest, HealthCheckResponse, "stream"> = {
   path: "/grpc.health.v1.Health/Watch",
   kind: "stream",

@@ -736,7 +736,10 @@ export function writeWatchKey(writer: pb.Writer, message: WatchKey): void {
   }
 }
 
-/** The entries of the watched keys at one revision. Each message is preceded by its length as a 32-bit little-endian integer. Empty messages keep the connection alive. */
+/**
+ * The entries of the watched keys at one revision. Each message is preceded by its length as a
+ * 32-bit little-endian integer. Empty messages keep the connection alive.
+ */
 export interface WatchOutput {
   /** Always READ_SUCCESS. */
   readonly status: ReadStatus;

@@ -62,7 +62,10 @@ export const KEY_VALUE_WATCH: pb.ClientMethod<WatchRequest, WatchResponse, "dupl
   readResponse: readWatchResponse,
 };
 
-/** Runs many operations at the same time and returns their results in any order. The client library uses it for nearly everything. */
+/**
+ * Runs many operations at the same time and returns their results in any order. The client library
+ * uses it for nearly everything.
+ */
 export const KEY_VALUE_PIPELINE: pb.ClientMethod<PipelineRequest, PipelineResponse, "duplex"> = {
   path: "/kvstore.v1.KeyValue/Pipeline",
   kind: "duplex",
@@ -126,7 +129,12 @@ export const KEY_VALUE_BROWSE: pb.ClientMethod<BrowseRequest, BrowseResponse, "u
   readResponse: readBrowseResponse,
 };
 
-/** Enters the queue for a lock or an election, and waits for the candidates ahead. A call with a deadline returns after half of its time, so that the client can tell a long wait from a silent node. Repeating a call has no effect. To release the lock or to leave the queue, revoke the lease. */
+/**
+ * Enters the queue for a lock or an election, and waits for the candidates ahead. A call with a
+ * deadline returns after half of its time, so that the client can tell a long wait from a silent
+ * node. Repeating a call has no effect. To release the lock or to leave the queue, revoke the
+ * lease.
+ */
 export const KEY_VALUE_LOCK: pb.ClientMethod<LockRequest, LockResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/Lock",
   kind: "unary",
@@ -181,7 +189,12 @@ export const KEY_VALUE_METHODS: {
   ListLocks: KEY_VALUE_LIST_LOCKS,
 };
 
-/** Makes the caller a listener, and returns its messages as the store hands them out. The stream first returns an empty response, then the messages that the listener already holds. If it breaks, call it again on any node, and ignore the deliveries that the program held at the time of that call. */
+/**
+ * Makes the caller a listener, and returns its messages as the store hands them out. The stream
+ * first returns an empty response, then the messages that the listener already holds. If it breaks,
+ * call it again on any node, and ignore the deliveries that the program held at the time of that
+ * call.
+ */
 export const QUEUES_LISTEN: pb.ClientMethod<ListenRequest, ListenResponse, "stream"> = {
   path: "/kvstore.v1.Queues/Listen",
   kind: "stream",
@@ -189,7 +202,10 @@ export const QUEUES_LISTEN: pb.ClientMethod<ListenRequest, ListenResponse, "stre
   readResponse: readListenResponse,
 };
 
-/** Returns one page of the queues below a prefix that the user may read. If there are none, the user must be allowed to read the keys that begin with the prefix and "queue:". */
+/**
+ * Returns one page of the queues below a prefix that the user may read. If there are none, the user
+ * must be allowed to read the keys that begin with the prefix and "queue:".
+ */
 export const QUEUES_LIST_QUEUES: pb.ClientMethod<ListQueuesRequest, ListQueuesResponse, "unary"> = {
   path: "/kvstore.v1.Queues/ListQueues",
   kind: "unary",
@@ -221,7 +237,16 @@ export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageRe
   readResponse: readGetMessageResponse,
 };
 
-/** Queues of messages. The store hands each message to one listener at a time, until a listener has finished it. All changes are operations of a transaction (`Operation`), so they can commit with other writes:  1. Send `enqueue` in KeyValue.Transact. 2. Call Listen with a random lease id and a TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send `finish`. The same commit hands the next message to the listener. 4. To stop, send `stop_listening`.  The field `queue` is always PREFIX + "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions and the shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes. */
+/**
+ * Queues of messages. The store hands each message to one listener at a time, until a listener has
+ * finished it. All changes are operations of a transaction (`Operation`), so they can commit with
+ * other writes: 1. Send `enqueue` in KeyValue.Transact. 2. Call Listen with a random lease id and a
+ * TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send
+ * `finish`. The same commit hands the next message to the listener. 4. To stop, send
+ * `stop_listening`. The field `queue` is always PREFIX + "queue:NAME/", with any PREFIX that
+ * doesn't contain "/\0". A queue has the permissions and the shard of the keys that begin with
+ * these bytes. Times are in Unix milliseconds, by the clocks of the nodes.
+ */
 export const QUEUES_METHODS: {
   readonly Listen: typeof QUEUES_LISTEN;
   readonly ListQueues: typeof QUEUES_LIST_QUEUES;
@@ -236,7 +261,11 @@ export const QUEUES_METHODS: {
   GetMessage: QUEUES_GET_MESSAGE,
 };
 
-/** Returns the revision that was current at a time. Fails with REVISION_COMPACTED or REVISION_FUTURE if the history doesn't have the time, and with TIME_AMBIGUOUS if a jump of the clocks leaves several revisions. */
+/**
+ * Returns the revision that was current at a time. Fails with REVISION_COMPACTED or REVISION_FUTURE
+ * if the history doesn't have the time, and with TIME_AMBIGUOUS if a jump of the clocks leaves
+ * several revisions.
+ */
 export const HISTORY_LOCATE: pb.ClientMethod<LocateRequest, LocateResponse, "unary"> = {
   path: "/kvstore.v1.History/Locate",
   kind: "unary",
@@ -284,7 +313,10 @@ export const HISTORY_REVERT: pb.ClientMethod<RevertRequest, RevertResponse, "una
   readResponse: readRevertResponse,
 };
 
-/** The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the nodes. */
+/**
+ * The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the
+ * nodes.
+ */
 export const HISTORY_METHODS: {
   readonly Locate: typeof HISTORY_LOCATE;
   readonly LastChange: typeof HISTORY_LAST_CHANGE;
@@ -301,7 +333,10 @@ export const HISTORY_METHODS: {
   Revert: HISTORY_REVERT,
 };
 
-/** Returns a backup of all databases, users and roles, or their changes since an earlier backup. Only for the role root. */
+/**
+ * Returns a backup of all databases, users and roles, or their changes since an earlier backup.
+ * Only for the role root.
+ */
 export const CLUSTER_BACKUP: pb.ClientMethod<BackupRequest, BackupResponse, "stream"> = {
   path: "/kvstore.v1.Cluster/Backup",
   kind: "stream",
@@ -309,7 +344,10 @@ export const CLUSTER_BACKUP: pb.ClientMethod<BackupRequest, BackupResponse, "str
   readResponse: readBackupResponse,
 };
 
-/** Returns the state of the node that receives the request, or of the one in the metadata `dkv-node`. */
+/**
+ * Returns the state of the node that receives the request, or of the one in the metadata
+ * `dkv-node`.
+ */
 export const CLUSTER_STATUS: pb.ClientMethod<StatusRequest, StatusResponse, "unary"> = {
   path: "/kvstore.v1.Cluster/Status",
   kind: "unary",
@@ -325,7 +363,10 @@ export const CLUSTER_ACTIVITY: pb.ClientMethod<ActivityRequest, ActivityResponse
   readResponse: readActivityResponse,
 };
 
-/** Returns the busiest keys and the slowest requests of all nodes and databases in the last 20 seconds, from samples. It leaves out requests for keys that the user may not read. */
+/**
+ * Returns the busiest keys and the slowest requests of all nodes and databases in the last 20
+ * seconds, from samples. It leaves out requests for keys that the user may not read.
+ */
 export const CLUSTER_TOP: pb.ClientMethod<TopRequest, TopResponse, "unary"> = {
   path: "/kvstore.v1.Cluster/Top",
   kind: "unary",
@@ -341,7 +382,10 @@ export const CLUSTER_CHANGE_MEMBERS: pb.ClientMethod<ChangeMembersRequest, Chang
   readResponse: readChangeMembersResponse,
 };
 
-/** Raises the cluster version to the newest one of the node's release, for good. Fails with UPGRADE_REQUIRED while a member is older or unreachable. Only for the role root. */
+/**
+ * Raises the cluster version to the newest one of the node's release, for good. Fails with
+ * UPGRADE_REQUIRED while a member is older or unreachable. Only for the role root.
+ */
 export const CLUSTER_FINALIZE_UPGRADE: pb.ClientMethod<FinalizeUpgradeRequest, FinalizeUpgradeResponse, "unary"> = {
   path: "/kvstore.v1.Cluster/FinalizeUpgrade",
   kind: "unary",
@@ -349,7 +393,10 @@ export const CLUSTER_FINALIZE_UPGRADE: pb.ClientMethod<FinalizeUpgradeRequest, F
   readResponse: readFinalizeUpgradeResponse,
 };
 
-/** Makes another voter the leader of the database. The balancer may soon choose another one, except for `default`. */
+/**
+ * Makes another voter the leader of the database. The balancer may soon choose another one, except
+ * for `default`.
+ */
 export const CLUSTER_TRANSFER_LEADERSHIP: pb.ClientMethod<TransferLeadershipRequest, TransferLeadershipResponse, "unary"> = {
   path: "/kvstore.v1.Cluster/TransferLeadership",
   kind: "unary",
@@ -427,7 +474,10 @@ export const DATABASES_CHANGE_DATABASES: pb.ClientMethod<ChangeDatabasesRequest,
   readResponse: readChangeDatabasesResponse,
 };
 
-/** Databases: each is a key space with its own revisions, watches and leases. Calls of `KeyValue` choose one with the metadata `dkv-database`; without it, they use the database `default`. */
+/**
+ * Databases: each is a key space with its own revisions, watches and leases. Calls of `KeyValue`
+ * choose one with the metadata `dkv-database`; without it, they use the database `default`.
+ */
 export const DATABASES_METHODS: {
   readonly ListDatabases: typeof DATABASES_LIST_DATABASES;
   readonly ChangeDatabases: typeof DATABASES_CHANGE_DATABASES;
@@ -482,17 +532,31 @@ export function writeHeader(writer: pb.Writer, message: Header): void {
   }
 }
 
-/** Identifies a write, so that retrying it is safe: the store applies each sequence number of a client once, and responds to retries with the first result. Every unary call that changes something takes it in the metadata `dkv-write-id`, as CLIENT/SEQUENCE/DONE_BELOW with the client in hex. */
+/**
+ * Identifies a write, so that retrying it is safe: the store applies each sequence number of a
+ * client once, and responds to retries with the first result. Every unary call that changes
+ * something takes it in the metadata `dkv-write-id`, as CLIENT/SEQUENCE/DONE_BELOW with the client
+ * in hex.
+ */
 export interface WriteId {
   /** Random, 1 to 32 bytes, and new for each process. */
   readonly client: Uint8Array;
   /** Starts at 1 and increases by 1 with each write of the client. */
   readonly sequence: number;
-  /** The client has received the results of all writes with lower sequence numbers, so the store can discard them. */
+  /**
+   * The client has received the results of all writes with lower sequence numbers, so the store can
+   * discard them.
+   */
   readonly doneBelow: number;
-  /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, the write fails with OUT_OF_ORDER. */
+  /**
+   * The sequence number of an earlier write that must take effect first, if it is not below
+   * `done_below`. Otherwise, the write fails with OUT_OF_ORDER.
+   */
   readonly after?: number | undefined;
-  /** Only nodes set it, for a step of a write with several commands. A step is applied only while the write has no result, and doesn't give it one. */
+  /**
+   * Only nodes set it, for a step of a write with several commands. A step is applied only while
+   * the write has no result, and doesn't give it one.
+   */
   readonly isStep?: boolean | undefined;
   /** Further writes that must take effect first, like `after`. */
   readonly alsoAfter?: Sequences | undefined;
@@ -609,7 +673,10 @@ export interface BackupRequest {
   readonly clusterId: string;
   /** Copied into the header of the backup. */
   readonly round: number;
-  /** Between nodes: return only the section of this group, from this node's replica, one frame per response. */
+  /**
+   * Between nodes: return only the section of this group, from this node's replica, one frame per
+   * response.
+   */
   readonly group: string;
 }
 
@@ -754,7 +821,11 @@ export interface Entry {
   readonly modRevision: number;
   /** The number of puts since the key was created: 1 for a new key. */
   readonly version: number;
-  /** The lease that the key is attached to; 0 for none. For a key with a TTL, it is 0xDEAD0 << 44 plus the deadline in Unix milliseconds. Writes take such a number, too, and then give the key that deadline. */
+  /**
+   * The lease that the key is attached to; 0 for none. For a key with a TTL, it is 0xDEAD0 << 44
+   * plus the deadline in Unix milliseconds. Writes take such a number, too, and then give the key
+   * that deadline.
+   */
   readonly lease: bigint;
 }
 
@@ -1353,7 +1424,10 @@ export interface CountRequest {
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly serializable: boolean;
-  /** Leave out the keys with the byte 0xff, which no text has, such as the entries of the client's indexes. The node then visits every key of the range. */
+  /**
+   * Leave out the keys with the byte 0xff, which no text has, such as the entries of the client's
+   * indexes. The node then visits every key of the range.
+   */
   readonly isTextOnly?: boolean | undefined;
 }
 
@@ -1443,7 +1517,10 @@ export function writeCountResponse(writer: pb.Writer, message: CountResponse): v
   }
 }
 
-/** Compares a property of a key. If the key doesn't exist, its version, revisions and lease are 0, and comparisons of its value are false. */
+/**
+ * Compares a property of a key. If the key doesn't exist, its version, revisions and lease are 0,
+ * and comparisons of its value are false.
+ */
 export interface Compare {
   readonly key: string | Uint8Array;
   /** The required relation of the key to the target. */
@@ -1453,7 +1530,10 @@ export interface Compare {
   readonly modRevision?: number | undefined;
   readonly value?: string | Uint8Array | undefined;
   readonly lease?: bigint | undefined;
-  /** Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are none, the comparison is made with a key that doesn't exist. */
+  /**
+   * Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are
+   * none, the comparison is made with a key that doesn't exist.
+   */
   readonly end?: string | Uint8Array | undefined;
   /** The number of keys. With a bound for `mod_revision`, it proves that a range is unchanged. */
   readonly count?: number | undefined;
@@ -1592,7 +1672,11 @@ export function numberOfCompareRelation(name: CompareRelation): number {
   throw new RangeError(`Unknown relation: ${name}`);
 }
 
-/** Computes the new value of a key from its current one, so clients don't have to read it first. Otherwise it works like a put: it creates the key if necessary and increases its version, even if the value stays the same. If the current value is unsuitable, the whole transaction fails. */
+/**
+ * Computes the new value of a key from its current one, so clients don't have to read it first.
+ * Otherwise it works like a put: it creates the key if necessary and increases its version, even if
+ * the value stays the same. If the current value is unsuitable, the whole transaction fails.
+ */
 export interface ModifyRequest {
   readonly key: string | Uint8Array;
   readonly function: ModifyRequestFunction;
@@ -1604,7 +1688,10 @@ export interface ModifyRequest {
   readonly lease?: bigint | undefined;
   /** Return the entry that was replaced. */
   readonly returnPrevious: boolean;
-  /** Delete the key after this time. If `lease` is absent, a key that has a lease or a TTL keeps it: a counter then expires this long after the first addition. Not allowed with another lease. */
+  /**
+   * Delete the key after this time. If `lease` is absent, a key that has a lease or a TTL keeps it:
+   * a counter then expires this long after the first addition. Not allowed with another lease.
+   */
   readonly ttlMs?: number | undefined;
 }
 
@@ -1791,7 +1878,11 @@ export function writeModifyResponse(writer: pb.Writer, message: ModifyResponse):
   }
 }
 
-/** Moves the value of a key to another key, with its lease or TTL. If the key doesn't exist, the whole transaction fails with KEY_NOT_FOUND. The user must be allowed to read `from`, and to write both keys. */
+/**
+ * Moves the value of a key to another key, with its lease or TTL. If the key doesn't exist, the
+ * whole transaction fails with KEY_NOT_FOUND. The user must be allowed to read `from`, and to write
+ * both keys.
+ */
 export interface RenameRequest {
   /** The key to delete. */
   readonly from: string | Uint8Array;
@@ -1866,7 +1957,9 @@ export function writeRenameResponse(writer: pb.Writer, message: RenameResponse):
 export interface RangeRequest {
   /** The keys to read. */
   readonly range: Range | null;
-  /** The revision to read; 0 for the current state, including earlier operations of the transaction. */
+  /**
+   * The revision to read; 0 for the current state, including earlier operations of the transaction.
+   */
   readonly revision: number;
   /** The maximum number of entries; 0 for no limit. */
   readonly limit: number;
@@ -3311,7 +3404,10 @@ export interface TransactRequest {
   readonly else: readonly (Operation)[];
   /** Makes retries safe. Not allowed in a pipeline, which has its own. */
   readonly writeId?: WriteId | undefined;
-  /** For a transaction that only reads: at the revision of the response, all keys that have expired are deleted, not only the keys that it names. So later reads at that revision see none of them. */
+  /**
+   * For a transaction that only reads: at the revision of the response, all keys that have expired
+   * are deleted, not only the keys that it names. So later reads at that revision see none of them.
+   */
   readonly isSnapshot?: boolean | undefined;
 }
 
@@ -3604,7 +3700,10 @@ export interface CreateWatch {
   readonly noDeletes: boolean;
   /** To resume within a revision: how many events of `from_revision` have arrived already. */
   readonly skipEvents: number;
-  /** Answer as for a `ConfirmWatch` once the watch has caught up. gRPC-Web can't send a later request. */
+  /**
+   * Answer as for a `ConfirmWatch` once the watch has caught up. gRPC-Web can't send a later
+   * request.
+   */
   readonly andConfirm?: boolean | undefined;
 }
 
@@ -3722,7 +3821,11 @@ export function writeCancelWatch(writer: pb.Writer, message: CancelWatch): void 
   }
 }
 
-/** Asks whether an open watch has delivered every change from before this request, deletions of expired keys included. Like a linearizable read, it needs a majority. If it fails, the watch is canceled. */
+/**
+ * Asks whether an open watch has delivered every change from before this request, deletions of
+ * expired keys included. Like a linearizable read, it needs a majority. If it fails, the watch is
+ * canceled.
+ */
 export interface ConfirmWatch {
   readonly watchId: number;
 }
@@ -4001,7 +4104,11 @@ function readWatchResponse_confirmed(reader: pb.Reader) {
 export interface WatchCreated {
   /** The first revision that will be delivered. */
   readonly fromRevision: number;
-  /** Random, and new for each cluster. If it differs when a client resumes a watch, the nodes have started again without their data, so the revisions mean something else. Empty while the cluster is being bootstrapped. Outside of `default`, it ends in an id of the database or shard. */
+  /**
+   * Random, and new for each cluster. If it differs when a client resumes a watch, the nodes have
+   * started again without their data, so the revisions mean something else. Empty while the cluster
+   * is being bootstrapped. Outside of `default`, it ends in an id of the database or shard.
+   */
   readonly clusterId: string;
 }
 
@@ -4033,7 +4140,11 @@ export function writeWatchCreated(writer: pb.Writer, message: WatchCreated): voi
   }
 }
 
-/** Changes in order, each delivered once. All changes of a revision are in the same message, unless they are too many. They then come in parts: `through_revision` is below their revision, but for the last part, which may be empty. */
+/**
+ * Changes in order, each delivered once. All changes of a revision are in the same message, unless
+ * they are too many. They then come in parts: `through_revision` is below their revision, but for
+ * the last part, which may be empty.
+ */
 export interface WatchEvents {
   readonly events: readonly (Event)[];
   /** All changes up to this revision have been delivered. */
@@ -4190,9 +4301,15 @@ export interface PipelineRequest {
   /** The `done_below` of WriteId. */
   readonly doneBelow: number;
   readonly operations: readonly (PipelineOperation)[];
-  /** The client sends no more writes, and none that it has sent is on its way: the store can forget their results. */
+  /**
+   * The client sends no more writes, and none that it has sent is on its way: the store can forget
+   * their results.
+   */
   readonly endsSession: boolean;
-  /** The id of a get that the client sends to the leader. At the same time, it sends this id without operations to a follower, whose result is its `statement`. See `confirmed_by`. */
+  /**
+   * The id of a get that the client sends to the leader. At the same time, it sends this id without
+   * operations to a follower, whose result is its `statement`. See `confirmed_by`.
+   */
   readonly parallelGet?: number | undefined;
 }
 
@@ -4261,7 +4378,11 @@ export interface PipelineOperation {
   /** 0 for the default timeout of the cluster. */
   readonly timeoutMs: number;
   readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | null;
-  /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, this write fails with OUT_OF_ORDER. A read with `sequence` and `after` runs in the log like a write, so a later write can follow it in turn. */
+  /**
+   * The sequence number of an earlier write that must take effect first, if it is not below
+   * `done_below`. Otherwise, this write fails with OUT_OF_ORDER. A read with `sequence` and `after`
+   * runs in the log like a write, so a later write can follow it in turn.
+   */
   readonly after: number;
   /** Further operations that must take effect first, like `after`. */
   readonly alsoAfter?: Sequences | undefined;
@@ -4682,7 +4803,10 @@ export function writeAtomicCheck(writer: pb.Writer, message: AtomicCheck): void 
 export interface AtomicMutation {
   /** As Deno encodes it. */
   readonly key: Uint8Array;
-  /** "set", "delete", "sum", "min", "max", or "setSuffixed", which appends the versionstamp to the key. */
+  /**
+   * "set", "delete", "sum", "min", "max", or "setSuffixed", which appends the versionstamp to the
+   * key.
+   */
   readonly kind: string;
   /** The value or the operand. */
   readonly value: Uint8Array;
@@ -4837,7 +4961,10 @@ export interface PipelineResult {
   /** The id of the operation. */
   readonly id: number;
   readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "statement" } & Statement;
-  /** Only for a `parallel_get`: statements, separated by spaces. If it is present, the result counts only if the statement of the follower is among them. Otherwise, the client must repeat the get. */
+  /**
+   * Only for a `parallel_get`: statements, separated by spaces. If it is present, the result counts
+   * only if the statement of the follower is among them. Otherwise, the client must repeat the get.
+   */
   readonly confirmedBy?: string | undefined;
 }
 
@@ -5504,7 +5631,9 @@ export interface CompactRequest {
   readonly revision: number;
   /** Continue from this revision if the store hasn't reached it. Otherwise, that is an error. */
   readonly raise: boolean;
-  /** As in the cluster's own compactions: a watch can still start earlier if it misses no change. */
+  /**
+   * As in the cluster's own compactions: a watch can still start earlier if it misses no change.
+   */
   readonly isAutomatic?: boolean | undefined;
 }
 
@@ -5630,7 +5759,10 @@ export interface BrowseRequest {
   readonly prefix: string | Uint8Array;
   /** The `next` of the previous page. */
   readonly start: string | Uint8Array;
-  /** Return no folders, but the keys at any depth that contain these bytes within 2 KiB after the prefix. */
+  /**
+   * Return no folders, but the keys at any depth that contain these bytes within 2 KiB after the
+   * prefix.
+   */
   readonly search: string | Uint8Array;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly serializable: boolean;
@@ -5812,7 +5944,9 @@ export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {
 export interface LockRequest {
   /** Permissions and the shard are the same as for keys that begin with the name and a `/`. */
   readonly name: string | Uint8Array;
-  /** Each candidate needs a lease of its own. The call fails with LEASE_NOT_FOUND if the lease ends. */
+  /**
+   * Each candidate needs a lease of its own. The call fails with LEASE_NOT_FOUND if the lease ends.
+   */
   readonly lease: bigint;
   /** The candidate's host and process, for people. It must be the same in each call. */
   readonly holder: string | Uint8Array;
@@ -5820,7 +5954,9 @@ export interface LockRequest {
   readonly value: string | Uint8Array;
   /** Enter the queue only if it is empty. */
   readonly ifFree: boolean;
-  /** The revision of the previous response, to go on waiting without a write; 0 in the first call. */
+  /**
+   * The revision of the previous response, to go on waiting without a write; 0 in the first call.
+   */
   readonly revision: number;
 }
 
@@ -5888,9 +6024,15 @@ export interface LockResponse {
   readonly header: Header | null;
   /** False if the candidate still waits, or hasn't entered the queue because of `if_free`. */
   readonly isHeld: boolean;
-  /** The candidate's key. A transaction that compares its create_revision fails once the lock is lost. */
+  /**
+   * The candidate's key. A transaction that compares its create_revision fails once the lock is
+   * lost.
+   */
   readonly key: Uint8Array;
-  /** The revision that created the key, which is the fencing token; 0 if the candidate hasn't entered. */
+  /**
+   * The revision that created the key, which is the fencing token; 0 if the candidate hasn't
+   * entered.
+   */
   readonly revision: number;
 }
 
@@ -5971,7 +6113,9 @@ export interface ListLocksResponse {
   readonly header: Header | null;
   /** Sorted by name. */
   readonly locks: readonly (LockQueue)[];
-  /** True if there are too many candidates to return all. Any holder or waiter may then be missing. */
+  /**
+   * True if there are too many candidates to return all. Any holder or waiter may then be missing.
+   */
   readonly more: boolean;
 }
 
@@ -6113,19 +6257,32 @@ export interface EnqueueRequest {
   readonly queue: string | Uint8Array;
   /** At most 1 MiB. */
   readonly value: string | Uint8Array;
-  /** At most 255 bytes; empty lets the store choose one. While a message with this id exists in any state, and for `keep_id_ms` after its completion, the request changes nothing. */
+  /**
+   * At most 255 bytes; empty lets the store choose one. While a message with this id exists in any
+   * state, and for `keep_id_ms` after its completion, the request changes nothing.
+   */
   readonly id: string;
   /** The message is due after this time. */
   readonly delayMs: number;
-  /** From -1,000,000 to 1,000,000. Among the messages that are due, the highest priority comes first, and then the message that became due first. */
+  /**
+   * From -1,000,000 to 1,000,000. Among the messages that are due, the highest priority comes
+   * first, and then the message that became due first.
+   */
   readonly priority: number;
-  /** At most 255 bytes. Messages with the same order key run one at a time, in the order of their enqueues, whatever their delays, priorities and retries. The next one runs when a message is completed or dead. */
+  /**
+   * At most 255 bytes. Messages with the same order key run one at a time, in the order of their
+   * enqueues, whatever their delays, priorities and retries. The next one runs when a message is
+   * completed or dead.
+   */
   readonly orderKey: string;
   /** Absent for 100, 1000, 5000, 30,000 and 60,000 ms, as in Deno KV. */
   readonly backoff: Backoff | null;
   /** Only with `id`. Absent for one hour. */
   readonly keepIdMs?: number | undefined;
-  /** Only in the queue of Deno KV, as Deno encodes them. Instead of becoming dead, the message is written to these keys. */
+  /**
+   * Only in the queue of Deno KV, as Deno encodes them. Instead of becoming dead, the message is
+   * written to these keys.
+   */
   readonly keysIfUndelivered: readonly (string | Uint8Array)[];
   /** The span of the enqueue, as the header traceparent of W3C Trace Context. At most 255 bytes. */
   readonly traceParent?: string | undefined;
@@ -6303,7 +6460,11 @@ export function writeEnqueueResponse(writer: pb.Writer, message: EnqueueResponse
   }
 }
 
-/** Ends a delivery. If the listener no longer holds it, the whole transaction fails with MESSAGE_NOT_HELD. So the other writes of a transaction that completes a message happen exactly once. */
+/**
+ * Ends a delivery. If the listener no longer holds it, the whole transaction fails with
+ * MESSAGE_NOT_HELD. So the other writes of a transaction that completes a message happen exactly
+ * once.
+ */
 export interface FinishRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string | Uint8Array;
@@ -6313,7 +6474,10 @@ export interface FinishRequest {
   readonly id: string;
   /** As in QueueMessage. */
   readonly delivery: number;
-  /** Empty completes the message, which removes it. Otherwise, the message has failed: the error, then its causes, together at most 16 and 32,768 characters. */
+  /**
+   * Empty completes the message, which removes it. Otherwise, the message has failed: the error,
+   * then its causes, together at most 16 and 32,768 characters.
+   */
   readonly errors: readonly (Failure)[];
 }
 
@@ -6428,9 +6592,15 @@ export interface ChangeMessagesRequest {
   readonly action: ChangeMessagesRequestAction;
   /** The id of the message; empty with `all_through_revision`. */
   readonly id: string;
-  /** Cancel the messages that existed at this revision, or drop or retry the messages that were dead then. */
+  /**
+   * Cancel the messages that existed at this revision, or drop or retry the messages that were dead
+   * then.
+   */
   readonly allThroughRevision: number;
-  /** With `all_through_revision`: the `next` of the previous response. Repeat the request until there is none. */
+  /**
+   * With `all_through_revision`: the `next` of the previous response. Repeat the request until
+   * there is none.
+   */
   readonly start?: string | Uint8Array | undefined;
 }
 
@@ -6504,13 +6674,20 @@ export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestA
   throw new RangeError(`Unknown action: ${name}`);
 }
 
-/** Ends the deliveries to a listener. Its messages that aren't in `started` become ready again, as if they had never been delivered, so the program must not start any more of them. No message counts as a crash. */
+/**
+ * Ends the deliveries to a listener. Its messages that aren't in `started` become ready again, as
+ * if they had never been delivered, so the program must not start any more of them. No message
+ * counts as a crash.
+ */
 export interface StopListeningRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string | Uint8Array;
   /** The lease of the listener. The request doesn't revoke it. */
   readonly lease: bigint;
-  /** The ids of the messages that handlers have. The listener can still finish them, unless it leaves. */
+  /**
+   * The ids of the messages that handlers have. The listener can still finish them, unless it
+   * leaves.
+   */
   readonly started: readonly (string)[];
   /** Remove the listener. The started messages become ready, too, and their attempt counts. */
   readonly leave: boolean;
@@ -6561,19 +6738,34 @@ export function writeStopListeningRequest(writer: pb.Writer, message: StopListen
   }
 }
 
-/** Declares a recurring message. Repeating a declaration changes nothing, so each occurrence is enqueued once. All occurrences that pass while the cluster is down become one message. */
+/**
+ * Declares a recurring message. Repeating a declaration changes nothing, so each occurrence is
+ * enqueued once. All occurrences that pass while the cluster is down become one message.
+ */
 export interface ScheduleRequest {
   /** The queue, and the message of each occurrence. It must have no id and no delay. */
   readonly message: EnqueueRequest | null;
   /** 1 to 200 bytes, unique in the queue. An occurrence has the id NAME@TIME. */
   readonly name: string;
-  /** Occur at the multiples of this interval in Unix time, at least 100. Without it and `cron`, the request removes the schedule. */
+  /**
+   * Occur at the multiples of this interval in Unix time, at least 100. Without it and `cron`, the
+   * request removes the schedule.
+   */
   readonly everyMs: number;
-  /** Five fields, or six with seconds first; Sunday is 0 or 7. A transaction may have only one cron expression. */
+  /**
+   * Five fields, or six with seconds first; Sunday is 0 or 7. A transaction may have only one cron
+   * expression.
+   */
   readonly cron: string;
-  /** For `cron`: a name such as Europe/Berlin; empty for UTC. As in Vixie cron, a fixed time that the clocks skip occurs right after their jump, and a fixed time that they repeat occurs once. */
+  /**
+   * For `cron`: a name such as Europe/Berlin; empty for UTC. As in Vixie cron, a fixed time that
+   * the clocks skip occurs right after their jump, and a fixed time that they repeat occurs once.
+   */
   readonly timeZone: string;
-  /** Also enqueue an occurrence while the previous one still waits for its first delivery. Default: skip it. */
+  /**
+   * Also enqueue an occurrence while the previous one still waits for its first delivery. Default:
+   * skip it.
+   */
   readonly pileUp: boolean;
 }
 
@@ -6680,7 +6872,12 @@ export function writeQueueChangeResponse(writer: pb.Writer, message: QueueChange
 export interface ListenRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string | Uint8Array;
-  /** Identifies the listener in its queue. When the lease ends, the stream fails with LEASE_NOT_FOUND. The messages of the listener then run one at a time, and a message that was alone in 10 such losses is dead. 0 writes nothing and takes no messages: after its first response, the stream ends as soon as a message is ready. */
+  /**
+   * Identifies the listener in its queue. When the lease ends, the stream fails with
+   * LEASE_NOT_FOUND. The messages of the listener then run one at a time, and a message that was
+   * alone in 10 such losses is dead. 0 writes nothing and takes no messages: after its first
+   * response, the stream ends as soon as a message is ready.
+   */
   readonly lease: bigint;
   /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
   readonly ttlMs: number;
@@ -6795,7 +6992,10 @@ export interface QueueMessage {
   readonly valueBytes: number;
   /** Where it is. */
   readonly state: QueueMessageState;
-  /** The number of the running or next delivery, from 1. For a dead message, it is 1 more than the deliveries. */
+  /**
+   * The number of the running or next delivery, from 1. For a dead message, it is 1 more than the
+   * deliveries.
+   */
   readonly attempt: number;
   /** When it was enqueued. */
   readonly enqueuedAtMs: number;
@@ -6807,7 +7007,9 @@ export interface QueueMessage {
   readonly orderKey: string;
   /** Why the last delivery failed: the error, then its causes. */
   readonly errors: readonly (Failure)[];
-  /** Of a running message: the revision that handed it out. With the id, it identifies the delivery. */
+  /**
+   * Of a running message: the revision that handed it out. With the id, it identifies the delivery.
+   */
   readonly delivery: number;
   /** Of a running message: as in ListenRequest. Empty in ListenResponse. */
   readonly holder: string;
@@ -6995,7 +7197,10 @@ export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesReq
 
 export interface ListQueuesResponse {
   readonly header: Header | null;
-  /** In the order of `queue`. A queue exists while it has messages, listeners, schedules or kept ids. */
+  /**
+   * In the order of `queue`. A queue exists while it has messages, listeners, schedules or kept
+   * ids.
+   */
   readonly queues: readonly (QueueStatus)[];
   /** Where the next page starts; empty after the last one. */
   readonly next: Uint8Array;
@@ -7345,7 +7550,10 @@ export function writeQueueSchedule(writer: pb.Writer, message: QueueSchedule): v
 export interface ListMessagesRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string | Uint8Array;
-  /** Ready and delayed messages come in the order of their delivery, dead ones in the order of their deaths, blocked ones by order key, and running ones by listener. */
+  /**
+   * Ready and delayed messages come in the order of their delivery, dead ones in the order of their
+   * deaths, blocked ones by order key, and running ones by listener.
+   */
   readonly state: QueueMessageState;
   /** The `next` of the previous page. */
   readonly start: string | Uint8Array;
@@ -7758,7 +7966,10 @@ export function writeDensityRequest(writer: pb.Writer, message: DensityRequest):
 
 export interface DensityResponse {
   readonly header: Header | null;
-  /** For 60 equal parts of the period, the number of keys that were put or deleted in the part. Compacted changes don't count. */
+  /**
+   * For 60 equal parts of the period, the number of keys that were put or deleted in the part.
+   * Compacted changes don't count.
+   */
   readonly keys: readonly (number)[];
 }
 
@@ -8104,7 +8315,10 @@ export interface Difference {
   readonly from: Entry | null;
   /** Absent if it didn't exist at `to_revision`. */
   readonly to: Entry | null;
-  /** False if either entry has a lease, the TTL of `from` has ended, or the key is too large for a transaction. */
+  /**
+   * False if either entry has a lease, the TTL of `from` has ended, or the key is too large for a
+   * transaction.
+   */
   readonly mayRevert: boolean;
 }
 
@@ -8157,9 +8371,15 @@ export interface RevertRequest {
   readonly range: Range | null;
   /** The state to go back to. */
   readonly fromRevision: number;
-  /** The state of the preview; 0 for the current one, but not with a write id. Keys that have changed since stay as they are. */
+  /**
+   * The state of the preview; 0 for the current one, but not with a write id. Keys that have
+   * changed since stay as they are.
+   */
   readonly toRevision: number;
-  /** Change nothing, but respond as the revert would now. It needs the same permissions, but no quota. */
+  /**
+   * Change nothing, but respond as the revert would now. It needs the same permissions, but no
+   * quota.
+   */
   readonly dryRun?: boolean | undefined;
 }
 
@@ -8746,23 +8966,44 @@ export interface StatusResponse {
   readonly uptimeMs: number;
   /** Why the node refuses writes, such as a full disk; empty if it accepts them. */
   readonly writeRefusal: string;
-  /** Why the node isn't ready: it could not serve a linearizable read now, refuses writes or is far behind. Empty if it is ready. */
+  /**
+   * Why the node isn't ready: it could not serve a linearizable read now, refuses writes or is far
+   * behind. Empty if it is ready.
+   */
   readonly notReady: string;
-  /** What an operator must correct although the node is ready, such as nodes with different data. Usually empty. */
+  /**
+   * What an operator must correct although the node is ready, such as nodes with different data.
+   * Usually empty.
+   */
   readonly warning: string;
-  /** What an operator must do about the node's certificate: it expires within 30 days, or new files are invalid. Usually empty. */
+  /**
+   * What an operator must do about the node's certificate: it expires within 30 days, or new files
+   * are invalid. Usually empty.
+   */
   readonly certificateWarning: string;
-  /** The number of shards of the client's database, which have leaders of their own. 0 if it isn't sharded. */
+  /**
+   * The number of shards of the client's database, which have leaders of their own. 0 if it isn't
+   * sharded.
+   */
   readonly shards: number;
-  /** The database, or the shard such as events#12, that can lose the fewest nodes. Empty if there is only `default`. */
+  /**
+   * The database, or the shard such as events#12, that can lose the fewest nodes. Empty if there is
+   * only `default`.
+   */
   readonly weakestShard: string;
   /** How many nodes it can lose before it refuses writes; negative if it already does. */
   readonly spareReplicas: number;
-  /** The node passes calls for the client's database on to another node, which therefore responds faster. */
+  /**
+   * The node passes calls for the client's database on to another node, which therefore responds
+   * faster.
+   */
   readonly proxies: boolean;
   /** The name of the client's database; empty for `default`. The client may not have named it. */
   readonly database: string;
-  /** Every database can lose a node, or has all the replicas that its settings and the number of nodes allow. */
+  /**
+   * Every database can lose a node, or has all the replicas that its settings and the number of
+   * nodes allow.
+   */
   readonly isReplicated: boolean;
   /** Says that the node's disk is slow, or has stalled recently. Usually empty. */
   readonly diskWarning: string;
@@ -8770,11 +9011,17 @@ export interface StatusResponse {
   readonly clusterVersion: number;
   /** The newest cluster version that the node supports. */
   readonly clusterVersionMax: number;
-  /** The random id of the cluster, for the metadata `dkv-cluster`. Empty until the node has learned it. */
+  /**
+   * The random id of the cluster, for the metadata `dkv-cluster`. Empty until the node has learned
+   * it.
+   */
   readonly clusterId: string;
   /** The number of members. Unlike `members`, it needs no login. */
   readonly memberCount: number;
-  /** The revision from which `default` has continued after a restore, or 0. A later restore has a higher one. */
+  /**
+   * The revision from which `default` has continued after a restore, or 0. A later restore has a
+   * higher one.
+   */
   readonly restoredRevision: number;
   /** Says that the node's clock differs from the clocks of a majority. Usually empty. */
   readonly clockWarning: string;
@@ -9201,7 +9448,10 @@ export function writeChangeMembersResponse(writer: pb.Writer, message: ChangeMem
 
 /** A member of the cluster. */
 export interface Member {
-  /** The id of the member in the replicated configuration. It changes when a node rejoins with an empty disk. */
+  /**
+   * The id of the member in the replicated configuration. It changes when a node rejoins with an
+   * empty disk.
+   */
   readonly memberId: string;
   /** The id of the node in the configuration file. */
   readonly nodeId: string;
@@ -9818,7 +10068,10 @@ export interface ChangeUsersRequestAddTokenUser {
   readonly database: string;
   /** Refuse writes. */
   readonly isReadOnly: boolean;
-  /** 32 random bytes for the token, so that a retry returns the same token. Required with a write id; otherwise, the node chooses them by default. */
+  /**
+   * 32 random bytes for the token, so that a retry returns the same token. Required with a write
+   * id; otherwise, the node chooses them by default.
+   */
   readonly secret?: Uint8Array | undefined;
 }
 
@@ -10152,7 +10405,9 @@ export interface ListUsersResponseUser {
   readonly hasPassword: boolean;
   /** The names of its roles. */
   readonly roles: readonly (string)[];
-  /** The only Deno KV database that the user can use, with an access token; empty for other users. */
+  /**
+   * The only Deno KV database that the user can use, with an access token; empty for other users.
+   */
   readonly denoKvDatabase: string;
   /** True if the access token doesn't allow writes. */
   readonly isReadOnly: boolean;

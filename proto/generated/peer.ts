@@ -6,7 +6,10 @@
 
 import * as pb from "../../base/protobuf.ts";
 
-/** Sends the dialer's messages for all groups. The replies only acknowledge them: the other node sends its messages on its own stream. */
+/**
+ * Sends the dialer's messages for all groups. The replies only acknowledge them: the other node
+ * sends its messages on its own stream.
+ */
 export const PEER_EXCHANGE: pb.ServerMethod<Frame, FrameReply, "duplex"> = {
   path: "/kvstore.peer.v1.Peer/Exchange",
   kind: "duplex",
@@ -22,7 +25,10 @@ export const PEER_INSTALL_SNAPSHOT: pb.ServerMethod<SnapshotChunk, SnapshotReply
   writeResponse: writeSnapshotReply,
 };
 
-/** Asks what the other node knows, before the asking node takes part in the cluster. The request has only `hello`. Without a `node_id`, it only asks who the other node is. */
+/**
+ * Asks what the other node knows, before the asking node takes part in the cluster. The request has
+ * only `hello`. Without a `node_id`, it only asks who the other node is.
+ */
 export const PEER_ASK: pb.ServerMethod<Frame, Report, "unary"> = {
   path: "/kvstore.peer.v1.Peer/Ask",
   kind: "unary",
@@ -41,27 +47,48 @@ export const PEER_METHODS: {
   Ask: PEER_ASK,
 };
 
-/** How a node introduces itself, at both ends of a connection. Every version must keep it as field 1 of `Frame`, `FrameReply` and `Report`, so that nodes of different releases can say why they refuse each other. */
+/**
+ * How a node introduces itself, at both ends of a connection. Every version must keep it as field 1
+ * of `Frame`, `FrameReply` and `Report`, so that nodes of different releases can say why they
+ * refuse each other.
+ */
 export interface Hello {
-  /** The version of this protocol that the node speaks now, which follows the cluster version. Two nodes agree on the higher of theirs, and refuse each other if one of them can't speak it. */
+  /**
+   * The version of this protocol that the node speaks now, which follows the cluster version. Two
+   * nodes agree on the higher of theirs, and refuse each other if one of them can't speak it.
+   */
   readonly protocolVersion: number;
   /** From the configuration file. */
   readonly clusterName: string;
-  /** Hash of the cluster's name and its initial members. Compared only if both nodes are initial members. */
+  /**
+   * Hash of the cluster's name and its initial members. Compared only if both nodes are initial
+   * members.
+   */
   readonly fingerprint: string;
   /** Random id of the cluster; empty until the node has learned it. */
   readonly clusterId: string;
   /** The id of the node in the configuration file. */
   readonly nodeId: string;
-  /** The id of the node's replica in the replicated configuration; empty if the node has no data. */
+  /**
+   * The id of the node's replica in the replicated configuration; empty if the node has no data.
+   */
   readonly memberId: string;
-  /** Random id of the data directory. It changes if the node loses its disk. Responses have only its SHA-256 digest in hexadecimal digits, because anyone who knows the id can pose as the member. */
+  /**
+   * Random id of the data directory. It changes if the node loses its disk. Responses have only its
+   * SHA-256 digest in hexadecimal digits, because anyone who knows the id can pose as the member.
+   */
   readonly incarnation: string;
   /** The version of dkv, for messages. */
   readonly softwareVersion: string;
-  /** The node's own address, from its configuration file. It identifies a node that was invited by address. */
+  /**
+   * The node's own address, from its configuration file. It identifies a node that was invited by
+   * address.
+   */
   readonly address: string;
-  /** How far the node's journal has come: the number of its last sync. A lower one than before means that the data directory is an older copy. */
+  /**
+   * How far the node's journal has come: the number of its last sync. A lower one than before means
+   * that the data directory is an older copy.
+   */
   readonly position: number;
   /** The newest version of this protocol that the node can speak. */
   readonly protocolVersionMax?: number | undefined;
@@ -372,7 +399,10 @@ function readFrame_goodbye(reader: pb.Reader) {
 export interface Messages {
   /** In the order in which they were sent. */
   readonly envelopes: readonly (Envelope)[];
-  /** How far the sender's journal has come. It contains the votes and acknowledgements in this frame. */
+  /**
+   * How far the sender's journal has come. It contains the votes and acknowledgements in this
+   * frame.
+   */
   readonly position: number;
   /** The cluster version that the sender knows. Default: the version in its hello. */
   readonly clusterVersion?: number | undefined;
@@ -808,7 +838,10 @@ export function writeAcknowledgement(writer: pb.Writer, message: Acknowledgement
   }
 }
 
-/** A message between two replicas. The Raft core handles `append` to `snapshot`, and `transfer_leadership`. The node handles `load`, and the group all others. */
+/**
+ * A message between two replicas. The Raft core handles `append` to `snapshot`, and
+ * `transfer_leadership`. The node handles `load`, and the group all others.
+ */
 export type Message = { readonly from: string; readonly to: string; readonly term: number } & ({ readonly type: "append" } & Append | { readonly type: "appendReply" } & AppendReply | { readonly type: "appendReject" } & AppendReject | { readonly type: "heartbeat" } & Heartbeat | { readonly type: "heartbeatReply" } & HeartbeatReply | { readonly type: "vote" } & Vote | { readonly type: "voteReply" } & VoteReply | { readonly type: "timeoutNow" } & TimeoutNow | { readonly type: "readIndex" } & ReadIndex | { readonly type: "readIndexReply" } & ReadIndexReply | { readonly type: "snapshot" } & Snapshot | { readonly type: "forward" } & Forward | { readonly type: "forwardRefused" } & ForwardRefused | { readonly type: "transferLeadership" } & TransferLeadership | { readonly type: "configure" } & Configure | { readonly type: "configureRefused" } & ConfigureRefused | { readonly type: "stateHash" } & StateHash | { readonly type: "sleep" } & Sleep | { readonly type: "load" } & Load);
 
 export function readMessage(reader: pb.Reader): Message {
@@ -1742,7 +1775,9 @@ export interface Vote {
   readonly lastIndex: number;
   /** The term of the candidate's last entry. */
   readonly lastTerm: number;
-  /** The leader has requested this election, so voters must respond even though the leader is alive. */
+  /**
+   * The leader has requested this election, so voters must respond even though the leader is alive.
+   */
   readonly transfer: boolean;
 }
 
@@ -1990,7 +2025,10 @@ export function writeSnapshotMeta(writer: pb.Writer, message: SnapshotMeta): voi
 export interface Forward {
   /** Random id that the sending node chose when it started. */
   readonly origin: number;
-  /** All proposals with a lower id are settled, so the leader needn't remember them to detect duplicates. */
+  /**
+   * All proposals with a lower id are settled, so the leader needn't remember them to detect
+   * duplicates.
+   */
   readonly settledBelow: number;
   /** The proposals, in order. */
   readonly commands: readonly (ForwardedCommand)[];
@@ -2218,7 +2256,10 @@ export function writeConfigure(writer: pb.Writer, message: Configure): void {
   }
 }
 
-/** A membership change. Its parts can be combined: to replace a member, promote one and remove another. */
+/**
+ * A membership change. Its parts can be combined: to replace a member, promote one and remove
+ * another.
+ */
 export interface ConfigurationChange {
   /** New members, which start as learners. */
   readonly addLearners?: readonly (string)[] | undefined;
@@ -2517,7 +2558,10 @@ export function writeSleep(writer: pb.Writer, message: Sleep): void {
   }
 }
 
-/** Any member to any other: the hash of its state. The leader chooses the entry, and the others respond with their hash after the same one. */
+/**
+ * Any member to any other: the hash of its state. The leader chooses the entry, and the others
+ * respond with their hash after the same one.
+ */
 export interface StateHash {
   /** The index of the entry. */
   readonly index: number;
@@ -2785,7 +2829,10 @@ export function writeNewConfiguration(writer: pb.Writer, message: NewConfigurati
   }
 }
 
-/** The members of a group (Raft thesis, 4.3: joint consensus). All lists are sorted and without duplicates. Replicas also store it as JSON, so renaming a field changes the file format. */
+/**
+ * The members of a group (Raft thesis, 4.3: joint consensus). All lists are sorted and without
+ * duplicates. Replicas also store it as JSON, so renaming a field changes the file format.
+ */
 export interface Configuration {
   /** Never empty. */
   readonly voters: readonly (string)[];
