@@ -1,9 +1,10 @@
 /**
- * `deno task test` and `test:slow`: runs `deno test`, and prints its failures and a summary instead
- * of a line for each test.
+ * `deno task test`, `test:slow` and `test:interop`: runs `deno test` on the files of one suite, and
+ * prints failures, skipped tests and a summary instead of a line for each test.
  *
- *     deno task test                              all tests but the slow ones
- *     deno task test tests/store --filter lease   arguments go to `deno test`
+ *     deno task test                              the ordinary tests
+ *     deno task test --times                      also prints the time of every file
+ *     deno task test tests/store --filter lease   other arguments go to `deno test`
  *
  * @module
  */
@@ -11,61 +12,46 @@
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { stripVTControlCharacters } from "node:util";
+import { TestReport } from "./test_report.ts";
+import { selectFiles, type Suite } from "./test_suites.ts";
 
-const SLOW = "**/*_slow_test.ts";
 /**
- * Tests wait for elections, leases and disks: ordinary tests for about half of their time, and slow
- * tests for a quarter. Each slow test runs several nodes: more jobs would starve the nodes, and
- * leaders would lose their majority.
+ * How many files run at once on each core. Tests wait for elections, leases and disks: ordinary
+ * tests for about half of their time, and the other tests for a quarter. Each of those tests runs
+ * several nodes, so more jobs would starve the nodes, and leaders would lose their majority.
  */
-const JOBS_PER_CORE = Deno.args[0] === "slow" ? 1.5 : 2;
+const JOBS_PER_CORE: Readonly<Record<Suite, number>> = {
+  ordinary: 2,
+  slow: 1.5,
+  interop: 1.5,
+};
+/** With one job, `deno test` prints its results in a format that `TestReport` doesn't read. */
+const JOBS_MIN = 2;
+/** How many files get their time printed without `--times`. */
 const SLOWEST_SHOWN = 3;
 /** `deno test` names a test that has been running for this long. */
 const HANG_SECONDS = 240;
-/** `./tests/a_test.ts => name ... step ... ok (1m5s)` */
-const RESULT_REGEXP =
-  /^\.\/(\S+) => (.*) \.\.\. (ok|ignored|FAILED|cancelled)\b.*?(?:\((?:(\d+)m)?(\d+)s\))?$/;
 const SUMMARY_REGEXP = /^(ok|FAILED) \| /;
 
-/** The arguments of `deno test`. A file that is named runs even if it belongs to the other task. */
-function argumentsOf([kind, ...words]: readonly string[]): string[] {
-  const args = words.filter((word) => word !== "--");
-  const isPath = (word: string) => /^(\.\/)?tests(\/|$)/.test(word);
-  const paths = args.some(isPath) ? args.filter(isPath) : ["tests"];
-  const isFile = (path: string) => path.endsWith(".ts");
-  const slow = paths.filter((path) => !isFile(path)).map((folder) =>
-    `${folder.replace(/\/$/, "")}/${SLOW}`
-  );
-  const selection = kind === "slow"
-    ? [...paths.filter(isFile), ...slow]
-    : [...paths, ...slow.map((pattern) => `--ignore=${pattern}`)];
-  return [
-    ...["test", "-q", "--parallel", "--no-check", "--lock", "--frozen"],
-    ...["--no-prompt", "-P=test", "--preload=./tests/harness/preload.ts"],
-    ...selection,
-    ...args.filter((word) => !isPath(word)),
-  ];
+function isPath(word: string): boolean {
+  return /^(\.\/)?tests(\/|$)/.test(word);
 }
 
-/** Passes on all output except the lines of tests that have passed or were ignored. */
-async function report(output: ReadableStream<Uint8Array>): Promise<void> {
-  const secondsByFile = new Map<string, number>();
-  const ignored = new Set<string>();
-  let count = 0;
+/** Passes on all output except the lines of tests that have passed or were skipped. */
+async function printOutput(
+  output: ReadableStream<Uint8Array>,
+  { timesShown }: { timesShown: number },
+): Promise<void> {
+  const report = new TestReport();
   for await (const line of createInterface({ input: Readable.from(output) })) {
     const text = stripVTControlCharacters(line);
-    const [, file, name = "", outcome, minutes = 0, seconds = 0] =
-      text.match(RESULT_REGEXP) ?? [];
     showProgress("");
-    if (SUMMARY_REGEXP.test(text)) printNotes({ secondsByFile, ignored });
-    if (outcome === "ignored") {
-      ignored.add(name.match(/\(ignored: (.*)\)/)?.[1] ?? name);
-    } else if (outcome !== "ok") console.log(line);
-    // The time of a test includes its steps.
-    if (file === undefined || name.includes(" ... ")) continue;
-    const before = secondsByFile.get(file) ?? 0;
-    secondsByFile.set(file, before + 60 * Number(minutes) + Number(seconds));
-    showProgress(`${++count} tests, ${file}`);
+    if (SUMMARY_REGEXP.test(text)) {
+      const times = report.timeLines().slice(0, timesShown);
+      for (const note of [...times, ...report.skipLines()]) console.log(note);
+    }
+    if (report.add(text)) console.log(line);
+    else showProgress(`${report.count} tests`);
   }
 }
 
@@ -74,29 +60,30 @@ function showProgress(text: string): void {
   Deno.stdout.writeSync(new TextEncoder().encode(`\r\x1b[K${text}`));
 }
 
-function printNotes(
-  { secondsByFile, ignored }: {
-    secondsByFile: ReadonlyMap<string, number>;
-    ignored: ReadonlySet<string>;
-  },
-): void {
-  for (const reason of ignored) console.log(`ignored: ${reason}`);
-  const slowest = [...secondsByFile].sort(([, a], [, b]) => b - a).slice(
-    0,
-    SLOWEST_SHOWN,
-  );
-  for (const [file, seconds] of slowest) {
-    if (seconds > 0) console.log(`slowest: ${file}, ${seconds} s`);
+/** Runs the tests, and returns the exit code. */
+async function main(suite: Suite, words: readonly string[]): Promise<number> {
+  const paths = words.some(isPath) ? words.filter(isPath) : ["tests"];
+  const files = selectFiles(suite, paths);
+  // Without a file, `deno test` would run the tests of all suites.
+  if (files.length === 0) {
+    console.error(`There are no ${suite} tests in ${paths.join(", ")}`);
+    return 1;
   }
-}
-
-async function main(): Promise<number> {
+  const options = words.filter((word) =>
+    !isPath(word) && word !== "--" && word !== "--times"
+  );
   Deno.mkdirSync(".tmp", { recursive: true });
   const shared = Deno.realPathSync(Deno.makeTempDirSync({ dir: ".tmp" }));
+  const cores = navigator.hardwareConcurrency;
   const jobs = Deno.env.get("DENO_JOBS") ??
-    String(Math.floor(JOBS_PER_CORE * navigator.hardwareConcurrency));
+    String(Math.max(JOBS_MIN, Math.floor(JOBS_PER_CORE[suite] * cores)));
   const child = new Deno.Command("deno", {
-    args: argumentsOf(Deno.args),
+    args: [
+      ...["test", "-q", "--parallel", "--no-check", "--lock", "--frozen"],
+      ...["--no-prompt", "-P=test", "--preload=./tests/harness/preload.ts"],
+      ...files,
+      ...options,
+    ],
     env: {
       DENO_JOBS: jobs,
       DENO_SLOW_TEST_TIMEOUT: String(HANG_SECONDS),
@@ -111,7 +98,8 @@ async function main(): Promise<number> {
     Deno.addSignalListener(signal, () => child.kill("SIGINT"));
   }
   const errors = new Response(child.stderr).text();
-  await report(child.stdout);
+  const timesShown = words.includes("--times") ? Infinity : SLOWEST_SHOWN;
+  await printOutput(child.stdout, { timesShown });
   const { code } = await child.status;
   // Deno also prints the errors that tests cause on purpose in workers.
   if (code !== 0) console.error(await errors);
@@ -119,4 +107,6 @@ async function main(): Promise<number> {
   return code;
 }
 
-Deno.exit(await main());
+// The tasks in deno.json pass the suite.
+const [suite, ...words] = Deno.args;
+Deno.exit(await main(suite as Suite, words));

@@ -1,0 +1,50 @@
+/**
+ * Decides which test files a task runs, and in which order. The name of a file puts it into one of
+ * three suites.
+ *
+ * @module
+ */
+
+/**
+ * - `ordinary`: `NAME_test.ts`, for `deno task test`.
+ * - `slow`: `NAME_slow_test.ts`, for `deno task test:slow`. Faults and limits on real nodes.
+ * - `interop`: `NAME_interop_test.ts`, for `deno task test:interop`. dkv together with other
+ *   people's programs, and the packages as users install them.
+ */
+export type Suite = "ordinary" | "slow" | "interop";
+
+/**
+ * The files that run longest, which start first. A long file that started last would run alone
+ * while the other cores are idle. `deno task test --times` prints the time of every file.
+ */
+export const LONGEST_FILES: readonly string[] = [];
+
+/** Returns the suite of a file, or null if the file has no tests. */
+export function suiteOf(path: string): Suite | null {
+  if (path.endsWith("_interop_test.ts")) return "interop";
+  if (path.endsWith("_slow_test.ts")) return "slow";
+  return path.endsWith("_test.ts") ? "ordinary" : null;
+}
+
+/**
+ * Returns the files to run, in the order in which they should start.
+ *
+ * @param paths Files and folders, relative to the checkout. A folder contributes its files of the
+ *   suite. A file that is named runs whatever its suite is.
+ */
+export function selectFiles(suite: Suite, paths: readonly string[]): string[] {
+  const files = new Set(paths.flatMap((given) => {
+    const path = given.replace(/^\.\/|\/$/g, "");
+    return path.endsWith(".ts")
+      ? [path]
+      : filesBelow(path).filter((file) => suiteOf(file) === suite).sort();
+  }));
+  const longest = LONGEST_FILES.filter((file) => files.has(file));
+  return [...new Set([...longest, ...files])];
+}
+
+function filesBelow(folder: string): string[] {
+  return Array.from(Deno.readDirSync(folder)).flatMap(({ name, isDirectory }) =>
+    isDirectory ? filesBelow(`${folder}/${name}`) : [`${folder}/${name}`]
+  );
+}
