@@ -1,6 +1,6 @@
 /**
  * The test program for the npm package: `node npm_smoke.js HOST:PORT,…`.
- * `tests/pack/pack_slow_test.ts` compiles it against the installed package and runs it with Node.
+ * `tests/pack/pack_interop_test.ts` compiles it against the installed package and runs it with Node.
  * Here it imports the source, so that `deno check` covers it.
  *
  * @module

@@ -1,6 +1,6 @@
 /**
  * Clients in other languages and on other runtimes. `etcdctl`, which uses grpc-go, is tested in
- * `tests/service/etcd/etcdctl_slow_test.ts`.
+ * `tests/service/etcd/etcdctl_interop_test.ts`.
  */
 
 import { assertEquals } from "@std/assert";
