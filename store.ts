@@ -11,17 +11,22 @@ import { deadlineOf } from "./proto/formats/deadline.ts";
 import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
 import { Catalogue, type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
-import type { Command, CommandBatch } from "./store/command.ts";
+import type { Command, CommandBatch } from "./proto/generated/entry.ts";
+import { Compactor } from "./store/compactor.ts";
 import { Digest } from "./store/digest.ts";
 import { stepBefore } from "./store/eras.ts";
+import { EventHistory } from "./store/event_history.ts";
 import type { Footprint } from "./store/footprint.ts";
+import type { KeyIndex } from "./store/index/key_index.ts";
 import { KeyLoader } from "./store/index/key_loader.ts";
+import { KeyHistory } from "./store/key_history.ts";
 import { Keys } from "./store/keys.ts";
-import { type LeaseRow, Leases } from "./store/leases.ts";
+import { Leases } from "./store/leases.ts";
 import { Mvcc, type MvccReader, type WatchEvent } from "./store/mvcc.ts";
 import { commandOf } from "./store/operations/table.ts";
 import { isSteps, type Work } from "./store/pace.ts";
-import type { StoreLimits, StoreParts } from "./store/parts.ts";
+import type { StoreParts } from "./store/parts.ts";
+import type { StoreLimits } from "./store/limits.ts";
 import type { Unplanned } from "./store/queues/schedules.ts";
 import { Queues } from "./store/queues/queues.ts";
 import {
@@ -33,8 +38,9 @@ import {
 import { Renewals } from "./store/renewals.ts";
 import { Restore, restoringError } from "./store/restore.ts";
 import type { ErrorResult, Result } from "./store/result.ts";
-import type { Rows, StoreState } from "./store/rows.ts";
-import { type LogPosition, Sessions } from "./store/sessions.ts";
+import type { LeaseRow, Rows, StoreState } from "./store/rows.ts";
+import { Sessions } from "./store/sessions.ts";
+import type { LogPosition } from "./store/command.ts";
 import {
   type DatabaseUsers,
   type UserDirectory,
@@ -42,7 +48,8 @@ import {
 } from "./store/users.ts";
 
 export type { StoreLimits, WatchEvent };
-export type { HistoryOptions, ListOptions, ListPage } from "./store/mvcc.ts";
+export type { HistoryOptions } from "./store/event_history.ts";
+export type { ListOptions, ListPage } from "./store/mvcc.ts";
 export type { OperationResult, Result } from "./store/result.ts";
 export { EMPTY_STATE } from "./store/rows.ts";
 export type { Rows, StoreState } from "./store/rows.ts";
@@ -95,7 +102,12 @@ export interface StoreMetrics {
 }
 
 export class Store {
+  /** Tells when keys have changed. */
+  readonly keyHistory: KeyHistory;
+  /** Reads past changes for watchers. */
+  readonly eventHistory: EventHistory;
   readonly #parts: StoreParts;
+  readonly #index: KeyIndex;
   readonly #mvcc: Mvcc;
   readonly #leases: Leases;
   readonly #renewals: Renewals;
@@ -126,15 +138,32 @@ export class Store {
     while (loader.step(rows));
     const leases = this.#leases = new Leases(base, loader.leases);
     const renewals = this.#renewals = new Renewals(base, loader.renewals);
-    const mvcc = this.#mvcc = new Mvcc(base, { loader, renewals });
+    assert(
+      loader.position <= state.position,
+      `Row ${loader.position} is after the last position ${state.position}`,
+    );
+    const index = this.#index = loader.keys;
+    const versions = { rows, state, index, renewals };
+    const mvcc = this.#mvcc = new Mvcc(versions);
+    const compactor = new Compactor(versions);
+    const keyHistory = this.keyHistory = new KeyHistory({ ...versions, mvcc });
+    this.eventHistory = new EventHistory({ ...versions, mvcc, keyHistory });
     const users = new Users(base);
     const catalogue = new Catalogue(base);
-    const parts = { ...base, leases, renewals, mvcc, users, catalogue };
+    const parts = {
+      ...base,
+      leases,
+      renewals,
+      mvcc,
+      compactor,
+      users,
+      catalogue,
+    };
     const keys = new Keys(parts);
     this.#parts = {
       ...parts,
       keys,
-      sessions: new Sessions(base, mvcc),
+      sessions: new Sessions(parts),
       queues: new Queues({ mvcc, keys }),
       restore: new Restore(parts),
     };
@@ -236,7 +265,7 @@ export class Store {
 
   /** About how much memory the keys and their history take. It differs between replicas. */
   get indexBytes(): number {
-    return this.#mvcc.indexBytes;
+    return this.#index.bytes + this.#parts.compactor.bytes;
   }
 
   /**
@@ -426,7 +455,7 @@ export class Store {
     return this.#mvcc.valueBytesOf(key);
   }
 
-  /** For all other reads of keys and their history. */
+  /** For all other reads of keys. */
   get ranges(): MvccReader {
     return this.#mvcc;
   }
@@ -514,6 +543,6 @@ export class Store {
 
   /** Removes compacted rows from the disk. Returns true if there are more to remove. */
   removeCompacted(rowsMax: number, pinnedRevision?: number): boolean {
-    return this.#mvcc.removeCompacted(rowsMax, pinnedRevision);
+    return this.#parts.compactor.removeCompacted(rowsMax, pinnedRevision);
   }
 }

@@ -10,7 +10,8 @@ import {
   isRootCertificate,
   isUnverified,
 } from "../store/caller.ts";
-import type { Request, WriteId } from "../store/command.ts";
+import type { Request } from "../store/command.ts";
+import type { WriteId } from "../proto/generated/kvstore.ts";
 import {
   accessesOf,
   type Footprint,

@@ -16,10 +16,14 @@ import {
 import { allSteps, type Steps } from "../base/scheduler.ts";
 import {
   isOneKey,
+  type Key,
+  type KeyRange,
   rangeAfter,
   rangeOf,
+  type RangeOperation,
   readOf,
   type ReadPoint,
+  type StoredEntry,
 } from "../store/range.ts";
 import {
   type ExpiredKeys,
@@ -29,14 +33,7 @@ import {
 } from "../store/reads/range_read.ts";
 import { query } from "../store/reads/query.ts";
 import type { ReadQueue } from "./read_queue.ts";
-import type {
-  Key,
-  KeyRange,
-  RangeOperation,
-  Request,
-  StoredEntry,
-  TransactRequest,
-} from "../store/command.ts";
+import type { Request, TransactRequest } from "../store/command.ts";
 import {
   type Access,
   all,

@@ -22,7 +22,7 @@ import { addAbortListener } from "node:events";
 import { hasCode } from "../base/errors.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import type { WatchEvent } from "../store.ts";
-import type { Compare } from "../store/command.ts";
+import type { Compare } from "../proto/generated/kvstore.ts";
 import { rangeWith } from "../store/queues/keys.ts";
 import {
   type Key,

@@ -25,8 +25,7 @@
  * @module
  */
 
-import type { StoreBase } from "./parts.ts";
-import { encode, NO_BYTES } from "../base/protobuf.ts";
+import { encode, type Mutable, NO_BYTES } from "../base/protobuf.ts";
 import { decodeRow } from "./records.ts";
 import {
   type CatalogueChange,
@@ -48,6 +47,9 @@ import type {
 } from "../proto/generated/kvstore.ts";
 import { isName } from "../base/limits.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
+import type { CatalogueRow, Rows, StoreState } from "./rows.ts";
+import type { Digest } from "./digest.ts";
+import type { StoreLimits } from "./limits.ts";
 
 /** A replica of the group `default`, and so a node with a certain disk: `node1` or `node1/7f3a`. */
 export type HostId = string;
@@ -63,14 +65,6 @@ export interface GroupPlacement extends PlacementRow {
 
 export interface Database extends DatabaseRow {
   readonly name: string;
-}
-
-/** A database, a group, a draining node or an alarm on disk. */
-export interface CatalogueRow {
-  readonly kind: "database" | "group" | "drainingNode" | "alarm";
-  readonly name: string;
-  /** Message Database or GroupPlacement of `proto/entry.proto`; otherwise empty. */
-  readonly data: Uint8Array;
 }
 
 /** Read access to the catalogue. The objects are replaced when they change, never modified. */
@@ -103,8 +97,25 @@ const MARKS = {
 } as const;
 const HOST_REGEXP = /^([^/]+)(?:\/[a-z0-9]{1,64})?$/;
 
+/** What {@linkcode Catalogue} needs from the store. */
+export interface CatalogueNeeds {
+  readonly rows: Pick<Rows, "catalogueRows" | "putSetting" | "removeSetting">;
+  readonly limits: Pick<
+    StoreLimits,
+    | "databasesMax"
+    | "shardsMax"
+    | "groupsMax"
+    | "replicasMax"
+    | "drainingNodesMax"
+  >;
+  readonly digest: Digest;
+  readonly state:
+    & Mutable<Pick<StoreState, "catalogueEpoch" | "lastGroup">>
+    & Pick<StoreState, "hosts">;
+}
+
 export class Catalogue {
-  readonly #store: StoreBase;
+  readonly #store: CatalogueNeeds;
   readonly #databases = new Map<string, Database>();
   /** In the order of their creation. */
   readonly #groups = new Map<GroupId, GroupPlacement>();
@@ -116,7 +127,7 @@ export class Catalogue {
   readonly #drainingNodes = new Set<string>();
   readonly #alarms = new Set<string>();
 
-  constructor(store: StoreBase) {
+  constructor(store: CatalogueNeeds) {
     this.#store = store;
     this.#databases.set(DEFAULT, {
       name: DEFAULT,

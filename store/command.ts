@@ -4,9 +4,7 @@
  *
  * @module
  */
-import { SETTINGS } from "../base/config.ts";
-import { assert, DkvError } from "../base/errors.ts";
-import { LIMITS } from "../base/limits.ts";
+import { assert } from "../base/errors.ts";
 import { encode, Reader, Writer } from "../base/protobuf.ts";
 import { CLUSTER_VERSION_MAX } from "../base/version.ts";
 import {
@@ -17,17 +15,6 @@ import {
   writeCommand,
 } from "../proto/generated/entry.ts";
 import type { Operation } from "../proto/generated/kvstore.ts";
-import type { Footprint } from "./footprint.ts";
-import { checkRequest } from "./operations/table.ts";
-
-export type { Command, CommandBatch, Operation };
-export type { Compare, WriteId } from "../proto/generated/kvstore.ts";
-export type {
-  CatalogueChange,
-  Permission,
-  UserChange,
-} from "../proto/generated/entry.ts";
-export type { Key, KeyRange, RangeOperation, StoredEntry } from "./range.ts";
 
 /** The change that a command makes. */
 export type Request = Command["request"];
@@ -35,6 +22,14 @@ export type Request = Command["request"];
 export type DeleteOperation = Extract<Operation, { type: "delete" }>;
 export type TransactRequest = Extract<Operation, { type: "transact" }>;
 export type AtomicWriteRequest = Extract<Request, { type: "atomicWrite" }>;
+
+/** The position of a command in the log. */
+export interface LogPosition {
+  readonly index: number;
+  /** The index of the command in its entry. */
+  readonly offset: number;
+  readonly timeMs: number;
+}
 
 /** The fields that a leader adds to its entries. */
 export type BatchStamp = Pick<
@@ -59,37 +54,6 @@ export function encodeCommand(command: Command): Uint8Array {
  */
 export function decodeCommand(data: Uint8Array): Command {
   return readCommand(new Reader(data, "Command").strict());
-}
-
-/**
- * Checks a command of `bytes` that another node has forwarded, and returns its footprint. That node
- * may have other settings, so the highest settings count.
- *
- * @throws {DkvError} if the command is invalid
- */
-export function checkCommand(
-  { writeId, request }: Command,
-  bytes: number,
-): Footprint {
-  const { clientIdBytesMax } = LIMITS;
-  const commandBytesMax = request.type === "restore"
-    ? LIMITS.restoreBytesMax
-    : LIMITS.commandBytesMax;
-  if (bytes > commandBytesMax) {
-    throw new DkvError(
-      "REQUEST_TOO_LARGE",
-      `The command has ${bytes} bytes, at most ${commandBytesMax}`,
-    );
-  }
-  if (writeId !== null && writeId.client.length > clientIdBytesMax) {
-    throw new DkvError(
-      "MALFORMED",
-      `The client id has ${writeId.client.length} bytes, at most ${clientIdBytesMax}`,
-    );
-  }
-  return checkRequest(request, {
-    transactionOperationsMax: SETTINGS.transactionOperationsMax.max,
-  });
 }
 
 /**

@@ -6,7 +6,7 @@
  * @module
  */
 
-import type { CommandBatch } from "./command.ts";
+import type { CommandBatch } from "../proto/generated/entry.ts";
 
 /** Clocks agree if they differ by no more than this, and a smaller change of a clock is no step. */
 export const CLOCK_ERROR_MS_MAX = 2000;

@@ -26,7 +26,7 @@ import {
 } from "./footprint.ts";
 import type { Keys, KeyWrite } from "./keys.ts";
 import type { Mvcc } from "./mvcc.ts";
-import type { StoreLimits, StoreParts } from "./parts.ts";
+import type { StoreLimits } from "./limits.ts";
 import type { Queues } from "./queues/queues.ts";
 import {
   isOneKey,
@@ -69,6 +69,16 @@ const COUNTED_KEY_BYTES = 16;
 const NOTHING: Selected = { entries: [], count: 0, more: false, revision: 0 };
 const selectNothing = () => NOTHING;
 
+/** What operations need from the store. */
+export interface ExecutionNeeds {
+  /** Reads keys. */
+  readonly mvcc: Mvcc;
+  /** Changes keys. */
+  readonly keys: Keys;
+  readonly queues: Queues;
+  readonly limits: StoreLimits;
+}
+
 export class Execution {
   readonly mvcc: Mvcc;
   readonly keys: Keys;
@@ -86,7 +96,7 @@ export class Execution {
   #bytesLeft: number;
   #queueChanges: (() => void)[] | undefined;
 
-  constructor(store: StoreParts, deferReads: boolean) {
+  constructor(store: ExecutionNeeds, deferReads: boolean) {
     this.mvcc = store.mvcc;
     this.keys = store.keys;
     this.queues = store.queues;

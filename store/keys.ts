@@ -6,7 +6,6 @@
  * @module
  */
 
-import type { StoreBase } from "./parts.ts";
 import { LIMITS } from "../base/limits.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
@@ -23,6 +22,8 @@ import { Pace } from "./pace.ts";
 import type { Key, KeyRange } from "./range.ts";
 import type { Renewals } from "./renewals.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
+import type { Digest } from "./digest.ts";
+import type { StoreState } from "./rows.ts";
 
 /** A new version of a key. */
 export interface KeyWrite {
@@ -32,6 +33,28 @@ export interface KeyWrite {
   readonly lease: bigint;
   /** The key expires after this time. It replaces `lease`. */
   readonly ttlMs?: number | undefined;
+}
+
+/** What {@linkcode Keys} needs from the store. */
+export interface KeysNeeds {
+  readonly mvcc: Pick<
+    Mvcc,
+    | "revision"
+    | "record"
+    | "find"
+    | "visitInSteps"
+    | "deadlines"
+    | "nextToExpire"
+    | "change"
+    | "renew"
+  >;
+  readonly leases: Pick<
+    Leases,
+    "checkPut" | "keys" | "attach" | "detach" | "end"
+  >;
+  readonly renewals: Pick<Renewals, "add">;
+  readonly digest: Digest;
+  readonly state: Pick<StoreState, "timeMs" | "wallTimeMs">;
 }
 
 export class Keys {
@@ -47,30 +70,30 @@ export class Keys {
    */
   readonly expiring: KeyRecord[] = [];
   readonly pace = new Pace();
-  readonly #mvcc: Mvcc;
-  readonly #leases: Leases;
-  readonly #renewals: Renewals;
-  readonly #store: StoreBase;
+  readonly #mvcc: KeysNeeds["mvcc"];
+  readonly #leases: KeysNeeds["leases"];
+  readonly #renewals: KeysNeeds["renewals"];
+  readonly #digest: Digest;
+  readonly #state: KeysNeeds["state"];
 
-  constructor(
-    parts: StoreBase & { mvcc: Mvcc; leases: Leases; renewals: Renewals },
-  ) {
+  constructor(parts: KeysNeeds) {
     this.#mvcc = parts.mvcc;
     this.#leases = parts.leases;
     this.#renewals = parts.renewals;
-    this.#store = parts;
+    this.#digest = parts.digest;
+    this.#state = parts.state;
   }
 
   /** The Unix time of the log entry that is being applied. */
   get wallTimeMs(): number {
-    return this.#store.state.wallTimeMs;
+    return this.#state.wallTimeMs;
   }
 
   /** The error if {@linkcode Keys.put} must not be called with this write, otherwise null. */
   checkPut(write: KeyWrite): ErrorResult | null {
     if (write.key === "") return errorResult("KEY_EMPTY", "Key is empty");
     if (isDeadline(write.lease)) return null;
-    return this.#leases.checkPut(write, this.#store.state.timeMs);
+    return this.#leases.checkPut(write, this.#state.timeMs);
   }
 
   /** Returns the new version number of the key. */
@@ -192,7 +215,7 @@ export class Keys {
 
   /** Adds a change to the digest and to the entry's events. Every change must go through it. */
   #recordEvent(event: WatchEvent): void {
-    const { digest } = this.#store;
+    const digest = this.#digest;
     digest.number(event.modRevision);
     digest.text(event.key);
     digest.number(event.version);

@@ -8,15 +8,16 @@
  */
 import sortedBtree from "sorted-btree";
 import { pathOf } from "../proto/formats/bookkeeping.ts";
-import type { StoreBase } from "./parts.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import { assert } from "../base/errors.ts";
-import type { KeyWrite } from "./keys.ts";
 import { endOf, type Key, type KeyRange, rangeOf } from "./range.ts";
 import { covering } from "./grant.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { RestoredLease } from "../proto/generated/entry.ts";
-import type { LogPosition } from "./sessions.ts";
+import type { LogPosition } from "./command.ts";
+import type { LeaseRow, Rows } from "./rows.ts";
+import type { Digest } from "./digest.ts";
+import type { StoreLimits } from "./limits.ts";
 
 /** The package is CommonJS, so its default export is nested in another one. */
 const BTree = sortedBtree.default;
@@ -24,14 +25,6 @@ const BTree = sortedBtree.default;
 const compareKeys = (a: Key, b: Key) => a < b ? -1 : a > b ? 1 : 0;
 const newKeySet = () => new BTree<Key, undefined>(undefined, compareKeys);
 type KeySet = ReturnType<typeof newKeySet>;
-
-/** A lease on disk. The attached keys are recorded in their own rows. */
-export interface LeaseRow {
-  readonly lease: bigint;
-  readonly ttlMs: number;
-  /** The log time at which the lease expires. */
-  readonly deadlineMs: number;
-}
 
 interface Lease extends LeaseRow {
   readonly keys: KeySet;
@@ -92,11 +85,18 @@ export class LeaseIndex {
   }
 }
 
+/** What {@linkcode Leases} needs from the store. */
+export interface LeasesNeeds {
+  readonly rows: Pick<Rows, "putLease" | "removeLease">;
+  readonly limits: Pick<StoreLimits, "leasesMax">;
+  readonly digest: Digest;
+}
+
 export class Leases {
-  readonly #store: StoreBase;
+  readonly #store: LeasesNeeds;
   #index: LeaseIndex;
 
-  constructor(store: StoreBase, index: LeaseIndex) {
+  constructor(store: LeasesNeeds, index: LeaseIndex) {
     this.#store = store;
     this.#index = index;
   }
@@ -204,8 +204,10 @@ export class Leases {
   }
 
   /** Returns the error with which a put would fail because of its lease or its TTL. */
-  checkPut(put: KeyWrite, timeMs: number): ErrorResult | null {
-    const { lease, ttlMs } = put;
+  checkPut(
+    { lease, ttlMs }: { lease: bigint; ttlMs?: number | undefined },
+    timeMs: number,
+  ): ErrorResult | null {
     if (ttlMs !== undefined) return checkTtl(ttlMs, timeMs);
     const isKnown = lease === 0n || this.#index.byId.has(lease);
     return isKnown ? null : unknownLease(lease);

@@ -4,9 +4,9 @@
  * @module
  */
 
-import type { LIMITS } from "../base/limits.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import type { Catalogue } from "./catalogue.ts";
+import type { Compactor } from "./compactor.ts";
 import type { Digest } from "./digest.ts";
 import type { Keys } from "./keys.ts";
 import type { Leases } from "./leases.ts";
@@ -16,9 +16,7 @@ import type { Restore } from "./restore.ts";
 import type { Rows, StoreState } from "./rows.ts";
 import type { Sessions } from "./sessions.ts";
 import type { Users } from "./users.ts";
-
-/** The results of commands depend on these limits, so all replicas must have the same limits. */
-export type StoreLimits = Readonly<Record<keyof typeof LIMITS, number>>;
+import type { StoreLimits } from "./limits.ts";
 
 /** What all parts of a store share. */
 export interface StoreBase {
@@ -37,6 +35,7 @@ export interface StoreParts extends StoreBase {
   readonly mvcc: Mvcc;
   /** Changes keys. */
   readonly keys: Keys;
+  readonly compactor: Compactor;
   readonly leases: Leases;
   readonly queues: Queues;
   readonly sessions: Sessions;

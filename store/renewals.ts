@@ -7,11 +7,11 @@
  * @module
  */
 
-import type { StoreBase } from "./parts.ts";
 import sortedBtree from "sorted-btree";
 import { deadlineOf, renewalId } from "../proto/formats/deadline.ts";
 import type { KeyRecord } from "./index/key_index.ts";
-import type { LeaseRow } from "./leases.ts";
+import type { LeaseRow, Rows } from "./rows.ts";
+import type { Digest } from "./digest.ts";
 
 /** The package is CommonJS, so its default export is nested in another one. */
 const BTree = sortedBtree.default;
@@ -26,11 +26,17 @@ export function newRenewalIndex(): RenewalIndex {
   return new BTree<number, number>(undefined, (a, b) => a - b);
 }
 
+/** What {@linkcode Renewals} needs from the store. */
+export interface RenewalsNeeds {
+  readonly rows: Pick<Rows, "putLease" | "removeLease">;
+  readonly digest: Digest;
+}
+
 export class Renewals {
-  readonly #store: StoreBase;
+  readonly #store: RenewalsNeeds;
   readonly #index: RenewalIndex;
 
-  constructor(store: StoreBase, index: RenewalIndex) {
+  constructor(store: RenewalsNeeds, index: RenewalIndex) {
     this.#store = store;
     this.#index = index;
   }

@@ -14,23 +14,45 @@
  * @module
  */
 
-import type { StoreParts } from "./parts.ts";
 import { DkvError } from "../base/errors.ts";
 import { isLease } from "../proto/formats/deadline.ts";
-import { DEFAULT } from "./catalogue.ts";
+import { type Catalogue, DEFAULT } from "./catalogue.ts";
 import type { KeyRecord } from "./index/key_index.ts";
 import type { Renewals } from "./renewals.ts";
 import { malformedRestore, placeBlocks } from "./restore_block.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
-import type { RestoreState, VersionView } from "./rows.ts";
+import type { RestoreState, Rows, StoreState, VersionView } from "./rows.ts";
+import type { Digest } from "./digest.ts";
+import type { Mutable } from "../base/protobuf.ts";
+import type { Mvcc } from "./mvcc.ts";
+import type { Compactor } from "./compactor.ts";
+import type { Leases } from "./leases.ts";
+import type { Users } from "./users.ts";
 
 export type StepOf<Type> = Extract<RestoreStep, { type: Type }>;
 
-/** The parts of the store that a restore changes. */
-type RestoreTarget =
-  & Omit<StoreParts, "keys" | "queues" | "sessions" | "restore">
-  & { readonly renewals: Renewals };
+/** What {@linkcode Restore} needs from the store. */
+export interface RestoreNeeds {
+  readonly rows: Pick<Rows, "clearKeys" | "appendBlocks">;
+  readonly digest: Digest;
+  readonly state: Mutable<Pick<StoreState, "restore">>;
+  readonly mvcc: Pick<
+    Mvcc,
+    "revision" | "compactRevision" | "nextPosition" | "size" | "clear" | "load"
+  >;
+  readonly compactor: Pick<Compactor, "compact" | "clear">;
+  readonly leases: Pick<
+    Leases,
+    "next" | "missing" | "clear" | "moveOrphan" | "restore"
+  >;
+  readonly renewals: Pick<Renewals, "clear">;
+  readonly users: Pick<Users, "apply" | "restore" | "databaseDeleted">;
+  readonly catalogue: Pick<
+    Catalogue,
+    "database" | "databases" | "apply" | "createHidden" | "show"
+  >;
+}
 
 /**
  * Some encodings double revisions, so the store can't go beyond 2^52. This leaves half for later
@@ -65,14 +87,14 @@ export function changesCluster(step: RestoreStep): boolean {
 }
 
 export class Restore {
-  readonly #target: RestoreTarget;
+  readonly #store: RestoreNeeds;
 
-  constructor(target: RestoreTarget) {
-    this.#target = target;
+  constructor(store: RestoreNeeds) {
+    this.#store = store;
   }
 
   get state(): RestoreState | undefined {
-    return this.#target.state.restore;
+    return this.#store.state.restore;
   }
 
   get isLoading(): boolean {
@@ -92,7 +114,7 @@ export class Restore {
       case "load":
         return this.#load(step, timeMs);
       case "addUsers":
-        return this.#target.users.restore(step.users) ?? DONE;
+        return this.#store.users.restore(step.users) ?? DONE;
       case "commit":
         return this.#commit(step);
       case "cancel":
@@ -102,7 +124,7 @@ export class Restore {
   }
 
   #begin({ id, revision, databases }: StepOf<"begin">): Result {
-    const { catalogue, mvcc } = this.#target;
+    const { catalogue, mvcc } = this.#store;
     const existing = databases.flatMap(({ name }) =>
       catalogue.database(name) ?? []
     );
@@ -140,7 +162,7 @@ export class Restore {
     matches: (id: string | undefined) => boolean,
     repeated: readonly string[] = [],
   ): void {
-    const { catalogue, users } = this.#target;
+    const { catalogue, users } = this.#store;
     for (const { name, isRestoring, restoreId } of catalogue.databases()) {
       if (!isRestoring || !matches(restoreId)) continue;
       catalogue.apply({ type: "deleteDatabase", name });
@@ -153,15 +175,16 @@ export class Restore {
 
   /** Starts over without versions and leases: the backup's versions and leases must come first. */
   #clear(id: string, revisionMin: number): RestoreState {
-    const { rows, mvcc, leases, renewals, digest } = this.#target;
+    const { rows, mvcc, compactor, leases, renewals, digest } = this.#store;
     const revision = Math.max(revisionMin, mvcc.revision + 1);
     rows.clearKeys();
     mvcc.clear(revision);
+    compactor.clear();
     leases.clear();
     renewals.clear();
     digest.number(DIGEST_KIND.clear);
     digest.number(revision);
-    return this.#target.state.restore = {
+    return this.#store.state.restore = {
       id,
       isLoading: true,
       revision,
@@ -173,7 +196,7 @@ export class Restore {
   }
 
   #load(step: StepOf<"load">, timeMs: number): Result {
-    const { leases, digest } = this.#target;
+    const { leases, digest } = this.#store;
     const state = this.state;
     if (state?.id !== step.id) return SUPERSEDED;
     if (step.block < state.blocks) return DONE;
@@ -192,7 +215,7 @@ export class Restore {
     let error = this.#install(step.value, state);
     for (const lease of step.leases) error ??= leases.restore(lease, timeMs);
     if (error !== null) return error;
-    this.#target.state.restore = { ...this.state!, blocks: state.blocks + 1 };
+    this.#store.state.restore = { ...this.state!, blocks: state.blocks + 1 };
     return DONE;
   }
 
@@ -200,7 +223,7 @@ export class Restore {
    * Indexes and appends the blocks of a step. Any invalid version ends the restore of this group.
    */
   #install(data: Uint8Array, state: RestoreState): ErrorResult | null {
-    const { rows, mvcc, leases } = this.#target;
+    const { rows, mvcc, compactor, leases } = this.#store;
     let { lastRevision, obsoleteRows } = state;
     const outOfOrder = (revision: number) =>
       malformedRestore(`a version of revision ${revision} is out of order`);
@@ -233,10 +256,10 @@ export class Restore {
     rows.appendBlocks(blocks);
     // A long history of few keys must not fill the memory and the disk.
     if (obsoleteRows > mvcc.size && lastRevision > mvcc.compactRevision) {
-      mvcc.compact(lastRevision);
+      compactor.compact(lastRevision);
       obsoleteRows = 0;
     }
-    this.#target.state.restore = {
+    this.#store.state.restore = {
       ...state,
       lastRevision,
       lastPosition: mvcc.nextPosition - 1,
@@ -246,7 +269,7 @@ export class Restore {
   }
 
   #commit(step: StepOf<"commit">): Result {
-    const { catalogue, users, leases } = this.#target;
+    const { catalogue, users, leases } = this.#store;
     const { id, blocks, secret, quota } = step;
     const state = blocks === undefined ? null : this.state;
     const databases = step.databases.map((name) => catalogue.database(name));
@@ -274,9 +297,9 @@ export class Restore {
 
   /** Compacts the history, because clients may have seen other changes at the old revisions. */
   #finish(state: RestoreState): void {
-    this.#target.mvcc.compact(state.revision);
-    this.#target.digest.number(DIGEST_KIND.finish);
-    this.#target.state.restore = { ...state, isLoading: false };
+    this.#store.compactor.compact(state.revision);
+    this.#store.digest.number(DIGEST_KIND.finish);
+    this.#store.state.restore = { ...state, isLoading: false };
   }
 }
 

@@ -5,13 +5,10 @@
  * @module
  */
 import type { UserRow } from "../proto/generated/entry.ts";
-import type { CatalogueRow, HostId } from "./catalogue.ts";
-import type { Key } from "./command.ts";
+import type { Key } from "./range.ts";
 import type { KeyView } from "./index/key_arena.ts";
 import type { TimeOfDay } from "./eras.ts";
-import type { LeaseRow } from "./leases.ts";
 import type { DeletedSpan } from "./removed_deletes.ts";
-import type { SessionRow } from "./sessions.ts";
 
 /** The `createRevision` of a delete because a TTL or a lease ran out. In other deletes, it is 0. */
 export const EXPIRED = 1;
@@ -55,6 +52,31 @@ export interface VersionBlock {
 export interface PlacedBlock extends VersionBlock {
   /** The position from which the positions in `meta` count. */
   readonly position: number;
+}
+
+/** A lease on disk. The attached keys are recorded in their own rows. */
+export interface LeaseRow {
+  readonly lease: bigint;
+  readonly ttlMs: number;
+  /** The log time at which the lease expires. */
+  readonly deadlineMs: number;
+}
+
+/** A session on disk. */
+export interface SessionRow {
+  readonly kind: "session";
+  /** The id of the client: 1 to 32 bytes as latin1. */
+  readonly name: string;
+  /** Message Session of `proto/entry.proto`. */
+  readonly data: Uint8Array;
+}
+
+/** A database, a group, a draining node or an alarm on disk. */
+export interface CatalogueRow {
+  readonly kind: "database" | "group" | "drainingNode" | "alarm";
+  readonly name: string;
+  /** Message Database or GroupPlacement of `proto/entry.proto`; otherwise empty. */
+  readonly data: Uint8Array;
 }
 
 /** A user, a role or a part of the catalogue. */
@@ -116,7 +138,7 @@ export interface StoreState extends TimeOfDay {
   readonly revision: number;
   /** The position of the last row that was written. */
   readonly position: number;
-  /** Older revisions can't be read anymore, and watched only as `Mvcc.hasChangesFrom` says. */
+  /** Older revisions can't be read anymore, and watched only as `EventHistory.hasChangesFrom` says. */
   readonly compactRevision: number;
   /** The revision of the last compaction that wasn't automatic. No watch can start before it. */
   readonly watchableRevision: number;
@@ -149,7 +171,7 @@ export interface StoreState extends TimeOfDay {
   /** The number in the newest group id; 0 if there was never a group. */
   readonly lastGroup: number;
   /** The members of `default` that aren't leaving; null until the members first change. */
-  readonly hosts: readonly HostId[] | null;
+  readonly hosts: readonly string[] | null;
   /** Absent unless a restore has loaded keys into this group. */
   readonly restore?: RestoreState;
 }

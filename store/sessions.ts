@@ -14,13 +14,12 @@
  *
  * @module
  */
-import type { StoreBase } from "./parts.ts";
 import {
   readSession,
   type StoredResult,
   writeSession,
 } from "../proto/generated/entry.ts";
-import type { WriteId } from "./command.ts";
+import type { WriteId } from "../proto/generated/kvstore.ts";
 import { Digest } from "./digest.ts";
 import { isErrorCode } from "../base/errors.ts";
 import type { Mvcc } from "./mvcc.ts";
@@ -28,27 +27,13 @@ import { entryWith, type StoredEntry } from "./range.ts";
 import { copyResult, errorResult, type Result, resultBytes } from "./result.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
 import { encode, Reader } from "../base/protobuf.ts";
+import type { LogPosition } from "./command.ts";
+import type { Rows, SessionRow } from "./rows.ts";
+import type { StoreLimits } from "./limits.ts";
 
 /** About how much memory a result takes. It must be the same on all replicas. */
 function memoryBytes(result: Result): number {
   return 64 + 2 * resultBytes(result);
-}
-
-/** A session on disk. */
-export interface SessionRow {
-  readonly kind: "session";
-  /** The id of the client: 1 to 32 bytes as latin1. */
-  readonly name: string;
-  /** Message Session of `proto/entry.proto`. */
-  readonly data: Uint8Array;
-}
-
-/** The position of a command in the log. */
-export interface LogPosition {
-  readonly index: number;
-  /** The index of the command in its entry. */
-  readonly offset: number;
-  readonly timeMs: number;
 }
 
 /** The highest sequence number of a write. */
@@ -75,9 +60,23 @@ interface Session {
   readonly results: SlidingMap<Result>;
 }
 
+/** What {@linkcode Sessions} needs from the store. */
+export interface SessionsNeeds {
+  readonly rows: Pick<Rows, "sessions" | "putSession" | "removeSession">;
+  readonly limits: Pick<
+    StoreLimits,
+    | "sessionsMax"
+    | "sessionResultsMax"
+    | "sessionBytesMax"
+    | "sessionTtlMs"
+    | "sessionIdleMsMin"
+  >;
+  readonly digest: Digest;
+  readonly mvcc: Pick<Mvcc, "revision" | "compactRevision" | "get">;
+}
+
 export class Sessions {
-  readonly #store: StoreBase;
-  readonly #history: Mvcc;
+  readonly #store: SessionsNeeds;
   /** In the order of their last writes. */
   readonly #sessions = new Map<string, Session>();
   /** Sessions whose rows must be written. */
@@ -87,9 +86,8 @@ export class Sessions {
   /** The estimated memory of all results. */
   #bytes = 0;
 
-  constructor(store: StoreBase, history: Mvcc) {
+  constructor(store: SessionsNeeds) {
     this.#store = store;
-    this.#history = history;
     const sessions = store.rows.sessions().map(decodeSession);
     sessions.sort((a, b) =>
       a.active.index - b.active.index || a.active.offset - b.active.offset
@@ -249,7 +247,7 @@ export class Sessions {
 
   /** Completes a result of `#toKeep` from the history. */
   #withValues(kept: Result): Result {
-    const history = this.#history;
+    const history = this.#store.mvcc;
     let isComplete = true;
     const result = copyResult(kept, (entry) => {
       if (entry.version !== IN_HISTORY) return entry;

@@ -7,8 +7,7 @@
  *
  * @module
  */
-import type { StoreBase } from "./parts.ts";
-import { encode } from "../base/protobuf.ts";
+import { encode, type Mutable } from "../base/protobuf.ts";
 import { type Caller, isUnverified } from "./caller.ts";
 
 import { entryRange } from "../proto/formats/denokv_keys.ts";
@@ -27,6 +26,9 @@ import {
   writeUser,
 } from "../proto/generated/entry.ts";
 import { decodeRow } from "./records.ts";
+import type { Digest } from "./digest.ts";
+import type { StoreLimits } from "./limits.ts";
+import type { Rows, StoreState } from "./rows.ts";
 
 type ChangeOf<Type> = Extract<UserChange, { type: Type }>;
 
@@ -73,14 +75,25 @@ const UNLIMITED = new Grant("", { roles: [], permissions: null });
 /** Marks changes of users and roles in the digest. `store.ts` uses the lower numbers. */
 const DIGEST_KIND = { user: 6, role: 7, secret: 8 } as const;
 
+/** What {@linkcode Users} needs from the store. */
+export interface UsersNeeds {
+  readonly rows: Pick<Rows, "users" | "putSetting" | "removeSetting">;
+  readonly limits: Pick<
+    StoreLimits,
+    "usersMax" | "userNameBytesMax" | "userBytesMax"
+  >;
+  readonly digest: Digest;
+  readonly state: Mutable<Pick<StoreState, "userRevision" | "tokenSecret">>;
+}
+
 export class Users {
-  readonly #store: StoreBase;
+  readonly #store: UsersNeeds;
   readonly #users = new Map<string, User>();
   readonly #roles = new Map<string, readonly Permission[]>();
   /** By user, since the last change. */
   readonly #grants = new Map<string, Grant>();
 
-  constructor(store: StoreBase) {
+  constructor(store: UsersNeeds) {
     this.#store = store;
     for (const { kind, name, data } of store.rows.users()) {
       if (kind === "user") this.#users.set(name, decodeRow(readUser, data));

@@ -27,9 +27,8 @@
 import type { Budget } from "../base/budget.ts";
 import type { Settings } from "../base/config.ts";
 import type { Caller } from "./caller.ts";
-import type { Key, KeyRange } from "./command.ts";
-import { eventBytes } from "./mvcc.ts";
-import { endOf } from "./range.ts";
+import { eventBytes } from "./event_history.ts";
+import { endOf, type Key, type KeyRange } from "./range.ts";
 import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
 import { assert, DkvError } from "../base/errors.ts";
@@ -376,8 +375,13 @@ export class Watchers {
     let moved = false;
     for (const watcher of this.#late) {
       if (turns-- === 0) break;
-      const { compactRevision, ranges } = this.#store;
-      if (!ranges.hasChangesFrom(watcher.options.range, watcher.nextRevision)) {
+      const { compactRevision, eventHistory } = this.#store;
+      if (
+        !eventHistory.hasChangesFrom(
+          watcher.options.range,
+          watcher.nextRevision,
+        )
+      ) {
         this.#cancelCompacted(watcher, compactRevision);
         continue;
       }
@@ -396,7 +400,7 @@ export class Watchers {
   /** Delivers a page of history, unless the consumer has no room for it. */
   #deliverPage(watcher: Watcher): { isTaken: boolean; rows: number } {
     const { options } = watcher;
-    const page = this.#store.ranges.history({
+    const page = this.#store.eventHistory.page({
       range: options.range,
       withPrevious: options.withPrevious,
       noPuts: options.noPuts,

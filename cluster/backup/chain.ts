@@ -17,9 +17,8 @@ import {
 } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";
 import { Block, packedBlocks } from "../disk/version_block.ts";
-import type { LeaseRow } from "../../store/leases.ts";
 import { isQueueKey } from "../../store/queues/keys.ts";
-import type { VersionRow } from "../../store/rows.ts";
+import type { LeaseRow, VersionRow } from "../../store/rows.ts";
 import type { ArchivedSection } from "./archive.ts";
 import { FrameReader } from "./frame.ts";
 import type { DataType } from "./scan.ts";

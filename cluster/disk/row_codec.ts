@@ -7,9 +7,7 @@
 
 import { crc32 } from "node:zlib";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
-import type { CatalogueRow } from "../../store/catalogue.ts";
-import type { LeaseRow } from "../../store/leases.ts";
-import type { SessionRow } from "../../store/sessions.ts";
+import type { CatalogueRow, LeaseRow, SessionRow } from "../../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 

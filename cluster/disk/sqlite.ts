@@ -39,17 +39,17 @@ import {
 import { fromLatin1 } from "../../base/latin1.ts";
 import { syncDirectory, syncFile } from "../../base/files.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
-import type { CatalogueRow } from "../../store/catalogue.ts";
-import type { LeaseRow } from "../../store/leases.ts";
 import type {
+  CatalogueRow,
+  LeaseRow,
   PlacedBlock,
   Rows,
   ScannedVersion,
+  SessionRow,
   StoreState,
   VersionRow,
   VersionView,
 } from "../../store/rows.ts";
-import type { SessionRow } from "../../store/sessions.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
 import { corruptError, isFull, translateError } from "./errors.ts";
 import type { OnDurable } from "./journal.ts";

@@ -15,8 +15,7 @@
 
 import { type Reader, Writer } from "../../base/protobuf.ts";
 import type { TimeOfDay } from "../../store/eras.ts";
-import type { LeaseRow } from "../../store/leases.ts";
-import type { SettingRow, StoreState } from "../../store/rows.ts";
+import type { LeaseRow, SettingRow, StoreState } from "../../store/rows.ts";
 
 /** Each field is encoded as the difference to the previous entry of the block. */
 const POINT_FIELDS = [

@@ -15,11 +15,9 @@ import type {
   ForwardedCommand,
   RefusalCode,
 } from "../../proto/generated/peer.ts";
-import {
-  checkCommand,
-  type Command,
-  decodeCommand,
-} from "../../store/command.ts";
+import { decodeCommand } from "../../store/command.ts";
+import { checkCommand } from "../../store/operations/table.ts";
+import type { Command } from "../../proto/generated/entry.ts";
 import type { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { Message } from "../../replicate/message.ts";

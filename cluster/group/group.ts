@@ -23,12 +23,8 @@ import { GroupBudgets } from "../../base/resources.ts";
 import type { Step, Steps } from "../../base/scheduler.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { TRUSTED } from "../../store/caller.ts";
-import {
-  encodeCommandBatch,
-  type Key,
-  type KeyRange,
-  type Request,
-} from "../../store/command.ts";
+import { encodeCommandBatch, type Request } from "../../store/command.ts";
+import type { Key, KeyRange } from "../../store/range.ts";
 import { offsetText } from "../../base/text.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { LIMITS } from "../../base/limits.ts";

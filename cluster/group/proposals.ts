@@ -18,11 +18,8 @@
 
 import type { GroupBudgets } from "../../base/resources.ts";
 import type { Caller } from "../../store/caller.ts";
-import {
-  encodeCommand,
-  type Request,
-  type WriteId,
-} from "../../store/command.ts";
+import { encodeCommand, type Request } from "../../store/command.ts";
+import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { growsStore } from "../../store/footprint.ts";
 import { commandOf } from "../../store/operations/table.ts";
 import { assert, DkvError } from "../../base/errors.ts";

@@ -21,14 +21,14 @@ import {
   VERSIONSTAMP_BYTES,
 } from "../../proto/formats/denokv_value.ts";
 import * as kv from "../../proto/generated/kvconnect.ts";
-import type {
-  AtomicWriteRequest,
-  Key,
-  RangeOperation,
-  StoredEntry,
-} from "../../store/command.ts";
+import type { AtomicWriteRequest } from "../../store/command.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
-import { readOf } from "../../store/range.ts";
+import {
+  type Key,
+  type RangeOperation,
+  readOf,
+  type StoredEntry,
+} from "../../store/range.ts";
 import type { Caller } from "../../store/caller.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import { requestReader } from "../server/request_reader.ts";

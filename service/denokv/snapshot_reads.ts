@@ -10,7 +10,7 @@ import { type Encoded, lengthOf, type Parts } from "../../base/bytes.ts";
 import { encode } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import * as kv from "../../proto/generated/kvconnect.ts";
-import type { RangeOperation, StoredEntry } from "../../store/command.ts";
+import type { RangeOperation, StoredEntry } from "../../store/range.ts";
 import { sumBytes } from "../../store/result.ts";
 import { type DataCall, fromEntry } from "./convert.ts";
 

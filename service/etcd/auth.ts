@@ -8,7 +8,7 @@ import { DkvError } from "../../base/errors.ts";
 import { randomHex } from "../../base/random.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
-import type { Permission } from "../../store/command.ts";
+import type { Permission } from "../../proto/generated/entry.ts";
 import type { PlainUserChange } from "../passwords.ts";
 import { fromName, toName } from "../names.ts";
 import {

@@ -8,16 +8,14 @@
 import { DkvError } from "../../base/errors.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
-import type {
-  Compare,
-  DeleteOperation,
-  Key,
-  KeyRange,
-  Operation,
-  RangeOperation,
-  TransactRequest,
-} from "../../store/command.ts";
-import { keyAfter } from "../../store/range.ts";
+import type { DeleteOperation, TransactRequest } from "../../store/command.ts";
+import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
+import {
+  type Key,
+  keyAfter,
+  type KeyRange,
+  type RangeOperation,
+} from "../../store/range.ts";
 import { EtcdError } from "./errors.ts";
 
 const SORT_TARGETS = {

@@ -13,8 +13,7 @@ import { AssertionError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
 import type { WatchEvent } from "../../store.ts";
-import type { StoredEntry } from "../../store/command.ts";
-import type { EntryMeta, RangeQuery } from "../../store/range.ts";
+import type { EntryMeta, RangeQuery, StoredEntry } from "../../store/range.ts";
 import {
   KEYS_PER_STEP,
   PAGE_BYTES,

@@ -12,13 +12,8 @@
 
 import { isLease } from "../../proto/formats/deadline.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
-import type {
-  Compare,
-  DeleteOperation,
-  Key,
-  Operation,
-  StoredEntry,
-} from "../../store/command.ts";
+import type { DeleteOperation } from "../../store/command.ts";
+import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError, type ErrorCode, hasCode } from "../../base/errors.ts";
@@ -34,7 +29,12 @@ import {
 import { EtcdError } from "./errors.ts";
 import { toPutOperation } from "./convert.ts";
 import { rangeWith } from "../../store/queues/keys.ts";
-import { compareBytes, rangeOf } from "../../store/range.ts";
+import {
+  compareBytes,
+  type Key,
+  rangeOf,
+  type StoredEntry,
+} from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import {

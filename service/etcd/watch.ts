@@ -13,7 +13,7 @@
 import { type DuplexStream, InvalidRequest } from "../server/call.ts";
 import type { Caller } from "../../store/caller.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
-import type { KeyRange } from "../../store/command.ts";
+import type { KeyRange } from "../../store/range.ts";
 import {
   LeaderRequired,
   limitInFlight,
@@ -236,10 +236,10 @@ class EtcdWatchStream {
         // etcd sends no progress that a client didn't ask for, and programs may take it for a
         // change. So only a watch that would otherwise end at its next reconnect gets it.
         const { resumeRevision } = this.#watches.get(watchId)!;
-        const { ranges, state } = this.#context.service.group.store;
+        const { eventHistory, state } = this.#context.service.group.store;
         // The history is gone, but only because of automatic compactions.
         const isNeeded = request.progressNotify ||
-          !ranges.hasChangesFrom(range, resumeRevision) &&
+          !eventHistory.hasChangesFrom(range, resumeRevision) &&
             resumeRevision >= state.watchableRevision;
         if (isNeeded) this.#reportProgress(watchId, revision);
       },

@@ -18,12 +18,8 @@ import type { Steps } from "../../base/scheduler.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
 import type { Group } from "../../cluster/group/group.ts";
 import { checkRevision } from "../../store/operations/validate.ts";
-import {
-  type Compare,
-  encodeCommand,
-  type Operation,
-  type TransactRequest,
-} from "../../store/command.ts";
+import { encodeCommand, type TransactRequest } from "../../store/command.ts";
+import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { checkRequest } from "../../store/operations/table.ts";
 import { steadyMs } from "../../store/eras.ts";
 import {

@@ -16,7 +16,7 @@
 
 import type { NodeResources } from "../../base/resources.ts";
 import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
-import type { Request, WriteId } from "../../store/command.ts";
+import type { Request } from "../../store/command.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Caller } from "../../store/caller.ts";
 import type {
@@ -24,6 +24,7 @@ import type {
   PipelineOperation,
   PipelineResponse,
   PipelineResult,
+  WriteId,
 } from "../../proto/generated/kvstore.ts";
 import {
   checkClient,

@@ -14,12 +14,9 @@ import { parseWriteId, WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import type { Caller } from "../../store/caller.ts";
-import type {
-  AtomicWriteRequest,
-  KeyRange,
-  Request,
-  WriteId,
-} from "../../store/command.ts";
+import type { AtomicWriteRequest, Request } from "../../store/command.ts";
+import type { WriteId } from "../../proto/generated/kvstore.ts";
+import type { KeyRange } from "../../store/range.ts";
 import { accessesOf, rangeOfAccess } from "../../store/footprint.ts";
 import { commandOf } from "../../store/operations/table.ts";
 import { printable } from "../../store/operations/validate.ts";

@@ -12,7 +12,7 @@
  */
 
 import { latin1At } from "../../base/latin1.ts";
-import type { Key } from "../command.ts";
+import type { Key } from "../range.ts";
 
 /**
  * The arena holds at most this many bytes of a key: its head. A key of this length or more also

@@ -24,8 +24,7 @@ import { KeyArena, KeyView } from "./key_arena.ts";
 import { KeyOrder } from "./key_order.ts";
 import { NumberTable } from "./number_table.ts";
 import { type Link, OlderVersions } from "./older_versions.ts";
-import type { Key, KeyRange } from "../command.ts";
-import type { EntryMeta, ReadPoint } from "../range.ts";
+import type { EntryMeta, Key, KeyRange, ReadPoint } from "../range.ts";
 import type { VersionRow, VersionView } from "../rows.ts";
 
 /** What the index keeps of a version besides its key. */
@@ -319,25 +318,14 @@ class LowestPositions {
 }
 
 export class KeyIndex {
-  readonly #records = new Records();
-  readonly #hashIndex = new HashIndex(this.#records.keys);
+  #records = new Records();
+  #hashIndex = new HashIndex(this.#records.keys);
   /**
    * The key order is only used for ranges, because finding one of 100,000 keys takes seventeen
    * comparisons, each with a cache miss.
    */
-  readonly #order = new KeyOrder({
-    keys: this.#records.keys,
-    isLive: (id) => this.isLive(id),
-  });
-  /** For reads by id. */
-  readonly records: Pick<
-    Records,
-    "get" | "keys" | "revisionAt" | "visitLeased"
-  > = this.#records;
-  /** For reads of ranges. Visits include deleted keys; with `onlyLive`, only some of them. */
-  readonly order: Pick<KeyOrder, "visit" | "count" | "countChanged"> =
-    this.#order;
-  readonly deadlines = new DeadlineHeap((id) => this.#records.position(id));
+  #order = this.#newOrder();
+  #deadlines = this.#newDeadlines();
   /** The number of keys whose newest version is a put. */
   #live = 0;
   /** While it is false, `#order` is empty. */
@@ -346,6 +334,44 @@ export class KeyIndex {
   /** With `isLoading`, only `load` may be called until {@linkcode sort} has run. */
   constructor({ isLoading = false } = {}) {
     this.#isSorted = !isLoading;
+  }
+
+  #newOrder(): KeyOrder {
+    return new KeyOrder({
+      keys: this.#records.keys,
+      isLive: (id) => this.isLive(id),
+    });
+  }
+
+  #newDeadlines(): DeadlineHeap {
+    return new DeadlineHeap((id) => this.#records.position(id));
+  }
+
+  /** Forgets all keys. */
+  clear(): void {
+    this.#records = new Records();
+    this.#hashIndex = new HashIndex(this.#records.keys);
+    this.#order = this.#newOrder();
+    this.#deadlines = this.#newDeadlines();
+    this.#live = 0;
+  }
+
+  /** For reads by id. */
+  get records(): Pick<Records, "get" | "keys" | "revisionAt" | "visitLeased"> {
+    return this.#records;
+  }
+
+  /** For reads of ranges. Visits include deleted keys; with `onlyLive`, only some of them. */
+  get order(): Pick<KeyOrder, "visit" | "count" | "countChanged"> {
+    return this.#order;
+  }
+
+  /** The keys with a TTL, by their deadlines. */
+  get deadlines(): Pick<
+    DeadlineHeap,
+    "size" | "firstId" | "firstDeadlineMs" | "due"
+  > {
+    return this.#deadlines;
   }
 
   /** True if `load` needs the order already, because the hash index had no room for a key. */
@@ -385,7 +411,7 @@ export class KeyIndex {
    * About how much memory the keys and their versions take. The memory of removed keys is reused.
    */
   get bytes(): number {
-    return this.#records.bytes + DEADLINE_BYTES * this.deadlines.size;
+    return this.#records.bytes + DEADLINE_BYTES * this.#deadlines.size;
   }
 
   get(key: Key): KeyRecord | undefined {
@@ -430,7 +456,7 @@ export class KeyIndex {
   #add(key: KeyView, row: Version, hash = hashOf(key)): number {
     const id = this.#records.add(key, row);
     this.#hashIndex.add(key, id, hash);
-    if (row.lease !== 0n) this.deadlines.set(id, deadlineOf(row.lease));
+    if (row.lease !== 0n) this.#deadlines.set(id, deadlineOf(row.lease));
     if (row.version > 0) this.#live++;
     if (!this.#isSorted) return id;
     this.#order.add(id);
@@ -442,8 +468,8 @@ export class KeyIndex {
     const change = Number(row.version > 0) - Number(this.isLive(id));
     this.#records.append(id, row);
     this.#live += change;
-    if (row.lease !== 0n || this.deadlines.size > 0) {
-      this.deadlines.set(id, deadlineOf(row.lease));
+    if (row.lease !== 0n || this.#deadlines.size > 0) {
+      this.#deadlines.set(id, deadlineOf(row.lease));
     }
     if (!this.#isSorted) return;
     this.#order.markChanged(id, row.revision);
@@ -453,7 +479,7 @@ export class KeyIndex {
   /** Gives the newest version of a key another deadline. */
   renew(id: number, lease: bigint): void {
     this.#records.setLease(id, lease);
-    this.deadlines.set(id, deadlineOf(lease));
+    this.#deadlines.set(id, deadlineOf(lease));
   }
 
   /** The position of the version that was current at `revision`; 0 if the key did not exist. */

@@ -126,7 +126,7 @@ function mutate(
   { database, overlay, store: { mvcc, limits } }: {
     database: string;
     overlay: Overlay;
-    store: StoreParts;
+    store: Pick<StoreParts, "mvcc" | "limits">;
   },
 ): ErrorResult | null {
   let key = entryKey(database, mutation.key);
@@ -160,7 +160,10 @@ function mutate(
 /** Makes the changes in the store. A write that changes no entry gets its own revision, too. */
 function commit(
   { database, enqueues = [] }: AtomicWrite,
-  { overlay, store }: { overlay: Overlay; store: StoreParts },
+  { overlay, store }: {
+    overlay: Overlay;
+    store: Pick<StoreParts, "mvcc" | "keys" | "queues">;
+  },
 ): void {
   const { keys, mvcc, queues } = store;
   const revision = mvcc.revision + 1;

@@ -32,10 +32,10 @@ export const COMPACT: CommandDefinition<CompactRequest, "done"> = {
       { type: "inspectData" },
     ),
 
-  apply(request, { store: { mvcc, digest } }) {
+  apply(request, { store: { mvcc, compactor, digest } }) {
     const error = compactionError(request, mvcc);
     if (error !== null) return error;
-    mvcc.compact(request.revision, { isAutomatic: request.isAutomatic });
+    compactor.compact(request.revision, { isAutomatic: request.isAutomatic });
     digest.number(DIGEST_KIND);
     digest.number(request.revision);
     return { type: "done" };

@@ -11,7 +11,7 @@ import type { Footprint, Selection } from "../footprint.ts";
 import type { Work } from "../pace.ts";
 import type { StoreParts } from "../parts.ts";
 import type { ErrorResult, OperationResult, Result } from "../result.ts";
-import type { LogPosition } from "../sessions.ts";
+import type { LogPosition } from "../command.ts";
 
 /** The settings that checks depend on. */
 export interface RequestLimits {

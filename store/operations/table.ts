@@ -5,9 +5,13 @@
  * @module
  */
 
+import { SETTINGS } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import type { Operation, Request } from "../command.ts";
+import type { Command } from "../../proto/generated/entry.ts";
+import type { Request } from "../command.ts";
+import type { Operation } from "../../proto/generated/kvstore.ts";
 import { Execution } from "../execution.ts";
 import { findDuplicateWrite, type Footprint } from "../footprint.ts";
 import { andThen, isSteps, type Work } from "../pace.ts";
@@ -122,6 +126,37 @@ export function checkRequest(
     printable(twice)
   } is changed twice in one transaction`;
   throw new DkvError("DUPLICATE_KEY", text);
+}
+
+/**
+ * Checks a command of `bytes` that another node has forwarded, and returns its footprint. That node
+ * may have other settings, so the highest settings count.
+ *
+ * @throws {DkvError} if the command is invalid
+ */
+export function checkCommand(
+  { writeId, request }: Command,
+  bytes: number,
+): Footprint {
+  const { clientIdBytesMax } = LIMITS;
+  const commandBytesMax = request.type === "restore"
+    ? LIMITS.restoreBytesMax
+    : LIMITS.commandBytesMax;
+  if (bytes > commandBytesMax) {
+    throw new DkvError(
+      "REQUEST_TOO_LARGE",
+      `The command has ${bytes} bytes, at most ${commandBytesMax}`,
+    );
+  }
+  if (writeId !== null && writeId.client.length > clientIdBytesMax) {
+    throw new DkvError(
+      "MALFORMED",
+      `The client id has ${writeId.client.length} bytes, at most ${clientIdBytesMax}`,
+    );
+  }
+  return checkRequest(request, {
+    transactionOperationsMax: SETTINGS.transactionOperationsMax.max,
+  });
 }
 
 /** True if an operation can run without a log entry, since no branch of it changes anything. */

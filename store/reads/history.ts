@@ -35,7 +35,7 @@ export function* versionsOf(
 ): Generator<Version> {
   let at = store().ranges.pointOf(revision).revision;
   while (at >= Math.max(1, store().compactRevision)) {
-    const revision = store().ranges.revisionAt(key, at);
+    const revision = store().keyHistory.revisionAt(key, at);
     const entry = store().get(key, at);
     // Some replicas have already removed a compacted delete, so none reports it.
     if (entry === null && revision < Math.max(1, store().compactRevision)) {
@@ -66,7 +66,7 @@ export function* lastChange(
       rest: range,
     };
     while (part.rest !== null && part.revision === after) {
-      part = store().ranges.lastChange(part.rest, {
+      part = store().keyHistory.lastChange(part.rest, {
         after,
         through,
         keysMax: KEYS_PER_STEP,
@@ -91,7 +91,7 @@ export function* countChanges(
   // A busy key takes a search for each count.
   const options = { after: bounds[0]!, keysMax: KEYS_PER_STEP / 4 };
   for (let rest: KeyRange | null = range; rest; yield) {
-    rest = store().ranges.visitChanged(rest, options, (revisionAt) => {
+    rest = store().keyHistory.visitChanged(rest, options, (revisionAt) => {
       let revision = revisionAt(bounds.at(-1)!);
       for (let at = counts.length - 1; at >= 0; at--) {
         if (revision <= bounds[at]!) continue;
@@ -153,7 +153,7 @@ export function* diff(store: () => Store, query: DiffQuery): Steps<DiffPage> {
   let stepBytes = 0;
   for (let steps = 0; rest !== null; steps++) {
     if (steps >= STEPS_MAX) return page(rest.start);
-    const part = store().ranges.changedKeys(rest, {
+    const part = store().keyHistory.changedKeys(rest, {
       revisions: [from, toRevision],
       keysMax: KEYS_PER_STEP,
     });
@@ -194,7 +194,7 @@ function withLastDeadline(
   entry: StoredEntry | null,
 ): StoredEntry | null {
   if (entry === null || !isDeadline(entry.lease)) return entry;
-  const deadlineMs = store.ranges.lastDeadlineMs(entry);
+  const deadlineMs = store.keyHistory.lastDeadlineMs(entry);
   return { ...entry, lease: leaseOfDeadline(deadlineMs) };
 }
 

@@ -2,13 +2,12 @@
 
 import { ANONYMOUS } from "../../store/caller.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import type { RangeOperation } from "../../store/command.ts";
 import { GroupBudgets } from "../../base/resources.ts";
 import { defaultSettings } from "../harness/settings.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { PlainUserChange } from "../../service/passwords.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
-import { keyAfter } from "../../store/range.ts";
+import { keyAfter, type RangeOperation } from "../../store/range.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { READ_ALL } from "../store/arbitrary.ts";
 import { newReplica, servicesOf, singleGroup, startSingle } from "./single.ts";

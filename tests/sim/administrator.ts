@@ -8,7 +8,8 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { TRUSTED } from "../../store/caller.ts";
-import type { UserChange, WriteId } from "../../store/command.ts";
+import type { UserChange } from "../../proto/generated/entry.ts";
+import type { WriteId } from "../../proto/generated/kvstore.ts";
 import type { Result } from "../../store/result.ts";
 import { DELETE_WEB, permit, SET_UP } from "../store/permission_model.ts";
 import type { SimGroup } from "./group.ts";

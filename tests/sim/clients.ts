@@ -8,7 +8,8 @@
 
 import { trueWallMs } from "./clock.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
-import type { KeyRange, Request, StoredEntry } from "../../store/command.ts";
+import type { Request } from "../../store/command.ts";
+import type { KeyRange, StoredEntry } from "../../store/range.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { Group } from "../../cluster/group/group.ts";
 import {

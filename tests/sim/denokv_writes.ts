@@ -5,7 +5,8 @@
  * @module
  */
 
-import type { AtomicWriteRequest, StoredEntry } from "../../store/command.ts";
+import type { AtomicWriteRequest } from "../../store/command.ts";
+import type { StoredEntry } from "../../store/range.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,

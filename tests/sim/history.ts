@@ -5,13 +5,12 @@
  * @module
  */
 
+import type { Request } from "../../store/command.ts";
 import type {
-  KeyRange,
   Operation as StoreOperation,
-  Request,
-  StoredEntry,
   WriteId,
-} from "../../store/command.ts";
+} from "../../proto/generated/kvstore.ts";
+import type { KeyRange, StoredEntry } from "../../store/range.ts";
 import type { Result } from "../../store/result.ts";
 import { checkCounts } from "./denokv_writes.ts";
 import { isSameEntry, show, textOf } from "./checks/states.ts";

@@ -6,11 +6,9 @@
  * @module
  */
 
-import {
-  type Command,
-  decodeCommandBatch,
-  type WriteId,
-} from "../../store/command.ts";
+import { decodeCommandBatch } from "../../store/command.ts";
+import type { Command } from "../../proto/generated/entry.ts";
+import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { assert } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { futureMembersOf } from "../../replicate/members.ts";

@@ -6,15 +6,13 @@
 import { CURRENT } from "./requests.ts";
 import fc from "fast-check";
 import { SEED } from "../harness/seed.ts";
+import type { TransactRequest } from "../../store/command.ts";
 import type {
   CatalogueChange,
-  Compare,
-  KeyRange,
-  Operation,
-  RangeOperation,
-  TransactRequest,
   UserChange,
-} from "../../store/command.ts";
+} from "../../proto/generated/entry.ts";
+import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
+import type { KeyRange, RangeOperation } from "../../store/range.ts";
 
 /** Reads all keys. */
 export const READ_ALL: RangeOperation = {

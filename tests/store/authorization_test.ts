@@ -3,13 +3,10 @@ import { LeaseIndex, Leases } from "../../store/leases.ts";
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
-import type {
-  Compare,
-  KeyRange,
-  Operation,
-  Permission,
-  Request,
-} from "../../store/command.ts";
+import type { Request } from "../../store/command.ts";
+import type { Permission } from "../../proto/generated/entry.ts";
+import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
+import type { KeyRange } from "../../store/range.ts";
 import { Grant } from "../../store/grant.ts";
 import {
   deletions,

@@ -6,7 +6,7 @@
 
 import type { StoreLimits } from "../../store.ts";
 import type { CatalogueReader } from "../../store/catalogue.ts";
-import type { CatalogueChange } from "../../store/command.ts";
+import type { CatalogueChange } from "../../proto/generated/entry.ts";
 
 interface ModelGroup {
   readonly database: string;

@@ -2,7 +2,7 @@ import type { StoreLimits } from "../../store.ts";
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
 import { Catalogue } from "../../store/catalogue.ts";
-import type { CatalogueChange } from "../../store/command.ts";
+import type { CatalogueChange } from "../../proto/generated/entry.ts";
 import { Digest } from "../../store/digest.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
 import { catalogueChanges, runs } from "./arbitrary.ts";

@@ -7,7 +7,7 @@
 
 import { deserialize, serialize } from "node:v8";
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
-import type { StoredEntry } from "../../store/command.ts";
+import type { StoredEntry } from "../../store/range.ts";
 import type { DenoKvEncoding } from "../../proto/formats/denokv_value.ts";
 import type {
   AtomicWrite as AtomicWriteRequest,

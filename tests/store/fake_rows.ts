@@ -16,13 +16,13 @@ import {
   type StoreLimits,
 } from "../../store.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
-import type { SessionRow } from "../../store/sessions.ts";
-import type { LeaseRow } from "../../store/leases.ts";
-import type { CatalogueRow } from "../../store/catalogue.ts";
 import { KeyView } from "../../store/index/key_arena.ts";
 import type {
+  CatalogueRow,
+  LeaseRow,
   PlacedBlock,
   ScannedVersion,
+  SessionRow,
   SettingRow,
   VersionRow,
   VersionView,

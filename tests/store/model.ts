@@ -7,15 +7,11 @@
 import type { StoreLimits } from "../../store.ts";
 import type {
   AtomicWriteRequest,
-  Compare,
   DeleteOperation,
-  KeyRange,
-  Operation,
-  RangeOperation,
   Request,
-  StoredEntry,
   TransactRequest,
 } from "../../store/command.ts";
+import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import { CatalogueModel } from "./catalogue_model.ts";
 import { PermissionModel } from "./permission_model.ts";
@@ -25,7 +21,13 @@ import {
   leaseOfDeadline,
 } from "../../proto/formats/deadline.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { isWithin, targetOf } from "../../store/range.ts";
+import {
+  isWithin,
+  type KeyRange,
+  type RangeOperation,
+  type StoredEntry,
+  targetOf,
+} from "../../store/range.ts";
 import type { ListOptions, OperationResult, Result } from "../../store.ts";
 import { modelAtomicWrite } from "./denokv_model.ts";
 import { del, type ModifyOperation, type PutOperation } from "./requests.ts";

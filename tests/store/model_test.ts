@@ -2,15 +2,13 @@ import { ANONYMOUS } from "../../store/caller.ts";
 import { assertEquals, assertThrows } from "@std/assert";
 import { serialize } from "node:v8";
 import fc from "fast-check";
+import type { AtomicWriteRequest, Request } from "../../store/command.ts";
 import type {
-  AtomicWriteRequest,
   Compare,
-  KeyRange,
   Operation,
-  Request,
-  StoredEntry,
   WriteId,
-} from "../../store/command.ts";
+} from "../../proto/generated/kvstore.ts";
+import type { KeyRange, StoredEntry } from "../../store/range.ts";
 import { isLease } from "../../proto/formats/deadline.ts";
 import { DkvError } from "../../base/errors.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
@@ -469,7 +467,7 @@ class Pair {
     const first = Math.max(1, model.compactRevision);
     const found: unknown[] = [];
     for (let next = first, position = 0; next <= store.revision;) {
-      const page = store.ranges.history({
+      const page = store.eventHistory.page({
         fromRevision: next,
         fromPosition: position,
         range: ALL,

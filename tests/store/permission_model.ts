@@ -7,7 +7,8 @@
  */
 
 import type { Caller } from "../../store/caller.ts";
-import type { Request, UserChange } from "../../store/command.ts";
+import type { Request } from "../../store/command.ts";
+import type { UserChange } from "../../proto/generated/entry.ts";
 
 export const GUEST: Caller = { type: "user", name: "guest", credential: 0 };
 

@@ -4,21 +4,19 @@
  * @module
  */
 
-import type { EnqueueRequest } from "../../proto/generated/kvstore.ts";
+import type {
+  EnqueueRequest,
+  Operation,
+  WriteId,
+} from "../../proto/generated/kvstore.ts";
 import type { BackupVersion } from "../../cluster/backup/backup.ts";
 import { pack } from "../../cluster/backup/prepare.ts";
 import { encodeBlocks } from "../../store/restore_block.ts";
 import type { Applied, Result, Store } from "../../store.ts";
 import { ANONYMOUS, type Caller } from "../../store/caller.ts";
-import type {
-  KeyRange,
-  Operation,
-  Permission,
-  Request,
-  TransactRequest,
-  UserChange,
-  WriteId,
-} from "../../store/command.ts";
+import type { Request, TransactRequest } from "../../store/command.ts";
+import type { Permission, UserChange } from "../../proto/generated/entry.ts";
+import type { KeyRange } from "../../store/range.ts";
 
 export type PutOperation = Extract<Operation, { type: "put" }>;
 export type ModifyOperation = Extract<Operation, { type: "modify" }>;

@@ -4,7 +4,8 @@ import { assertEquals, assertGreater } from "@std/assert";
 import { Budget } from "../../base/budget.ts";
 import { EMPTY_STATE, Store, type WatchEvent } from "../../store.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
-import type { KeyRange, Request } from "../../store/command.ts";
+import type { Request } from "../../store/command.ts";
+import type { KeyRange } from "../../store/range.ts";
 import { Watchers } from "../../store/watch.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import {

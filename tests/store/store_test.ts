@@ -6,7 +6,8 @@ import {
   assertNotEquals,
   assertThrows,
 } from "@std/assert";
-import type { Operation, Request, WriteId } from "../../store/command.ts";
+import type { Request } from "../../store/command.ts";
+import type { Operation, WriteId } from "../../proto/generated/kvstore.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import {
   type Applied,

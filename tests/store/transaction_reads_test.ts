@@ -3,11 +3,8 @@
 import { DkvError } from "../../base/errors.ts";
 import { query } from "../../store/reads/query.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import type {
-  Compare,
-  Operation,
-  TransactRequest,
-} from "../../store/command.ts";
+import type { TransactRequest } from "../../store/command.ts";
+import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import type { RangeOperation } from "../../store/range.ts";
 import type { Result, Store } from "../../store.ts";
 import { READ_ALL } from "./arbitrary.ts";

@@ -2,10 +2,10 @@ import { Budget } from "../../base/budget.ts";
 import { ANONYMOUS, type Caller, TRUSTED } from "../../store/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
-import type { KeyRange, Request } from "../../store/command.ts";
+import type { Request } from "../../store/command.ts";
 import { DkvError } from "../../base/errors.ts";
 import { EMPTY_STATE, Store, type WatchEvent } from "../../store.ts";
-import { eventBytes } from "../../store/mvcc.ts";
+import { eventBytes } from "../../store/event_history.ts";
 import {
   isPart,
   type Watch,
@@ -15,7 +15,7 @@ import {
 import { runs } from "./arbitrary.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { Model, type ModelEvent } from "./model.ts";
-import { rangeOf } from "../../store/range.ts";
+import { type KeyRange, rangeOf } from "../../store/range.ts";
 import {
   ALL,
   applyEntry,

@@ -10,7 +10,7 @@ import type { BackupGroup } from "../../../cluster/backup/backup.ts";
 import { openBackup, type OpenOptions } from "../../../cluster/backup/open.ts";
 import { isDeadline } from "../../../proto/formats/deadline.ts";
 import type { Client } from "../../../client/client.ts";
-import type { StoredEntry } from "../../../store/command.ts";
+import type { StoredEntry } from "../../../store/range.ts";
 
 /** By key: checksum of the value, create revision, revision, version and lease. */
 export type Keys = Record<string, string>;

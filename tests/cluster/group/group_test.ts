@@ -9,7 +9,8 @@ import {
   assertLess,
   assertRejects,
 } from "@std/assert";
-import type { Request, WriteId } from "../../../store/command.ts";
+import type { Request } from "../../../store/command.ts";
+import type { WriteId } from "../../../proto/generated/kvstore.ts";
 import type { Settings } from "../../../base/config.ts";
 import { defaultSettings } from "../../harness/settings.ts";
 import { LIMITS } from "../../../base/limits.ts";

@@ -1,11 +1,8 @@
 import { Budget } from "../../../base/budget.ts";
 import { ANONYMOUS } from "../../../store/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import {
-  type CatalogueChange,
-  decodeCommand,
-  type Request,
-} from "../../../store/command.ts";
+import { decodeCommand, type Request } from "../../../store/command.ts";
+import type { CatalogueChange } from "../../../proto/generated/entry.ts";
 import { DkvError, type ErrorCode } from "../../../base/errors.ts";
 import {
   Proposals,

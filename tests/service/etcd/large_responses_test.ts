@@ -12,7 +12,7 @@ import {
   encodeEvents,
   rangeLayout,
 } from "../../../service/etcd/large_responses.ts";
-import type { StoredEntry } from "../../../store/command.ts";
+import type { StoredEntry } from "../../../store/range.ts";
 import {
   PAGE_BYTES,
   RangeReader,

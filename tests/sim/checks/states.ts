@@ -9,7 +9,7 @@
 import { DkvError } from "../../../base/errors.ts";
 import type { Group } from "../../../cluster/group/group.ts";
 import type { Store } from "../../../store.ts";
-import type { KeyRange, StoredEntry } from "../../../store/command.ts";
+import type { KeyRange, StoredEntry } from "../../../store/range.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
 import { must } from "../violation.ts";

@@ -6,7 +6,7 @@
  * @module
  */
 
-import type { KeyRange } from "../../../store/command.ts";
+import type { KeyRange } from "../../../store/range.ts";
 import type { WatchEvent } from "../../../store.ts";
 import { isPart } from "../../../store/watch.ts";
 import type { Oracle } from "../oracle.ts";

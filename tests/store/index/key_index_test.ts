@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { AssertionError } from "../../../base/errors.ts";
-import type { KeyRange } from "../../../store/command.ts";
+import type { KeyRange } from "../../../store/range.ts";
 import { KeyIndex } from "../../../store/index/key_index.ts";
 import { KeyLoader } from "../../../store/index/key_loader.ts";
 import type { VisitOptions } from "../../../store/index/key_order.ts";

@@ -6,10 +6,10 @@ import {
   decodeCommandBatch,
   encodeCommand,
   encodeCommandBatch,
-  type Operation,
   type Request,
   type TransactRequest,
 } from "../../../store/command.ts";
+import type { Operation } from "../../../proto/generated/kvstore.ts";
 import { ANONYMOUS } from "../../../store/caller.ts";
 import { atomic, get, put, transact } from "../requests.ts";
 

@@ -17,7 +17,8 @@ import {
   type Result,
   Store,
 } from "../../../store.ts";
-import type { Operation, Request } from "../../../store/command.ts";
+import type { Request } from "../../../store/command.ts";
+import type { Operation } from "../../../proto/generated/kvstore.ts";
 import { baseOf } from "../../../store/queues/keys.ts";
 import { listMessages } from "../../../store/queues/reads.ts";
 import { FakeRows } from "../fake_rows.ts";

@@ -7,7 +7,8 @@
 
 import type * as api from "../../../proto/generated/kvstore.ts";
 import type { Store } from "../../../store.ts";
-import type { Operation, Request } from "../../../store/command.ts";
+import type { Request } from "../../../store/command.ts";
+import type { Operation } from "../../../proto/generated/kvstore.ts";
 import type { Random } from "../../sim/random.ts";
 import { COMPLETED, messagesIn, QUEUE as queue } from "./queue_model.ts";
 import { atomic, enqueue, transact } from "../requests.ts";

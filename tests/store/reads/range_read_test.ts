@@ -1,16 +1,17 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { ANONYMOUS } from "../../../store/caller.ts";
-import type {
-  Operation,
-  RangeOperation,
-  Request,
-} from "../../../store/command.ts";
+import type { Request } from "../../../store/command.ts";
+import type { Operation } from "../../../proto/generated/kvstore.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import { RowRemoval } from "../../../cluster/group/compaction.ts";
-import { rangeOf, type RangeQuery } from "../../../store/range.ts";
+import {
+  rangeOf,
+  type RangeOperation,
+  type RangeQuery,
+} from "../../../store/range.ts";
 import { RangeReader } from "../../../store/reads/range_read.ts";
 import { type OperationResult, Store } from "../../../store.ts";
 import { READ_ALL, runs, SORTING } from "../arbitrary.ts";

@@ -1,0 +1,150 @@
+/**
+ * Discards old versions in two stages. A command in the log raises the compact revision, which makes
+ * the older revisions unreadable on all replicas at once. Each replica then removes the versions
+ * from its index and its disk in small steps, whenever it has time.
+ *
+ * @module
+ */
+
+import { assert } from "../base/errors.ts";
+import type { Mutable } from "../base/protobuf.ts";
+import type { KeyIndex } from "./index/key_index.ts";
+import { PositionQueue } from "./index/position_queue.ts";
+import { type DeletedSpan, spanOf, summarize } from "./removed_deletes.ts";
+import type { Renewals } from "./renewals.ts";
+import type { Rows, StoreState } from "./rows.ts";
+
+/** Removing a row takes about as long as dropping this many versions from the index. */
+const DROPS_PER_ROW = 8;
+/** The memory of a position that waits for the removal of its row. */
+const DROPPED_BYTES = 8;
+
+/** What {@linkcode Compactor} needs from the store. */
+export interface CompactorNeeds {
+  readonly index: Pick<KeyIndex, "records" | "dropCompacted">;
+  readonly rows: Pick<Rows, "removeVersions">;
+  readonly state: Mutable<
+    Pick<
+      StoreState,
+      | "revision"
+      | "compactRevision"
+      | "watchableRevision"
+      | "removedDeletes"
+      | "physicalRevision"
+      | "physicalPosition"
+    >
+  >;
+  readonly renewals: Pick<Renewals, "remove">;
+}
+
+export class Compactor {
+  readonly #index: CompactorNeeds["index"];
+  readonly #rows: CompactorNeeds["rows"];
+  readonly #state: CompactorNeeds["state"];
+  readonly #renewals: CompactorNeeds["renewals"];
+  /** The rows that the index has dropped, and the disk still has. */
+  #dropped = new PositionQueue();
+
+  constructor(store: CompactorNeeds) {
+    this.#index = store.index;
+    this.#rows = store.rows;
+    this.#state = store.state;
+    this.#renewals = store.renewals;
+  }
+
+  /** About how much memory the list of rows takes that are still to be removed. */
+  get bytes(): number {
+    return DROPPED_BYTES * this.#dropped.size;
+  }
+
+  /** Forgets all compactions. A restore calls this after it has removed all rows. */
+  clear(): void {
+    this.#dropped = new PositionQueue();
+    const state = this.#state;
+    state.compactRevision = state.physicalRevision = state.physicalPosition = 0;
+  }
+
+  /**
+   * Makes older revisions unreadable. `removeCompacted` removes their rows later. If the store
+   * hasn't reached the revision, it continues from there.
+   */
+  compact(revision: number, { isAutomatic = false } = {}): void {
+    assert(
+      revision > this.#state.compactRevision,
+      `Cannot compact to ${revision}: compacted to ${this.#state.compactRevision}`,
+    );
+    this.#state.compactRevision = revision;
+    if (!isAutomatic) {
+      this.#state.watchableRevision = revision;
+      this.#state.removedDeletes = [];
+    }
+    this.#state.revision = Math.max(this.#state.revision, revision);
+  }
+
+  /**
+   * Removes rows that can't be read anymore: versions that were not current at the compact
+   * revision, and deletes that were. A delete at the compact revision itself is kept until the next
+   * compaction, because a watch may start there. Each call removes up to `rowsMax` rows, and
+   * returns true if there is more to do. Replicas do this independently of each other.
+   *
+   * ```text
+   *   compact to 7   k: put 2   put 5   delete 6   put 9        j: put 3   delete 7
+   *   removed           put 2   put 5   delete 6                   put 3
+   *   kept           k: put 9                                   j: delete 7
+   * ```
+   *
+   * The index first drops all of these versions. Their rows are then removed in the order of their
+   * positions, for two reasons. The disk stores consecutive
+   * rows in blocks and must rewrite a block to remove some of its rows. And older versions of a key
+   * must never outlive the delete that hides them.
+   *
+   * The rows that reads from `pinnedRevision` on need are kept.
+   */
+  removeCompacted(rowsMax: number, pinnedRevision = Infinity): boolean {
+    const state = this.#state;
+    const wanted = Math.min(state.compactRevision, pinnedRevision);
+    if (state.physicalPosition === 0) {
+      if (state.physicalRevision >= wanted) return false;
+      state.physicalPosition = 1;
+      state.physicalRevision = wanted;
+    }
+    const target = state.physicalRevision;
+    if (this.#dropVersions(target, DROPS_PER_ROW * rowsMax)) return true;
+    const dropped = this.#dropped;
+    const positions = dropped.first(rowsMax);
+    const count = this.#rows.removeVersions(positions);
+    for (const one of positions.slice(0, count)) this.#renewals.remove(one);
+    dropped.removeFirst(count);
+    state.physicalPosition = dropped.size === 0 ? 0 : positions[count - 1]! + 1;
+    return dropped.size > 0 || target < wanted;
+  }
+
+  /**
+   * Drops compacted versions from the index, and notes the deletes among them. True if more are
+   * left.
+   */
+  #dropVersions(target: number, countMax: number): boolean {
+    const spans: DeletedSpan[] = [];
+    const hasMore = this.#index.dropCompacted(
+      target,
+      countMax,
+      (position, deleted) => {
+        this.#dropped.add(position);
+        if (
+          deleted === undefined ||
+          deleted.revision < this.#state.watchableRevision
+        ) return;
+        spans.push(
+          spanOf(this.#index.records.keys.key(deleted.id), deleted.revision),
+        );
+      },
+    );
+    if (spans.length > 0) {
+      this.#state.removedDeletes = summarize([
+        ...this.#state.removedDeletes,
+        ...spans,
+      ]);
+    }
+    return hasMore;
+  }
+}

@@ -1,0 +1,255 @@
+/**
+ * Reads past changes from the rows, in pages and in the order in which they were made. A watcher
+ * that starts in the past or has fallen behind gets its events from here.
+ *
+ * @module
+ */
+
+import { NO_BYTES } from "../base/protobuf.ts";
+import type { KeyIndex } from "./index/key_index.ts";
+import type { KeyHistory } from "./key_history.ts";
+import { compactedError, type Mvcc, type WatchEvent } from "./mvcc.ts";
+import { isOneKey, isWithin, type KeyRange } from "./range.ts";
+import { mayHaveDelete } from "./removed_deletes.ts";
+import { entryBytes } from "./result.ts";
+import {
+  EXPIRED,
+  type Rows,
+  type StoreState,
+  type VersionMeta,
+} from "./rows.ts";
+
+/** How many rows of history to read at a time. Most pages are short. */
+const HISTORY_SCAN_ROWS = 256;
+/** Scanning a row takes about as long as visiting this many keys of the index. */
+const KEYS_PER_ROW = 64;
+/** A range with more recently changed keys counts as changed before the compaction, too. */
+const QUIET_KEYS_SEARCHED_MAX = 10_000;
+
+export interface HistoryOptions {
+  /** The first revision to read, from 1. */
+  readonly fromRevision: number;
+  /** `nextPosition` of the previous page, which avoids a search; 0 if unknown. */
+  readonly fromPosition: number;
+  /** Leave out this many matching changes of `fromRevision`. Default: 0. */
+  readonly skip?: number;
+  /** End the page before the changes of later revisions. Default: false. */
+  readonly isOneRevision?: boolean;
+  readonly range: KeyRange;
+  readonly withPrevious: boolean;
+  readonly noPuts: boolean;
+  readonly noDeletes: boolean;
+  /** The page ends when it reaches one of these limits. */
+  readonly eventsMax: number;
+  readonly bytesMax: number;
+  /** The maximum number of rows of the range to read, including rows that are filtered out. */
+  readonly rowsMax: number;
+}
+
+/** A page of history: whole revisions, or a part of a revision that is too large for a page. */
+export interface HistoryPage {
+  readonly events: readonly WatchEvent[];
+  /**
+   * This page and the previous ones contain all matching changes up to this revision. It is
+   * `fromRevision - 1` if more changes of `fromRevision` are on the next page.
+   */
+  readonly throughRevision: number;
+  readonly nextPosition: number;
+  /** The number of rows that were read, matching or not. */
+  readonly rows: number;
+  /** What is left of `skip` for the next page. */
+  readonly skip: number;
+}
+
+/** What {@linkcode EventHistory} needs from the store. */
+export interface EventHistoryNeeds {
+  readonly index: Pick<
+    KeyIndex,
+    "get" | "order" | "positionAt" | "positionsFrom"
+  >;
+  readonly rows: Pick<Rows, "readVersion" | "scanVersions">;
+  readonly state: Pick<
+    StoreState,
+    "compactRevision" | "watchableRevision" | "removedDeletes"
+  >;
+  readonly mvcc: Pick<Mvcc, "revision" | "nextPosition" | "read">;
+  readonly keyHistory: Pick<KeyHistory, "lastChange">;
+}
+
+export class EventHistory {
+  readonly #index: EventHistoryNeeds["index"];
+  readonly #rows: EventHistoryNeeds["rows"];
+  readonly #state: EventHistoryNeeds["state"];
+  readonly #mvcc: EventHistoryNeeds["mvcc"];
+  readonly #keyHistory: EventHistoryNeeds["keyHistory"];
+
+  constructor(store: EventHistoryNeeds) {
+    this.#index = store.index;
+    this.#rows = store.rows;
+    this.#state = store.state;
+    this.#mvcc = store.mvcc;
+    this.#keyHistory = store.keyHistory;
+  }
+
+  /**
+   * True if the history still has every change of a range from a revision on. After automatic
+   * compactions, that holds for a range that didn't change between the revision and the compact
+   * revision. A put at the revision itself is kept then, too: etcd's client for Go resumes a watch
+   * without events from there.
+   */
+  hasChangesFrom(range: KeyRange, fromRevision: number): boolean {
+    if (fromRevision >= this.#state.compactRevision) return true;
+    if (fromRevision < this.#state.watchableRevision) return false;
+    const { revision, rest } = this.#keyHistory.lastChange(range, {
+      after: fromRevision,
+      through: this.#state.compactRevision,
+      keysMax: QUIET_KEYS_SEARCHED_MAX,
+    });
+    if (revision > fromRevision || rest !== null) return false;
+    // A key that still had its old version at the compaction wasn't deleted, whatever its neighbors
+    // were.
+    const only = isOneKey(range) ? this.#index.get(range.start) : undefined;
+    if (
+      only && this.#index.positionAt(only.id, this.#state.compactRevision) > 0
+    ) {
+      return true;
+    }
+    return !mayHaveDelete(this.#state.removedDeletes, { range, fromRevision });
+  }
+
+  /** Reads changes from the history, for watchers that are behind. */
+  page(options: HistoryOptions): HistoryPage {
+    const { fromRevision, eventsMax, bytesMax, rowsMax } = options;
+    const atEnd = {
+      throughRevision: this.#mvcc.revision,
+      nextPosition: this.#mvcc.nextPosition,
+      skip: 0,
+    };
+    if (fromRevision > this.#mvcc.revision) {
+      return { events: [], rows: 0, ...atEnd };
+    }
+    if (!this.hasChangesFrom(options.range, fromRevision)) {
+      throw compactedError(fromRevision, this.#state.compactRevision);
+    }
+    const events: WatchEvent[] = [];
+    let { skip = 0 } = options;
+    let bytes = 0;
+    let rows = 0;
+    let rowsInRange = 0;
+    /** The revision that is being read, and where it starts. */
+    let revision = 0;
+    let start = { position: 0, events: 0 };
+    for (const row of this.#rowsFrom(options)) {
+      if (row.revision > atEnd.throughRevision) break;
+      const isNext = row.revision > revision;
+      if (isNext) {
+        revision = row.revision;
+        start = { position: row.position, events: events.length };
+      }
+      if (
+        events.length >= eventsMax || bytes >= bytesMax ||
+        rowsInRange >= rowsMax ||
+        options.isOneRevision && revision > fromRevision
+      ) {
+        if (!isNext && revision === fromRevision) {
+          const nextPosition = row.position;
+          const throughRevision = revision - 1;
+          return { events, rows, throughRevision, nextPosition, skip };
+        }
+        return {
+          events: events.slice(0, start.events),
+          rows,
+          throughRevision: revision - 1,
+          nextPosition: start.position,
+          skip: 0,
+        };
+      }
+      rows++;
+      if (!isWithin(options.range, row.key)) continue;
+      rowsInRange++;
+      if (row.type === "put" ? options.noPuts : options.noDeletes) continue;
+      if (skip > 0 && revision === fromRevision) {
+        skip--;
+        continue;
+      }
+      const event = this.#eventOf(row, options.withPrevious);
+      events.push(event);
+      bytes += eventBytes(event);
+    }
+    return { events, rows, ...atEnd };
+  }
+
+  /**
+   * The rows of a range from a revision or position on, and some others.
+   *
+   * The index finds the first page. For further ones, a scan is faster if most changes are in the
+   * range, which isn't known in advance. So they scan until the rows of other keys have cost as
+   * much as the index would, and then use the index. That takes about twice as long as the better
+   * way at worst.
+   */
+  *#rowsFrom(
+    { range, fromRevision: revision, fromPosition: position, eventsMax }:
+      HistoryOptions,
+  ): Generator<VersionMeta> {
+    let spareRows = position &&
+      this.#index.order.countChanged(range, revision) / KEYS_PER_ROW;
+    for (let limit = Math.ceil(spareRows); spareRows > 0; limit *= 2) {
+      const rows = this.#rows.scanVersions(
+        position,
+        Math.min(limit, HISTORY_SCAN_ROWS),
+      );
+      if (rows.length === 0) return;
+      for (const row of rows) {
+        if (!isWithin(range, row.key)) spareRows--;
+        yield row;
+      }
+      position = rows.at(-1)!.position + 1;
+    }
+    // A page ends at the row after its last event.
+    const count = eventsMax + 1;
+    while (true) {
+      const positions = this.#index.positionsFrom(range, {
+        revision,
+        position,
+        count,
+      });
+      for (const one of positions) yield this.#rows.readVersion(one);
+      if (positions.length < count) return;
+      position = positions.at(-1)! + 1;
+    }
+  }
+
+  #eventOf(row: VersionMeta, withPrevious: boolean): WatchEvent {
+    const put = row.type === "put";
+    const { key, createRevision, revision: modRevision, version, lease } = row;
+    const value = put ? this.#rows.readVersion(row.position).value : NO_BYTES;
+    // Follows the rule for reads at the previous revision: the result must not depend on which of
+    // the compacted rows this replica has already removed.
+    const record = this.#index.get(key);
+    const previousPosition =
+      record === undefined || modRevision - 1 < this.#state.compactRevision
+        ? 0
+        : this.#index.positionAt(record.id, modRevision - 1);
+    const event = {
+      type: row.type,
+      key,
+      value,
+      createRevision: put ? createRevision : 0,
+      modRevision,
+      version,
+      lease,
+      previousPosition,
+      previous: withPrevious && previousPosition !== 0
+        ? this.#mvcc.read(previousPosition)
+        : null,
+    };
+    const isExpired = !put && createRevision === EXPIRED;
+    return isExpired ? { ...event, isExpired } : event;
+  }
+}
+
+/** The size of a change for size limits, in bytes. */
+export function eventBytes(event: WatchEvent): number {
+  const { previous } = event;
+  return entryBytes(event) + (previous === null ? 0 : entryBytes(previous));
+}
