@@ -12,15 +12,17 @@
  */
 
 import { assert } from "../../base/errors.ts";
-import {
-  eventually,
-  type Status,
-  type TestCluster,
-} from "../harness/cluster.ts";
+import { eventually, type TestCluster } from "../harness/cluster.ts";
 import type { Random } from "../sim/random.ts";
 import type { SmallDisks } from "../harness/small_disks.ts";
 import type { Availability } from "./availability.ts";
-import { BEHIND_MAX, type Databases, DEFAULT } from "./databases.ts";
+import {
+  CATCH_UP_MS_MAX,
+  ClusterProbe,
+  leaderOf,
+  stateText,
+} from "./cluster_probe.ts";
+import type { Databases } from "./databases.ts";
 import { attack } from "./hostile.ts";
 import type { ClientProcesses } from "./client_processes.ts";
 import { between, Network, type Way } from "./network.ts";
@@ -98,8 +100,6 @@ export interface NemesisOptions {
   readonly onStart: (id: string) => void;
 }
 
-/** The time limit for a node to catch up. */
-const CATCH_UP_MS_MAX = 90_000;
 /** New nodes of a round. Each needs an address. */
 export const NEW_NODES_MAX = 10;
 /** How long a node runs with damaged data. */
@@ -134,6 +134,7 @@ export class Deck {
 export class Nemesis {
   readonly #options: NemesisOptions;
   readonly #network: Network;
+  readonly #probe: ClusterProbe;
   readonly #abort = new AbortController();
   /** Nodes with damaged files. They may report the damage and exit. */
   readonly damaged = new Set<string>();
@@ -143,6 +144,7 @@ export class Nemesis {
   constructor(options: NemesisOptions) {
     this.#options = options;
     this.#network = new Network(options.cluster);
+    this.#probe = new ClusterProbe(options);
   }
 
   /** Injects faults until {@linkcode end}. Undoes each fault before it returns. */
@@ -211,7 +213,7 @@ export class Nemesis {
       await this.#faults[kind].call(this, kind);
     } catch (error) {
       if (this.#closed) return;
-      const states = [...(await this.#states()).values()].map(stateText);
+      const states = [...(await this.#probe.states()).values()].map(stateText);
       this.#options.onViolation(
         [`${kind}: ${(error as Error).message}`, ...states].join("\n    "),
       );
@@ -289,7 +291,10 @@ export class Nemesis {
   /** The signals are explained in `tests/events/jumping_clock_node.ts`. */
   async #setClock(kind: FaultKind): Promise<void> {
     const { cluster, onFault, random } = this.#options;
-    const id = random.pick([await this.#leader(), random.pick(cluster.ids)]);
+    const id = random.pick([
+      await this.#probe.leader(),
+      random.pick(cluster.ids),
+    ]);
     const signals = ["SIGUSR2", "SIGWINCH"] as const;
     onFault(kind, id);
     await this.#affecting([id], async () => {
@@ -315,7 +320,7 @@ export class Nemesis {
 
   async #transfer(): Promise<void> {
     const { cluster, onFault, random } = this.#options;
-    const leader = await this.#leader();
+    const leader = await this.#probe.leader();
     const target = random.pick(cluster.ids.filter((id) => id !== leader));
     onFault("transfer", `${leader} to ${target}`);
     await this.#affecting([leader], async () => {
@@ -333,7 +338,7 @@ export class Nemesis {
   ): Promise<void> {
     const { cluster, onFault, random } = this.#options;
     const ids = random.sample(cluster.ids, cluster.ids.length);
-    const [leader, [first = ""]] = [await this.#leader(), ids];
+    const [leader, [first = ""]] = [await this.#probe.leader(), ids];
     // Choose the leader often, because its isolation has the largest effect.
     const one = random.below(2) === 0 ? leader : first;
     const others = ids.filter((id) => id !== one);
@@ -405,7 +410,7 @@ export class Nemesis {
   async #disturbFollower(kind: FaultKind): Promise<void> {
     const { cluster, onFault, random } = this.#options;
     if (!await this.#waitUntilUpToDate()) return;
-    const before = leaderOf(await this.#states());
+    const before = leaderOf(await this.#probe.states());
     if (before === undefined) return;
     const { nodeId: leader } = before.header;
     const id = random.pick(cluster.ids.filter((one) => one !== leader));
@@ -507,7 +512,7 @@ export class Nemesis {
     const { cluster, disks, onFault, random } = this.#options;
     assert(disks !== null, "This round has no small disks");
     const minority = Math.floor((cluster.ids.length - 1) / 2);
-    const leader = await this.#leader();
+    const leader = await this.#probe.leader();
     const count = random.between(1, minority);
     const victims = random.below(2) === 0
       ? [leader]
@@ -517,7 +522,7 @@ export class Nemesis {
       for (const id of victims) disks.addBallast(id, FULL_FREE_BYTES);
       await this.#fill();
       await this.#sleep(random.between(1000, 4000));
-      const states = await this.#states();
+      const states = await this.#probe.states();
       const full = victims.filter((id) => states.get(id)?.writeRefusal);
       if (full.length > 0) {
         this.#options.onMore("full disk", `noticed by ${full}`);
@@ -526,7 +531,7 @@ export class Nemesis {
       await eventually(
         "nodes accept writes after space was freed",
         async () => {
-          const states = await this.#states();
+          const states = await this.#probe.states();
           return victims.every((id) => states.get(id)?.writeRefusal === "");
         },
         CATCH_UP_MS_MAX,
@@ -549,7 +554,7 @@ export class Nemesis {
   async #destroyData(kind: "damage" | "wipe"): Promise<void> {
     const { cluster, onFault, random } = this.#options;
     const id = random.below(2) === 0
-      ? await this.#leader()
+      ? await this.#probe.leader()
       : random.pick(cluster.ids);
     onFault(kind, id);
     await this.#affecting([id], async () => {
@@ -586,7 +591,7 @@ export class Nemesis {
         onStart(id);
       }
       await this.#sleep(random.between(2000, 6000));
-      const states = await this.#states();
+      const states = await this.#probe.states();
       const serving = victims.filter((id) => states.has(id));
       await Promise.all(victims.map((id) => cluster.kill(id)));
       for (const id of victims) {
@@ -658,24 +663,14 @@ export class Nemesis {
 
   async #rejoin(id: string): Promise<void> {
     const { cluster } = this.#options;
-    const before = await this.#memberships();
+    const before = await this.#probe.memberships();
     await Deno.remove(cluster.dataDir(id), { recursive: true });
     await this.#start(id);
     await eventually(`${id} is a member again`, async () => {
       if (this.#closed) return true;
       // Until the old member is replaced, the leader still lists it as up to date.
-      const now = await this.#memberships();
-      return now.get(id) !== before.get(id) && await this.#isUpToDate();
-    }, CATCH_UP_MS_MAX);
-  }
-
-  /** Returns the member id of each node, according to the leader. */
-  async #memberships(): Promise<ReadonlyMap<string, string>> {
-    return await eventually("a leader that lists the members", async () => {
-      const states = await this.#states();
-      const leader = leaderOf(states);
-      return leader &&
-        new Map(leader.members.map((one) => [one.nodeId, one.memberId]));
+      const now = await this.#probe.memberships();
+      return now.get(id) !== before.get(id) && await this.#probe.isUpToDate();
     }, CATCH_UP_MS_MAX);
   }
 
@@ -688,30 +683,14 @@ export class Nemesis {
   async #waitUntilUpToDate(): Promise<boolean> {
     await eventually("all nodes are up to date", async () => {
       if (this.#abort.signal.aborted) return true;
-      return await this.#isUpToDate();
+      return await this.#probe.isUpToDate();
     }, CATCH_UP_MS_MAX);
     return !this.#abort.signal.aborted;
   }
 
-  async #isUpToDate(): Promise<boolean> {
-    const { cluster, databases } = this.#options;
-    const states = await this.#states();
-    const leader = leaderOf(states);
-    if (leader === undefined || states.size < cluster.ids.length) return false;
-    if (await databases.problem() !== null) return false;
-    const { members, lastIndex } = leader;
-    const voters = members.filter(({ suffrage }) => suffrage === "voter");
-    return members.length === cluster.ids.length &&
-      // Of an even number of nodes, one may be a learner.
-      voters.length >= members.length - 1 + members.length % 2 &&
-      members.every(({ nodeId, matchIndex }) =>
-        nodeId === leader.header.nodeId || matchIndex > lastIndex - BEHIND_MAX
-      );
-  }
-
   async #victims(kind: FaultKind): Promise<string[]> {
     const { cluster, random } = this.#options;
-    const leader = await this.#leader();
+    const leader = await this.#probe.leader();
     const followers = cluster.ids.filter((id) => id !== leader);
     const majority = Math.floor(cluster.ids.length / 2) + 1;
     const [, which = ""] = kind.split(" ");
@@ -727,20 +706,6 @@ export class Nemesis {
       default:
         return [...cluster.ids];
     }
-  }
-
-  /** Returns the current leader, or a random node if there is none. */
-  async #leader(): Promise<string> {
-    const { cluster, random } = this.#options;
-    return leaderOf(await this.#states())?.header.nodeId ??
-      random.pick(cluster.ids);
-  }
-
-  /** Returns the status of all nodes that respond quickly. */
-  async #states(): Promise<Map<string, Status>> {
-    const { cluster, databases } = this.#options;
-    const states = await databases.states(DEFAULT, cluster.running());
-    return new Map(states.map((state) => [state.header.nodeId, state]));
   }
 
   async #start(id: string): Promise<void> {
@@ -787,24 +752,6 @@ export function sleep(ms: number, signal: AbortSignal): Promise<void> {
 function groupOf(kind: FaultKind): FaultGroup {
   const groups = Object.keys(FAULTS) as FaultGroup[];
   return groups.find((group) => FAULTS[group].some((one) => one === kind))!;
-}
-
-/** Describes the state of a node, to explain why it isn't up to date. */
-function stateText(state: Status): string {
-  const { header, role, term, firstIndex, lastIndex, appliedIndex } = state;
-  const members = state.members.map((member) =>
-    `${member.nodeId} ${member.suffrage} ${member.progress} ${member.matchIndex}`
-  );
-  return `${header.nodeId} ${role} in term ${term}, log ${firstIndex} to ${lastIndex}, ` +
-    `applied ${appliedIndex}: ${members.join(", ")}`;
-}
-
-/** Returns the state of the leader with the highest term. */
-function leaderOf(states: ReadonlyMap<string, Status>): Status | undefined {
-  return [...states.values()].filter(({ role }) => role === "leader").sort((
-    a,
-    b,
-  ) => b.term - a.term)[0];
 }
 
 /**
