@@ -1,7 +1,7 @@
 /**
  * `deno task torture kubernetes`: runs the same scenario with Kubernetes' control plane on three
  * members of etcd and on three nodes of dkv, and compares the errors in its logs. It also moves the
- * control plane from etcd to dkv with a snapshot. `.ci/programs` installs the programs.
+ * control plane from etcd to dkv with a snapshot. `.ci/programs interop` installs the programs.
  *
  *     deno task torture kubernetes --megabytes 500
  *
@@ -460,7 +460,7 @@ if (import.meta.main) {
   const missing = PROGRAMS.flatMap((program) => missingProgram(program) ?? []);
   if (missing.length > 0) {
     console.log(
-      `Skipped: ${missing.join(", ")}. Run PATH=$(.ci/programs) first`,
+      `Skipped: ${missing.join(", ")}. Run PATH=$(.ci/programs interop) first`,
     );
     Deno.exit(0);
   }
