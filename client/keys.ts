@@ -162,3 +162,27 @@ export function fromBase64Url(text: string): Uint8Array | null {
   );
   return toBase64Url(bytes) === text ? bytes : null;
 }
+
+/**
+ * The name of a key: a string with one character for each of its bytes (Latin-1). Unlike keys,
+ * names can be looked up in a `Map`, and they sort like the bytes.
+ *
+ * @internal
+ */
+export function nameOf(key: Key): string {
+  return typeof key === "string" && isAscii(key) ? key : toLatin1(toBytes(key));
+}
+
+/**
+ * Reverses {@linkcode nameOf}. An ASCII key is returned as text, which is much faster to send than
+ * bytes.
+ *
+ * @internal
+ */
+export function keyOf(name: string): Key {
+  return isAscii(name) ? name : fromLatin1(name);
+}
+
+function isAscii(text: string): boolean {
+  return !/[^ -~]/.test(text);
+}

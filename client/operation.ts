@@ -25,6 +25,7 @@ import {
   type Key,
   KEYS,
   type Keys,
+  nameOf,
   TARGET,
   type Target,
   type Value,
@@ -39,7 +40,6 @@ import {
   type QueueTarget,
 } from "./recipes/queue_message.ts";
 import type { Entry } from "./result.ts";
-import { nameOf } from "./turns.ts";
 
 // ------------------------------------------------------------------ options
 

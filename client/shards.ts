@@ -85,8 +85,8 @@ export class Shards {
         continue;
       }
       const names = shardKey
-        ? `${nameOf(targets[0]!)} and ${nameOf(target)}`
-        : `The keys in ${nameOf(target)}`;
+        ? `${describeTarget(targets[0]!)} and ${describeTarget(target)}`
+        : `The keys in ${describeTarget(target)}`;
       throw new DkvError("CROSS_SHARD", `${names} can be in different shards`);
     }
   }
@@ -110,7 +110,7 @@ function shardKeyIn(target: FullTarget): Uint8Array | null {
 }
 
 /** Short enough for an error message. */
-function nameOf(target: FullTarget): string {
+function describeTarget(target: FullTarget): string {
   const key = new TextDecoder().decode(rangeOf(target).start.subarray(0, 100));
   if (isKey(target)) return JSON.stringify(key);
   return `the range from ${JSON.stringify(key)}`;

@@ -20,7 +20,14 @@ import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Deadline } from "./transport/deadline.ts";
-import { type FullTarget, type Key, toBytes, type Value } from "./keys.ts";
+import {
+  type FullTarget,
+  type Key,
+  keyOf,
+  nameOf,
+  toBytes,
+  type Value,
+} from "./keys.ts";
 import type { ScanOptions } from "./list.ts";
 import {
   Atomic,
@@ -32,7 +39,6 @@ import {
 } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import { Entry } from "./result.ts";
-import { keyOf, nameOf } from "./turns.ts";
 
 /** @internal */
 export type Commit = (

@@ -5,8 +5,7 @@
  * @module
  */
 
-import { fromLatin1, toLatin1 } from "../base/latin1.ts";
-import { type FullTarget, isKey, type Key, toBytes } from "./keys.ts";
+import { type FullTarget, isKey, nameOf } from "./keys.ts";
 import { attend, keepRequestAlive } from "./transport/worker_requests.ts";
 
 /** @internal */
@@ -76,41 +75,4 @@ export class Turns {
     this.#shared.clear();
     return this.#last.size === 0 ? null : Promise.all(this.#last.values());
   }
-}
-
-/** Lets functions wait until other functions have made something true. @internal */
-export class Condition {
-  #change: PromiseWithResolvers<void> | null = null;
-
-  /** Call after each change that a function may wait for. */
-  notify(): void {
-    this.#change?.resolve();
-    this.#change = null;
-  }
-
-  async until(holds: () => boolean): Promise<void> {
-    while (!holds()) await (this.#change ??= Promise.withResolvers()).promise;
-  }
-}
-
-/**
- * The bytes of a key as Latin-1, which sorts like the bytes.
- *
- * @internal
- */
-export function nameOf(key: Key): string {
-  return typeof key === "string" && isAscii(key) ? key : toLatin1(toBytes(key));
-}
-
-/**
- * Reverses {@linkcode nameOf}. Text is much faster to send than bytes.
- *
- * @internal
- */
-export function keyOf(name: string): Key {
-  return isAscii(name) ? name : fromLatin1(name);
-}
-
-function isAscii(text: string): boolean {
-  return !/[^ -~]/.test(text);
 }

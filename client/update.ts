@@ -20,12 +20,12 @@
 import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
 import { checkRegularly, Deadline } from "./transport/deadline.ts";
-import { type Key, toBytes, type Value } from "./keys.ts";
+import { type Key, nameOf, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 import type { Shard } from "./shards.ts";
-import { nameOf, type Turn } from "./turns.ts";
+import { type Turn } from "./turns.ts";
 import { attend, keepRequestAlive } from "./transport/worker_requests.ts";
 
 /**

@@ -59,7 +59,7 @@ import { errorOf, responseReader } from "./transport/messages.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
 import { type Change, changeOf } from "./result.ts";
-import { Condition } from "./turns.ts";
+import { Condition } from "./condition.ts";
 
 /** Options of {@linkcode Client.watch}. */
 export interface WatchOptions {

@@ -15,10 +15,9 @@ import {
   checkOptions,
 } from "../arguments.ts";
 import { bytesOf, Feeds, type LocalOptions } from "./feed.ts";
-import type { Key } from "../keys.ts";
+import { type Key, nameOf } from "../keys.ts";
 import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
-import { nameOf } from "../turns.ts";
 
 /** Options of {@linkcode Client.cache}. */
 export type CacheOptions = LocalOptions;

@@ -20,13 +20,12 @@ import {
 } from "../arguments.ts";
 import { isOutage } from "../transport/endpoints.ts";
 import { KeyValue } from "../key_value.ts";
-import type { Value } from "../keys.ts";
+import { nameOf, type Value } from "../keys.ts";
 import type { Lease } from "../lease.ts";
 import { type Compare, withFullKey } from "../operation.ts";
 import { Prefix } from "../prefix.ts";
 import type { Requests } from "../requests.ts";
 import { holderName } from "../transport/runtime.ts";
-import { nameOf } from "../turns.ts";
 import { promptsOf } from "../watch.ts";
 
 /** Options for waiting for a lock or an election. */

@@ -26,12 +26,11 @@ import {
 } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { delay } from "../transport/endpoints.ts";
-import { isKey, toBytes } from "../keys.ts";
+import { isKey, nameOf, toBytes } from "../keys.ts";
 import type { Prefix } from "../prefix.ts";
 import type { Requests } from "../requests.ts";
 import type { Change, Entry } from "../result.ts";
 import type { Shard } from "../shards.ts";
-import { nameOf } from "../turns.ts";
 import { sizeOf, StoreWatch } from "../watch.ts";
 
 /** The options that a cache and a mirror share. */

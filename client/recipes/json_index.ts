@@ -23,12 +23,11 @@ import { DkvError } from "../../base/errors.ts";
 import { fromLatin1, prefixEnd, toLatin1 } from "../../base/latin1.ts";
 import type { Range } from "../../proto/generated/kvstore_client.ts";
 import { checkArgument, checkOptions } from "../arguments.ts";
-import { checkTarget, type Key, toRange } from "../keys.ts";
+import { checkTarget, type Key, nameOf, toRange } from "../keys.ts";
 import { listedKeys, type ScanOptions } from "../list.ts";
 import type { Expiry, GetOptions } from "../operation.ts";
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
-import { nameOf } from "../turns.ts";
 
 /** What an index can sort. Records with `null`, or without the field, are not in the index. */
 export type IndexValue = string | number | boolean | Date;

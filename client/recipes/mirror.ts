@@ -14,11 +14,10 @@ import { closedError } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { isOutage } from "../transport/endpoints.ts";
 import { bytesOf, type Feed, Feeds, type LocalOptions } from "./feed.ts";
-import type { Key } from "../keys.ts";
+import { type Key, nameOf } from "../keys.ts";
 import { list } from "../list.ts";
 import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
-import { nameOf } from "../turns.ts";
 
 /**
  * Options of {@linkcode Client.mirror}. `timeoutMs` and `signal` end only the wait for the first

@@ -37,7 +37,7 @@ import { responseReader, toInt32 } from "../transport/messages.ts";
 import { Atomic, type CheckedTransaction } from "../operation.ts";
 import type { Requests } from "../requests.ts";
 import { transaction, type TxFunction } from "../transaction.ts";
-import { Condition } from "../turns.ts";
+import { Condition } from "../condition.ts";
 import { failuresOf, QueueMessage } from "./queue_message.ts";
 
 /** The second argument of a handler. */
