@@ -545,4 +545,9 @@ export class Store {
   removeCompacted(rowsMax: number, pinnedRevision?: number): boolean {
     return this.#parts.compactor.removeCompacted(rowsMax, pinnedRevision);
   }
+
+  /** Throws if an invariant of the key index is violated. For tests: it checks every version. */
+  assertInvariants(): void {
+    this.#index.assertInvariants();
+  }
 }

@@ -5,6 +5,8 @@
  * @module
  */
 
+import { assert } from "../../base/errors.ts";
+
 const CAPACITY_MIN = 64;
 
 export class DeadlineHeap {
@@ -38,6 +40,12 @@ export class DeadlineHeap {
   /** Infinity if the heap is empty. */
   get firstDeadlineMs(): number {
     return this.#size === 0 ? Infinity : this.#deadlines[1]!;
+  }
+
+  /** The deadline of a key; Infinity if the key has none. */
+  deadlineMsOf(id: number): number {
+    const slot = this.#slots[id] ?? 0;
+    return slot === 0 ? Infinity : this.#deadlines[slot]!;
   }
 
   /** Adds or moves a key, or removes it if the deadline is Infinity. */
@@ -75,6 +83,18 @@ export class DeadlineHeap {
     };
     visit(1);
     return ids;
+  }
+
+  /** Throws if an invariant is violated. For tests: it checks every key. */
+  assertInvariants(): void {
+    for (let slot = 1; slot <= this.#size; slot++) {
+      const id = this.#ids[slot]!;
+      assert(this.#slots[id] === slot, `Key ${id} is not in slot ${slot}`);
+      assert(
+        slot === 1 || this.#isBefore(slot >> 1, id, this.#deadlines[slot]!),
+        `The deadline in slot ${slot} is before its parent's deadline`,
+      );
+    }
   }
 
   /** Moves a free slot up or down until the key fits there. */

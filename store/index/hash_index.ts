@@ -19,7 +19,7 @@
  */
 
 import { assert } from "../../base/errors.ts";
-import type { KeyArena, KeyView } from "./key_arena.ts";
+import { type KeyArena, KeyView } from "./key_arena.ts";
 
 /** The highest bits of the hash select a part. */
 const PART_BITS = 6;
@@ -58,6 +58,11 @@ export class HashIndex {
   /** `keys` must have the key of each id that was added. */
   constructor(keys: KeyArena) {
     this.#keys = keys;
+  }
+
+  /** The number of keys, including overflow. For tests: it visits every part. */
+  get size(): number {
+    return this.#parts.reduce((sum, { size }) => sum + size, this.#overflow);
   }
 
   /** The number of keys that didn't fit and can't be found here. */
@@ -152,6 +157,27 @@ export class HashIndex {
     for (let at = 0; at < old.length; at += SLOT_NUMBERS) {
       const id = old[at + ID]!;
       if (id !== 0) this.#place(part, old[at + HASH]!, id);
+    }
+  }
+
+  /** Throws if an invariant is violated. For tests: it checks every slot. */
+  assertInvariants(): void {
+    for (const [index, { slots, size }] of this.#parts.entries()) {
+      let taken = 0;
+      for (let at = 0; at < slots.length; at += SLOT_NUMBERS) {
+        const id = slots[at + ID]!;
+        if (id === 0) continue;
+        taken++;
+        const hash = slots[at + HASH]!;
+        const key = this.#keys.view(id, new KeyView());
+        assert(
+          hashOf(key) === hash,
+          `Slot of ${key} has another hash: ${hash}`,
+        );
+        assert(hash >>> 32 - PART_BITS === index, `${key} in part ${index}`);
+        assert(this.#find(key, hash) === at, `Cannot be found: ${key}`);
+      }
+      assert(taken === size, `${size} slots counted, ${taken} taken`);
     }
   }
 }

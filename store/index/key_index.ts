@@ -16,6 +16,7 @@
  */
 import { assert } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { BOOKKEEPING } from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf, isLease } from "../../proto/formats/deadline.ts";
 import { DeadlineHeap } from "./deadline_heap.ts";
 import { inSteps, sortByKey } from "./key_sort.ts";
@@ -247,6 +248,23 @@ class Records {
       }
       yield;
     }
+  }
+
+  /** Throws if an invariant is violated. For tests. `ids` must be the ids of all keys. */
+  assertInvariants(ids: readonly number[]): void {
+    let keyBytes = 0;
+    for (const id of ids) {
+      this.#older.assertInvariants(this.#link(id), this.revision(id));
+      if (!this.#isGone(id)) keyBytes += this.#bytesOfKey(id);
+    }
+    assert(
+      keyBytes === this.#keyBytes,
+      `${this.#keyBytes} bytes counted, ${keyBytes} found`,
+    );
+    let found = this.#size;
+    for (let id = this.#free; id !== 0; id = this.revision(id)) found++;
+    const made = this.#table.end - 1;
+    assert(found === made, `${found} ids found, ${made} in use or free`);
   }
 
   #link(id: number): Link {
@@ -543,5 +561,39 @@ export class KeyIndex {
     if (id !== 0 || this.#hashIndex.overflow === 0) return id;
     const next = this.#order.firstFrom(key);
     return next !== 0 && this.#records.keys.compare(next, key) === 0 ? next : 0;
+  }
+
+  /** Throws if the parts of the index disagree. For tests: it checks every version. */
+  assertInvariants(): void {
+    this.#order.assertInvariants();
+    this.#hashIndex.assertInvariants();
+    this.#deadlines.assertInvariants();
+    const ids: number[] = [];
+    for (const start of ["", BOOKKEEPING]) {
+      this.#order.visit({ start, end: null }, (id) => ids.push(id) > 0);
+    }
+    this.#records.assertInvariants(ids);
+    let live = 0;
+    let withDeadline = 0;
+    for (const id of ids) {
+      const { key, version, lease } = this.#records.get(id);
+      assert(
+        this.#find(sought.ofString(key)) === id,
+        `Cannot be found: ${key}`,
+      );
+      assert(
+        this.#deadlines.deadlineMsOf(id) === deadlineOf(lease),
+        `The heap has another deadline for ${key}`,
+      );
+      if (version > 0) live++;
+      if (deadlineOf(lease) < Infinity) withDeadline++;
+    }
+    const assertCount = (what: string, counted: number, found: number) =>
+      assert(counted === found, `${counted} ${what} counted, ${found} found`);
+    assertCount("existing keys", this.#live, live);
+    assertCount("deadlines", this.#deadlines.size, withDeadline);
+    assertCount("keys in order", this.#order.size, ids.length);
+    assertCount("keys in the hash index", this.#hashIndex.size, ids.length);
+    assertCount("records", this.#records.size, ids.length);
   }
 }

@@ -14,6 +14,7 @@
  * @module
  */
 
+import { assert } from "../../base/errors.ts";
 import { endOf, type KeyRange } from "../range.ts";
 import { type KeyArena, KeyView } from "./key_arena.ts";
 
@@ -80,6 +81,11 @@ export class KeyOrder {
 
   constructor(options: KeyOrderOptions) {
     this.#options = options;
+  }
+
+  /** The number of ids, including deleted keys. For tests: it visits every leaf. */
+  get size(): number {
+    return this.#leaves.reduce((sum, { size }) => sum + size, 0);
   }
 
   /** Adds an id, whose key must not exist yet. */
@@ -270,5 +276,25 @@ export class KeyOrder {
   #setLeaf(id: number, leaf: Leaf): void {
     const chunk = this.#leafOf[id >>> CHUNK_BITS] ??= new Int32Array(CHUNK_IDS);
     chunk[id % CHUNK_IDS] = leaf.number;
+  }
+
+  /** Throws if an invariant is violated. For tests: it visits every key. */
+  assertInvariants(): void {
+    const { keys, isLive } = this.#options;
+    let previous: string | null = null;
+    for (const leaf of this.#leaves) {
+      const ids = leaf.ids.subarray(0, leaf.size);
+      assert(ids.length > 0 || this.#leaves.length === 1, "An empty leaf");
+      assert(
+        ids.reduce((live, id) => live + (isLive(id) ? 1 : 0), 0) === leaf.live,
+        `A leaf counts ${leaf.live} existing keys`,
+      );
+      for (const id of ids) {
+        const key = keys.key(id);
+        assert(previous === null || previous < key, `Out of order: ${key}`);
+        assert(this.#leaf(id) === leaf, `In another leaf: ${key}`);
+        previous = key;
+      }
+    }
   }
 }

@@ -18,6 +18,7 @@
  * @module
  */
 
+import { assert } from "../../base/errors.ts";
 import { NumberTable } from "./number_table.ts";
 
 /**
@@ -136,6 +137,19 @@ export class OlderVersions {
     link = this.#newestUpTo(link, DEPTH, this.depth(oldest) + bounds.count - 1);
     for (; link >= oldest; link = table.get(link, PREVIOUS)) {
       visit(Math.abs(this.place(link)));
+    }
+  }
+
+  /** Throws unless each version of a chain precedes the one that replaced it. For tests. */
+  assertInvariants(newest: Link, revision: number): void {
+    for (let link = newest; this.has(link);) {
+      const replacedAt = this.#table.get(link, REPLACED_AT);
+      assert(
+        replacedAt === revision && this.revision(link) < revision,
+        () => `Link ${link} is replaced at ${replacedAt}, not at ${revision}`,
+      );
+      revision = this.revision(link);
+      link = this.#table.get(link, PREVIOUS);
     }
   }
 

@@ -169,6 +169,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "if (revision > before) return null",
   },
   {
+    name: "hash-size-kept",
+    test: "tests/store/index/hash_index_test.ts",
+    what: "the hash index counts deleted keys, and so grows for ever",
+    file: "store/index/hash_index.ts",
+    find: "part.size--;",
+    replace: "",
+  },
+  {
     name: "failed-write-ignored",
     options: "--groups 1 --only crashInWrite",
     seed: 4,

@@ -35,7 +35,6 @@ import {
   LIST,
   transact,
 } from "./requests.ts";
-import { checkIndex } from "./index/index_check.ts";
 
 const key = fc.constantFrom("a", "ab", "b", "b\0", "c", "\xff");
 const bound = fc.constantFrom("", "a", "aa", "b", "b\0", "c", "\xff");
@@ -392,7 +391,7 @@ class Pair {
 
   check(): void {
     const { model, store, twin } = this;
-    checkIndex(store);
+    store.assertInvariants();
     assertEquals(store.revision, model.revision);
     const unremoved = {
       physicalRevision: 0,
@@ -627,7 +626,7 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
       if (at % 4 === cut % 5) store = Store.load(rows, store.state, LIMITS);
     }
     while (store.removeCompacted(3));
-    checkIndex(store);
+    store.assertInvariants();
     const { now, leases } = pair.model;
     assertEquals([rows.size, store.leaseIds().length], [now.size, leases.size]);
     for (const [key, entry] of now) {

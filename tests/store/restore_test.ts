@@ -41,7 +41,6 @@ import {
   put,
   transact,
 } from "./requests.ts";
-import { checkIndex } from "./index/index_check.ts";
 
 const REVISION = 2e14;
 const BEGIN = {
@@ -350,7 +349,7 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
         }
         store.removeCompacted(3);
         store = Store.load(rows, store.state, TEST_LIMITS);
-        checkIndex(store);
+        store.assertInvariants();
         assertEquals([store.state.hash, store.state.restore, store.metrics], [
           twin.state.hash,
           twin.state.restore,

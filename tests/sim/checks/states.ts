@@ -13,7 +13,6 @@ import type { KeyRange, StoredEntry } from "../../../store/range.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
 import { must } from "../violation.ts";
-import { checkIndex } from "../../store/index/index_check.ts";
 
 /** The states of all replicas. */
 export class States {
@@ -117,7 +116,7 @@ export class States {
    */
   compareContents(replica: SimReplica): void {
     const { store } = replica.group!;
-    checkIndex(store);
+    store.assertInvariants();
     // The hash covers the keys of queues.
     if (this.#oracle.queues !== null) return;
     const entries = listAll(store, {

@@ -14,6 +14,7 @@ Deno.test("deadline_heap: agrees with a sorted list", () => {
       (changes) => {
         const heap = new DeadlineHeap((id) => -id);
         for (const [id, deadlineMs] of changes) heap.set(id, deadlineMs);
+        heap.assertInvariants();
         const sorted = [...new Map(changes)].filter(([, ms]) => ms < Infinity)
           .sort(([a, aMs], [b, bMs]) => aMs - bMs || b - a);
         const due = sorted.filter(([, ms]) => ms <= 10).length;

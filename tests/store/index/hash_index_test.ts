@@ -26,6 +26,8 @@ class Checked {
   }
 
   compare(asked: Iterable<string>): void {
+    this.index.assertInvariants();
+    assertEquals(this.index.size, this.model.size);
     const added = this.index.overflow === 0 ? this.model.keys() : [];
     for (const key of [...asked, ...added]) {
       assertEquals(

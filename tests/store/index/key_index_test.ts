@@ -92,6 +92,7 @@ class Pair {
 
   compare(asked: readonly string[]): void {
     const { keys, model } = this;
+    keys.assertInvariants();
     const order = [...model.keys()].sort();
     const live = new Set(
       order.filter((key) => model.get(key)!.at(-1)!.version > 0),
@@ -293,6 +294,7 @@ Deno.test("key index: loading gives the same index as adding the versions one by
   const key = fc.tuple(prefix, latin1(3)).map((parts) => parts.join(""));
   const ALL = { start: "", end: null };
   const contentsOf = (keys: KeyIndex, changedFrom: number) => {
+    keys.assertInvariants();
     const records: unknown[] = [];
     keys.order.visit(
       ALL,

@@ -19,6 +19,7 @@ Deno.test("key order: counts a range without visiting all of its keys", () => {
   });
   // The ids are added in a different order than the keys have.
   for (let at = 0; at < size; at++) order.add(at * 7919 % size + 1);
+  order.assertInvariants();
   const ids: number[] = [];
   order.visit({ start: "", end: null }, (id) => ids.push(id) > 0);
   assertEquals(ids, Array.from({ length: size }, (_, at) => at + 1));
