@@ -35,6 +35,7 @@ import {
   type KeyRange,
   type StoredEntry,
 } from "./store/range.ts";
+import { RecentHashes } from "./store/recent_hashes.ts";
 import { Renewals } from "./store/renewals.ts";
 import { Restore, restoringError } from "./store/restore.ts";
 import type { ErrorResult, Result } from "./store/result.ts";
@@ -57,11 +58,6 @@ export type { Rows, StoreState } from "./store/rows.ts";
 /** How many leases can expire with one log entry; the others expire with the next entries. */
 const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
-/**
- * With the hashes of this many entries, replicas can compare theirs although some have applied
- * more.
- */
-const HASHES_MAX = 4096;
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
 export interface AppliedEntry {
@@ -112,11 +108,7 @@ export class Store {
   readonly #leases: Leases;
   readonly #renewals: Renewals;
   readonly #state: StoreParts["state"];
-  /**
-   * The hash after each of the last entries since `#loadedIndex`, at its index modulo the length.
-   */
-  readonly #hashes = new Float64Array(HASHES_MAX);
-  readonly #loadedIndex: number;
+  readonly #recentHashes: RecentHashes;
 
   /** Loads the store from its rows and the state that was committed with them. */
   static load(rows: Rows, state: StoreState, limits: StoreLimits): Store {
@@ -171,8 +163,10 @@ export class Store {
       this.isRestoring || this.#leases.missing === 0,
       "Keys are attached to unknown leases",
     );
-    this.#loadedIndex = state.appliedIndex;
-    this.#hashes[state.appliedIndex % HASHES_MAX] = state.hash;
+    this.#recentHashes = new RecentHashes({
+      index: state.appliedIndex,
+      hash: state.hash,
+    });
   }
 
   /** Must be committed together with the rows, after each `apply` and each `removeCompacted`. */
@@ -237,10 +231,7 @@ export class Store {
    * store has applied.
    */
   hashAt(index: number): number | null {
-    const last = this.appliedIndex;
-    const first = Math.max(this.#loadedIndex, last - HASHES_MAX + 1);
-    const isKnown = index >= first && index <= last;
-    return isKnown ? this.#hashes[index % HASHES_MAX]! : null;
+    return this.#recentHashes.after(index);
   }
 
   get users(): UserDirectory {
@@ -284,7 +275,7 @@ export class Store {
 
   /** Lets the next calls of {@linkcode applyInSteps} together delete or compare this many keys. */
   beginStep(keys: number): void {
-    this.#parts.keys.pace.keysLeft = keys;
+    this.#parts.keys.pace.beginStep(keys);
   }
 
   /**
@@ -309,9 +300,7 @@ export class Store {
    * each step.
    */
   takeEvents(): WatchEvent[] {
-    const { events } = this.#parts.keys;
-    this.#parts.keys.events = [];
-    return events;
+    return this.#parts.keys.takeEvents();
   }
 
   *#entrySteps(
@@ -325,7 +314,7 @@ export class Store {
     this.#parts.digest.number(term);
     const { keys, queues, sessions } = this.#parts;
     if (members !== undefined) this.#state.hosts = members;
-    queues.schedules.isFull = batch?.isFull ?? false;
+    queues.schedules.beginEntry(batch?.isFull ?? false);
     if (batch !== null) this.#advance(batch);
     this.#parts.digest.number(this.#state.timeMs);
     for (let count = 0; count < LEASE_EXPIRIES_PER_ENTRY_MAX; count++) {
@@ -351,7 +340,7 @@ export class Store {
       if (writeId !== null && earlier === null) {
         sessions.remember(writeId, { result, at });
       }
-      if (keys.endedBookkeeping.length > 0) yield* queues.followExpiries();
+      if (keys.hasEndedBookkeeping) yield* queues.followExpiries();
       results.push({ origin, id, result });
     }
     queues.listeners.handOut(this);
@@ -359,7 +348,7 @@ export class Store {
     this.#state.appliedIndex = index;
     this.#state.appliedTerm = term;
     this.#state.hash = this.#parts.digest.seal();
-    this.#hashes[index % HASHES_MAX] = this.#state.hash;
+    this.#recentHashes.add(this.#state.hash);
     return results;
   }
 
@@ -394,7 +383,7 @@ export class Store {
     this.#mvcc.markComplete();
     yield* steps;
     yield* this.#parts.queues.followExpiries();
-    this.#parts.keys.expiring.length = 0;
+    this.#parts.keys.finishExpiry();
   }
 
   /**

@@ -69,7 +69,7 @@ export function* isTrueForAll(
   let result = isTrueFor(compare);
   yield* mvcc.visitInSteps(comparedRange(compare), pace, (record) => {
     if (compare.value !== undefined) {
-      pace.keysLeft -= 1 + record.valueBytes / VALUE_BYTES_PER_KEY;
+      pace.spend(1 + record.valueBytes / VALUE_BYTES_PER_KEY);
     }
     return result = isTrue(compare, mvcc, record);
   });

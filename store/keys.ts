@@ -6,6 +6,7 @@
  * @module
  */
 
+import { assert } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
@@ -58,18 +59,11 @@ export interface KeysNeeds {
 }
 
 export class Keys {
-  /** The changes made by the log entry that is being applied, until the store takes them. */
-  events: WatchEvent[] = [];
-  /**
-   * The keys of bookkeeping that have expired or lost their lease, until `Queues` has followed
-   * them.
-   */
-  readonly endedBookkeeping: KeyRecord[] = [];
-  /**
-   * The first keys of an expiry that isn't complete. Reads must still find that they have expired.
-   */
-  readonly expiring: KeyRecord[] = [];
+  /** Limits how many keys the current step of a log entry may delete or compare. */
   readonly pace = new Pace();
+  #events: WatchEvent[] = [];
+  readonly #endedBookkeeping: KeyRecord[] = [];
+  readonly #expiring: KeyRecord[] = [];
   readonly #mvcc: KeysNeeds["mvcc"];
   readonly #leases: KeysNeeds["leases"];
   readonly #renewals: KeysNeeds["renewals"];
@@ -87,6 +81,40 @@ export class Keys {
   /** The Unix time of the log entry that is being applied. */
   get wallTimeMs(): number {
     return this.#state.wallTimeMs;
+  }
+
+  /** Returns the changes since the last call, in order. */
+  takeEvents(): WatchEvent[] {
+    const events = this.#events;
+    this.#events = [];
+    return events;
+  }
+
+  /** True if {@linkcode Keys.takeEndedBookkeeping} has keys to return. */
+  get hasEndedBookkeeping(): boolean {
+    return this.#endedBookkeeping.length > 0;
+  }
+
+  /**
+   * Returns the bookkeeping keys (`proto/formats/bookkeeping.ts`) that have expired or lost their
+   * lease since the last call. Queues use such keys as timers, and must react when they end.
+   */
+  takeEndedBookkeeping(): KeyRecord[] {
+    return this.#endedBookkeeping.splice(0);
+  }
+
+  /**
+   * The first keys that an unfinished {@linkcode Keys.expire} has deleted. Reads between its steps
+   * still see these keys, but the index no longer has their deadlines. Without this list, the reads
+   * couldn't tell that the keys have expired.
+   */
+  get expiring(): readonly KeyRecord[] {
+    return this.#expiring;
+  }
+
+  /** Call when the deletes of {@linkcode Keys.expire} become visible to reads. */
+  finishExpiry(): void {
+    this.#expiring.length = 0;
   }
 
   /** The error if {@linkcode Keys.put} must not be called with this write, otherwise null. */
@@ -160,9 +188,13 @@ export class Keys {
     const revision = this.#mvcc.revision + 1;
     for (const key of keys.keys()) {
       while (!this.pace.take()) yield;
-      const record = this.#mvcc.find(key)!;
+      const record = this.#mvcc.find(key);
+      assert(
+        record?.lease === lease,
+        "A lease has a key that isn't attached to it",
+      );
       this.#deleteDetached(record, { revision, isExpired });
-      if (isBookkeeping(key)) this.endedBookkeeping.push(record);
+      if (isBookkeeping(key)) this.#endedBookkeeping.push(record);
     }
     this.#leases.end(lease);
     return keys.size;
@@ -178,11 +210,11 @@ export class Keys {
     while (this.isExpiryDue) {
       while (!this.pace.take()) yield;
       const record = this.#mvcc.nextToExpire;
-      if (this.expiring.length <= LIMITS.expiredKeysSkippedMax) {
-        this.expiring.push(record);
+      if (this.#expiring.length <= LIMITS.expiredKeysSkippedMax) {
+        this.#expiring.push(record);
       }
       this.#deleteDetached(record, { revision, isExpired: true });
-      if (isBookkeeping(record.key)) this.endedBookkeeping.push(record);
+      if (isBookkeeping(record.key)) this.#endedBookkeeping.push(record);
     }
   }
 
@@ -221,6 +253,6 @@ export class Keys {
     digest.number(event.version);
     if (event.lease !== 0n) digest.bigint(event.lease);
     digest.bytes(event.value);
-    this.events.push(event);
+    this.#events.push(event);
   }
 }

@@ -22,11 +22,21 @@ export const STEP_LIMITS: StepLimits = {
 
 /** What the current step may still do. */
 export class Pace {
-  keysLeft = Infinity;
+  #keysLeft = Infinity;
+
+  /** Begins a step that may work on this many keys. */
+  beginStep(keys: number): void {
+    this.#keysLeft = keys;
+  }
+
+  /** Counts work that takes as long as the work on this many keys. */
+  spend(keys: number): void {
+    this.#keysLeft -= keys;
+  }
 
   /** Call before the work on a key. If it returns false, yield, and call it again. */
   take(): boolean {
-    return this.keysLeft-- > 0;
+    return this.#keysLeft-- > 0;
   }
 }
 

@@ -27,12 +27,16 @@
 import type { Budget } from "../base/budget.ts";
 import type { Settings } from "../base/config.ts";
 import type { Caller } from "./caller.ts";
-import { eventBytes } from "./event_history.ts";
-import { endOf, type Key, type KeyRange } from "./range.ts";
+import { eventBytes, type EventHistory } from "./event_history.ts";
+import { endOf, type Key, type KeyRange, type StoredEntry } from "./range.ts";
 import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
 import { assert, DkvError } from "../base/errors.ts";
-import type { Store, StoreLimits, StoreState, WatchEvent } from "../store.ts";
+import type { Footprint } from "./footprint.ts";
+import type { StoreLimits } from "./limits.ts";
+import type { WatchEvent } from "./mvcc.ts";
+import type { ErrorResult } from "./result.ts";
+import type { StoreState } from "./rows.ts";
 
 export interface WatchOptions {
   /** The watch ends when this caller may no longer read the range. */
@@ -89,6 +93,21 @@ export interface Watch {
   readonly progress: () => number | null;
   /** Call while refusing a part of a revision: the next delivery starts that revision over. */
   readonly repeatRevision: () => void;
+}
+
+/** What {@linkcode Watchers} need from the store. `store.ts` describes each member. */
+export interface WatchedStore {
+  readonly revision: number;
+  readonly compactRevision: number;
+  readonly isRestoring: boolean;
+  readonly state: Pick<StoreState, "removedDeletes" | "position">;
+  readonly eventHistory: Pick<EventHistory, "hasChangesFrom" | "page">;
+  previousOf(event: WatchEvent): StoredEntry | null;
+  refusalOf(
+    footprint: Footprint,
+    caller: Caller,
+    users?: DatabaseUsers,
+  ): ErrorResult | null;
 }
 
 export type WatchLimits =
@@ -160,7 +179,7 @@ interface Dropped {
 }
 
 export class Watchers {
-  #store: Store;
+  #store: WatchedStore;
   readonly #limits: WatchLimits;
   readonly #budget: Budget;
   /** All changes up to this revision have been published. */
@@ -185,7 +204,7 @@ export class Watchers {
   /** The revision at the last checkpoint of all watchers. */
   #checkpointed = 0;
 
-  constructor(store: Store, limits: WatchLimits, budget: Budget) {
+  constructor(store: WatchedStore, limits: WatchLimits, budget: Budget) {
     this.#budget = budget;
     this.#store = store;
     this.#limits = limits;
@@ -450,7 +469,7 @@ export class Watchers {
    * Continues with another store after a snapshot was installed. The changes that the snapshot
    * skipped were never published, so all watchers read them from history.
    */
-  replaceStore(store: Store): void {
+  replaceStore(store: WatchedStore): void {
     assert(
       store.revision >= this.#published,
       `Store is at revision ${store.revision}, but revision ${this.#published} was published`,

@@ -35,10 +35,9 @@ export class Queues {
 
   /** Call after keys have expired or a lease has ended, before the next command sees the queues. */
   *followExpiries(): Steps<void> {
-    const { endedBookkeeping: ended } = this.#keys;
-    if (ended.length === 0) return;
+    if (!this.#keys.hasEndedBookkeeping) return;
     this.writer.begin();
-    for (const { key, position, lease } of ended.splice(0)) {
+    for (const { key, position, lease } of this.#keys.takeEndedBookkeeping()) {
       if (!isQueueKey(key)) continue;
       while (!this.#keys.pace.take()) yield;
       const base = baseOfKey(key);

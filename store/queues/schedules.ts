@@ -61,14 +61,21 @@ export function readSchedule(
 }
 
 export class Schedules {
-  /** See `is_full` in the log entry that is being applied. */
-  isFull = false;
   readonly #writer: QueueWriter;
   readonly #messages: Messages;
+  #isFull = false;
 
   constructor(writer: QueueWriter, messages: Messages) {
     this.#writer = writer;
     this.#messages = messages;
+  }
+
+  /**
+   * Call before each log entry. `isFull` is the entry's `is_full`: the leader found no room in the
+   * quota or on the disks, so timers that expire during this entry must not enqueue messages.
+   */
+  beginEntry(isFull: boolean): void {
+    this.#isFull = isFull;
   }
 
   /** Declares or removes a schedule. False if that changes nothing. */
@@ -104,7 +111,7 @@ export class Schedules {
     const name = timer.slice(base.length + 1);
     const { message, everyMs, pileUp } = readSchedule(mvcc, base, name)!;
     const { value } = mvcc.read(expired.position);
-    if (this.isFull) {
+    if (this.#isFull) {
       const retry = leaseOfDeadline(this.#writer.nowMs + FULL_RETRY_MS);
       return this.#writer.put(timer, value, retry);
     }
