@@ -15,8 +15,7 @@ import {
   type Point,
   type SettingRow,
 } from "../disk/timeline_block.ts";
-import type { LeaseRow } from "../../store/leases.ts";
-import type { StoreState } from "../../store/rows.ts";
+import type { LeaseRow, StoreState } from "../../store/rows.ts";
 import { divide, settingBytes } from "./backup.ts";
 import { describe, type Frame, frameOf, type GroupName } from "./frame.ts";
 
