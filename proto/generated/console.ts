@@ -455,8 +455,8 @@ export interface Sequences {
 export function writeSequences(writer: pb.Writer, message: Sequences): void {
   if (message.all.length !== 0) {
     const opened = writer.open(1);
-    for (const one of message.all) {
-      writer.packedInt64(one);
+    for (const element of message.all) {
+      writer.packedInt64(element);
     }
     writer.close(opened);
   }
@@ -479,9 +479,9 @@ export interface BackupRequest {
 
 export function writeBackupRequest(writer: pb.Writer, message: BackupRequest): void {
   if (message.cursors !== undefined) {
-    for (const one of message.cursors) {
+    for (const element of message.cursors) {
       const opened = writer.open(1);
-      writeBackupCursor(writer, one);
+      writeBackupCursor(writer, element);
       writer.close(opened);
     }
   }
@@ -1749,23 +1749,23 @@ export interface TransactRequest {
 
 export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
   if (message.compares !== undefined) {
-    for (const one of message.compares) {
+    for (const element of message.compares) {
       const opened = writer.open(1);
-      writeCompare(writer, one);
+      writeCompare(writer, element);
       writer.close(opened);
     }
   }
   if (message.then !== undefined) {
-    for (const one of message.then) {
+    for (const element of message.then) {
       const opened = writer.open(2);
-      writeOperation(writer, one);
+      writeOperation(writer, element);
       writer.close(opened);
     }
   }
   if (message.else !== undefined) {
-    for (const one of message.else) {
+    for (const element of message.else) {
       const opened = writer.open(3);
-      writeOperation(writer, one);
+      writeOperation(writer, element);
       writer.close(opened);
     }
   }
@@ -2480,8 +2480,8 @@ export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest):
     writer.int64(8, message.keepIdMs);
   }
   if (message.keysIfUndelivered !== undefined) {
-    for (const one of message.keysIfUndelivered) {
-      writer.latin1(9, one);
+    for (const element of message.keysIfUndelivered) {
+      writer.latin1(9, element);
     }
   }
   if (message.traceParent !== undefined) {
@@ -2498,8 +2498,8 @@ export interface Backoff {
 export function writeBackoff(writer: pb.Writer, message: Backoff): void {
   if (message.pausesMs.length !== 0) {
     const opened = writer.open(1);
-    for (const one of message.pausesMs) {
-      writer.packedInt64(one);
+    for (const element of message.pausesMs) {
+      writer.packedInt64(element);
     }
     writer.close(opened);
   }
@@ -2547,9 +2547,9 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
     writer.int64(4, message.delivery);
   }
   if (message.errors !== undefined) {
-    for (const one of message.errors) {
+    for (const element of message.errors) {
       const opened = writer.open(5);
-      writeFailure(writer, one);
+      writeFailure(writer, element);
       writer.close(opened);
     }
   }
@@ -2676,8 +2676,8 @@ export function writeStopListeningRequest(writer: pb.Writer, message: StopListen
     writer.bigint(2, message.lease);
   }
   if (message.started !== undefined) {
-    for (const one of message.started) {
-      writer.string(3, one);
+    for (const element of message.started) {
+      writer.string(3, element);
     }
   }
   if (message.leave !== undefined) {

@@ -75,9 +75,9 @@ export function writeCommandBatch(writer: pb.Writer, message: CommandBatch): voi
   if (message.timeMs !== 0) {
     writer.int64(1, message.timeMs);
   }
-  for (const one of message.commands) {
+  for (const element of message.commands) {
     const opened = writer.open(2);
-    writeCommand(writer, one);
+    writeCommand(writer, element);
     writer.close(opened);
   }
   if (message.clusterVersion !== undefined) {
@@ -966,9 +966,9 @@ export function readRanges(reader: pb.Reader): Ranges {
 }
 
 export function writeRanges(writer: pb.Writer, message: Ranges): void {
-  for (const one of message.ranges) {
-    const opened = writer.open(1, one.start.length + 2);
-    imported.writeRange(writer, one);
+  for (const element of message.ranges) {
+    const opened = writer.open(1, element.start.length + 2);
+    imported.writeRange(writer, element);
     writer.close(opened);
   }
 }
@@ -1053,20 +1053,20 @@ export function writeAtomicWrite(writer: pb.Writer, message: AtomicWrite): void 
   if (message.database !== "") {
     writer.latin1(1, message.database);
   }
-  for (const one of message.checks) {
-    const opened = writer.open(3, one.key.length + 2 + one.versionstamp.length + 2);
-    imported.writeAtomicCheck(writer, one);
+  for (const element of message.checks) {
+    const opened = writer.open(3, element.key.length + 2 + element.versionstamp.length + 2);
+    imported.writeAtomicCheck(writer, element);
     writer.close(opened);
   }
-  for (const one of message.mutations) {
+  for (const element of message.mutations) {
     const opened = writer.open(4);
-    writeMutation(writer, one);
+    writeMutation(writer, element);
     writer.close(opened);
   }
   if (message.enqueues !== undefined) {
-    for (const one of message.enqueues) {
-      const opened = writer.open(10, one.queue.length + 2 + one.value.length + 2);
-      imported.writeEnqueueRequest(writer, one);
+    for (const element of message.enqueues) {
+      const opened = writer.open(10, element.queue.length + 2 + element.value.length + 2);
+      imported.writeEnqueueRequest(writer, element);
       writer.close(opened);
     }
   }
@@ -2800,9 +2800,9 @@ export function writeNewDatabase(writer: pb.Writer, message: NewDatabase): void 
     imported.writeQuota(writer, message.quota);
     writer.close(opened);
   }
-  for (const one of message.shards) {
+  for (const element of message.shards) {
     const opened = writer.open(5);
-    writeHosts(writer, one);
+    writeHosts(writer, element);
     writer.close(opened);
   }
 }
@@ -2872,8 +2872,8 @@ export function writePlaceGroup(writer: pb.Writer, message: PlaceGroup): void {
   if (message.group !== "") {
     writer.string(1, message.group);
   }
-  for (const one of message.hosts) {
-    writer.string(2, one);
+  for (const element of message.hosts) {
+    writer.string(2, element);
   }
   if (message.epoch !== 0) {
     writer.int64(3, message.epoch);
@@ -2919,8 +2919,8 @@ export function writeSettleGroup(writer: pb.Writer, message: SettleGroup): void 
   if (message.group !== "") {
     writer.string(1, message.group);
   }
-  for (const one of message.members) {
-    writer.string(2, one);
+  for (const element of message.members) {
+    writer.string(2, element);
   }
   if (message.epoch !== 0) {
     writer.int64(3, message.epoch);
@@ -2985,8 +2985,8 @@ export function readHosts(reader: pb.Reader): Hosts {
 }
 
 export function writeHosts(writer: pb.Writer, message: Hosts): void {
-  for (const one of message.hosts) {
-    writer.string(1, one);
+  for (const element of message.hosts) {
+    writer.string(1, element);
   }
 }
 
@@ -3012,8 +3012,8 @@ export function readEndSessions(reader: pb.Reader): EndSessions {
 }
 
 export function writeEndSessions(writer: pb.Writer, message: EndSessions): void {
-  for (const one of message.clients) {
-    writer.latin1(1, one);
+  for (const element of message.clients) {
+    writer.latin1(1, element);
   }
 }
 
@@ -3138,9 +3138,9 @@ export function readPlanSchedules(reader: pb.Reader): PlanSchedules {
 }
 
 export function writePlanSchedules(writer: pb.Writer, message: PlanSchedules): void {
-  for (const one of message.occurrences) {
-    const opened = writer.open(1, one.timer.length + 2);
-    writePlannedOccurrence(writer, one);
+  for (const element of message.occurrences) {
+    const opened = writer.open(1, element.timer.length + 2);
+    writePlannedOccurrence(writer, element);
     writer.close(opened);
   }
 }
@@ -3340,8 +3340,8 @@ export function writeStoredMessage(writer: pb.Writer, message: StoredMessage): v
   if (message.keepIdMs !== 0) {
     writer.int64(5, message.keepIdMs);
   }
-  for (const one of message.keysIfUndelivered) {
-    writer.latin1(6, one);
+  for (const element of message.keysIfUndelivered) {
+    writer.latin1(6, element);
   }
   if (message.enqueuedAtMs !== 0) {
     writer.int64(7, message.enqueuedAtMs);
@@ -3364,9 +3364,9 @@ export function writeStoredMessage(writer: pb.Writer, message: StoredMessage): v
   if (message.crashes !== 0) {
     writer.int64(13, message.crashes);
   }
-  for (const one of message.errors) {
+  for (const element of message.errors) {
     const opened = writer.open(14);
-    imported.writeFailure(writer, one);
+    imported.writeFailure(writer, element);
     writer.close(opened);
   }
   if (message.traceParent !== undefined) {
@@ -3740,9 +3740,9 @@ export function writeRestoreBegin(writer: pb.Writer, message: RestoreBegin): voi
   if (message.revision !== undefined) {
     writer.int64(2, message.revision);
   }
-  for (const one of message.databases) {
+  for (const element of message.databases) {
     const opened = writer.open(3);
-    writeNewDatabase(writer, one);
+    writeNewDatabase(writer, element);
     writer.close(opened);
   }
 }
@@ -3804,9 +3804,9 @@ export function writeRestoreLoad(writer: pb.Writer, message: RestoreLoad): void 
   if (message.value.length !== 0) {
     writer.bytes(3, message.value);
   }
-  for (const one of message.leases) {
+  for (const element of message.leases) {
     const opened = writer.open(4);
-    writeRestoredLease(writer, one);
+    writeRestoredLease(writer, element);
     writer.close(opened);
   }
 }
@@ -3881,9 +3881,9 @@ export function readRestoreUsers(reader: pb.Reader): RestoreUsers {
 }
 
 export function writeRestoreUsers(writer: pb.Writer, message: RestoreUsers): void {
-  for (const one of message.users) {
-    const opened = writer.open(1, one.name.length + 2 + one.data.length + 2);
-    writeUserRow(writer, one);
+  for (const element of message.users) {
+    const opened = writer.open(1, element.name.length + 2 + element.data.length + 2);
+    writeUserRow(writer, element);
     writer.close(opened);
   }
 }
@@ -4018,12 +4018,12 @@ export function writeRestoreCommit(writer: pb.Writer, message: RestoreCommit): v
   if (message.blocks !== undefined) {
     writer.int64(2, message.blocks);
   }
-  for (const one of message.databases) {
-    writer.string(3, one);
+  for (const element of message.databases) {
+    writer.string(3, element);
   }
-  for (const one of message.users) {
-    const opened = writer.open(4, one.name.length + 2 + one.data.length + 2);
-    writeUserRow(writer, one);
+  for (const element of message.users) {
+    const opened = writer.open(4, element.name.length + 2 + element.data.length + 2);
+    writeUserRow(writer, element);
     writer.close(opened);
   }
   if (message.secret !== "") {
@@ -4112,8 +4112,8 @@ export function writeUser(writer: pb.Writer, message: User): void {
   if (message.password !== "") {
     writer.latin1(1, message.password);
   }
-  for (const one of message.roles) {
-    writer.latin1(2, one);
+  for (const element of message.roles) {
+    writer.latin1(2, element);
   }
   if (message.credential !== 0) {
     writer.int64(3, message.credential);
@@ -4152,9 +4152,9 @@ export function readRole(reader: pb.Reader): Role {
 }
 
 export function writeRole(writer: pb.Writer, message: Role): void {
-  for (const one of message.permissions) {
-    const opened = writer.open(1, one.key.length + 2 + one.rangeEnd.length + 2);
-    writePermission(writer, one);
+  for (const element of message.permissions) {
+    const opened = writer.open(1, element.key.length + 2 + element.rangeEnd.length + 2);
+    writePermission(writer, element);
     writer.close(opened);
   }
 }
@@ -4226,8 +4226,8 @@ export function readDatabase(reader: pb.Reader): Database {
 }
 
 export function writeDatabase(writer: pb.Writer, message: Database): void {
-  for (const one of message.groups) {
-    writer.string(1, one);
+  for (const element of message.groups) {
+    writer.string(1, element);
   }
   if (message.isSharded !== false) {
     writer.boolean(2, message.isSharded);
@@ -4331,19 +4331,19 @@ export function writeGroupPlacement(writer: pb.Writer, message: GroupPlacement):
   if (message.database !== "") {
     writer.string(1, message.database);
   }
-  for (const one of message.founders) {
+  for (const element of message.founders) {
     const opened = writer.open(2);
-    writeReplica(writer, one);
+    writeReplica(writer, element);
     writer.close(opened);
   }
-  for (const one of message.replicas) {
+  for (const element of message.replicas) {
     const opened = writer.open(3);
-    writeReplica(writer, one);
+    writeReplica(writer, element);
     writer.close(opened);
   }
-  for (const one of message.former) {
+  for (const element of message.former) {
     const opened = writer.open(4);
-    writeReplica(writer, one);
+    writeReplica(writer, element);
     writer.close(opened);
   }
   if (message.epoch !== 0) {
@@ -4457,9 +4457,9 @@ export function writeSession(writer: pb.Writer, message: Session): void {
   if (message.offset !== 0) {
     writer.int64(4, message.offset);
   }
-  for (const one of message.results) {
+  for (const element of message.results) {
     const opened = writer.open(5);
-    writeStoredResult(writer, one);
+    writeStoredResult(writer, element);
     writer.close(opened);
   }
 }
@@ -4902,8 +4902,8 @@ export function writeAtomicWriteResult(writer: pb.Writer, message: AtomicWriteRe
   }
   if (message.failedChecks.length !== 0) {
     const opened = writer.open(2);
-    for (const one of message.failedChecks) {
-      writer.packedInt64(one);
+    for (const element of message.failedChecks) {
+      writer.packedInt64(element);
     }
     writer.close(opened);
   }

@@ -750,9 +750,9 @@ export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): v
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.kvs) {
-    const opened = writer.open(2, one.key.length + 2 + one.value.length + 2);
-    writeKeyValue(writer, one);
+  for (const element of message.kvs) {
+    const opened = writer.open(2, element.key.length + 2 + element.value.length + 2);
+    writeKeyValue(writer, element);
     writer.close(opened);
   }
   if (message.more !== false) {
@@ -1001,9 +1001,9 @@ export function writeDeleteRangeResponse(writer: pb.Writer, message: DeleteRange
   if (message.deleted !== 0) {
     writer.int64(2, message.deleted);
   }
-  for (const one of message.prevKvs) {
-    const opened = writer.open(3, one.key.length + 2 + one.value.length + 2);
-    writeKeyValue(writer, one);
+  for (const element of message.prevKvs) {
+    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
+    writeKeyValue(writer, element);
     writer.close(opened);
   }
 }
@@ -1643,19 +1643,19 @@ export function readTxnRequest(reader: pb.Reader): TxnRequest {
 }
 
 export function writeTxnRequest(writer: pb.Writer, message: TxnRequest): void {
-  for (const one of message.compare) {
-    const opened = writer.open(1, one.key.length + 2 + one.rangeEnd.length + 2);
-    writeCompare(writer, one);
+  for (const element of message.compare) {
+    const opened = writer.open(1, element.key.length + 2 + element.rangeEnd.length + 2);
+    writeCompare(writer, element);
     writer.close(opened);
   }
-  for (const one of message.success) {
+  for (const element of message.success) {
     const opened = writer.open(2);
-    writeRequestOp(writer, one);
+    writeRequestOp(writer, element);
     writer.close(opened);
   }
-  for (const one of message.failure) {
+  for (const element of message.failure) {
     const opened = writer.open(3);
-    writeRequestOp(writer, one);
+    writeRequestOp(writer, element);
     writer.close(opened);
   }
 }
@@ -1706,9 +1706,9 @@ export function writeTxnResponse(writer: pb.Writer, message: TxnResponse): void 
   if (message.succeeded !== false) {
     writer.boolean(2, message.succeeded);
   }
-  for (const one of message.responses) {
+  for (const element of message.responses) {
     const opened = writer.open(3);
-    writeResponseOp(writer, one);
+    writeResponseOp(writer, element);
     writer.close(opened);
   }
 }
@@ -2215,8 +2215,8 @@ export function writeWatchCreateRequest(writer: pb.Writer, message: WatchCreateR
   }
   if (message.filters.length !== 0) {
     const opened = writer.open(5);
-    for (const one of message.filters) {
-      writer.packedInt64(numberOfWatchCreateRequestFilterType(one));
+    for (const element of message.filters) {
+      writer.packedInt64(numberOfWatchCreateRequestFilterType(element));
     }
     writer.close(opened);
   }
@@ -2383,9 +2383,9 @@ export function writeWatchResponse(writer: pb.Writer, message: WatchResponse): v
   if (message.fragment !== false) {
     writer.boolean(7, message.fragment);
   }
-  for (const one of message.events) {
+  for (const element of message.events) {
     const opened = writer.open(11);
-    writeEvent(writer, one);
+    writeEvent(writer, element);
     writer.close(opened);
   }
 }
@@ -2708,8 +2708,8 @@ export function writeLeaseTimeToLiveResponse(writer: pb.Writer, message: LeaseTi
   if (message.grantedTTL !== 0) {
     writer.int64(4, message.grantedTTL);
   }
-  for (const one of message.keys) {
-    writer.latin1(5, one);
+  for (const element of message.keys) {
+    writer.latin1(5, element);
   }
 }
 
@@ -2789,9 +2789,9 @@ export function writeLeaseLeasesResponse(writer: pb.Writer, message: LeaseLeases
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.leases) {
+  for (const element of message.leases) {
     const opened = writer.open(2);
-    writeLeaseStatus(writer, one);
+    writeLeaseStatus(writer, element);
     writer.close(opened);
   }
 }
@@ -2852,11 +2852,11 @@ export function writeMember(writer: pb.Writer, message: Member): void {
   if (message.name !== "") {
     writer.string(2, message.name);
   }
-  for (const one of message.peerURLs) {
-    writer.string(3, one);
+  for (const element of message.peerURLs) {
+    writer.string(3, element);
   }
-  for (const one of message.clientURLs) {
-    writer.string(4, one);
+  for (const element of message.clientURLs) {
+    writer.string(4, element);
   }
   if (message.isLearner !== false) {
     writer.boolean(5, message.isLearner);
@@ -2891,8 +2891,8 @@ export function readMemberAddRequest(reader: pb.Reader): MemberAddRequest {
 }
 
 export function writeMemberAddRequest(writer: pb.Writer, message: MemberAddRequest): void {
-  for (const one of message.peerURLs) {
-    writer.string(1, one);
+  for (const element of message.peerURLs) {
+    writer.string(1, element);
   }
   if (message.isLearner !== false) {
     writer.boolean(2, message.isLearner);
@@ -2949,9 +2949,9 @@ export function writeMemberAddResponse(writer: pb.Writer, message: MemberAddResp
     writeMember(writer, message.member);
     writer.close(opened);
   }
-  for (const one of message.members) {
+  for (const element of message.members) {
     const opened = writer.open(3);
-    writeMember(writer, one);
+    writeMember(writer, element);
     writer.close(opened);
   }
 }
@@ -3017,9 +3017,9 @@ export function writeMemberRemoveResponse(writer: pb.Writer, message: MemberRemo
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.members) {
+  for (const element of message.members) {
     const opened = writer.open(2);
-    writeMember(writer, one);
+    writeMember(writer, element);
     writer.close(opened);
   }
 }
@@ -3055,8 +3055,8 @@ export function writeMemberUpdateRequest(writer: pb.Writer, message: MemberUpdat
   if (message.ID !== 0n) {
     writer.bigint(1, message.ID);
   }
-  for (const one of message.peerURLs) {
-    writer.string(2, one);
+  for (const element of message.peerURLs) {
+    writer.string(2, element);
   }
 }
 
@@ -3096,9 +3096,9 @@ export function writeMemberUpdateResponse(writer: pb.Writer, message: MemberUpda
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.members) {
+  for (const element of message.members) {
     const opened = writer.open(2);
-    writeMember(writer, one);
+    writeMember(writer, element);
     writer.close(opened);
   }
 }
@@ -3164,9 +3164,9 @@ export function writeMemberListResponse(writer: pb.Writer, message: MemberListRe
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.members) {
+  for (const element of message.members) {
     const opened = writer.open(2);
-    writeMember(writer, one);
+    writeMember(writer, element);
     writer.close(opened);
   }
 }
@@ -3232,9 +3232,9 @@ export function writeMemberPromoteResponse(writer: pb.Writer, message: MemberPro
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.members) {
+  for (const element of message.members) {
     const opened = writer.open(2);
-    writeMember(writer, one);
+    writeMember(writer, element);
     writer.close(opened);
   }
 }
@@ -3487,9 +3487,9 @@ export function writeAlarmResponse(writer: pb.Writer, message: AlarmResponse): v
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.alarms) {
+  for (const element of message.alarms) {
     const opened = writer.open(2);
-    writeAlarmMember(writer, one);
+    writeAlarmMember(writer, element);
     writer.close(opened);
   }
 }
@@ -3731,8 +3731,8 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   if (message.raftAppliedIndex !== 0) {
     writer.uint64(7, message.raftAppliedIndex);
   }
-  for (const one of message.errors) {
-    writer.string(8, one);
+  for (const element of message.errors) {
+    writer.string(8, element);
   }
   if (message.dbSizeInUse !== 0) {
     writer.int64(9, message.dbSizeInUse);
@@ -4485,8 +4485,8 @@ export function writeAuthUserGetResponse(writer: pb.Writer, message: AuthUserGet
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.roles) {
-    writer.string(2, one);
+  for (const element of message.roles) {
+    writer.string(2, element);
   }
 }
 
@@ -4666,9 +4666,9 @@ export function writeAuthRoleGetResponse(writer: pb.Writer, message: AuthRoleGet
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.perm) {
-    const opened = writer.open(2, one.key.length + 2 + one.rangeEnd.length + 2);
-    writePermission(writer, one);
+  for (const element of message.perm) {
+    const opened = writer.open(2, element.key.length + 2 + element.rangeEnd.length + 2);
+    writePermission(writer, element);
     writer.close(opened);
   }
 }
@@ -4707,8 +4707,8 @@ export function writeAuthRoleListResponse(writer: pb.Writer, message: AuthRoleLi
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.roles) {
-    writer.string(2, one);
+  for (const element of message.roles) {
+    writer.string(2, element);
   }
 }
 
@@ -4746,8 +4746,8 @@ export function writeAuthUserListResponse(writer: pb.Writer, message: AuthUserLi
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.users) {
-    writer.string(2, one);
+  for (const element of message.users) {
+    writer.string(2, element);
   }
 }
 
@@ -5058,8 +5058,8 @@ export function writeUser(writer: pb.Writer, message: User): void {
   if (message.password.length !== 0) {
     writer.bytes(2, message.password);
   }
-  for (const one of message.roles) {
-    writer.string(3, one);
+  for (const element of message.roles) {
+    writer.string(3, element);
   }
   if (message.options !== null) {
     const opened = writer.open(4);
@@ -5166,9 +5166,9 @@ export function writeRole(writer: pb.Writer, message: Role): void {
   if (message.name !== "") {
     writer.latin1(1, message.name);
   }
-  for (const one of message.keyPermission) {
-    const opened = writer.open(2, one.key.length + 2 + one.rangeEnd.length + 2);
-    writePermission(writer, one);
+  for (const element of message.keyPermission) {
+    const opened = writer.open(2, element.key.length + 2 + element.rangeEnd.length + 2);
+    writePermission(writer, element);
     writer.close(opened);
   }
 }

@@ -169,8 +169,8 @@ export function writeUser(writer: pb.Writer, message: User): void {
   if (message.password !== "") {
     writer.latin1(2, message.password);
   }
-  for (const one of message.roles) {
-    writer.latin1(3, one);
+  for (const element of message.roles) {
+    writer.latin1(3, element);
   }
   if (message.options !== null) {
     const opened = writer.open(4);
@@ -229,9 +229,9 @@ export function readRole(reader: pb.Reader): Role {
 }
 
 export function writeRole(writer: pb.Writer, message: Role): void {
-  for (const one of message.permissions) {
-    const opened = writer.open(2, one.key.length + 2 + one.rangeEnd.length + 2);
-    writePermission(writer, one);
+  for (const element of message.permissions) {
+    const opened = writer.open(2, element.key.length + 2 + element.rangeEnd.length + 2);
+    writePermission(writer, element);
     writer.close(opened);
   }
 }

@@ -31,9 +31,9 @@ export function readJournalRecords(reader: pb.Reader): JournalRecords {
 }
 
 export function writeJournalRecords(writer: pb.Writer, message: JournalRecords): void {
-  for (const one of message.records) {
+  for (const element of message.records) {
     const opened = writer.open(1);
-    writeJournalRecord(writer, one);
+    writeJournalRecord(writer, element);
     writer.close(opened);
   }
 }

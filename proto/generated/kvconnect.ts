@@ -88,9 +88,9 @@ export function readSnapshotRead(reader: pb.Reader): SnapshotRead {
 }
 
 export function writeSnapshotRead(writer: pb.Writer, message: SnapshotRead): void {
-  for (const one of message.ranges) {
-    const opened = writer.open(1, one.start.length + 2 + one.end.length + 2);
-    writeReadRange(writer, one);
+  for (const element of message.ranges) {
+    const opened = writer.open(1, element.start.length + 2 + element.end.length + 2);
+    writeReadRange(writer, element);
     writer.close(opened);
   }
 }
@@ -196,9 +196,9 @@ export function readSnapshotReadOutput(reader: pb.Reader): SnapshotReadOutput {
 }
 
 export function writeSnapshotReadOutput(writer: pb.Writer, message: SnapshotReadOutput): void {
-  for (const one of message.ranges) {
+  for (const element of message.ranges) {
     const opened = writer.open(1);
-    writeReadRangeOutput(writer, one);
+    writeReadRangeOutput(writer, element);
     writer.close(opened);
   }
   if (message.readDisabled !== false) {
@@ -236,9 +236,9 @@ export function readReadRangeOutput(reader: pb.Reader): ReadRangeOutput {
 }
 
 export function writeReadRangeOutput(writer: pb.Writer, message: ReadRangeOutput): void {
-  for (const one of message.values) {
-    const opened = writer.open(1, one.key.length + 2 + one.value.length + 2 + one.versionstamp.length + 2);
-    writeEntry(writer, one);
+  for (const element of message.values) {
+    const opened = writer.open(1, element.key.length + 2 + element.value.length + 2 + element.versionstamp.length + 2);
+    writeEntry(writer, element);
     writer.close(opened);
   }
 }
@@ -343,19 +343,19 @@ export function readAtomicWrite(reader: pb.Reader): AtomicWrite {
 }
 
 export function writeAtomicWrite(writer: pb.Writer, message: AtomicWrite): void {
-  for (const one of message.checks) {
-    const opened = writer.open(1, one.key.length + 2 + one.versionstamp.length + 2);
-    writeCheck(writer, one);
+  for (const element of message.checks) {
+    const opened = writer.open(1, element.key.length + 2 + element.versionstamp.length + 2);
+    writeCheck(writer, element);
     writer.close(opened);
   }
-  for (const one of message.mutations) {
-    const opened = writer.open(2, one.key.length + 2 + one.sumMin.length + 2 + one.sumMax.length + 2);
-    writeMutation(writer, one);
+  for (const element of message.mutations) {
+    const opened = writer.open(2, element.key.length + 2 + element.sumMin.length + 2 + element.sumMax.length + 2);
+    writeMutation(writer, element);
     writer.close(opened);
   }
-  for (const one of message.enqueues) {
-    const opened = writer.open(3, one.payload.length + 2);
-    writeEnqueue(writer, one);
+  for (const element of message.enqueues) {
+    const opened = writer.open(3, element.payload.length + 2);
+    writeEnqueue(writer, element);
     writer.close(opened);
   }
 }
@@ -601,8 +601,8 @@ export function writeAtomicWriteOutput(writer: pb.Writer, message: AtomicWriteOu
   }
   if (message.failedChecks.length !== 0) {
     const opened = writer.open(4);
-    for (const one of message.failedChecks) {
-      writer.packedInt64(one);
+    for (const element of message.failedChecks) {
+      writer.packedInt64(element);
     }
     writer.close(opened);
   }
@@ -667,13 +667,13 @@ export function writeEnqueue(writer: pb.Writer, message: Enqueue): void {
   if (message.deadlineMs !== 0) {
     writer.int64(2, message.deadlineMs);
   }
-  for (const one of message.keysIfUndelivered) {
-    writer.bytes(3, one);
+  for (const element of message.keysIfUndelivered) {
+    writer.bytes(3, element);
   }
   if (message.backoffSchedule.length !== 0) {
     const opened = writer.open(4);
-    for (const one of message.backoffSchedule) {
-      writer.packedInt64(one);
+    for (const element of message.backoffSchedule) {
+      writer.packedInt64(element);
     }
     writer.close(opened);
   }
@@ -703,9 +703,9 @@ export function readWatch(reader: pb.Reader): Watch {
 }
 
 export function writeWatch(writer: pb.Writer, message: Watch): void {
-  for (const one of message.keys) {
-    const opened = writer.open(1, one.key.length + 2);
-    writeWatchKey(writer, one);
+  for (const element of message.keys) {
+    const opened = writer.open(1, element.key.length + 2);
+    writeWatchKey(writer, element);
     writer.close(opened);
   }
 }
@@ -773,9 +773,9 @@ export function writeWatchOutput(writer: pb.Writer, message: WatchOutput): void 
   if (message.status !== "readUnspecified") {
     writer.int64(1, numberOfReadStatus(message.status));
   }
-  for (const one of message.keys) {
+  for (const element of message.keys) {
     const opened = writer.open(2);
-    writeWatchKeyOutput(writer, one);
+    writeWatchKeyOutput(writer, element);
     writer.close(opened);
   }
 }

@@ -658,8 +658,8 @@ export function readSequences(reader: pb.Reader): Sequences {
 export function writeSequences(writer: pb.Writer, message: Sequences): void {
   if (message.all.length !== 0) {
     const opened = writer.open(1);
-    for (const one of message.all) {
-      writer.packedInt64(one);
+    for (const element of message.all) {
+      writer.packedInt64(element);
     }
     writer.close(opened);
   }
@@ -713,9 +713,9 @@ export function readBackupRequest(reader: pb.Reader): BackupRequest {
 }
 
 export function writeBackupRequest(writer: pb.Writer, message: BackupRequest): void {
-  for (const one of message.cursors) {
+  for (const element of message.cursors) {
     const opened = writer.open(1);
-    writeBackupCursor(writer, one);
+    writeBackupCursor(writer, element);
     writer.close(opened);
   }
   if (message.clusterId !== "") {
@@ -1269,9 +1269,9 @@ export function writeDeleteResponse(writer: pb.Writer, message: DeleteResponse):
   if (message.deleted !== 0) {
     writer.int64(3, message.deleted);
   }
-  for (const one of message.previous) {
-    const opened = writer.open(4, one.key.length + 2 + one.value.length + 2);
-    writeEntry(writer, one);
+  for (const element of message.previous) {
+    const opened = writer.open(4, element.key.length + 2 + element.value.length + 2);
+    writeEntry(writer, element);
     writer.close(opened);
   }
 }
@@ -1408,9 +1408,9 @@ export function writeListResponse(writer: pb.Writer, message: ListResponse): voi
   if (message.revision !== 0) {
     writer.int64(2, message.revision);
   }
-  for (const one of message.entries) {
-    const opened = writer.open(3, one.key.length + 2 + one.value.length + 2);
-    writeEntry(writer, one);
+  for (const element of message.entries) {
+    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
+    writeEntry(writer, element);
     writer.close(opened);
   }
   if (message.more !== false) {
@@ -2174,9 +2174,9 @@ export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): v
   if (message.revision !== 0) {
     writer.int64(2, message.revision);
   }
-  for (const one of message.entries) {
-    const opened = writer.open(3, one.key.length + 2 + one.value.length + 2);
-    writeEntry(writer, one);
+  for (const element of message.entries) {
+    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
+    writeEntry(writer, element);
     writer.close(opened);
   }
   if (message.more !== false) {
@@ -3461,19 +3461,19 @@ export function readTransactRequest(reader: pb.Reader): TransactRequest {
 }
 
 export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
-  for (const one of message.compares) {
-    const opened = writer.open(1, one.key.length + 2);
-    writeCompare(writer, one);
+  for (const element of message.compares) {
+    const opened = writer.open(1, element.key.length + 2);
+    writeCompare(writer, element);
     writer.close(opened);
   }
-  for (const one of message.then) {
+  for (const element of message.then) {
     const opened = writer.open(2);
-    writeOperation(writer, one);
+    writeOperation(writer, element);
     writer.close(opened);
   }
-  for (const one of message.else) {
+  for (const element of message.else) {
     const opened = writer.open(3);
-    writeOperation(writer, one);
+    writeOperation(writer, element);
     writer.close(opened);
   }
   if (message.writeId !== undefined) {
@@ -3542,9 +3542,9 @@ export function writeTransactResponse(writer: pb.Writer, message: TransactRespon
   if (message.succeeded !== false) {
     writer.boolean(3, message.succeeded);
   }
-  for (const one of message.results) {
+  for (const element of message.results) {
     const opened = writer.open(4);
-    writeOperationResult(writer, one);
+    writeOperationResult(writer, element);
     writer.close(opened);
   }
 }
@@ -4176,9 +4176,9 @@ export function readWatchEvents(reader: pb.Reader): WatchEvents {
 }
 
 export function writeWatchEvents(writer: pb.Writer, message: WatchEvents): void {
-  for (const one of message.events) {
+  for (const element of message.events) {
     const opened = writer.open(1);
-    writeEvent(writer, one);
+    writeEvent(writer, element);
     writer.close(opened);
   }
   if (message.throughRevision !== 0) {
@@ -4359,9 +4359,9 @@ export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest
   if (message.doneBelow !== 0) {
     writer.int64(2, message.doneBelow);
   }
-  for (const one of message.operations) {
+  for (const element of message.operations) {
     const opened = writer.open(3);
-    writePipelineOperation(writer, one);
+    writePipelineOperation(writer, element);
     writer.close(opened);
   }
   if (message.endsSession !== false) {
@@ -4746,20 +4746,20 @@ export function writeAtomicWriteRequest(writer: pb.Writer, message: AtomicWriteR
   if (message.database !== "") {
     writer.latin1(1, message.database);
   }
-  for (const one of message.checks) {
-    const opened = writer.open(2, one.key.length + 2 + one.versionstamp.length + 2);
-    writeAtomicCheck(writer, one);
+  for (const element of message.checks) {
+    const opened = writer.open(2, element.key.length + 2 + element.versionstamp.length + 2);
+    writeAtomicCheck(writer, element);
     writer.close(opened);
   }
-  for (const one of message.mutations) {
-    const opened = writer.open(3, one.key.length + 2 + one.value.length + 2);
-    writeAtomicMutation(writer, one);
+  for (const element of message.mutations) {
+    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
+    writeAtomicMutation(writer, element);
     writer.close(opened);
   }
   if (message.enqueues !== undefined) {
-    for (const one of message.enqueues) {
-      const opened = writer.open(4, one.queue.length + 2 + one.value.length + 2);
-      writeEnqueueRequest(writer, one);
+    for (const element of message.enqueues) {
+      const opened = writer.open(4, element.queue.length + 2 + element.value.length + 2);
+      writeEnqueueRequest(writer, element);
       writer.close(opened);
     }
   }
@@ -4947,9 +4947,9 @@ export function writePipelineResponse(writer: pb.Writer, message: PipelineRespon
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.results) {
+  for (const element of message.results) {
     const opened = writer.open(2);
-    writePipelineResult(writer, one);
+    writePipelineResult(writer, element);
     writer.close(opened);
   }
   if (message.isWitness !== undefined) {
@@ -5621,8 +5621,8 @@ export function writeTimeToLiveResponse(writer: pb.Writer, message: TimeToLiveRe
   if (message.remainingMs !== 0) {
     writer.int64(4, message.remainingMs);
   }
-  for (const one of message.keys) {
-    writer.latin1(5, one);
+  for (const element of message.keys) {
+    writer.latin1(5, element);
   }
 }
 
@@ -5855,9 +5855,9 @@ export function writeBrowseResponse(writer: pb.Writer, message: BrowseResponse):
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.nodes) {
-    const opened = writer.open(2, one.key.length + 2);
-    writeTreeNode(writer, one);
+  for (const element of message.nodes) {
+    const opened = writer.open(2, element.key.length + 2);
+    writeTreeNode(writer, element);
     writer.close(opened);
   }
   if (message.next !== "") {
@@ -6154,9 +6154,9 @@ export function writeListLocksResponse(writer: pb.Writer, message: ListLocksResp
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.locks) {
-    const opened = writer.open(2, one.name.length + 2);
-    writeLockQueue(writer, one);
+  for (const element of message.locks) {
+    const opened = writer.open(2, element.name.length + 2);
+    writeLockQueue(writer, element);
     writer.close(opened);
   }
   if (message.more !== false) {
@@ -6198,9 +6198,9 @@ export function writeLockQueue(writer: pb.Writer, message: LockQueue): void {
   if (message.name !== "") {
     writer.latin1(1, message.name);
   }
-  for (const one of message.candidates) {
-    const opened = writer.open(2, one.holder.length + 2);
-    writeLockCandidate(writer, one);
+  for (const element of message.candidates) {
+    const opened = writer.open(2, element.holder.length + 2);
+    writeLockCandidate(writer, element);
     writer.close(opened);
   }
 }
@@ -6377,8 +6377,8 @@ export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest):
   if (message.keepIdMs !== undefined) {
     writer.int64(8, message.keepIdMs);
   }
-  for (const one of message.keysIfUndelivered) {
-    writer.latin1(9, one);
+  for (const element of message.keysIfUndelivered) {
+    writer.latin1(9, element);
   }
   if (message.traceParent !== undefined) {
     writer.latin1(15, message.traceParent);
@@ -6418,8 +6418,8 @@ export function readBackoff(reader: pb.Reader): Backoff {
 export function writeBackoff(writer: pb.Writer, message: Backoff): void {
   if (message.pausesMs.length !== 0) {
     const opened = writer.open(1);
-    for (const one of message.pausesMs) {
-      writer.packedInt64(one);
+    for (const element of message.pausesMs) {
+      writer.packedInt64(element);
     }
     writer.close(opened);
   }
@@ -6531,9 +6531,9 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
   if (message.delivery !== 0) {
     writer.int64(4, message.delivery);
   }
-  for (const one of message.errors) {
+  for (const element of message.errors) {
     const opened = writer.open(5);
-    writeFailure(writer, one);
+    writeFailure(writer, element);
     writer.close(opened);
   }
 }
@@ -6730,8 +6730,8 @@ export function writeStopListeningRequest(writer: pb.Writer, message: StopListen
   if (message.lease !== 0n) {
     writer.bigint(2, message.lease);
   }
-  for (const one of message.started) {
-    writer.latin1(3, one);
+  for (const element of message.started) {
+    writer.latin1(3, element);
   }
   if (message.leave !== false) {
     writer.boolean(4, message.leave);
@@ -6976,9 +6976,9 @@ export function writeListenResponse(writer: pb.Writer, message: ListenResponse):
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.messages) {
-    const opened = writer.open(2, one.value.length + 2);
-    writeQueueMessage(writer, one);
+  for (const element of message.messages) {
+    const opened = writer.open(2, element.value.length + 2);
+    writeQueueMessage(writer, element);
     writer.close(opened);
   }
 }
@@ -7123,9 +7123,9 @@ export function writeQueueMessage(writer: pb.Writer, message: QueueMessage): voi
   if (message.orderKey !== "") {
     writer.latin1(9, message.orderKey);
   }
-  for (const one of message.errors) {
+  for (const element of message.errors) {
     const opened = writer.open(10);
-    writeFailure(writer, one);
+    writeFailure(writer, element);
     writer.close(opened);
   }
   if (message.delivery !== 0) {
@@ -7242,9 +7242,9 @@ export function writeListQueuesResponse(writer: pb.Writer, message: ListQueuesRe
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.queues) {
-    const opened = writer.open(2, one.queue.length + 2);
-    writeQueueStatus(writer, one);
+  for (const element of message.queues) {
+    const opened = writer.open(2, element.queue.length + 2);
+    writeQueueStatus(writer, element);
     writer.close(opened);
   }
   if (message.next !== "") {
@@ -7423,14 +7423,14 @@ export function writeGetQueueResponse(writer: pb.Writer, message: GetQueueRespon
     writeQueueStatus(writer, message.status);
     writer.close(opened);
   }
-  for (const one of message.listeners) {
+  for (const element of message.listeners) {
     const opened = writer.open(3);
-    writeQueueListener(writer, one);
+    writeQueueListener(writer, element);
     writer.close(opened);
   }
-  for (const one of message.schedules) {
+  for (const element of message.schedules) {
     const opened = writer.open(4);
-    writeQueueSchedule(writer, one);
+    writeQueueSchedule(writer, element);
     writer.close(opened);
   }
 }
@@ -7658,9 +7658,9 @@ export function writeListMessagesResponse(writer: pb.Writer, message: ListMessag
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.messages) {
-    const opened = writer.open(2, one.value.length + 2);
-    writeQueueMessage(writer, one);
+  for (const element of message.messages) {
+    const opened = writer.open(2, element.value.length + 2);
+    writeQueueMessage(writer, element);
     writer.close(opened);
   }
   if (message.next !== "") {
@@ -8014,8 +8014,8 @@ export function writeDensityResponse(writer: pb.Writer, message: DensityResponse
   }
   if (message.keys.length !== 0) {
     const opened = writer.open(2);
-    for (const one of message.keys) {
-      writer.packedInt64(one);
+    for (const element of message.keys) {
+      writer.packedInt64(element);
     }
     writer.close(opened);
   }
@@ -8099,9 +8099,9 @@ export function writeVersionsResponse(writer: pb.Writer, message: VersionsRespon
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.versions) {
+  for (const element of message.versions) {
     const opened = writer.open(2);
-    writeKeyVersion(writer, one);
+    writeKeyVersion(writer, element);
     writer.close(opened);
   }
   if (message.more !== false) {
@@ -8290,9 +8290,9 @@ export function writeDiffResponse(writer: pb.Writer, message: DiffResponse): voi
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.differences) {
+  for (const element of message.differences) {
     const opened = writer.open(2);
-    writeDifference(writer, one);
+    writeDifference(writer, element);
     writer.close(opened);
   }
   if (message.next !== "") {
@@ -8593,23 +8593,23 @@ export function writeTopResponse(writer: pb.Writer, message: TopResponse): void 
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.keys) {
-    const opened = writer.open(2, one.key.length + 2);
-    writeBusyKey(writer, one);
+  for (const element of message.keys) {
+    const opened = writer.open(2, element.key.length + 2);
+    writeBusyKey(writer, element);
     writer.close(opened);
   }
-  for (const one of message.prefixes) {
-    const opened = writer.open(3, one.key.length + 2);
-    writeBusyKey(writer, one);
+  for (const element of message.prefixes) {
+    const opened = writer.open(3, element.key.length + 2);
+    writeBusyKey(writer, element);
     writer.close(opened);
   }
-  for (const one of message.slowest) {
-    const opened = writer.open(4, one.key.length + 2);
-    writeSlowOperation(writer, one);
+  for (const element of message.slowest) {
+    const opened = writer.open(4, element.key.length + 2);
+    writeSlowOperation(writer, element);
     writer.close(opened);
   }
-  for (const one of message.missingNodes) {
-    writer.string(5, one);
+  for (const element of message.missingNodes) {
+    writer.string(5, element);
   }
 }
 
@@ -8805,14 +8805,14 @@ export function writeActivityResponse(writer: pb.Writer, message: ActivityRespon
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.samples) {
+  for (const element of message.samples) {
     const opened = writer.open(2);
-    writeActivitySample(writer, one);
+    writeActivitySample(writer, element);
     writer.close(opened);
   }
-  for (const one of message.events) {
+  for (const element of message.events) {
     const opened = writer.open(3);
-    writeActivityEvent(writer, one);
+    writeActivityEvent(writer, element);
     writer.close(opened);
   }
 }
@@ -9262,9 +9262,9 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   if (message.version !== "") {
     writer.string(14, message.version);
   }
-  for (const one of message.members) {
+  for (const element of message.members) {
     const opened = writer.open(15);
-    writeMember(writer, one);
+    writeMember(writer, element);
     writer.close(opened);
   }
   if (message.uptimeMs !== 0) {
@@ -9438,14 +9438,14 @@ export function writeChangeMembersResponse(writer: pb.Writer, message: ChangeMem
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.nodeOptions) {
-    writer.string(2, one);
+  for (const element of message.nodeOptions) {
+    writer.string(2, element);
   }
   if (message.httpPort !== 0) {
     writer.int64(3, message.httpPort);
   }
-  for (const one of message.httpHosts) {
-    writer.string(4, one);
+  for (const element of message.httpHosts) {
+    writer.string(4, element);
   }
 }
 
@@ -10388,14 +10388,14 @@ export function writeListUsersResponse(writer: pb.Writer, message: ListUsersResp
   if (message.isAuthEnabled !== false) {
     writer.boolean(2, message.isAuthEnabled);
   }
-  for (const one of message.users) {
+  for (const element of message.users) {
     const opened = writer.open(3);
-    writeListUsersResponseUser(writer, one);
+    writeListUsersResponseUser(writer, element);
     writer.close(opened);
   }
-  for (const one of message.roles) {
+  for (const element of message.roles) {
     const opened = writer.open(4);
-    writeListUsersResponseRole(writer, one);
+    writeListUsersResponseRole(writer, element);
     writer.close(opened);
   }
 }
@@ -10465,8 +10465,8 @@ export function writeListUsersResponseUser(writer: pb.Writer, message: ListUsers
   if (message.hasPassword !== false) {
     writer.boolean(2, message.hasPassword);
   }
-  for (const one of message.roles) {
-    writer.string(3, one);
+  for (const element of message.roles) {
+    writer.string(3, element);
   }
   if (message.denoKvDatabase !== "") {
     writer.string(4, message.denoKvDatabase);
@@ -10513,9 +10513,9 @@ export function writeListUsersResponseRole(writer: pb.Writer, message: ListUsers
   if (message.name !== "") {
     writer.string(1, message.name);
   }
-  for (const one of message.permissions) {
+  for (const element of message.permissions) {
     const opened = writer.open(2);
-    writePermission(writer, one);
+    writePermission(writer, element);
     writer.close(opened);
   }
 }
@@ -10634,16 +10634,16 @@ export function writeListDatabasesResponse(writer: pb.Writer, message: ListDatab
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const one of message.databases) {
+  for (const element of message.databases) {
     const opened = writer.open(2);
-    writeDatabase(writer, one);
+    writeDatabase(writer, element);
     writer.close(opened);
   }
-  for (const one of message.drainingNodes) {
-    writer.string(3, one);
+  for (const element of message.drainingNodes) {
+    writer.string(3, element);
   }
-  for (const one of message.restoring) {
-    writer.string(10, one);
+  for (const element of message.restoring) {
+    writer.string(10, element);
   }
 }
 
@@ -10712,9 +10712,9 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
     writeQuota(writer, message.quota);
     writer.close(opened);
   }
-  for (const one of message.shards) {
+  for (const element of message.shards) {
     const opened = writer.open(4);
-    writeShard(writer, one);
+    writeShard(writer, element);
     writer.close(opened);
   }
   if (message.leaderPlace !== undefined) {
@@ -10805,8 +10805,8 @@ export function writeShard(writer: pb.Writer, message: Shard): void {
   if (message.group !== "") {
     writer.string(1, message.group);
   }
-  for (const one of message.replicas) {
-    writer.string(2, one);
+  for (const element of message.replicas) {
+    writer.string(2, element);
   }
   if (message.isMoving !== false) {
     writer.boolean(3, message.isMoving);
@@ -10820,11 +10820,11 @@ export function writeShard(writer: pb.Writer, message: Shard): void {
   if (message.bytes !== 0) {
     writer.int64(6, message.bytes);
   }
-  for (const one of message.leaving) {
-    writer.string(7, one);
+  for (const element of message.leaving) {
+    writer.string(7, element);
   }
-  for (const one of message.unavailable) {
-    writer.string(12, one);
+  for (const element of message.unavailable) {
+    writer.string(12, element);
   }
   if (message.lacksMajority !== false) {
     writer.boolean(13, message.lacksMajority);

@@ -443,9 +443,9 @@ export function readMessages(reader: pb.Reader): Messages {
 }
 
 export function writeMessages(writer: pb.Writer, message: Messages): void {
-  for (const one of message.envelopes) {
+  for (const element of message.envelopes) {
     const opened = writer.open(1);
-    writeEnvelope(writer, one);
+    writeEnvelope(writer, element);
     writer.close(opened);
   }
   if (message.position !== 0) {
@@ -584,13 +584,13 @@ export function writeReport(writer: pb.Writer, message: Report): void {
     writeHello(writer, message.hello);
     writer.close(opened);
   }
-  for (const one of message.founders) {
+  for (const element of message.founders) {
     const opened = writer.open(2);
-    writeFounder(writer, one);
+    writeFounder(writer, element);
     writer.close(opened);
   }
-  for (const one of message.members) {
-    writer.string(3, one);
+  for (const element of message.members) {
+    writer.string(3, element);
   }
   if (message.configurationIndex !== 0) {
     writer.uint64(4, message.configurationIndex);
@@ -601,8 +601,8 @@ export function writeReport(writer: pb.Writer, message: Report): void {
   if (message.hasLeader !== false) {
     writer.boolean(6, message.hasLeader);
   }
-  for (const one of message.learners) {
-    writer.string(7, one);
+  for (const element of message.learners) {
+    writer.string(7, element);
   }
   if (message.joinRefusal !== "") {
     writer.string(8, message.joinRefusal);
@@ -1583,9 +1583,9 @@ export function writeAppend(writer: pb.Writer, message: Append): void {
   if (message.previousTerm !== 0) {
     writer.uint64(2, message.previousTerm);
   }
-  for (const one of message.entries) {
+  for (const element of message.entries) {
     const opened = writer.open(3);
-    writeEntry(writer, one);
+    writeEntry(writer, element);
     writer.close(opened);
   }
   if (message.commit !== 0) {
@@ -2068,9 +2068,9 @@ export function writeForward(writer: pb.Writer, message: Forward): void {
   if (message.settledBelow !== 0) {
     writer.uint64(2, message.settledBelow);
   }
-  for (const one of message.commands) {
-    const opened = writer.open(3, one.data.length + 2);
-    writeForwardedCommand(writer, one);
+  for (const element of message.commands) {
+    const opened = writer.open(3, element.data.length + 2);
+    writeForwardedCommand(writer, element);
     writer.close(opened);
   }
 }
@@ -2161,8 +2161,8 @@ export function writeForwardRefused(writer: pb.Writer, message: ForwardRefused):
   }
   if (message.ids.length !== 0) {
     const opened = writer.open(2);
-    for (const one of message.ids) {
-      writer.packedInt64(one);
+    for (const element of message.ids) {
+      writer.packedInt64(element);
     }
     writer.close(opened);
   }
@@ -2324,34 +2324,34 @@ export function readConfigurationChange(reader: pb.Reader): ConfigurationChange 
 
 export function writeConfigurationChange(writer: pb.Writer, message: ConfigurationChange): void {
   if (message.addLearners !== undefined) {
-    for (const one of message.addLearners) {
-      writer.string(1, one);
+    for (const element of message.addLearners) {
+      writer.string(1, element);
     }
   }
   if (message.hold !== undefined) {
-    for (const one of message.hold) {
-      writer.string(2, one);
+    for (const element of message.hold) {
+      writer.string(2, element);
     }
   }
   if (message.promote !== undefined) {
-    for (const one of message.promote) {
-      writer.string(3, one);
+    for (const element of message.promote) {
+      writer.string(3, element);
     }
   }
   if (message.demote !== undefined) {
-    for (const one of message.demote) {
-      writer.string(4, one);
+    for (const element of message.demote) {
+      writer.string(4, element);
     }
   }
   if (message.remove !== undefined) {
-    for (const one of message.remove) {
-      writer.string(5, one);
+    for (const element of message.remove) {
+      writer.string(5, element);
     }
   }
   if (message.places !== undefined) {
-    for (const one of message.places) {
+    for (const element of message.places) {
       const opened = writer.open(6);
-      writePlace(writer, one);
+      writePlace(writer, element);
       writer.close(opened);
     }
   }
@@ -2452,16 +2452,16 @@ export function writeLoad(writer: pb.Writer, message: Load): void {
   if (message.isDiskFull !== false) {
     writer.boolean(1, message.isDiskFull);
   }
-  for (const one of message.groups) {
+  for (const element of message.groups) {
     const opened = writer.open(2);
-    writeGroupLoad(writer, one);
+    writeGroupLoad(writer, element);
     writer.close(opened);
   }
   if (message.epoch !== 0) {
     writer.uint64(3, message.epoch);
   }
-  for (const one of message.notVoting) {
-    writer.string(4, one);
+  for (const element of message.notVoting) {
+    writer.string(4, element);
   }
 }
 
@@ -2524,8 +2524,8 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
   if (message.bytes !== 0) {
     writer.uint64(3, message.bytes);
   }
-  for (const one of message.voters) {
-    writer.string(4, one);
+  for (const element of message.voters) {
+    writer.string(4, element);
   }
   if (message.reads !== 0) {
     writer.uint64(5, message.reads);
@@ -2896,27 +2896,27 @@ export function readConfiguration(reader: pb.Reader): Configuration {
 }
 
 export function writeConfiguration(writer: pb.Writer, message: Configuration): void {
-  for (const one of message.voters) {
-    writer.string(1, one);
+  for (const element of message.voters) {
+    writer.string(1, element);
   }
-  for (const one of message.votersOutgoing) {
-    writer.string(2, one);
+  for (const element of message.votersOutgoing) {
+    writer.string(2, element);
   }
-  for (const one of message.learners) {
-    writer.string(3, one);
+  for (const element of message.learners) {
+    writer.string(3, element);
   }
-  for (const one of message.learnersNext) {
-    writer.string(4, one);
+  for (const element of message.learnersNext) {
+    writer.string(4, element);
   }
   if (message.learnersHeld !== undefined) {
-    for (const one of message.learnersHeld) {
-      writer.string(5, one);
+    for (const element of message.learnersHeld) {
+      writer.string(5, element);
     }
   }
   if (message.places !== undefined) {
-    for (const one of message.places) {
+    for (const element of message.places) {
       const opened = writer.open(6);
-      writePlace(writer, one);
+      writePlace(writer, element);
       writer.close(opened);
     }
   }

@@ -18,9 +18,12 @@ import {
   VARINT,
 } from "./schema.ts";
 
-export function enumCodec(one: protobuf.Enum, schema: Schema): string[] {
-  const name = schema.nameOf(one);
-  const values = valuesOf(one);
+export function enumCodec(
+  enumeration: protobuf.Enum,
+  schema: Schema,
+): string[] {
+  const name = schema.nameOf(enumeration);
+  const values = valuesOf(enumeration);
   return [
     "",
     `export function read${name}(reader: pb.Reader): ${name} {`,
@@ -28,14 +31,14 @@ export function enumCodec(one: protobuf.Enum, schema: Schema): string[] {
     ...values.map(([text, at]) => `if (number === ${at}) return "${text}";`),
     schema.target.isOpen
       ? "return number;"
-      : `throw reader.malformed(\`unknown ${one.name.toLowerCase()} \${number}\`);`,
+      : `throw reader.malformed(\`unknown ${enumeration.name.toLowerCase()} \${number}\`);`,
     "}",
     "",
     `export function numberOf${name}(name: ${name}): number {`,
     ...values.map(([text, at]) => `if (name === "${text}") return ${at};`),
     schema.target.isOpen
       ? "return name as number;"
-      : `throw new RangeError(\`Unknown ${one.name.toLowerCase()}: \${name}\`);`,
+      : `throw new RangeError(\`Unknown ${enumeration.name.toLowerCase()}: \${name}\`);`,
     "}",
     "",
   ];
@@ -45,8 +48,8 @@ export function messageCodec(message: protobuf.Type, schema: Schema): string[] {
   const name = schema.nameOf(message);
   const properties = schema.propertiesOf(message);
   const union = schema.unionOf(message);
-  const common = schema.commonOf(message).map((one) =>
-    `${one.name}: ${defaultOf(schema.kindOf(one))}, `
+  const common = schema.commonOf(message).map((field) =>
+    `${field.name}: ${defaultOf(schema.kindOf(field))}, `
   ).join("");
   const unused = properties.length === 0 ? "_" : "";
   return [
@@ -55,17 +58,17 @@ export function messageCodec(message: protobuf.Type, schema: Schema): string[] {
     "}",
     "",
     `export function write${name}(${unused}writer: pb.Writer, ${unused}message: ${name}): void {`,
-    ...properties.flatMap((one) =>
-      writeProperty(one, {
+    ...properties.flatMap((property) =>
+      writeProperty(property, {
         schema,
-        value: one === union ? "message" : `message.${one.name}`,
+        value: property === union ? "message" : `message.${property.name}`,
       })
     ),
     "}",
     "",
     // Adding `type` to a message afterwards would copy the message.
-    ...properties.flatMap((one) =>
-      one instanceof protobuf.OneOf ? one.fieldsArray : []
+    ...properties.flatMap((property) =>
+      property instanceof protobuf.OneOf ? property.fieldsArray : []
     ).flatMap((member) => {
       const spread = schema.spreadOf(member);
       return spread === null ? [] : [
@@ -91,12 +94,16 @@ function readerBody(
   const properties = schema.propertiesOf(message);
   const union = schema.unionOf(message);
   const known = message.fieldsArray.map(({ id }) => id).join(", ");
-  const fields = properties.map((one) => `${one.name}: ${localOf(one)}`);
+  const fields = properties.map((property) =>
+    `${property.name}: ${localOf(property)}`
+  );
   return [
-    ...properties.map((one) =>
-      declaration(one, {
+    ...properties.map((property) =>
+      declaration(property, {
         schema,
-        type: one === union ? `pb.Mutable<${name}>` : `${name}["${one.name}"]`,
+        type: property === union
+          ? `pb.Mutable<${name}>`
+          : `${name}["${property.name}"]`,
       })
     ),
     "for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {",
@@ -105,10 +112,12 @@ function readerBody(
     `default: reader.skipUnknown(tag, [${known}]);`,
     "}",
     "}",
-    ...properties.filter((one) => one === union || schema.isRequired(one))
-      .map((one) => requirement(one, schema)),
-    ...schema.commonOf(message).map((one) =>
-      `${localOf(union!)}.${one.name} = ${localOf(one)};`
+    ...properties.filter((property) =>
+      property === union || schema.isRequired(property)
+    )
+      .map((property) => requirement(property, schema)),
+    ...schema.commonOf(message).map((field) =>
+      `${localOf(union!)}.${field.name} = ${localOf(field)};`
     ),
     union
       ? `return ${localOf(union)};`
@@ -198,10 +207,10 @@ function assignmentsOf(field: protobuf.Field, schema: Schema): string[] {
     return [`${localOf(partOf)} = ${member};`];
   }
   // The last member of a oneof counts.
-  const others = partOf?.fieldsArray.filter((one) => one !== field) ?? [];
+  const others = partOf?.fieldsArray.filter((other) => other !== field) ?? [];
   return [
     `${local} = ${value};`,
-    ...others.map((one) => `${localOf(one)} = undefined;`),
+    ...others.map((other) => `${localOf(other)} = undefined;`),
   ];
 }
 
@@ -250,12 +259,14 @@ function writeUnion(
 
 function writeList(field: protobuf.Field, { schema, value }: Source): string[] {
   const kind = schema.kindOf(field);
-  const loop = `for (const one of ${value}) {`;
+  const loop = `for (const element of ${value}) {`;
   const isEnum = kind instanceof protobuf.Enum;
   if (!isEnum && kind !== "int64" && kind !== "uint64") {
-    return [loop, ...writeValue(field, { schema, value: "one" }), "}"];
+    return [loop, ...writeValue(field, { schema, value: "element" }), "}"];
   }
-  const number = isEnum ? `${schema.nameOf(kind, "numberOf")}(one)` : "one";
+  const number = isEnum
+    ? `${schema.nameOf(kind, "numberOf")}(element)`
+    : "element";
   return [
     `if (${value}.length !== 0) {`,
     `const opened = writer.open(${field.id});`,

@@ -73,12 +73,13 @@ export class Schema {
       { alternateCommentMode: true },
     );
     const visit = (parent: protobuf.Namespace, prefix: string) => {
-      for (const one of parent.nestedArray) {
-        const isTaken = taken.has(prefix + one.name);
-        const unique = (isTaken ? capitalized(parent.name) : prefix) + one.name;
+      for (const definition of parent.nestedArray) {
+        const isTaken = taken.has(prefix + definition.name);
+        const unique = (isTaken ? capitalized(parent.name) : prefix) +
+          definition.name;
         taken.add(unique);
-        this.#names.set(one, unique);
-        if (one instanceof protobuf.Type) visit(one, unique);
+        this.#names.set(definition, unique);
+        if (definition instanceof protobuf.Type) visit(definition, unique);
       }
     };
     visit(root.lookup(name) as protobuf.Namespace, "");
@@ -117,7 +118,9 @@ export class Schema {
   /** The oneof of a message that has nothing else, or that is `flat`; null for other messages. */
   unionOf(message: protobuf.Type): protobuf.OneOf | null {
     const properties = this.propertiesOf(message);
-    const union = properties.find((one) => one instanceof protobuf.OneOf);
+    const union = properties.find((property) =>
+      property instanceof protobuf.OneOf
+    );
     if (union === undefined || this.target.isOpen) return null;
     const isFlat = this.#targetOf(union).flat?.test(pathOf(union));
     return properties.length === 1 || isFlat ? union : null;
@@ -127,8 +130,8 @@ export class Schema {
   commonOf(message: protobuf.Type): protobuf.Field[] {
     return this.unionOf(message) === null
       ? []
-      : this.propertiesOf(message).filter((one) =>
-        one instanceof protobuf.Field
+      : this.propertiesOf(message).filter((property) =>
+        property instanceof protobuf.Field
       );
   }
 
@@ -136,7 +139,9 @@ export class Schema {
     // protobufjs represents `optional` as a oneof with one member.
     return members.length > 1 &&
       (members.length === (parent as protobuf.Type).fieldsArray.length ||
-        members.every((one) => this.kindOf(one) instanceof protobuf.Type));
+        members.every((member) =>
+          this.kindOf(member) instanceof protobuf.Type
+        ));
   }
 
   /** The message of a union's member, if its fields can stand next to `type`; otherwise null. */
