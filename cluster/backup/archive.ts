@@ -128,7 +128,9 @@ export class Archive {
       if (movesHeads) this.heads.set(section.group, own.at(-1)!);
     }
     if (!header.isIncremental) return;
-    for (const one of missing) if (one.isDeleted) this.heads.delete(one.group);
+    for (const absent of missing) {
+      if (absent.isDeleted) this.heads.delete(absent.group);
+    }
     const unreachable = new Set(missing.map(({ group }) => group));
     for (const [group, head] of this.heads) {
       if (unreachable.has(group)) continue;

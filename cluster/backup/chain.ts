@@ -276,7 +276,9 @@ export class Chain {
 export async function* versionsIn(
   pages: AsyncIterable<readonly Block[]>,
 ): AsyncGenerator<VersionRow[]> {
-  for await (const page of pages) yield page.flatMap((one) => one.versions());
+  for await (const page of pages) {
+    yield page.flatMap((block) => block.versions());
+  }
 }
 
 /** The points after the entries of some sections. Sections may overlap. */

@@ -59,8 +59,8 @@ export async function openEtcdSnapshot(
     wallTimeMs,
     // etcd keeps a key whose lease is missing, and it never expires.
     versions: () =>
-      lastPerRevision(versionsOf(path)).map((one) =>
-        leases.has(one.lease) ? one : { ...one, lease: 0n }
+      lastPerRevision(versionsOf(path)).map((version) =>
+        leases.has(version.lease) ? version : { ...version, lease: 0n }
       ),
     leases: () => leasesOf(path),
     clusterId: `etcd-${digest.slice(0, 16)}`,
@@ -100,29 +100,32 @@ function survey(path: string): { revision: number; keys: number } {
   );
   let revision = 1;
   let keys = 0;
-  for (const one of versionsOf(path)) {
+  for (const record of versionsOf(path)) {
     // Only compaction leaves gaps.
     if (
-      one.revision < revision ||
-      one.revision > Math.max(revision, scheduled) + 1
+      record.revision < revision ||
+      record.revision > Math.max(revision, scheduled) + 1
     ) {
-      throw damagedBackup(path, `revision ${one.revision} follows ${revision}`);
+      throw damagedBackup(
+        path,
+        `revision ${record.revision} follows ${revision}`,
+      );
     }
-    revision = one.revision;
+    revision = record.revision;
     // etcd accepts more with a higher --max-request-bytes.
-    const bytes = one.key.length + one.value.length;
+    const bytes = record.key.length + record.value.length;
     if (bytes > LIMITS.commandBytesMax) {
       throw new DkvError(
         "REQUEST_TOO_LARGE",
         `${path} has ${bytes} bytes in the key ${
-          JSON.stringify(one.key.slice(0, 200))
+          JSON.stringify(record.key.slice(0, 200))
         } at revision ${revision}, ` +
           `at most ${LIMITS.commandBytesMax}: delete it in etcd, and compact`,
       );
     }
     // Compaction leaves one put of each key that existed then.
-    if (one.type === "delete") keys -= Number(revision > compacted);
-    else if (revision <= compacted || one.version === 1) keys++;
+    if (record.type === "delete") keys -= Number(revision > compacted);
+    else if (revision <= compacted || record.version === 1) keys++;
   }
   // Compaction may have removed the newest revision, if that was a delete.
   return { revision: Math.max(revision, scheduled), keys };
@@ -135,15 +138,17 @@ function* versionsOf(path: string): Generator<BackupVersion> {
     if (value.length === 0) continue;
     const revision = numberOf(key);
     const type = key.length > REVISION_BYTES ? "delete" : "put";
-    const { modRevision, ...one } = etcd.readKeyValue(
+    const { modRevision, ...record } = etcd.readKeyValue(
       readerOf(path, value).strict(),
     );
     const isValid = type === "delete" || modRevision === revision &&
-        [one.createRevision, one.version].every((n) => n >= 1 && n <= revision);
-    if (!isValid || one.key === "") {
+        [record.createRevision, record.version].every((n) =>
+          n >= 1 && n <= revision
+        );
+    if (!isValid || record.key === "") {
       throw damagedBackup(path, `a record of revision ${revision} is invalid`);
     }
-    yield { revision, type, ...one };
+    yield { revision, type, ...record };
   }
 }
 
@@ -156,13 +161,13 @@ function* lastPerRevision(
 ): Generator<BackupVersion> {
   const byKey = new Map<string, BackupVersion>();
   let revision = 0;
-  for (const one of versions) {
-    if (one.revision !== revision) {
+  for (const record of versions) {
+    if (record.revision !== revision) {
       yield* byKey.values();
       byKey.clear();
-      revision = one.revision;
+      revision = record.revision;
     }
-    byKey.set(one.key, one);
+    byKey.set(record.key, record);
   }
   yield* byKey.values();
 }

@@ -111,12 +111,17 @@ export function withConvertedMessages(group: BackupGroup): BackupGroup {
         }
       }
       for await (const page of group.versions()) {
-        yield page.flatMap((one) => {
-          const parts = mayBeOld(one.key) && OLD_KEY_REGEXP.exec(one.key);
-          if (!parts) return one;
-          const isMessage = parts[2] && last.get(one.key) === one.revision;
+        yield page.flatMap((version) => {
+          const parts = mayBeOld(version.key) &&
+            OLD_KEY_REGEXP.exec(version.key);
+          if (!parts) return version;
+          const isMessage = parts[2] &&
+            last.get(version.key) === version.revision;
           return isMessage
-            ? versionsOfMessage(decodeOld(parts, one.value), one.revision)
+            ? versionsOfMessage(
+              decodeOld(parts, version.value),
+              version.revision,
+            )
             : [];
         });
       }

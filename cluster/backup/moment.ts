@@ -66,18 +66,21 @@ export function* findMoment(timeMs: number, period: Period): Search<Boundary> {
     if (era === period.now.era) break;
     ({ after: clocks } = yield (point) => point.era > era);
   }
-  const isDoubted = (one: Reading) =>
-    readings.some((other) => mayHide(one, other));
-  const shown = readings.filter((one) =>
-    one.isShown && !(period.isAsStamped ? isDoubted(one) : mayHide(one, one))
+  const isDoubted = (reading: Reading) =>
+    readings.some((other) => mayHide(reading, other));
+  const shown = readings.filter((reading) =>
+    reading.isShown &&
+    !(period.isAsStamped ? isDoubted(reading) : mayHide(reading, reading))
   );
-  const isCertain = (one: Reading) =>
+  const isCertain = (reading: Reading) =>
     period.isAsStamped ||
-    Math.abs(one.aheadMs) <= CLOCK_ERROR_MS_MAX && !isDoubted(one);
+    Math.abs(reading.aheadMs) <= CLOCK_ERROR_MS_MAX && !isDoubted(reading);
   const heard = shown.length > 0 && shown.every(isCertain) ? shown : readings;
   const last = heard.at(-1)!;
   if (heard.every(({ revision }) => revision === last.revision)) return last;
-  const candidates = new Map(heard.map((one) => [one.revision, textOf(one)]));
+  const candidates = new Map(
+    heard.map((reading) => [reading.revision, textOf(reading)]),
+  );
   const time = new Date(timeMs).toJSON();
   throw new DkvError(
     "TIME_AMBIGUOUS",

@@ -79,7 +79,7 @@ class Salvage {
   constructor(nodes: readonly StoppedNode[], warnings: Set<string>) {
     this.#nodes = nodes;
     this.#outdated = new Set(
-      nodes.filter((one) => nodes.some((other) => one.isOutdatedFor(other))),
+      nodes.filter((node) => nodes.some((other) => node.isOutdatedFor(other))),
     );
     this.#warnings = warnings;
   }
@@ -230,10 +230,10 @@ function hostsOf(group: GroupId, { rows }: Settings): string[][] {
 }
 
 function checkSameCluster(a: ReplicaCopy, b: ReplicaCopy): void {
-  const [one, other] = [a, b].map(({ storage }) =>
+  const [idOfA, idOfB] = [a, b].map(({ storage }) =>
     storage.storeState.clusterId
   );
-  if (one === other || one === "" || other === "") return;
+  if (idOfA === idOfB || idOfA === "" || idOfB === "") return;
   const text = `${a.node.path} and ${b.node.path} are from different clusters`;
   throw new DkvError("IDENTITY_MISMATCH", text);
 }

@@ -237,8 +237,8 @@ async function findRevision(
     start.revision <= atRevision && atRevision <= end.revision
   );
   if (chain === undefined) {
-    const ranges = chains.map((one) =>
-      `${one.start.revision} to ${one.end.revision}`
+    const ranges = chains.map((chain) =>
+      `${chain.start.revision} to ${chain.end.revision}`
     );
     throw new DkvError(
       "BACKUP_INCOMPLETE",

@@ -47,8 +47,8 @@ export function pack(versions: readonly BackupVersion[]): PreparedBlock[] {
     .map(([, , , meta, values]) => counted({ meta, values }));
 }
 
-function rowOf(one: BackupVersion, position: number): VersionRow {
-  return { ...one, ...one.type === "delete" && DELETE, position };
+function rowOf(version: BackupVersion, position: number): VersionRow {
+  return { ...version, ...version.type === "delete" && DELETE, position };
 }
 
 function counted({ meta, values }: VersionBlock): PreparedBlock {

@@ -43,7 +43,7 @@ export function cursorOf(
 export function encodeBackupRequest(request: BackupRequest): Uint8Array {
   const cursors = Array.from(
     request.cursors,
-    ([group, one]) => ({ ...one, group }),
+    ([group, cursor]) => ({ ...cursor, group }),
   );
   return encode(writeBackupRequest, { ...request, cursors });
 }

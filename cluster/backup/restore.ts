@@ -119,10 +119,10 @@ function withSwappedKeys(
     blocks: null,
     async *versions() {
       for await (const page of group.versions()) {
-        yield page.map((one) => {
-          const path = pathOf(one.key);
-          const head = one.key.slice(0, one.key.length - path.length);
-          return { ...one, key: head + swapDatabases(path, names) };
+        yield page.map((version) => {
+          const path = pathOf(version.key);
+          const head = version.key.slice(0, version.key.length - path.length);
+          return { ...version, key: head + swapDatabases(path, names) };
         });
       }
     },
@@ -142,11 +142,11 @@ export async function restoreBackup(
   const { connect, revision, onProgress } = options;
   const id = randomHex(16);
   const own = backup.databases.find(({ name }) => name === DEFAULT);
-  const others = backup.databases.filter((one) => one !== own);
+  const others = backup.databases.filter((database) => database !== own);
   await using cluster = await connect(DEFAULT);
-  const databases = others.map((one) => ({
-    ...one,
-    shards: one.groups.map(() => ({ hosts: [] })),
+  const databases = others.map((database) => ({
+    ...database,
+    shards: database.groups.map(() => ({ hosts: [] })),
   }));
   await cluster.send({ type: "begin", id, databases, ...own && { revision } });
   onProgress(0);

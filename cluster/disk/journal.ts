@@ -186,7 +186,9 @@ export class Journal {
 
   /** Like {@linkcode remove}, but {@linkcode open} later refuses a file that needs the records. */
   giveUp(group: string): void {
-    this.#unwritten = this.#unwritten.filter((one) => one.group !== group);
+    this.#unwritten = this.#unwritten.filter((record) =>
+      record.group !== group
+    );
     this.#logs.delete(group);
     this.#unopened.delete(group);
     for (const { uses } of this.#live) uses.delete(group);

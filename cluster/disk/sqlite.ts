@@ -296,8 +296,8 @@ export class SqliteRows implements Rows {
   saved<T>(name: SavedName): T | undefined {
     const rows = this.#run(() => this.#sql.stateAll.all());
     // No checksum covers the names, and a vote under a damaged name must not look like no vote.
-    const row = rows.find(([one]) => one === name) ??
-      rows.find(([one]) => !SAVED_NAMES.some((known) => known === one));
+    const row = rows.find(([rowName]) => rowName === name) ??
+      rows.find(([rowName]) => !SAVED_NAMES.some((known) => known === rowName));
     if (row === undefined) return undefined;
     const [found, data, crc] = row;
     if (found !== name || typeof data !== "string" || crc32(data) !== crc) {

@@ -75,7 +75,7 @@ export class ValueCache {
   }
 
   #startOver(): void {
-    for (const one of this.#tables) one.clear();
+    for (const table of this.#tables) table.clear();
     this.#tables.clear();
     this.#recent.fill(0);
     this.#chunks = [];

@@ -344,7 +344,8 @@ export class Outbound {
     }
     stream.movedMs = performance.now();
     stream.acknowledgedBytes = bytes;
-    const count = inFlight.findLastIndex((one) => one.endBytes <= bytes) + 1;
+    const count = inFlight.findLastIndex((frame) => frame.endBytes <= bytes) +
+      1;
     for (const { messages, pingMs } of inFlight.splice(0, count)) {
       stream.messages -= messages;
       if (pingMs > 0) {

@@ -344,7 +344,7 @@ export class Peers {
     const wasPaused =
       now - this.#tickedMs > 2 * this.#options.limits.peerPingMs;
     this.#tickedMs = now;
-    for (const one of this.outbound.values()) one.tick({ wasPaused });
+    for (const outbound of this.outbound.values()) outbound.tick({ wasPaused });
     for (const call of this.#accepted) {
       if (wasPaused) call.movedMs = now;
       const silentMs = Math.round(now - call.movedMs);

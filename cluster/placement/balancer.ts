@@ -114,7 +114,9 @@ export class Balancer {
     const cluster = new PlannedCluster(state, this.#options.replaceAfterMs);
     return [
       ...repairReplicas(cluster, this.#options),
-      ...cluster.groups.flatMap((one) => this.#placeLeader(one, cluster) ?? []),
+      ...cluster.groups.flatMap((planned) =>
+        this.#placeLeader(planned, cluster) ?? []
+      ),
       ...this.#balance(cluster, state.timeMs),
     ];
   }
@@ -139,7 +141,7 @@ export class Balancer {
     if (target !== undefined) return cluster.transfer(planned, target);
     const { copiesMax, copiesPerNodeMax } = this.#options;
     if (!this.#mayBalance(planned) || cluster.copies >= copiesMax) return null;
-    for (const to of nodes.filter((one) => one.incoming < copiesPerNodeMax)) {
+    for (const to of nodes.filter((node) => node.incoming < copiesPerNodeMax)) {
       const from = replicas.find((from) =>
         addedConflicts(replicas, { from, to }) <= 0
       );

@@ -246,28 +246,29 @@ export class Redundancy {
 
   #awaits(
     group: GroupPlacement,
-    hasDisk: (one: PlacedReplica) => boolean,
+    hasDisk: (replica: PlacedReplica) => boolean,
   ): boolean {
     const { host, isUp, votesIn } = this.#options;
     const { id, replicas, former, database } = group;
     const node = nodeOfMember(host);
-    const isPredecessor = (one: PlacedReplica) =>
-      one.host !== host && nodeOfMember(one.host) === node;
+    const isPredecessor = (replica: PlacedReplica) =>
+      replica.host !== host && nodeOfMember(replica.host) === node;
     // A replacement also waits while nodes are down: the next disk may have the last copy.
     if (replicas.some(isPredecessor) || former.some(isPredecessor)) {
       return spareOf(voterSetsOf(group), hasDisk) >= 0;
     }
     if (votesIn(id) || this.#spare(group, { unknown: true }) < 0) return false;
-    const isOwn = (one: PlacedReplica) => one.host === host;
+    const isOwn = (replica: PlacedReplica) => replica.host === host;
     if (replicas.some(isOwn) || former.some(isOwn)) this.#awaited.add(id);
     if (replicas.some(isOwn)) {
       // In an ordinary move, the old replica votes until the new one does.
-      return former.length === 0 || !former.every((one) => isUp(one.host));
+      return former.length === 0 ||
+        !former.every((replica) => isUp(replica.host));
     }
     // The balancer is about to give the group another replica, perhaps on this node.
     const wanted = this.#catalogue.database(database)!.replicas;
     return replicas.filter(hasDisk).length < wanted &&
-      replicas.every((one) => !hasDisk(one) || isUp(one.host)) &&
+      replicas.every((replica) => !hasDisk(replica) || isUp(replica.host)) &&
       (isRejoined(host) || this.#awaited.has(id)) &&
       !this.#catalogue.isDraining(node);
   }
@@ -339,8 +340,8 @@ function isReplacement(replica: PlacedReplica, group: GroupPlacement): boolean {
  */
 function voterSetsOf(group: GroupPlacement): (readonly PlacedReplica[])[] {
   const { replicas, former } = group;
-  const staying = replicas.filter((one) => !isReplacement(one, group));
-  return [replicas, ...former.map((one) => [...staying, one])];
+  const staying = replicas.filter((replica) => !isReplacement(replica, group));
+  return [replicas, ...former.map((replica) => [...staying, replica])];
 }
 
 /** How many more voters count than a majority needs, in the set that has the fewest to spare. */

@@ -30,7 +30,7 @@ export interface Row {
  */
 export function inOneCluster(rows: readonly Row[], clusterId?: string): Row[] {
   const ids = rows.flatMap(({ status }) => status?.clusterId || []);
-  const count = (id: string) => ids.filter((one) => one === id).length;
+  const count = (id: string) => ids.filter((other) => other === id).length;
   clusterId ||= ids.toSorted((a, b) => count(b) - count(a))[0];
   return rows.map((row) => {
     const id = row.status?.clusterId;
@@ -73,8 +73,8 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     return { acceptsWrites, text: `${verb} writes; log in to see more` };
   }
   // Nodes differ in which replicas they reach, and in how recent their reports are.
-  const [{ weakestShard, spareReplicas } = view] = statuses.filter((one) =>
-    one.weakestShard !== "" && (one === view || one.notReady === "")
+  const [{ weakestShard, spareReplicas } = view] = statuses.filter((status) =>
+    status.weakestShard !== "" && (status === view || status.notReady === "")
   ).sort((a, b) => a.spareReplicas - b.spareReplicas);
   if (warning !== undefined && spareReplicas >= 0) return warning;
   const members = membersOf(rows);
@@ -98,8 +98,8 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     return { acceptsWrites: false, text };
   }
   const complete = voters.filter(({ problem }) => problem === "").length;
-  const isReplicated = statuses.every((one) =>
-    one.isReplicated || one.notReady !== ""
+  const isReplicated = statuses.every((status) =>
+    status.isReplicated || status.notReady !== ""
   );
   if (complete <= majority) {
     const only = `only ${counted(voters.length, "node")} can vote`;
@@ -126,7 +126,9 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
 export function membersOf(rows: readonly Row[]): MemberCondition[] {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const view = viewOf(statuses);
-  const members = view?.members.map((one) => conditionOf(one, { rows, view }));
+  const members = view?.members.map((member) =>
+    conditionOf(member, { rows, view })
+  );
   return withoutCutLinks(members ?? [], statuses);
 }
 
@@ -276,15 +278,15 @@ export function upgradeOf(rows: readonly Row[]): Upgrade {
     .filter(({ memberId }) => !memberId.endsWith("/invited"))
     .map(({ nodeId }) => nodeId);
   const nodes = [...new Set(ids)].sort().map((nodeId) => {
-    const status = statuses.find((one) => one.nodeId === nodeId);
+    const status = statuses.find((status) => status.nodeId === nodeId);
     const clusterVersionMax = status?.clusterVersionMax ?? 0;
     return { nodeId, release: status?.version ?? null, clusterVersionMax };
   });
   const clusterVersion = Math.max(
-    ...statuses.map((one) => one.clusterVersion),
+    ...statuses.map((status) => status.clusterVersion),
   );
-  const newest = Math.max(...nodes.map((one) => one.clusterVersionMax));
-  const awaited = nodes.filter((one) => one.clusterVersionMax < newest).map((
+  const newest = Math.max(...nodes.map((node) => node.clusterVersionMax));
+  const awaited = nodes.filter((node) => node.clusterVersionMax < newest).map((
     { nodeId },
   ) => nodeId);
   const isPending = newest > clusterVersion;

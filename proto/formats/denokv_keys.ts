@@ -56,7 +56,7 @@ export function swapDatabases(
   key: Key,
   [a, b]: readonly [string, string],
 ): Key {
-  const kind = [ENTRIES, COMMITS].find((one) => key.startsWith(one));
+  const kind = [ENTRIES, COMMITS].find((prefix) => key.startsWith(prefix));
   if (kind === undefined) return key;
   const [name = ""] = key.slice(kind.length).split("/", 1);
   if (name !== a && name !== b) return key;

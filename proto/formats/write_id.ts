@@ -16,7 +16,10 @@ interface WriteId<Client> {
 }
 
 export function formatWriteId(id: WriteId<Uint8Array>): string {
-  const hex = Array.from(id.client, (one) => one.toString(16).padStart(2, "0"));
+  const hex = Array.from(
+    id.client,
+    (byte) => byte.toString(16).padStart(2, "0"),
+  );
   return `${hex.join("")}/${id.sequence}/${id.doneBelow}`;
 }
 
@@ -30,7 +33,7 @@ export function parseWriteId(text: string): WriteId<string> {
   }
   const client = hex.replace(
     /../g,
-    (one) => String.fromCharCode(parseInt(one, 16)),
+    (digits) => String.fromCharCode(parseInt(digits, 16)),
   );
   return { client, sequence: Number(sequence), doneBelow: Number(doneBelow) };
 }
