@@ -3,11 +3,13 @@
  * {@linkcode Replica.step} and performs the effects that it returns. It uses no I/O and no clock,
  * and all randomness comes from a seed, so the same inputs always produce the same effects.
  *
- * This module contains what all replicas do: terms, votes, roles and the follower's part. The
- * leader's part is in `replicate/leader.ts`. The algorithm is the one in the Raft paper and
- * Ongaro's thesis, with these refinements from etcd's raft: pre-vote, check-quorum, ignoring vote
- * requests while the leader is alive, and conflict hints in rejected appends. A follower whose
- * connection from the leader ends doesn't wait for the timeout.
+ * This module compares terms, holds elections and changes roles. It passes the replication of the
+ * log on to `replicate/leader.ts` and `replicate/follower.ts`.
+ *
+ * The algorithm is Raft as in Diego Ongaro's thesis, "Consensus: Bridging Theory and Practice"
+ * (2014), with these refinements from etcd's raft: pre-vote, check-quorum, ignoring vote requests
+ * while the leader is alive, and conflict hints in rejected appends. In addition, a follower whose
+ * connection from the leader ends campaigns without waiting for the timeout.
  *
  * ```text
  *                timeout              majority            majority
@@ -24,13 +26,15 @@ import type {
   CoreMessage,
   Effect,
   Input,
-  MessageBody,
+  Received,
   ReplicaOptions,
   Role,
 } from "./replicate/effect.ts";
 import { Election } from "./replicate/election.ts";
-import { Leader, type MemberProgress } from "./replicate/leader.ts";
+import { Follower } from "./replicate/follower.ts";
+import { Leader } from "./replicate/leader.ts";
 import { Log } from "./replicate/log.ts";
+import { LogWriter } from "./replicate/log_writer.ts";
 import {
   ConfigurationHistory,
   isVoter,
@@ -38,170 +42,171 @@ import {
 } from "./replicate/members.ts";
 import type {
   Configuration,
-  Entry,
-  HardState,
   Index,
   MemberId,
-  Message,
-  SnapshotMeta,
   Term,
 } from "./replicate/message.ts";
+import { Outbox } from "./replicate/outbox.ts";
 import { ForwardedReads } from "./replicate/read_index.ts";
-
-type Received<T extends CoreMessage["type"]> = Extract<
-  CoreMessage,
-  { type: T }
->;
+import type { MemberProgress, ReplicaStatus } from "./replicate/status.ts";
+import { TermAndVote } from "./replicate/term_and_vote.ts";
 
 type Campaign = "preVote" | "election" | "transfer";
 
-/** Bytes of the log to read at a time while scanning it for configuration entries on startup. */
-const SCAN_BYTES_MAX = 1024 * 1024;
-
 /**
  * The Raft state machine of one member. `Group` in `cluster/group/group.ts` adds the disk, the
- * network and the replicated state. The state of the core is in ordinary fields, so that the
- * exhaustive search can compare states as JSON. Hold a replica as `Readonly<Replica>`.
+ * network and the replicated state. Only the group calls {@linkcode step}; all other code gets the
+ * replica as a {@linkcode ReplicaStatus}, which describes the getters.
  */
-export class Replica {
-  readonly id: MemberId;
+export class Replica implements ReplicaStatus {
   readonly #options: ReplicaOptions;
-  private readonly log: Readonly<Log>;
-  private readonly history: ConfigurationHistory;
-  private readonly forwardedReads = new ForwardedReads();
-  term: Term;
-  /** The candidate that this replica voted for in `term`. */
-  private vote: MemberId | null;
-  role: Role = "follower";
-  /** The leader of `term`; null while unknown. */
-  leader: MemberId | null = null;
-  /** Set exactly while `role` is "leader". */
-  private leading: Leader | null = null;
-  private readonly election: Election;
-  /** The hard state of the last persist effect. */
-  private emittedHardState: HardState;
-  /** True if a persist effect with a new term or vote has been emitted but isn't confirmed yet. */
-  private isHardStatePending = false;
-  /** The snapshot being installed. Until that is done, the log doesn't change. */
-  private installing: SnapshotMeta | null = null;
-  /** The effects of the current step. */
-  #effects: Effect[] = [];
-  /** What the last "role" effect reported. */
-  private emittedRole: { role: Role; term: Term; leader: MemberId | null };
+  readonly #termAndVote: TermAndVote;
+  readonly #log: Log;
+  readonly #history: ConfigurationHistory;
+  readonly #writer: LogWriter;
+  readonly #outbox: Outbox;
+  readonly #election: Election;
+  readonly #follower: Follower;
+  readonly #forwardedReads = new ForwardedReads();
+  #role: Role = "follower";
+  /** The leader of the current term; null while unknown. A term never has two leaders. */
+  #leader: MemberId | null = null;
+  /** The leader's part. It exists exactly while the role is "leader". */
+  #leading: Leader | null = null;
+  /** What the last "role" effect reported, so that the next effect is emitted only for a change. */
+  #emittedRole: { role: Role; term: Term; leader: MemberId | null };
 
+  /** Continues from the state on disk, always as a follower that knows no leader. */
   constructor(options: ReplicaOptions) {
     checkOptions(options);
-    const { storage, hardState } = options;
-    this.id = options.id;
-    this.#options = options;
-    this.term = hardState.term;
-    this.vote = hardState.vote;
-    this.emittedHardState = hardState;
-    this.log = new Log(storage, { ...options, commit: hardState.commit });
+    const { id, storage, hardState, seed, electionTicksMin: ticksMin } =
+      options;
+    const termAndVote = new TermAndVote(hardState);
+    const log = new Log(storage, { ...options, commit: hardState.commit });
     assert(
-      this.log.lastTerm <= hardState.term,
-      `The log ends in term ${this.log.lastTerm}, but the hard state is at ${hardState.term}`,
+      log.lastTerm <= hardState.term,
+      `The log ends in term ${log.lastTerm}, but the hard state is at ${hardState.term}`,
     );
-    this.history = new ConfigurationHistory({
+    const history = new ConfigurationHistory({
       index: options.configurationIndex,
       configuration: options.configuration,
     });
-    this.#scanConfigurations(options.configurationIndex + 1);
-    this.history.committed(this.log.commit);
-    const { id, seed, electionTicksMin: ticksMin } = options;
-    this.election = new Election({ id, seed, ticksMin });
-    this.emittedRole = { role: "follower", term: this.term, leader: null };
+    const outbox = new Outbox({ id, termAndVote, log });
+    const writer = new LogWriter({ log, history, outbox });
+    this.#options = options;
+    this.#termAndVote = termAndVote;
+    this.#log = log;
+    this.#history = history;
+    this.#writer = writer;
+    this.#outbox = outbox;
+    this.#election = new Election({ id, seed, ticksMin });
+    this.#follower = new Follower({ log, writer, termAndVote, outbox });
+    this.#emittedRole = { role: "follower", term: this.term, leader: null };
   }
 
+  get id(): MemberId {
+    return this.#options.id;
+  }
+  get role(): Role {
+    return this.#role;
+  }
+  get term(): Term {
+    return this.#termAndVote.term;
+  }
+  get leader(): MemberId | null {
+    return this.#leader;
+  }
   get commit(): Index {
-    return this.log.commit;
+    return this.#log.commit;
   }
   get applied(): Index {
-    return this.log.applied;
+    return this.#log.applied;
   }
   get firstIndex(): Index {
-    return this.log.firstIndex;
+    return this.#log.firstIndex;
   }
   get lastIndex(): Index {
-    return this.log.lastIndex;
+    return this.#log.lastIndex;
   }
-  /** Everything up to here is durable on this replica. */
   get stableIndex(): Index {
-    return this.log.stable;
+    return this.#log.stable;
   }
-  /** The configuration in effect: the last one in the log, committed or not. */
   get configuration(): Configuration {
-    return this.history.latest.configuration;
+    return this.#history.latest.configuration;
   }
-  /** The newest round of reads, if this replica leads. */
   get readRound(): number {
-    return this.leading?.readRound ?? 0;
+    return this.#leading?.readRound ?? 0;
   }
-  /** True if a thrifty flush has left out entries or a round of reads. */
   get isWithholding(): boolean {
-    return this.leading?.isWithholding ?? false;
+    return this.#leading?.isWithholding ?? false;
   }
-  /** The term of an entry that is committed and still in the log; otherwise null. */
-  committedTerm(index: Index): Term | null {
-    return index <= this.log.commit ? this.log.term(index) : null;
-  }
-  /** True if this replica leads and no leadership transfer is in progress. */
   get canPropose(): boolean {
-    return this.leading !== null && !this.leading.isTransferring;
+    return this.#leading !== null && !this.#leading.isTransferring;
   }
-  /**
-   * True if an acknowledgement of `index` has no consequences: its sender has the whole log, and
-   * the whole log is committed.
-   */
+  get hasCommittedInTerm(): boolean {
+    return this.#leading?.hasCommittedInTerm ?? false;
+  }
+  committedTerm(index: Index): Term | null {
+    return index <= this.#log.commit ? this.#log.term(index) : null;
+  }
   canDeferAck(index: Index): boolean {
-    const { commit, lastIndex } = this.log;
+    const { commit, lastIndex } = this.#log;
     return this.canPropose && index === lastIndex && commit === lastIndex;
   }
-  /**
-   * True if this replica leads and has committed an entry of its term, so its commit index covers
-   * everything that was ever committed.
-   */
-  get hasCommittedInTerm(): boolean {
-    return this.leading?.hasCommittedInTerm ?? false;
-  }
-
-  /**
-   * What the leader knows about each member, for status reports; empty unless this replica leads.
-   */
   progress(): Map<MemberId, MemberProgress> {
-    return this.leading?.progress() ?? new Map();
+    return this.#leading?.progress() ?? new Map();
   }
 
   /** Processes one input. The caller must perform the returned effects in order. */
   step(input: Input): Effect[] {
-    this.#effects = [];
+    const effects = this.#outbox.begin();
     this.#handle(input);
-    if (this.leading?.hasResigned) this.#becomeFollower(this.term, null);
+    if (this.#leading?.hasResigned) this.#becomeFollower(this.term, null);
     this.#persist();
     this.#emitRole();
     this.#apply();
-    return this.#effects;
+    return effects;
   }
 
-  /** Throws if an invariant is broken. For tests. */
+  /**
+   * A copy of the replica's state as plain data, by which the exhaustive search in `tests/explore/`
+   * recognizes a state that it has visited. If a field were missing, the search would skip states.
+   * So a test requires every field of the core to be in the `dump` of its class, or to be listed
+   * there as having no influence.
+   */
+  dump() {
+    return {
+      termAndVote: this.#termAndVote.dump(),
+      log: this.#log.dump(),
+      history: this.#history.dump(),
+      election: this.#election.dump(),
+      follower: this.#follower.dump(),
+      forwardedReads: this.#forwardedReads.dump(),
+      role: this.#role,
+      leader: this.#leader,
+      leading: this.#leading?.dump() ?? null,
+      emittedRole: { ...this.#emittedRole },
+    };
+  }
+
   assertInvariants(): void {
-    this.log.assertInvariants();
-    this.leading?.assertInvariants();
+    this.#log.assertInvariants();
+    this.#leading?.assertInvariants();
     assert(
-      (this.role === "leader") === (this.leading !== null),
-      `Role ${this.role} with${this.leading ? "" : "out"} leader state`,
+      (this.#role === "leader") === (this.#leading !== null),
+      `Role ${this.#role} with${this.#leading ? "" : "out"} leader state`,
     );
     assert(
-      (this.role === "leader") === (this.leader === this.id),
-      `Role ${this.role}, but the leader is ${this.leader}`,
+      (this.#role === "leader") === (this.#leader === this.id),
+      `Role ${this.#role}, but the leader is ${this.#leader}`,
     );
     assert(
-      this.log.lastTerm <= this.term,
-      `The log ends in term ${this.log.lastTerm}, after the current term ${this.term}`,
+      this.#log.lastTerm <= this.term,
+      `The log ends in term ${this.#log.lastTerm}, after the current term ${this.term}`,
     );
     assert(
-      this.history.latest.index <= this.log.lastIndex,
-      `Configuration at ${this.history.latest.index} is beyond the log`,
+      this.#history.latest.index <= this.#log.lastIndex,
+      `Configuration at ${this.#history.latest.index} is beyond the log`,
     );
   }
 
@@ -216,13 +221,13 @@ export class Replica {
       case "read":
         return this.#read(input.id);
       case "flush":
-        return this.leading?.flush(input);
+        return this.#leading?.flush(input);
       case "persisted":
         return this.#persisted(input);
       case "applied":
-        return this.log.appliedTo(input.index);
+        return this.#log.appliedTo(input.index);
       case "compacted":
-        return this.log.compactedTo(input.index);
+        return this.#log.compactedTo(input.index);
       case "configure":
         return this.#configure(input);
       case "transfer":
@@ -230,13 +235,13 @@ export class Replica {
       case "campaign":
         return this.#campaign("preVote");
       case "unreachable":
-        return this.leading?.unreachable(input.member);
+        return this.#leading?.unreachable(input.member);
       case "disconnected":
         return this.#disconnected(input.member);
       case "snapshotSent":
-        return this.leading?.snapshotSent(input.member, input);
+        return this.#leading?.snapshotSent(input.member, input);
       case "snapshotInstalled":
-        return this.#snapshotInstalled(input.meta);
+        return this.#follower.snapshotInstalled(input.meta, this.#leader);
       default:
         return unreachable(input);
     }
@@ -246,11 +251,11 @@ export class Replica {
 
   #tick(): void {
     const { electionTicksMin } = this.#options;
-    for (const id of this.forwardedReads.tick(electionTicksMin)) {
-      this.#emit({ type: "readLost", id });
+    for (const id of this.#forwardedReads.tick(electionTicksMin)) {
+      this.#outbox.emit({ type: "readLost", id });
     }
-    if (this.leading !== null) return this.leading.tick();
-    if (this.election.tick()) this.#campaign("preVote");
+    if (this.#leading !== null) return this.#leading.tick();
+    if (this.#election.tick()) this.#campaign("preVote");
   }
 
   /**
@@ -258,83 +263,68 @@ export class Replica {
    * pre-vote.
    */
   #disconnected(member: MemberId): void {
-    if (this.role !== "follower" || member !== this.leader) return;
+    if (this.#role !== "follower" || member !== this.#leader) return;
     this.#becomeFollower(this.term, null);
     this.#campaign("preVote");
-    this.election.isEarly = true;
+    this.#election.markEarly();
   }
 
   #propose(data: Uint8Array): void {
-    const reason = this.leading === null
+    const reason = this.#leading === null
       ? "NOT_LEADER"
-      : this.leading.propose(data);
-    if (reason !== null) this.#emit({ type: "refused", reason });
+      : this.#leading.propose(data);
+    if (reason !== null) this.#outbox.emit({ type: "refused", reason });
   }
 
   #read(id: number): void {
-    if (this.leading !== null) return this.leading.read({ from: null, id });
-    if (this.leader === null || !this.forwardedReads.add(id)) {
-      return this.#emit({ type: "readLost", id });
+    if (this.#leading !== null) return this.#leading.read({ from: null, id });
+    if (this.#leader === null || !this.#forwardedReads.add(id)) {
+      return this.#outbox.emit({ type: "readLost", id });
     }
-    this.#send(this.leader, { type: "readIndex", id });
+    this.#outbox.send(this.#leader, { type: "readIndex", id });
   }
 
   #persisted(position: { term: Term; index: Index }): void {
-    if (this.log.persisted(position)) {
-      this.isHardStatePending = false;
+    if (this.#log.persisted(position)) {
+      this.#termAndVote.persisted();
       // A replica's own vote counts once it is durable, like any other.
-      if (this.role === "candidate" && !this.election.hasVoteFrom(this.id)) {
+      if (this.#role === "candidate" && !this.#election.hasVoteFrom(this.id)) {
         this.#countVote(this.id, true);
       }
     }
-    this.leading?.maybeCommit();
+    this.#leading?.maybeCommit();
   }
 
   #configure(input: Extract<Input, { type: "configure" }>): void {
     const type = "configureRefused";
-    if (this.leading === null) {
+    if (this.#leading === null) {
       const message = `${this.id} is not the leader`;
-      return this.#emit({ type, code: "NOT_LEADER", message });
+      return this.#outbox.emit({ type, code: "NOT_LEADER", message });
     }
-    const busy = this.leading.busyWith(input.change);
+    const busy = this.#leading.busyWith(input.change);
     if (busy !== null) {
       const message = `Membership change refused: ${busy}`;
-      return this.#emit({ type, code: "BUSY", message });
+      return this.#outbox.emit({ type, code: "BUSY", message });
     }
     try {
-      this.leading.configure(input.change);
+      this.#leading.configure(input.change);
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
-      this.#emit({ type, code: "MEMBERSHIP_REFUSED", message: error.message });
+      this.#outbox.emit({
+        type,
+        code: "MEMBERSHIP_REFUSED",
+        message: error.message,
+      });
     }
   }
 
   #transfer(target: MemberId | null): void {
-    if (this.leading !== null) return this.leading.transfer(target);
-    if (this.leader === null) return;
-    this.#send(this.leader, {
+    if (this.#leading !== null) return this.#leading.transfer(target);
+    if (this.#leader === null) return;
+    this.#outbox.send(this.#leader, {
       type: "transferLeadership",
       target: target ?? undefined,
     });
-  }
-
-  #snapshotInstalled(meta: SnapshotMeta): void {
-    assert(
-      this.installing?.index === meta.index,
-      `Installed snapshot ${meta.index}, expected ${this.installing?.index}`,
-    );
-    this.installing = null;
-    this.log.reset(meta);
-    const { index, configuration } = meta;
-    this.history.reset({ index, configuration });
-    this.#emit({ type: "configuration", configuration, index });
-    // The snapshot has replaced the state file, and the new file must contain this replica's term
-    // and vote.
-    const hardState = this.emittedHardState = this.#hardState;
-    this.isHardStatePending = true;
-    this.#emit({ type: "persist", hardState, truncateFrom: null, entries: [] });
-    if (this.leader === null) return;
-    this.#sendWhenDurable(this.leader, { type: "appendReply", index });
   }
 
   // Messages.
@@ -349,33 +339,36 @@ export class Replica {
     switch (message.type) {
       case "append":
         this.#follow(from);
-        return this.#onAppend(message);
+        return this.#follower.append(message);
       case "heartbeat":
         this.#follow(from);
-        return this.#onHeartbeat(message);
+        return this.#follower.heartbeat(message);
       case "snapshot":
         this.#follow(from);
-        return this.#onSnapshot(message);
+        return this.#follower.snapshot(message);
       case "appendReply":
-        return this.leading?.appendReply(from, message.index);
+        return this.#leading?.appendReply(from, message.index);
       case "appendReject":
-        return this.leading?.appendReject(from, message);
+        return this.#leading?.appendReject(from, message);
       case "heartbeatReply":
-        return this.leading?.heartbeatReply(from, message.readRound);
+        return this.#leading?.heartbeatReply(from, message.readRound);
       case "vote":
         return this.#onVote(message);
       case "voteReply":
         return this.#onVoteReply(message);
       case "timeoutNow":
-        if (this.leading === null) this.#campaign("transfer");
+        if (this.#leading === null) this.#campaign("transfer");
         return;
       case "readIndex":
-        if (this.leading) return this.leading.read({ from, id: message.id });
-        return this.#send(from, { type: "readIndexReply", id: message.id });
+        if (this.#leading) return this.#leading.read({ from, id: message.id });
+        return this.#outbox.send(from, {
+          type: "readIndexReply",
+          id: message.id,
+        });
       case "readIndexReply":
         return this.#onReadIndexReply(message);
       case "transferLeadership":
-        return this.leading?.transfer(message.target ?? null);
+        return this.#leading?.transfer(message.target ?? null);
       default:
         return unreachable(message);
     }
@@ -415,71 +408,24 @@ export class Replica {
   #rejectOldTerm(message: CoreMessage): void {
     const { from, type } = message;
     if (isFromLeader(message)) {
-      this.#sendWhenDurable(from, { type: "appendReply", index: 0 });
+      this.#outbox.sendWhenDurable(from, { type: "appendReply", index: 0 });
     } else if (type === "vote") {
       const { preVote } = message;
       const reply = { type: "voteReply", preVote, granted: false } as const;
-      this.#sendWhenDurable(from, reply);
+      this.#outbox.sendWhenDurable(from, reply);
     }
   }
 
   /** Accepts the sender as the leader of this term. */
   #follow(leader: MemberId): void {
     assert(
-      this.leader === null || this.leader === leader,
-      () => `Two leaders in term ${this.term}: ${this.leader} and ${leader}`,
+      this.#leader === null || this.#leader === leader,
+      () => `Two leaders in term ${this.term}: ${this.#leader} and ${leader}`,
     );
-    if (this.role !== "follower" || this.leader === null) {
+    if (this.#role !== "follower" || this.#leader === null) {
       this.#becomeFollower(this.term, leader);
     }
-    this.election.restartTimer();
-  }
-
-  #onAppend(message: Received<"append">): void {
-    if (this.installing !== null) return;
-    const { from, previousIndex, previousTerm, entries } = message;
-    if (previousIndex < this.log.commit) {
-      const index = this.log.commit;
-      return this.#sendWhenDurable(from, { type: "appendReply", index }, index);
-    }
-    const previous = { index: previousIndex, term: previousTerm };
-    if (!this.log.has(previous)) {
-      const hint = this.log.findConflictByTerm(previous);
-      return this.#sendWhenDurable(from, {
-        type: "appendReject",
-        index: previousIndex,
-        hintIndex: hint.index,
-        hintTerm: hint.term,
-        lastIndex: this.log.lastIndex,
-      });
-    }
-    this.#appendAll(entries.slice(this.log.findConflict(entries)));
-    // Entries after `verified` may come from another leader, so they must not be committed yet.
-    const verified = previousIndex + entries.length;
-    this.#commitTo(Math.min(message.commit, verified));
-    const reply = { type: "appendReply", index: verified } as const;
-    this.#sendWhenDurable(from, reply, verified);
-  }
-
-  #onHeartbeat(message: Received<"heartbeat">): void {
-    // The leader sends at most the index that this replica has acknowledged to it, so the log is
-    // verified up to that index.
-    if (this.installing === null) this.#commitTo(message.commit);
-    const { readRound } = message;
-    this.#sendWhenDurable(message.from, { type: "heartbeatReply", readRound });
-  }
-
-  #onSnapshot({ from, term, meta }: Received<"snapshot">): void {
-    if (this.installing !== null || meta.term > term) return;
-    if (meta.index > this.log.commit && !this.log.has(meta)) {
-      this.installing = meta;
-      return this.#emit({ type: "installSnapshot", meta });
-    }
-    // The snapshot contains nothing new, but it proves that everything up to its index is
-    // committed.
-    this.#commitTo(meta.index);
-    const index = this.log.commit;
-    this.#sendWhenDurable(from, { type: "appendReply", index }, index);
+    this.#election.restartTimer();
   }
 
   /**
@@ -488,28 +434,30 @@ export class Replica {
    */
   #onVote(message: Received<"vote">): void {
     const { from, preVote, lastIndex, lastTerm } = message;
-    if (preVote && this.role === "preCandidate" && this.election.isEarly) {
+    if (preVote && this.#role === "preCandidate" && this.#election.isEarly) {
       // All followers lose the connection at the same moment, and would split the votes. So only
       // the best one goes on. It asks again, since the rival may have heard the leader until now.
       if (this.#outranks(message)) return this.#requestVote(from, "preVote");
       this.#becomeFollower(this.term, null);
     }
-    const isFree = this.vote === from ||
-      (this.vote === null && this.leader === null) ||
+    const { vote } = this.#termAndVote;
+    const isFree = vote === from ||
+      (vote === null && this.#leader === null) ||
       (preVote && message.term > this.term);
     const granted = isFree &&
-      this.log.isUpToDate({ index: lastIndex, term: lastTerm });
+      this.#log.isUpToDate({ index: lastIndex, term: lastTerm });
     if (granted && !preVote) {
-      this.vote = from;
-      this.election.restartTimer();
+      this.#termAndVote.voteFor(from);
+      this.#election.restartTimer();
     }
     const body = { type: "voteReply", preVote, granted } as const;
-    this.#sendWhenDurable(from, body, 0, granted ? message.term : this.term);
+    const term = granted ? message.term : this.term;
+    this.#outbox.sendWhenDurable(from, body, 0, term);
   }
 
   /** True if this replica has a newer log than the candidate, or the same log and a lower id. */
   #outranks({ from, lastIndex, lastTerm }: Received<"vote">): boolean {
-    const log = this.log;
+    const log = this.#log;
     return lastIndex === log.lastIndex && lastTerm === log.lastTerm
       ? this.id < from
       : !log.isUpToDate({ index: lastIndex, term: lastTerm });
@@ -517,21 +465,21 @@ export class Replica {
 
   #onVoteReply(message: Received<"voteReply">): void {
     const { from, preVote, granted } = message;
-    if (this.role !== (preVote ? "preCandidate" : "candidate")) return;
+    if (this.#role !== (preVote ? "preCandidate" : "candidate")) return;
     const term = this.term + (preVote && granted ? 1 : 0);
     if (message.term === term) this.#countVote(from, granted);
   }
 
   #onReadIndexReply({ id, index }: Received<"readIndexReply">): void {
-    if (!this.forwardedReads.take(id)) return;
-    if (index === undefined) this.#emit({ type: "readLost", id });
-    else this.#emit({ type: "readReady", id, index });
+    if (!this.#forwardedReads.take(id)) return;
+    if (index === undefined) this.#outbox.emit({ type: "readLost", id });
+    else this.#outbox.emit({ type: "readReady", id, index });
   }
 
   // Roles.
 
   get #hasLiveLeader(): boolean {
-    return this.leader !== null && this.election.isWithinMinimumTimeout;
+    return this.#leader !== null && this.#election.isWithinMinimumTimeout;
   }
 
   #becomeFollower(term: Term, leader: MemberId | null): void {
@@ -543,24 +491,17 @@ export class Replica {
     role: Role,
     { term, leader }: { term: Term; leader: MemberId | null },
   ): void {
-    assert(
-      term >= this.term,
-      `Term ${term} is below the current term ${this.term}`,
-    );
-    if (this.leading !== null) {
-      this.leading.end();
-      this.leading = null;
+    if (this.#leading !== null) {
+      this.#leading.end();
+      this.#leading = null;
     }
-    for (const id of this.forwardedReads.takeAll()) {
-      this.#emit({ type: "readLost", id });
+    for (const id of this.#forwardedReads.takeAll()) {
+      this.#outbox.emit({ type: "readLost", id });
     }
-    if (term > this.term) {
-      this.term = term;
-      this.vote = null;
-    }
-    this.role = role;
-    this.leader = leader;
-    this.election.reset();
+    this.#termAndVote.advanceTo(term);
+    this.#role = role;
+    this.#leader = leader;
+    this.#election.reset();
   }
 
   /**
@@ -568,11 +509,11 @@ export class Replica {
    * have to be applied first, because the last one in the log is in effect.
    */
   #campaign(kind: Campaign): void {
-    if (this.role === "leader" || this.installing !== null) return;
-    if (!this.history.mayCampaign(this.id)) {
+    if (this.#role === "leader" || this.#follower.isInstalling) return;
+    if (!this.#history.mayCampaign(this.id)) {
       // Forget a silent leader anyway. Otherwise, this replica would keep refusing to vote for its
       // successor.
-      if (this.leader !== null && !this.#hasLiveLeader) {
+      if (this.#leader !== null && !this.#hasLiveLeader) {
         this.#becomeFollower(this.term, null);
       }
       return;
@@ -583,7 +524,7 @@ export class Replica {
       this.#changeRole("preCandidate", { term: this.term, leader: null });
     } else {
       this.#changeRole("candidate", { term, leader: null });
-      this.vote = this.id;
+      this.#termAndVote.voteFor(this.id);
     }
     for (const to of membersOf(this.configuration)) {
       if (to === this.id || !isVoter(this.configuration, to)) continue;
@@ -595,151 +536,72 @@ export class Replica {
   }
 
   #requestVote(to: MemberId, kind: Campaign): void {
-    const { lastIndex, lastTerm } = this.log;
+    const { lastIndex, lastTerm } = this.#log;
     const preVote = kind === "preVote", transfer = kind === "transfer";
     const body = { preVote, lastIndex, lastTerm, transfer };
     const term = this.term + (preVote ? 1 : 0);
     // Don't send the request before this replica's vote and log are durable. Otherwise, it could
     // vote for another candidate in the same term after a crash, or campaign with a shorter log.
-    this.#sendWhenDurable(to, { type: "vote", ...body }, lastIndex, term);
+    this.#outbox.sendWhenDurable(
+      to,
+      { type: "vote", ...body },
+      lastIndex,
+      term,
+    );
   }
 
   #countVote(from: MemberId, granted: boolean): void {
     const { configuration } = this;
-    const result = this.election.countVote(from, { granted, configuration });
+    const result = this.#election.countVote(from, { granted, configuration });
     if (result === "pending") return;
     if (result === "lost") return this.#becomeFollower(this.term, null);
-    if (this.role === "preCandidate") return this.#campaign("election");
+    if (this.#role === "preCandidate") return this.#campaign("election");
     this.#becomeLeader();
   }
 
   #becomeLeader(): void {
-    this.#changeRole("leader", { term: this.term, leader: this.id });
-    this.leading = new Leader({
-      id: this.id,
-      log: this.log,
-      history: this.history,
-      append: (payload) => {
-        const index = this.log.lastIndex + 1;
-        this.#appendAll([{ index, term: this.term, ...payload }]);
-        return index;
-      },
-      commitTo: (index) => this.#commitTo(index),
-      send: (to, body) => this.#send(to, body),
-      emit: (effect) => this.#emit(effect),
+    const { id, term } = this;
+    this.#changeRole("leader", { term, leader: id });
+    this.#leading = new Leader({
+      id,
+      term,
+      log: this.#log,
+      history: this.#history,
+      writer: this.#writer,
+      outbox: this.#outbox,
     }, this.#options);
   }
 
-  // The log.
-
-  /** Appends entries, replacing conflicting ones, and updates the configuration in effect. */
-  #appendAll(entries: readonly Entry[]): void {
-    const from = entries[0]?.index;
-    if (from === undefined) return;
-    const isRolledBack = this.history.truncate(from);
-    this.log.append(entries);
-    if (!this.#pushConfigurations(entries) && !isRolledBack) return;
-    this.#emit({ type: "configuration", ...this.history.latest });
-    this.leading?.configurationChanged();
-  }
-
-  /** Adds the configurations among these entries to the history; false if there are none. */
-  #pushConfigurations(entries: readonly Entry[]): boolean {
-    const { latest } = this.history;
-    for (const entry of entries) {
-      if (entry.type !== "configuration") continue;
-      const { index, configuration } = entry;
-      this.history.push({ index, configuration });
-    }
-    return this.history.latest !== latest;
-  }
-
-  #commitTo(index: Index): boolean {
-    if (!this.log.commitTo(index)) return false;
-    this.history.committed(index);
-    return true;
-  }
-
-  #scanConfigurations(from: Index): void {
-    const log = this.log;
-    let next = Math.max(from, log.firstIndex);
-    while (next <= log.lastIndex) {
-      const entries = log.entries(next, log.lastIndex + 1, SCAN_BYTES_MAX);
-      this.#pushConfigurations(entries);
-      next += entries.length;
-    }
-  }
-
-  // Effects.
-
-  #emit(effect: Effect): void {
-    this.#effects.push(effect);
-  }
-
-  #send(to: MemberId, body: MessageBody, term = this.term): void {
-    this.#emit({ type: "send", message: this.#messageTo(to, body, term) });
-  }
-
-  /**
-   * Sends a message that must still hold after a crash. It is sent once the term, the vote and the
-   * log up to `index` are durable (Raft paper, figure 2).
-   */
-  #sendWhenDurable(
-    to: MemberId,
-    body: MessageBody,
-    index = 0,
-    term = this.term,
-  ): void {
-    const mustWait = this.isHardStatePending || index > this.log.stable ||
-      this.term !== this.emittedHardState.term ||
-      this.vote !== this.emittedHardState.vote;
-    const message = this.#messageTo(to, body, term);
-    this.#emit({ type: mustWait ? "sendAfterPersist" : "send", message });
-  }
-
-  #messageTo(to: MemberId, body: MessageBody, term: Term): Message {
-    // Not a spread, which is slow for objects of many shapes.
-    return Object.assign({ from: this.id, to, term }, body) as Message;
-  }
-
-  get #hardState(): HardState {
-    return { term: this.term, vote: this.vote, commit: this.log.commit };
-  }
+  // The effects at the end of each step.
 
   /**
    * Emits one effect for the hard state and the entries, so that no entry becomes durable before
    * its term.
    */
   #persist(): void {
-    const unwritten = this.log.takeUnwritten();
-    const hardState = this.#hardState;
-    const { term, vote, commit } = this.emittedHardState;
-    const isPromise = hardState.term !== term || hardState.vote !== vote;
-    if (unwritten === null && !isPromise) return;
-    const isChanged = isPromise || hardState.commit !== commit;
-    if (isChanged) this.emittedHardState = hardState;
-    if (isPromise) this.isHardStatePending = true;
-    // First, because the other effects of this step may depend on it.
-    this.#effects.unshift({
+    const unwritten = this.#log.takeUnwritten();
+    if (unwritten === null && !this.#termAndVote.isChanged) return;
+    // The write comes first, because the messages of this step may wait for it to be durable.
+    this.#outbox.emitFirst({
       type: "persist",
-      hardState: isChanged ? hardState : null,
+      hardState: this.#termAndVote.emitIfChanged(this.#log.commit),
       truncateFrom: unwritten?.truncateFrom ?? null,
       entries: unwritten?.entries ?? [],
     });
   }
 
   #emitRole(): void {
-    const now = { role: this.role, term: this.term, leader: this.leader };
-    const { role, term, leader } = this.emittedRole;
+    const now = { role: this.#role, term: this.term, leader: this.#leader };
+    const { role, term, leader } = this.#emittedRole;
     if (now.role === role && now.term === term && now.leader === leader) return;
-    this.emittedRole = now;
-    this.#emit({ type: "role", ...now });
+    this.#emittedRole = now;
+    this.#outbox.emit({ type: "role", ...now });
   }
 
   #apply(): void {
-    if (this.installing !== null) return;
-    const entries = this.log.takeCommitted(this.#options.applyBytesMax);
-    if (entries.length > 0) this.#emit({ type: "apply", entries });
+    if (this.#follower.isInstalling) return;
+    const entries = this.#log.takeCommitted(this.#options.applyBytesMax);
+    if (entries.length > 0) this.#outbox.emit({ type: "apply", entries });
   }
 }
 

@@ -43,6 +43,12 @@ export type CoreMessage = Exclude<
   }
 >;
 
+/** The messages of one type. */
+export type Received<Type extends CoreMessage["type"]> = Extract<
+  CoreMessage,
+  { type: Type }
+>;
+
 /** A message without sender, receiver and term. */
 export type MessageBody = Message extends infer M
   ? M extends Message ? Omit<M, "from" | "to" | "term"> : never

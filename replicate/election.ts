@@ -12,39 +12,48 @@ export class Election {
   /**
    * True if the campaign began before the timeout, because the connection from the leader ended.
    */
-  isEarly = false;
+  #isEarly = false;
   readonly #ticksMin: number;
   /** The votes of the current election or pre-election. */
-  private readonly votes = new Map<MemberId, boolean>();
+  readonly #votes = new Map<MemberId, boolean>();
   /**
    * Ticks since the last message from the leader, the last vote granted, or the start of a
    * campaign.
    */
-  private elapsedTicks = 0;
+  #elapsedTicks = 0;
   /** In [ticksMin, 2 * ticksMin). */
-  private timeoutTicks = 0;
-  private randomState: number;
+  #timeoutTicks = 0;
+  #randomState: number;
 
   constructor(options: { seed: number; id: MemberId; ticksMin: number }) {
     this.#ticksMin = options.ticksMin;
-    this.randomState = mixSeed(options.seed, options.id);
+    this.#randomState = mixSeed(options.seed, options.id);
     this.#drawTimeout();
+  }
+
+  get isEarly(): boolean {
+    return this.#isEarly;
+  }
+
+  /** Call when the campaign has begun because the connection from the leader ended. */
+  markEarly(): void {
+    this.#isEarly = true;
   }
 
   /** True if the timer was restarted so recently that no follower can have timed out yet. */
   get isWithinMinimumTimeout(): boolean {
-    return this.elapsedTicks < this.#ticksMin;
+    return this.#elapsedTicks < this.#ticksMin;
   }
 
   /** Advances the timer; true if the timeout has passed and the replica must campaign. */
   tick(): boolean {
-    this.elapsedTicks += 1;
-    return this.elapsedTicks >= this.timeoutTicks;
+    this.#elapsedTicks += 1;
+    return this.#elapsedTicks >= this.#timeoutTicks;
   }
 
   /** Restarts the timer, because the leader sent a message or this replica granted a vote. */
   restartTimer(): void {
-    this.elapsedTicks = 0;
+    this.#elapsedTicks = 0;
   }
 
   /**
@@ -52,15 +61,15 @@ export class Election {
    * 5.2).
    */
   reset(): void {
-    this.votes.clear();
-    this.isEarly = false;
-    this.elapsedTicks = 0;
+    this.#votes.clear();
+    this.#isEarly = false;
+    this.#elapsedTicks = 0;
     this.#drawTimeout();
   }
 
   /** True if the member has granted or refused its vote. */
   hasVoteFrom(id: MemberId): boolean {
-    return this.votes.has(id);
+    return this.#votes.has(id);
   }
 
   /** Counts a vote, unless the member has voted already, and returns the result so far. */
@@ -68,17 +77,28 @@ export class Election {
     id: MemberId,
     options: { granted: boolean; configuration: Configuration },
   ): VoteResult {
-    if (!this.votes.has(id)) this.votes.set(id, options.granted);
-    return voteResult(options.configuration, this.votes);
+    if (!this.#votes.has(id)) this.#votes.set(id, options.granted);
+    return voteResult(options.configuration, this.#votes);
+  }
+
+  /** See `Replica.dump`. */
+  dump() {
+    return {
+      isEarly: this.#isEarly,
+      votes: [...this.#votes],
+      elapsedTicks: this.#elapsedTicks,
+      timeoutTicks: this.#timeoutTicks,
+      randomState: this.#randomState,
+    };
   }
 
   #drawTimeout(): void {
     // mulberry32: 32 bits of state are enough to keep the timeouts of a few replicas apart.
-    this.randomState = (this.randomState + 0x6d2b79f5) | 0;
-    let x = this.randomState;
+    this.#randomState = (this.#randomState + 0x6d2b79f5) | 0;
+    let x = this.#randomState;
     x = Math.imul(x ^ (x >>> 15), x | 1);
     x ^= x + Math.imul(x ^ (x >>> 7), x | 61);
-    this.timeoutTicks = this.#ticksMin +
+    this.#timeoutTicks = this.#ticksMin +
       ((x ^ (x >>> 14)) >>> 0) % this.#ticksMin;
   }
 }

@@ -10,20 +10,16 @@
  */
 
 import { assert } from "../base/errors.ts";
-import type {
-  Effect,
-  Input,
-  MessageBody,
-  RefusedReason,
-  ReplicaOptions,
-} from "./effect.ts";
+import type { Input, RefusedReason, ReplicaOptions } from "./effect.ts";
 import { entryBytes, type Log } from "./log.ts";
+import type { LogWriter } from "./log_writer.ts";
 import type {
   Configuration,
   ConfigurationChange,
   Entry,
   Index,
   MemberId,
+  Term,
 } from "./message.ts";
 import {
   changeConfiguration,
@@ -36,8 +32,10 @@ import {
   membersOf,
   refuse,
 } from "./members.ts";
-import { Inflights, Progress, type ProgressState } from "./progress.ts";
+import type { Outbox } from "./outbox.ts";
+import { Inflights, Progress } from "./progress.ts";
 import { type Read, type ReadAt, ReadRounds } from "./read_index.ts";
+import type { MemberProgress } from "./status.ts";
 
 /**
  * A learner can be promoted while it lacks at most this many entries. A new voter that is far
@@ -54,26 +52,21 @@ type Payload =
 /** What a leader needs from its replica. */
 interface LeaderHost {
   readonly id: MemberId;
-  readonly log: Readonly<Log>;
-  readonly history: ConfigurationHistory;
-  /**
-   * Appends an entry of the current term to the log; calls `configurationChanged` if it is a
-   * configuration.
-   */
-  append(payload: Payload): Index;
-  /** Raises the commit index; returns true if it rose. */
-  commitTo(index: Index): boolean;
-  send(to: MemberId, body: MessageBody): void;
-  emit(effect: Effect): void;
-}
-
-/** A member's progress, for status reports. */
-export interface MemberProgress {
-  readonly match: Index;
-  readonly next: Index;
-  readonly state: ProgressState;
-  /** False if the member hasn't responded within an election timeout. */
-  readonly isActive: boolean;
+  /** The term in which the replica leads. */
+  readonly term: Term;
+  readonly log: Pick<
+    Log,
+    | "firstIndex"
+    | "lastIndex"
+    | "stable"
+    | "commit"
+    | "term"
+    | "entries"
+    | "findConflictByTerm"
+  >;
+  readonly history: Pick<ConfigurationHistory, "latest">;
+  readonly writer: Pick<LogWriter, "append" | "commitTo">;
+  readonly outbox: Pick<Outbox, "send" | "emit">;
 }
 
 /** The leader's part of a replica, for one term. */
@@ -81,41 +74,44 @@ export class Leader {
   readonly #host: LeaderHost;
   readonly #options: ReplicaOptions;
   /** All other members of the configuration in effect. */
-  private readonly followers = new Map<MemberId, Progress>();
-  private readonly reads = new ReadRounds();
+  readonly #followers = new Map<MemberId, Progress>();
+  readonly #reads = new ReadRounds();
   /** Sizes of the uncommitted batches that this leader appended. */
-  private readonly uncommitted = new Inflights();
+  readonly #uncommitted = new Inflights();
   /** Index of the empty entry that starts this leader's term. */
-  private readonly termStartIndex: Index;
-  private heartbeatElapsed = 0;
-  private isHeartbeatDue = true;
+  readonly #termStartIndex: Index;
+  #heartbeatElapsed = 0;
+  #isHeartbeatDue = true;
   /** The current leadership transfer. */
-  private handover:
+  #handover:
     | { target: MemberId; ticks: number; isTimeoutNowSent: boolean }
     | null = null;
   /** Set when this replica must stop leading; it steps down at the end of the step. */
-  hasResigned = false;
+  #hasResigned = false;
 
   constructor(host: LeaderHost, options: ReplicaOptions) {
     this.#host = host;
     this.#options = options;
     // All followers count as active at first, since a majority has just voted.
     this.#updateFollowers(host.log.lastIndex + 1, 0);
-    this.termStartIndex = host.append({ type: "empty" });
+    this.#termStartIndex = this.#append({ type: "empty" });
   }
 
+  get hasResigned(): boolean {
+    return this.#hasResigned;
+  }
   get readRound(): number {
-    return this.reads.round;
+    return this.#reads.round;
   }
   get isTransferring(): boolean {
-    return this.handover !== null;
+    return this.#handover !== null;
   }
   /**
    * True once an entry of this term is committed. Until then, this leader doesn't commit entries of
    * earlier terms either (Raft paper, 5.4.2).
    */
   get hasCommittedInTerm(): boolean {
-    return this.#host.log.commit >= this.termStartIndex;
+    return this.#host.log.commit >= this.#termStartIndex;
   }
 
   /**
@@ -124,19 +120,19 @@ export class Leader {
    */
   tick(): void {
     const { electionTicksMin, heartbeatTicks } = this.#options;
-    for (const follower of this.followers.values()) follower.tick();
-    this.heartbeatElapsed += 1;
-    if (this.heartbeatElapsed >= heartbeatTicks) {
-      this.heartbeatElapsed = 0;
-      this.isHeartbeatDue = true;
+    for (const follower of this.#followers.values()) follower.tick();
+    this.#heartbeatElapsed += 1;
+    if (this.#heartbeatElapsed >= heartbeatTicks) {
+      this.#heartbeatElapsed = 0;
+      this.#isHeartbeatDue = true;
     }
-    if (this.handover !== null) {
-      this.handover.ticks += 1;
-      if (this.handover.ticks >= electionTicksMin) this.handover = null;
+    if (this.#handover !== null) {
+      this.#handover.ticks += 1;
+      if (this.#handover.ticks >= electionTicksMin) this.#handover = null;
     }
     const { configuration } = this.#host.history.latest;
     if (!hasQuorum(configuration, (id) => this.#isActive(id))) {
-      this.hasResigned = true;
+      this.#hasResigned = true;
     }
   }
 
@@ -144,10 +140,10 @@ export class Leader {
   flush(
     { announceCommit, isThrifty = false }: Input & { type: "flush" },
   ): void {
-    const hasNewRound = this.reads.begin();
-    const mayWithhold = isThrifty && !this.isHeartbeatDue;
-    for (const [id, follower] of this.followers) {
-      follower.lacksRound ||= hasNewRound;
+    const hasNewRound = this.#reads.begin();
+    const mayWithhold = isThrifty && !this.#isHeartbeatDue;
+    for (const [id, follower] of this.#followers) {
+      if (hasNewRound) follower.roundBegan();
       if (mayWithhold && !follower.isPrompt) {
         // With only one window of entries for each pause, the follower might never catch up.
         if (follower.isBehind) {
@@ -155,37 +151,37 @@ export class Leader {
         }
         continue;
       }
-      const needsRound = follower.lacksRound && this.reads.count > 0;
-      if (this.isHeartbeatDue || needsRound) this.#sendHeartbeat(id, follower);
-      follower.lacksRound = false;
+      const needsRound = follower.lacksRound && this.#reads.count > 0;
+      if (this.#isHeartbeatDue || needsRound) this.#sendHeartbeat(id, follower);
+      follower.roundFlushed();
       this.#replicateTo(id, follower, { announceCommit });
     }
-    this.isHeartbeatDue = false;
+    this.#isHeartbeatDue = false;
     this.#answerReads();
   }
 
   /** True if the last flush has left out entries or a read round that a request may need. */
   get isWithholding(): boolean {
     const { lastIndex } = this.#host.log;
-    return this.followers.values().some((follower) =>
-      follower.lacksRound && this.reads.count > 0 ||
+    return this.#followers.values().some((follower) =>
+      follower.lacksRound && this.#reads.count > 0 ||
       follower.due(lastIndex, 0) === "entries"
     );
   }
 
   /** Appends a batch; returns the reason if it is refused. */
   propose(data: Uint8Array): RefusedReason | null {
-    if (this.handover !== null) return "TRANSFERRING";
+    if (this.#handover !== null) return "TRANSFERRING";
     const payload = { type: "batch", data } as const;
     const bytes = entryBytes({ index: 0, term: 0, type: "batch", data });
     // Accept a single batch of any size. Otherwise, a large one could never be proposed.
     if (
-      this.uncommitted.count > 0 &&
-      this.uncommitted.bytes + bytes > this.#options.uncommittedBytesMax
+      this.#uncommitted.count > 0 &&
+      this.#uncommitted.bytes + bytes > this.#options.uncommittedBytesMax
     ) {
       return "OVERLOADED";
     }
-    this.uncommitted.add(this.#host.append(payload), bytes);
+    this.#uncommitted.add(this.#append(payload), bytes);
     return null;
   }
 
@@ -198,7 +194,7 @@ export class Leader {
   ): string | null {
     const { latest } = this.#host.history;
     const { log } = this.#host;
-    if (this.handover !== null) return "a leadership transfer is in progress";
+    if (this.#handover !== null) return "a leadership transfer is in progress";
     if (!this.hasCommittedInTerm) {
       return "the leader has not committed an entry of its term yet";
     }
@@ -217,7 +213,7 @@ export class Leader {
       .filter((id) => !remove.includes(id) && !demote.includes(id));
     const active = next.filter((id) => this.#isActive(id));
     const unheard = active.filter((id) =>
-      this.followers.get(id)?.match === 0 && !promote.includes(id)
+      this.#followers.get(id)?.match === 0 && !promote.includes(id)
     );
     if (
       unheard.length > 0 && 2 * (active.length - unheard.length) <= next.length
@@ -239,18 +235,7 @@ export class Leader {
     if (!hasQuorum(next, (id) => this.#isActive(id))) {
       refuse("too few voters of the old or new configuration are reachable");
     }
-    this.#host.append({ type: "configuration", configuration: next });
-  }
-
-  /** Updates the followers to the configuration now in effect. */
-  configurationChanged(): void {
-    const { log, history } = this.#host;
-    // New members count as inactive until they respond, so that they can't make up a majority.
-    this.#updateFollowers(log.lastIndex, this.#options.electionTicksMin);
-    const { voters } = history.latest.configuration;
-    if (this.handover && !voters.includes(this.handover.target)) {
-      this.handover = null;
-    }
+    this.#append({ type: "configuration", configuration: next });
   }
 
   /**
@@ -262,8 +247,8 @@ export class Leader {
     const { configuration } = this.#host.history.latest;
     if (to === null || to === this.#host.id) return;
     if (!configuration.voters.includes(to)) return;
-    if (this.handover?.target === to) return;
-    this.handover = { target: to, ticks: 0, isTimeoutNowSent: false };
+    if (this.#handover?.target === to) return;
+    this.#handover = { target: to, ticks: 0, isTimeoutNowSent: false };
     this.#sendTimeoutNow();
   }
 
@@ -281,7 +266,7 @@ export class Leader {
       (voter) => voter === id || voter === read.from,
     );
     if (isConfirmed && index !== null) this.#answerRead({ ...read, index });
-    else if (!this.reads.add(read, index)) this.#loseRead(read);
+    else if (!this.#reads.add(read, index)) this.#loseRead(read);
   }
 
   appendReply(from: MemberId, index: Index): void {
@@ -315,24 +300,24 @@ export class Leader {
     const follower = this.#heardFrom(from);
     if (follower === undefined) return;
     follower.heartbeatReplied(this.#host.log.lastIndex);
-    this.reads.acknowledged(from, readRound);
+    this.#reads.acknowledged(from, readRound);
     this.#answerReads();
   }
 
   /** Call when messages to the member may have been lost. */
   unreachable(member: MemberId): void {
-    const follower = this.followers.get(member);
+    const follower = this.#followers.get(member);
     if (follower?.state === "replicate") follower.becomeProbe();
   }
 
   /** Call when the snapshot transfer to the member has ended. */
   snapshotSent(member: MemberId, sent: { ok: boolean; index: Index }): void {
-    this.followers.get(member)?.snapshotSent(sent.index, sent.ok);
+    this.#followers.get(member)?.snapshotSent(sent.index, sent.ok);
   }
 
   /** Ends the leadership and fails all pending reads. */
   end(): void {
-    for (const read of this.reads.takeAll()) this.#loseRead(read);
+    for (const read of this.#reads.takeAll()) this.#loseRead(read);
   }
 
   /** The progress of every member including the leader, for status reports. */
@@ -341,28 +326,64 @@ export class Leader {
     const own = { match: log.stable, next: log.lastIndex + 1, isActive: true };
     const all = new Map<MemberId, MemberProgress>();
     all.set(id, { ...own, state: "replicate" });
-    for (const [member, { match, next, state }] of this.followers) {
+    for (const [member, { match, next, state }] of this.#followers) {
       const isActive = this.#isActive(member);
       all.set(member, { match, next, state, isActive });
     }
     return all;
   }
 
+  /** See `Replica.dump`. */
+  dump() {
+    return {
+      followers: [...this.#followers].map((
+        [id, follower],
+      ) => [id, follower.dump()]),
+      reads: this.#reads.dump(),
+      uncommitted: this.#uncommitted.dump(),
+      termStartIndex: this.#termStartIndex,
+      heartbeatElapsed: this.#heartbeatElapsed,
+      isHeartbeatDue: this.#isHeartbeatDue,
+      handover: this.#handover && { ...this.#handover },
+      hasResigned: this.#hasResigned,
+    };
+  }
+
   assertInvariants(): void {
-    for (const follower of this.followers.values()) {
+    for (const follower of this.#followers.values()) {
       follower.assertInvariants();
     }
-    const { count, bytes } = this.uncommitted;
+    const { count, bytes } = this.#uncommitted;
     assert(
       count <= 1 || bytes <= this.#options.uncommittedBytesMax,
       `${bytes} bytes are not committed, at most ${this.#options.uncommittedBytesMax}`,
     );
   }
 
+  /** Appends an entry of this term to the log, and returns its index. */
+  #append(payload: Payload): Index {
+    const { log, writer, term } = this.#host;
+    const index = log.lastIndex + 1;
+    const isReconfigured = writer.append([{ index, term, ...payload }]);
+    if (isReconfigured) this.#configurationChanged();
+    return index;
+  }
+
+  /** Updates the followers to the configuration now in effect. */
+  #configurationChanged(): void {
+    const { log, history } = this.#host;
+    // New members count as inactive until they respond, so that they can't make up a majority.
+    this.#updateFollowers(log.lastIndex, this.#options.electionTicksMin);
+    const { voters } = history.latest.configuration;
+    if (this.#handover && !voters.includes(this.#handover.target)) {
+      this.#handover = null;
+    }
+  }
+
   /** Marks the sender of a message as active. Returns undefined if the sender is not a member. */
   #heardFrom(id: MemberId): Progress | undefined {
-    const follower = this.followers.get(id);
-    if (follower !== undefined) follower.silentTicks = 0;
+    const follower = this.#followers.get(id);
+    follower?.heard();
     return follower;
   }
 
@@ -375,7 +396,7 @@ export class Leader {
     const commit = Math.min(announceCommit, log.commit);
     for (;;) {
       const due = follower.due(log.lastIndex, commit);
-      follower.isBehind = follower.next <= log.lastIndex;
+      follower.compareWith(log.lastIndex);
       if (due === "nothing") return;
       const previousIndex = follower.next - 1;
       const previousTerm = log.term(previousIndex);
@@ -385,7 +406,7 @@ export class Leader {
         log.lastIndex + 1,
         this.#options.appendBytesMax,
       );
-      this.#host.send(id, {
+      this.#host.outbox.send(id, {
         type: "append",
         previousIndex,
         previousTerm,
@@ -403,15 +424,15 @@ export class Leader {
   #startSnapshot(id: MemberId, follower: Progress): void {
     if (!this.#isActive(id)) return;
     follower.becomeSnapshot();
-    this.#host.emit({ type: "sendSnapshot", member: id });
+    this.#host.outbox.emit({ type: "sendSnapshot", member: id });
   }
 
   #sendHeartbeat(id: MemberId, follower: Progress): void {
-    this.#host.send(id, {
+    this.#host.outbox.send(id, {
       type: "heartbeat",
       // At most `match`: after that index, the follower's log may differ from the leader's log.
       commit: Math.min(follower.match, this.#host.log.commit),
-      readRound: this.reads.round,
+      readRound: this.#reads.round,
     });
   }
 
@@ -421,17 +442,17 @@ export class Leader {
     const index = committedIndex(
       history.latest.configuration,
       (member) =>
-        member === id ? log.stable : this.followers.get(member)?.match ?? 0,
+        member === id ? log.stable : this.#followers.get(member)?.match ?? 0,
     );
     // An entry of an earlier term is not committed by counting its copies (Raft paper, 5.4.2).
-    if (index < this.termStartIndex) return;
+    if (index < this.#termStartIndex) return;
     const hadCommittedInTerm = this.hasCommittedInTerm;
-    if (!this.#host.commitTo(index)) return;
-    this.uncommitted.settle(index);
-    for (const one of this.followers.values()) {
-      one.isPrompt = one.match >= index;
+    if (!this.#host.writer.commitTo(index)) return;
+    this.#uncommitted.settle(index);
+    for (const follower of this.#followers.values()) {
+      follower.majorityFormed(follower.match >= index);
     }
-    if (!hadCommittedInTerm) this.reads.release(index);
+    if (!hadCommittedInTerm) this.#reads.release(index);
     this.#configurationCommitted();
   }
 
@@ -444,7 +465,7 @@ export class Leader {
     const { index, configuration } = history.latest;
     if (index > log.commit) return;
     if (isJoint(configuration)) {
-      this.#host.append({
+      this.#append({
         type: "configuration",
         configuration: leaveJoint(configuration),
       });
@@ -452,46 +473,46 @@ export class Leader {
       // Removed or demoted. The successor doesn't have to wait for its election timeout.
       const successor = this.#mostAdvancedVoter();
       if (successor !== null) {
-        this.#host.send(successor, { type: "timeoutNow" });
+        this.#host.outbox.send(successor, { type: "timeoutNow" });
       }
-      this.hasResigned = true;
+      this.#hasResigned = true;
     }
   }
 
   #answerReads(): void {
     const { configuration } = this.#host.history.latest;
-    const ready = this.reads.takeConfirmed(configuration, this.#host.id);
+    const ready = this.#reads.takeConfirmed(configuration, this.#host.id);
     if (ready.length === 0) return;
     for (const read of ready) this.#answerRead(read);
-    for (const [id, follower] of this.followers) {
-      follower.isPrompt = this.reads.hasConfirmed(id);
+    for (const [id, follower] of this.#followers) {
+      follower.majorityFormed(this.#reads.hasConfirmed(id));
     }
   }
 
   #answerRead({ from, id, index }: ReadAt): void {
-    if (from === null) this.#host.emit({ type: "readReady", id, index });
-    else this.#host.send(from, { type: "readIndexReply", id, index });
+    if (from === null) this.#host.outbox.emit({ type: "readReady", id, index });
+    else this.#host.outbox.send(from, { type: "readIndexReply", id, index });
   }
 
   #loseRead({ from, id }: Read): void {
-    if (from === null) this.#host.emit({ type: "readLost", id });
-    else this.#host.send(from, { type: "readIndexReply", id });
+    if (from === null) this.#host.outbox.emit({ type: "readLost", id });
+    else this.#host.outbox.send(from, { type: "readIndexReply", id });
   }
 
   #sendTimeoutNow(): void {
-    if (this.handover === null || this.handover.isTimeoutNowSent) return;
-    const { target } = this.handover;
-    const match = this.followers.get(target)?.match;
+    if (this.#handover === null || this.#handover.isTimeoutNowSent) return;
+    const { target } = this.#handover;
+    const match = this.#followers.get(target)?.match;
     if (match !== this.#host.log.lastIndex) return;
-    this.handover.isTimeoutNowSent = true;
-    this.#host.send(target, { type: "timeoutNow" });
+    this.#handover.isTimeoutNowSent = true;
+    this.#host.outbox.send(target, { type: "timeoutNow" });
   }
 
   #mostAdvancedVoter(): MemberId | null {
     let best: MemberId | null = null;
     let bestMatch = -1;
     for (const id of this.#host.history.latest.configuration.voters) {
-      const match = this.followers.get(id)?.match ?? -1;
+      const match = this.#followers.get(id)?.match ?? -1;
       if (match > bestMatch && this.#isActive(id)) {
         best = id;
         bestMatch = match;
@@ -507,11 +528,11 @@ export class Leader {
   /** Ticks since the last message from a member; infinite for an unknown member. */
   #silentTicks(id: MemberId): number {
     if (id === this.#host.id) return 0;
-    return this.followers.get(id)?.silentTicks ?? Infinity;
+    return this.#followers.get(id)?.silentTicks ?? Infinity;
   }
 
   #checkCaughtUp(id: MemberId): void {
-    const follower = this.followers.get(id);
+    const follower = this.#followers.get(id);
     const behind = this.#host.log.lastIndex - (follower?.match ?? 0);
     if (follower?.state !== "replicate" || !this.#isActive(id)) {
       refuse(`${id} is unreachable or not receiving entries yet`);
@@ -525,13 +546,13 @@ export class Leader {
 
   #updateFollowers(next: Index, silentTicks: number): void {
     const members = membersOf(this.#host.history.latest.configuration);
-    for (const id of this.followers.keys()) {
-      if (!members.includes(id)) this.followers.delete(id);
+    for (const id of this.#followers.keys()) {
+      if (!members.includes(id)) this.#followers.delete(id);
     }
     const limits = this.#options;
     for (const id of members) {
-      if (id === this.#host.id || this.followers.has(id)) continue;
-      this.followers.set(
+      if (id === this.#host.id || this.#followers.has(id)) continue;
+      this.#followers.set(
         id,
         new Progress(Math.max(next, 1), { limits, silentTicks }),
       );

@@ -78,7 +78,7 @@ export class Log {
    * Precedes the first entry: (0, 0), or the last entry dropped by compaction or replaced by a
    * snapshot.
    */
-  private base: Position;
+  #base: Position;
   /** Entries from `#recentFirst` to the end; contains every entry that isn't durable yet. */
   #recent: Entry[] = [];
   #recentFirst: Index;
@@ -86,13 +86,13 @@ export class Log {
   /**
    * Where the next persist effect must truncate entries that were emitted before; null if nowhere.
    */
-  private truncateFrom: Index | null = null;
-  private emitted: Index;
+  #truncateFrom: Index | null = null;
+  #emitted: Index;
   /** Everything up to here is durable on this replica. */
-  stable: Index;
-  commit: Index;
-  private applying: Index;
-  applied: Index;
+  #stable: Index;
+  #commit: Index;
+  #applying: Index;
+  #applied: Index;
 
   constructor(
     storage: LogStorage,
@@ -101,18 +101,27 @@ export class Log {
     this.#storage = storage;
     this.#recentBytesMax = options.recentBytesMax ?? RECENT_BYTES_MAX;
     const base = storage.firstIndex - 1;
-    this.base = { index: base, term: storage.term(base) };
+    this.#base = { index: base, term: storage.term(base) };
     this.#recentFirst = storage.lastIndex + 1;
-    this.emitted = storage.lastIndex;
-    this.stable = storage.lastIndex;
-    this.applied = options.applied;
-    this.applying = options.applied;
-    this.commit = Math.max(options.commit, options.applied);
+    this.#emitted = storage.lastIndex;
+    this.#stable = storage.lastIndex;
+    this.#applied = options.applied;
+    this.#applying = options.applied;
+    this.#commit = Math.max(options.commit, options.applied);
     this.assertInvariants();
   }
 
+  get stable(): Index {
+    return this.#stable;
+  }
+  get commit(): Index {
+    return this.#commit;
+  }
+  get applied(): Index {
+    return this.#applied;
+  }
   get firstIndex(): Index {
-    return this.base.index + 1;
+    return this.#base.index + 1;
   }
   get lastIndex(): Index {
     return this.#recentFirst + this.#recent.length - 1;
@@ -123,8 +132,8 @@ export class Log {
 
   /** The term of the entry at `index`; null outside the log. */
   term(index: Index): Term | null {
-    if (index === this.base.index) return this.base.term;
-    if (index < this.base.index || index > this.lastIndex) return null;
+    if (index === this.#base.index) return this.#base.term;
+    if (index < this.#base.index || index > this.lastIndex) return null;
     if (index >= this.#recentFirst) {
       return this.#recent[index - this.#recentFirst]!.term;
     }
@@ -212,11 +221,11 @@ export class Log {
    */
   findConflictByTerm({ index, term }: Position): Position {
     let at = Math.min(index, this.lastIndex);
-    for (; at > this.base.index; at -= 1) {
+    for (; at > this.#base.index; at -= 1) {
       const found = this.mustTerm(at);
       if (found <= term) return { index: at, term: found };
     }
-    return at === this.base.index ? this.base : { index: at, term: 0 };
+    return at === this.#base.index ? this.#base : { index: at, term: 0 };
   }
 
   /** Appends entries. They replace everything from the first one's index on. */
@@ -224,9 +233,9 @@ export class Log {
     const from = entries[0]?.index;
     if (from === undefined) return;
     assert(
-      from > this.commit,
+      from > this.#commit,
       () =>
-        `Entry ${from} would replace one that is committed (up to ${this.commit})`,
+        `Entry ${from} would replace one that is committed (up to ${this.#commit})`,
     );
     assert(
       from <= this.lastIndex + 1,
@@ -245,13 +254,13 @@ export class Log {
 
   /** Returns what must be written since the last call; null if nothing. */
   takeUnwritten(): Unwritten | null {
-    if (this.emitted === this.lastIndex && this.truncateFrom === null) {
+    if (this.#emitted === this.lastIndex && this.#truncateFrom === null) {
       return null;
     }
-    const truncateFrom = this.truncateFrom;
-    const entries = this.#recent.slice(this.emitted + 1 - this.#recentFirst);
-    this.truncateFrom = null;
-    this.emitted = this.lastIndex;
+    const truncateFrom = this.#truncateFrom;
+    const entries = this.#recent.slice(this.#emitted + 1 - this.#recentFirst);
+    this.#truncateFrom = null;
+    this.#emitted = this.lastIndex;
     return { truncateFrom, entries };
   }
 
@@ -260,55 +269,55 @@ export class Log {
    * it was written. Returns true if everything emitted is durable.
    */
   persisted({ index, term }: Position): boolean {
-    if (index > this.emitted || !this.has({ index, term })) return false;
-    this.stable = Math.max(this.stable, index);
+    if (index > this.#emitted || !this.has({ index, term })) return false;
+    this.#stable = Math.max(this.#stable, index);
     this.#trimRecent();
-    return index === this.emitted;
+    return index === this.#emitted;
   }
 
   /** Raises the commit index; returns true if it rose. */
   commitTo(index: Index): boolean {
-    if (index <= this.commit) return false;
+    if (index <= this.#commit) return false;
     assert(
       index <= this.lastIndex,
       () => `Commit ${index} is beyond the last entry ${this.lastIndex}`,
     );
-    this.commit = index;
+    this.#commit = index;
     return true;
   }
 
   /** Returns the next committed entries to apply; none while earlier ones are being applied. */
   takeCommitted(bytesMax: number): Entry[] {
-    if (this.applying !== this.applied) return [];
-    if (this.applying === this.commit) return [];
+    if (this.#applying !== this.#applied) return [];
+    if (this.#applying === this.#commit) return [];
     const entries = this.entries(
-      this.applying + 1,
-      this.commit + 1,
+      this.#applying + 1,
+      this.#commit + 1,
       bytesMax,
     );
-    this.applying = entries.at(-1)?.index ?? this.applying;
+    this.#applying = entries.at(-1)?.index ?? this.#applying;
     return entries;
   }
 
   /** Call when the state contains everything up to `index`. */
   appliedTo(index: Index): void {
-    if (index < this.applied) return; // A snapshot was installed in the meantime.
+    if (index < this.#applied) return; // A snapshot was installed in the meantime.
     assert(
-      index <= this.applying,
-      () => `Applied ${index}, but only ${this.applying} was emitted`,
+      index <= this.#applying,
+      () => `Applied ${index}, but only ${this.#applying} was emitted`,
     );
-    this.applied = index;
+    this.#applied = index;
     this.#trimRecent();
   }
 
   /** Call when the storage has dropped the entries up to and including `index`. */
   compactedTo(index: Index): void {
-    if (index <= this.base.index) return;
+    if (index <= this.#base.index) return;
     assert(
-      index <= this.applied && index <= this.stable,
-      `Compacted to ${index}, beyond applied ${this.applied} or stable ${this.stable}`,
+      index <= this.#applied && index <= this.#stable,
+      `Compacted to ${index}, beyond applied ${this.#applied} or stable ${this.#stable}`,
     );
-    this.base = { index, term: this.mustTerm(index) };
+    this.#base = { index, term: this.mustTerm(index) };
     this.#dropRecent(Math.max(index + 1 - this.#recentFirst, 0));
   }
 
@@ -318,44 +327,58 @@ export class Log {
    */
   reset({ index, term }: SnapshotMeta): void {
     assert(
-      index > this.commit,
-      `Snapshot ${index} is not beyond commit ${this.commit}`,
+      index > this.#commit,
+      `Snapshot ${index} is not beyond commit ${this.#commit}`,
     );
-    this.base = { index, term };
+    this.#base = { index, term };
     this.#recent = [];
     this.#recentBytes = 0;
     this.#recentFirst = index + 1;
-    this.truncateFrom = null;
-    this.emitted = index;
-    this.stable = index;
-    this.commit = index;
-    this.applying = index;
-    this.applied = index;
+    this.#truncateFrom = null;
+    this.#emitted = index;
+    this.#stable = index;
+    this.#commit = index;
+    this.#applying = index;
+    this.#applied = index;
+  }
+
+  /** See `Replica.dump`. */
+  dump() {
+    return {
+      base: { ...this.#base },
+      truncateFrom: this.#truncateFrom,
+      emitted: this.#emitted,
+      stable: this.#stable,
+      commit: this.#commit,
+      applying: this.#applying,
+      applied: this.#applied,
+    };
   }
 
   assertInvariants(): void {
-    const { base, applied, applying, commit, lastIndex } = this;
+    const { base, applied, applying, commit } = this.dump();
+    const { lastIndex } = this;
     assert(
       0 <= base.index && base.index <= applied && applied <= applying &&
         applying <= commit && commit <= lastIndex,
       `base ${base.index}, applied ${applied}, applying ${applying}, commit ${commit}, lastIndex ${lastIndex} out of order`,
     );
     assert(
-      this.stable <= this.emitted && this.emitted <= this.lastIndex,
-      `stable ${this.stable}, emitted ${this.emitted}, lastIndex ${this.lastIndex} out of order`,
+      this.#stable <= this.#emitted && this.#emitted <= this.lastIndex,
+      `stable ${this.#stable}, emitted ${this.#emitted}, lastIndex ${this.lastIndex} out of order`,
     );
     assert(
-      this.#recentFirst <= this.stable + 1,
-      `Entries after ${this.stable} are neither on disk nor in memory`,
+      this.#recentFirst <= this.#stable + 1,
+      `Entries after ${this.#stable} are neither on disk nor in memory`,
     );
   }
 
   #truncate(from: Index): void {
-    if (from <= this.emitted) {
-      this.truncateFrom = Math.min(from, this.truncateFrom ?? from);
-      this.emitted = from - 1;
+    if (from <= this.#emitted) {
+      this.#truncateFrom = Math.min(from, this.#truncateFrom ?? from);
+      this.#emitted = from - 1;
     }
-    this.stable = Math.min(this.stable, from - 1);
+    this.#stable = Math.min(this.#stable, from - 1);
     this.#recentFirst = Math.min(this.#recentFirst, from);
     for (const entry of this.#recent.splice(from - this.#recentFirst)) {
       this.#recentBytes -= entryBytes(entry);
@@ -365,7 +388,7 @@ export class Log {
   /** Drops the oldest durable and applied entries from memory when they exceed the limit. */
   #trimRecent(): void {
     if (this.#recentBytes <= this.#recentBytesMax) return;
-    const settled = Math.min(this.stable, this.applied);
+    const settled = Math.min(this.#stable, this.#applied);
     // Drop a quarter at once, because each removal moves the rest of the array.
     const target = this.#recentBytesMax * 3 / 4;
     let bytes = this.#recentBytes;

@@ -239,7 +239,7 @@ export function configurationProblem(
  */
 export class ConfigurationHistory {
   /** In order of their indexes. The first one is committed and can't be truncated. */
-  private stack: ConfigurationAt[] = [];
+  #stack: ConfigurationAt[] = [];
 
   constructor(base: ConfigurationAt) {
     this.reset(base);
@@ -247,7 +247,7 @@ export class ConfigurationHistory {
 
   /** The configuration in effect. */
   get latest(): ConfigurationAt {
-    return this.stack.at(-1)!;
+    return this.#stack.at(-1)!;
   }
 
   /**
@@ -261,7 +261,7 @@ export class ConfigurationHistory {
    * ```
    */
   mayCampaign(id: MemberId): boolean {
-    return this.stack.some((at) => isVoter(at.configuration, id));
+    return this.#stack.some((at) => isVoter(at.configuration, id));
   }
 
   /** Adds the configuration of an entry that was appended. */
@@ -271,33 +271,38 @@ export class ConfigurationHistory {
       at.index > this.latest.index,
       `Configuration at ${at.index} does not follow the one at ${this.latest.index}`,
     );
-    this.stack.push(at);
+    this.#stack.push(at);
   }
 
   /**
    * Removes the configurations at `from` and later; returns true if another one is now in effect.
    */
   truncate(from: Index): boolean {
-    const before = this.stack.length;
+    const before = this.#stack.length;
     while (this.latest.index >= from) {
       assert(
-        this.stack.length > 1,
+        this.#stack.length > 1,
         `Truncating from ${from} would remove the committed configuration at ${this.latest.index}`,
       );
-      this.stack.pop();
+      this.#stack.pop();
     }
-    return this.stack.length !== before;
+    return this.#stack.length !== before;
   }
 
   /** Drops the configurations that a truncation can no longer restore. */
   committed(commit: Index): void {
-    while ((this.stack[1]?.index ?? Infinity) <= commit) this.stack.shift();
+    while ((this.#stack[1]?.index ?? Infinity) <= commit) this.#stack.shift();
   }
 
   /** Starts over with the configuration of a snapshot. */
   reset(base: ConfigurationAt): void {
     assertConfiguration(base.configuration);
-    this.stack = [base];
+    this.#stack = [base];
+  }
+
+  /** See `Replica.dump`. */
+  dump() {
+    return { stack: [...this.#stack] };
   }
 }
 

@@ -34,36 +34,48 @@ type InflightLimits = Pick<
 /** A queue of sizes, ordered by index: appends in flight, or entries that are not committed yet. */
 export class Inflights {
   /** The unsettled items, in order of their indexes. */
-  private readonly queue: { index: Index; bytes: number }[] = [];
+  readonly #queue: { index: Index; bytes: number }[] = [];
   /** The size of all unsettled items. */
-  bytes = 0;
+  #bytes = 0;
+
+  get bytes(): number {
+    return this.#bytes;
+  }
 
   /** The number of unsettled items. */
   get count(): number {
-    return this.queue.length;
+    return this.#queue.length;
   }
 
   /** The size of the last item; 0 if all are settled. */
   get lastBytes(): number {
-    return this.queue.at(-1)?.bytes ?? 0;
+    return this.#queue.at(-1)?.bytes ?? 0;
   }
 
   /** Adds an item that is settled once `index` is acknowledged or committed. */
   add(index: Index, bytes: number): void {
-    const last = this.queue.at(-1)?.index ?? 0;
+    const last = this.#queue.at(-1)?.index ?? 0;
     assert(
       index > last,
       () => `Index ${index} is not above the last one, ${last}`,
     );
-    this.queue.push({ index, bytes });
-    this.bytes += bytes;
+    this.#queue.push({ index, bytes });
+    this.#bytes += bytes;
   }
 
   /** Settles all items up to and including `index`. */
   settle(index: Index): void {
-    while (this.count > 0 && this.queue[0]!.index <= index) {
-      this.bytes -= this.queue.shift()!.bytes;
+    while (this.count > 0 && this.#queue[0]!.index <= index) {
+      this.#bytes -= this.#queue.shift()!.bytes;
     }
+  }
+
+  /** See `Replica.dump`. */
+  dump() {
+    return {
+      queue: this.#queue.map((item) => ({ ...item })),
+      bytes: this.#bytes,
+    };
   }
 }
 
@@ -72,47 +84,96 @@ export class Progress {
   /**
    * True if the follower was part of the last majority that committed an entry or confirmed a read.
    */
-  isPrompt = true;
+  #isPrompt = true;
   /** True while a thrifty flush has kept the newest round of reads from the follower. */
-  lacksRound = false;
+  #lacksRound = false;
   /** True if the last appends have left out entries, which wait for the follower's replies. */
-  isBehind = false;
+  #isBehind = false;
   /** The follower's log matches and is durable up to here. Never decreases within a term. */
-  match: Index = 0;
+  #match: Index = 0;
   /** The next entry to send; always above `match`. */
-  next: Index;
-  state: ProgressState = "probe";
+  #next: Index;
+  #state: ProgressState = "probe";
   /** In state `probe`: wait for a reply before the next append. */
-  private paused = false;
+  #paused = false;
   /** Ticks since the last message from the follower. */
-  silentTicks: number;
+  #silentTicks: number;
   /** The highest commit index sent to the follower, limited to the entries sent. */
-  private commitSent: Index = 0;
+  #commitSent: Index = 0;
   /** Send an append even without new entries, to find out whether earlier appends were lost. */
-  private mustSendEmpty = false;
+  #mustSendEmpty = false;
   /** Ticks since the last append. */
-  private ticksSinceAppend = 0;
-  private readonly inflights = new Inflights();
+  #ticksSinceAppend = 0;
+  readonly #inflights = new Inflights();
   readonly #limits: InflightLimits;
 
   constructor(
     next: Index,
     options: { limits: InflightLimits; silentTicks: number },
   ) {
-    this.next = next;
+    this.#next = next;
     this.#limits = options.limits;
-    this.silentTicks = options.silentTicks;
+    this.#silentTicks = options.silentTicks;
+  }
+
+  get match(): Index {
+    return this.#match;
+  }
+  get next(): Index {
+    return this.#next;
+  }
+  get state(): ProgressState {
+    return this.#state;
+  }
+  get silentTicks(): number {
+    return this.#silentTicks;
+  }
+  get isPrompt(): boolean {
+    return this.#isPrompt;
+  }
+  get lacksRound(): boolean {
+    return this.#lacksRound;
+  }
+  get isBehind(): boolean {
+    return this.#isBehind;
   }
 
   /** True if no further append with entries may be sent. */
   get isFull(): boolean {
-    return this.inflights.count >= this.#limits.inflightMessagesMax ||
-      this.inflights.bytes >= this.#limits.inflightBytesMax;
+    return this.#inflights.count >= this.#limits.inflightMessagesMax ||
+      this.#inflights.bytes >= this.#limits.inflightBytesMax;
   }
 
   tick(): void {
-    this.silentTicks += 1;
-    this.ticksSinceAppend += 1;
+    this.#silentTicks += 1;
+    this.#ticksSinceAppend += 1;
+  }
+
+  /** Call for every message from the follower. */
+  heard(): void {
+    this.#silentTicks = 0;
+  }
+
+  /**
+   * Call when a majority has committed an entry or confirmed a read, with or without this follower.
+   */
+  majorityFormed(includesFollower: boolean): void {
+    this.#isPrompt = includesFollower;
+  }
+
+  /** Call when a read round begins. The follower lacks the round until {@linkcode roundFlushed}. */
+  roundBegan(): void {
+    this.#lacksRound = true;
+  }
+
+  /** Call when the follower was sent the newest read round, or no read needs the round any more. */
+  roundFlushed(): void {
+    this.#lacksRound = false;
+  }
+
+  /** Call with the leader's last index whenever the leader looks for entries to send. */
+  compareWith(lastIndex: Index): void {
+    this.#isBehind = this.#next <= lastIndex;
   }
 
   /**
@@ -123,45 +184,45 @@ export class Progress {
     lastIndex: Index,
     commit: Index,
   ): "entries" | "empty" | "nothing" {
-    if (this.state === "snapshot") return "nothing";
-    if (this.state === "probe") {
-      if (this.paused) return "nothing";
-      return this.next <= lastIndex ? "entries" : "empty";
+    if (this.#state === "snapshot") return "nothing";
+    if (this.#state === "probe") {
+      if (this.#paused) return "nothing";
+      return this.#next <= lastIndex ? "entries" : "empty";
     }
-    if (this.next <= lastIndex && !this.isFull) return "entries";
-    if (this.mustSendEmpty) return "empty";
-    return Math.min(commit, this.next - 1) > this.commitSent
+    if (this.#next <= lastIndex && !this.isFull) return "entries";
+    if (this.#mustSendEmpty) return "empty";
+    return Math.min(commit, this.#next - 1) > this.#commitSent
       ? "empty"
       : "nothing";
   }
 
   /** Records an append that ended at `last` (`next - 1` if empty) and contained `commit`. */
   sent(last: Index, { bytes, commit }: { bytes: number; commit: Index }): void {
-    assert(this.state !== "snapshot", "Append sent while a snapshot is due");
+    assert(this.#state !== "snapshot", "Append sent while a snapshot is due");
     assert(
-      last >= this.next - 1,
-      () => `Append up to ${last} sent, but next is ${this.next}`,
+      last >= this.#next - 1,
+      () => `Append up to ${last} sent, but next is ${this.#next}`,
     );
-    this.mustSendEmpty = false;
-    this.ticksSinceAppend = 0;
-    if (this.state === "probe") {
+    this.#mustSendEmpty = false;
+    this.#ticksSinceAppend = 0;
+    if (this.#state === "probe") {
       // `next` advances only when the append is acknowledged.
-      this.paused = true;
+      this.#paused = true;
       return;
     }
-    if (last >= this.next) this.inflights.add(last, bytes);
-    this.next = last + 1;
-    this.commitSent = Math.max(this.commitSent, Math.min(commit, last));
+    if (last >= this.#next) this.#inflights.add(last, bytes);
+    this.#next = last + 1;
+    this.#commitSent = Math.max(this.#commitSent, Math.min(commit, last));
   }
 
   /** The follower's log matches up to `index`; returns true if that is further than before. */
   acknowledged(index: Index): boolean {
-    if (index < this.match) return false;
-    const isProgress = index > this.match;
-    this.match = index;
-    this.next = Math.max(this.next, index + 1);
-    if (this.state === "replicate") this.inflights.settle(index);
-    else if (this.state === "probe") this.#becomeReplicate();
+    if (index < this.#match) return false;
+    const isProgress = index > this.#match;
+    this.#match = index;
+    this.#next = Math.max(this.#next, index + 1);
+    if (this.#state === "replicate") this.#inflights.settle(index);
+    else if (this.#state === "probe") this.#becomeReplicate();
     return isProgress;
   }
 
@@ -170,7 +231,7 @@ export class Progress {
    * needed.
    */
   caughtUp(): void {
-    assert(this.state === "snapshot", `Caught up while in ${this.state}`);
+    assert(this.#state === "snapshot", `Caught up while in ${this.#state}`);
     this.#becomeReplicate();
   }
 
@@ -179,11 +240,11 @@ export class Progress {
    * if the message is out of date, for example because a later append was acknowledged first.
    */
   rejected(rejected: Index, hint: Index): void {
-    if (rejected <= this.match) return;
-    if (this.state === "replicate") return this.becomeProbe();
-    if (this.state === "snapshot" || this.next - 1 !== rejected) return;
-    this.next = Math.max(Math.min(rejected, hint + 1), this.match + 1);
-    this.paused = false;
+    if (rejected <= this.#match) return;
+    if (this.#state === "replicate") return this.becomeProbe();
+    if (this.#state === "snapshot" || this.#next - 1 !== rejected) return;
+    this.#next = Math.max(Math.min(rejected, hint + 1), this.#match + 1);
+    this.#paused = false;
   }
 
   /**
@@ -191,15 +252,15 @@ export class Progress {
    * Does nothing right after an append; otherwise each of many read rounds would send another one.
    */
   heartbeatReplied(lastIndex: Index): void {
-    if (this.ticksSinceAppend === 0) return;
-    this.paused = false;
-    if (this.match < lastIndex) this.mustSendEmpty = true;
+    if (this.#ticksSinceAppend === 0) return;
+    this.#paused = false;
+    if (this.#match < lastIndex) this.#mustSendEmpty = true;
   }
 
   /** Starts probing after the last matching entry. */
   becomeProbe(): void {
     this.#reset("probe");
-    this.next = this.match + 1;
+    this.#next = this.#match + 1;
   }
 
   /** Stops appends until a snapshot has been sent. */
@@ -211,26 +272,44 @@ export class Progress {
    * A snapshot up to `index` was sent, or failed. In both cases, wait for a reply before probing.
    */
   snapshotSent(index: Index, ok: boolean): void {
-    if (this.state !== "snapshot") return;
+    if (this.#state !== "snapshot") return;
     this.#reset("probe");
-    this.next = ok ? Math.max(this.match, index) + 1 : this.match + 1;
-    this.paused = true;
+    this.#next = ok ? Math.max(this.#match, index) + 1 : this.#match + 1;
+    this.#paused = true;
+  }
+
+  /** See `Replica.dump`. */
+  dump() {
+    return {
+      isPrompt: this.#isPrompt,
+      lacksRound: this.#lacksRound,
+      isBehind: this.#isBehind,
+      match: this.#match,
+      next: this.#next,
+      state: this.#state,
+      paused: this.#paused,
+      silentTicks: this.#silentTicks,
+      commitSent: this.#commitSent,
+      mustSendEmpty: this.#mustSendEmpty,
+      ticksSinceAppend: this.#ticksSinceAppend,
+      inflights: this.#inflights.dump(),
+    };
   }
 
   assertInvariants(): void {
     assert(
-      this.next > this.match,
-      `Next ${this.next} is not above match ${this.match}`,
+      this.#next > this.#match,
+      `Next ${this.#next} is not above match ${this.#match}`,
     );
     assert(
-      this.state === "replicate" || this.inflights.count === 0,
-      `${this.inflights.count} appends in flight in ${this.state}`,
+      this.#state === "replicate" || this.#inflights.count === 0,
+      `${this.#inflights.count} appends in flight in ${this.#state}`,
     );
     assert(
-      this.inflights.count <= this.#limits.inflightMessagesMax,
-      `${this.inflights.count} appends in flight, at most ${this.#limits.inflightMessagesMax}`,
+      this.#inflights.count <= this.#limits.inflightMessagesMax,
+      `${this.#inflights.count} appends in flight, at most ${this.#limits.inflightMessagesMax}`,
     );
-    const { bytes, lastBytes, count } = this.inflights;
+    const { bytes, lastBytes, count } = this.#inflights;
     assert(
       count === 0 || bytes - lastBytes < this.#limits.inflightBytesMax,
       `${bytes} bytes in flight, ${lastBytes} of them in the last append, at most ${this.#limits.inflightBytesMax}`,
@@ -239,14 +318,14 @@ export class Progress {
 
   #becomeReplicate(): void {
     this.#reset("replicate");
-    this.next = this.match + 1;
+    this.#next = this.#match + 1;
   }
 
   #reset(state: ProgressState): void {
-    this.state = state;
-    this.paused = false;
-    this.mustSendEmpty = false;
-    this.commitSent = 0;
-    this.inflights.settle(Infinity);
+    this.#state = state;
+    this.#paused = false;
+    this.#mustSendEmpty = false;
+    this.#commitSent = 0;
+    this.#inflights.settle(Infinity);
   }
 }

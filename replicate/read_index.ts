@@ -42,32 +42,39 @@ export class ReadRounds {
    * The newest round. Never reused, so that a late response can't confirm a read that arrived after
    * its round.
    */
-  round = 0;
+  #round = 0;
   /**
    * Reads that arrived before an entry of the current term was committed. Until then the commit
    * index may be out of date.
    */
-  private postponed: Read[] = [];
+  #postponed: Read[] = [];
   /** Reads that arrived after the last round began. */
-  private unassigned: ReadAt[] = [];
+  #unassigned: ReadAt[] = [];
   /** Reads waiting for a majority, in order of their rounds. */
-  private waiting: { round: number; reads: ReadAt[] }[] = [];
+  #waiting: { round: number; reads: ReadAt[] }[] = [];
   /** The number of pending reads. */
-  count = 0;
+  #count = 0;
   /** The newest round that a majority has acknowledged. */
   #confirmed = 0;
   /** The newest round that each member has acknowledged. */
-  private readonly replied = new Map<MemberId, number>();
+  readonly #replied = new Map<MemberId, number>();
+
+  get round(): number {
+    return this.#round;
+  }
+  get count(): number {
+    return this.#count;
+  }
 
   /**
    * Adds a read; returns false if there are too many. `index` is null until an entry of the current
    * term is committed.
    */
   add(read: Read, index: Index | null): boolean {
-    if (this.count >= READS_MAX) return false;
-    this.count += 1;
-    if (index === null) this.postponed.push(read);
-    else this.unassigned.push({ ...read, index });
+    if (this.#count >= READS_MAX) return false;
+    this.#count += 1;
+    if (index === null) this.#postponed.push(read);
+    else this.#unassigned.push({ ...read, index });
     return true;
   }
 
@@ -76,31 +83,31 @@ export class ReadRounds {
    * round.
    */
   release(index: Index): void {
-    for (const read of this.postponed) {
-      this.unassigned.push({ ...read, index });
+    for (const read of this.#postponed) {
+      this.#unassigned.push({ ...read, index });
     }
-    this.postponed = [];
+    this.#postponed = [];
   }
 
   /**
    * Begins a round if reads are waiting for one; returns true if heartbeats must be sent for it.
    */
   begin(): boolean {
-    if (this.unassigned.length === 0) return false;
-    this.round += 1;
-    this.waiting.push({ round: this.round, reads: this.unassigned });
-    this.unassigned = [];
+    if (this.#unassigned.length === 0) return false;
+    this.#round += 1;
+    this.#waiting.push({ round: this.#round, reads: this.#unassigned });
+    this.#unassigned = [];
     return true;
   }
 
   /** A member has replied to a heartbeat of `round`. */
   acknowledged(member: MemberId, round: number): void {
     assert(
-      round <= this.round,
-      `Round ${round} acknowledged, but the newest is ${this.round}`,
+      round <= this.#round,
+      `Round ${round} acknowledged, but the newest is ${this.#round}`,
     );
-    if (round > (this.replied.get(member) ?? 0)) {
-      this.replied.set(member, round);
+    if (round > (this.#replied.get(member) ?? 0)) {
+      this.#replied.set(member, round);
     }
   }
 
@@ -109,55 +116,72 @@ export class ReadRounds {
    * rounds.
    */
   takeConfirmed(configuration: Configuration, id: MemberId): ReadAt[] {
-    if (this.waiting.length === 0) return [];
+    if (this.#waiting.length === 0) return [];
     this.#confirmed = committedIndex(
       configuration,
-      (member) => member === id ? this.round : this.replied.get(member) ?? 0,
+      (member) => member === id ? this.#round : this.#replied.get(member) ?? 0,
     );
-    const after = this.waiting.findIndex((w) => w.round > this.#confirmed);
-    const taken = this.waiting
-      .splice(0, after === -1 ? this.waiting.length : after)
+    const after = this.#waiting.findIndex(({ round }) =>
+      round > this.#confirmed
+    );
+    const taken = this.#waiting
+      .splice(0, after === -1 ? this.#waiting.length : after)
       .flatMap((waiting) => waiting.reads);
-    this.count -= taken.length;
+    this.#count -= taken.length;
     return taken;
   }
 
   /** True if a member belongs to the majority that {@linkcode takeConfirmed} has found last. */
   hasConfirmed(member: MemberId): boolean {
-    return (this.replied.get(member) ?? 0) >= this.#confirmed;
+    return (this.#replied.get(member) ?? 0) >= this.#confirmed;
   }
 
   /** Removes and returns all reads, because the leadership has ended. */
   takeAll(): Read[] {
     const all = [
-      ...this.waiting.flatMap((waiting) => waiting.reads),
-      ...this.unassigned,
-      ...this.postponed,
+      ...this.#waiting.flatMap((waiting) => waiting.reads),
+      ...this.#unassigned,
+      ...this.#postponed,
     ];
-    this.waiting = [];
-    this.unassigned = [];
-    this.postponed = [];
-    this.count = 0;
+    this.#waiting = [];
+    this.#unassigned = [];
+    this.#postponed = [];
+    this.#count = 0;
     return all;
+  }
+
+  /** See `Replica.dump`. */
+  dump() {
+    return {
+      round: this.#round,
+      postponed: [...this.#postponed],
+      unassigned: [...this.#unassigned],
+      waiting: this.#waiting.map(({ round, reads }) => ({
+        round,
+        reads: [...reads],
+      })),
+      count: this.#count,
+      replied: [...this.#replied],
+    };
   }
 }
 
 /** A follower's pending reads, which it has forwarded to the leader. */
 export class ForwardedReads {
   /** For how many ticks each read has been pending, by id. */
-  private readonly ages = new Map<number, number>();
+  readonly #ages = new Map<number, number>();
 
   /** Adds a read; returns false if there are too many. */
   add(id: number): boolean {
-    if (this.ages.size >= READS_MAX) return false;
-    assert(!this.ages.has(id), `Read ${id} is already pending`);
-    this.ages.set(id, 0);
+    if (this.#ages.size >= READS_MAX) return false;
+    assert(!this.#ages.has(id), `Read ${id} is already pending`);
+    this.#ages.set(id, 0);
     return true;
   }
 
   /** Removes a read; returns false if it is no longer pending. */
   take(id: number): boolean {
-    return this.ages.delete(id);
+    return this.#ages.delete(id);
   }
 
   /**
@@ -166,8 +190,8 @@ export class ForwardedReads {
    */
   tick(ticksMax: number): number[] {
     const late: number[] = [];
-    for (const [id, age] of this.ages) {
-      if (age < ticksMax) this.ages.set(id, age + 1);
+    for (const [id, age] of this.#ages) {
+      if (age < ticksMax) this.#ages.set(id, age + 1);
       else if (this.take(id)) late.push(id);
     }
     return late;
@@ -175,8 +199,13 @@ export class ForwardedReads {
 
   /** Removes and returns all reads, because the leader changed. */
   takeAll(): number[] {
-    const all = [...this.ages.keys()];
-    this.ages.clear();
+    const all = [...this.#ages.keys()];
+    this.#ages.clear();
     return all;
+  }
+
+  /** See `Replica.dump`. */
+  dump() {
+    return { ages: [...this.#ages] };
   }
 }

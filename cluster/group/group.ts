@@ -70,6 +70,7 @@ import { Pacing } from "./pacing.ts";
 import { Proposals, type WriteWaiter } from "./proposals.ts";
 import { PendingReads, type ReadCallback } from "./pending_reads.ts";
 import { Replica } from "../../replicate.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Result } from "../../store/result.ts";
 import { StateCheck } from "./state_check.ts";
 import { Leadership } from "./leadership.ts";
@@ -126,7 +127,7 @@ export class Group {
   readonly #options: GroupOptions;
   readonly #out: GroupOutputs;
   readonly #disk: ReplicaStorage;
-  readonly #core: Readonly<Replica>;
+  readonly #core: Replica;
   readonly #proposals: Proposals;
   readonly #reads: PendingReads;
   /** The last reading as the leader. The log has all steps of the clocks before it. */
@@ -244,7 +245,7 @@ export class Group {
 
   // ---------------------------------------------------------------- state
 
-  get core(): Omit<Readonly<Replica>, "step"> {
+  get core(): ReplicaStatus {
     return this.#core;
   }
 

@@ -21,7 +21,7 @@ import type {
   MemberId,
   Place,
 } from "../../replicate/message.ts";
-import type { Replica } from "../../replicate.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
 
 /** A node that had no data when it started, and is connected to the leader. */
 export interface JoinRequest {
@@ -87,7 +87,7 @@ function inheritedPlace(old: Place, member: MemberId): Place {
  * caught up.
  */
 export function promotableLearners(
-  core: Pick<Replica, "configuration" | "lastIndex" | "progress">,
+  core: Pick<ReplicaStatus, "configuration" | "lastIndex" | "progress">,
 ): MemberId[] {
   const { configuration, lastIndex } = core;
   const { learners } = configuration;

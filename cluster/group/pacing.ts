@@ -21,7 +21,7 @@
  * @module
  */
 
-import type { Replica } from "../../replicate.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import { entryBytes } from "../../replicate/log.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
@@ -46,7 +46,7 @@ const CLIENTS_WAIT_TICKS = 3;
 
 export interface PacingOptions {
   readonly core: Pick<
-    Replica,
+    ReplicaStatus,
     "role" | "commit" | "readRound" | "isWithholding"
   >;
   readonly outputs: Pick<GroupOutputs, "after" | "now" | "wake">;

@@ -25,7 +25,7 @@ import {
 import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
 import { isJoint, membersOf } from "../../replicate/members.ts";
 import type { ConfigurationChange, MemberId } from "../../replicate/message.ts";
-import type { Replica } from "../../replicate.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
 
 /**
  * Groups have at most seven replicas, so 21 pairs: one shared machine outweighs all shared zones.
@@ -154,7 +154,7 @@ export function placeNewGroups(
  * ```
  */
 export function placementChange(
-  leader: Pick<Replica, "configuration" | "lastIndex" | "progress">,
+  leader: Pick<ReplicaStatus, "configuration" | "lastIndex" | "progress">,
   wanted: readonly MemberId[],
 ): ConfigurationChange | null {
   const { configuration, lastIndex } = leader;

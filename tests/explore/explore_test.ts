@@ -60,11 +60,17 @@ function runAtRandom(
 }
 
 /**
- * Fields that JSON leaves out: they never change, are derived from other fields, or cache the disk.
+ * Fields that no `dump` has: they never change, refer to parts that are dumped elsewhere, are
+ * derived from other fields, or cache the disk.
  */
 const OMITTED: readonly string[] = [
   "replicate.ts #options",
-  "replicate.ts #effects", // Replaced by each step.
+  "replicate.ts #outbox",
+  "replicate.ts #writer",
+  "replicate/follower.ts #host",
+  "replicate/log_writer.ts #parts",
+  "replicate/outbox.ts #sender",
+  "replicate/outbox.ts #effects", // Replaced by each step.
   "replicate/election.ts #ticksMin",
   "replicate/leader.ts #host",
   "replicate/leader.ts #options",
@@ -78,18 +84,30 @@ const OMITTED: readonly string[] = [
   "replicate/read_index.ts #confirmed",
 ];
 
-needs(["read"], "explore: JSON has every field of the Raft core", () => {
-  const files = [...Deno.readDirSync("replicate")].map(({ name }) =>
-    `replicate/${name}`
-  );
-  const omitted: string[] = [];
-  for (const path of ["replicate.ts", ...files]) {
-    const text = Deno.readTextFileSync(path);
-    const fields = text.matchAll(/^ {2}(?:readonly )?(#\w+)(?::| =|;)/gm);
-    for (const [, field] of fields) omitted.push(`${path} ${field}`);
-  }
-  assertEquals(omitted.sort(), OMITTED.toSorted());
-});
+needs(
+  ["read"],
+  "explore: the fields of the Raft core are private, and in its dump",
+  () => {
+    const files = [...Deno.readDirSync("replicate")].map(({ name }) =>
+      `replicate/${name}`
+    );
+    const omitted: string[] = [];
+    for (const path of ["replicate.ts", ...files]) {
+      const text = Deno.readTextFileSync(path);
+      for (const [body] of text.matchAll(/^(?:export )?class .*?^\}/gms)) {
+        const [dump = ""] = body.match(/^ {2}dump\(\) \{.*?^ {2}\}/ms) ?? [];
+        // Also finds fields without a `#`, which then count as omitted.
+        const fields = body.matchAll(/^ {2}(?:\w+ )*(#?\w+)[?!]?(?::| =|;)/gm);
+        for (const [, field = ""] of fields) {
+          const isDumped = field.startsWith("#") &&
+            new RegExp(`this\\.${field}\\b`).test(dump);
+          if (!isDumped) omitted.push(`${path} ${field}`);
+        }
+      }
+    }
+    assertEquals(omitted.sort(), OMITTED.toSorted());
+  },
+);
 
 Deno.test("explore: replicas with the same text react in the same way", () => {
   let repeated = 0;

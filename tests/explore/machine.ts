@@ -134,7 +134,7 @@ export class Machine {
   text(): string {
     const { id, disk } = this.#node;
     return JSON.stringify(
-      [id, disk.written.entries, this.replica],
+      [id, disk.written.entries, this.replica.dump()],
       (name, value) => {
         switch (name) {
           case "isPrompt":
@@ -156,7 +156,7 @@ export class Machine {
           case "ticksSinceAppend":
             return value > 0;
           default:
-            return value instanceof Map ? [...value] : value;
+            return value;
         }
       },
     );
@@ -202,7 +202,7 @@ export class Machine {
   #forgetLeader(): void {
     const { leader, role } = this.replica;
     if (leader === null || role === "leader") return;
-    const elapsedTicks = this.replica["election"]["elapsedTicks"];
+    const { elapsedTicks } = this.replica.dump().election;
     for (let tick = elapsedTicks; tick < ELECTION_TICKS; tick += 1) {
       this.#step({ type: "tick" });
     }

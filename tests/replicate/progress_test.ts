@@ -57,9 +57,9 @@ Deno.test("Progress sends each commit index once", () => {
 });
 
 function assertIgnoresRejection(progress: Progress): void {
-  const before = { ...progress };
+  const before = progress.dump();
   progress.rejected(5, 2);
-  assertEquals({ ...progress }, before);
+  assertEquals(progress.dump(), before);
 }
 
 Deno.test("Progress ignores a rejection that arrives after a later acknowledgement", () => {

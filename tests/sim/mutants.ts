@@ -70,16 +70,16 @@ export const MUTANTS: readonly Mutant[] = [
     name: "vote-before-disk",
     what: "a vote is sent before it is durable",
     file: "replicate.ts",
-    find:
-      "this.#sendWhenDurable(from, body, 0, granted ? message.term : this.term);",
-    replace: "this.#send(from, body, granted ? message.term : this.term);",
+    find: "this.#outbox.sendWhenDurable(from, body, 0, term);",
+    replace:
+      'this.#outbox.emit({ type: "send", message: { from: this.id, to: from, term, ...body } });',
   },
   {
     name: "acknowledge-before-disk",
     what: "an append is acknowledged before it is durable",
-    file: "replicate.ts",
-    find: "this.#sendWhenDurable(from, reply, verified);",
-    replace: "this.#send(from, reply);",
+    file: "replicate/follower.ts",
+    find: "outbox.sendWhenDurable(from, reply, verified);",
+    replace: "(outbox as Outbox).send(from, reply);",
   },
   {
     name: "commit-old-term",
@@ -87,7 +87,7 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 8,
     what: "an entry of an earlier term is committed by counting copies",
     file: "replicate/leader.ts",
-    find: "if (index < this.termStartIndex) return;",
+    find: "if (index < this.#termStartIndex) return;",
     replace: "",
   },
   {
@@ -106,8 +106,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 17,
     what: "all read rounds have the same number",
     file: "replicate/read_index.ts",
-    find: "this.round += 1;",
-    replace: "this.round = 1;",
+    find: "this.#round += 1;",
+    replace: "this.#round = 1;",
   },
   {
     name: "pre-vote-raises-term",
@@ -122,9 +122,9 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 17,
     what: "reads need no confirmation by a majority",
     file: "replicate/read_index.ts",
-    find: "if (this.waiting.length === 0) return [];",
+    find: "if (this.#waiting.length === 0) return [];",
     replace:
-      "const all = this.waiting.splice(0).flatMap((w) => w.reads); this.count -= all.length; if (all.length >= 0) return all;",
+      "const all = this.#waiting.splice(0).flatMap((w) => w.reads); this.#count -= all.length; if (all.length >= 0) return all;",
   },
   {
     name: "few-revisions-stay",
@@ -226,7 +226,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a vote is granted to a candidate with a shorter log",
     file: "replicate.ts",
     find:
-      "const granted = isFree &&\n      this.log.isUpToDate({ index: lastIndex, term: lastTerm });",
+      "const granted = isFree &&\n      this.#log.isUpToDate({ index: lastIndex, term: lastTerm });",
     replace: "const granted = isFree && (lastIndex + lastTerm >= 0);",
   },
   {
@@ -234,18 +234,18 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 6,
     what: "a replica votes for two candidates in one term",
     file: "replicate.ts",
-    find: "const isFree = this.vote === from ||",
-    replace: "const isFree = this.vote !== from || this.vote === from ||",
+    find: "const isFree = vote === from ||",
+    replace: "const isFree = vote !== from || vote === from ||",
   },
   {
     name: "heartbeat-commits-unverified",
     options: "--groups 1 --only partition,crash,transfer",
     seed: 5,
     what: "a heartbeat commits everything on disk",
-    file: "replicate.ts",
-    find: "if (this.installing === null) this.#commitTo(message.commit);",
+    file: "replicate/follower.ts",
+    find: "if (this.#installing === null) writer.commitTo(message.commit);",
     replace:
-      "if (this.installing === null) this.#commitTo(Math.max(message.commit, this.log.stable));",
+      "if (this.#installing === null) writer.commitTo(Math.max(message.commit, (this.#host.log as Log).stable));",
   },
   {
     name: "snapshot-brings-vote",

@@ -6,7 +6,7 @@ import {
   type JoinRequest,
   promotableLearners,
 } from "../../../cluster/group/join.ts";
-import type { MemberProgress } from "../../../replicate/leader.ts";
+import type { MemberProgress } from "../../../replicate/status.ts";
 import {
   changeConfiguration,
   simpleConfiguration,
