@@ -15,3 +15,17 @@ export function after(
   if (delayMs > TIMER_MS_MAX) return undefined;
   return setTimeout(run, Math.max(0, delayMs));
 }
+
+/** Resolves after this time, or as soon as the signal is aborted. It never rejects. */
+export function delay(ms: number, signal?: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    const done = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", done);
+      resolve();
+    };
+    const timer = after(ms, done);
+    signal?.addEventListener("abort", done);
+    if (signal?.aborted) done();
+  });
+}

@@ -16,6 +16,7 @@
 import { DkvError, hasCode } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
+import { backoffMs } from "./transport/retry.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 
 /** Options of {@linkcode Client.lease}. */
@@ -52,8 +53,6 @@ export interface LeaseCalls {
 
 /** A lease is renewed after this share of its TTL. */
 const RENEW_SHARE = 1 / 3;
-/** Pause after a failed renewal. */
-const RETRY_MS = 100;
 
 /**
  * A lease that renews itself until you revoke it. `Client.lease` creates one.
@@ -83,6 +82,8 @@ export class Lease implements AsyncDisposable {
    * the client was closed. `revoke` does not abort it.
    */
   readonly signal: AbortSignal = this.#lost.signal;
+  /** The number of renewals that have failed in a row. */
+  #failures = 0;
   #renewal: ReturnType<typeof setTimeout> | undefined;
   #expiry: ReturnType<typeof setTimeout> | undefined;
   /** By `performance.now()`; moved forward by each renewal. */
@@ -142,6 +143,7 @@ export class Lease implements AsyncDisposable {
 
   #renewed(sentMs: number): void {
     this.#expiresMs = sentMs + this.ttlMs;
+    this.#failures = 0;
     this.#renewIn(this.ttlMs * RENEW_SHARE);
     clearTimeout(this.#expiry);
     this.#expiry = after(this.#expiresMs - performance.now(), () => {
@@ -165,7 +167,10 @@ export class Lease implements AsyncDisposable {
     } catch (error) {
       if (this.#isRevoked || this.signal.aborted) return;
       if (hasCode(error, "LEASE_NOT_FOUND", "CANCELLED")) this.fail(error);
-      else this.#renewIn(RETRY_MS); // Until the timer `#expiry` fires.
+      // The attempts end when the timer `#expiry` fires.
+      else {this.#renewIn(
+          backoffMs(++this.#failures, { random: Math.random() }),
+        );}
     }
   }
 

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { delay } from "../base/timer.ts";
 import { queuePath } from "../proto/formats/queue_path.ts";
 import {
   CALL_OPTIONS,
@@ -14,7 +15,7 @@ import {
   checkOptions,
 } from "./arguments.ts";
 import { type Commit, TransactionRun } from "./transaction_run.ts";
-import { delay } from "./transport/endpoints.ts";
+import { backoffMs } from "./transport/retry.ts";
 import {
   checkKeys,
   checkTarget,
@@ -46,7 +47,6 @@ export type TxListOptions = Pick<
 >;
 
 const LIST = { ...KEYS, ...LISTING, limit: "number" } as const;
-const PAUSE_MS_MAX = 100;
 
 /**
  * Reads and writes in a transaction; the function of `Client.transaction` gets it. Reads see one
@@ -220,7 +220,10 @@ export async function transaction<Result>(
       }
       if (turn) await deadline.wait(turn.ready);
       if (conflicts === 0) continue;
-      const pauseMs = Math.random() * Math.min(2 ** conflicts, PAUSE_MS_MAX);
+      const pauseMs = backoffMs(conflicts, {
+        cause: "conflict",
+        random: Math.random(),
+      });
       await deadline.wait(delay(pauseMs, options.signal));
     }
   } finally {

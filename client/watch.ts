@@ -18,6 +18,7 @@
 
 import { DkvError, hasCode, unreachable } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
+import { delay } from "../base/timer.ts";
 import {
   KEY_VALUE_WATCH,
   readWatchResponse,
@@ -37,13 +38,8 @@ import {
 } from "./transport/channel.ts";
 import { closedError } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
-import {
-  delay,
-  type Endpoint,
-  type Endpoints,
-  isTransient,
-  shouldAvoidNode,
-} from "./transport/endpoints.ts";
+import type { Endpoint, Endpoints } from "./transport/endpoints.ts";
+import { afterFailure, shouldAvoidNode } from "./transport/retry.ts";
 import {
   checkKeys,
   type FullTarget,
@@ -99,8 +95,10 @@ const WATCH_OPTIONS = {
  */
 const OPEN_MS = 1500;
 const OPEN_MS_MAX = 12_000;
-const PAUSE_MS_MIN = 20;
-const PAUSE_MS_MAX = 1000;
+/**
+ * A stream that outlives the timeout for opening it by this time has worked, even without changes.
+ */
+const LASTING_MS = 1000;
 const BUFFER_BYTES_MAX = 4 * 1024 * 1024;
 /** Approximate memory of a change, besides its keys and values. */
 const CHANGE_BYTES = 200;
@@ -451,25 +449,29 @@ export class StoreWatch {
   /** Opens one stream after the other until the watch ends. */
   async #run(): Promise<void> {
     const { signal } = this;
-    let pauseMs = PAUSE_MS_MIN;
+    let failures = 0;
     while (!signal.aborted) {
       const endpoint = this.#endpoints.nextReader({ serializable: true }) ??
         await this.#endpoints.find();
       if (signal.aborted) return;
       const before = this.#next;
-      const lastedAtMs = performance.now() + this.#openMs + PAUSE_MS_MAX;
+      const lastedAtMs = performance.now() + this.#openMs + LASTING_MS;
       const error = await this.#stream(endpoint);
       // A proxy ends a quiet stream at every idle timeout, which isn't a reason to back off.
       const hasLasted = performance.now() > lastedAtMs;
-      if (this.#next > before || hasLasted) pauseMs = PAUSE_MS_MIN;
+      if (this.#next > before || hasLasted) failures = 0;
       if (error === "stopped") {
         await this.#taken.until(() => !this.#buffer.length || signal.aborted);
         continue;
       }
-      if (!isTransient(error)) throw error;
-      if (shouldAvoidNode(error)) this.#endpoints.avoid(endpoint, error);
-      await delay(pauseMs * (0.5 + Math.random()), signal);
-      pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX);
+      const next = afterFailure(error, {
+        attempts: ++failures,
+        leftMs: Infinity,
+        random: Math.random(),
+      });
+      if (next.type === "fail") throw next.error;
+      if (next.avoidsNode) this.#endpoints.avoid(endpoint, error);
+      await delay(next.pauseMs, signal);
     }
   }
 

@@ -39,7 +39,7 @@ import type {
   KvListOptions,
   KvListSelector,
 } from "./types.ts";
-import { isOutage } from "../transport/endpoints.ts";
+import { isOutage } from "../transport/retry.ts";
 import type { Keyspace } from "../keyspace.ts";
 import {
   CONNECT_OPTIONS,

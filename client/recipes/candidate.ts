@@ -18,7 +18,7 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
-import { isOutage } from "../transport/endpoints.ts";
+import { isOutage } from "../transport/retry.ts";
 import { KeyValue } from "../key_value.ts";
 import { nameOf, type Value } from "../keys.ts";
 import type { Lease } from "../lease.ts";

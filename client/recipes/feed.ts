@@ -16,7 +16,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { after } from "../../base/timer.ts";
+import { after, delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { OptionKinds } from "../arguments.ts";
 import {
@@ -25,8 +25,8 @@ import {
   type WriteScope,
 } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
-import { delay } from "../transport/endpoints.ts";
 import { isKey, nameOf, toBytes } from "../keys.ts";
+import { backoffMs } from "../transport/retry.ts";
 import type { Prefix } from "../prefix.ts";
 import type { Requests } from "../requests.ts";
 import type { Change, Entry } from "../result.ts";
@@ -81,10 +81,10 @@ const STALE_MS_DEFAULT = 2000;
 const REVISION_BYTES_MIN = 4 * 1024 * 1024;
 /** Several confirmations in a row can fail before a copy is stale. */
 const CONFIRMATIONS_PER_BOUND = 4;
-/** The pause while a watch is being opened again, or catches up. */
-const RETRY_MS = 25;
-/** The longest pause after a watch has failed. */
-const RESTART_MS_MAX = 1000;
+/**
+ * How often a feed asks for a confirmation while its watch is being opened again, or catches up.
+ */
+const POLL_MS = 25;
 /**
  * A smaller step back of the cluster's time is a late response, and must not bring an expired key
  * back.
@@ -214,14 +214,13 @@ export class Feed {
   /** Follows one watch after the other, until the copy is closed. */
   async run(): Promise<void> {
     const { copy, closing: { signal } } = this.#feeds;
-    let pauseMs = RETRY_MS;
+    let failures = 0;
     while (!signal.aborted) {
       const error = await this.#follow().catch((error) => error);
-      if (this.freshUntilMs > -Infinity) pauseMs = RETRY_MS;
+      if (this.freshUntilMs > -Infinity) failures = 0;
       this.stop();
       copy.lose(this, error);
-      if (!signal.aborted) await delay(pauseMs, signal);
-      pauseMs = Math.min(2 * pauseMs, RESTART_MS_MAX);
+      await delay(backoffMs(++failures, { random: Math.random() }), signal);
     }
   }
 
@@ -302,7 +301,7 @@ export class Feed {
     this.#endPause = () => pause.abort();
     await delay(
       wallMs === null || !counts
-        ? RETRY_MS
+        ? POLL_MS
         : staleMsMax / CONFIRMATIONS_PER_BOUND,
       pause.signal,
     );

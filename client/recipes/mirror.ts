@@ -12,7 +12,7 @@ import { after } from "../../base/timer.ts";
 import { type CallOptions, checkBytes } from "../arguments.ts";
 import { closedError } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
-import { isOutage } from "../transport/endpoints.ts";
+import { isOutage } from "../transport/retry.ts";
 import { bytesOf, type Feed, Feeds, type LocalOptions } from "./feed.ts";
 import { type Key, nameOf } from "../keys.ts";
 import { list } from "../list.ts";

@@ -10,7 +10,7 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
-import { after, TIMER_MS_MAX } from "../../base/timer.ts";
+import { after, delay, TIMER_MS_MAX } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   QUEUES_LISTEN,
@@ -28,7 +28,8 @@ import {
   noResponse,
 } from "../transport/channel.ts";
 import { Deadline } from "../transport/deadline.ts";
-import { delay, type Endpoint } from "../transport/endpoints.ts";
+import type { Endpoint } from "../transport/endpoints.ts";
+import { backoffMs } from "../transport/retry.ts";
 import { emitWarning, holderName, inspect } from "../transport/runtime.ts";
 import { KeyValue } from "../key_value.ts";
 import type { Key } from "../keys.ts";
@@ -108,7 +109,6 @@ type Options = ListenOptions & {
 const LEASE_TTL_MS = 10_000;
 /** After its timeout, `stop` waits this long for the cluster to take the messages back. */
 const STOP_GRACE_MS = 250;
-const PAUSE_MS = 1000;
 
 /** The time in which a listener has one lease. */
 class ListenerSession {
@@ -232,7 +232,7 @@ export class QueueListener implements AsyncDisposable {
   async #listen(session: ListenerSession | null): Promise<void> {
     const { signal } = session?.closed ?? this.#stopping;
     const { endpoints } = this.#requests.shardOf(this.#options.queue);
-    while (!signal.aborted) {
+    for (let attempts = 1; !signal.aborted; attempts++) {
       try {
         return await endpoints.retry(
           (endpoint, attempt) =>
@@ -250,7 +250,7 @@ export class QueueListener implements AsyncDisposable {
           return this.#lose(session, error);
         }
         this.#report(error);
-        await delay(PAUSE_MS, signal);
+        await delay(backoffMs(attempts, { random: Math.random() }), signal);
       }
     }
   }
@@ -418,7 +418,7 @@ export class QueueListener implements AsyncDisposable {
     this.#handlers--;
     this.#dispatch();
     // A handler may return because of its signal, without having done its work.
-    while (!isFinished && !signal.aborted) {
+    for (let attempts = 1; !isFinished && !signal.aborted; attempts++) {
       try {
         await this.#requests.changeQueue(queue, {
           change: { ...change, errors },
@@ -427,7 +427,7 @@ export class QueueListener implements AsyncDisposable {
       } catch (error) {
         if (hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) break;
         this.#report(error, message);
-        await delay(PAUSE_MS, signal);
+        await delay(backoffMs(attempts, { random: Math.random() }), signal);
       }
     }
     session.held.delete(deliveryOf(delivered));

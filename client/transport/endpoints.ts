@@ -17,14 +17,9 @@
  * @module
  */
 
-import {
-  DkvError,
-  type ErrorCode,
-  hasCode,
-  OutcomeUnknownError,
-} from "../../base/errors.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
 import { type ClientMethod, encode } from "../../base/protobuf.ts";
-import { after } from "../../base/timer.ts";
+import { delay } from "../../base/timer.ts";
 import { isLimited } from "../../proto/formats/cluster_summary.ts";
 import {
   type NodeStatus,
@@ -51,7 +46,15 @@ import {
 import type { CallOptions } from "../arguments.ts";
 import { Deadline } from "./deadline.ts";
 import { responseReader } from "./messages.ts";
-import { isFinal, Session } from "./session.ts";
+import {
+  afterFailure,
+  backoffMs,
+  finalError,
+  isTransient,
+  type RetryDecision,
+  shouldAvoidNode,
+} from "./retry.ts";
+import { Session } from "./session.ts";
 import { keepRequestAlive, SHARED_WORK_MS_MAX } from "./worker_requests.ts";
 
 /**
@@ -68,12 +71,14 @@ const AVOID_MS = 2000;
 const NEAR_MS = 10;
 /** Timeout of the first attempt of a call; doubled with each attempt. */
 const ATTEMPT_MS = 1500;
-/** Pause before the second attempt; doubled with each attempt. */
-const PAUSE_MS = 20;
-const BACKOFF_MS_MIN = 50;
-/** Checking a password takes long on purpose. */
+/** Timeout of a login. Checking a password takes long on purpose. */
 const LOGIN_MS = 5000;
-const BACKOFF_MS_MAX = 1000;
+/**
+ * A search gives up after this many rounds if most addresses belong to another cluster. One round
+ * proves too little: a load balancer may give the next connection to a node of the client's
+ * cluster.
+ */
+const OUTNUMBERED_ROUNDS_MAX = 7;
 
 /**
  * A call with one request and one response. Of a method with streams, it uses only the first
@@ -132,15 +137,6 @@ export class Endpoint {
   /** True if it serves reads from a replica of its own. */
   get hasData(): boolean {
     return this.serving && !this.proxies;
-  }
-
-  /**
-   * True if a write may have had an effect although the node has turned it away for now. A browser
-   * sends a POST again when its connection breaks, so the response may belong to a second copy.
-   */
-  mayHideEffect(error: DkvError | null): boolean {
-    return this.connection.usesFetch &&
-      hasCode(error, "NO_LEADER", "NOT_LEADER", "SHUTTING_DOWN", "OVERLOADED");
   }
 
   /** Starts a call, which can take any number of messages in both directions. */
@@ -360,46 +356,54 @@ export class Endpoints {
     attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
     options: RetryOptions,
   ): Promise<Result> {
-    const { signal, write = false, read } = options;
+    const { signal, write: isWrite = false, read } = options;
     const { timeoutMs: totalMs = this.connections.timeoutMs } = options;
     const { firstAttemptMs = ATTEMPT_MS } = options;
     if (this.connections.isClosing) throw closedError();
     const deadlineMs = performance.now() + totalMs;
     const leftMs = () => Math.max(1, deadlineMs - performance.now());
     let maybeApplied = false;
-    /** The last attempt may have too little time to get this response again. */
+    // The last attempt may have so little time that its node seems unreachable. If a node has said
+    // before that it has no leader, the caller learns that instead.
     let noLeader: DkvError | undefined;
-    for (let tries = 0;; tries++) {
-      try {
+    const explain = (error: unknown) =>
+      hasCode(error, "UNREACHABLE") ? noLeader ?? error : error;
+    try {
+      for (let attempts = 1;; attempts++) {
         signal?.throwIfAborted();
         const reader = read && this.#readerOf(read);
         const endpoint = reader ??
           await (this.#current ??
             this.#findWithin({ timeoutMs: leftMs(), signal }));
-        const timeoutMs = Math.min(firstAttemptMs * 2 ** tries, leftMs());
+        const attemptMs = firstAttemptMs * 2 ** (attempts - 1);
+        const timeoutMs = Math.min(attemptMs, leftMs());
         try {
           return await attempt(endpoint, { timeoutMs, signal });
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           if (error.code === "NO_LEADER") noLeader = error;
-          // An unreachable node may have received the attempt.
-          maybeApplied ||= write && (!error.noEffect ||
-            error.code === "UNREACHABLE" || endpoint.mayHideEffect(error));
+          const next: RetryDecision = afterFailure(error, {
+            isWrite,
+            attempts,
+            maybeApplied,
+            leftMs: leftMs(),
+            random: Math.random(),
+            usesFetch: endpoint.connection.usesFetch,
+          });
+          maybeApplied = next.maybeApplied;
           this.session.hasLostWrites ||= maybeApplied;
-          signal?.throwIfAborted(); // The node isn't to blame.
-          if (shouldAvoidNode(error)) this.avoid(endpoint, error);
-          const pauseMs = PAUSE_MS * 2 ** Math.min(tries, 5) *
-            (0.5 + Math.random());
-          if (pauseMs >= leftMs() || !isTransient(error)) throw error;
-          await delay(pauseMs, signal);
+          // An aborted attempt fails with UNREACHABLE, but that is no reason to avoid its node.
+          signal?.throwIfAborted();
+          if (next.avoidsNode) this.avoid(endpoint, error);
+          if (next.type === "fail") throw error;
+          await delay(next.pauseMs, signal);
         }
-      } catch (error) {
-        const cause = hasCode(error, "UNREACHABLE") ? noLeader ?? error : error;
-        const reason = signal?.aborted ? signal.reason : cause;
-        const isKnown = !signal?.aborted && isFinal(cause);
-        if (maybeApplied && !isKnown) throw new OutcomeUnknownError(reason);
-        throw signal?.aborted ? reason : withCaller(cause);
       }
+    } catch (error) {
+      const reason = signal?.aborted
+        ? signal.reason
+        : withCaller(explain(error));
+      throw finalError(reason, { maybeApplied });
     }
   }
 
@@ -498,8 +502,7 @@ export class Endpoints {
   async #find(): Promise<Endpoint> {
     const { signal } = this.#closing;
     const endMs = performance.now() + SHARED_WORK_MS_MAX;
-    let backoffMs = BACKOFF_MS_MIN;
-    while (true) {
+    for (let rounds = 1;; rounds++) {
       if (signal.aborted) throw closedError();
       const isAnonymous = this.connections.mustLogIn;
       const found = await this.#probe();
@@ -511,12 +514,10 @@ export class Endpoints {
         found.isWitness = false;
         return found;
       }
-      // Only after several rounds: a load balancer may also have nodes of the client's cluster.
-      const isLast = backoffMs === BACKOFF_MS_MAX;
+      const isLast = rounds >= OUTNUMBERED_ROUNDS_MAX;
       if (isLast && this.connections.cluster.isOutnumbered) throw this.reason;
       if (performance.now() > endMs) throw this.reason;
-      await delay(backoffMs * (0.5 + Math.random()), signal);
-      backoffMs = Math.min(2 * backoffMs, BACKOFF_MS_MAX);
+      await delay(backoffMs(rounds, { random: Math.random() }), signal);
     }
   }
 
@@ -673,45 +674,4 @@ export class Endpoints {
       last ? `${text}: ${last.message}` : text,
     );
   }
-}
-
-/** True if a retry, perhaps on another node, may succeed after this error. */
-export function isTransient(error: DkvError): boolean {
-  return shouldAvoidNode(error) || error.code === "OVERLOADED" ||
-    error.code === "OUT_OF_ORDER" || error.code === "DATABASE_RESTORING";
-}
-
-/** True if a call that has failed with this error may succeed later. */
-export function isOutage(error: unknown): boolean {
-  return error instanceof DkvError &&
-    (isTransient(error) || error.code === "DEADLINE_EXCEEDED");
-}
-
-const NODE_FAILURES: readonly ErrorCode[] = [
-  "NO_LEADER",
-  "NOT_LEADER",
-  "SHUTTING_DOWN",
-  "UNREACHABLE",
-  "OUTCOME_UNKNOWN",
-  "AUTH_TOKEN_INVALID",
-  "WRONG_CLUSTER",
-];
-
-/** True if the next requests should go to another node. */
-export function shouldAvoidNode(error: DkvError): boolean {
-  return NODE_FAILURES.includes(error.code);
-}
-
-/** Waits for this time, or until the signal is aborted. */
-export function delay(ms: number, signal?: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    const done = () => {
-      clearTimeout(timer);
-      signal?.removeEventListener("abort", done);
-      resolve();
-    };
-    const timer = after(ms, done);
-    signal?.addEventListener("abort", done);
-    if (signal?.aborted) done();
-  });
 }

@@ -27,7 +27,7 @@
  * @module
  */
 
-import { assert, DkvError, OutcomeUnknownError } from "../../base/errors.ts";
+import { assert, DkvError } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
@@ -44,13 +44,14 @@ import { closedError, type Connections } from "./connections.ts";
 import type { CallOptions } from "../arguments.ts";
 import type { FullTarget } from "../keys.ts";
 import { errorOf, responseReader } from "./messages.ts";
+import type { Endpoint, Endpoints } from "./endpoints.ts";
 import {
-  type Endpoint,
-  type Endpoints,
-  isTransient,
-  shouldAvoidNode,
-} from "./endpoints.ts";
-import { isFinal, type Session } from "./session.ts";
+  afterFailure,
+  type FailedCall,
+  finalError,
+  type RetryDecision,
+} from "./retry.ts";
+import type { Session } from "./session.ts";
 import { attend } from "./worker_requests.ts";
 
 /** Operations in flight, on all streams together. A node allows twice as many on one stream. */
@@ -104,16 +105,12 @@ const GRACE_MS = 200;
  * deadline. Nodes measure timeouts in ticks, of 50 ms by default.
  */
 const MARGIN_MS = 100;
-/** With less time left, a retry would only make the outcome of a write unknown. */
-const LAST_ATTEMPT_MS = 300;
 /**
  * A get shares the response of an earlier get only if that shortens its timeout by less than this.
  */
 const SHARING_MS = 50;
 /** Interval of the timer that checks all deadlines. */
 const SWEEP_MS = 25;
-const PAUSE_MS_MIN = 20;
-const PAUSE_MS_MAX = 500;
 
 export type Request = NonNullable<api.PipelineOperation["operation"]>;
 
@@ -696,12 +693,15 @@ export class Pipeline {
     if (pending === undefined) return;
     stream.inFlight.delete(id);
     this.#landed(pending);
-    const error = result.type === "error" ? errorOf(result) : null;
-    const isUnknown = error?.code === "OUTCOME_UNKNOWN" ||
-      pending.isWrite && stream.endpoint.mayHideEffect(error);
-    if (isUnknown) this.#mayApplyLater(pending);
+    if (result.type === "error") {
+      const error = errorOf(result);
+      const next = this.#afterFailure(pending, { error, stream });
+      if (pending.settled) return;
+      if (next.avoidsNode) this.#retire(stream, error);
+      if (next.type === "fail") return this.#fail(pending, next.error);
+      return this.#pause(pending, performance.now() + next.pauseMs);
+    }
     if (pending.settled) return;
-    if (error !== null) return this.#attemptFailed(stream, { pending, error });
     if (response.confirmedBy === undefined) {
       return this.#succeed(pending, result);
     }
@@ -733,23 +733,28 @@ export class Pipeline {
     });
   }
 
-  /** Handles an error response: rejects the operation, or sends it again later. */
-  #attemptFailed(
-    stream: Stream,
-    { pending, error }: { pending: PendingOperation; error: DkvError },
-  ): void {
-    if (shouldAvoidNode(error)) this.#retire(stream, error);
-    if (isFinal(error)) pending.maybeApplied = false;
-    if (!isTransient(error)) return this.#fail(pending, error);
+  /** Decides what follows a failed attempt, and records what the attempt may have done. */
+  #afterFailure(
+    pending: PendingOperation,
+    { error, stream, end }: {
+      error: DkvError;
+      stream: Stream;
+      end?: FailedCall["stream"];
+    },
+  ): RetryDecision {
+    const next = afterFailure(error, {
+      isWrite: pending.isWrite,
+      attempts: pending.attempts,
+      maybeApplied: pending.maybeApplied,
+      leftMs: pending.deadlineMs - performance.now(),
+      random: Math.random(),
+      usesFetch: stream.endpoint.connection.usesFetch,
+      stream: end,
+    });
     pending.error = error;
-    const pauseMs = Math.min(
-      PAUSE_MS_MIN * 2 ** Math.min(pending.attempts, 10),
-      PAUSE_MS_MAX,
-    );
-    const retryAtMs = performance.now() + pauseMs * (0.5 + Math.random());
-    const late = retryAtMs + LAST_ATTEMPT_MS > pending.deadlineMs;
-    if (late) this.#fail(pending, error);
-    else this.#pause(pending, retryAtMs);
+    pending.maybeApplied = next.maybeApplied;
+    if (next.isLost && pending.sequence > 0) this.#session.hasLostWrites = true;
+    return next;
   }
 
   #pause(pending: PendingOperation, retryAtMs: number): void {
@@ -785,19 +790,15 @@ export class Pipeline {
     const again: PendingOperation[] = [];
     for (const pending of lost) {
       this.#landed(pending);
-      if (pending.sequence > 0 && !isUnread) this.#mayApplyLater(pending);
+      const isCause = isRejected && pending.message === oldest;
+      const end = isCause ? undefined : isUnread ? "refused" : "broken";
+      const next = this.#afterFailure(pending, { error, stream, end });
       if (pending.settled) continue;
-      pending.error = error;
-      if (isRejected && pending.message === oldest) this.#fail(pending, error);
+      if (next.type === "fail") this.#fail(pending, next.error);
       else again.push(pending);
     }
     this.#requeue(again);
     this.#schedule(); // Other operations may have waited for these.
-  }
-
-  #mayApplyLater(pending: PendingOperation): void {
-    pending.maybeApplied = true;
-    this.#session.hasLostWrites = true;
   }
 
   #isOpen(stream: Stream): boolean {
@@ -847,10 +848,9 @@ export class Pipeline {
       );
     }
     pending.sharers?.forEach((resolve) => resolve(rejected(error)));
-    const unknown = mayTakeEffect(pending) &&
-      !(error instanceof OutcomeUnknownError);
+    const maybeApplied = mayTakeEffect(pending);
     this.#settle(pending).resolve(
-      rejected(unknown ? new OutcomeUnknownError(error) : error),
+      rejected(finalError(error, { maybeApplied })),
     );
   }
 
@@ -867,10 +867,8 @@ export class Pipeline {
 
   #listen(pending: PendingOperation, signal: AbortSignal): void {
     const abort = () => {
-      const { reason } = signal;
-      this.#settle(pending).reject(
-        mayTakeEffect(pending) ? new OutcomeUnknownError(reason) : reason,
-      );
+      const maybeApplied = mayTakeEffect(pending);
+      this.#settle(pending).reject(finalError(signal.reason, { maybeApplied }));
     };
     signal.addEventListener("abort", abort);
     pending.unlisten = () => signal.removeEventListener("abort", abort);

@@ -5,39 +5,7 @@
  * @module
  */
 
-import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { SlidingMap } from "../../base/sliding_map.ts";
-
-/**
- * All attempts of a write get the same error if it has one of these codes: the write itself is at
- * fault, or its session keeps the error. Limits and permissions don't belong here: a node checks
- * them before the store recognizes a retry.
- */
-const FINAL_CODES: readonly ErrorCode[] = [
-  "KEY_EMPTY",
-  "KEY_NOT_FOUND",
-  "VALUE_INVALID",
-  "RANGE_INVERTED",
-  "REVISION_INVALID",
-  "REVISION_FUTURE",
-  "REVISION_COMPACTED",
-  "LEASE_NOT_FOUND",
-  "LEASE_EXISTS",
-  "LEASE_INVALID",
-  "DUPLICATE_KEY",
-  "DATABASE_EXISTS",
-  "USER_EXISTS",
-  "USER_NOT_FOUND",
-  "ROLE_EXISTS",
-  "ROLE_NOT_FOUND",
-  "ROLE_NOT_GRANTED",
-  "PERMISSION_NOT_GRANTED",
-];
-
-/** True if this error proves that no attempt of a write has had an effect, or will have one. */
-export function isFinal(error: unknown): boolean {
-  return error instanceof DkvError && FINAL_CODES.includes(error.code);
-}
 
 export class Session {
   #client: Uint8Array | undefined;

@@ -1,4 +1,4 @@
-import { assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertLess, assertRejects } from "@std/assert";
 import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
 import type { KeyValue } from "../../client/key_value.ts";
 import { Prefix } from "../../client/prefix.ts";
@@ -84,7 +84,8 @@ Deno.test("lease: it is renewed, and lost one TTL after the last successful rene
     { dependents: new Set() },
   );
   await time.advance(5800 + 2999);
-  assertEquals(sentMs.slice(0, 7), [1000, 2200, 3400, 4600, 5800, 7000, 7100]);
+  assertEquals(sentMs.slice(0, 6), [1000, 2200, 3400, 4600, 5800, 7000]);
+  assertLess(sentMs[6]!, 7100);
   assertEquals(lease.signal.aborted, false);
   await time.advance(1);
   assertEquals(lease.signal.reason.code, "LEASE_NOT_FOUND");

@@ -17,7 +17,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { type Client, connect } from "../../client/client.ts";
-import { isTransient } from "../../client/transport/endpoints.ts";
+import { isTransient } from "../../client/transport/retry.ts";
 import { liveKeys, savedKeys } from "../cluster/backup/contents.ts";
 import {
   eventually,

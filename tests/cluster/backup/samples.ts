@@ -11,7 +11,7 @@ import { toLatin1 } from "../../../base/latin1.ts";
 import { fetchBackup } from "../../../cli/backup.ts";
 import { Source } from "../../../cli/importer.ts";
 import { type Client, connect } from "../../../client/client.ts";
-import { isTransient } from "../../../client/transport/endpoints.ts";
+import { isTransient } from "../../../client/transport/retry.ts";
 import { Users } from "../../../client/users.ts";
 import { openDenoKvFile } from "../../../cluster/backup/denokv_file.ts";
 import { follow } from "../../../cluster/backup/follower.ts";

@@ -1,0 +1,154 @@
+import { assert, assertEquals, assertStrictEquals } from "@std/assert";
+import {
+  DkvError,
+  ERROR_ADVICE,
+  type ErrorCode,
+  OutcomeUnknownError,
+} from "../../../base/errors.ts";
+import {
+  afterFailure,
+  backoffMs,
+  type FailedCall,
+  finalError,
+} from "../../../client/transport/retry.ts";
+
+const READ: FailedCall = { attempts: 1, leftMs: 5000, random: 0.5 };
+const WRITE: FailedCall = { ...READ, isWrite: true };
+/** A write whose earlier attempt got no response. */
+const RESENT: FailedCall = { ...WRITE, attempts: 2, maybeApplied: true };
+
+/** The decision in words, such as `pause 20, avoid, lost, maybe applied`. */
+function decide(code: ErrorCode, call: FailedCall): string {
+  const next = afterFailure(new DkvError(code, "text"), call);
+  return [
+    next.type === "retry" ? `pause ${next.pauseMs}` : next.error.code,
+    next.avoidsNode && "avoid",
+    next.isLost && "lost",
+    next.maybeApplied && "maybe applied",
+  ].filter(Boolean).join(", ");
+}
+
+const CASES: Record<string, [ErrorCode, FailedCall, string][]> = {
+  "an error that no retry can fix ends the call": [
+    ["PERMISSION_DENIED", READ, "PERMISSION_DENIED"],
+    ["QUOTA_EXCEEDED", WRITE, "QUOTA_EXCEEDED"],
+    ["DISK_FULL", WRITE, "DISK_FULL"],
+    ["DEADLINE_EXCEEDED", WRITE, "DEADLINE_EXCEEDED"],
+  ],
+  "a node that can't serve is avoided": [
+    ["NO_LEADER", READ, "pause 20, avoid"],
+    ["NOT_LEADER", WRITE, "pause 20, avoid"],
+    ["SHUTTING_DOWN", WRITE, "pause 20, avoid"],
+    ["AUTH_TOKEN_INVALID", WRITE, "pause 20, avoid"],
+    ["WRONG_CLUSTER", WRITE, "pause 20, avoid"],
+  ],
+  "a node that is only busy is asked again": [
+    ["OVERLOADED", WRITE, "pause 20"],
+    ["OUT_OF_ORDER", { ...WRITE, attempts: 3 }, "pause 80"],
+    ["DATABASE_RESTORING", READ, "pause 20"],
+  ],
+  "only a write may have been applied": [
+    ["UNREACHABLE", READ, "pause 20, avoid, lost"],
+    ["UNREACHABLE", WRITE, "pause 20, avoid, lost, maybe applied"],
+    ["OUTCOME_UNKNOWN", WRITE, "pause 20, avoid, lost, maybe applied"],
+    ["INTERNAL", READ, "INTERNAL, lost"],
+    ["INTERNAL", WRITE, "OUTCOME_UNKNOWN, lost, maybe applied"],
+    ["SEQUENCE_STALE", WRITE, "OUTCOME_UNKNOWN, lost, maybe applied"],
+  ],
+  "a later error ends the doubt only if all attempts must get it": [
+    ["KEY_NOT_FOUND", RESENT, "KEY_NOT_FOUND"],
+    ["LEASE_NOT_FOUND", RESENT, "LEASE_NOT_FOUND"],
+    ["PERMISSION_DENIED", RESENT, "OUTCOME_UNKNOWN, maybe applied"],
+    ["VALUE_TOO_LARGE", RESENT, "OUTCOME_UNKNOWN, maybe applied"],
+    [
+      "USER_NOT_FOUND",
+      { ...RESENT, stream: "broken" },
+      "pause 0, avoid, lost, maybe applied",
+    ],
+    ["OVERLOADED", RESENT, "pause 40, maybe applied"],
+  ],
+  "over fetch, a refusal may answer a second copy": [
+    [
+      "OVERLOADED",
+      { ...WRITE, usesFetch: true },
+      "pause 20, lost, maybe applied",
+    ],
+    [
+      "NO_LEADER",
+      { ...WRITE, usesFetch: true },
+      "pause 20, avoid, lost, maybe applied",
+    ],
+    ["KEY_EMPTY", { ...WRITE, usesFetch: true }, "KEY_EMPTY"],
+  ],
+  "the calls of a stream that has ended go to another node at once": [
+    ["UNREACHABLE", { ...READ, stream: "broken" }, "pause 0, avoid, lost"],
+    [
+      "MALFORMED",
+      { ...WRITE, stream: "broken" },
+      "pause 0, avoid, lost, maybe applied",
+    ],
+    ["REQUEST_TOO_LARGE", { ...WRITE, stream: "refused" }, "pause 0, avoid"],
+    [
+      "WRONG_CLUSTER",
+      { ...RESENT, stream: "refused" },
+      "pause 0, avoid, maybe applied",
+    ],
+  ],
+  "a read is tried again while its pause ends before the deadline": [
+    ["NO_LEADER", { ...READ, leftMs: 21 }, "pause 20, avoid"],
+    ["NO_LEADER", { ...READ, leftMs: 20 }, "NO_LEADER, avoid"],
+  ],
+  "a late retry must not make the outcome of a write unknown": [
+    ["NO_LEADER", { ...WRITE, leftMs: 321 }, "pause 20, avoid"],
+    ["NO_LEADER", { ...WRITE, leftMs: 320 }, "NO_LEADER, avoid"],
+    ["NO_LEADER", { ...RESENT, leftMs: 41 }, "pause 40, avoid, maybe applied"],
+    [
+      "NO_LEADER",
+      { ...RESENT, leftMs: 40 },
+      "OUTCOME_UNKNOWN, avoid, maybe applied",
+    ],
+  ],
+};
+
+for (const [name, cases] of Object.entries(CASES)) {
+  Deno.test(`retry: ${name}`, () => {
+    for (const [code, call, expected] of cases) {
+      const inputs = `${code} ${JSON.stringify(call)}`;
+      assertEquals(decide(code, call), expected, inputs);
+    }
+  });
+}
+
+Deno.test("retry: for every code, the error of a write says whether it may have been applied", () => {
+  for (const code of Object.keys(ERROR_ADVICE) as ErrorCode[]) {
+    for (const call of [WRITE, RESENT, { ...WRITE, usesFetch: true }]) {
+      const error = new DkvError(code, "text");
+      const next = afterFailure(error, { ...call, leftMs: 0 });
+      assert(next.type === "fail", code);
+      assertEquals(next.error.noEffect, !next.maybeApplied, code);
+      assertStrictEquals(
+        next.maybeApplied ? next.error.cause : next.error,
+        error,
+      );
+    }
+  }
+});
+
+Deno.test("retry: pauses double up to a limit, and are spread from zero", () => {
+  const longest = (cause: "outage" | "conflict") =>
+    [1, 2, 3, 6, 7, 5000].map((failures) =>
+      backoffMs(failures, { cause, random: 1 })
+    );
+  assertEquals(longest("outage"), [40, 80, 160, 1000, 1000, 1000]);
+  assertEquals(longest("conflict"), [2, 4, 8, 64, 100, 100]);
+  assertEquals(backoffMs(5000, { random: 0 }), 0);
+  assertEquals(backoffMs(2, { random: 0.25 }), 20);
+});
+
+Deno.test("retry: the reason of an abort is wrapped once, and only for a write in doubt", () => {
+  assertEquals(finalError("stop", { maybeApplied: false }), "stop");
+  const unknown = finalError("stop", { maybeApplied: true });
+  assert(unknown instanceof OutcomeUnknownError);
+  assertEquals(unknown.cause, "stop");
+  assertStrictEquals(finalError(unknown, { maybeApplied: true }), unknown);
+});
