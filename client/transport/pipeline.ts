@@ -105,10 +105,6 @@ const GRACE_MS = 200;
  * deadline. Nodes measure timeouts in ticks, of 50 ms by default.
  */
 const MARGIN_MS = 100;
-/**
- * A get shares the response of an earlier get only if that shortens its timeout by less than this.
- */
-const SHARING_MS = 50;
 /** Interval of the timer that checks all deadlines. */
 const SWEEP_MS = 25;
 
@@ -163,10 +159,6 @@ class PendingOperation {
    * For a read that waits for a write: the last sequence number when it was issued. Otherwise 0.
    */
   issuedAtSequence = 0;
-  /**
-   * For a get that waits for a write: resolve the later gets of its key that share its response.
-   */
-  sharers: ((result: unknown) => void)[] | null = null;
   readonly keys: readonly string[];
   /** See `OrderedCall`. */
   follows: PendingOperation[] | null = null;
@@ -308,10 +300,6 @@ export class Pipeline {
       }
       const id = this.#lastId + 1;
       const keys = namesOf(options.targets);
-      const canShare = operation.type === "get" && keys === options.targets &&
-        keys.length > 0 && options.signal === undefined;
-      const shared = canShare ? this.#sharersOf(keys[0]!, options) : null;
-      if (shared !== null) return void shared.push(resolve);
       if (options.write) this.#logReads(keys);
       const sequence = options.write ? this.#session.lastSequence + 1 : 0;
       const pending = new PendingOperation({
@@ -341,7 +329,6 @@ export class Pipeline {
         if (pending.earlier !== null) leaveOrderToStore(pending);
       } else if (pending.earlier !== null) {
         pending.issuedAtSequence = this.#session.lastSequence;
-        if (canShare) pending.sharers = [];
       }
       if (options.signal !== undefined) this.#listen(pending, options.signal);
       this.#sweeper ??= setInterval(() => this.#sweep(), SWEEP_MS);
@@ -349,19 +336,6 @@ export class Pipeline {
       this.#all.waitingBytes += sizeOf(pending);
       this.#schedule();
     });
-  }
-
-  /** The `sharers` of an equal get that isn't sent yet, with no write of the key since. */
-  #sharersOf(
-    key: string,
-    options: SubmitOptions<unknown, unknown>,
-  ): PendingOperation["sharers"] {
-    const get = this.#order.readsOn(key)?.at(-1);
-    if (!get?.sharers || get.settled || get.attempts > 0) return null;
-    const { timeoutMs = this.#all.timeoutMs, convert } = options;
-    const isEqual = get.convert === convert && get.timeoutMs === timeoutMs &&
-      get.deadlineMs + SHARING_MS > performance.now() + timeoutMs;
-    return isEqual ? get.sharers : null;
   }
 
   /**
@@ -725,12 +699,6 @@ export class Pipeline {
   ): void {
     pending.follows = pending.earlier = null;
     this.#settle(pending).resolve(pending.convert(result));
-    if (result.type !== "get") return;
-    const { entry } = result;
-    pending.sharers?.forEach((resolve) => {
-      const copy = entry && { ...entry, value: new Uint8Array(entry.value) };
-      resolve(pending.convert({ ...result, entry: copy }));
-    });
   }
 
   /** Decides what follows a failed attempt, and records what the attempt may have done. */
@@ -847,7 +815,6 @@ export class Pipeline {
         "The read got no result in time",
       );
     }
-    pending.sharers?.forEach((resolve) => resolve(rejected(error)));
     const maybeApplied = mayTakeEffect(pending);
     this.#settle(pending).resolve(
       rejected(finalError(error, { maybeApplied })),

@@ -403,6 +403,20 @@ const mixed = ({ operations }: Message) =>
     sequence > 0 ? { id, put: { revision: 1, version: 1 } } : { id, get: {} }
   );
 
+test("equal gets behind a write each get the node's own answer", async () => {
+  // Like a node whose quota has room for the put and one get.
+  using node = await FakeNode.start((message) =>
+    message.operations.at(-1)!.id <= 2 ? mixed(message) : [
+      ...mixed(message).slice(0, 1),
+      ...failing("QUOTA_EXCEEDED")(message).slice(1),
+    ]
+  );
+  await using kv = await open(node);
+  const get = () => kv.get("a").catch(({ code }: DkvError) => code);
+  const [, ...results] = await Promise.all([kv.put("a", "b"), get(), get()]);
+  assertEquals(results, [null, "QUOTA_EXCEEDED"]);
+});
+
 /** How many operations each node received. */
 function counts(nodes: readonly FakeNode[]): number[] {
   return nodes.map(({ operations }) => operations.length);
