@@ -12,13 +12,19 @@
 
 import { parseArgs } from "@std/cli/parse-args";
 import { listed } from "../base/text.ts";
-import type { Commands } from "./command.ts";
 import { UsageError } from "./exit.ts";
 import { type Flags, invalid, type ValuesOf, variableOf } from "./flags.ts";
 import { readVariable } from "./terminal.ts";
 
 /** The texts of the flags that were given, by name: one for each repetition. */
 export type GivenFlags = ReadonlyMap<string, readonly string[]>;
+
+/** What the parser must know about a command. */
+export interface CommandSyntax {
+  readonly flags: Flags;
+  /** Names that other tools use for the command. An error suggests the command for each of them. */
+  readonly synonyms?: readonly string[];
+}
 
 /** A command line whose command and flags exist. */
 export interface Arguments {
@@ -34,7 +40,7 @@ export interface Arguments {
 /** @throws {UsageError} if the command or a flag doesn't exist, with a suggestion. */
 export function parseArguments(
   args: readonly string[],
-  commands: Commands,
+  commands: Readonly<Record<string, CommandSyntax>>,
 ): Arguments {
   const line = taskArgs(args);
   const dashes = line.indexOf("--");
@@ -61,7 +67,10 @@ export function taskArgs(args: readonly string[]): readonly string[] {
 }
 
 /** @throws {UsageError} if the command doesn't exist, with a suggestion. */
-export function commandNamed(name: string, commands: Commands) {
+export function commandNamed<Command extends CommandSyntax>(
+  name: string,
+  commands: Readonly<Record<string, Command>>,
+): Command {
   const found = lookUp(commands, name);
   if (found !== undefined) return found;
   const names = Object.keys(commands);

@@ -7,10 +7,10 @@
 
 import type { Operation, OperationResult } from "../client/client.ts";
 import { type Flags, toggle, type ValuesOf } from "./flags.ts";
-import type { Invocation } from "./invocation.ts";
+import type { DeclaredFlags, Invocation } from "./invocation.ts";
 
 /** A command of `dkv`. */
-export interface Command<F extends Flags = Flags> {
+export interface Command<F extends Flags = Flags> extends DeclaredFlags<F> {
   /** The forms in which it can be called, without its name. Without any, it refuses arguments. */
   readonly usage?: readonly string[];
   /** What the command does, starting with a verb. The list of commands shows this text. */
@@ -25,10 +25,6 @@ export interface Command<F extends Flags = Flags> {
   readonly actions?: readonly string[];
   /** Permissions it needs, besides reading files and using the network. */
   readonly permissions?: readonly ("run" | "write")[];
-  /** In the order of the help. */
-  readonly flags: F;
-  /** The flags that environment variables can replace. */
-  readonly variables?: Flags;
   /** What `dkv txn` can do with this command, by the name of the operation. */
   readonly operations?: Readonly<Record<string, TxnOperation>>;
   /** Resolves with the exit code, or with nothing after a success. */

@@ -14,13 +14,20 @@ import {
   parseFlags,
   withVariables,
 } from "./arguments.ts";
-import type { Command } from "./command.ts";
 import { UsageError } from "./exit.ts";
 import { type Flags, toggle, type ValuesOf } from "./flags.ts";
 import type { Output } from "./terminal.ts";
 
 /** The flag that {@linkcode Invocation.print} follows. */
 export const JSON_FLAGS = { json: toggle("print one JSON object per line") };
+
+/** The part of a command's definition that says which flags the command takes. */
+export interface DeclaredFlags<F extends Flags> {
+  /** In the order in which the help lists them. */
+  readonly flags: F;
+  /** The flags that environment variables can set as well. */
+  readonly variables?: Flags;
+}
 
 /** What the commands of an interactive shell share. */
 export interface Shell {
@@ -56,7 +63,7 @@ export class Invocation<F extends Flags = Record<never, never>> {
   constructor(
     args: Arguments,
     { command, out, shell }: {
-      command: Command<F>;
+      command: DeclaredFlags<F>;
       out: Output;
       shell?: Shell | undefined;
     },
