@@ -15,7 +15,7 @@ import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import type { DkvError } from "../../base/errors.ts";
 import type { Http2Stream } from "../../base/http2/stream.ts";
-import type { CallInfo } from "./server_call.ts";
+import type { Credentials } from "../authentication.ts";
 
 /** The memory of a call without its headers and its request, approximately. */
 export const CALL_BYTES = 2048;
@@ -63,6 +63,12 @@ export interface Responder {
   end(stream: CallStream, trailers?: HeaderList): void;
 }
 
+/** The method that a client calls, and the credentials that came with the call. */
+export interface AttemptedCall {
+  readonly method: { readonly definition: { readonly path: string } };
+  readonly credentials: Credentials;
+}
+
 /** What calls need from their connection. */
 export interface Sender extends Responder {
   /** The address of the client, with its port. */
@@ -80,7 +86,7 @@ export interface Sender extends Responder {
   /** True for the methods for other nodes, which never wait. */
   isPriorityCall(path: string): boolean;
   /** The error for a large request if nobody has logged in on this connection; otherwise null. */
-  refusalOfUnauthenticated(info: CallInfo): DkvError | null;
+  refusalOfUnauthenticated(call: AttemptedCall): DkvError | null;
   /** Called when input that had to wait was handled, which changes the memory of the request. */
   onResumed(stream: CallStream): void;
   /** Called once for each call, when it is over. */

@@ -39,6 +39,7 @@ import {
 import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
 import { NOBODY, type Subject } from "../../base/tls/subject.ts";
 import {
+  type AttemptedCall,
   type CallStream,
   CLUSTER_HEADER,
   DATABASE_HEADER,
@@ -773,7 +774,9 @@ export class ServerConnection implements Sender {
     this.#countRequest(call);
   }
 
-  refusalOfUnauthenticated({ method, credentials }: CallInfo): DkvError | null {
+  refusalOfUnauthenticated(
+    { method, credentials }: AttemptedCall,
+  ): DkvError | null {
     const refusal = this.#checkLogin(credentials);
     if (refusal === null) return null;
     // The proxy decodes nothing, and leaves the error to the other node.
