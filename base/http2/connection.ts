@@ -11,10 +11,13 @@
  * Data leaves its queue only when `takeOutput` is called and the peer's windows permit it. So an
  * application that calls it only while the socket accepts bytes can limit `queuedBytes`.
  *
+ * This module handles the received frames and the states of the streams. `data_scheduler.ts`
+ * decides which stream sends next, `stream_ids.ts` knows which ids have been used, and
+ * `flood_guard.ts` stops a peer that sends too many control frames.
+ *
  * @module
  */
 
-import { onSent } from "../buffer_pool.ts";
 import { assert } from "../errors.ts";
 import { SlidingMap } from "../sliding_map.ts";
 import * as frame from "./frame.ts";
@@ -24,6 +27,8 @@ import {
   protocolError,
   sizeError,
 } from "./frame.ts";
+import { DataScheduler, OUTPUT_BYTES } from "./data_scheduler.ts";
+import { FloodGuard, RESET_WEIGHT } from "./flood_guard.ts";
 import { checkHeaders } from "./headers.ts";
 import {
   type HeaderList,
@@ -32,21 +37,13 @@ import {
   HpackError,
 } from "./hpack.ts";
 import { type Http2Event, type Http2Limits, Http2Stream } from "./stream.ts";
+import { StreamIds } from "./stream_ids.ts";
 import { uint32 } from "./byte_buffer.ts";
 
 /**
- * The most frames that the peer may send between two calls of {@linkcode Http2Connection.tick} if
- * they cost this end work and achieve nothing: PING, SETTINGS, RST_STREAM, empty DATA and the like.
+ * The connection fails if more bytes of frames than this wait for the socket. Otherwise, a peer
+ * that keeps sending requests or PINGs and never reads the answers could fill the memory.
  */
-const NUISANCES_MAX = 10_000;
-/**
- * A call that the peer cancels, or makes this end reset, counts as this many nuisances: work on it
- * may have begun.
- */
-const RESET_WEIGHT = 5;
-/** Data is put into frames until this many bytes wait for the socket. */
-const OUTPUT_BYTES = 256 * 1024;
-/** A peer that sends requests but reads no responses is disconnected at this size. */
 const OUTPUT_BYTES_MAX = 4 * OUTPUT_BYTES;
 
 export class Http2Connection<Owner> {
@@ -62,34 +59,28 @@ export class Http2Connection<Owner> {
   readonly #reader: frame.FrameReader;
   readonly #output = new frame.FrameWriter();
   readonly #streams = new SlidingMap<Http2Stream<Owner>>();
-  /** Streams that have data and room in their windows, in the order of their turns. */
-  readonly #sendable = new SlidingMap<Http2Stream<Owner>>();
-  #lastTurn = 0;
+  readonly #ids = new StreamIds();
+  readonly #data = new DataScheduler<Owner>(this.#output);
+  readonly #floods = new FloodGuard();
   #events: Http2Event<Owner>[] = [];
   /** The headers that were checked last: equal calls have the same array. */
   #checked: { headers: Headers; contentLength: number | null } | null = null;
   #hasSettings = false;
   #hasFailed = false;
   #isGoingAway = false;
-  /** The last stream that the peer has opened, or this end if it is the client. */
-  #lastStreamId = 0;
-  /** The last stream that this end has reset. Late frames may arrive on streams up to this id. */
-  #lastResetId = 0;
-  #hasSkippedIds = false;
-  #sendWindow = frame.WINDOW_BYTES_DEFAULT;
+  /** The bytes that the peer may still send on all streams together. */
   #receiveWindow: number;
+  /** The bytes that the peer lets this end send on a new stream. */
   #peerWindowBytes = frame.WINDOW_BYTES_DEFAULT;
   /** The most streams beyond `streamsMax` that the peer was ever allowed. */
   #extraStreams = 0;
-  #queuedBytes = 0;
-  #nuisances = 0;
 
   constructor(role: "server" | "client", limits: Http2Limits) {
     this.#isServer = role === "server";
     this.#reader = new frame.FrameReader({
       expectsPreface: this.#isServer,
       blockBytesMax: limits.headerBytesMax,
-      onNuisance: () => this.#countNuisance(),
+      onNuisance: () => this.#floods.count(),
     });
     this.#limits = limits;
     this.#decoder = new HpackDecoder(limits.headerBytesMax);
@@ -108,13 +99,13 @@ export class Http2Connection<Owner> {
   /** How many more streams the peer lets a client open. */
   get streamsLeft(): number {
     const isExhausted = this.#isGoingAway || this.#hasFailed ||
-      this.#lastStreamId >= frame.STREAM_ID_MAX - 2;
+      this.#ids.isExhausted;
     return isExhausted ? 0 : this.peerStreamsMax - this.#streams.size;
   }
 
   /** The bytes that have not been taken as output. */
   get queuedBytes(): number {
-    return this.#queuedBytes + this.#output.length;
+    return this.#data.queuedBytes + this.#output.length;
   }
 
   /** The memory that an incomplete frame or header block of the peer takes. */
@@ -125,15 +116,17 @@ export class Http2Connection<Owner> {
   /** True if {@linkcode takeOutput} would return something now. */
   get hasOutput(): boolean {
     return this.#output.length > 0 ||
-      this.#sendable.size > 0 && this.#sendWindow > 0;
+      this.#data.canSend;
   }
 
   /**
    * Call about once per second: renews the budget for frames that cost more than they are worth.
    */
   tick(): void {
-    this.#nuisances = 0;
-    if (this.#queuedBytes > 0) this.#streams.forEach((stream) => stream.tick());
+    this.#floods.tick();
+    if (this.#data.queuedBytes > 0) {
+      this.#streams.forEach((stream) => stream.tick());
+    }
   }
 
   forEachStream(visit: (stream: Http2Stream<Owner>) => void): void {
@@ -147,8 +140,7 @@ export class Http2Connection<Owner> {
    */
   open(): Http2Stream<Owner> {
     assert(!this.#isServer, "A server can't open streams");
-    this.#lastStreamId += this.#lastStreamId === 0 ? 1 : 2;
-    return this.#addStream(this.#lastStreamId);
+    return this.#addStream(this.#ids.openNext());
   }
 
   /** Sends the first headers of a stream. */
@@ -165,10 +157,7 @@ export class Http2Connection<Owner> {
   /** Queues data, which must not be changed afterwards. */
   sendData(stream: Http2Stream<Owner>, data: Uint8Array): void {
     if (stream.isLocalClosed || stream.isEnding || data.length === 0) return;
-    stream.queue.push(data);
-    stream.queuedBytes += data.length;
-    this.#queuedBytes += data.length;
-    this.#schedule(stream);
+    this.#data.enqueue(stream, data);
   }
 
   /** Ends this side of the stream after all queued data, with trailers if they are given. */
@@ -189,6 +178,7 @@ export class Http2Connection<Owner> {
   /** Tells the peer that it may have `count` streams beyond `streamsMax`. */
   allowExtraStreams(count: number): void {
     this.#extraStreams = Math.max(this.#extraStreams, count);
+    this.#floods.allowExtraResets(this.#extraStreams);
     const max = this.#limits.streamsMax + count;
     this.#output.settings([[frame.MAX_CONCURRENT_STREAMS, max]]);
   }
@@ -213,13 +203,21 @@ export class Http2Connection<Owner> {
    */
   sayLastStream(): void {
     if (!this.#hasFailed) {
-      this.#output.goAway(this.#lastStreamId, frame.NO_ERROR);
+      this.#output.goAway(this.#ids.last, frame.NO_ERROR);
     }
   }
 
   /** The next bytes for the peer; empty if there are none. */
   takeOutput(): Uint8Array {
-    this.#putDataIntoFrames();
+    while (true) {
+      const stream = this.#data.writeFrame();
+      if (stream === null) break;
+      this.#floods.onDataSent();
+      if (!stream.isEnding || stream.queuedBytes > 0) continue;
+      // Without trailers, the last DATA frame has already ended the stream.
+      if (stream.trailers === null) this.#closeLocal(stream);
+      else this.#finish(stream);
+    }
     return this.#output.take();
   }
 
@@ -266,7 +264,7 @@ export class Http2Connection<Owner> {
 
   #fail(code: number, reason: string): void {
     this.#hasFailed = true;
-    this.#output.goAway(this.#isServer ? this.#lastStreamId : 0, code);
+    this.#output.goAway(this.#isServer ? this.#ids.last : 0, code);
     for (const stream of this.#streams.values()) this.#remove(stream);
     this.#events.push({ type: "failed", code, reason });
   }
@@ -282,7 +280,7 @@ export class Http2Connection<Owner> {
       case frame.HEADERS:
         return this.#onHeaders(received);
       case frame.PRIORITY:
-        this.#countNuisance();
+        this.#floods.count();
         if (streamId === 0) protocolError("PRIORITY without a stream");
         if (received.payload.length !== 5) sizeError("PRIORITY");
         return frame.checkDependency(streamId, received.payload);
@@ -295,7 +293,7 @@ export class Http2Connection<Owner> {
       case frame.PING:
         return this.#onPing(received);
       case frame.GOAWAY:
-        this.#countNuisance();
+        this.#floods.count();
         if (streamId !== 0) protocolError("GOAWAY on a stream");
         if (received.payload.length < 8) sizeError("GOAWAY");
         this.#isGoingAway ||= !this.#isServer;
@@ -307,14 +305,14 @@ export class Http2Connection<Owner> {
       case frame.WINDOW_UPDATE:
         return this.#onWindowUpdate(received);
       default:
-        this.#countNuisance(); // Unknown types are ignored.
+        this.#floods.count(); // Unknown types are ignored.
     }
   }
 
   #onData({ flags, streamId, payload }: Frame): void {
-    if (this.#isIdle(streamId)) protocolError("DATA on an idle stream");
+    if (this.#ids.isIdle(streamId)) protocolError("DATA on an idle stream");
     const isEnd = (flags & frame.END_STREAM) !== 0;
-    if (payload.length === 0 && !isEnd) this.#countNuisance();
+    if (payload.length === 0 && !isEnd) this.#floods.count();
     this.#receiveWindow -= payload.length;
     // This window is enlarged as soon as data arrives, so no frame exceeds it.
     if (this.#receiveWindow < this.windowBytes / 2) {
@@ -325,7 +323,7 @@ export class Http2Connection<Owner> {
       ? payload
       : frame.unpadded(payload);
     const stream = this.#streams.get(streamId);
-    if (stream === undefined) return this.#checkLate(streamId);
+    if (stream === undefined) return this.#ids.checkLateFrame(streamId);
     if (stream.isRemoteClosed) return this.#abort(stream, frame.STREAM_CLOSED);
     if (!stream.hasHeaders) return this.#abort(stream, frame.PROTOCOL_ERROR);
     stream.receiveWindow -= payload.length;
@@ -356,7 +354,7 @@ export class Http2Connection<Owner> {
     }
     // An interim response (1xx): the real one follows.
     if (isFirst && !this.#isServer && /^1\d\d$/.test(headers[1] ?? "")) {
-      this.#countNuisance();
+      this.#floods.count();
       return isEnd ? this.#abort(stream, frame.PROTOCOL_ERROR) : undefined;
     }
     if (isFirst) stream.expectedBytes = contentLength;
@@ -380,41 +378,28 @@ export class Http2Connection<Owner> {
   /** Adds a stream that the peer opens; null if it is closed already, or if there are too many. */
   #accept(streamId: number): Http2Stream<Owner> | null {
     const isOdd = streamId % 2 === 1;
-    if (isOdd && streamId <= this.#lastStreamId) {
-      this.#checkLate(streamId);
+    if (isOdd && streamId <= this.#ids.last) {
+      this.#ids.checkLateFrame(streamId);
       return null;
     }
     if (!this.#isServer || !isOdd) {
       protocolError(`the stream id ${streamId} is not for the peer to use`);
     }
-    this.#hasSkippedIds ||= streamId > this.#lastStreamId + 2;
-    this.#lastStreamId = streamId;
+    this.#ids.onOpened(streamId);
     if (this.#streams.size < this.#limits.streamsMax + this.#extraStreams) {
       return this.#addStream(streamId);
     }
-    this.#countNuisance();
+    this.#floods.count();
     this.#writeReset(streamId, frame.REFUSED_STREAM);
     return null;
   }
 
-  /** True if the stream was never opened. Servers open none: all ids are odd. */
-  #isIdle(streamId: number): boolean {
-    return streamId > this.#lastStreamId || streamId % 2 === 0;
-  }
-
-  /** Checks a frame on a closed stream: the peer may have sent it before it knew of a reset. */
-  #checkLate(streamId: number): void {
-    if (streamId <= this.#lastResetId) return;
-    throw new ConnectionError(
-      this.#hasSkippedIds ? frame.PROTOCOL_ERROR : frame.STREAM_CLOSED,
-      `the stream ${streamId} is closed`,
-    );
-  }
-
   #onReset({ streamId, payload }: Frame): void {
-    this.#countNuisance(RESET_WEIGHT);
+    this.#floods.count(RESET_WEIGHT);
     if (payload.length !== 4) sizeError("RST_STREAM");
-    if (this.#isIdle(streamId)) protocolError("RST_STREAM on an idle stream");
+    if (this.#ids.isIdle(streamId)) {
+      protocolError("RST_STREAM on an idle stream");
+    }
     const stream = this.#streams.get(streamId);
     if (stream === undefined) return;
     this.#remove(stream);
@@ -424,28 +409,28 @@ export class Http2Connection<Owner> {
   #onPing({ flags, streamId, payload }: Frame): void {
     if (streamId !== 0) protocolError("PING on a stream");
     if (payload.length !== 8) sizeError("PING");
-    this.#countNuisance();
+    this.#floods.count();
     if ((flags & frame.ACK) === 0) this.#output.ping(payload, true);
   }
 
   #onWindowUpdate({ streamId, payload }: Frame): void {
     if (payload.length !== 4) sizeError("WINDOW_UPDATE");
-    this.#countNuisance();
+    this.#floods.count();
     const more = uint32(payload, 0) & 0x7fff_ffff;
     if (streamId === 0) {
       if (more === 0) protocolError("a WINDOW_UPDATE of 0");
-      this.#sendWindow += more;
-      return frame.checkWindow(this.#sendWindow);
+      return this.#data.enlargeWindow(more);
     }
-    if (this.#isIdle(streamId)) protocolError("a window of an idle stream");
+    if (this.#ids.isIdle(streamId)) protocolError("a window of an idle stream");
     const stream = this.#streams.get(streamId);
-    if (stream === undefined) return; // The peer sent the frame before it knew that the stream is closed.
+    // The peer sent the frame before it knew that the stream is closed.
+    if (stream === undefined) return;
     if (more === 0) return this.#abort(stream, frame.PROTOCOL_ERROR);
     stream.sendWindow += more;
     if (stream.sendWindow > frame.WINDOW_BYTES_MAX) {
       return this.#abort(stream, frame.FLOW_CONTROL_ERROR);
     }
-    this.#schedule(stream);
+    this.#data.onWindowChange(stream);
   }
 
   #onSettings({ flags, streamId, payload }: Frame): void {
@@ -455,7 +440,7 @@ export class Http2Connection<Owner> {
       sizeError("SETTINGS");
     }
     this.#hasSettings = true;
-    this.#countNuisance(1 + payload.length / 6);
+    this.#floods.count(1 + payload.length / 6);
     if (isAck) return;
     for (let at = 0; at < payload.length; at += 6) {
       const id = payload[at]! << 8 | payload[at + 1]!;
@@ -490,18 +475,8 @@ export class Http2Connection<Owner> {
     this.#streams.forEach((stream) => {
       stream.sendWindow += change;
       frame.checkWindow(stream.sendWindow);
-      if (stream.sendWindow <= 0) this.#unschedule(stream);
-      else this.#schedule(stream);
+      this.#data.onWindowChange(stream);
     });
-  }
-
-  #countNuisance(weight = 1): void {
-    this.#nuisances += weight;
-    // A client may cancel all of its streams at once.
-    const max = NUISANCES_MAX + RESET_WEIGHT * this.#extraStreams;
-    if (this.#nuisances <= max) return;
-    const reason = "too many control frames per second";
-    throw new ConnectionError(frame.ENHANCE_YOUR_CALM, reason);
   }
 
   // ---------------------------------------------------------------- streams
@@ -518,14 +493,14 @@ export class Http2Connection<Owner> {
 
   /** Resets a stream because of an error of the peer, and reports it. */
   #abort(stream: Http2Stream<Owner>, code: number): void {
-    this.#countNuisance(RESET_WEIGHT);
+    this.#floods.count(RESET_WEIGHT);
     this.reset(stream, code);
     this.#events.push({ type: "reset", stream, code });
   }
 
   #writeReset(streamId: number, code: number): void {
     this.#output.reset(streamId, code);
-    this.#lastResetId = Math.max(this.#lastResetId, streamId);
+    this.#ids.onReset(streamId);
   }
 
   #closeRemote(stream: Http2Stream<Owner>): void {
@@ -535,91 +510,8 @@ export class Http2Connection<Owner> {
 
   #remove(stream: Http2Stream<Owner>): void {
     stream.isLocalClosed = stream.isRemoteClosed = true;
-    this.#queuedBytes -= stream.queuedBytes;
-    stream.queuedBytes = 0;
-    stream.queue.length = 0;
     this.#streams.delete(stream.id);
-    this.#unschedule(stream);
-  }
-
-  #schedule(stream: Http2Stream<Owner>): void {
-    if (
-      stream.turn > 0 || stream.queuedBytes === 0 || stream.sendWindow <= 0
-    ) return;
-    stream.turn = ++this.#lastTurn;
-    this.#sendable.set(stream.turn, stream);
-  }
-
-  #unschedule(stream: Http2Stream<Owner>): void {
-    if (stream.turn > 0) this.#sendable.delete(stream.turn);
-    stream.turn = 0;
-  }
-
-  /** The streams take turns, one frame each. */
-  #putDataIntoFrames(): void {
-    while (this.#sendWindow > 0 && this.#output.length < OUTPUT_BYTES) {
-      const stream = this.#sendable.get(this.#sendable.first ?? 0);
-      if (stream === undefined) return;
-      const isLarge = Math.min(stream.queuedBytes, stream.sendWindow) >=
-        frame.FRAME_BYTES_MAX;
-      if (isLarge && this.#output.length < frame.FRAME_BYTES_MAX) {
-        this.#reserve();
-      }
-      this.#unschedule(stream);
-      this.#writeData(stream);
-      this.#schedule(stream);
-    }
-  }
-
-  /**
-   * Growing copies the buffer, so this leaves room for frame heads, trailers, and the frame that
-   * exceeds `OUTPUT_BYTES`.
-   */
-  #reserve(): void {
-    const bytes = Math.min(this.#queuedBytes, this.#sendWindow, OUTPUT_BYTES);
-    const frames = Math.ceil(bytes / frame.FRAME_BYTES_MAX) + 1;
-    const lastBytes = bytes < OUTPUT_BYTES ? 0 : frame.FRAME_BYTES_MAX;
-    const allBytes = bytes + frames * frame.FRAME_HEADER_BYTES + lastBytes;
-    this.#output.reserve(allBytes + (allBytes >> 8));
-  }
-
-  #writeData(stream: Http2Stream<Owner>): void {
-    const length = Math.min(
-      stream.queuedBytes,
-      stream.sendWindow,
-      this.#sendWindow,
-      frame.FRAME_BYTES_MAX,
-    );
-    const isEnd = stream.isEnding && stream.trailers === null &&
-      length === stream.queuedBytes;
-    const { queue } = stream;
-    this.#output.dataHead(stream.id, length, isEnd);
-    let left = length;
-    let sent = 0;
-    while (left > 0) {
-      const piece = queue[sent]!;
-      const start = stream.queueOffset;
-      const end = Math.min(piece.length, start + left);
-      const isWhole = end - start === piece.length;
-      this.#output.append(isWhole ? piece : piece.subarray(start, end));
-      left -= end - start;
-      stream.queueOffset = end % piece.length;
-      if (end < piece.length) break;
-      onSent(piece);
-      sent++;
-    }
-    // Remove all sent pieces at once, because each removal moves the rest of the queue.
-    queue.splice(0, sent);
-    stream.queuedBytes -= length;
-    stream.sendWindow -= length;
-    stream.sentBytes += length;
-    this.#queuedBytes -= length;
-    this.#sendWindow -= length;
-    if (stream.sendWindow <= 0 || this.#sendWindow <= 0) stream.shrinkQueue();
-    // A fast reader sends a WINDOW_UPDATE for the stream and one for the connection.
-    this.#nuisances = Math.max(0, this.#nuisances - 2);
-    if (isEnd) this.#closeLocal(stream);
-    else if (stream.isEnding && stream.queuedBytes === 0) this.#finish(stream);
+    this.#data.discard(stream);
   }
 
   /** Ends this side of a stream whose data has been sent. */
