@@ -25,6 +25,7 @@ import type { Credentials } from "../authentication.ts";
 import { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import { CallProxy, type ProxyRoute } from "./proxy.ts";
 import type { CallInfo, ServerMethod } from "./server_call.ts";
+import type { UnsentResponses } from "./unsent_responses.ts";
 
 /** How often connections are checked for timeouts. */
 const TICK_MS = 1000;
@@ -74,7 +75,7 @@ export class GrpcServer {
   readonly #priorityPaths: readonly string[];
   readonly proxy: CallProxy;
   readonly resources: NodeResources;
-  readonly #behind = new Set<ServerConnection>();
+  readonly #behind = new Set<UnsentResponses>();
   #notReady: string | null = null;
   #isStarting = false;
   readonly #methods = new Map<string, ServerMethod>();

@@ -1,144 +1,124 @@
 /**
- * One connection of the server: connects a socket with the state machine of HTTP/2 or HTTP/1.1 and
- * its calls.
+ * One connection of the server. It passes the bytes of a socket to the state machine of HTTP/2 or
+ * HTTP/1.1, starts a call for each request, and writes the responses of the calls to the socket.
+ *
+ * Its other jobs have modules of their own:
+ *
+ * - `client_identity.ts`: who the client is, and whether it has logged in
+ * - `call_headers.ts`: which method a request calls, for whom and in which database
+ * - `input_backlog.ts`: received bytes that must wait before they are parsed
+ * - `open_calls.ts`: the calls in progress, and the memory of their requests
+ * - `uploads.ts`: when the client may send a large request
+ * - `unsent_responses.ts`: the memory of the responses that the client hasn't read
+ * - `connection_timeouts.ts`: when the client counts as dead
  *
  * @module
  */
 
-import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { Uploads } from "./uploads.ts";
-import { ByteQueue } from "./request_input.ts";
-import type { Budget } from "../../base/budget.ts";
-import type { Cancel } from "../../base/clock.ts";
-import type { Step } from "../../base/scheduler.ts";
-import type { NodeResources, OutputBudgets } from "../../base/resources.ts";
-import { PROXIED, PROXIED_USER } from "./proxy.ts";
-import { joinBytes, type Pieces } from "../../base/bytes.ts";
-import { LIMITS } from "../../base/limits.ts";
-import { DkvError } from "../../base/errors.ts";
 import { recycle } from "../../base/buffer_pool.ts";
+import { joinBytes, type Pieces } from "../../base/bytes.ts";
+import type { Cancel } from "../../base/clock.ts";
+import { DkvError } from "../../base/errors.ts";
+import { uint32 } from "../../base/http2/byte_buffer.ts";
 import { Http2Connection } from "../../base/http2/connection.ts";
-import type { Http2Event } from "../../base/http2/stream.ts";
-import { Http1Connection } from "./http1_connection.ts";
 import { CANCEL, INTERNAL_ERROR, PREFACE } from "../../base/http2/frame.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { PREFIX_BYTES } from "../../base/http2/message_reader.ts";
+import type { Http2Event } from "../../base/http2/stream.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { NodeResources, OutputBudgets } from "../../base/resources.ts";
+import type { Step } from "../../base/scheduler.ts";
+import type { AttemptedCall, CallStream, Sender, StreamOwner } from "./call.ts";
+import { callInfoOf, isGrpcCall, type OfferedMethods } from "./call_headers.ts";
+import { ClientIdentity, type IdentityOptions } from "./client_identity.ts";
+import { ConnectionTimeouts, PING_TICKS } from "./connection_timeouts.ts";
+import { Http1Connection } from "./http1_connection.ts";
 import { HttpCall, requestOf } from "./http_call.ts";
-import { callHeadersOf, JsonCall } from "./json_call.ts";
 import type { HttpRoutes, JsonMethod } from "./http_routes.ts";
+import { InputBacklog } from "./input_backlog.ts";
+import { callHeadersOf, JsonCall } from "./json_call.ts";
 import { refusalOf } from "./json_response.ts";
-import type { Credentials } from "../authentication.ts";
-import {
-  type CallInfo,
-  refusal,
-  ServerCall,
-  type ServerMethod,
-} from "./server_call.ts";
-import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
-import { NOBODY, type Subject } from "../../base/tls/subject.ts";
-import {
-  type AttemptedCall,
-  type CallStream,
-  CLUSTER_HEADER,
-  DATABASE_HEADER,
-  type Sender,
-  type StreamOwner,
-  tokenOf,
-} from "./call.ts";
-import { uint32 } from "../../base/http2/byte_buffer.ts";
+import { OpenCalls } from "./open_calls.ts";
+import { PROXIED } from "./proxy.ts";
+import { type CallInfo, refusal, ServerCall } from "./server_call.ts";
+import { stalledTicksMax, UnsentResponses } from "./unsent_responses.ts";
+import { Uploads } from "./uploads.ts";
 
-export interface ServerConnectionOptions {
-  /** By path. */
-  readonly methods: ReadonlyMap<string, ServerMethod>;
-  /** Why there are no gRPC services on this port; null if there are. */
+/** The members of a socket of `node:net` that a connection uses. */
+export interface ClientSocket {
+  readonly remoteAddress?: string | undefined;
+  readonly remotePort?: number | undefined;
+  readonly writableLength: number;
+  readonly destroyed: boolean;
+  on(event: "data", listener: (chunk: Uint8Array) => void): void;
+  on(event: "drain" | "error" | "end" | "close", listener: () => void): void;
+  write(bytes: Uint8Array): boolean;
+  pause(): void;
+  resume(): void;
+  setKeepAlive(isEnabled: boolean, delayMs: number): void;
+  end(): void;
+  destroy(): void;
+}
+
+export interface ServerConnectionOptions
+  extends OfferedMethods, IdentityOptions {
+  /** On a port without gRPC services, the error message for gRPC calls; otherwise null. */
   readonly noGrpc: string | null;
-  /** For requests that aren't gRPC calls. */
+  /** Serves the requests that aren't gRPC calls. */
   readonly routes: HttpRoutes;
-  /** Returns the call to make instead of `info`; usually `info` itself. */
-  readonly proxy: (info: CallInfo) => CallInfo;
-  /** Empty until the node has learned the id of its cluster. */
-  readonly clusterId: () => string;
-  readonly resources: NodeResources;
   /**
-   * The unauthenticated connections with unread responses, in the order in which they fell behind.
+   * Returns `info` if this node serves the call. Otherwise, returns a call whose handler passes the
+   * request on to another node.
    */
-  readonly behind: Set<ServerConnection>;
-  /** Why a client must log in first; null if it has, or doesn't have to. */
-  readonly refusalOfLogin: (credentials: Credentials) => DkvError | null;
-  /** True for a connection above the limits: it serves only priority calls. */
-  readonly isSpare: boolean;
-  readonly hasPriority: (path: string) => boolean;
-  /** Null without TLS. With it, only nodes may make priority calls. */
-  readonly tls: NodeCertificate | null;
-  /** Why methods may be missing; null once all have been added. */
-  readonly notReady: () => string | null;
+  readonly proxy: (info: CallInfo) => CallInfo;
+  readonly resources: NodeResources;
+  /** One set for all connections of the server: see `UnsentResponsesOptions.behind`. */
+  readonly behind: Set<UnsentResponses>;
   /**
-   * True while calls of missing methods should wait for
-   * {@linkcode ServerConnection.handleEarlyCalls}.
+   * True for a _spare_ connection, which the server has accepted although it has too many. Such a
+   * connection serves only other nodes, or a single plain HTTP request such as a health check.
+   */
+  readonly isSpare: boolean;
+  /** True for the methods that only other nodes call, such as the exchange of Raft messages. */
+  readonly hasPriority: (path: string) => boolean;
+  /**
+   * True while the node is about to add more methods. A call of an unknown method then waits for
+   * {@linkcode ServerConnection.handleEarlyCalls}, instead of being refused.
    */
   readonly isStarting: () => boolean;
-  /** Calls `flush` soon. */
+  /** Asks the server to call {@linkcode ServerConnection.flush} soon. */
   readonly scheduleFlush: () => void;
   /** Called when the requests of all connections take too much memory. */
   readonly onOverload: () => void;
   readonly onClose: () => void;
 }
 
-/** All in ticks of about a second. */
-const HANDSHAKE_TICKS_MAX = 10;
-/** A client that was silent for this many ticks is sent a PING. */
-const PING_TICKS = 30;
-/** A client that stays silent for this many ticks is disconnected. */
-const SILENT_TICKS_MAX = 40;
-/** How long a frame or its headers may be incomplete, however many bytes arrive meanwhile. */
-const PARTIAL_TICKS_MAX = 60;
-/** How long a client may leave what the node writes unread, while others wait for that memory. */
-const STALLED_TICKS_MAX = 2;
-/** How long a spare connection may go without a priority call. */
-const SPARE_TICKS_MAX = 3;
 /** How long a stopping node waits for a request that an idle client may have sent already. */
 const LINGER_MS = 250;
 /**
  * How long a stopping node waits for the first request of a client that has only connected so far.
  */
 const FIRST_REQUEST_MS = 1000;
+/** How long a client has to read the last bytes after the node has ended the connection. */
 const HANG_UP_MS = 1000;
 
-/**
- * These methods ignore a token: a client that logs in again may still send the one that has ended.
- */
-const LOGIN_PATHS: readonly string[] = [
-  "/etcdserverpb.Auth/Authenticate",
-  "/kvstore.v1.Users/LogIn",
-];
-
-/**
- * Tells the clients of other clusters which cluster this is. Their token and database mean nothing
- * here.
- */
-const STATUS_PATH = "/kvstore.v1.Cluster/Status";
-
-/** Like streams, these calls wait for other clients, for any time. */
+/** Methods that wait for other clients for any length of time, so their calls are long-lived. */
 const WAITING_PATHS: readonly string[] = [
   "/kvstore.v1.KeyValue/Lock",
   "/v3lockpb.Lock/Lock",
   "/v3electionpb.Election/Campaign",
 ];
-/** The announced limit of streams follows the number of long-lived calls in steps of this size. */
+/**
+ * The client is told a new limit of streams whenever the number of its long-lived calls has changed
+ * by this much. See `#announceStreams`.
+ */
 const STREAMS_STEP = 256;
 /**
- * The memory that a slot of `NodeResources.longLivedCalls` covers: an idle call with ordinary
- * headers.
+ * After a write of this size, a connection leaves its next write to the scheduler, so that one fast
+ * reader of a large response doesn't block the event loop.
  */
-const LONG_LIVED_BYTES = 4096;
-
-/**
- * Unauthenticated input is handled in pieces of this size, because a few bytes can start a call.
- */
-const INPUT_PIECE_BYTES = 1024;
-/** After writing this many bytes at once, a connection continues in a time slice. */
 const WRITE_STEP_BYTES = 256 * 1024;
 
 /** This many bytes distinguish HTTP/2 from HTTP/1.1: no method of HTTP/1.1 begins with "PRI". */
@@ -152,12 +132,19 @@ const HTTP2_LIMITS = {
 };
 
 export class ServerConnection implements Sender {
-  readonly #socket: Socket;
-  readonly #options: ServerConnectionOptions;
-  /** Whom the certificate of the client belongs to. */
-  readonly #subject: Subject;
+  /** The address of the client, with its port. */
   readonly peer: string;
-  /** Null until the first bytes have arrived. */
+  /** True once another node has made a call on this spare connection, which then stays open. */
+  hasPriority = false;
+  readonly #socket: ClientSocket;
+  readonly #options: ServerConnectionOptions;
+  readonly #client: ClientIdentity;
+  readonly #backlog: InputBacklog;
+  readonly #calls: OpenCalls;
+  readonly #uploads: Uploads;
+  readonly #unsent: UnsentResponses;
+  readonly #timeouts = new ConnectionTimeouts();
+  /** The state machine of the protocol. Null until the first bytes show which protocol it is. */
   #http: Http2Connection<StreamOwner> | Http1Connection<StreamOwner> | null =
     null;
   /** `#http2` or `#http1` is the same object as `#http`, and the other field is null. */
@@ -165,87 +152,68 @@ export class ServerConnection implements Sender {
   #http1: Http1Connection<StreamOwner> | null = null;
   /** The first bytes, if they are too few to recognize the protocol. */
   #first: Uint8Array = new Uint8Array(0);
-  readonly #calls = new Set<StreamOwner>();
-  /**
-   * Watches and the like. If they counted for the limit of streams, other calls would wait forever.
-   * The value is true if the call has a slot of `NodeResources.longLivedCalls`.
-   */
-  readonly #longLived = new Map<StreamOwner, boolean>();
-  readonly #slots: Budget;
   /** By how much the announced limit of streams has been raised for long-lived calls. */
   #extraStreams = 0;
-  readonly #uploads: Uploads;
-  /** The information about the last call: most calls of a client have equal headers. */
+  /** What the headers of the last gRPC call meant. The next call usually has the same headers. */
   #info: CallInfo | null = null;
-  /** True until the first valid login, and never again: streams outlive their tokens. */
-  isUnauthenticated: boolean;
   /**
-   * Input that waits for a time slice while the client is unauthenticated, or until `#heldCall` may
-   * go on. It counts as request bytes.
+   * The HTTP/1.1 request that waits for memory for its body. HTTP/1.1 has no flow control, so the
+   * connection parses no input meanwhile.
    */
-  #input = new ByteQueue();
-  /** HTTP/1.1 has no windows, so the whole connection waits while this upload does. */
   #heldCall: StreamOwner | null = null;
   /**
-   * The first call that came before its method, and what was read with it. Later input waits, too.
+   * While the node starts: the headers of a call whose method doesn't exist yet, and all events
+   * after them. The connection parses no more input until it has handled these events.
    */
   #earlyEvents: Http2Event<StreamOwner>[] = [];
-  /** Headers on a stream up to this id are trailers. */
+  /** The id of the newest request. Headers on a stream up to this id are trailers. */
   #lastStreamId = 0;
-  #handledBytes = 0;
-  #cancelInput: Cancel | null = null;
+  /** Not null while the scheduler has a job that continues a large write. */
   #cancelWrite: Cancel | null = null;
+  /** True from `scheduleFlush` until the flush. */
   #isScheduled = false;
   /** True while the socket does not take more bytes. */
   #isBlocked = false;
+  /** True if the connection ends as soon as it has no calls and no unsent bytes. */
   #isFinishing = false;
-  /** True if another node has opened the connection: it must reach this very node. */
-  #isFromNode = false;
   /**
-   * The console must work on a cut-off node, and Chromium 156 fails a request that races with a
-   * GOAWAY.
+   * True if the console uses the connection. The node never asks the console to reconnect: it must
+   * work on a node without a majority, and Chromium 156 fails a request that races with a GOAWAY.
    */
   #isFromConsole = false;
   /**
-   * True until the next tick if the client must reconnect, and had no open call to learn it with.
+   * Set if the client must reconnect but has no open call. If a call arrives before the next tick,
+   * the node then sends GOAWAY.
    */
   #owesGoAway = false;
-  /** True if another node uses the connection for Raft. */
-  isPeer = false;
-  /** See {@linkcode takesNotice}. Null before the first request. */
-  #takesNotice: boolean | null = null;
-  /** While the node stops: when the connection last had a call. Null before. */
+  /** The result of {@linkcode acceptsIdleGoAway} for the first request; null before it. */
+  #acceptsIdleGoAway: boolean | null = null;
+  /** Null until the node begins to stop. Then, the last time at which the connection had work. */
   #busyMs: number | null = null;
+  /** True once the node has ended its side of the socket. */
   #isHungUp = false;
   #isClosed = false;
-  /** True once a spare connection has a priority call. */
-  hasPriority = false;
-  #ticks = 0;
-  #silentTicks = 0;
-  #blockedTicks = 0;
-  #partialTicks = 0;
-  /** The memory that the requests take, and the part of it that is in incomplete frames. */
-  readonly #requestBytes: Budget;
-  #partialBytes = 0;
-  output: OutputBudgets;
-  /** What the unread responses count for in each budget. */
-  #unsent = { ordinary: 0, unauthenticated: 0 };
 
-  constructor(socket: Socket, options: ServerConnectionOptions) {
+  constructor(socket: ClientSocket, options: ServerConnectionOptions) {
+    const { resources, behind, onOverload } = options;
     this.#socket = socket;
     this.#options = options;
-    this.#subject = subjectOfPeer(socket, options.tls);
     this.peer = `${socket.remoteAddress}:${socket.remotePort}`;
-    this.isUnauthenticated = this.#subject.nodeId === null;
-    this.#checkLogin({ token: undefined, ...this.#subject });
-    const { resources } = options;
-    this.#requestBytes = resources.requestBytes.child(
-      LIMITS.connectionRequestBytesMax,
-    );
-    this.#slots = resources.longLivedCalls.child(
-      resources.longLivedCalls.limit / 4,
-    );
-    this.output = resources.newOutput();
+    const tlsSocket = socket instanceof TLSSocket ? socket : null;
+    this.#client = new ClientIdentity(tlsSocket, options);
+    this.#backlog = new InputBacklog({
+      scheduler: resources.scheduler,
+      owner: this,
+      client: this.#client,
+      isPaused: () => this.#isHungUp || this.#isHeld,
+      handle: (piece) => this.#handleNow(piece),
+    });
+    this.#calls = new OpenCalls(resources, onOverload);
+    this.#unsent = new UnsentResponses({
+      resources,
+      behind,
+      disconnect: () => this.destroy(),
+    });
     const uploadBytes = resources.uploadBytes.child(
       LIMITS.connectionUploadBytesMax,
     );
@@ -256,16 +224,35 @@ export class ServerConnection implements Sender {
     socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
     socket.on("drain", () => {
       this.#isBlocked = false;
-      this.#blockedTicks = 0;
+      this.#timeouts.onDrained();
       if (this.#cancelWrite === null) this.flush();
     });
-    // "close" follows.
+    // The event "close" follows every error, and cleans up.
     socket.on("error", () => {});
     socket.on("end", () => this.destroy());
     socket.on("close", () => this.#onClose());
   }
 
-  /** Sends what is ready. */
+  /** See {@linkcode ClientIdentity.isUnauthenticated}. */
+  get isUnauthenticated(): boolean {
+    return this.#client.isUnauthenticated;
+  }
+
+  /** True if another node uses the connection for Raft. */
+  get isPeer(): boolean {
+    return this.#client.isPeer;
+  }
+
+  /** The memory that the requests of this connection take. */
+  get requestBytes(): number {
+    return this.#calls.requestBytes;
+  }
+
+  get output(): OutputBudgets {
+    return this.#unsent.budgets;
+  }
+
+  /** Writes the waiting responses to the socket, as far as the socket takes them. */
   flush(): void {
     this.#isScheduled = false;
     const http = this.#http;
@@ -274,10 +261,10 @@ export class ServerConnection implements Sender {
       const output = http.takeOutput();
       if (output.length === 0) break;
       this.#isBlocked = !this.#socket.write(output);
-      // Never true with TLS, whose writes end later.
+      // A buffer can be reused once the socket has written it. TLS never writes at once.
       const isWritten = this.#socket.writableLength === 0;
       if (isWritten && http !== this.#http1) recycle(output);
-      for (const call of this.#calls) call.onSent();
+      for (const call of this.#calls.all) call.onSent();
       if (output.length < WRITE_STEP_BYTES) continue;
       this.#flushLater();
       break;
@@ -288,8 +275,12 @@ export class ServerConnection implements Sender {
     if (isLast && this.#isIdle) this.#hangUp();
   }
 
+  /**
+   * Raises the client's limit of streams by the number of its long-lived calls. Otherwise, its
+   * watches could use up the limit, and its other calls would wait forever.
+   */
   #announceStreams(): void {
-    const { size } = this.#longLived;
+    const size = this.#calls.longLivedCount;
     if (Math.abs(size - this.#extraStreams) < STREAMS_STEP) return;
     this.#extraStreams = size;
     this.#http2?.allowExtraStreams(size);
@@ -318,19 +309,21 @@ export class ServerConnection implements Sender {
     const http = this.#http;
     if (this.#isHungUp) return;
     this.#busyMs ??= nowMs;
-    for (const call of [...this.#calls]) {
+    for (const call of [...this.#calls.all]) {
       if (call.isStream) {
         call.fail(new DkvError("SHUTTING_DOWN", "The node is shutting down"));
       }
     }
     this.flush();
-    if (this.#takesNotice || (http?.streams ?? 0) > 0) http?.goAway();
-    if (!this.#isIdle || this.#input.length > 0) {
+    if (this.#acceptsIdleGoAway || (http?.streams ?? 0) > 0) http?.goAway();
+    if (!this.#isIdle || !this.#backlog.isEmpty) {
       this.#busyMs = nowMs;
     }
-    const lingerMs = this.#takesNotice === null ? FIRST_REQUEST_MS : LINGER_MS;
+    const lingerMs = this.#acceptsIdleGoAway === null
+      ? FIRST_REQUEST_MS
+      : LINGER_MS;
     if (this.isPeer || nowMs - this.#busyMs >= lingerMs) {
-      if (this.#takesNotice) this.#http2?.sayLastStream();
+      if (this.#acceptsIdleGoAway) this.#http2?.sayLastStream();
       this.#isFinishing = true;
     }
     this.flush();
@@ -341,12 +334,12 @@ export class ServerConnection implements Sender {
    * in flight go on.
    */
   askToReconnect(): void {
-    if (this.#busyMs !== null) return; // `drain` does it.
-    if (this.#isFromNode || this.#isFromConsole) return;
+    if (this.#busyMs !== null) return; // `drain` sends the client away.
+    if (this.#client.isNode || this.#isFromConsole) return;
     if (this.#isFinishing || this.#http === null) return;
     if (this.#http.streams > 0) this.#http.goAway();
     // A client that has just sent something may have its next request on the way.
-    else if (this.#isIdle && this.#silentTicks > 1) this.#hangUp();
+    else if (this.#isIdle && this.#timeouts.silentTicks > 1) this.#hangUp();
     else this.#owesGoAway = true;
     this.#schedule();
   }
@@ -355,50 +348,30 @@ export class ServerConnection implements Sender {
     this.#socket.destroy();
   }
 
-  get requestBytes(): number {
-    return this.#requestBytes.used;
-  }
-
-  /** Checks the timeouts. */
+  /** Call about once per second: checks the timeouts of the connection and its calls. */
   tick(): void {
     this.#http?.tick();
     this.#owesGoAway = false;
-    this.#ticks++;
-    this.#silentTicks++;
-    if (this.#isBlocked) this.#blockedTicks++;
-    if (this.#partialBytes > 0) this.#partialTicks++;
-    const stalledMax = this.#stalledTicksMax();
-    const isSilent = this.#http1?.isLate ??
-      (this.#silentTicks > SILENT_TICKS_MAX ||
-        this.#partialTicks > PARTIAL_TICKS_MAX);
-    const isDead = isSilent ||
-      this.#blockedTicks > stalledMax ||
-      this.#http === null && this.#ticks > HANDSHAKE_TICKS_MAX ||
-      this.#options.isSpare && !this.hasPriority &&
-        this.#ticks > SPARE_TICKS_MAX;
+    const stalledMax = stalledTicksMax(this.#options.resources);
+    const isDead = this.#timeouts.tick({
+      hasProtocol: this.#http !== null,
+      isHttp1Late: this.#http1?.isLate,
+      isUnusedSpare: this.#options.isSpare && !this.hasPriority,
+      hasPartialInput: this.#calls.partialBytes > 0,
+      isBlocked: this.#isBlocked,
+      blockedTicksMax: stalledMax,
+    });
     if (isDead) return this.destroy();
     this.#uploads.tick();
-    for (const call of this.#calls) {
+    for (const call of this.#calls.all) {
       if (!this.#uploads.isWaiting(call)) call.tick();
     }
     if (stalledMax < Infinity) this.#resetStalled(stalledMax);
-    if (this.#silentTicks === PING_TICKS) this.#http2?.ping();
+    if (this.#timeouts.isPingDue) this.#http2?.ping();
     this.flush();
   }
 
-  /** How long a client may read nothing: less if that keeps others from getting their responses. */
-  #stalledTicksMax(): number {
-    const { unsentBytes, unsentRangeBytes, streamedBytes, sortedKeyBytes } =
-      this.#options.resources;
-    if (unsentBytes.isExceeded) return 1;
-    const isInTheWay = unsentRangeBytes.isExceeded ||
-      unsentRangeBytes.waiting > 0 ||
-      streamedBytes.waiting > 0 ||
-      sortedKeyBytes.waiting > 0 ||
-      this.#options.resources.largeResponses.waiting > 0;
-    return isInTheWay ? STALLED_TICKS_MAX : Infinity;
-  }
-
+  /** Ends the calls whose responses the client has hardly read for more than `ticksMax` ticks. */
   #resetStalled(ticksMax: number): void {
     const stalled: CallStream[] = [];
     this.#http?.forEachStream((stream) => {
@@ -413,8 +386,8 @@ export class ServerConnection implements Sender {
 
   #receive(chunk: Uint8Array): void {
     if (this.#isHungUp) return;
-    this.#silentTicks = 0;
-    // Not a Buffer, whose views take longer to make.
+    this.#timeouts.onReceived();
+    // The chunk is a Buffer, whose `subarray` is slower than a plain Uint8Array's.
     const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
     if (this.#http !== null) return this.#handle(bytes);
     const first = joinBytes([this.#first, bytes]);
@@ -428,64 +401,30 @@ export class ServerConnection implements Sender {
     this.#handle(first);
   }
 
+  /** Parses received bytes at once, or adds them to the backlog if they must wait. */
   #handle(bytes: Uint8Array): void {
-    const input = this.#input;
+    const backlog = this.#backlog;
     const mustWait = this.isUnauthenticated || this.#isHeld;
-    if (!mustWait && input.length === 0) return this.#handleNow(bytes);
+    if (!mustWait && backlog.isEmpty) return this.#handleNow(bytes);
     if (this.#isClosed) return;
-    input.push(bytes);
-    this.#countPartial((this.#http?.partialBytes ?? 0) + input.memoryBytes);
-    if (this.#heldCall !== null) return;
-    if (!this.#isHeld) this.#scheduleInput();
-    const isFlood = input.length > LIMITS.unauthenticatedInputBytesMax;
-    if (isFlood && this.isUnauthenticated) this.destroy();
-  }
-
-  /**
-   * Each piece is a job of its own, so that it waits for the calls that the last one has started.
-   */
-  #scheduleInput(): void {
-    this.#cancelInput ??= this.#options.resources.scheduler.schedule(
-      () => this.#handleInput(),
-      {
-        priority: this.isUnauthenticated ? "unauthenticated" : "request",
-        owner: this,
-        // The start of a connection doesn't wait for floods: it is enough to log in and make a
-        // call.
-        isUrgent: this.#handledBytes < INPUT_PIECE_BYTES,
-      },
+    backlog.push(bytes);
+    this.#calls.countPartial(
+      (this.#http?.partialBytes ?? 0) + backlog.memoryBytes,
     );
-  }
-
-  #handleInput(): false {
-    this.#cancelInput = null;
-    this.#checkLogin({ token: undefined, ...this.#subject }); // Authentication may have been disabled.
-    do {
-      if (this.#isHungUp || this.#isHeld) return false;
-      const piece = this.#input.take(
-        this.isUnauthenticated ? INPUT_PIECE_BYTES : Infinity,
-      );
-      this.#handledBytes += piece.length;
-      this.#handleNow(piece.slice()); // A view would keep the socket's whole buffer in memory.
-    } while (this.#input.length > 0 && !this.isUnauthenticated);
-    if (this.#input.length > 0) this.#scheduleInput();
-    return false;
-  }
-
-  /** Returns the error for these credentials, if the client is still unauthenticated. */
-  #checkLogin(credentials: Credentials): DkvError | null {
-    if (!this.isUnauthenticated) return null;
-    const refusal = this.#options.refusalOfLogin(credentials);
-    this.isUnauthenticated = refusal !== null;
-    return refusal;
+    if (this.#heldCall !== null) return;
+    if (!this.#isHeld) backlog.schedule();
+    if (backlog.isFlooded) this.destroy();
   }
 
   #handleNow(bytes: Uint8Array): void {
     if (this.#http === null) return;
     const events = this.#http.receive(bytes);
     for (const event of events) this.#onEvent(event);
-    this.#countPartial(this.#http.partialBytes + this.#input.memoryBytes);
-    if (events.length > 0 || this.#partialBytes === 0) this.#partialTicks = 0;
+    const partialBytes = this.#http.partialBytes + this.#backlog.memoryBytes;
+    this.#calls.countPartial(partialBytes);
+    if (events.length > 0 || this.#calls.partialBytes === 0) {
+      this.#timeouts.onProgress();
+    }
     this.#schedule();
   }
 
@@ -498,17 +437,20 @@ export class ServerConnection implements Sender {
     const events = this.#earlyEvents.splice(0);
     if (this.#isClosed || events.length === 0) return;
     for (const event of events) this.#onEvent(event);
-    if (this.#input.length > 0) this.#scheduleInput();
+    if (!this.#backlog.isEmpty) this.#backlog.schedule();
     this.#schedule();
   }
 
-  /** etcd's clients don't repeat a refused write, and connect as soon as the port is open. */
+  /**
+   * True if an event must wait until the starting node has added its methods. etcd's clients call
+   * as soon as the port is open, and wouldn't repeat a write that the node refused.
+   */
   #isEarly(event: Http2Event<StreamOwner>): boolean {
     if (this.#earlyEvents.length > 0) return true;
     const { isStarting, methods, hasPriority } = this.#options;
     if (event.type !== "headers" || !isStarting()) return false;
     const path = headerOf(event.headers, ":path") ?? "";
-    // Other nodes must get their answers: they may be starting, too.
+    // The calls of other nodes never wait: those nodes may be starting too, and need the answers.
     return this.#http1 === null && isGrpcCall(event.headers) &&
       !methods.has(path) && !hasPriority(path);
   }
@@ -525,7 +467,7 @@ export class ServerConnection implements Sender {
       case "data":
         if (event.data.length > 0) this.#admit(event.stream, event.data.length);
         event.stream.owner?.receive(event.data, event.isEnd);
-        this.#limitRequests(event.stream);
+        this.#calls.recount(event.stream.owner);
         if (!event.stream.isAdmitted) {
           this.#admitUpload(event.stream, messageBytesOf(event.data));
         }
@@ -541,7 +483,8 @@ export class ServerConnection implements Sender {
 
   #open(stream: CallStream, headers: Headers): void {
     this.#lastStreamId = stream.id;
-    this.#takesNotice ??= this.#http1 === null && takesNotice(headers);
+    this.#acceptsIdleGoAway ??= this.#http1 === null &&
+      acceptsIdleGoAway(headers);
     if (this.#busyMs !== null) this.#http?.goAway();
     const known = this.#info?.headers === headers ? this.#info : null;
     const isGrpc = known !== null ||
@@ -553,8 +496,8 @@ export class ServerConnection implements Sender {
         ? this.#infoOf(headers)
         : refusal(12, noGrpc, "CONFIG_INVALID"));
     if ("constant" in info) {
-      // A node may wait for an operator, so a load balancer must get the chance to choose another
-      // one.
+      // The call is refused. A node that isn't ready may stay so until an operator acts, so the
+      // client should reconnect, which lets a load balancer choose another node.
       if (this.#options.notReady() !== null) this.askToReconnect();
       this.#http?.sendHeaders(stream, info, { isEnd: true });
       return;
@@ -565,7 +508,7 @@ export class ServerConnection implements Sender {
 
   #startCall(stream: CallStream, info: CallInfo, json?: JsonMethod): void {
     if (this.#owesGoAway) this.askToReconnect();
-    this.#checkLogin(info.credentials);
+    this.#client.checkLogin(info.credentials);
     const routed = this.#options.proxy(info);
     const bytesMax = LIMITS.pipelineInFlightBytesMax;
     const options = { stream, sender: this, bytesMax };
@@ -586,15 +529,12 @@ export class ServerConnection implements Sender {
       this.#admitUpload(stream, this.#contentLengthOf(stream));
     }
     call.start();
-    this.#limitRequests(stream);
+    this.#calls.recount(stream.owner);
     this.#admit(stream, 0);
   }
 
   #addLongLived(call: StreamOwner): void {
-    if (this.#longLived.has(call)) return;
-    const hasSlot = !this.isUnauthenticated && this.#slots.tryAcquire(1);
-    this.#longLived.set(call, hasSlot);
-    this.#countRequest(call);
+    this.#calls.markLongLived(call, !this.isUnauthenticated);
   }
 
   /** Opens a request that isn't a gRPC call. */
@@ -602,7 +542,7 @@ export class ServerConnection implements Sender {
     const { routes, isSpare } = this.#options;
     // A spare connection serves one request, so that monitoring tools still get a response.
     this.#isFinishing ||= isSpare;
-    const request = requestOf(headers, this.#subject);
+    const request = requestOf(headers, this.#client.subject);
     let accepted = routes.accept(request, { isSpare });
     this.#isFromConsole ||= "browser" in accepted && accepted.browser.isConsole;
     if ("method" in accepted) {
@@ -618,28 +558,30 @@ export class ServerConnection implements Sender {
       stream,
       sender: this,
       routes,
-      // The first request doesn't wait for floods: most health checks make only one.
+      // Unauthenticated requests queue behind each other, but the first request of a connection is
+      // exempt. Most health checks make only one request, and must succeed during a flood.
       mustWait: this.isUnauthenticated && stream.id > 1,
     });
     stream.owner = call;
     this.#calls.add(call);
     call.start(accepted);
-    this.isUnauthenticated &&= !call.hasLogin;
+    if (call.hasLogin) this.#client.onLogin();
     this.#admitUpload(stream, this.#contentLengthOf(stream));
-    this.#limitRequests(stream);
+    this.#calls.recount(stream.owner);
     this.#admit(stream, 0);
   }
 
   /**
-   * Lets the client send the rest of a request, at once or later. `bytes` is null if it is unknown.
+   * Lets the client send the rest of a request: at once, or when `Uploads` has reserved memory for
+   * it. `bytes` is the size of the request, or null if the size is unknown.
    */
   #admitUpload(stream: CallStream, bytes: number | null): void {
     const { owner, isPaused, isRemoteClosed } = stream;
     stream.isAdmitted = true;
     if (!isPaused && !this.#http1 || isRemoteClosed) return;
     if (bytes !== null && bytes <= LIMITS.initialWindowBytes / 2) return;
-    // Users must not wait for the reservations of unauthenticated clients.
-    const isOver = owner === null || !this.#calls.has(owner);
+    // An unauthenticated client reserves no memory, because users would have to wait behind it.
+    const isOver = owner === null || !this.#calls.all.has(owner);
     if (bytes === null || this.isUnauthenticated || isOver) {
       return this.#resume(stream);
     }
@@ -655,14 +597,18 @@ export class ServerConnection implements Sender {
     if (!(this.#socket instanceof TLSSocket)) this.#socket.pause();
   }
 
+  /** Goes on reading the socket, if `call` is the request that the connection waits for. */
   #endHold(call: StreamOwner): void {
     if (this.#heldCall !== call) return;
     this.#heldCall = null;
     this.#socket.resume();
-    if (this.#input.length > 0) this.#scheduleInput();
+    if (!this.#backlog.isEmpty) this.#backlog.schedule();
   }
 
-  /** Null if it is unknown. A part of the body may have arrived together with the headers. */
+  /**
+   * The size of a request's body; null if the headers don't announce it. With HTTP/2, a part of the
+   * body may have arrived already, which the used part of the stream's window adds back.
+   */
   #contentLengthOf(stream: CallStream): number | null {
     const { expectedBytes, receiveWindow } = stream;
     if (expectedBytes < 0) return null;
@@ -675,58 +621,32 @@ export class ServerConnection implements Sender {
     this.#schedule();
   }
 
-  /** The call that a request makes, or the response if it is not a call of a known method. */
+  /**
+   * Returns the call that a request makes, or the response that refuses it. Also notes whether the
+   * request comes from another node.
+   */
   #infoOf(headers: Headers): CallInfo | HeaderList {
-    const path = headerOf(headers, ":path") ?? "";
-    const { methods, isSpare, hasPriority } = this.#options;
-    const isSecure = this.#options.tls !== null;
-    if (isSecure && this.#subject.nodeId === null && hasPriority(path)) {
+    const client = this.#client;
+    const { isSpare, hasPriority } = this.#options;
+    const isPriority = hasPriority(headerOf(headers, ":path") ?? "");
+    if (isPriority && !client.mayBeNode) {
       return refusal(
         16,
         "Only nodes may call this, with a certificate of their own",
         "IDENTITY_MISMATCH",
       );
     }
-    if (isSpare && !hasPriority(path)) {
+    if (isSpare && !isPriority) {
       this.#isFinishing = true;
       return refusal(14, "The node has too many connections");
     }
     this.hasPriority = isSpare;
-    const isProxy = headerOf(headers, PROXIED) !== undefined;
-    const isTrusted = !isSecure || this.#subject.nodeId !== null;
-    if (isProxy && isTrusted && !this.#isFromNode) {
-      // All clients of the other node share this connection: a slow one must not use up its
-      // budgets.
-      this.output = this.#options.resources.newOutput(Infinity);
+    if (headerOf(headers, PROXIED) !== undefined) {
+      if (client.mayBeNode && !client.isNode) this.#unsent.removeLimits();
+      client.onProxiedCall();
     }
-    this.isPeer ||= hasPriority(path);
-    this.#isFromNode ||= hasPriority(path) || isProxy;
-    this.isUnauthenticated &&= !hasPriority(path);
-    const method = methods.get(path);
-    if (method !== undefined) {
-      const own = this.#options.clusterId();
-      const wanted = headerOf(headers, CLUSTER_HEADER) ?? own;
-      if (wanted !== own && path !== STATUS_PATH) return clusterRefusal(own);
-      const isForeign = wanted !== own && own !== "";
-      const hasToken = !isForeign && !LOGIN_PATHS.includes(path);
-      return {
-        method,
-        headers,
-        encoding: headerOf(headers, "grpc-encoding"),
-        timeout: headerOf(headers, "grpc-timeout"),
-        credentials: {
-          token: hasToken ? tokenOf(headers) : undefined,
-          ...this.#subject,
-          ...this.#subject.nodeId !== null && { user: proxiedUser(headers) },
-        },
-        database: isForeign ? undefined : headerOf(headers, DATABASE_HEADER),
-        bytes: headers.reduce((sum, text) => sum + text.length, 0),
-      };
-    }
-    const reason = this.#options.notReady();
-    if (reason !== null) return refusal(14, reason, "NO_LEADER");
-    const name = /^[\w./-]{1,200}$/.test(path) ? path : "this name";
-    return refusal(12, `The server does not implement the method ${name}`);
+    if (isPriority) client.onPeerCall();
+    return callInfoOf(headers, client.subject, this.#options);
   }
 
   sendHeaders(stream: CallStream, headers: HeaderList): void {
@@ -753,8 +673,8 @@ export class ServerConnection implements Sender {
   }
 
   end(stream: CallStream, trailers: HeaderList | null = null): void {
-    // The stream stays until the client has read the response, but the request no longer counts for
-    // the limits.
+    // The stream stays until the client has read the response. It must not keep the call alive,
+    // because no budget counts the memory of the request any more.
     stream.owner = null;
     this.#http?.end(stream, trailers);
     this.#schedule();
@@ -767,19 +687,16 @@ export class ServerConnection implements Sender {
 
   onDone(call: StreamOwner): void {
     this.#calls.delete(call);
-    if (this.#longLived.get(call)) this.#slots.release(1);
-    this.#longLived.delete(call);
     this.#uploads.remove(call);
     this.#endHold(call);
-    this.#countRequest(call);
   }
 
   refusalOfUnauthenticated(
     { method, credentials }: AttemptedCall,
   ): DkvError | null {
-    const refusal = this.#checkLogin(credentials);
+    const refusal = this.#client.checkLogin(credentials);
     if (refusal === null) return null;
-    // The proxy decodes nothing, and leaves the error to the other node.
+    // A call that is passed on isn't decoded here, so the other node decides whether to refuse it.
     const isOwn = this.#options.methods.get(method.definition.path) === method;
     return isOwn ? refusal : null;
   }
@@ -790,7 +707,8 @@ export class ServerConnection implements Sender {
 
   runJob(step: Step): Cancel | null {
     const { scheduler } = this.#options.resources;
-    // Only a scheduled slice includes promise callbacks, where handlers refuse most requests.
+    // An unauthenticated job never runs at once. Handlers refuse most such requests in promise
+    // callbacks, and the scheduler measures the time of these callbacks only for a scheduled job.
     return this.isUnauthenticated
       ? scheduler.schedule(step, { priority: "unauthenticated", owner: this })
       : scheduler.run(step, { priority: "request", owner: this });
@@ -798,7 +716,7 @@ export class ServerConnection implements Sender {
 
   onResumed(stream: CallStream): void {
     if (!stream.isPaused) this.#resume(stream);
-    this.#limitRequests(stream);
+    this.#calls.recount(stream.owner);
   }
 
   mayInflate(bytes: number): boolean {
@@ -811,64 +729,26 @@ export class ServerConnection implements Sender {
   }
 
   /**
-   * Refuses a call before it gets more bytes: they may start its handler, and OVERLOADED means no
-   * effect.
+   * Refuses a call if `bytes` more would exceed the connection's memory for requests. The check
+   * comes before the call gets the bytes, which could start its handler: the error OVERLOADED
+   * promises the client that the call had no effect.
    */
   #admit(stream: CallStream, bytes: number): void {
-    const { used, limit } = this.#requestBytes;
-    if (used + bytes <= limit) return;
+    const { requestBytes, requestBytesMax: limit } = this.#calls;
+    if (requestBytes + bytes <= limit) return;
     const text =
       `Too many bytes in the requests of this connection: at most ${limit}`;
     stream.owner?.fail(new DkvError("OVERLOADED", text));
     this.#http?.reset(stream, CANCEL);
   }
 
-  #limitRequests({ owner }: CallStream): void {
-    if (owner !== null) this.#countRequest(owner);
-    const { resources, onOverload } = this.#options;
-    if (resources.requestBytes.isExceeded) onOverload();
-  }
-
-  #countRequest(call: StreamOwner): void {
-    const coveredBytes = this.#longLived.get(call) ? LONG_LIVED_BYTES : 0;
-    const bytes = this.#calls.has(call)
-      ? Math.max(0, call.requestBytes - coveredBytes)
-      : 0;
-    const more = bytes - call.countedBytes;
-    call.countedBytes = bytes;
-    this.#requestBytes.charge(more);
-  }
-
-  #countPartial(bytes: number): void {
-    const more = bytes - this.#partialBytes;
-    if (more === 0) return;
-    this.#partialBytes = bytes;
-    this.#requestBytes.charge(more);
-    const isFull = this.#options.resources.requestBytes.isExceeded;
-    if (isFull && more > 0) this.#options.onOverload();
-  }
-
   #countUnsent(): void {
-    // "close" comes later. Until then, a destroyed connection must not get others closed.
+    // A destroyed socket emits "close" only later. Its bytes stop counting now, or else the node
+    // would close further connections to free memory that is already free.
     const bytes = this.#isClosed || this.#socket.destroyed
       ? 0
       : (this.#http?.queuedBytes ?? 0) + this.#socket.writableLength;
-    const unauthenticated = this.isUnauthenticated ? bytes : 0;
-    const ordinary = bytes - unauthenticated;
-    const before = this.#unsent;
-    this.#unsent = { ordinary, unauthenticated };
-    this.output.streamedBytes.charge(ordinary - before.ordinary);
-    if (unauthenticated === before.unauthenticated) return;
-    const { behind, resources: { unauthenticatedBytes } } = this.#options;
-    unauthenticatedBytes.charge(unauthenticated - before.unauthenticated);
-    if (unauthenticated === 0) return void behind.delete(this);
-    // Close the connection that fell behind first. The largest may be a monitoring tool that is
-    // about to read its response.
-    for (const oldest of behind.add(this)) {
-      if (!unauthenticatedBytes.isExceeded) return;
-      oldest.destroy();
-      oldest.#countUnsent();
-    }
+    this.#unsent.count(bytes, this.isUnauthenticated);
   }
 
   /** Closes the connection, even if the client doesn't read the last bytes. */
@@ -888,12 +768,11 @@ export class ServerConnection implements Sender {
   #onClose(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    for (const call of [...this.#calls]) call.cancel();
+    for (const call of [...this.#calls.all]) call.cancel();
     this.#uploads.narrow();
-    this.#cancelInput?.();
+    this.#backlog.close();
     this.#cancelWrite?.();
-    this.#input = new ByteQueue();
-    this.#countPartial(0);
+    this.#calls.countPartial(0);
     this.#countUnsent();
     this.#options.onClose();
   }
@@ -911,47 +790,11 @@ function messageBytesOf(data: Uint8Array): number | null {
 }
 
 /**
- * True for clients that a stopping node notifies at once. The others learn it with their next
+ * True for the clients that a stopping node sends GOAWAY even while they have no open call: other
+ * nodes, and gRPC libraries other than grpc-js. Any other client gets GOAWAY together with its next
  * response.
  */
-function takesNotice(headers: Headers): boolean {
+function acceptsIdleGoAway(headers: Headers): boolean {
   return headerOf(headers, PROXIED) !== undefined ||
     /\bgrpc-(?!node)/.test(headerOf(headers, "user-agent") ?? "");
-}
-
-function isGrpcCall(headers: Headers): boolean {
-  const type = headerOf(headers, "content-type") ?? "";
-  return headerOf(headers, ":method") === "POST" &&
-    type.startsWith("application/grpc") &&
-    !type.startsWith("application/grpc-web");
-}
-
-function clusterRefusal(own: string): HeaderList {
-  return own === ""
-    ? refusal(14, "The node doesn't know its cluster yet", "NO_LEADER")
-    : refusal(9, `The node is in another cluster, ${own}`, "WRONG_CLUSTER");
-}
-
-/** The user for whom another node makes a call. */
-function proxiedUser(headers: Headers): string | null {
-  const user = headerOf(headers, PROXIED_USER);
-  try {
-    return user === undefined ? null : decodeURIComponent(user);
-  } catch {
-    return null; // Malformed.
-  }
-}
-
-function subjectOfPeer(socket: Socket, tls: NodeCertificate | null): Subject {
-  if (tls === null || !(socket instanceof TLSSocket)) return NOBODY;
-  const certificate = socket.getPeerCertificate();
-  if (socket.authorized) return tls.ownerOf(certificate);
-  if (certificate?.subject === undefined) return NOBODY;
-  // The error of `node:tls` is the same for all three.
-  const problem = Date.parse(certificate.valid_to) < Date.now()
-    ? "has expired, or a clock is wrong"
-    : Date.parse(certificate.valid_from) > Date.now()
-    ? "is not valid yet, or a clock is wrong"
-    : "is from an unknown authority";
-  return { ...NOBODY, problem };
 }

@@ -39,7 +39,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: "other-cluster-served",
     test: "tests/client/transport/cluster_choice_test.ts",
     what: "a node serves the clients of another cluster",
-    file: "service/server/server_connection.ts",
+    file: "service/server/call_headers.ts",
     find: "if (wanted !== own && path !== STATUS_PATH)",
     replace: "if (false)",
   },

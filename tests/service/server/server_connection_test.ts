@@ -3,7 +3,6 @@
 import { assert, assertEquals } from "@std/assert";
 import { EventEmitter } from "node:events";
 import { gzipSync } from "node:zlib";
-import type { Socket } from "node:net";
 import type * as grpc from "@grpc/grpc-js";
 import { Scheduler } from "../../../base/scheduler.ts";
 import { NodeResources } from "../../../base/resources.ts";
@@ -15,7 +14,11 @@ import {
   textResponse,
 } from "../../../service/server/http_routes.ts";
 import type { ServerMethod } from "../../../service/server/server_call.ts";
-import type { ServerConnection } from "../../../service/server/server_connection.ts";
+import type {
+  ClientSocket,
+  ServerConnection,
+} from "../../../service/server/server_connection.ts";
+import type { UnsentResponses } from "../../../service/server/unsent_responses.ts";
 import type { CallStream } from "../../../service/server/call.ts";
 import * as frame from "../../../base/http2/frame.ts";
 import { FrameReader, FrameWriter } from "../../../base/http2/frame.ts";
@@ -57,11 +60,11 @@ const IDLE_STREAM = {
 function newNode() {
   const clock = new ManualClock();
   const resources = new NodeResources(new Scheduler(clock));
-  return { clock, resources, behind: new Set<ServerConnection>() };
+  return { clock, resources, behind: new Set<UnsentResponses>() };
 }
 
 /** A client whose connection exists only in memory. */
-class FakeClient extends EventEmitter {
+class FakeClient extends EventEmitter implements ClientSocket {
   readonly remoteAddress = "10.0.0.1";
   readonly remotePort = 1;
   readonly writableLength = 0;
@@ -91,7 +94,7 @@ class FakeClient extends EventEmitter {
     this.clock = node.clock;
     this.resources = node.resources;
     this.connection = new grpcModule.ServerConnection(
-      this as unknown as Socket,
+      this,
       {
         proxy: (info) => info,
         methods: new Map([[ECHO, METHOD], [WATCH, IDLE_STREAM]]),
@@ -207,6 +210,13 @@ class FakeClient extends EventEmitter {
     return this.isReading;
   }
 
+  get destroyed(): boolean {
+    return this.isClosed;
+  }
+
+  pause(): void {}
+  resume(): void {}
+  setKeepAlive(): void {}
   end(): void {}
 
   destroy(): void {
