@@ -15,6 +15,7 @@ import {
 import type { Cancel } from "../../base/clock.ts";
 import type { OutputBudgets } from "../../base/resources.ts";
 import * as grpc from "@grpc/grpc-js";
+import type { Buffer } from "node:buffer";
 import { EventEmitter } from "node:events";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
@@ -39,9 +40,18 @@ import {
   toStatus,
 } from "./call.ts";
 
+/** The part of a method definition of grpc-js that the server uses. */
+export interface MethodDefinition {
+  readonly path: string;
+  readonly requestStream: boolean;
+  readonly responseStream: boolean;
+  requestDeserialize(bytes: Buffer): unknown;
+  responseSerialize(response: unknown): Uint8Array;
+}
+
 /** A method that the server offers. */
 export interface ServerMethod {
-  readonly definition: grpc.MethodDefinition<unknown, unknown>;
+  readonly definition: MethodDefinition;
   /** Handlers that respond with a stream ignore the callback. */
   readonly handler: (
     call: ServerCall,

@@ -141,7 +141,7 @@ export class ServerConnection implements Sender {
   readonly #client: ClientIdentity;
   readonly #backlog: InputBacklog;
   readonly #calls: OpenCalls;
-  readonly #uploads: Uploads;
+  readonly #uploads: Uploads<StreamOwner>;
   readonly #unsent: UnsentResponses;
   readonly #timeouts = new ConnectionTimeouts();
   /** The state machine of the protocol. Null until the first bytes show which protocol it is. */

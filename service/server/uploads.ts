@@ -14,7 +14,6 @@
 import type { Budget } from "../../base/budget.ts";
 import type { Cancel } from "../../base/clock.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { StreamOwner } from "./call.ts";
 
 /**
  * In ticks of about a second. A slower call goes on without its reservation, so that it can't block
@@ -33,10 +32,11 @@ interface WindowOptions {
   readonly resize: (initialWindowBytes: number) => void;
 }
 
-export class Uploads {
+/** `Call` identifies a request. This class never looks into it. */
+export class Uploads<Call> {
   readonly #budget: Budget;
-  readonly #waiting = new Map<StreamOwner, Cancel>();
-  readonly #reserved = new Map<StreamOwner, { bytes: number; ticks: number }>();
+  readonly #waiting = new Map<Call, Cancel>();
+  readonly #reserved = new Map<Call, { bytes: number; ticks: number }>();
 
   readonly #window: WindowOptions;
   /** How long the window stays wide; 0 if it is small. */
@@ -50,7 +50,7 @@ export class Uploads {
   }
 
   /** Calls `resume` when there is room for the request. */
-  add(call: StreamOwner, bytes: number, resume: () => void): void {
+  add(call: Call, bytes: number, resume: () => void): void {
     const cancel = this.#budget.acquire(bytes, () => {
       this.#waiting.delete(call);
       this.#reserved.set(call, { bytes, ticks: 0 });
@@ -78,12 +78,12 @@ export class Uploads {
     this.#window.resize(LIMITS.initialWindowBytes);
   }
 
-  isWaiting(call: StreamOwner): boolean {
+  isWaiting(call: Call): boolean {
     return this.#waiting.has(call);
   }
 
   /** Ends the wait or the reservation of a call, if it has one. */
-  remove(call: StreamOwner): void {
+  remove(call: Call): void {
     this.#waiting.get(call)?.();
     this.#waiting.delete(call);
     const reserved = this.#reserved.get(call);

@@ -6,11 +6,14 @@ import { ManualClock } from "../../harness/manual_clock.ts";
 import { Scheduler } from "../../../base/scheduler.ts";
 import { NodeResources } from "../../../base/resources.ts";
 import { LIMITS } from "../../../base/limits.ts";
+import { Http2Stream } from "../../../base/http2/stream.ts";
+import { NOBODY } from "../../../base/tls/subject.ts";
+import { CallStatistics } from "../../../service/server/call_statistics.ts";
 import type {
   CallInfo,
   ServerCall,
 } from "../../../service/server/server_call.ts";
-import type { CallStream, Sender } from "../../../service/server/call.ts";
+import type { Sender } from "../../../service/server/call.ts";
 import { imported, needs } from "../../harness/needs.ts";
 import { prefixed } from "../../harness/raw_http2.ts";
 
@@ -29,17 +32,28 @@ class Fixture {
 
   open({ requestStream }: { requestStream: boolean }): ServerCall {
     const ignore = () => {};
-    const method = {
-      definition: {
-        requestStream,
-        requestDeserialize: (bytes: Buffer) => {
-          this.clock.timeMs += this.decodeMs;
-          this.decoded.push(bytes[0]!);
-        },
-        responseSerialize: () => new Uint8Array(0),
+    const definition = {
+      path: "/test/Call",
+      requestStream,
+      responseStream: requestStream,
+      requestDeserialize: (bytes: Buffer) => {
+        this.clock.timeMs += this.decodeMs;
+        this.decoded.push(bytes[0]!);
       },
-      statistics: { handled: ignore },
-      handler: (call: ServerCall) => call.on("data", () => call.write({})),
+      responseSerialize: () => new Uint8Array(0),
+    };
+    const info: CallInfo = {
+      method: {
+        definition,
+        statistics: new CallStatistics(definition),
+        handler: (call) => call.on("data", () => call.write({})),
+      },
+      headers: [],
+      encoding: undefined,
+      timeout: undefined,
+      credentials: { token: undefined, ...NOBODY },
+      database: undefined,
+      bytes: 0,
     };
     const sender: Sender = {
       peer: "",
@@ -58,9 +72,8 @@ class Fixture {
       askToReconnect: ignore,
       onDone: ignore,
     };
-    const info = { method, bytes: 0 } as unknown as CallInfo;
     const call = new calls.ServerCall(info, {
-      stream: {} as CallStream,
+      stream: new Http2Stream(1, { sendWindow: 0, receiveWindow: 0 }),
       sender,
       bytesMax: 1000,
     });
@@ -71,7 +84,7 @@ class Fixture {
 
 function messages(values: readonly number[]): Uint8Array {
   return new Uint8Array(
-    Buffer.concat(values.map((one) => prefixed(Uint8Array.of(one)))),
+    Buffer.concat(values.map((value) => prefixed(Uint8Array.of(value)))),
   );
 }
 

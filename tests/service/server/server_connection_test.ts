@@ -3,7 +3,6 @@
 import { assert, assertEquals } from "@std/assert";
 import { EventEmitter } from "node:events";
 import { gzipSync } from "node:zlib";
-import type * as grpc from "@grpc/grpc-js";
 import { Scheduler } from "../../../base/scheduler.ts";
 import { NodeResources } from "../../../base/resources.ts";
 import { DkvError } from "../../../base/errors.ts";
@@ -36,18 +35,12 @@ const MIB = 1024 * 1024;
 const ECHO = "/test/Echo";
 const GRPC = ["content-type", "application/grpc"];
 const NO_WINDOW: [number, number][] = [[frame.INITIAL_WINDOW_SIZE, 0]];
-const DEFINITION = rawMethod(ECHO) as unknown as grpc.MethodDefinition<
-  unknown,
-  unknown
->;
+const DEFINITION: ServerMethod["definition"] = rawMethod(ECHO);
 const METHOD: ServerMethod = {
   definition: DEFINITION,
   statistics: new CallStatistics(DEFINITION),
-  handler: (
-    call: { request: unknown },
-    respond: (...args: unknown[]) => void,
-  ) => respond(null, call.request),
-} as unknown as ServerMethod;
+  handler: (call, respond) => respond(null, call.request),
+};
 
 const WATCH = "/test/Watch";
 const IDLE_STREAM = {
@@ -458,9 +451,9 @@ test("if unauthenticated clients read too little, the first to fall behind is cl
   ];
   (await open("wrong", "wrong")).destroy();
   clients.push(await open("wrong", "wrong"));
-  assert(clients.every((one) => !one.isClosed));
+  assert(clients.every((client) => !client.isClosed));
   clients.push(await open("wrong"));
-  assertEquals(clients.map((one) => one.isClosed), [
+  assertEquals(clients.map((client) => client.isClosed), [
     false,
     false,
     true,

@@ -1,7 +1,6 @@
 import { assertEquals } from "@std/assert";
 import { Budget } from "../../../base/budget.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import type { StreamOwner } from "../../../service/server/call.ts";
 import { Uploads } from "../../../service/server/uploads.ts";
 
 const { initialWindowBytes: SMALL, wideWindowBytes: WIDE } = LIMITS;
@@ -11,9 +10,9 @@ Deno.test("uploads: a connection has a wide window while it has a slot, and no r
   const connect = () => {
     const windows: number[] = [];
     const resize = (bytes: number) => windows.push(bytes);
-    const uploads = new Uploads(new Budget(100), { slots, resize });
+    const uploads = new Uploads<object>(new Budget(100), { slots, resize });
     const upload = () => {
-      uploads.add({} as StreamOwner, 40, () => {});
+      uploads.add({}, 40, () => {});
       uploads.widen();
     };
     return { windows, uploads, upload };
