@@ -30,6 +30,7 @@ export class ClientIdentity {
   #isUnauthenticated: boolean;
   #isNode = false;
   #isPeer = false;
+  #isConsole = false;
 
   /** `socket` is null if the connection doesn't use TLS. */
   constructor(
@@ -53,10 +54,7 @@ export class ClientIdentity {
     return this.#isUnauthenticated;
   }
 
-  /**
-   * True if another node has opened the connection. That node wants to reach this very node, so it
-   * is never asked to reconnect elsewhere.
-   */
+  /** True if another node has opened the connection. */
   get isNode(): boolean {
     return this.#isNode;
   }
@@ -64,6 +62,11 @@ export class ClientIdentity {
   /** True if another node uses the connection for Raft. */
   get isPeer(): boolean {
     return this.#isPeer;
+  }
+
+  /** True if the console, in a browser, uses the connection. */
+  get isConsole(): boolean {
+    return this.#isConsole;
   }
 
   /**
@@ -85,6 +88,10 @@ export class ClientIdentity {
   /** Call when a plain HTTP request has had a valid token. */
   onLogin(): void {
     this.#isUnauthenticated = false;
+  }
+
+  onConsoleRequest(): void {
+    this.#isConsole = true;
   }
 
   /** Call when the client passes on a call of its own client, as other nodes do. */

@@ -8,9 +8,10 @@
  * - `call_headers.ts`: which method a request calls, for whom and in which database
  * - `input_backlog.ts`: received bytes that must wait before they are parsed
  * - `open_calls.ts`: the calls in progress, and the memory of their requests
- * - `uploads.ts`: when the client may send a large request
+ * - `upload_gate.ts`: when the client may send a large request
  * - `unsent_responses.ts`: the memory of the responses that the client hasn't read
  * - `connection_timeouts.ts`: when the client counts as dead
+ * - `connection_closer.ts`: how the connection ends without losing a call
  *
  * @module
  */
@@ -20,12 +21,10 @@ import { recycle } from "../../base/buffer_pool.ts";
 import { joinBytes, type Pieces } from "../../base/bytes.ts";
 import type { Cancel } from "../../base/clock.ts";
 import { DkvError } from "../../base/errors.ts";
-import { uint32 } from "../../base/http2/byte_buffer.ts";
 import { Http2Connection } from "../../base/http2/connection.ts";
 import { CANCEL, INTERNAL_ERROR, PREFACE } from "../../base/http2/frame.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
-import { PREFIX_BYTES } from "../../base/http2/message_reader.ts";
 import type { Http2Event } from "../../base/http2/stream.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { NodeResources, OutputBudgets } from "../../base/resources.ts";
@@ -33,6 +32,7 @@ import type { Step } from "../../base/scheduler.ts";
 import type { AttemptedCall, CallStream, Sender, StreamOwner } from "./call.ts";
 import { callInfoOf, isGrpcCall, type OfferedMethods } from "./call_headers.ts";
 import { ClientIdentity, type IdentityOptions } from "./client_identity.ts";
+import { ConnectionCloser } from "./connection_closer.ts";
 import { ConnectionTimeouts, PING_TICKS } from "./connection_timeouts.ts";
 import { Http1Connection } from "./http1_connection.ts";
 import { HttpCall, requestOf } from "./http_call.ts";
@@ -44,7 +44,7 @@ import { OpenCalls } from "./open_calls.ts";
 import { PROXIED } from "./proxy.ts";
 import { type CallInfo, refusal, ServerCall } from "./server_call.ts";
 import { stalledTicksMax, UnsentResponses } from "./unsent_responses.ts";
-import { Uploads } from "./uploads.ts";
+import { UploadGate } from "./upload_gate.ts";
 
 /** The members of a socket of `node:net` that a connection uses. */
 export interface ClientSocket {
@@ -95,15 +95,6 @@ export interface ServerConnectionOptions
   readonly onClose: () => void;
 }
 
-/** How long a stopping node waits for a request that an idle client may have sent already. */
-const LINGER_MS = 250;
-/**
- * How long a stopping node waits for the first request of a client that has only connected so far.
- */
-const FIRST_REQUEST_MS = 1000;
-/** How long a client has to read the last bytes after the node has ended the connection. */
-const HANG_UP_MS = 1000;
-
 /** Methods that wait for other clients for any length of time, so their calls are long-lived. */
 const WAITING_PATHS: readonly string[] = [
   "/kvstore.v1.KeyValue/Lock",
@@ -141,7 +132,8 @@ export class ServerConnection implements Sender {
   readonly #client: ClientIdentity;
   readonly #backlog: InputBacklog;
   readonly #calls: OpenCalls;
-  readonly #uploads: Uploads<StreamOwner>;
+  readonly #uploads: UploadGate;
+  readonly #closer: ConnectionCloser;
   readonly #unsent: UnsentResponses;
   readonly #timeouts = new ConnectionTimeouts();
   /** The state machine of the protocol. Null until the first bytes show which protocol it is. */
@@ -157,11 +149,6 @@ export class ServerConnection implements Sender {
   /** What the headers of the last gRPC call meant. The next call usually has the same headers. */
   #info: CallInfo | null = null;
   /**
-   * The HTTP/1.1 request that waits for memory for its body. HTTP/1.1 has no flow control, so the
-   * connection parses no input meanwhile.
-   */
-  #heldCall: StreamOwner | null = null;
-  /**
    * While the node starts: the headers of a call whose method doesn't exist yet, and all events
    * after them. The connection parses no more input until it has handled these events.
    */
@@ -174,24 +161,6 @@ export class ServerConnection implements Sender {
   #isScheduled = false;
   /** True while the socket does not take more bytes. */
   #isBlocked = false;
-  /** True if the connection ends as soon as it has no calls and no unsent bytes. */
-  #isFinishing = false;
-  /**
-   * True if the console uses the connection. The node never asks the console to reconnect: it must
-   * work on a node without a majority, and Chromium 156 fails a request that races with a GOAWAY.
-   */
-  #isFromConsole = false;
-  /**
-   * Set if the client must reconnect but has no open call. If a call arrives before the next tick,
-   * the node then sends GOAWAY.
-   */
-  #owesGoAway = false;
-  /** The result of {@linkcode acceptsIdleGoAway} for the first request; null before it. */
-  #acceptsIdleGoAway: boolean | null = null;
-  /** Null until the node begins to stop. Then, the last time at which the connection had work. */
-  #busyMs: number | null = null;
-  /** True once the node has ended its side of the socket. */
-  #isHungUp = false;
   #isClosed = false;
 
   constructor(socket: ClientSocket, options: ServerConnectionOptions) {
@@ -205,7 +174,7 @@ export class ServerConnection implements Sender {
       scheduler: resources.scheduler,
       owner: this,
       client: this.#client,
-      isPaused: () => this.#isHungUp || this.#isHeld,
+      isPaused: () => this.#closer.isHungUp || this.#isHeld,
       handle: (piece) => this.#handleNow(piece),
     });
     this.#calls = new OpenCalls(resources, onOverload);
@@ -214,12 +183,19 @@ export class ServerConnection implements Sender {
       behind,
       disconnect: () => this.destroy(),
     });
-    const uploadBytes = resources.uploadBytes.child(
-      LIMITS.connectionUploadBytesMax,
-    );
-    this.#uploads = new Uploads(uploadBytes, {
-      slots: resources.wideConnections,
-      resize: (bytes) => this.#http2?.setInitialWindow(bytes),
+    this.#uploads = new UploadGate({
+      resources,
+      socket,
+      client: this.#client,
+      openCalls: this.#calls.all,
+      scheduleFlush: () => this.#schedule(),
+      onInputResumed: () => this.#resumeBacklog(),
+    });
+    this.#closer = new ConnectionCloser({
+      socket,
+      client: this.#client,
+      timeouts: this.#timeouts,
+      scheduleFlush: () => this.#schedule(),
     });
     socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
     socket.on("drain", () => {
@@ -271,8 +247,8 @@ export class ServerConnection implements Sender {
     }
     this.#countUnsent();
     if (this.#http1?.hasInput) this.#handle(new Uint8Array(0));
-    const isLast = this.#isFinishing || this.#http1?.isClosing;
-    if (isLast && this.#isIdle) this.#hangUp();
+    if (this.#http1?.isClosing) this.#closer.finish();
+    this.#closer.onFlushed();
   }
 
   /**
@@ -294,38 +270,21 @@ export class ServerConnection implements Sender {
     }, { priority: "request" });
   }
 
-  /** True if the connection has no open calls and no unsent bytes. */
-  get #isIdle(): boolean {
-    const http = this.#http;
-    return http === null || http.streams === 0 && http.queuedBytes === 0;
-  }
-
   /**
    * Call repeatedly while the node stops. Sends the client elsewhere, ends its endless calls, and
    * serves the others, including calls that are still on their way. Most clients then close the
    * connection.
    */
   drain(nowMs: number): void {
-    const http = this.#http;
-    if (this.#isHungUp) return;
-    this.#busyMs ??= nowMs;
+    if (this.#closer.isHungUp) return;
+    this.#closer.beginStop(nowMs);
     for (const call of [...this.#calls.all]) {
       if (call.isStream) {
         call.fail(new DkvError("SHUTTING_DOWN", "The node is shutting down"));
       }
     }
     this.flush();
-    if (this.#acceptsIdleGoAway || (http?.streams ?? 0) > 0) http?.goAway();
-    if (!this.#isIdle || !this.#backlog.isEmpty) {
-      this.#busyMs = nowMs;
-    }
-    const lingerMs = this.#acceptsIdleGoAway === null
-      ? FIRST_REQUEST_MS
-      : LINGER_MS;
-    if (this.isPeer || nowMs - this.#busyMs >= lingerMs) {
-      if (this.#acceptsIdleGoAway) this.#http2?.sayLastStream();
-      this.#isFinishing = true;
-    }
+    this.#closer.continueStop(nowMs, { hasBacklog: !this.#backlog.isEmpty });
     this.flush();
   }
 
@@ -334,14 +293,7 @@ export class ServerConnection implements Sender {
    * in flight go on.
    */
   askToReconnect(): void {
-    if (this.#busyMs !== null) return; // `drain` sends the client away.
-    if (this.#client.isNode || this.#isFromConsole) return;
-    if (this.#isFinishing || this.#http === null) return;
-    if (this.#http.streams > 0) this.#http.goAway();
-    // A client that has just sent something may have its next request on the way.
-    else if (this.#isIdle && this.#timeouts.silentTicks > 1) this.#hangUp();
-    else this.#owesGoAway = true;
-    this.#schedule();
+    this.#closer.askToReconnect();
   }
 
   destroy(): void {
@@ -351,7 +303,7 @@ export class ServerConnection implements Sender {
   /** Call about once per second: checks the timeouts of the connection and its calls. */
   tick(): void {
     this.#http?.tick();
-    this.#owesGoAway = false;
+    this.#closer.tick();
     const stalledMax = stalledTicksMax(this.#options.resources);
     const isDead = this.#timeouts.tick({
       hasProtocol: this.#http !== null,
@@ -385,7 +337,7 @@ export class ServerConnection implements Sender {
   }
 
   #receive(chunk: Uint8Array): void {
-    if (this.#isHungUp) return;
+    if (this.#closer.isHungUp) return;
     this.#timeouts.onReceived();
     // The chunk is a Buffer, whose `subarray` is slower than a plain Uint8Array's.
     const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
@@ -397,7 +349,9 @@ export class ServerConnection implements Sender {
     this.#first = new Uint8Array(0);
     if (isHttp2) {
       this.#http = this.#http2 = new Http2Connection("server", HTTP2_LIMITS);
+      this.#uploads.useHttp2(this.#http2);
     } else this.#http = this.#http1 = new Http1Connection(LIMITS);
+    this.#closer.useProtocol(this.#http);
     this.#handle(first);
   }
 
@@ -411,7 +365,7 @@ export class ServerConnection implements Sender {
     this.#calls.countPartial(
       (this.#http?.partialBytes ?? 0) + backlog.memoryBytes,
     );
-    if (this.#heldCall !== null) return;
+    if (this.#uploads.isHoldingInput) return;
     if (!this.#isHeld) backlog.schedule();
     if (backlog.isFlooded) this.destroy();
   }
@@ -428,8 +382,13 @@ export class ServerConnection implements Sender {
     this.#schedule();
   }
 
+  #resumeBacklog(): void {
+    if (!this.#backlog.isEmpty) this.#backlog.schedule();
+  }
+
+  /** True while the connection parses no input, because an earlier request has to wait. */
   get #isHeld(): boolean {
-    return this.#heldCall !== null || this.#earlyEvents.length > 0;
+    return this.#uploads.isHoldingInput || this.#earlyEvents.length > 0;
   }
 
   /** Call when the server has added its methods, or knows that they won't come soon. */
@@ -437,7 +396,7 @@ export class ServerConnection implements Sender {
     const events = this.#earlyEvents.splice(0);
     if (this.#isClosed || events.length === 0) return;
     for (const event of events) this.#onEvent(event);
-    if (!this.#backlog.isEmpty) this.#backlog.schedule();
+    this.#resumeBacklog();
     this.#schedule();
   }
 
@@ -469,7 +428,7 @@ export class ServerConnection implements Sender {
         event.stream.owner?.receive(event.data, event.isEnd);
         this.#calls.recount(event.stream.owner);
         if (!event.stream.isAdmitted) {
-          this.#admitUpload(event.stream, messageBytesOf(event.data));
+          this.#uploads.admitMessage(event.stream, event.data);
         }
         return;
       case "reset":
@@ -477,15 +436,13 @@ export class ServerConnection implements Sender {
         return;
       case "failed":
         this.flush();
-        this.#hangUp();
+        this.#closer.hangUp();
     }
   }
 
   #open(stream: CallStream, headers: Headers): void {
     this.#lastStreamId = stream.id;
-    this.#acceptsIdleGoAway ??= this.#http1 === null &&
-      acceptsIdleGoAway(headers);
-    if (this.#busyMs !== null) this.#http?.goAway();
+    this.#closer.onRequest(headers);
     const known = this.#info?.headers === headers ? this.#info : null;
     const isGrpc = known !== null ||
       this.#http1 === null && isGrpcCall(headers);
@@ -507,7 +464,7 @@ export class ServerConnection implements Sender {
   }
 
   #startCall(stream: CallStream, info: CallInfo, json?: JsonMethod): void {
-    if (this.#owesGoAway) this.askToReconnect();
+    this.#closer.onCall();
     this.#client.checkLogin(info.credentials);
     const routed = this.#options.proxy(info);
     const bytesMax = LIMITS.pipelineInFlightBytesMax;
@@ -524,10 +481,8 @@ export class ServerConnection implements Sender {
     if (this.isPeer && this.#http2) {
       this.#http2.windowBytes = LIMITS.peerWindowBytes;
     }
-    if (requestStream) this.#admitUpload(stream, null);
-    else if (json !== undefined) {
-      this.#admitUpload(stream, this.#contentLengthOf(stream));
-    }
+    if (requestStream) this.#uploads.admitStream(stream);
+    else if (json !== undefined) this.#uploads.admitBody(stream);
     call.start();
     this.#calls.recount(stream.owner);
     this.#admit(stream, 0);
@@ -541,10 +496,12 @@ export class ServerConnection implements Sender {
   #openPlain(stream: CallStream, headers: Headers): void {
     const { routes, isSpare } = this.#options;
     // A spare connection serves one request, so that monitoring tools still get a response.
-    this.#isFinishing ||= isSpare;
+    if (isSpare) this.#closer.finish();
     const request = requestOf(headers, this.#client.subject);
     let accepted = routes.accept(request, { isSpare });
-    this.#isFromConsole ||= "browser" in accepted && accepted.browser.isConsole;
+    if ("browser" in accepted && accepted.browser.isConsole) {
+      this.#client.onConsoleRequest();
+    }
     if ("method" in accepted) {
       const info = this.#infoOf(callHeadersOf(request, accepted.method));
       if ("constant" in info) accepted = refusalOf(accepted, info);
@@ -566,59 +523,9 @@ export class ServerConnection implements Sender {
     this.#calls.add(call);
     call.start(accepted);
     if (call.hasLogin) this.#client.onLogin();
-    this.#admitUpload(stream, this.#contentLengthOf(stream));
+    this.#uploads.admitBody(stream);
     this.#calls.recount(stream.owner);
     this.#admit(stream, 0);
-  }
-
-  /**
-   * Lets the client send the rest of a request: at once, or when `Uploads` has reserved memory for
-   * it. `bytes` is the size of the request, or null if the size is unknown.
-   */
-  #admitUpload(stream: CallStream, bytes: number | null): void {
-    const { owner, isPaused, isRemoteClosed } = stream;
-    stream.isAdmitted = true;
-    if (!isPaused && !this.#http1 || isRemoteClosed) return;
-    if (bytes !== null && bytes <= LIMITS.initialWindowBytes / 2) return;
-    // An unauthenticated client reserves no memory, because users would have to wait behind it.
-    const isOver = owner === null || !this.#calls.all.has(owner);
-    if (bytes === null || this.isUnauthenticated || isOver) {
-      return this.#resume(stream);
-    }
-    const reservedBytes = Math.min(bytes, LIMITS.commandBytesMax);
-    this.#uploads.add(owner, reservedBytes, () => {
-      this.#endHold(owner);
-      this.#resume(stream);
-    });
-    if (!this.#http1) return this.#uploads.widen();
-    if (!this.#uploads.isWaiting(owner)) return;
-    this.#heldCall = owner;
-    // In Deno 2.9.3, a paused TLS socket goes on reading, into memory that no budget counts.
-    if (!(this.#socket instanceof TLSSocket)) this.#socket.pause();
-  }
-
-  /** Goes on reading the socket, if `call` is the request that the connection waits for. */
-  #endHold(call: StreamOwner): void {
-    if (this.#heldCall !== call) return;
-    this.#heldCall = null;
-    this.#socket.resume();
-    if (!this.#backlog.isEmpty) this.#backlog.schedule();
-  }
-
-  /**
-   * The size of a request's body; null if the headers don't announce it. With HTTP/2, a part of the
-   * body may have arrived already, which the used part of the stream's window adds back.
-   */
-  #contentLengthOf(stream: CallStream): number | null {
-    const { expectedBytes, receiveWindow } = stream;
-    if (expectedBytes < 0) return null;
-    if (this.#http2 === null) return expectedBytes;
-    return expectedBytes + this.#http2.initialWindowBytes - receiveWindow;
-  }
-
-  #resume(stream: CallStream): void {
-    this.#http2?.resume(stream);
-    this.#schedule();
   }
 
   /**
@@ -637,7 +544,7 @@ export class ServerConnection implements Sender {
       );
     }
     if (isSpare && !isPriority) {
-      this.#isFinishing = true;
+      this.#closer.finish();
       return refusal(14, "The node has too many connections");
     }
     this.hasPriority = isSpare;
@@ -688,7 +595,6 @@ export class ServerConnection implements Sender {
   onDone(call: StreamOwner): void {
     this.#calls.delete(call);
     this.#uploads.remove(call);
-    this.#endHold(call);
   }
 
   refusalOfUnauthenticated(
@@ -715,7 +621,7 @@ export class ServerConnection implements Sender {
   }
 
   onResumed(stream: CallStream): void {
-    if (!stream.isPaused) this.#resume(stream);
+    if (!stream.isPaused) this.#uploads.resume(stream);
     this.#calls.recount(stream.owner);
   }
 
@@ -751,14 +657,6 @@ export class ServerConnection implements Sender {
     this.#unsent.count(bytes, this.isUnauthenticated);
   }
 
-  /** Closes the connection, even if the client doesn't read the last bytes. */
-  #hangUp(): void {
-    if (this.#isHungUp) return;
-    this.#isHungUp = true;
-    this.#socket.end();
-    setTimeout(() => this.destroy(), HANG_UP_MS);
-  }
-
   #schedule(): void {
     if (this.#isScheduled || this.#isBlocked || this.#isClosed) return;
     this.#isScheduled = true;
@@ -769,7 +667,7 @@ export class ServerConnection implements Sender {
     if (this.#isClosed) return;
     this.#isClosed = true;
     for (const call of [...this.#calls.all]) call.cancel();
-    this.#uploads.narrow();
+    this.#uploads.close();
     this.#backlog.close();
     this.#cancelWrite?.();
     this.#calls.countPartial(0);
@@ -782,19 +680,4 @@ export class ServerConnection implements Sender {
 function isPrefaceStart(bytes: Uint8Array): boolean {
   return bytes.subarray(0, PREFACE_START_BYTES)
     .every((byte, at) => byte === PREFACE.charCodeAt(at));
-}
-
-/** The size of the gRPC message that begins with this data; null if its prefix is incomplete. */
-function messageBytesOf(data: Uint8Array): number | null {
-  return data.length < PREFIX_BYTES ? null : uint32(data, 1);
-}
-
-/**
- * True for the clients that a stopping node sends GOAWAY even while they have no open call: other
- * nodes, and gRPC libraries other than grpc-js. Any other client gets GOAWAY together with its next
- * response.
- */
-function acceptsIdleGoAway(headers: Headers): boolean {
-  return headerOf(headers, PROXIED) !== undefined ||
-    /\bgrpc-(?!node)/.test(headerOf(headers, "user-agent") ?? "");
 }

@@ -1,0 +1,151 @@
+/**
+ * Decides when the client of a connection may send the rest of a request, and stops the client
+ * until then. `uploads.ts` explains why large requests wait, and keeps their reservations of memory.
+ *
+ * With HTTP/2, each stream begins paused with a small window, and the gate resumes the stream. With
+ * HTTP/1.1, which has no flow control, the gate pauses the whole socket.
+ *
+ * @module
+ */
+
+import { TLSSocket } from "node:tls";
+import { uint32 } from "../../base/http2/byte_buffer.ts";
+import { PREFIX_BYTES } from "../../base/http2/message_reader.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { NodeResources } from "../../base/resources.ts";
+import type { CallStream, StreamOwner } from "./call.ts";
+import { Uploads } from "./uploads.ts";
+
+/** The part of `Http2Connection` that controls how much the client may send. */
+interface FlowControl {
+  readonly initialWindowBytes: number;
+  setInitialWindow(bytes: number): void;
+  resume(stream: CallStream): void;
+}
+
+export interface UploadGateOptions {
+  readonly resources: Pick<NodeResources, "uploadBytes" | "wideConnections">;
+  readonly socket: { pause(): void; resume(): void };
+  readonly client: { readonly isUnauthenticated: boolean };
+  /** The calls of the connection that are not over yet. */
+  readonly openCalls: ReadonlySet<StreamOwner>;
+  /** Makes the connection write its output soon. */
+  readonly scheduleFlush: () => void;
+  /** Called when {@linkcode UploadGate.isHoldingInput} becomes false. */
+  readonly onInputResumed: () => void;
+}
+
+export class UploadGate {
+  readonly #options: UploadGateOptions;
+  readonly #uploads: Uploads<StreamOwner>;
+  /** Null if the connection uses HTTP/1.1. */
+  #http2: FlowControl | null = null;
+  /** The HTTP/1.1 request that waits for memory for its body. */
+  #heldCall: StreamOwner | null = null;
+
+  constructor(options: UploadGateOptions) {
+    const { uploadBytes, wideConnections } = options.resources;
+    this.#options = options;
+    const budget = uploadBytes.child(LIMITS.connectionUploadBytesMax);
+    this.#uploads = new Uploads(budget, {
+      slots: wideConnections,
+      resize: (bytes) => this.#http2?.setInitialWindow(bytes),
+    });
+  }
+
+  /** True while an HTTP/1.1 request waits for memory. The connection must parse no input then. */
+  get isHoldingInput(): boolean {
+    return this.#heldCall !== null;
+  }
+
+  /** Call before the first request, if the connection uses HTTP/2. */
+  useHttp2(http2: FlowControl): void {
+    this.#http2 = http2;
+  }
+
+  /** Admits a stream of requests, whose total size is unknown. */
+  admitStream(stream: CallStream): void {
+    this.#admit(stream, null);
+  }
+
+  /** Admits a single gRPC message. `data` is its beginning, whose prefix has the size. */
+  admitMessage(stream: CallStream, data: Uint8Array): void {
+    this.#admit(stream, data.length < PREFIX_BYTES ? null : uint32(data, 1));
+  }
+
+  /** Admits the body of a plain HTTP request, by its header `content-length`. */
+  admitBody(stream: CallStream): void {
+    const { expectedBytes, receiveWindow } = stream;
+    if (expectedBytes < 0) return this.#admit(stream, null);
+    // With HTTP/2, `expectedBytes` lacks the part of the body that has arrived with the headers.
+    // That part has used up as much of the stream's window.
+    const arrivedBytes = this.#http2 === null
+      ? 0
+      : this.#http2.initialWindowBytes - receiveWindow;
+    this.#admit(stream, expectedBytes + arrivedBytes);
+  }
+
+  /** Lets the client send more on a stream. */
+  resume(stream: CallStream): void {
+    this.#http2?.resume(stream);
+    this.#options.scheduleFlush();
+  }
+
+  /** True while the request of a call waits for memory. */
+  isWaiting(call: StreamOwner): boolean {
+    return this.#uploads.isWaiting(call);
+  }
+
+  /** Call when a call is over: ends its wait or its reservation. */
+  remove(call: StreamOwner): void {
+    this.#uploads.remove(call);
+    this.#endHold(call);
+  }
+
+  /** Call about once per second. */
+  tick(): void {
+    this.#uploads.tick();
+  }
+
+  /** Call when the connection has closed. */
+  close(): void {
+    this.#uploads.narrow();
+  }
+
+  /**
+   * Lets the client send the rest of a request: at once, or when memory has been reserved for it.
+   * `bytes` is the size of the request, or null if the size is unknown.
+   */
+  #admit(stream: CallStream, bytes: number | null): void {
+    const { owner, isPaused, isRemoteClosed } = stream;
+    const isHttp2 = this.#http2 !== null;
+    stream.isAdmitted = true;
+    if (isHttp2 && !isPaused || isRemoteClosed) return;
+    // A small request fits into the window with which its stream began.
+    if (bytes !== null && bytes <= LIMITS.initialWindowBytes / 2) return;
+    const { client, openCalls, socket } = this.#options;
+    const isOver = owner === null || !openCalls.has(owner);
+    // An unauthenticated client reserves no memory, because users would have to wait behind it.
+    if (bytes === null || client.isUnauthenticated || isOver) {
+      return this.resume(stream);
+    }
+    const reservedBytes = Math.min(bytes, LIMITS.commandBytesMax);
+    this.#uploads.add(owner, reservedBytes, () => {
+      this.#endHold(owner);
+      this.resume(stream);
+    });
+    if (isHttp2) return this.#uploads.widen();
+    if (!this.#uploads.isWaiting(owner)) return;
+    this.#heldCall = owner;
+    // In Deno 2.9.3, a paused TLS socket goes on reading, into memory that no budget counts.
+    if (!(socket instanceof TLSSocket)) socket.pause();
+  }
+
+  /** Goes on reading the socket, if `call` is the request for which the socket was paused. */
+  #endHold(call: StreamOwner): void {
+    if (this.#heldCall !== call) return;
+    this.#heldCall = null;
+    this.#options.socket.resume();
+    this.#options.onInputResumed();
+  }
+}
