@@ -7,7 +7,7 @@
  * @module
  */
 
-import { escaped } from "./text.ts";
+import { escaped, formatTime } from "./text.ts";
 
 /** Log levels, the least important first. */
 export const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
@@ -102,7 +102,7 @@ export class Logger {
       LOG_LEVELS.indexOf(this.#options.level ?? "info");
     if (level === "debug" && !isWritten) return;
     const timeMs = now();
-    const time = new Date(timeMs).toISOString();
+    const time = formatTime(timeMs);
     const head = { time, level, node, message: oneLine(cut(message)) };
     const entries = Object.entries({ ...this.#fields, ...fields }).filter((
       [, value],

@@ -5,7 +5,7 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
-import { counted, printable, shortened } from "../../base/text.ts";
+import { counted, formatTime, printable, shortened } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
 import { rangeOf, type Target, toRange } from "../../client/keys.ts";
 import { bytesField, Entry } from "../../client/result.ts";
@@ -73,7 +73,7 @@ function printVersion(
   cli: Invocation,
   { revision, timeMs, entry }: KeyVersion,
 ): Promise<void> {
-  const time = timeMs === 0 ? undefined : new Date(timeMs).toISOString();
+  const time = timeMs === 0 ? undefined : formatTime(timeMs);
   const change = entry ? `${green("put")}\t${shown(entry)}` : red("del");
   return cli.print(
     { type: entry ? "put" : "delete", revision, time, ...jsonOf(entry) },

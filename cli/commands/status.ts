@@ -6,6 +6,7 @@
 
 import { format } from "@std/fmt/bytes";
 import { DkvError } from "../../base/errors.ts";
+import { formatTime } from "../../base/text.ts";
 import type { NodeStatus } from "../../client/client.ts";
 import {
   hasReason,
@@ -262,7 +263,7 @@ export const events = command({
     }
     for (const event of all.sort((a, b) => a.timeMs - b.timeMs)) {
       const { timeMs, level, nodeId, text } = event;
-      const time = new Date(timeMs).toISOString();
+      const time = formatTime(timeMs);
       const head = `${time} ${level.padEnd(5)} ${nodeId}`;
       await cli.print(event, `${head} ${oneLine(text)}`);
     }
