@@ -140,15 +140,6 @@ export function keyAfter(key: Uint8Array): Uint8Array {
   return after;
 }
 
-/** The order of keys: negative if `a` comes first. */
-export function compareBytes(a: Uint8Array, b: Uint8Array): number {
-  const length = Math.min(a.length, b.length);
-  for (let at = 0; at < length; at++) {
-    if (a[at] !== b[at]) return a[at]! - b[at]!;
-  }
-  return a.length - b.length;
-}
-
 export function toBase64Url(bytes: Uint8Array): string {
   return btoa(toLatin1(bytes)).replace(/=+$/, "").replaceAll("+", "-")
     .replaceAll("/", "_");

@@ -9,6 +9,7 @@
  * @module
  */
 
+import { compareBytes } from "../base/byte_order.ts";
 import { DkvError } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
@@ -21,7 +22,6 @@ import type { OptionKinds } from "./arguments.ts";
 import { type CallLimits, cannotReach } from "./transport/channel.ts";
 import type { Endpoint, Endpoints } from "./transport/endpoints.ts";
 import {
-  compareBytes,
   fromBase64Url,
   keyAfter,
   type KeyRange,

@@ -15,6 +15,7 @@
  * @module
  */
 
+import { compareBytes } from "../base/byte_order.ts";
 import { DkvError } from "../base/errors.ts";
 import {
   shardKeyOf,
@@ -22,13 +23,7 @@ import {
   shardOf,
 } from "../proto/formats/shard_key.ts";
 import { Endpoints } from "./transport/endpoints.ts";
-import {
-  compareBytes,
-  type FullTarget,
-  isKey,
-  rangeOf,
-  toBytes,
-} from "./keys.ts";
+import { type FullTarget, isKey, rangeOf, toBytes } from "./keys.ts";
 import { Pipeline } from "./transport/pipeline.ts";
 import { Turns } from "./turns.ts";
 

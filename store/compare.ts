@@ -6,6 +6,7 @@
  * @module
  */
 
+import { compareBytes } from "../base/byte_order.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Compare } from "../proto/generated/kvstore.ts";
@@ -14,12 +15,7 @@ import type { KeyRecord } from "./index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { checkKey } from "./operations/validate.ts";
 import type { Pace } from "./pace.ts";
-import {
-  compareBytes,
-  keyAfter,
-  type KeyRange,
-  type StoredEntry,
-} from "./range.ts";
+import { keyAfter, type KeyRange, type StoredEntry } from "./range.ts";
 
 /** Reading this much of a value takes as long as the work on one key. */
 const VALUE_BYTES_PER_KEY = 1024;

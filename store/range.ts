@@ -171,19 +171,3 @@ export function passes(entry: EntryMeta, operation: RangeOperation): boolean {
     (createRevisionMin === 0 || createRevision >= createRevisionMin) &&
     (createRevisionMax === 0 || createRevision <= createRevisionMax);
 }
-
-/** Compares byte by byte. Returns a negative number, 0 or a positive number. */
-export function compareBytes(a: Uint8Array, b: Uint8Array): number {
-  const length = Math.min(a.length, b.length);
-  let i = 0;
-  // Views pay off for long values, which often have a long common prefix.
-  if (length > 256) {
-    const x = new DataView(a.buffer, a.byteOffset);
-    const y = new DataView(b.buffer, b.byteOffset);
-    while (i + 4 <= length && x.getInt32(i) === y.getInt32(i)) i += 4;
-  }
-  for (; i < length; i++) {
-    if (a[i] !== b[i]) return a[i]! - b[i]!;
-  }
-  return a.length - b.length;
-}

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { compareBytes } from "../../base/byte_order.ts";
 import { assert, OutcomeUnknownError } from "../../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, NO_BYTES } from "../../base/protobuf.ts";
@@ -26,7 +27,7 @@ import {
   type OptionKinds,
   splitOptions,
 } from "../arguments.ts";
-import { compareBytes, json, type Key, type Value } from "../keys.ts";
+import { json, type Key, type Value } from "../keys.ts";
 import { Atomic } from "../operation.ts";
 import type { Requests } from "../requests.ts";
 import type { Shard } from "../shards.ts";

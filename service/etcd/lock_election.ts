@@ -10,6 +10,7 @@
  * @module
  */
 
+import { compareBytes } from "../../base/byte_order.ts";
 import { isLease } from "../../proto/formats/deadline.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
 import type { DeleteOperation } from "../../store/command.ts";
@@ -29,12 +30,7 @@ import {
 import { EtcdError } from "./errors.ts";
 import { toPutOperation } from "./convert.ts";
 import { rangeWith } from "../../store/queues/keys.ts";
-import {
-  compareBytes,
-  type Key,
-  rangeOf,
-  type StoredEntry,
-} from "../../store/range.ts";
+import { type Key, rangeOf, type StoredEntry } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import {

@@ -10,6 +10,7 @@
  * @module
  */
 
+import { compareBytes } from "../../base/byte_order.ts";
 import type { CronTiming } from "../../base/cron.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { encode } from "../../base/protobuf.ts";
@@ -38,7 +39,7 @@ import {
   readStored,
 } from "./keys.ts";
 import { type Messages, readMessage } from "./messages.ts";
-import { compareBytes, type Key } from "../range.ts";
+import { type Key } from "../range.ts";
 import { decodeRow } from "../records.ts";
 
 /** An occurrence that finds no room is tried again after this time. */

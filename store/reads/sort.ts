@@ -5,8 +5,8 @@
  *
  * @module
  */
+import { compareBytes } from "../../base/byte_order.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { compareBytes } from "../range.ts";
 
 /** Items are sorted by numbers, by keys, or by bytes. */
 type Rank = number | string | Uint8Array;
