@@ -39,7 +39,7 @@ import {
   readStored,
 } from "./keys.ts";
 import { type Messages, readMessage } from "./messages.ts";
-import { type Key } from "../range.ts";
+import type { Key } from "../range.ts";
 import { decodeRow } from "../records.ts";
 
 /** An occurrence that finds no room is tried again after this time. */

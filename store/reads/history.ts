@@ -14,7 +14,7 @@ import {
 import type { Steps } from "../../base/scheduler.ts";
 import type { Store } from "../../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
-import { type Key, type KeyRange, type StoredEntry } from "../range.ts";
+import type { Key, KeyRange, StoredEntry } from "../range.ts";
 import { KEYS_PER_STEP, PAGE_BYTES } from "./range_read.ts";
 import { entryBytes } from "../result.ts";
 
