@@ -12,20 +12,37 @@
 
 import { DkvError } from "../base/errors.ts";
 import { unlessFull } from "../base/files.ts";
+import type { Logger } from "../base/log.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
+import type { Hello } from "../proto/generated/peer.ts";
 import { clusterVersionsOf } from "./peer/frame.ts";
-import type { NodeHost } from "./host.ts";
+
+/** The hello of each other node, by node id; null for a member that is down. */
+type Hellos = ReadonlyMap<string, Hello | null>;
+
+export interface ClusterVersionOptions {
+  /** The version in the data directory at the start. */
+  readonly saved: number;
+  /** Writes a version into the data directory, durably. Throws if the disk is full. */
+  readonly save: (version: number) => void;
+  /** The journal writes new records in the format of the version that is set here. */
+  readonly journal: { format: number };
+  readonly hellos: () => Hellos;
+  /** Called when the version has risen. */
+  readonly onRaised: () => void;
+  readonly logger: Pick<Logger, "info">;
+}
 
 export class ClusterVersion {
-  readonly #host: NodeHost;
+  readonly #options: ClusterVersionOptions;
   #current: number;
   /** The version in the data directory. */
   #saved: number;
 
-  constructor(host: NodeHost) {
-    this.#host = host;
-    this.#current = this.#saved = host.options.identity.format;
-    host.environment.files.journal.format = this.#current;
+  constructor(options: ClusterVersionOptions) {
+    this.#options = options;
+    this.#current = this.#saved = options.saved;
+    options.journal.format = this.#current;
   }
 
   get current(): number {
@@ -37,18 +54,17 @@ export class ClusterVersion {
     if (version <= this.#current) return;
     this.#current = version;
     this.save();
-    const { environment, options, replicas } = this.#host;
-    environment.files.journal.format = version;
-    options.logger.info(`the cluster version is now ${version}`);
-    for (const { group } of replicas.all) group.quiescence.disturb();
+    const { journal, logger, onRaised } = this.#options;
+    journal.format = version;
+    logger.info(`the cluster version is now ${version}`);
+    onRaised();
   }
 
   /** Saves a new version, unless the disk is full: then a later call does it. */
   save(): void {
     if (this.#saved === this.#current) return;
-    const { identity, saveIdentity } = this.#host.options;
     unlessFull(() => {
-      saveIdentity({ ...identity, format: this.#current });
+      this.#options.save(this.#current);
       this.#saved = this.#current;
     });
   }
@@ -61,12 +77,7 @@ export class ClusterVersion {
    */
   finalize(): void {
     if (this.#current === CLUSTER_VERSION_MAX) return;
-    const { hellos } = this.#host.addresses;
-    const obstacles = [...hellos].flatMap(([nodeId, hello]) => {
-      if (hello === null) return `${nodeId} is unreachable`;
-      const isOld = clusterVersionsOf(hello).max < CLUSTER_VERSION_MAX;
-      return isOld ? `${nodeId} runs dkv ${hello.softwareVersion}` : [];
-    });
+    const obstacles = obstaclesToUpgrade(this.#options.hellos());
     if (obstacles.length === 0) return this.observe(CLUSTER_VERSION_MAX);
     throw new DkvError(
       "UPGRADE_REQUIRED",
@@ -74,4 +85,13 @@ export class ClusterVersion {
         `Start every member with dkv ${RELEASE}, or remove it`,
     );
   }
+}
+
+/** Describes each node that doesn't support the newest cluster version, or is down and might not. */
+function obstaclesToUpgrade(hellos: Hellos): string[] {
+  return [...hellos].flatMap(([nodeId, hello]) => {
+    if (hello === null) return `${nodeId} is unreachable`;
+    const isOld = clusterVersionsOf(hello).max < CLUSTER_VERSION_MAX;
+    return isOld ? `${nodeId} runs dkv ${hello.softwareVersion}` : [];
+  });
 }

@@ -8,11 +8,13 @@
  * @module
  */
 
-import type { Steps } from "../base/scheduler.ts";
+import type { Logger } from "../base/log.ts";
+import type { Scheduler, Steps } from "../base/scheduler.ts";
+import type { GroupId } from "../store/catalogue.ts";
+import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { translateErrors } from "./disk/errors.ts";
+import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import { journalBytesMax } from "./group/log_retention.ts";
-import type { HostedReplica } from "./hosted_replica.ts";
-import type { NodeHost } from "./host.ts";
 
 /** How often groups are made to release old parts of the journal. */
 const RELEASE_TICKS = 100;
@@ -25,23 +27,48 @@ const FILLING_TICKS = 600;
 /** Room for the writes in flight. A full disk needs twice as much, so that it does not flap. */
 const SPARE_BYTES_MIN = 4 * 1024 * 1024;
 
+/** A running replica, as far as the upkeep of its file goes. */
+export interface MaintainedReplica {
+  readonly disk: ReplicaStorage;
+  /** True once nothing more may be written. */
+  readonly isHalted: boolean;
+  /** Runs a function unless the replica has halted, and deals with the function's errors. */
+  guard(run: () => void): void;
+  /** Deletes some rows of compacted versions. Returns true if more such rows are left. */
+  removeCompactedRows(): boolean;
+}
+
+export interface DiskMaintenanceOptions {
+  /** The path of the data directory, for messages. */
+  readonly directory: string;
+  readonly files: Pick<ReplicaFiles, "journal" | "spareBytes">;
+  readonly scheduler: Scheduler;
+  /** Returns the running replicas. */
+  readonly replicas: () => readonly MaintainedReplica[];
+  /** True while a replica can't be opened for lack of space. */
+  readonly isReplicaWaiting: () => boolean;
+  /** Asks these groups to give up their old records, so that the journal can delete its old files. */
+  readonly releaseJournal: (holders: Iterable<GroupId>) => void;
+  readonly logger: Pick<Logger, "info" | "warn">;
+}
+
 export class DiskMaintenance {
-  readonly #host: NodeHost;
+  readonly #options: DiskMaintenanceOptions;
   /** The replicas that have a job in the scheduler. */
-  readonly #scheduled = new WeakSet<HostedReplica>();
+  readonly #scheduled = new WeakSet<MaintainedReplica>();
   #ticks = 0;
   #isFull = false;
   /** When the disk last became full. */
   #filledTick = -Infinity;
 
-  constructor(host: NodeHost) {
-    this.#host = host;
+  constructor(options: DiskMaintenanceOptions) {
+    this.#options = options;
   }
 
   /** Why this node refuses writes; null if it accepts them. */
   get writeRefusal(): string | null {
     return this.#isFull
-      ? `no space left on the disk of ${this.#host.options.directory}`
+      ? `no space left on the disk of ${this.#options.directory}`
       : null;
   }
 
@@ -52,7 +79,7 @@ export class DiskMaintenance {
 
   /** Call on every tick. */
   tick(): void {
-    const { all } = this.#host.replicas;
+    const all = this.#options.replicas();
     this.#ticks++;
     const isCheckDue = this.#ticks % SPACE_RETRY_TICKS === 0;
     if (isCheckDue || this.#isFull || all.some(({ disk }) => disk.dirty)) {
@@ -60,8 +87,8 @@ export class DiskMaintenance {
     }
     if (this.#ticks % RELEASE_TICKS === 0) {
       // Idle groups must not keep the log entries of all others on the disk.
-      const { journal } = this.#host.environment.files;
-      this.#host.replicas.releaseJournal(
+      const { journal } = this.#options.files;
+      this.#options.releaseJournal(
         journal.holders(journalBytesMax(this.#isFull)),
       );
     }
@@ -71,15 +98,15 @@ export class DiskMaintenance {
     }
   }
 
-  hasIdleWork(replicas: readonly HostedReplica[]): boolean {
-    return this.#host.environment.files.journal.lacksReserve ||
+  hasIdleWork(replicas: readonly MaintainedReplica[]): boolean {
+    return this.#options.files.journal.lacksReserve ||
       replicas.some(({ disk }) => disk.rows.needsMaintenance);
   }
 
   /** Call while no client is waiting, with the replicas that have just worked. */
-  onIdle(replicas: readonly HostedReplica[]): void {
-    const { journal } = this.#host.environment.files;
-    const { directory } = this.#host.options;
+  onIdle(replicas: readonly MaintainedReplica[]): void {
+    const { journal } = this.#options.files;
+    const { directory } = this.#options;
     // On a full disk, only `makeSpace` retries this, because it costs more than a sync.
     if (!journal.full) translateErrors(directory, () => journal.reserve());
     for (const replica of replicas) {
@@ -91,17 +118,17 @@ export class DiskMaintenance {
    * Deletes the compacted rows of all replicas, and returns their free pages to the file system.
    */
   async defragment(): Promise<void> {
-    const { scheduler } = this.#host.environment;
-    for (const replica of [...this.#host.replicas.all]) {
+    const { scheduler } = this.#options;
+    for (const replica of this.#options.replicas()) {
       await scheduler.complete(defragment(replica), { priority: "bulk" });
     }
   }
 
-  #schedule(replica: HostedReplica): void {
+  #schedule(replica: MaintainedReplica): void {
     if (this.#scheduled.has(replica)) return;
     this.#scheduled.add(replica);
     const { disk } = replica;
-    this.#host.environment.scheduler.schedule(() => {
+    this.#options.scheduler.schedule(() => {
       this.#scheduled.delete(replica);
       replica.guard(() =>
         this.#isFull ? disk.makeSpace() : disk.commit({ inBackground: true })
@@ -110,8 +137,8 @@ export class DiskMaintenance {
     }, { priority: "background" });
   }
 
-  #checkSpace(all: readonly HostedReplica[]): void {
-    const { environment: { files }, options: { logger } } = this.#host;
+  #checkSpace(all: readonly MaintainedReplica[]): void {
+    const { files, isReplicaWaiting, logger } = this.#options;
     // With many groups, the pending commits exceed the reserve, so they need free space, too.
     // Without these commits, the journal could release nothing, and deleting keys would free no
     // space.
@@ -119,7 +146,7 @@ export class DiskMaintenance {
       (sum, { disk }) => sum + disk.rows.pendingBytes,
       0,
     );
-    const isFull = this.#host.replicas.lacksSpace ||
+    const isFull = isReplicaWaiting() ||
       all.some(({ disk }) => disk.full) ||
       pendingBytes + SPARE_BYTES_MIN * (this.#isFull ? 2 : 1) >
         files.spareBytes;
@@ -132,16 +159,13 @@ export class DiskMaintenance {
   }
 }
 
-function* defragment(replica: HostedReplica): Steps<void> {
-  const { group, disk } = replica;
+function* defragment(replica: MaintainedReplica): Steps<void> {
+  const { disk } = replica;
   yield* repeat(replica, () => {
     if (disk.rows.isCommitOverdue) disk.makeSpace();
     // On a full disk, the open transaction must not grow.
     if (disk.rows.isCommitOverdue) return false;
-    group.rowRemoval.force();
-    const hasMore = group.rowRemoval.step(group.store);
-    disk.saveStoreState(group.store.state);
-    return hasMore;
+    return replica.removeCompactedRows();
   });
   yield* repeat(replica, () => {
     const before = disk.rows.freeBytes;
@@ -151,7 +175,7 @@ function* defragment(replica: HostedReplica): Steps<void> {
 }
 
 /** Runs steps until one returns false, or the replica stops. */
-function* repeat(replica: HostedReplica, step: () => boolean): Steps<void> {
+function* repeat(replica: MaintainedReplica, step: () => boolean): Steps<void> {
   for (let hasMore = true; hasMore; yield) {
     if (replica.disk.isInEntry && !replica.isHalted) continue;
     hasMore = false;

@@ -28,6 +28,7 @@ import { ClusterVersion } from "./cluster_version.ts";
 import { Balancing } from "./balancing.ts";
 import type { Group } from "./group/group.ts";
 import { NodeHealth } from "./health.ts";
+import type { HostedReplica } from "./hosted_replica.ts";
 import { KnownUsers } from "./known_users.ts";
 import type { NodeMetrics } from "./metrics.ts";
 import { PeerAddresses } from "./peer_addresses.ts";
@@ -85,10 +86,10 @@ export class NodeHost<N extends Network = Network> {
   /** Limits the log lines about slow requests. */
   readonly slowLines: TokenBucket;
   readonly version: ClusterVersion;
-  readonly cycles: ReadyCycles = new ReadyCycles(this);
+  readonly cycles: ReadyCycles<HostedReplica>;
   readonly replicas: Replicas;
-  readonly maintenance: DiskMaintenance = new DiskMaintenance(this);
-  readonly slowDisk: SlowDisk = new SlowDisk(this);
+  readonly maintenance: DiskMaintenance;
+  readonly slowDisk: SlowDisk;
   /** The users, for all databases except `default`. */
   readonly users: KnownUsers;
   readonly redundancy: Redundancy;
@@ -122,7 +123,20 @@ export class NodeHost<N extends Network = Network> {
     });
     this.clocks = new PeerClocks(clock, { ...identity, ...settings });
     this.slowLines = new TokenBucket(clock, { perSecond: 1, burst: 10 });
-    this.version = new ClusterVersion(this);
+    this.version = this.#makeVersion();
+    this.maintenance = this.#makeMaintenance();
+    this.cycles = new ReadyCycles<HostedReplica>({
+      clock,
+      flush: () => this.peers.flush(),
+      maintenance: this.maintenance,
+      onFailure: (error) => this.fail(error),
+    });
+    this.slowDisk = new SlowDisk({
+      syncs: options.metrics.diskTimes.sync,
+      electionTimeoutMs: settings.electionTicksMin * settings.tickMs,
+      directory: options.directory,
+      logger,
+    });
     this.replicas = new Replicas(this);
     this.users = new KnownUsers(this.group, () => clock.nowMs());
     this.redundancy = new Redundancy({
@@ -334,6 +348,35 @@ export class NodeHost<N extends Network = Network> {
     }
     if (!warning && this.clockWarning) logger.info("the clock is right again");
     this.clockWarning = warning;
+  }
+
+  // ---------------------------------------------------------------- connecting the parts
+
+  #makeVersion(): ClusterVersion {
+    const { identity, saveIdentity, logger } = this.options;
+    return new ClusterVersion({
+      saved: identity.format,
+      save: (format) => saveIdentity({ ...identity, format }),
+      journal: this.environment.files.journal,
+      hellos: () => this.addresses.hellos,
+      // The leader of each group must write the new version into its log.
+      onRaised: () => this.replicas.wakeAll(),
+      logger,
+    });
+  }
+
+  #makeMaintenance(): DiskMaintenance {
+    const { directory, logger } = this.options;
+    const { files, scheduler } = this.environment;
+    return new DiskMaintenance({
+      directory,
+      files,
+      scheduler,
+      replicas: () => this.replicas.all,
+      isReplicaWaiting: () => this.replicas.lacksSpace,
+      releaseJournal: (holders) => this.replicas.releaseJournal(holders),
+      logger,
+    });
   }
 
   #makePeers(): N {

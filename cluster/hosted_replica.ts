@@ -109,6 +109,18 @@ export class HostedReplica {
     }
   }
 
+  /**
+   * Deletes some rows of compacted versions now, although they aren't due yet. Returns true if more
+   * such rows are left.
+   */
+  removeCompactedRows(): boolean {
+    const { rowRemoval, store } = this.group;
+    rowRemoval.force();
+    const hasMore = rowRemoval.step(store);
+    this.disk.saveStoreState(store.state);
+    return hasMore;
+  }
+
   halt(): void {
     this.isHalted = true;
     this.#cancelTimer();

@@ -13,12 +13,37 @@
  * @module
  */
 
-import type { Cancel } from "../base/clock.ts";
-import type { NodeHost } from "./host.ts";
-import type { HostedReplica } from "./hosted_replica.ts";
+import type { Cancel, Clock } from "../base/clock.ts";
 
-export class ReadyCycles {
-  readonly #host: NodeHost;
+/** A replica that takes part in the cycles. */
+export interface CycledReplica {
+  readonly group: {
+    /** Handles the inputs. Returns true if other nodes wait for the messages that it has sent. */
+    beginCycle(): boolean;
+    /** Starts the sync, and applies committed entries. */
+    endCycle(): void;
+  };
+  /** Runs a function unless the replica has halted, and deals with the function's errors. */
+  guard(run: () => void): void;
+}
+
+/** Work that should be done only while no client waits, for the replicas of the last cycle. */
+export interface IdleWork<Replica> {
+  hasIdleWork(replicas: readonly Replica[]): boolean;
+  onIdle(replicas: readonly Replica[]): void;
+}
+
+export interface ReadyCyclesOptions<Replica> {
+  readonly clock: Pick<Clock, "nextIteration">;
+  /** Writes the queued messages for other nodes to the sockets. */
+  readonly flush: () => void;
+  readonly maintenance: IdleWork<Replica>;
+  /** Called with an error that belongs to no single replica. It must stop the node. */
+  readonly onFailure: (error: unknown) => void;
+}
+
+export class ReadyCycles<Replica extends CycledReplica> {
+  readonly #options: ReadyCyclesOptions<Replica>;
   /** Cancels the next part of the cycle. */
   #cancelPart: Cancel = () => {};
   /** Cancels the maintenance between cycles. */
@@ -27,15 +52,15 @@ export class ReadyCycles {
   #isInCycle = false;
   #isHalted = false;
   /** The groups of the next cycle. */
-  #woken = new Set<HostedReplica>();
+  #woken = new Set<Replica>();
 
-  constructor(host: NodeHost) {
-    this.#host = host;
+  constructor(options: ReadyCyclesOptions<Replica>) {
+    this.#options = options;
   }
 
   /** Includes a group in the next cycle. */
-  wake(group: HostedReplica): void {
-    this.#woken.add(group);
+  wake(replica: Replica): void {
+    this.#woken.add(replica);
     if (!this.#isInCycle) this.#start();
   }
 
@@ -56,39 +81,41 @@ export class ReadyCycles {
     const replicas = [...this.#woken];
     this.#woken.clear();
     let isUrgent = false;
-    for (const one of replicas) {
-      one.guard(() => isUrgent = one.group.beginCycle() || isUrgent);
+    for (const replica of replicas) {
+      replica.guard(() => isUrgent = replica.group.beginCycle() || isUrgent);
     }
     if (!isUrgent) return this.#end(replicas);
     if (this.#isHalted) return;
-    this.#host.peers.flush();
+    this.#options.flush();
     this.#cancelPart = this.#schedule(() => this.#end(replicas));
   }
 
-  #end(replicas: readonly HostedReplica[]): void {
-    for (const one of replicas) one.guard(() => one.group.endCycle());
+  #end(replicas: readonly Replica[]): void {
+    for (const replica of replicas) {
+      replica.guard(() => replica.group.endCycle());
+    }
     if (this.#isHalted) return;
-    this.#host.peers.flush();
+    this.#options.flush();
     this.#isInCycle = false;
     if (this.#woken.size > 0) return this.#start();
     // Skipping the idle work saves two iterations of the event loop.
-    if (!this.#host.maintenance.hasIdleWork(replicas)) return;
+    if (!this.#options.maintenance.hasIdleWork(replicas)) return;
     // Wait for two callbacks, because the next callback sends responses.
     this.#cancelIdleWork();
     this.#cancelIdleWork = this.#schedule(() => {
       this.#cancelIdleWork = this.#schedule(() =>
-        this.#host.maintenance.onIdle(replicas)
+        this.#options.maintenance.onIdle(replicas)
       );
     });
   }
 
   #schedule(run: () => void): Cancel {
-    return this.#host.environment.clock.nextIteration(() => {
+    return this.#options.clock.nextIteration(() => {
       if (this.#isHalted) return;
       try {
         run();
       } catch (error) {
-        this.#host.fail(error);
+        this.#options.onFailure(error);
       }
     });
   }

@@ -234,6 +234,11 @@ export class Replicas {
     }
   }
 
+  /** Ends the quiescence of all groups. */
+  wakeAll(): void {
+    for (const { group } of this.all) group.quiescence.disturb();
+  }
+
   /** Lets the journal release its old records of these groups. */
   releaseJournal(holders: Iterable<GroupId>): void {
     for (const id of holders) {

@@ -5,7 +5,8 @@
  * @module
  */
 
-import type { NodeHost } from "./host.ts";
+import type { Logger } from "../base/log.ts";
+import type { Histogram } from "../base/metrics.ts";
 
 /** A sync is slow if it takes this share of the shortest election timeout. */
 const SLOW_SHARE = 0.25;
@@ -21,8 +22,18 @@ const STALL_ELECTIONS = 4;
 /** The disk has recovered after this many ticks without a slow sync. */
 const RECOVERY_TICKS = 600;
 
+export interface SlowDiskOptions {
+  /** The durations of the journal's syncs, in seconds. */
+  readonly syncs: Histogram;
+  /** The shortest time after which a follower without heartbeats starts an election. */
+  readonly electionTimeoutMs: number;
+  /** The path of the data directory, for the log. */
+  readonly directory: string;
+  readonly logger: Pick<Logger, "info" | "warn">;
+}
+
 export class SlowDisk {
-  readonly #host: NodeHost;
+  readonly #options: SlowDiskOptions;
   #isSlow = false;
   /** The totals of the histogram at the last tick. */
   #before = { count: 0, sum: 0 };
@@ -31,8 +42,8 @@ export class SlowDisk {
   /** The duration of the last stall; 0 once the disk has recovered. */
   #stallMs = 0;
 
-  constructor(host: NodeHost) {
-    this.#host = host;
+  constructor(options: SlowDiskOptions) {
+    this.#options = options;
   }
 
   get isSlow(): boolean {
@@ -49,17 +60,15 @@ export class SlowDisk {
 
   /** Call on each tick of the node. */
   tick(): void {
-    const { settings, options: { metrics, directory, logger } } = this.#host;
-    const syncs = metrics.diskTimes.sync;
+    const { syncs, electionTimeoutMs, directory, logger } = this.#options;
     const before = this.#before;
     if (++this.#ticksSinceSlow >= RECOVERY_TICKS) this.#stallMs = 0;
     if (syncs.sum === before.sum) return;
     const now = { count: syncs.cumulative().at(-1)!, sum: syncs.sum };
     this.#before = now;
     const syncMs = 1000 * (now.sum - before.sum) / (now.count - before.count);
-    const electionMs = settings.electionTicksMin * settings.tickMs;
     const blockedMs = Math.round(1000 * (now.sum - before.sum));
-    if (blockedMs >= STALL_ELECTIONS * electionMs) {
+    if (blockedMs >= STALL_ELECTIONS * electionTimeoutMs) {
       this.#stallMs = blockedMs;
       this.#ticksSinceSlow = 0;
       logger.warn(
@@ -67,7 +76,7 @@ export class SlowDisk {
         { blockedMs },
       );
     }
-    if (syncMs >= SLOW_SHARE * electionMs) {
+    if (syncMs >= SLOW_SHARE * electionTimeoutMs) {
       this.#ticksSinceSlow = 0;
       if (++this.#slowTicks < SLOW_TICKS || this.#isSlow) return;
       this.#isSlow = true;

@@ -1,8 +1,6 @@
 /** The cycles that all groups of a node take together. */
 
 import { assertEquals } from "@std/assert";
-import type { NodeHost } from "../../cluster/host.ts";
-import type { HostedReplica } from "../../cluster/hosted_replica.ts";
 import { ReadyCycles } from "../../cluster/ready_cycles.ts";
 
 Deno.test("cycles: a group that is closed in the middle of a cycle doesn't continue it", () => {
@@ -11,12 +9,14 @@ Deno.test("cycles: a group that is closed in the middle of a cycle doesn't conti
     callbacks.push(run);
     return () => {};
   };
-  const host = {
-    environment: { clock: { nextIteration } },
-    peers: { flush() {} },
+  const cycles = new ReadyCycles({
+    clock: { nextIteration },
+    flush() {},
     maintenance: { hasIdleWork: () => true, onIdle() {} },
-  };
-  const cycles = new ReadyCycles(host as unknown as NodeHost);
+    onFailure(error) {
+      throw error;
+    },
+  });
   const steps: string[] = [];
   const newGroup = (name: string) => ({
     isHalted: false,
@@ -27,7 +27,7 @@ Deno.test("cycles: a group that is closed in the middle of a cycle doesn't conti
       beginCycle: () => steps.push(`${name} begins`) > 0,
       endCycle: () => void steps.push(`${name} continues`),
     },
-  } as HostedReplica);
+  });
   const [deleted, other] = [newGroup("deleted"), newGroup("other")];
   cycles.wake(deleted);
   cycles.wake(other);
