@@ -40,11 +40,10 @@ import { addGrpcServices, type GrpcServices } from "./service/grpc/services.ts";
 import { Bootstrap, type FinalDecision } from "./cluster/bootstrap.ts";
 import { DatabaseRouter, type ProxyTarget } from "./service/database_router.ts";
 import type { HostedReplica } from "./cluster/hosted_replica.ts";
-import { processEnvironment } from "./cluster/environment.ts";
+import { mayReach, processEnvironment } from "./cluster/environment.ts";
 import type { Peers } from "./cluster/peer/peers.ts";
 import { NodeHost } from "./cluster/host.ts";
 import { NodeMetrics } from "./cluster/metrics.ts";
-import { mayReach } from "./cluster/peer_addresses.ts";
 import { checkRuntime } from "./cluster/runtime_check.ts";
 import { KeyValueService } from "./service/key_value_service.ts";
 import { replicaStatus, statusOf } from "./cluster/status.ts";
@@ -513,7 +512,7 @@ export class Node {
       nodeId: id,
       requestTimeoutMs: config.settings.requestTimeoutMs,
       catalogue,
-      isConnected: (hostId) => host.isUp(hostId),
+      isConnected: (hostId) => host.addresses.isUp(hostId),
       addressOf: (nodeId) => host.addresses.of(nodeId),
       readiness: () => host.health.readiness,
     });
@@ -580,7 +579,7 @@ export class Node {
         id: () => main.store.state.clusterId,
         catalogue: () => main.store.catalogue,
         wallMs: () => main.wallMs,
-        isUp: (member) => host.isUp(member),
+        isUp: (member) => host.addresses.isUp(member),
         addressOf: (nodeId) => host.addresses.of(nodeId),
       },
       admin,

@@ -22,7 +22,6 @@ import {
 } from "../store/catalogue.ts";
 import { hostsAt } from "./placement/placement.ts";
 import type { NodeHost } from "./host.ts";
-import { changeCatalogue } from "./moves.ts";
 import { Balancer, type Decision } from "./placement/balancer.ts";
 import type { Group } from "./group/group.ts";
 import type {
@@ -116,7 +115,7 @@ export class Balancing {
     const { leader, term, configuration } = core;
     const loads = isDue ? this.#measure() : [];
     for (const to of futureMembersOf(configuration)) {
-      if (!this.#host.isUp(to)) continue;
+      if (!this.#host.addresses.isUp(to)) continue;
       const report = {
         type: "load",
         from: host,
@@ -178,7 +177,9 @@ export class Balancing {
   }
 
   #noteDown(): void {
-    const down = this.#locations.filter(({ host }) => !this.#host.isUp(host));
+    const down = this.#locations.filter(({ host }) =>
+      !this.#host.addresses.isUp(host)
+    );
     this.#downSinceMs = new Map(
       down.map(({ host }) => [host, this.#downSince(host)]),
     );
@@ -213,7 +214,9 @@ export class Balancing {
       nodes: this.#locations.map(({ host, ...place }) => ({
         host,
         ...place,
-        downSinceMs: this.#host.isUp(host) ? null : this.#downSince(host),
+        downSinceMs: this.#host.addresses.isUp(host)
+          ? null
+          : this.#downSince(host),
         isDraining: catalogue.isDraining(nodeOfMember(host)),
         isDiskFull: this.#fullDisks.has(host),
       })),
@@ -224,7 +227,9 @@ export class Balancing {
   /** The ids of the running nodes whose last report said that their disk is full. */
   get nodesWithFullDisk(): string[] {
     return this.#locations.map(({ host }) => host)
-      .filter((host) => this.#fullDisks.has(host) && this.#host.isUp(host))
+      .filter((host) =>
+        this.#fullDisks.has(host) && this.#host.addresses.isUp(host)
+      )
       .map(nodeOfMember);
   }
 
@@ -242,7 +247,12 @@ export class Balancing {
     for (const decision of decisions) {
       const { group } = decision;
       const hosts = hostsAfter(decision, catalogue.group(group)!);
-      changeCatalogue(this.#main, { type: "placeGroup", group, hosts, epoch });
+      this.#host.defaultGroup.changeCatalogue({
+        type: "placeGroup",
+        group,
+        hosts,
+        epoch,
+      });
     }
   }
 
@@ -252,7 +262,7 @@ export class Balancing {
    */
   #afterTransfer(group: BalancerGroup): BalancerGroup {
     const { hosts: [first = ""], leader } = group;
-    const willLead = leader !== null && this.#host.isUp(first) &&
+    const willLead = leader !== null && this.#host.addresses.isUp(first) &&
       !this.#fullDisks.has(first);
     return willLead ? { ...group, leader: first } : group;
   }

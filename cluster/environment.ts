@@ -8,6 +8,7 @@
 import { getHeapStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import type { ProcessMemory } from "./node_memory.ts";
+import { isAddress } from "../base/address.ts";
 import type { Budget } from "../base/budget.ts";
 import type { Clock } from "../base/clock.ts";
 import { randomHex } from "../base/random.ts";
@@ -24,7 +25,6 @@ import type { IncomingSnapshot } from "../base/files.ts";
 import type { KeyLoader } from "../store/index/key_loader.ts";
 import type { StepLimits } from "../store/pace.ts";
 import type { HostedReplica, HostedReplicaOptions } from "./hosted_replica.ts";
-import { mayReach } from "./peer_addresses.ts";
 
 /** The connections to the other nodes. */
 export type Network = Omit<Peers, "addTo" | "outbound" | "sendSnapshot">;
@@ -99,6 +99,13 @@ export function processEnvironment(
         peers: () => peers,
       }),
   };
+}
+
+/** Whether this process has Deno's permission to connect to `host:port`. */
+export function mayReach(address: string): boolean {
+  if (!isAddress(address)) return false;
+  const { state } = Deno.permissions.querySync({ name: "net", host: address });
+  return state === "granted";
 }
 
 function processMemory(bytesMax = Infinity): ProcessMemory {

@@ -25,6 +25,7 @@ import type { MemberId } from "../replicate/message.ts";
 import type { Hello } from "../proto/generated/peer.ts";
 import { clusterVersionsOf, protocolVersionsAt } from "./peer/frame.ts";
 import { ClusterVersion } from "./cluster_version.ts";
+import type { DefaultGroup } from "./default_group.ts";
 import { Balancing } from "./balancing.ts";
 import type { Group } from "./group/group.ts";
 import { NodeHealth } from "./health.ts";
@@ -138,16 +139,17 @@ export class NodeHost<N extends Network = Network> {
       logger,
     });
     this.replicas = new Replicas(this);
-    this.users = new KnownUsers(this.group, () => clock.nowMs());
+    const main = this.defaultGroup;
+    this.addresses = this.#makeAddresses();
+    this.users = new KnownUsers(main, () => clock.nowMs());
     this.redundancy = new Redundancy({
       host: identity.memberId,
-      configuration: () => this.group.core.configuration,
-      catalogue: () => this.group.store.catalogue,
-      isUp: (host) => this.isUp(host),
+      configuration: () => main.latestConfiguration,
+      catalogue: () => main.catalogue,
+      isUp: (host) => this.addresses.isUp(host),
       votesIn: (id) => this.replicas.votesIn(id),
     });
     this.balancing = new Balancing(this);
-    this.addresses = new PeerAddresses(this);
     this.peers = this.#makePeers();
     const process = environment.memory;
     this.memory = new NodeMemory({ settings, process, logger });
@@ -157,6 +159,11 @@ export class NodeHost<N extends Network = Network> {
   /** The group `default`, with the members, the users and the catalogue. */
   get group(): Group {
     return this.replicas.main.group;
+  }
+
+  /** What the replica of `default` knows about the cluster. */
+  get defaultGroup(): DefaultGroup {
+    return this.replicas.defaultGroup;
   }
 
   /** The storage of `default`. */
@@ -175,17 +182,6 @@ export class NodeHost<N extends Network = Network> {
   /** Why this node refuses writes; null if it accepts them. */
   get writeRefusal(): string | null {
     return this.maintenance.writeRefusal;
-  }
-
-  /**
-   * True if the member's node is running. False for a former member, whose node now has another
-   * disk.
-   */
-  isUp(host: MemberId): boolean {
-    const { voters, learners } = this.group.configuration;
-    if (!voters.includes(host) && !learners.includes(host)) return false;
-    return host === this.options.identity.memberId ||
-      this.addresses.isRunning(host);
   }
 
   /** Connects to the other nodes and starts the timers. */
@@ -375,6 +371,21 @@ export class NodeHost<N extends Network = Network> {
       replicas: () => this.replicas.all,
       isReplicaWaiting: () => this.replicas.lacksSpace,
       releaseJournal: (holders) => this.replicas.releaseJournal(holders),
+      logger,
+    });
+  }
+
+  #makeAddresses(): PeerAddresses {
+    const { config, identity, directory, known, logger } = this.options;
+    return new PeerAddresses({
+      config,
+      identity,
+      directory,
+      main: this.defaultGroup,
+      known,
+      isConnected: (nodeId) => this.peers.connected(nodeId),
+      mayReach: this.environment.mayReach,
+      onAddresses: (addresses) => this.peers.setAddresses(addresses),
       logger,
     });
   }

@@ -18,25 +18,33 @@ import { DEFAULT } from "../store/catalogue.ts";
 import type { Grant } from "../store/grant.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { UserDirectory } from "../store/users.ts";
-import type { Group } from "./group/group.ts";
+import type { ReadCallback } from "./group/pending_reads.ts";
 
 /** How often the leader is asked. */
 const RENEW_MS = 1000;
 
+/** The group `default`, which holds the users. */
+export interface UsersGroup {
+  /** The users, as far as this node has applied the log. */
+  readonly users: UserDirectory;
+  /** Makes a linearizable read. */
+  read(done: ReadCallback, timeoutMs: number): void;
+}
+
 export class KnownUsers {
-  readonly #group: Group;
+  readonly #group: UsersGroup;
   readonly #nowMs: () => number;
   /** This node knows all changes that were acknowledged before this time. */
   #knownMs = -Infinity;
   #askedMs = -Infinity;
 
-  constructor(group: Group, nowMs: () => number) {
+  constructor(group: UsersGroup, nowMs: () => number) {
     this.#group = group;
     this.#nowMs = nowMs;
   }
 
   get directory(): UserDirectory {
-    return this.#group.store.users;
+    return this.#group.users;
   }
 
   /**

@@ -13,27 +13,63 @@
  * @module
  */
 
-import { isAddress, isSameAddress } from "../base/address.ts";
-import { nodeOf } from "../base/config.ts";
+import { isSameAddress } from "../base/address.ts";
+import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
+import type { Logger } from "../base/log.ts";
+import type { CatalogueChange } from "../proto/generated/entry.ts";
 import type { Hello } from "../proto/generated/peer.ts";
 import {
   invitedMember,
   isInvited,
   isInvitedByAddress,
   isRejoined,
+  type KnownMembers,
+  type MemberIdentity,
   nodeOfMember,
 } from "./peer/identity.ts";
 import type { NodeId } from "./peer/handshake.ts";
 import { MEMBERS_MAX, membersOf, placeOf } from "../replicate/members.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
-import type { NodeHost } from "./host.ts";
-import { changeCatalogue } from "./moves.ts";
-import { invitationAt } from "./group/join.ts";
+import { invitationAt, type JoinRequest } from "./group/join.ts";
+
+/** The group `default`, whose members are the nodes of the cluster. */
+export interface MembersGroup {
+  /** The newest configuration in the log, which may not be committed yet. */
+  readonly latestConfiguration: Configuration;
+  /** The newest configuration that is committed and applied. */
+  readonly appliedConfiguration: Configuration;
+  readonly leader: MemberId | null;
+  readonly isLeader: boolean;
+  /** False until this node has applied the entry that made it a member. */
+  readonly hasJoined: boolean;
+  /** Empty while this node doesn't know the id. */
+  readonly clusterId: string;
+  readonly catalogue: { isDraining(nodeId: NodeId): boolean };
+  join(request: JoinRequest): void;
+  changeCatalogue(change: CatalogueChange & { type: "drainNode" }): void;
+}
+
+export interface PeerAddressesOptions {
+  readonly config: Config;
+  readonly identity: Pick<MemberIdentity, "cluster" | "nodeId" | "memberId">;
+  /** The path of the data directory, for messages. */
+  readonly directory: string;
+  readonly main: MembersGroup;
+  /** Remembers the data directory of each member, and refuses any other directory. */
+  readonly known: Pick<KnownMembers, "refusalOf" | "remember">;
+  /** True if this node has an open connection to the other node. */
+  readonly isConnected: (nodeId: NodeId) => boolean;
+  /** Whether this process is permitted to connect to `host:port`. */
+  readonly mayReach: (address: string) => boolean;
+  /** Called with the address of every other node, when any address may have changed. */
+  readonly onAddresses: (addresses: ReadonlyMap<NodeId, string>) => void;
+  readonly logger: Pick<Logger, "warn" | "error">;
+}
 
 /** The other nodes of the cluster, and the nodes that may join it. */
 export class PeerAddresses {
-  readonly #host: NodeHost;
+  readonly #options: PeerAddressesOptions;
   /** The addresses in the configuration file. */
   readonly #file: ReadonlyMap<NodeId, string>;
   /** The latest hello of each connected node. */
@@ -52,10 +88,10 @@ export class PeerAddresses {
   /** The last result of {@linkcode current}. */
   #current: ReadonlyMap<NodeId, string> = new Map();
 
-  constructor(host: NodeHost) {
-    this.#host = host;
+  constructor(options: PeerAddressesOptions) {
+    this.#options = options;
     this.#file = new Map(
-      host.options.config.nodes.map(({ id, address }) => [id, address]),
+      options.config.nodes.map(({ id, address }) => [id, address]),
     );
   }
 
@@ -66,10 +102,9 @@ export class PeerAddresses {
    * @throws {DkvError} IDENTITY_MISMATCH
    */
   checkMembers(): void {
-    const { group, options: { identity: { memberId, cluster }, directory } } =
-      this.#host;
+    const { main, identity: { memberId, cluster }, directory } = this.#options;
     if (isRejoined(memberId)) return;
-    const { configuration } = group.core;
+    const configuration = main.latestConfiguration;
     const unknown = membersOf(configuration).find((member) =>
       this.#addressOf(configuration, member) === undefined
     );
@@ -87,11 +122,14 @@ export class PeerAddresses {
    * connect to keeps its previous address, where it may still be running.
    */
   current(): Map<NodeId, string> {
-    const { group, environment, options: { config, logger } } = this.#host;
-    this.#configurations = [group.configuration, group.core.configuration];
+    const { main, mayReach, config, logger } = this.#options;
+    this.#configurations = [
+      main.appliedConfiguration,
+      main.latestConfiguration,
+    ];
     const current = this.#resolve(this.#configurations);
     for (const [nodeId, address] of current) {
-      if (environment.mayReach(address)) continue;
+      if (mayReach(address)) continue;
       const previous = this.#current.get(nodeId) ?? this.#file.get(nodeId);
       if (previous === undefined) current.delete(nodeId);
       else current.set(nodeId, previous);
@@ -112,17 +150,28 @@ export class PeerAddresses {
   /** The zone that a node has reported, or else the one in the configuration file. */
   zoneOf(nodeId: NodeId): string | null {
     return this.#zones.get(nodeId) ??
-      this.#host.options.config.nodes.find(({ id }) => id === nodeId)?.zone ??
+      this.#options.config.nodes.find(({ id }) => id === nodeId)?.zone ??
       null;
+  }
+
+  /**
+   * True if a member of `default` is running: it is this node, or it is connected. False for a
+   * former member, even if its node now runs with another data directory.
+   */
+  isUp(member: MemberId): boolean {
+    const { main, identity } = this.#options;
+    const { voters, learners } = main.appliedConfiguration;
+    if (!voters.includes(member) && !learners.includes(member)) return false;
+    return member === identity.memberId || this.#isRunning(member);
   }
 
   /**
    * True if the node of another member is connected, and runs with that member's data directory.
    */
-  isRunning(member: MemberId): boolean {
+  #isRunning(member: MemberId): boolean {
     const nodeId = nodeOfMember(member);
     return this.#hellos.get(nodeId)?.memberId === member &&
-      this.#host.peers.connected(nodeId);
+      this.#options.isConnected(nodeId);
   }
 
   /**
@@ -130,22 +179,22 @@ export class PeerAddresses {
    * down.
    */
   get hellos(): ReadonlyMap<NodeId, Hello | null> {
-    const { group, options: { identity } } = this.#host;
+    const { main, identity } = this.#options;
     const hellos = new Map<NodeId, Hello | null>(this.#hellos);
-    for (const member of membersOf(group.core.configuration)) {
+    for (const member of membersOf(main.latestConfiguration)) {
       if (member === identity.memberId || isInvited(member)) continue;
-      if (!this.isRunning(member)) hellos.set(nodeOfMember(member), null);
+      if (!this.#isRunning(member)) hellos.set(nodeOfMember(member), null);
     }
     return hellos;
   }
 
   /** Updates the connections after a change; call it on every tick. */
   update(): void {
-    const { group, peers } = this.#host;
-    const [applied, inForce] = this.#configurations;
-    const hasApplied = applied !== group.configuration;
-    if (!hasApplied && inForce === group.core.configuration) return;
-    peers.setAddresses(this.current());
+    const { main, onAddresses } = this.#options;
+    const [applied, latest] = this.#configurations;
+    const hasApplied = applied !== main.appliedConfiguration;
+    if (!hasApplied && latest === main.latestConfiguration) return;
+    onAddresses(this.current());
     if (!hasApplied) return;
     this.#warnIfMoved();
     this.#warnIfOutgrown();
@@ -156,8 +205,8 @@ export class PeerAddresses {
    * only the nodes in its file, and could overlook the cluster.
    */
   #warnIfOutgrown(): void {
-    const { group, options: { config, identity, logger } } = this.#host;
-    const { voters, votersOutgoing } = group.configuration;
+    const { main, config, identity, logger } = this.#options;
+    const { voters, votersOutgoing } = main.appliedConfiguration;
     if (!voters.includes(identity.memberId) || votersOutgoing.length > 0) {
       return;
     }
@@ -174,8 +223,8 @@ export class PeerAddresses {
   }
 
   #warnIfMoved(): void {
-    const { group, options: { config, identity, logger } } = this.#host;
-    const place = placeOf(group.configuration, identity.memberId);
+    const { main, config, identity, logger } = this.#options;
+    const place = placeOf(main.appliedConfiguration, identity.memberId);
     const { address } = nodeOf(config, identity.nodeId);
     if (place === undefined || isSameAddress(place.address, address)) return;
     logger.warn(
@@ -189,7 +238,7 @@ export class PeerAddresses {
   /** Whether a node that isn't in {@linkcode current} may connect anyway. */
   mayJoin(hello: Hello): boolean {
     if (!isRejoined(hello.memberId)) return false;
-    const { configuration } = this.#host.group.core;
+    const configuration = this.#options.main.latestConfiguration;
     return invitationAt(configuration, hello.address) !== undefined ||
       this.#mayBeMember(hello);
   }
@@ -199,25 +248,25 @@ export class PeerAddresses {
    * even be the leader, and the only one that can send this node the current configuration.
    */
   #mayBeMember({ clusterId }: Hello): boolean {
-    const { group, options: { identity } } = this.#host;
+    const { main, identity } = this.#options;
     // A node that is still joining doesn't know the nodes that join with it.
-    if (isRejoined(identity.memberId) && !group.isFilled) return true;
+    if (isRejoined(identity.memberId) && !main.hasJoined) return true;
     // With a leader, this node knows the current members.
-    if (group.core.leader !== null) return false;
+    if (main.leader !== null) return false;
     // The handshake has compared the cluster ids, if both nodes have one.
-    return clusterId !== "" && group.store.state.clusterId !== "";
+    return clusterId !== "" && main.clusterId !== "";
   }
 
   /**
    * Checks a node that connects. Returns null if it may, otherwise the reason. Remembers its hello.
    */
   admit(hello: Hello): string | null {
-    const { group, peers, options: { identity, known } } = this.#host;
+    const { main, identity, known, isConnected } = this.#options;
     const { nodeId, memberId } = hello;
     if (nodeOfMember(memberId) !== nodeId) {
       return `node ${nodeId} cannot be member ${memberId}`;
     }
-    const members = membersOf(group.core.configuration);
+    const members = membersOf(main.latestConfiguration);
     const isMember = members.includes(memberId);
     if (!isMember && !isRejoined(memberId) && !isRejoined(identity.memberId)) {
       return `${memberId} is no longer a member: it was replaced. Start it with its newer data directory, and keep this one`;
@@ -229,7 +278,7 @@ export class PeerAddresses {
     const refusal = known.refusalOf(memberId, { ...hello, position });
     if (refusal !== null) return refusal;
     const running = last?.memberId ?? "";
-    if (!isMember && members.includes(running) && peers.connected(nodeId)) {
+    if (!isMember && members.includes(running) && isConnected(nodeId)) {
       return `${running} is still running, so ${memberId} cannot replace it`;
     }
     if (isMember) known.remember(memberId, hello);
@@ -243,7 +292,7 @@ export class PeerAddresses {
 
   /** Remembers an address that isn't in the configuration yet. Returns false if it is known. */
   #learnAddress({ nodeId, memberId, address }: Hello): boolean {
-    const { configuration } = this.#host.group.core;
+    const configuration = this.#options.main.latestConfiguration;
     const invitation = isRejoined(memberId)
       ? invitationAt(configuration, address)
       : undefined;
@@ -277,23 +326,23 @@ export class PeerAddresses {
    * A node that was removed is draining for good, so it can't return by itself.
    */
   joinConnected(): void {
-    const { group, peers } = this.#host;
-    const { role, configuration } = group.core;
-    if (role !== "leader") return;
+    const { main, isConnected } = this.#options;
+    if (!main.isLeader) return;
+    const configuration = main.latestConfiguration;
     const members = membersOf(configuration);
     for (const { nodeId, memberId: member, address } of this.#hellos.values()) {
-      if (!isRejoined(member) || !peers.connected(nodeId)) continue;
+      if (!isRejoined(member) || !isConnected(nodeId)) continue;
       if (members.includes(member)) continue;
-      const isDraining = group.store.catalogue.isDraining(nodeId);
+      const isDraining = main.catalogue.isDraining(nodeId);
       const isListed = this.#file.has(nodeId) && !isDraining;
       const hasInvitation = members.includes(invitedMember(nodeId)) ||
         invitationAt(configuration, address) !== undefined;
       // An operator has added the node again after its removal.
       if (isDraining && hasInvitation) {
         const change = { node: nodeId, isDraining: false };
-        changeCatalogue(group, { type: "drainNode", ...change });
+        main.changeCatalogue({ type: "drainNode", ...change });
       }
-      group.join({ member, address, isListed });
+      main.join({ member, address, isListed });
     }
   }
 
@@ -335,14 +384,7 @@ export class PeerAddresses {
         [...found.values()].some((other) => isSameAddress(other, address));
       if (!isTaken) found.set(nodeId, address);
     }
-    found.delete(this.#host.options.identity.nodeId);
+    found.delete(this.#options.identity.nodeId);
     return found;
   }
-}
-
-/** Whether this process has permission to connect to `host:port`. */
-export function mayReach(address: string): boolean {
-  if (!isAddress(address)) return false;
-  const { state } = Deno.permissions.querySync({ name: "net", host: address });
-  return state === "granted";
 }

@@ -19,6 +19,7 @@
 import { GroupBudgets } from "../base/resources.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
+import { DefaultGroup } from "./default_group.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { corruptError, NodeDamageError } from "./disk/errors.ts";
 import type {
@@ -48,7 +49,7 @@ import {
   HostedReplica,
   type HostedReplicaOptions,
 } from "./hosted_replica.ts";
-import { changeCatalogue, Moves } from "./moves.ts";
+import { Moves } from "./moves.ts";
 
 /** How often a damaged replica asks to leave its group. */
 const LEAVE_TICKS = 10;
@@ -79,6 +80,8 @@ interface Slot {
 export class Replicas {
   /** The replica of `default`. */
   readonly main: HostedReplica;
+  /** What {@linkcode main} knows about the cluster. */
+  readonly defaultGroup: DefaultGroup;
   readonly #host: NodeHost;
   /** This node's member id in `default`. */
   readonly #hostId: MemberId;
@@ -123,12 +126,13 @@ export class Replicas {
       this.#openFile(slot);
       Array.from(this.#start(slot));
       this.main = slot.replica!;
+      this.defaultGroup = new DefaultGroup(this.main.group);
       this.#created = this.#files.loadList() ?? this.#createList();
     } catch (error) {
       this.abandon();
       throw NodeDamageError.from(error);
     }
-    this.#moves = new Moves(this.main.group);
+    this.#moves = new Moves(this.defaultGroup);
     this.#state = "running";
   }
 
@@ -190,18 +194,17 @@ export class Replicas {
 
   /** Call on every tick. */
   tick(): void {
-    const { ticks, store } = this.main.group;
+    const { ticks } = this.defaultGroup;
     for (const { spec, replica, damage } of this.#slots.values()) {
       if (replica !== null) replica.guard(() => this.#tick(replica));
       else if (damage !== null && ticks % LEAVE_TICKS === 0) {
         this.#leave(spec.id);
       }
     }
-    // The first leader of `default` writes the cluster's id soon. The other groups get the same id.
     const isCurrent = this.#epoch === this.#catalogue.epoch;
-    if (isCurrent || this.#isReconciling || store.state.clusterId === "") {
-      return;
-    }
+    if (isCurrent || this.#isReconciling) return;
+    // New replicas need the id of the cluster, which the first leader of `default` writes soon.
+    if (this.defaultGroup.clusterId === "") return;
     // If the file of `default` has lost commits, the catalogue first catches up from the log.
     const isNewer = (id: MemberId) =>
       epochOf({ id, host: "" }) > this.#catalogue.epoch;
@@ -283,7 +286,7 @@ export class Replicas {
   }
 
   get #catalogue() {
-    return this.main.group.store.catalogue;
+    return this.defaultGroup.catalogue;
   }
 
   get #placements(): GroupPlacement[] {
@@ -414,7 +417,7 @@ export class Replicas {
       host !== this.#hostId
     );
     if (hosts.length === replicas.length) return;
-    changeCatalogue(this.main.group, {
+    this.defaultGroup.changeCatalogue({
       type: "placeGroup",
       group: id,
       hosts,
@@ -491,7 +494,7 @@ export class Replicas {
       member,
       // A replica that was added later receives the configuration from the leader.
       bootstrap: simpleConfiguration(founders.map(({ id }) => id)),
-      clusterId: this.main.group.store.state.clusterId,
+      clusterId: this.defaultGroup.clusterId,
       tokenSecret: "",
       ifEmpty: isNew ? "new" : "damaged",
       tuning: frugal(this.#placements.length),

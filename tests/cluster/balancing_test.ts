@@ -18,7 +18,7 @@ Deno.test("balancing: the load of a replaced replica counts from zero", () => {
     group: main,
     settings: { tickMs: 25 },
     writeRefusal: null,
-    isUp,
+    addresses: { isUp },
     redundancy: new Redundancy({
       host: "n1",
       configuration: () => main.core.configuration,

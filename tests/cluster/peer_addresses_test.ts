@@ -2,8 +2,6 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { JoinRequest } from "../../cluster/group/join.ts";
-import type { NodeHost } from "../../cluster/host.ts";
-import { newIdentity } from "../../cluster/peer/identity.ts";
 import { PeerAddresses } from "../../cluster/peer_addresses.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
 import {
@@ -44,51 +42,39 @@ class Fixture {
   readonly draining = new Set<string>();
   readonly joining: JoinRequest[] = [];
   readonly logged: string[] = [];
-  readonly peers = { connected: () => false, setAddresses: () => {} };
-  readonly group = {
-    core: {
-      role: "leader" as const,
-      leader: "node2" as string | null,
-      configuration: THREE,
-    },
-    configuration: THREE,
-    isFilled: false,
-    store: {
-      state: { clusterId: "c" },
-      catalogue: { isDraining: (nodeId: string) => this.draining.has(nodeId) },
-    },
+  isConnected = false;
+  onAddresses = () => {};
+  readonly main = {
+    latestConfiguration: THREE,
+    appliedConfiguration: THREE,
+    leader: "node2" as string | null,
+    isLeader: true,
+    hasJoined: false,
+    clusterId: "c",
+    catalogue: { isDraining: (nodeId: string) => this.draining.has(nodeId) },
     join: (request: JoinRequest) => void this.joining.push(request),
-    proposeOwn: ({ change }: { change: { node: string } }) =>
-      this.draining.delete(change.node),
+    changeCatalogue: ({ node }: { node: string }) => this.draining.delete(node),
   };
 
-  constructor(inForce: Configuration = THREE, memberId = "node1") {
-    this.change(inForce);
+  constructor(latest: Configuration = THREE, memberId = "node1") {
+    this.change(latest);
     const log = (text: string) => void this.logged.push(text);
-    const empty = newIdentity(
-      { cluster: "dkv", founders: [], nodeId: "node1" },
-      "aa",
-    );
-    const host = {
-      options: {
-        config: CONFIG,
-        identity: { ...empty, memberId },
-        directory: "data/node1",
-        known: { refusalOf: () => null, remember: () => {} },
-        logger: { warn: log, error: log },
-      },
-      group: this.group,
-      peers: this.peers,
-      environment: {
-        mayReach: (address: string) => !this.forbidden.has(address),
-      },
-    };
-    this.addresses = new PeerAddresses(host as unknown as NodeHost);
+    this.addresses = new PeerAddresses({
+      config: CONFIG,
+      identity: { cluster: "dkv", nodeId: "node1", memberId },
+      directory: "data/node1",
+      main: this.main,
+      known: { refusalOf: () => null, remember: () => {} },
+      isConnected: () => this.isConnected,
+      mayReach: (address) => !this.forbidden.has(address),
+      onAddresses: () => this.onAddresses(),
+      logger: { warn: log, error: log },
+    });
   }
 
-  change(inForce: Configuration, applied: Configuration = inForce): void {
-    this.group.core.configuration = inForce;
-    this.group.configuration = applied;
+  change(latest: Configuration, applied: Configuration = latest): void {
+    this.main.latestConfiguration = latest;
+    this.main.appliedConfiguration = applied;
   }
 
   /** The last digit of each node's port. */
@@ -100,11 +86,11 @@ class Fixture {
   }
 
   /** Connects a node; true if this node does not have its address yet. */
-  connect(one: Hello): boolean {
+  connect(node: Hello): boolean {
     this.ports();
-    assertEquals(this.addresses.admit(one), null);
+    assertEquals(this.addresses.admit(node), null);
     let isNew = false;
-    this.peers.setAddresses = () => isNew = true;
+    this.onAddresses = () => isNew = true;
     this.addresses.update();
     return isNew;
   }
@@ -222,17 +208,17 @@ Deno.test("peer addresses: only a node that joins from the invited address may c
 Deno.test("peer addresses: without a leader, an unknown member of the cluster may connect", () => {
   const fixture = new Fixture();
   const { addresses } = fixture;
-  fixture.group.core.leader = null;
+  fixture.main.leader = null;
   assert(addresses.mayJoin(hello("node4")));
   assert(!addresses.mayJoin(hello("node4", { memberId: "node4" })));
   assert(!addresses.mayJoin(hello("node4", { clusterId: "" })));
 });
 
 Deno.test("peer addresses: a node that is still joining accepts a node that joins with it", () => {
-  const { addresses, group } = new Fixture(THREE, "node1/7f3a");
+  const { addresses, main } = new Fixture(THREE, "node1/7f3a");
   const joining = hello("node4", { clusterId: "" });
   assert(addresses.mayJoin(joining));
-  group.isFilled = true;
+  main.hasJoined = true;
   assert(!addresses.mayJoin(joining));
 });
 
@@ -273,7 +259,7 @@ Deno.test("peer addresses: an initial member refuses members whose address is un
 /** Whether node1, as the leader, lets a connected node join as one that the file lists. */
 function isListed(fixture: Fixture, nodeId: string): boolean | undefined {
   fixture.joining.length = 0;
-  fixture.peers.connected = () => true;
+  fixture.isConnected = true;
   fixture.addresses.joinConnected();
   const { length } = fixture.joining;
   assert(length <= 1, `${length} nodes join`);

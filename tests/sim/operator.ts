@@ -8,7 +8,6 @@
 
 import { hasCode } from "../../base/errors.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
-import { changeCatalogue } from "../../cluster/moves.ts";
 import { hasQuorum } from "../../replicate/members.ts";
 import type { CatalogueChange } from "../../proto/generated/entry.ts";
 import { UNLIMITED } from "../../store/catalogue.ts";
@@ -88,7 +87,7 @@ export class Operator {
   /** Proposes a change of the catalogue once, and describes it. */
   change(change: CatalogueChange): string {
     this.#cluster.main.leader?.whenAvailable((main) =>
-      changeCatalogue(main, change)
+      main.proposeOwn({ type: "changeCatalogue", change }, () => {})
     );
     return JSON.stringify(change);
   }
