@@ -10,15 +10,25 @@
  * @module
  */
 
-import type { NodeHost } from "./host.ts";
-import { nodeOf } from "../base/config.ts";
+import type { Clock } from "../base/clock.ts";
 import { DkvError } from "../base/errors.ts";
-import { nodeOfMember } from "./peer/identity.ts";
-import { votersAmong } from "./group/join.ts";
+import type { Logger } from "../base/log.ts";
 import type { Readiness } from "../base/readiness.ts";
+import type { Configuration, Index, MemberId } from "../replicate/message.ts";
+import type { GroupId } from "../store/catalogue.ts";
+import type { ReadCallback } from "./group/pending_reads.ts";
 import type { StateVerdict } from "./group/state_check.ts";
-import { listed } from "../base/text.ts";
-import { isJoint } from "../replicate/members.ts";
+import { nodeOfMember } from "./peer/identity.ts";
+import type { Peers } from "./peer/peers.ts";
+import type { Redundancy } from "./placement/redundancy.ts";
+import {
+  type ClusterContact,
+  cutOffReason,
+  databaseWarning,
+  type DataComparison,
+  readinessOf,
+  willVote,
+} from "./readiness.ts";
 
 /**
  * A successful read counts for at least this time, and for several election timeouts: a node must
@@ -33,15 +43,60 @@ const LOG_AFTER_MS = 2000;
  */
 const READS = 4;
 
-const OTHER_DATA =
-  "the node has other data than the majority, and serves no reads. Stop it, move its data directory " +
-  "aside, which may have writes that the others lack, and start it again: it copies their data";
-const UNDECIDED =
-  "the nodes have different data, and no majority has the same. Keep all data directories, and start " +
-  "the nodes that are down. If all are running, see docs/operations.md";
+/** The group `default`, on which the readiness of a node depends. */
+export interface ProbedGroup {
+  /** This node's member id. */
+  readonly member: MemberId;
+  readonly leader: MemberId | null;
+  readonly isLeader: boolean;
+  readonly isVoting: boolean;
+  readonly appliedConfiguration: Configuration;
+  readonly commitIndex: Index;
+  readonly appliedIndex: Index;
+  /** The number of this node's writes that have no result yet. */
+  readonly pendingWrites: number;
+  /** The names of the databases whose restore hasn't finished. */
+  readonly restoring: readonly string[];
+  readonly stateCheck: DataComparison;
+  /** Makes a linearizable read. Throws a {@linkcode DkvError} if the read can't begin. */
+  probe(done: ReadCallback, timeoutMs: number): void;
+}
+
+/** The state of all replicas on this node. */
+export interface ReplicaStates {
+  /** The groups whose replica belongs on this node, but can't be counted on. */
+  readonly unavailable: { opening?: GroupId[]; damaged?: GroupId[] };
+  /** For each running replica: whether it has the same data as the others of its group. */
+  readonly stateChecks: ReadonlyMap<GroupId, DataComparison>;
+}
+
+export interface NodeHealthOptions {
+  readonly main: ProbedGroup;
+  readonly replicas: ReplicaStates;
+  readonly redundancy: Pick<
+    Redundancy,
+    "weakest" | "awaitedGroups" | "namesOf"
+  >;
+  /** The state of the connections to the other nodes. */
+  readonly peers: Pick<
+    Peers,
+    "connected" | "isResponsive" | "isReachedBy" | "refusalOf"
+  >;
+  /** The address of another node, for messages; undefined if it is unknown. */
+  readonly addressOf: (nodeId: string) => string | undefined;
+  readonly ownAddress: string;
+  /** Returns why the node refuses writes; null if it accepts them. */
+  readonly writeRefusal: () => string | null;
+  readonly clock: Pick<Clock, "nowMs">;
+  /** The shortest time after which a follower without heartbeats starts an election. */
+  readonly electionTimeoutMs: number;
+  /** Called when the node becomes ready or unready. */
+  readonly onReady: (isReady: boolean) => void;
+  readonly logger: Pick<Logger, "info">;
+}
 
 export class NodeHealth {
-  readonly #host: NodeHost;
+  readonly #options: NodeHealthOptions;
   /**
    * What keeps the node out of its cluster, such as the loss of a majority; null if nothing does.
    */
@@ -73,90 +128,60 @@ export class NodeHealth {
   #textMs = 0;
   #logged = "";
 
-  constructor(host: NodeHost) {
-    this.#host = host;
+  constructor(options: NodeHealthOptions) {
+    this.#options = options;
     this.#progressMs = this.#nowMs;
-    const { electionTicksMin, tickMs } = host.settings;
-    const electionMs = ELECTIONS * electionTicksMin * tickMs;
-    this.#readValidMs = Math.max(READ_VALID_MS_MIN, electionMs);
+    const electionsMs = ELECTIONS * options.electionTimeoutMs;
+    this.#readValidMs = Math.max(READ_VALID_MS_MIN, electionsMs);
   }
 
   /** Whether the node is ready at this moment. */
   get readiness(): Readiness {
-    const reason = this.#unreadyReason();
-    if (reason !== "") return { isReady: false, reason };
-    const { core, store, stateCheck } = this.#host.group;
-    // The node stays ready: perhaps only one other node disagrees, and is itself wrong or hostile.
-    // That node must not be able to take this node down.
-    if (stateCheck.verdict === "undecided") {
-      return { isReady: true, reason: UNDECIDED };
-    }
-    // A lagging follower may not know that a restore has finished, so it waits for a read to
-    // confirm it.
-    const isRestoring = core.role === "leader" || this.#wasRestoring;
-    const restore = isRestoring && restoreWarning(store.restoring);
-    const warnings = [this.#warning, restore].filter(Boolean);
-    return { isReady: true, reason: warnings.join("; ") };
+    const { main, writeRefusal } = this.#options;
+    // A lagging follower may not know that a restore has finished. So a follower reports a restore
+    // only if its last linearizable read has seen that restore, too.
+    const mayBeRestoring = main.isLeader || this.#wasRestoring;
+    return readinessOf({
+      isStopping: this.#isStopping,
+      obstacle: this.obstacle,
+      data: main.stateCheck,
+      cutOff: this.isCutOff
+        ? this.conflict ?? cutOffReason(this.#contact)
+        : null,
+      isJoining: !this.#isComplete && this.#awaitsVote || !this.#isMember,
+      isStalled: this.#nowMs - this.#progressMs > this.#readValidMs,
+      writeRefusal: writeRefusal(),
+      awaited: this.#awaited,
+      databaseWarning: this.#warning,
+      restoring: mayBeRestoring ? main.restoring : [],
+    });
   }
 
-  /** Empty if the node is ready. */
-  #unreadyReason(): string {
-    const { group: { stateCheck }, writeRefusal } = this.#host;
-    if (this.#isStopping) return "the node is stopping";
-    if (this.obstacle !== null) return this.obstacle;
-    if (stateCheck.verdict === "minority") return OTHER_DATA;
-    if (stateCheck.isDiverged) return UNDECIDED;
-    // During an election, reads only take longer, so the node stays ready.
-    if (this.isCutOff) return this.conflict ?? this.#cutOffReason();
-    if (!this.#isComplete && this.#awaitsVote || !this.#isMember) {
-      return "the node has the data, and becomes a voter within seconds";
-    }
-    if (this.#nowMs - this.#progressMs > this.#readValidMs) {
-      return "writes are not committed: too few nodes acknowledge them";
-    }
-    if (writeRefusal !== null) return writeRefusal;
-    if (this.#awaited === null) return "";
-    return `the node is still opening or copying ${this.#awaited}. Stop no other node yet`;
-  }
-
-  /** Why reads don't succeed. */
-  #cutOffReason(): string {
-    const { group, peers, addresses, options: { config } } = this.#host;
-    const { core, member, configuration: { voters } } = group;
-    const others = voters.filter((id) => id !== member).map(nodeOfMember);
-    const unreachable = others.filter((id) => !peers.isResponsive(id));
-    const withAddress = (id: string) =>
-      addresses.of(id) === undefined ? id : `${id} at ${addresses.of(id)}`;
-    const refusal = unreachable.map((id) => peers.refusalOf(id)).find(Boolean);
-    const missing = refusal ??
-      `cannot reach ${listed(unreachable.map(withAddress))}`;
-    if (2 * unreachable.length >= voters.length) {
-      return `no majority: ${missing}`;
-    }
-    if (core.leader !== null) {
-      return behindReason(group.store.state.appliedIndex, core.commit);
-    }
-    const silent = others.filter((id) =>
-      peers.isResponsive(id) && !peers.isReachedBy(id)
-    );
-    if (silent.length > 0) {
-      const { address } = nodeOf(config, nodeOfMember(member));
-      const subject = listed(silent) + (silent.length === 1 ? " has" : " have");
-      return `no leader: ${subject} not connected to this node at ${address}. Compare this address with the ` +
-        "configuration files of the other nodes";
-    }
-    if (!this.#isMember) {
-      return "the cluster has not accepted this node yet. If it was removed or is new, add it with: dkv member add";
-    }
-    // An election would have ended by now. So the other nodes probably have a leader.
-    return unreachable.length === 0
-      ? "no leader: an election is in progress"
-      : `no leader: ${missing}. If the leader is there, the network between the two is broken`;
+  get #contact(): ClusterContact {
+    const { main, peers, addressOf, ownAddress } = this.#options;
+    const { voters } = main.appliedConfiguration;
+    const others = voters.filter((id) => id !== main.member).map(nodeOfMember);
+    return {
+      ownAddress,
+      isMember: this.#isMember,
+      voterCount: voters.length,
+      otherVoters: others.map((nodeId) => ({
+        nodeId,
+        address: addressOf(nodeId),
+        isResponsive: peers.isResponsive(nodeId),
+        hasConnected: peers.isReachedBy(nodeId),
+        refusal: peers.refusalOf(nodeId),
+      })),
+      hasLeader: main.leader !== null,
+      appliedIndex: main.appliedIndex,
+      commitIndex: main.commitIndex,
+    };
   }
 
   /** True if the node is a member in the last configuration that it has applied. */
   get #isMember(): boolean {
-    const { member, configuration: { voters, learners } } = this.#host.group;
+    const { member, appliedConfiguration } = this.#options.main;
+    const { voters, learners } = appliedConfiguration;
     return voters.includes(member) || learners.includes(member);
   }
 
@@ -167,10 +192,10 @@ export class NodeHealth {
 
   /** Call on each tick of the node. */
   tick(): void {
-    const { core, pending } = this.#host.group;
-    if (pending.proposals === 0 || core.commit !== this.#commit) {
+    const { commitIndex, pendingWrites } = this.#options.main;
+    if (pendingWrites === 0 || commitIndex !== this.#commit) {
       this.#progressMs = this.#nowMs;
-      this.#commit = core.commit;
+      this.#commit = commitIndex;
     }
     const isDue = !this.#last.isReady ||
       this.#readAgeMs >= this.#readValidMs / READS;
@@ -186,64 +211,48 @@ export class NodeHealth {
 
   /** True unless the node votes in `default`, or stays a learner. */
   get #awaitsVote(): boolean {
-    const { group: { member, configuration, isVoting }, peers } = this.#host;
+    const { main: { member, appliedConfiguration, isVoting }, peers } =
+      this.#options;
     if (isVoting) return false;
-    if (isJoint(configuration) || !configuration.learners.includes(member)) {
-      return true;
-    }
-    // Two learners may be promoted together, although neither would be alone.
-    const running = configuration.learners.filter((id) =>
-      id === member || peers.connected(nodeOfMember(id))
-    );
-    return votersAmong(running, configuration).includes(member) ||
-      votersAmong([member], configuration).includes(member);
+    return willVote(member, {
+      configuration: appliedConfiguration,
+      isRunning: (learner) => peers.connected(nodeOfMember(learner)),
+    });
   }
 
   /** Call after a linearizable read: an older catalogue may lack groups. */
   #checkReplicas(): void {
-    const { group, redundancy, replicas } = this.#host;
+    const { main, redundancy, replicas } = this.#options;
     this.#warning = this.#findWarning();
-    this.#wasRestoring = group.store.restoring.length > 0;
+    this.#wasRestoring = main.restoring.length > 0;
     if (this.#isComplete) return;
-    const { opening = [] } = replicas.unavailable;
+    const { unavailable: { opening = [] }, stateChecks } = replicas;
     // Only an operator repairs wrong data, and needs the warning to do so.
     const groups = [...new Set([...opening, ...redundancy.awaitedGroups()])]
-      .filter((id) => !replicas.get(id)?.group.stateCheck.isDiverged);
+      .filter((id) => !stateChecks.get(id)?.isDiverged);
     this.#awaited = groups.length === 0 ? null : redundancy.namesOf(groups);
     this.#isComplete = groups.length === 0 && !this.#awaitsVote;
   }
 
   #findWarning(): string {
-    const { redundancy, replicas } = this.#host;
-    const groups = replicas.all.map(({ group }) => group);
-    const having = (verdict: StateVerdict) =>
-      groups.filter((one) => one.stateCheck.verdict === verdict).map((one) =>
-        one.id
+    const { redundancy, replicas } = this.#options;
+    const stateChecks = [...replicas.stateChecks];
+    const having = (wanted: StateVerdict) =>
+      stateChecks.filter(([, { verdict }]) => verdict === wanted).map(([id]) =>
+        id
       );
-    const [wrong, undecided] = [having("minority"), having("undecided")];
-    if (wrong.length > 0) {
-      return `the replica of ${
-        redundancy.namesOf(wrong)
-      } has other data than the majority, and serves no reads. ` +
-        `Stop the node, make a copy of its data directory, move ${
-          wrong[0]
-        }.db out of it, and start the node again`;
-    }
-    if (undecided.length > 0) {
-      return `${redundancy.namesOf(undecided)}: ${UNDECIDED}`;
-    }
     const { weakest } = redundancy;
-    const { damaged = [] } = replicas.unavailable;
-    return [
-      weakest !== null && weakest.spareReplicas < 0 &&
-      `no majority for ${weakest.name}`,
-      damaged.length > 0 &&
-      `the replica of ${redundancy.namesOf(damaged)} is damaged`,
-    ].filter(Boolean).join("; ");
+    const lacksMajority = weakest !== null && weakest.spareReplicas < 0;
+    return databaseWarning({
+      outvoted: having("minority"),
+      undecided: having("undecided"),
+      damaged: replicas.unavailable.damaged ?? [],
+      withoutMajority: lacksMajority ? weakest.name : null,
+    }, (groups) => redundancy.namesOf(groups));
   }
 
   get #nowMs(): number {
-    return this.#host.environment.clock.nowMs();
+    return this.#options.clock.nowMs();
   }
 
   get #readAgeMs(): number {
@@ -255,7 +264,7 @@ export class NodeHealth {
     const wasReady = this.#last.isReady;
     this.#last = readiness;
     if (readiness.isReady !== wasReady) {
-      this.#host.options.onReady(readiness.isReady);
+      this.#options.onReady(readiness.isReady);
     }
     this.#log(readiness);
   }
@@ -270,24 +279,20 @@ export class NodeHealth {
     const isLasting = isReady || nowMs - this.#textMs >= LOG_AFTER_MS;
     if (!isLasting || isSameText(text, this.#logged)) return;
     this.#logged = text;
-    this.#host.options.logger.info(text);
+    this.#options.logger.info(text);
   }
 
   #read(): void {
     const beganMs = this.#nowMs;
     try {
-      this.#host.group.read(
-        (error) => {
-          this.#isReading = false;
-          if (error !== null) return;
-          this.#readMs = beganMs;
-          this.conflict = null;
-          this.#checkReplicas();
-          this.#report();
-        },
-        this.#readValidMs,
-        { isProbe: true },
-      );
+      this.#options.main.probe((error) => {
+        this.#isReading = false;
+        if (error !== null) return;
+        this.#readMs = beganMs;
+        this.conflict = null;
+        this.#checkReplicas();
+        this.#report();
+      }, this.#readValidMs);
       this.#isReading = true;
     } catch (error) {
       // The node has too many reads, or is closing.
@@ -297,31 +302,7 @@ export class NodeHealth {
 }
 
 /** True if two texts differ at most in the progress that they report. */
-function isSameText(one: string, other: string): boolean {
+function isSameText(text: string, other: string): boolean {
   const progress = /\d+ %|#\d+ and \d+ more/;
-  return one.replace(progress, "") === other.replace(progress, "");
-}
-
-/**
- * Names the databases that a restore still hides; returns "" if there are none. The node stays
- * ready, so that a load balancer still sends `dkv restore` to it.
- */
-function restoreWarning([first, ...others]: readonly string[]): string {
-  if (first === undefined) return "";
-  const names = others.length === 0
-    ? `${first} is`
-    : `${first} and ${others.length} more are`;
-  return `${names} unavailable until dkv restore has finished. If it was interrupted, repeat or cancel it`;
-}
-
-function behindReason(appliedIndex: number, commitIndex: number): string {
-  // Until a snapshot has arrived, an empty node knows of no committed entry.
-  if (commitIndex === 0) {
-    return "the node is catching up: it waits for the leader's data";
-  }
-  if (appliedIndex >= commitIndex) {
-    return "the leader doesn't respond to reads in time";
-  }
-  const percent = Math.floor(100 * appliedIndex / commitIndex);
-  return `the node is catching up: ${percent} % of the log is applied`;
+  return text.replace(progress, "") === other.replace(progress, "");
 }

@@ -153,7 +153,7 @@ export class NodeHost<N extends Network = Network> {
     this.peers = this.#makePeers();
     const process = environment.memory;
     this.memory = new NodeMemory({ settings, process, logger });
-    this.health = new NodeHealth(this);
+    this.health = this.#makeHealth();
   }
 
   /** The group `default`, with the members, the users and the catalogue. */
@@ -386,6 +386,24 @@ export class NodeHost<N extends Network = Network> {
       isConnected: (nodeId) => this.peers.connected(nodeId),
       mayReach: this.environment.mayReach,
       onAddresses: (addresses) => this.peers.setAddresses(addresses),
+      logger,
+    });
+  }
+
+  #makeHealth(): NodeHealth {
+    const { config, identity, onReady, logger } = this.options;
+    const { electionTicksMin, tickMs } = config.settings;
+    return new NodeHealth({
+      main: this.defaultGroup,
+      replicas: this.replicas,
+      redundancy: this.redundancy,
+      peers: this.peers,
+      addressOf: (nodeId) => this.addresses.of(nodeId),
+      ownAddress: nodeOf(config, identity.nodeId).address,
+      writeRefusal: () => this.writeRefusal,
+      clock: this.environment.clock,
+      electionTimeoutMs: electionTicksMin * tickMs,
+      onReady,
       logger,
     });
   }

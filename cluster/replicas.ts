@@ -168,6 +168,11 @@ export class Replicas {
     });
   }
 
+  /** For each running replica: whether it has the same data as the others of its group. */
+  get stateChecks(): ReadonlyMap<GroupId, Group["stateCheck"]> {
+    return new Map(this.all.map(({ group }) => [group.id, group.stateCheck]));
+  }
+
   /** True if the cluster can count on this node's replica of a group. */
   votesIn(id: GroupId): boolean {
     const slot = this.#slots.get(id);

@@ -124,6 +124,7 @@ const PURE_AREAS: readonly string[] = [
 const PURE_MODULES: readonly string[] = [
   "base/errors.ts",
   "cluster/health.ts",
+  "cluster/readiness.ts",
   "cluster/ticker.ts",
   "service/server/http1_connection.ts",
   "service/server/http1_request.ts",

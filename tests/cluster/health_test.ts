@@ -2,8 +2,9 @@
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import type { ReadCallback } from "../../cluster/group/pending_reads.ts";
-import { NodeHealth } from "../../cluster/health.ts";
-import type { NodeHost } from "../../cluster/host.ts";
+import type { StateVerdict } from "../../cluster/group/state_check.ts";
+import { NodeHealth, type ProbedGroup } from "../../cluster/health.ts";
+import { simpleConfiguration } from "../../replicate/members.ts";
 
 /** The condition of node1, in a cluster of three. */
 const READY = {
@@ -19,27 +20,31 @@ const READY = {
   hasRead: true,
   conflict: null as string | null,
   isStalled: false,
-  stateVerdict: "same",
+  stateVerdict: "same" as StateVerdict,
   appliedIndex: 100,
   commitIndex: 100,
 };
 type NodeCondition = typeof READY;
 
-function groupIn(condition: NodeCondition) {
+function groupIn(condition: NodeCondition): Omit<ProbedGroup, "probe"> {
   const { isMember, awaitsVote, appliedIndex, commitIndex } = condition;
   const isVoting = isMember && !awaitsVote;
   return {
     member: "node1",
     isVoting,
-    configuration: {
+    appliedConfiguration: {
+      ...simpleConfiguration(["node2", "node3"]),
       voters: [...isVoting ? ["node1"] : [], "node2", "node3"],
       votersOutgoing: awaitsVote ? ["node2", "node3"] : [],
       learners: awaitsVote ? ["node1"] : [],
     },
-    core: { leader: condition.hasLeader ? "node2" : null, commit: commitIndex },
-    store: { state: { appliedIndex }, restoring: [] },
-    stateCheck: { verdict: condition.stateVerdict },
-    pending: { proposals: Number(condition.isStalled) },
+    leader: condition.hasLeader ? "node2" : null,
+    isLeader: false,
+    commitIndex,
+    appliedIndex,
+    restoring: [],
+    stateCheck: { verdict: condition.stateVerdict, isDiverged: false },
+    pendingWrites: Number(condition.isStalled),
   };
 }
 
@@ -48,29 +53,24 @@ function readinessOf(condition: NodeCondition) {
   const { unreachableVoters, silentVoters, refusal, writeRefusal } = condition;
   const reads: ReadCallback[] = [];
   let nowMs = 0;
-  const host = {
-    group: {
-      ...groupIn(condition),
-      read: (done: ReadCallback) => reads.push(done),
-    },
-    writeRefusal,
-    settings: { electionTicksMin: 10, tickMs: 50 },
-    environment: { clock: { nowMs: () => nowMs } },
-    options: {
-      config: { nodes: [{ id: "node1", address: "a:1" }] },
-      logger: { info() {} },
-      onReady() {},
-    },
-    addresses: { of: (id: string) => id === "node2" ? "b:1" : "c:1" },
+  const health = new NodeHealth({
+    main: { ...groupIn(condition), probe: (done) => reads.push(done) },
+    replicas: { stateChecks: new Map(), unavailable: {} },
+    redundancy: { weakest: null, awaitedGroups: () => [], namesOf: String },
     peers: {
-      isResponsive: (id: string) => !unreachableVoters.includes(id),
-      isReachedBy: (id: string) => !silentVoters.includes(id),
+      connected: (id) => !unreachableVoters.includes(id),
+      isResponsive: (id) => !unreachableVoters.includes(id),
+      isReachedBy: (id) => !silentVoters.includes(id),
       refusalOf: () => refusal,
     },
-    replicas: { all: [], unavailable: {} },
-    redundancy: { weakest: null, awaitedGroups: () => [] },
-  };
-  const health = new NodeHealth(host as unknown as NodeHost);
+    addressOf: (id) => id === "node2" ? "b:1" : "c:1",
+    ownAddress: "a:1",
+    writeRefusal: () => writeRefusal,
+    clock: { nowMs: () => nowMs },
+    electionTimeoutMs: 500,
+    onReady() {},
+    logger: { info() {} },
+  });
   for (nowMs of [0, 60_000]) {
     health.tick();
     if (condition.hasRead) reads.pop()!(null);
