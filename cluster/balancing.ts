@@ -2,8 +2,7 @@
  * Gives the balancer what it needs to know, and carries out what it decides.
  *
  * ```text
- *   every node            which of its replicas don't vote ──▶ every node (`cluster/placement/redundancy.ts`)
- *   every node            load of the groups that it leads ──▶ leader of `default`
+ *   every node            load of its groups ──▶ leader of `default` (`load_reports.ts`)
  *   leader of `default`   all reports, catalogue ──▶ balancer ──▶ changes of the catalogue
  *   leader of a group     catalogue ──▶ changes of its members (`moves.ts`)
  * ```
@@ -11,19 +10,27 @@
  * @module
  */
 
-import { nodeOf } from "../base/config.ts";
 import { parseHostPort } from "../base/host_port.ts";
 import { isInvited, nodeOfMember } from "./peer/identity.ts";
-import type { MemberId, Message } from "../replicate/message.ts";
+import type { CatalogueChange } from "../proto/generated/entry.ts";
+import type { Configuration, MemberId } from "../replicate/message.ts";
 import {
+  type CatalogueReader,
   DEFAULT,
   type GroupPlacement,
   type HostId,
 } from "../store/catalogue.ts";
 import { hostsAt } from "./placement/placement.ts";
-import type { NodeHost } from "./host.ts";
-import { Balancer, type Decision } from "./placement/balancer.ts";
-import type { Group } from "./group/group.ts";
+import {
+  type GroupLoad,
+  type LoadReport,
+  REPORT_TICKS,
+} from "./load_reports.ts";
+import {
+  Balancer,
+  type BalancerOptions,
+  type Decision,
+} from "./placement/balancer.ts";
 import type {
   BalancerGroup,
   ClusterState,
@@ -31,9 +38,7 @@ import type {
 } from "./placement/planned_cluster.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 
-const REPORT_TICKS = 40;
-/** How often a node looks for news about its replicas, which it reports at once. */
-const NEWS_TICKS = 5;
+/** How often the balancer decides. */
 const DECIDE_TICKS = REPORT_TICKS;
 /** A report that is older than this doesn't count: the group has another leader, or none. */
 const REPORT_TICKS_MAX = 3 * REPORT_TICKS;
@@ -44,19 +49,47 @@ const READ_US = 15;
 /** The load of a group is averaged over about this many reports. */
 const REPORTS_AVERAGED = 5;
 
-/** What a node reports about a group that it leads. */
-type GroupLoad = (Message & { type: "load" })["groups"][number];
-
 /**
  * The load of a group, averaged over the last reports, and the sender and time of the newest
  * report.
  */
 type Report = GroupLoad & { readonly host: HostId; readonly tick: number };
 
+/** The group `default`, whose leader runs the balancer. */
+export interface BalancingGroup {
+  /** This node's member id. */
+  readonly member: MemberId;
+  readonly isLeader: boolean;
+  readonly ticks: number;
+  readonly logTimeMs: number;
+  readonly appliedConfiguration: Configuration;
+  readonly catalogue: CatalogueReader;
+  /** Proposes a change once. It may fail. */
+  changeCatalogue(change: CatalogueChange): void;
+  /** Hands the leadership of `default` to another member, if that member can take it now. */
+  preferLeader(target: MemberId): void;
+}
+
+/** Where the nodes are, and which of them are running. */
+export interface NodePlaces {
+  isUp(host: HostId): boolean;
+  /** The `host:port` of another node; undefined if it is unknown. */
+  of(nodeId: string): string | undefined;
+  zoneOf(nodeId: string): string | null;
+}
+
+export interface BalancingOptions {
+  readonly main: BalancingGroup;
+  readonly addresses: NodePlaces;
+  /** The `host:port` of this node. */
+  readonly ownAddress: string;
+  /** Overrides the balancer's times, for tests. */
+  readonly balancer?: Partial<BalancerOptions> | undefined;
+}
+
 export class Balancing {
-  readonly #host: NodeHost;
-  /** The group `default`. */
-  readonly #main: Group;
+  readonly #options: BalancingOptions;
+  readonly #main: BalancingGroup;
   #ticks = 0;
   /** Null while this node doesn't lead `default`. */
   #balancer: Balancer | null = null;
@@ -65,26 +98,16 @@ export class Balancing {
   readonly #fullDisks = new Set<HostId>();
   /** Nodes that are down, and since when. */
   #downSinceMs = new Map<HostId, number>();
-  /**
-   * How much each replica had done at the time of the last report. A new replica of a group counts
-   * from 0.
-   */
-  readonly #done = new WeakMap<Group, { writes: number; reads: number }>();
 
-  constructor(host: NodeHost) {
-    this.#host = host;
-    this.#main = host.group;
+  constructor(options: BalancingOptions) {
+    this.#options = options;
+    this.#main = options.main;
   }
 
   /** Call on every tick. */
   tick(): void {
     this.#ticks++;
-    const hasNewPeer = this.#host.redundancy.tick();
-    // Followers also learn each other's clocks from the reports (`peer_clocks.ts`).
-    if (hasNewPeer || this.#ticks % NEWS_TICKS === 0) {
-      this.#report({ hasNewPeer });
-    }
-    if (this.#main.core.role !== "leader") {
+    if (!this.#main.isLeader) {
       this.#balancer = null;
       this.#downSinceMs.clear();
       this.#reports.clear();
@@ -98,50 +121,21 @@ export class Balancing {
 
   /** `default` has a replica on every node, and no placement in the catalogue. */
   #placeOwnLeader(): void {
-    const { store, member, leadership } = this.#main;
-    const place = store.catalogue.database(DEFAULT)!.leaderPlace;
+    const { catalogue, member } = this.#main;
+    const place = catalogue.database(DEFAULT)!.leaderPlace;
     const hosts = hostsAt(place, this.#locations);
     if (hosts.includes(member)) return;
-    for (const target of hosts) leadership.prefer(target);
-  }
-
-  #report({ hasNewPeer }: { hasNewPeer: boolean }): void {
-    const { redundancy, peers, writeRefusal } = this.#host;
-    const { member: host, core } = this.#main;
-    const own = redundancy.ownReport;
-    const isNews = redundancy.receive(host, own);
-    const isDue = this.#ticks % REPORT_TICKS === 0;
-    if (!isDue && !isNews && !hasNewPeer) return;
-    const { leader, term, configuration } = core;
-    const loads = isDue ? this.#measure() : [];
-    for (const to of futureMembersOf(configuration)) {
-      if (!this.#host.addresses.isUp(to)) continue;
-      const report = {
-        type: "load",
-        from: host,
-        to,
-        term,
-        isDiskFull: writeRefusal !== null,
-        epoch: own.epoch,
-        notVoting: [...own.notVoting],
-        groups: to === leader ? loads : [],
-      } as const;
-      if (to === host) this.receive(report);
-      else peers.send(nodeOfMember(to), DEFAULT, report);
-    }
+    for (const target of hosts) this.#main.preferLeader(target);
   }
 
   /** Takes the report of a node. */
-  receive(
-    { from, groups, isDiskFull, epoch, notVoting }: Message & { type: "load" },
-  ): void {
-    const { group: main, redundancy } = this.#host;
-    redundancy.receive(from, { epoch, notVoting: new Set(notVoting) });
+  receive({ from, groups, isDiskFull }: LoadReport): void {
+    const main = this.#main;
     if (isDiskFull) this.#fullDisks.add(from);
     else this.#fullDisks.delete(from);
     for (const load of groups) {
       const { group, writes, reads } = load;
-      if (main.store.catalogue.group(group) === null) continue;
+      if (main.catalogue.group(group) === null) continue;
       // A new leader has only a part of the first period.
       const before = this.#reports.get(group) ?? load;
       this.#reports.set(group, {
@@ -154,31 +148,9 @@ export class Balancing {
     }
   }
 
-  #measure(): GroupLoad[] {
-    const { replicas, settings: { tickMs } } = this.#host;
-    const seconds = REPORT_TICKS * tickMs / 1000;
-    const loads: GroupLoad[] = [];
-    for (const { group, disk } of replicas.all) {
-      const { id, commandsApplied: writes } = group;
-      const now = { writes, reads: replicas.readsOf(group) };
-      const before = this.#done.get(group) ?? now;
-      this.#done.set(group, now);
-      if (group.core.role !== "leader") continue;
-      const { voters, votersOutgoing } = group.configuration;
-      loads.push({
-        group: id,
-        writes: Math.round((now.writes - before.writes) / seconds),
-        reads: Math.round((now.reads - before.reads) / seconds),
-        bytes: disk.rows.usedBytes,
-        voters: [...voters, ...votersOutgoing],
-      });
-    }
-    return loads;
-  }
-
   #noteDown(): void {
     const down = this.#locations.filter(({ host }) =>
-      !this.#host.addresses.isUp(host)
+      !this.#options.addresses.isUp(host)
     );
     this.#downSinceMs = new Map(
       down.map(({ host }) => [host, this.#downSince(host)]),
@@ -191,14 +163,14 @@ export class Balancing {
 
   /** All members of `default`, even if they are down. */
   get #locations(): NodeLocation[] {
-    const { addresses, options: { config, identity } } = this.#host;
-    const members = futureMembersOf(this.#main.configuration);
+    const { addresses, ownAddress } = this.#options;
+    const members = futureMembersOf(this.#main.appliedConfiguration);
     return members.filter((host) => !isInvited(host)).map((host) => {
       const nodeId = nodeOfMember(host);
       // The list includes members whose address is unknown: the balancer drops the replicas of a
       // missing node.
-      const address = nodeId === identity.nodeId
-        ? nodeOf(config, nodeId).address
+      const address = nodeId === nodeOfMember(this.#main.member)
+        ? ownAddress
         : addresses.of(nodeId) ?? nodeId;
       const parsed = parseHostPort(address);
       const machine = typeof parsed === "string" ? address : parsed.host;
@@ -208,13 +180,13 @@ export class Balancing {
 
   /** The state of the cluster. Only the leader of `default` knows the loads. */
   get state(): ClusterState {
-    const { logTimeMs: timeMs, store: { catalogue } } = this.#main;
+    const { logTimeMs: timeMs, catalogue } = this.#main;
     return {
       timeMs,
       nodes: this.#locations.map(({ host, ...place }) => ({
         host,
         ...place,
-        downSinceMs: this.#host.addresses.isUp(host)
+        downSinceMs: this.#options.addresses.isUp(host)
           ? null
           : this.#downSince(host),
         isDraining: catalogue.isDraining(nodeOfMember(host)),
@@ -228,26 +200,26 @@ export class Balancing {
   get nodesWithFullDisk(): string[] {
     return this.#locations.map(({ host }) => host)
       .filter((host) =>
-        this.#fullDisks.has(host) && this.#host.addresses.isUp(host)
+        this.#fullDisks.has(host) && this.#options.addresses.isUp(host)
       )
       .map(nodeOfMember);
   }
 
   #decide(): void {
-    const { catalogue } = this.#main.store;
+    const { catalogue } = this.#main;
     for (const group of this.#reports.keys()) {
       if (catalogue.group(group) === null) this.#reports.delete(group);
     }
     const { state } = this;
     if (state.groups.length === 0) return;
-    this.#balancer ??= new Balancer(this.#host.options.balancer);
+    this.#balancer ??= new Balancer(this.#options.balancer);
     const groups = state.groups.map((group) => this.#afterTransfer(group));
     const decisions = this.#balancer.decide({ ...state, groups });
     const { epoch } = catalogue;
     for (const decision of decisions) {
       const { group } = decision;
       const hosts = hostsAfter(decision, catalogue.group(group)!);
-      this.#host.defaultGroup.changeCatalogue({
+      this.#main.changeCatalogue({
         type: "placeGroup",
         group,
         hosts,
@@ -262,14 +234,14 @@ export class Balancing {
    */
   #afterTransfer(group: BalancerGroup): BalancerGroup {
     const { hosts: [first = ""], leader } = group;
-    const willLead = leader !== null && this.#host.addresses.isUp(first) &&
+    const willLead = leader !== null && this.#options.addresses.isUp(first) &&
       !this.#fullDisks.has(first);
     return willLead ? { ...group, leader: first } : group;
   }
 
   #groupAt(placement: GroupPlacement): BalancerGroup {
     const { id, database, replicas, former, incoming, vacated } = placement;
-    const { catalogue } = this.#main.store;
+    const { catalogue } = this.#main;
     const report = this.#reports.get(id);
     const isCurrent = report !== undefined &&
       this.#main.ticks - report.tick <= REPORT_TICKS_MAX;

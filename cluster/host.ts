@@ -31,12 +31,14 @@ import type { Group } from "./group/group.ts";
 import { NodeHealth } from "./health.ts";
 import type { HostedReplica } from "./hosted_replica.ts";
 import { KnownUsers } from "./known_users.ts";
+import { LoadReports } from "./load_reports.ts";
 import type { NodeMetrics } from "./metrics.ts";
 import { PeerAddresses } from "./peer_addresses.ts";
 import { PeerClocks } from "./peer_clocks.ts";
 import { removed } from "./start_decision.ts";
 import { Redundancy } from "./placement/redundancy.ts";
 import { offsetText } from "../base/text.ts";
+import { DEFAULT } from "../store/catalogue.ts";
 import { CLOCK_ERROR_MS_MAX } from "../store/eras.ts";
 import { SlowDisk } from "./slow_disk.ts";
 import { Ticker } from "./ticker.ts";
@@ -95,6 +97,7 @@ export class NodeHost<N extends Network = Network> {
   readonly users: KnownUsers;
   readonly redundancy: Redundancy;
   readonly balancing: Balancing;
+  readonly #reports: LoadReports;
   readonly addresses: PeerAddresses;
   readonly peers: N;
   readonly memory: NodeMemory;
@@ -149,7 +152,13 @@ export class NodeHost<N extends Network = Network> {
       isUp: (host) => this.addresses.isUp(host),
       votesIn: (id) => this.replicas.votesIn(id),
     });
-    this.balancing = new Balancing(this);
+    this.balancing = new Balancing({
+      main,
+      addresses: this.addresses,
+      ownAddress: nodeOf(options.config, identity.nodeId).address,
+      balancer: options.balancer,
+    });
+    this.#reports = this.#makeReports();
     this.peers = this.#makePeers();
     const process = environment.memory;
     this.memory = new NodeMemory({ settings, process, logger });
@@ -304,6 +313,7 @@ export class NodeHost<N extends Network = Network> {
     this.addresses.update();
     this.replicas.tick();
     if (this.#isHalted) return;
+    this.#reports.tick();
     this.balancing.tick();
     this.memory.tick();
     if (this.group.ticks % CHECK_TICKS === 0) {
@@ -390,6 +400,20 @@ export class NodeHost<N extends Network = Network> {
     });
   }
 
+  #makeReports(): LoadReports {
+    return new LoadReports({
+      main: this.defaultGroup,
+      redundancy: this.redundancy,
+      isUp: (host) => this.addresses.isUp(host),
+      isDiskFull: () => this.writeRefusal !== null,
+      work: () => this.replicas.work,
+      tickMs: this.settings.tickMs,
+      send: (report) =>
+        this.peers.send(nodeOfMember(report.to), DEFAULT, report),
+      onReport: (report) => this.balancing.receive(report),
+    });
+  }
+
   #makeHealth(): NodeHealth {
     const { config, identity, onReady, logger } = this.options;
     const { electionTicksMin, tickMs } = config.settings;
@@ -441,7 +465,7 @@ export class NodeHost<N extends Network = Network> {
           if (message.type !== "load") {
             this.replicas.receive(group, memberId, message);
           } else if (message.from === memberId) {
-            this.balancing.receive(message);
+            this.#reports.receive(message);
           }
         }
       },

@@ -49,6 +49,7 @@ import {
   HostedReplica,
   type HostedReplicaOptions,
 } from "./hosted_replica.ts";
+import type { ReplicaWork } from "./load_reports.ts";
 import { Moves } from "./moves.ts";
 
 /** How often a damaged replica asks to leave its group. */
@@ -226,9 +227,19 @@ export class Replicas {
     this.#moves.tick(group);
   }
 
-  /** How many reads of clients a replica has served. */
-  readsOf(group: Group): number {
-    return this.#observer?.readsOf(group) ?? 0;
+  /** The work that each running replica has done since it was opened. */
+  get work(): ReadonlyMap<HostedReplica, ReplicaWork> {
+    return new Map(this.all.map((replica) => {
+      const { group, disk } = replica;
+      return [replica, {
+        group: group.id,
+        isLeader: group.core.role === "leader",
+        writes: group.commandsApplied,
+        reads: this.#observer?.readsOf(group) ?? 0,
+        bytes: () => disk.rows.usedBytes,
+        configuration: group.configuration,
+      }];
+    }));
   }
 
   /** Ends the watches of users that have lost their permissions. Call when users have changed. */

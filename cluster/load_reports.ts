@@ -1,0 +1,153 @@
+/**
+ * The reports that the nodes send each other regularly. Without them, no node would know how many
+ * failures the cluster tolerates, and the balancer wouldn't know which nodes are busy.
+ *
+ * ```text
+ *   which of the node's replicas don't vote   ──▶ every node (`placement/redundancy.ts`)
+ *   whether the node's disk is full           ──▶ every node (`balancing.ts`)
+ *   the load of the groups that it leads      ──▶ the leader of `default` (`balancing.ts`)
+ * ```
+ *
+ * @module
+ */
+
+import { futureMembersOf } from "../replicate/members.ts";
+import type {
+  Configuration,
+  MemberId,
+  Message,
+  Term,
+} from "../replicate/message.ts";
+import type { GroupId, HostId } from "../store/catalogue.ts";
+import type { Redundancy } from "./placement/redundancy.ts";
+
+/** How often a node sends its report. */
+export const REPORT_TICKS = 40;
+/** How often a node checks whether the votes of its replicas have changed, to report that early. */
+const NEWS_TICKS = 5;
+
+/** The report of one node. */
+export type LoadReport = Message & { type: "load" };
+/** What a node reports about a group that it leads. Reads and writes are per second. */
+export type GroupLoad = LoadReport["groups"][number];
+
+/** The work that a replica has done since it was opened. */
+export interface ReplicaWork {
+  readonly group: GroupId;
+  readonly isLeader: boolean;
+  /** The number of commands that the replica has applied. */
+  readonly writes: number;
+  /** The number of clients' reads that the replica has served. */
+  readonly reads: number;
+  /** Asks SQLite for the size of the replica's data. */
+  bytes(): number;
+  /** The newest configuration that the replica has applied. */
+  readonly configuration: Configuration;
+}
+
+export interface LoadReportsOptions {
+  /** The group `default`, whose members get the reports. */
+  readonly main: {
+    readonly member: MemberId;
+    readonly leader: MemberId | null;
+    readonly term: Term;
+    readonly latestConfiguration: Configuration;
+  };
+  readonly redundancy: Pick<Redundancy, "tick" | "ownReport" | "receive">;
+  readonly isUp: (host: HostId) => boolean;
+  /** Whether this node refuses writes for lack of space. */
+  readonly isDiskFull: () => boolean;
+  /**
+   * Returns the work of each running replica. The key is an object that stands for the replica: a
+   * replica that replaces another replica of its group has a new key.
+   */
+  readonly work: () => ReadonlyMap<object, ReplicaWork>;
+  readonly tickMs: number;
+  /** Sends a report to another node. It may get lost. */
+  readonly send: (report: LoadReport) => void;
+  /** Called with the reports of all nodes, including this node's own reports. */
+  readonly onReport: (report: LoadReport) => void;
+}
+
+export class LoadReports {
+  readonly #options: LoadReportsOptions;
+  #ticks = 0;
+  /** The work of each replica at the time of the last regular report. */
+  readonly #reported = new WeakMap<object, ReplicaWork>();
+
+  constructor(options: LoadReportsOptions) {
+    this.#options = options;
+  }
+
+  /** Call on every tick. */
+  tick(): void {
+    const { main, redundancy } = this.#options;
+    this.#ticks++;
+    const hasNewPeer = redundancy.tick();
+    if (!hasNewPeer && this.#ticks % NEWS_TICKS !== 0) return;
+    const own = redundancy.ownReport;
+    const isNews = redundancy.receive(main.member, own);
+    // A report is due even if nothing has changed: followers send each other no other messages, and
+    // each message carries a reading of the sender's clock (`peer_clocks.ts`).
+    const isDue = this.#ticks % REPORT_TICKS === 0;
+    if (!isDue && !isNews && !hasNewPeer) return;
+    const groups = isDue ? this.#measure() : [];
+    this.#sendToAll({
+      epoch: own.epoch,
+      notVoting: [...own.notVoting],
+      groups,
+    });
+  }
+
+  /** Takes the report of a node. */
+  receive(report: LoadReport): void {
+    const { redundancy, onReport } = this.#options;
+    const { from, epoch, notVoting } = report;
+    redundancy.receive(from, { epoch, notVoting: new Set(notVoting) });
+    onReport(report);
+  }
+
+  #sendToAll(
+    { epoch, notVoting, groups }: Pick<
+      LoadReport,
+      "epoch" | "notVoting" | "groups"
+    >,
+  ): void {
+    const { main, isUp, isDiskFull, send } = this.#options;
+    for (const to of futureMembersOf(main.latestConfiguration)) {
+      if (!isUp(to)) continue;
+      const report: LoadReport = {
+        type: "load",
+        from: main.member,
+        to,
+        term: main.term,
+        isDiskFull: isDiskFull(),
+        epoch,
+        notVoting,
+        groups: to === main.leader ? groups : [],
+      };
+      if (to === main.member) this.receive(report);
+      else send(report);
+    }
+  }
+
+  /** The load of each group that this node leads, since the last regular report. */
+  #measure(): GroupLoad[] {
+    const seconds = REPORT_TICKS * this.#options.tickMs / 1000;
+    const loads: GroupLoad[] = [];
+    for (const [replica, work] of this.#options.work()) {
+      const before = this.#reported.get(replica) ?? work;
+      this.#reported.set(replica, work);
+      if (!work.isLeader) continue;
+      const { voters, votersOutgoing } = work.configuration;
+      loads.push({
+        group: work.group,
+        writes: Math.round((work.writes - before.writes) / seconds),
+        reads: Math.round((work.reads - before.reads) / seconds),
+        bytes: work.bytes(),
+        voters: [...voters, ...votersOutgoing],
+      });
+    }
+    return loads;
+  }
+}

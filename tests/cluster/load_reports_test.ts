@@ -1,0 +1,46 @@
+import { assertEquals } from "@std/assert";
+import { LoadReports } from "../../cluster/load_reports.ts";
+import { simpleConfiguration } from "../../replicate/members.ts";
+
+Deno.test("load reports: the load of a replaced replica counts from zero", () => {
+  const configuration = simpleConfiguration(["n1", "n2"]);
+  const idle = {
+    group: "g1",
+    isLeader: true,
+    reads: 0,
+    bytes: () => 0,
+    configuration,
+  };
+  let replica = { writes: 0 };
+  const reported: number[] = [];
+  const reports = new LoadReports({
+    main: {
+      member: "n1",
+      leader: "n2",
+      term: 1,
+      latestConfiguration: configuration,
+    },
+    redundancy: {
+      tick: () => false,
+      ownReport: { epoch: 0, notVoting: new Set() },
+      receive: () => false,
+    },
+    isUp: () => true,
+    isDiskFull: () => false,
+    work: () => new Map([[replica, { ...idle, writes: replica.writes }]]),
+    tickMs: 25,
+    send: ({ groups }) => reported.push(...groups.map(({ writes }) => writes)),
+    onReport: () => {},
+  });
+  for (
+    const step of [
+      () => {},
+      () => replica.writes += 100,
+      () => replica = { writes: 0 },
+    ]
+  ) {
+    step();
+    for (let ms = 0; ms < 1000; ms += 25) reports.tick();
+  }
+  assertEquals(reported, [0, 100, 0]);
+});
