@@ -27,7 +27,7 @@ export function isLoopback(host: string): boolean {
     : normalHost(host) === "localhost";
 }
 
-/** One spelling for each name and each IP address. */
+/** Returns the standard spelling of a host name or an IP address, so that hosts can be compared. */
 export function normalHost(host: string): string {
   return isIpAddress(host)
     ? ipaddr.process(host).toString()
@@ -52,7 +52,8 @@ export function addressProblem(text: string): string | null {
   if (problem !== null) return problem;
   const { host } = splitHostPort(text);
   const written = text.slice(0, text.lastIndexOf(":"));
-  // Operating systems also accept short forms, such as `0` for `0.0.0.0`.
+  // Operating systems also accept short forms, such as `0` for `0.0.0.0`, so this check parses the
+  // host more leniently than `isIpAddress`.
   if (ipaddr.isValid(host) && ipaddr.process(host).range() === "unspecified") {
     return `"${written}" is not an address that other nodes can reach. Use it as the listen address`;
   }
@@ -72,8 +73,9 @@ export function isNetwork(text: string): boolean {
 }
 
 /**
- * A form of an address for comparisons; invalid ones stay as they are. Two nodes can't listen at
- * `localhost:1` and `127.0.0.1:1`, so both have the same form.
+ * Returns the spelling of `host:port` by which addresses are compared. An invalid address stays as
+ * it is. `localhost:1` and `127.0.0.1:1` get the same spelling, because two nodes can't listen at
+ * both.
  */
 export function canonicalAddress(address: string): string {
   const parsed = parseHostPort(address);
@@ -84,6 +86,7 @@ export function canonicalAddress(address: string): string {
 }
 
 /** True if two addresses differ at most in their spelling. */
-export function isSameAddress(one: string, other: string): boolean {
-  return one === other || canonicalAddress(one) === canonicalAddress(other);
+export function isSameAddress(address: string, other: string): boolean {
+  return address === other ||
+    canonicalAddress(address) === canonicalAddress(other);
 }

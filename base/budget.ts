@@ -26,7 +26,9 @@ export class Budget {
   readonly #parent: Budget | null;
   #used = 0;
   /**
-   * In order of arrival. A waiter queues where room is lacking, so a full child delays no sibling.
+   * The callers that wait for room in this budget, in the order of their arrival. A caller waits at
+   * the budget that lacks the room. If all callers waited at the root, a caller whose own budget is
+   * full would hold up the callers of the other children.
    */
   readonly #waiters = new Set<Waiter>();
   #isWaking = false;
@@ -56,8 +58,9 @@ export class Budget {
   }
 
   /**
-   * This budget or the nearest ancestor that has no room for `amount`; null if all have room. An
-   * unused budget has room for any amount, which would otherwise wait forever.
+   * Returns this budget or the nearest ancestor that has no room for `amount`; null if all have
+   * room. An unused budget has room for any amount, because an amount above the limit would
+   * otherwise wait forever.
    */
   lacking(amount: number): Budget | null {
     if (this.#used > 0 && this.#used + amount > this.limit) return this;
@@ -65,7 +68,8 @@ export class Budget {
   }
 
   /**
-   * Refuses work that has no other place to wait. `what` completes the message "Too many …".
+   * Throws if there is no room for `amount`, and takes nothing. This is for work that is refused
+   * instead of queued. `what` completes the message "Too many …".
    *
    * @throws {DkvError} OVERLOADED if there is no room for `amount`
    */
@@ -142,7 +146,9 @@ export class Budget {
   }
 
   #wake(): void {
-    // A waiter may release at once. The loop then goes on, instead of growing the stack.
+    // A waiter's callback may release its amount at once, which calls this method again. The inner
+    // call returns, and the running loop serves the next waiter. Recursion could overflow the
+    // stack.
     if (this.#isWaking) return;
     this.#isWaking = true;
     try {

@@ -1,19 +1,25 @@
 /**
- * Reuses the memory of large responses. New memory must be cleared, and V8 collects its whole heap
- * whenever enough of it has been allocated: that took a third of the time of a large list.
+ * Reuses the buffers of large responses. A new buffer must be filled with zeros, and V8 collects
+ * its whole heap whenever enough buffers have been allocated. Without reuse, that took a third of
+ * the time of a large list.
  *
  * @module
  */
 
+/** The pool keeps at most this many buffers, each with a size between the following two bounds. */
 const COUNT_MAX = 20;
 const BYTES_MIN = 128 * 1024;
 const BYTES_MAX = 384 * 1024;
 
 /** Recycled buffers, the oldest first. */
 const spares: Uint8Array<ArrayBuffer>[] = [];
+/** The pieces that {@linkcode sendOnlyOnce} has marked. */
 const sentOnlyOnce = new WeakSet<Uint8Array>();
 
-/** The array may have old contents, and be a little longer. */
+/**
+ * Returns an array of at least `bytes` bytes. An array from the pool still has its old contents,
+ * and may be a little longer than requested.
+ */
 export function allocate(bytes: number): Uint8Array<ArrayBuffer> {
   const at = bytes < BYTES_MIN
     ? -1
@@ -24,8 +30,8 @@ export function allocate(bytes: number): Uint8Array<ArrayBuffer> {
 }
 
 /**
- * Lets {@linkcode allocate} return the whole buffer behind these bytes. Nothing may use it
- * afterwards.
+ * Gives the whole buffer behind these bytes to the pool, if its size is suitable. The caller must
+ * not use any part of the buffer afterwards, because {@linkcode allocate} may hand it out again.
  */
 export function recycle(bytes: Uint8Array): void {
   if (bytes.length < BYTES_MIN || bytes.buffer.byteLength > BYTES_MAX) return;
@@ -34,8 +40,8 @@ export function recycle(bytes: Uint8Array): void {
 }
 
 /**
- * Marks a piece of a response that shares its buffer with nothing, and that nobody reads after it
- * was sent.
+ * Marks a piece of a response so that {@linkcode onSent} recycles its buffer. The caller promises
+ * that nothing else shares the buffer, and that nobody reads the piece after it has been sent.
  */
 export function sendOnlyOnce<Piece extends Uint8Array>(piece: Piece): Piece {
   if (piece.length >= BYTES_MIN) sentOnlyOnce.add(piece);
@@ -43,8 +49,8 @@ export function sendOnlyOnce<Piece extends Uint8Array>(piece: Piece): Piece {
 }
 
 /**
- * Call when a connection has copied all of a piece. Recycles it if {@linkcode sendOnlyOnce} allows
- * that.
+ * Call when a connection has copied a whole piece into its output. Recycles the piece if
+ * {@linkcode sendOnlyOnce} has marked it.
  */
 export function onSent(piece: Uint8Array): void {
   if (piece.length >= BYTES_MIN && sentOnlyOnce.delete(piece)) recycle(piece);

@@ -6,7 +6,10 @@
 
 import { Buffer } from "node:buffer";
 
-/** A message in pieces, because joining a large one would take long and double its memory. */
+/**
+ * An encoded message as a list of pieces. Joining the pieces of a large message would take long and
+ * double its memory.
+ */
 export type Pieces = readonly Uint8Array[];
 
 /** A part of a message whose size is known before it is encoded. */
@@ -16,11 +19,15 @@ export interface LazyBytes {
   pieces(): Iterable<Uint8Array>;
 }
 
-/** A message of any size that takes little memory. */
+/**
+ * A message whose parts are either encoded already, or encoded only when they are sent. So even a
+ * very large message takes little memory.
+ */
 export type Parts = readonly (Uint8Array | LazyBytes)[];
 
 /**
- * A large message, encoded at the pace of its receiver, who must read it to the end or call `stop`.
+ * A large message that is encoded piece by piece, as its receiver asks for the pieces. The receiver
+ * must read the message to the end or call `stop`, which frees what the stream holds.
  */
 export interface ByteStream {
   readonly bytes: number;
@@ -32,7 +39,10 @@ export interface ByteStream {
 /** An encoded response. */
 export type Encoded = Pieces | ByteStream;
 
-/** The same response, whose stream calls `rethrow` with its errors. */
+/**
+ * Returns the same response, but if it is a stream, its errors pass through `rethrow`, which can
+ * convert them.
+ */
 export function mapErrors(
   encoded: Encoded,
   rethrow: (error: unknown) => never,
@@ -42,8 +52,8 @@ export function mapErrors(
 }
 
 /**
- * Encodes a message, one piece per step. Unlike a generator, it keeps no piece that it has
- * returned.
+ * Encodes a message, one piece per step of the iterator. A generator would keep its last piece in
+ * memory while the caller waits for a slow client; this iterator doesn't.
  */
 export function piecesOf(parts: Parts): IteratorObject<Uint8Array, undefined> {
   return parts.values().flatMap((part) =>

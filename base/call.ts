@@ -16,7 +16,7 @@ export interface CallHandle {
   getPeer?(): string;
 }
 
-/** What a call may use and wait for. */
+/** How long a call may wait, and whose memory its response uses. */
 export interface CallLimits {
   /** Null means the default, `requestTimeoutMs`. */
   readonly timeoutMs: number | null;

@@ -14,26 +14,31 @@ export interface Clock {
   /** Monotonic, from an arbitrary origin. */
   nowMs(): number;
   /**
-   * Unix time in whole milliseconds. It may jump in both directions, so no timeout depends on it.
+   * Unix time in whole milliseconds. It may jump in both directions, so never measure a timeout
+   * with it.
    */
   wallMs(): number;
   /** Calls `run` once, after at least `delayMs`. */
   after(delayMs: number, run: () => void): Cancel;
   /**
-   * Calls `run` in the next iteration of the event loop. While such callbacks follow each other,
-   * Deno 2.9 reads its sockets only after every 61st, so long work belongs to the scheduler
-   * instead.
+   * Calls `run` in the next iteration of the event loop. Don't chain such callbacks for long work:
+   * while they follow each other, Deno 2.9 reads its sockets only after every 61st, which delays
+   * Raft's messages. Use the scheduler instead.
    */
   nextIteration(run: () => void): Cancel;
   /** Calls `run` as soon as the event loop has read its sockets. */
   afterPoll(run: () => void): Cancel;
-  /** Calls `run` when no promise callback is left to run; at once in a world without promises. */
+  /**
+   * Calls `run` when no promise callback is left to run. A simulated clock, whose callers use no
+   * promises, calls `run` at once.
+   */
   afterMicrotasks(run: () => void): void;
 }
 
 /**
- * Deno has read its sockets after this many iterations, which take 0.3 ms if they are empty. A
- * timer takes 2 ms, and fires without a read if other callbacks keep the event loop busy.
+ * `afterPoll` waits for this many iterations of the event loop, within which Deno certainly reads
+ * its sockets. Empty iterations take 0.3 ms together. A timer would be worse: it takes 2 ms, and
+ * may fire before the sockets are read if other callbacks keep the event loop busy.
  */
 const POLL_ITERATIONS = 62;
 
@@ -57,6 +62,6 @@ export const SYSTEM_CLOCK: Clock = {
     });
     return () => clearImmediate(immediate);
   },
-  // A tick that a microtask has scheduled runs once there are no more microtasks.
+  // A `nextTick` callback that is scheduled from a microtask runs only after all microtasks.
   afterMicrotasks: (run) => queueMicrotask(() => nextTick(run)),
 };

@@ -50,7 +50,8 @@ export interface Settings {
   /** How often an etcd watch with `progress_notify` and without events is told the revision. */
   readonly watchProgressMs: number;
   /**
-   * How long a node that is alone ignores a jump of its clock, so that the jump expires no keys.
+   * How long a node ignores a jump of its clock that no other node confirms. A clock that is set
+   * forward by mistake would otherwise expire keys too early.
    */
   readonly clockHoldMs: number;
   /** Applied entries kept in the log, so that followers that were down need no snapshot. */
@@ -61,7 +62,8 @@ export interface Settings {
    */
   readonly indexBytesMax: number;
   /**
-   * The memory of a node, if its container has no lower limit. Its budgets and its heap follow it.
+   * The memory that a node may use, unless its container has a lower limit. The node sizes its
+   * budgets and its heap by this amount.
    */
   readonly memoryBytesMax: number;
 }
@@ -99,7 +101,8 @@ export const SETTINGS: {
 };
 
 /**
- * A node in the configuration file. Its `address` is the advertised one, which others connect to.
+ * A node in the configuration file. Its `address` is the advertised address, to which clients and
+ * other nodes connect.
  */
 export interface NodeConfig extends Address {
   /** 1 to 64 characters of `a-z 0-9 . _ -`, starting with a letter or a digit. */
@@ -127,7 +130,10 @@ export type DenoKvLimits = Readonly<
   Record<keyof typeof DENO_KV_LIMITS, number>
 >;
 
-/** The default is also the minimum: Deno's own clients send requests of that size. */
+/**
+ * The default and the maximum of each limit. A limit can't be set below its default, because Deno's
+ * own clients send requests up to that size.
+ */
 export const DENO_KV_LIMITS = {
   valueBytesMax: { default: 64 * KIB, max: 1000 * KIB },
   /** Keys, values and the `min` and `max` of sums in one atomic write. */
@@ -203,7 +209,9 @@ const NODE = z.strictObject({
   listenHttp: LISTEN.optional().describe("Where to listen instead of http"),
 });
 /**
- * Its entries were in `default`, with the prefix that they also have in a database of their own.
+ * The field `kvConnect.databases`, which dkv 0.3.0 has removed. A file that still has the field is
+ * refused with instructions. The keys of such a database were in `default` under the prefix
+ * `denokv/NAME/`, and keep that prefix in a database of their own, so export and import move them.
  */
 const REMOVED_DATABASES = z.never({
   error:
@@ -292,7 +300,8 @@ function parseJson(text: string, path: string): unknown {
   try {
     return JSON.parse(text.replace(/^\uFEFF/, ""));
   } catch (error) {
-    // V8 quotes the text around the mistake, and the file may be a key or have a token.
+    // V8's message quotes the text around the mistake. The quote is removed, because the file may
+    // contain a token, or be a private key that was given by mistake.
     const reason = (error as Error).message.replace(
       /^.* is not valid JSON$/s,
       "Unexpected token",
@@ -343,9 +352,9 @@ export function initialMembersOf({ nodes }: Pick<Config, "nodes">): string[] {
 }
 
 /**
- * Hashes the name of a cluster and the ids of its initial members. Initial members compare it when
- * they connect: if their lists differed, they would count different majorities. Addresses are not
- * included, because nodes can move, and because two nodes may reach a third one at different
+ * Hashes the name of a cluster and the ids of its initial members. Initial members compare the hash
+ * when they connect: if their lists differed, they would count different majorities. Addresses are
+ * not included, because nodes can move, and because two nodes may reach a third node at different
  * addresses.
  */
 export function fingerprint(cluster: string, ids: readonly string[]): string {
@@ -370,7 +379,8 @@ export function isBehindProxy({ httpHosts }: Config): boolean {
 }
 
 /**
- * The names of hosts in the configuration: other names in a request's `Host` header are refused.
+ * All host names in the configuration. A node refuses an HTTP request whose `Host` header has any
+ * other name.
  */
 export function hostNamesOf(config: Config): ReadonlySet<string> {
   const hosts = config.nodes.flatMap(({ host, http }) => [host, http?.host]);

@@ -24,9 +24,10 @@ export function nextOccurrence(
   afterMs: number,
 ): number | null {
   try {
-    // croner would take the text for a date.
+    // croner would take a text with a colon for a single date, instead of a cron expression.
     if (cron.includes(":")) throw new Error("it contains a colon");
-    // With this extension of croner, the search for a day that never comes takes seconds.
+    // A plus sign is an extension of croner. With it, the search for a day that never comes would
+    // block the node for seconds.
     if (cron.includes("+")) throw new Error("it contains a plus sign");
     const job = new Cron(cron, {
       mode: "5-or-6-parts",
@@ -45,8 +46,9 @@ export function nextOccurrence(
 }
 
 /**
- * croner searches each month until the year 9999. The 28 years before that have every date on every
- * day of the week, so a search from there finds the same, and gives up much sooner.
+ * Where {@linkcode everOccurs} starts its search. For an expression that never occurs, croner tries
+ * every month until the year 9999, which is slow. The calendar repeats after 28 years, so the last
+ * 28 years have every date on every day of the week, and are enough to search.
  */
 const LAST_CYCLE_MS = Date.UTC(9970, 0);
 

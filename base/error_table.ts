@@ -1,6 +1,6 @@
 /**
- * What only nodes need to know about error codes. The client library doesn't
- * import it, which keeps its package small.
+ * The gRPC and HTTP statuses of dkv's error codes. Only nodes need them, so they are kept out of
+ * `errors.ts`, which the client library includes in its package.
  *
  * @module
  */

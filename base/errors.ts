@@ -11,8 +11,8 @@ export class AssertionError extends Error {
 }
 
 /**
- * Throws an {@linkcode AssertionError} if the condition is false. On hot paths, pass a function, so
- * that the message is only built then.
+ * Throws an {@linkcode AssertionError} if the condition is false. On hot paths, pass the message as
+ * a function, so that the text is built only if the assertion fails.
  */
 export function assert(
   condition: unknown,

@@ -33,14 +33,21 @@ export function readJson(path: string): unknown {
   }
 }
 
-/** A schema of zod. The npm package's command imports this module, and is built without zod. */
+/**
+ * The part of a zod schema that {@linkcode checked} uses. This module doesn't import zod's type,
+ * because the command in the npm package includes this module and is built without zod.
+ */
 interface Schema<T> {
   safeParse(json: unknown):
     | { success: true; data: T }
     | { success: false; error: { issues: { path: PropertyKey[] }[] } };
 }
 
-/** @throws {DkvError} DATA_CORRUPT if the contents of a file don't have this shape */
+/**
+ * Returns the parsed contents of the file at `path`, after checking them against a schema.
+ *
+ * @throws {DkvError} DATA_CORRUPT if the contents don't match the schema
+ */
 export function checked<T>(path: string, json: unknown, schema: Schema<T>): T {
   const result = schema.safeParse(json);
   if (result.success) return result.data;
@@ -71,12 +78,15 @@ export function damaged(
   );
 }
 
-/** Writes a file that gets its name once it is complete and durable. Only this user may read it. */
+/**
+ * Creates or replaces a file that only this user may read. `write` fills a temporary file, which is
+ * renamed to `path` once it is complete and durable. So a crash never leaves half a file there.
+ */
 export async function replaceFile<Result>(
   path: string,
   write: (file: Deno.FsFile) => Promise<Result>,
 ): Promise<Result> {
-  // A new name each time: two overlapping jobs must not write into one file.
+  // The temporary name is random, so that two overlapping calls don't write into the same file.
   const partial = `${path}.${randomHex(4)}.partial`;
   using file = await Deno.open(partial, NEW_FILE);
   let result: Result;
@@ -125,7 +135,10 @@ export function unlessFull(write: () => void): boolean {
   }
 }
 
-/** The first bytes of a file, filled up with zeros. Only zeros if the path isn't a regular file. */
+/**
+ * The first bytes of a file, padded with zeros if the file is shorter. All zeros if the path isn't
+ * a regular file.
+ */
 export function headOf(path: string, bytes: number): Buffer {
   const head = Buffer.alloc(bytes);
   if (!statSync(path, { throwIfNoEntry: false })?.isFile()) return head;
@@ -165,7 +178,7 @@ export async function writeAll(
  * is called.
  */
 export interface IncomingSnapshot {
-  /** Writes the next bytes. It may keep the view. */
+  /** Writes the next bytes. The method may keep the array, so the caller must not change it. */
   write(bytes: Uint8Array): void | Promise<void>;
   /**
    * Verifies the complete file and makes it durable.

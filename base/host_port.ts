@@ -1,6 +1,7 @@
 /**
- * The syntax of `host:port`. `address.ts` knows what hosts mean; it is separate because the client
- * library depends on no package.
+ * Parses and prints `host:port`. What a host means, such as whether it is a loopback address, is in
+ * `address.ts`. The two are separate because `address.ts` needs a package, and the client library
+ * depends on none.
  *
  * @module
  */

@@ -46,7 +46,8 @@ export function checkedString(
   return z.string().superRefine((text, context) => {
     const problem = problemOf(text);
     if (problem === null) return;
-    // The problem may quote any part of the text.
+    // The message may quote any part of the text, which might contain a password. So the message is
+    // made again from the text without its secrets.
     context.addIssue(problemOf(withoutSecrets(text)) ?? "invalid");
   });
 }
@@ -58,8 +59,8 @@ export function show(value: unknown): string {
 }
 
 /**
- * Describes a value of the wrong type. It may be a secret in the wrong place, so text is not
- * repeated.
+ * Describes a value of the wrong type for an error message. Strings, arrays and objects are only
+ * named, not quoted, because they may hold a secret that was put into the wrong field.
  */
 function kindOf(value: unknown): string {
   const json = JSON.stringify(value) ?? "nothing";
@@ -74,7 +75,7 @@ const TYPE_NAMES: Readonly<Record<string, string>> = {
   object: "an object",
 };
 
-/** Undefined keeps the message of zod. */
+/** dkv's wording for a mistake that zod has found. Undefined keeps zod's own message. */
 function describe(issue: z.core.$ZodRawIssue): string | undefined {
   const { code, input, inst } = issue;
   if (input === undefined) return "missing";

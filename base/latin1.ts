@@ -5,10 +5,16 @@
  * @module
  */
 
-/** `String.fromCharCode` takes its arguments on the stack. */
+/**
+ * Long arrays are converted in chunks of this size, because `String.fromCharCode` takes each byte
+ * as an argument, and too many arguments overflow the stack.
+ */
 const CHUNK_BYTES = 8192;
 const SHORT_BYTES_MAX = 255;
-/** One reusable array for each length of a short string: `apply` is fastest with plain arrays. */
+/**
+ * A reusable array of code units for each length of a short string. The bytes are copied there
+ * because `apply` is faster with a plain array than with a typed array.
+ */
 const UNITS = new Array<number[] | undefined>(SHORT_BYTES_MAX + 1);
 
 export function toLatin1(bytes: Uint8Array): string {
@@ -40,7 +46,10 @@ export function fromLatin1(text: string): Uint8Array<ArrayBuffer> {
   return bytes;
 }
 
-/** The first key after all keys with a prefix; empty if there is none. */
+/**
+ * The end of the range of keys with a prefix: the first key after all of them. Empty if no such key
+ * exists, because the prefix is empty or has only bytes 0xff.
+ */
 export function prefixEnd(prefix: string): string {
   let last = prefix.length - 1;
   while (prefix[last] === "\xff") last--;

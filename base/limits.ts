@@ -13,42 +13,54 @@ const HOUR_MS = 3_600_000;
 
 /** The highest value of the setting `requestBytesMax`, and so the largest command. */
 const COMMAND_BYTES = 8 * MIB;
-/** Commands in one log entry. */
+/** The size at which a log entry takes no more commands. */
 const BATCH_BYTES = 1 * MIB;
-/** The largest log entry has a batch and the largest command. The rest is for the encoding. */
+/**
+ * The size of a frame between nodes, which must hold the largest log entry: a full batch plus the
+ * largest command. The remaining 3 MiB are room for the encoding.
+ */
 const FRAME_BYTES = COMMAND_BYTES + BATCH_BYTES + 3 * MIB;
 
 /** Sizes are in bytes and times in milliseconds, as the names say. */
 export const LIMITS = {
   // -------------------------------- Sizes and counts that are refused
 
-  /** A value after an `append`. */
+  /** The size that a value may have after an `append`. */
   valueBytesMax: 1536 * KIB,
-  /** Comparisons, `then` or `else` operations. The setting of this name can raise it. */
+  /**
+   * The comparisons of a transaction, its `then` operations, and its `else` operations, each. The
+   * setting of the same name can raise this limit.
+   */
   transactionOperationsMax: 128,
-  /** All operations of nested transactions, or three times the setting above. */
+  /**
+   * The operations of a transaction and all its nested transactions together. If three times the
+   * setting `transactionOperationsMax` is more, that number applies.
+   */
   nestedOperationsMax: 12_500,
   /**
-   * Keys in all ranges that a transaction with writes compares. Later writes of the database wait
-   * for it.
+   * The keys in all ranges that a transaction with writes compares. The limit is needed because
+   * later writes to the database wait for the comparison.
    */
   comparedKeysMax: 20_000_000,
-  /** Keys whose values such a transaction compares. The values are read from disk. */
+  /** The keys whose values a transaction with writes compares. Each value is read from disk. */
   comparedValuesMax: 200_000,
-  /** The size of the values that such a transaction compares. */
+  /** The total size of the values that a transaction with writes compares. */
   comparedValueBytesMax: 512 * MIB,
-  /** Entries that a transaction or delete of dkv's own API returns. `List` has no limit. */
+  /**
+   * The size of the entries that a transaction or a delete of dkv's own API returns. `List` has no
+   * limit.
+   */
   responseBytesMax: 8 * MIB,
   /**
-   * Expired keys that a serializable count, browse or range of etcd skips while no leader deletes
-   * them.
+   * The keys that have expired but aren't deleted yet, because there is no leader, and that a
+   * serializable count, browse or etcd range must therefore hide. With more, the read fails.
    */
   expiredKeysSkippedMax: 20_000,
   /** The id that a client sends so that its retried writes are recognized. */
   clientIdBytesMax: 32,
-  /** The TTL of a lease. A shorter one could expire during an election. */
+  /** The shortest TTL of a lease. A shorter lease could expire during an election. */
   leaseTtlMsMin: 1000,
-  /** The TTL of a lease: 285 years, as in etcd. */
+  /** The longest TTL of a lease: 285 years, as in etcd. */
   leaseTtlMsMax: 9_000_000_000_000,
   /** Leases of a database or shard, not counting the leases of keys with a TTL. */
   leasesMax: 1_000_000,
@@ -62,26 +74,32 @@ export const LIMITS = {
   messagePriorityMax: 1_000_000,
   /** The retries of a message. */
   messageRetriesMax: 100,
-  /** The error of a failed message, and its causes. */
+  /** The errors that are stored with a failed message: the error itself and its causes. */
   messageErrorsMax: 16,
-  /** The names, texts and stacks of these errors. dkv's client shortens them. */
+  /**
+   * The names, texts and stacks of the errors of a failed message. dkv's client shortens them to
+   * fit.
+   */
   messageErrorCharactersMax: 32_768,
-  /** What a message of Deno KV writes to all its `keysIfUndelivered`. */
+  /**
+   * The bytes that a Deno KV message writes to all its `keysIfUndelivered` together if it can't be
+   * delivered.
+   */
   undeliveredBytesMax: 8 * MIB,
-  /** The messages that one listener holds. */
+  /** The queue messages that one listener may process at the same time. */
   listenerConcurrencyMax: 10_000,
-  /** The name of a schedule. With a time, it is the id of a message. */
+  /** The name of a schedule. The name and the time of an occurrence form the id of its message. */
   scheduleNameBytesMax: 200,
-  /** The interval of a schedule. */
+  /** The shortest interval of a schedule. */
   scheduleEveryMsMin: 100,
   /**
-   * The messages of a schedule with `pileUp`. Above it, occurrences are skipped as without
-   * `pileUp`.
+   * The size of the unfinished messages of a schedule with `pileUp`. Above it, the schedule skips
+   * occurrences, as it does without `pileUp`.
    */
   pileBytesMax: 64 * MIB,
   /** A cron expression with its time zone. */
   cronCharactersMax: 1000,
-  /** Users, and roles. */
+  /** The number of users, and also the number of roles. */
   usersMax: 100_000,
   /** The name of a user or a role. */
   userNameBytesMax: 4 * KIB,
@@ -91,24 +109,25 @@ export const LIMITS = {
   databasesMax: 1000,
   /** The shards of one database. */
   shardsMax: 1024,
-  /** The groups of all databases: one per shard. */
+  /** The Raft groups of all databases together. Each shard has one group. */
   groupsMax: 10_000,
   /** The replicas of one group. */
   replicasMax: 5,
-  /** Nodes that are losing their replicas. */
+  /** The nodes that are being drained, which moves their replicas to other nodes. */
   drainingNodesMax: 1000,
   /** The headers of one call. */
   headerBytesMax: 64 * KIB,
   /**
-   * Elements of one list in a request. Also the fields that a node reads of a refused pipeline
-   * message, to find the ids of its operations.
+   * The elements of one list in a request. It also limits the fields that a node reads of a refused
+   * pipeline message, to find the ids of the operations that it must answer with the error.
    */
   messageFieldsMax: 65_536,
   /**
-   * Elements of all lists of a request. Well above `nestedOperationsMax`, whose error says more.
+   * The elements of all lists in a request together. It is well above `nestedOperationsMax`, so
+   * that a transaction with too many operations gets that limit's clearer error.
    */
   requestElementsMax: 48_000,
-  /** Fields of a request, with nested ones. */
+  /** The fields of a request, including the fields of nested messages. */
   requestFieldsMax: 250_000,
   /** A request to the reflection service. */
   reflectionRequestBytesMax: 4 * KIB,
@@ -118,7 +137,10 @@ export const LIMITS = {
   backupFrameBytesMax: 16 * MIB,
   /** An encoded command. */
   commandBytesMax: COMMAND_BYTES,
-  /** A step of a restore: the largest put of any cluster, with its revisions. */
+  /**
+   * One command of a restore. It must hold the largest put that any cluster accepts, together with
+   * the put's revisions.
+   */
   restoreBytesMax: COMMAND_BYTES + KIB,
   /** The body of an HTTP request. */
   httpBodyBytesMax: 8 * MIB,
@@ -139,7 +161,11 @@ export const LIMITS = {
 
   // -------------------------------- Load that is refused
 
-  /** With this many sessions, a new client replaces the one that has been idle for longest. */
+  /**
+   * The sessions, in which the store remembers the results of each client's writes, so that a retry
+   * isn't applied twice. At the limit, a new client replaces the session that has been idle for
+   * longest.
+   */
   sessionsMax: 10_000,
   /** Results kept in one session. */
   sessionResultsMax: 4096,
@@ -147,40 +173,56 @@ export const LIMITS = {
   sessionBytesMax: 64 * MIB,
   /** Passwords waiting to be hashed on one node. */
   passwordsMax: 20_000,
-  /** Logins waiting on one node: about 2 KiB each. Logins from one address may take half of it. */
+  /**
+   * The memory of the logins that wait on one node, about 2 KiB each. Logins from one address may
+   * take half of it.
+   */
   loginBytesMax: 64 * MIB,
-  /** Access tokens that a node doesn't know, while it asks the leader for new users. */
+  /**
+   * Requests with an access token that the node doesn't know, which wait while the node asks the
+   * leader whether the token's user is new.
+   */
   unknownTokensMax: 100,
   /** Watches of one database on one node. Each 512 bytes of its keys count as another watch. */
   watchersMax: 250_000,
   /** Connections of clients and other nodes. */
   connectionsMax: 50_000,
-  /** Incomplete TLS handshakes on one port. A further one aborts the oldest. */
+  /** Incomplete TLS handshakes on one port. At the limit, a new handshake aborts the oldest. */
   handshakesMax: 2048,
   /** Connections from one IP address. */
   connectionsPerAddressMax: 25_000,
-  /** Requests of the open calls of one connection. A call takes at least 2 KiB. */
+  /**
+   * The memory of the requests of all open calls on one connection. A call counts as at least 2
+   * KiB.
+   */
   connectionRequestBytesMax: 64 * MIB,
   /**
-   * Requests of all open calls of a node. Above it, the node closes the connection that has the
-   * most.
+   * The memory of the requests of all open calls on a node. Above it, the node closes the
+   * connection whose requests take the most.
    */
   requestBytesMax: 128 * MIB,
   /**
-   * Streams and waits for locks on a node whose first 4 KiB don't count as requests. One connection
-   * may have a quarter of them.
+   * The streams and waits for locks on a node that get a discount: their first 4 KiB don't count
+   * for `requestBytesMax`. One connection may have a quarter of them.
    */
   longLivedCallsMax: 250_000,
   /** Compressed requests of all clients of a node, after decompression. */
   inflatedBytesPerSecond: 128 * MIB,
-  /** A larger message on a connection without a valid login is refused without decoding it. */
+  /**
+   * The largest message that the node decodes on a connection without a valid login. A larger
+   * message is refused.
+   */
   unauthenticatedMessageBytesMax: 16 * KIB,
   /**
-   * The node closes such a connection above this backlog, which exceeds the HTTP/2 window and a
-   * body.
+   * The unparsed input of a connection without a valid login. Above it, the node closes the
+   * connection. It is larger than the HTTP/2 window and than an HTTP body, so a client that follows
+   * the protocol doesn't reach it.
    */
   unauthenticatedInputBytesMax: 9 * MIB,
-  /** Unread responses on all such connections. They don't count for `unsentBytesMax`. */
+  /**
+   * The unread responses on all connections without a valid login. They don't count for
+   * `unsentBytesMax`.
+   */
   unauthenticatedUnsentBytesMax: 8 * MIB,
   /** Operations in flight on one `Pipeline` stream. */
   pipelineInFlightMax: 4096,
@@ -190,51 +232,66 @@ export const LIMITS = {
   pendingProposalsMax: 20_000,
   /** The size of the pending writes to one database on one node. */
   pendingProposalBytesMax: 64 * MIB,
-  /** Reads of one database on one node that wait for their read index. */
+  /** Reads of one database on one node that wait for the leader to confirm their read index. */
   pendingReadsMax: 20_000,
 
   // -------------------------------- Load that waits
 
   /** Calls on one connection, besides watches, other streams and waits for locks. */
   concurrentStreamsMax: 1024,
-  /** Unread responses of a node. Ranges wait above half of it, large responses earlier. */
+  /**
+   * The responses of a node that clients haven't read yet. Reads of ranges already wait above half
+   * of this limit, and large responses earlier still.
+   */
   unsentBytesMax: 64 * MIB,
   /** A connection may leave this much unread before its next reads wait. */
   connectionUnsentBytesMax: 8 * MIB,
   /** Large responses that a node sends at a time. One connection may have a quarter of them. */
   largeResponsesMax: 128,
-  /** Requests that a stream handles while its client reads no responses. */
+  /**
+   * The requests that a stream still handles after its client has stopped reading the responses.
+   */
   unreadRequestsMax: 100,
   /** Lease renewals and requests for watches that one stream handles at a time. */
   streamInFlightMax: 1024,
   /** The HTTP/2 window of a client's connection, and of each call on it. */
   receiveWindowBytes: 4 * MIB,
-  /** The HTTP/2 window of a new call. A larger request waits for `uploadBytesMax`. */
+  /**
+   * The HTTP/2 window with which a call begins. A larger request must wait for room in
+   * `uploadBytesMax` before the client may send the rest.
+   */
   initialWindowBytes: 32 * KIB,
   /**
-   * The window of a new call on a connection with recent large requests, of which none had to wait.
+   * The HTTP/2 window with which a call begins if its connection has recently had large requests,
+   * and none of them had to wait. It saves a round trip.
    */
   wideWindowBytes: 2 * MIB,
-  /** Connections with that window. Each may send `receiveWindowBytes` beyond `uploadBytesMax`. */
+  /**
+   * The connections whose calls begin with `wideWindowBytes`. Each may send up to
+   * `receiveWindowBytes` for which `uploadBytesMax` has no room.
+   */
   wideConnectionsMax: 16,
   /** Large requests that a node receives and handles at a time. */
   uploadBytesMax: 32 * MIB,
   /** Large requests that a node receives and handles at a time on one connection. */
   connectionUploadBytesMax: 8 * MIB,
-  /** Entries in a page of `List`. */
+  /** The entries in a page of `List`. */
   listPageEntries: 1000,
-  /** Keys and values in a page of `List`. A larger entry gets its own page. */
+  /** The size of the keys and values in a page of `List`. A larger entry gets its own page. */
   listPageBytes: 512 * KIB,
   /** How much a watch that is behind reads from disk at a time. */
   watchSliceBytes: 256 * KIB,
 
   // -------------------------------- Times
 
-  /** How long a response that its client reads slowly keeps compacted history on disk. */
+  /**
+   * How long a slowly read response can keep compaction from deleting the versions that the
+   * response still needs.
+   */
   pinnedHistoryMsMax: 10 * 60_000,
   /**
-   * A session isn't replaced earlier than this after its client's last write, which the client may
-   * still retry.
+   * How long a session must be idle before a new client may replace it. Until then, its client may
+   * still retry its last write.
    */
   sessionIdleMsMin: 60_000,
   /** Inactive sessions are removed after this time. */
@@ -242,8 +299,9 @@ export const LIMITS = {
   /** How long a login stays valid without being used. Clients then log in again. */
   tokenMs: 3_600_000,
   /**
-   * A node that has lost the leader of `default` serves users of other databases for this long.
-   * Changes of their permissions may need as long there.
+   * How long a node without contact to the leader of `default`, which stores the users, goes on
+   * serving the users of other databases. So a change of permissions may take this long to reach
+   * such a node.
    */
   permissionAgeMsMax: 10_000,
 
@@ -263,7 +321,10 @@ export const LIMITS = {
   applyBytesMax: 4 * MIB,
   /** The log on disk. A follower that needs older entries receives a snapshot. */
   logBytesMax: 256 * MIB,
-  /** Applied entries that stay in the log for followers that were down. */
+  /**
+   * The size of the applied entries that stay in the log, so that a follower that was down needs no
+   * snapshot.
+   */
   catchUpBytesMax: 64 * MIB,
   /** Disk space allocated on startup, so that a node can still commit when the disk is full. */
   commitReserveBytes: 32 * MIB,
@@ -272,26 +333,30 @@ export const LIMITS = {
    * full.
    */
   journalReserveBytes: 24 * MIB,
-  /** Values that reads have needed, of all databases on a node. */
+  /** The cache of recently read values, which all databases on a node share. */
   valueCacheBytes: 24 * MIB,
-  /** What SQLite caches of each shard or database besides `default`: a node can have hundreds. */
+  /**
+   * SQLite's cache for each shard or database other than `default`. It is small because a node can
+   * have hundreds of them.
+   */
   groupCacheBytes: 2 * MIB,
   /**
-   * Applied entries that each of these groups keeps in memory. An entry keeps alive the whole frame
-   * in which it arrived.
+   * The size of the applied log entries that each Raft group other than `default` keeps in memory.
+   * It is tiny because an entry keeps alive the whole frame in which it arrived.
    */
   groupRecentBytesMax: 256,
   /**
-   * An append of such a group to one follower. When a node returns, all groups read its entries
-   * from disk in the same Ready cycle, and send them over the same connection. With few groups on a
-   * node, each gets its share of half of `appendBytesMax` instead.
+   * The entries in one append message of a Raft group other than `default`. It is small because
+   * when a node returns, all groups read its missing entries from disk at once, and send them over
+   * one connection. If a node has few groups, they divide half of `appendBytesMax` among them
+   * instead.
    */
   groupAppendBytesMax: 16 * KIB,
-  /** Unacknowledged appends of such a group to one follower. */
+  /** The unacknowledged append messages to one follower, in a Raft group other than `default`. */
   groupInflightMessagesMax: 16,
   /**
-   * The timeline of a replica, from which `dkv backup --follow` resumes. Lease renewals fill it
-   * fastest.
+   * The size of a replica's timeline: the record of each log entry's time and effects, from which
+   * `dkv backup --follow` resumes. Lease renewals fill it fastest.
    */
   timelineBytesMax: 64 * MIB,
   /** One frame between nodes. */
@@ -299,8 +364,9 @@ export const LIMITS = {
   /** Unacknowledged frames to one peer. */
   peerUnackedBytesMax: FRAME_BYTES + 4 * MIB,
   /**
-   * The HTTP/2 window for a peer. Its half exceeds what a peer has in flight, so it never delays a
-   * catch-up.
+   * The HTTP/2 window for another node. The window is renewed when half of it is used, and that
+   * half is more than a node ever has in flight. So flow control never delays a follower that
+   * catches up.
    */
   peerWindowBytes: 32 * MIB,
   /** A piece of a snapshot. */

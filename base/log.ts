@@ -21,7 +21,7 @@ export type LogFields = Readonly<Record<string, unknown>>;
 /** Receives each line, without a line break at its end. */
 export type LogSink = (line: string, level: LogLevel) => void;
 
-/** A line without its node. `text` is the message with its fields. */
+/** A line of the log as data, without the node's id. `text` is the message with its fields. */
 export interface LogEvent {
   /** Milliseconds since 1970. */
   readonly timeMs: number;
@@ -120,7 +120,10 @@ export class Logger {
   }
 }
 
-/** Numbers and booleans keep their types. A field with a name from `head` gets an underscore. */
+/**
+ * Formats a line as JSON. Numbers and booleans keep their types. A field with the name of a
+ * standard field in `head`, such as `time`, gets a leading underscore, so that it can't replace it.
+ */
 function jsonLine(
   head: LogFields,
   entries: readonly [string, unknown][],

@@ -1,5 +1,6 @@
 /**
- * The memory that a node may use, above which the kernel kills its container.
+ * Finds out how much memory a node may use. Above the limit of its container, the kernel would kill
+ * the node.
  *
  * @module
  */
@@ -22,8 +23,8 @@ export function memoryLimitOf({ memoryBytesMax }: Settings): number {
 }
 
 /**
- * Deno 2.9.6 needs `--allow-sys=systemMemoryInfo` for this (`findings/deno-memory-permission.sh`).
- * 0 if unknown.
+ * The container's memory limit as the runtime reports it; 0 if it is unknown. Deno 2.9.6 reports it
+ * only with `--allow-sys=systemMemoryInfo` (`findings/deno-memory-permission.sh`).
  */
 function readLimit(): number {
   try {
@@ -35,8 +36,9 @@ function readLimit(): number {
 }
 
 /**
- * Deno 2.9.3 misses the limit of Docker with cgroup v1 (`findings/deno-constrained-memory.sh`), and
- * lets only a process with all permissions read `/sys`. 0 or NaN if the limit is unknown.
+ * The container's memory limit with cgroup v1, which Deno 2.9.3 misses in Docker
+ * (`findings/deno-constrained-memory.sh`). 0 or NaN if it is unknown. The function runs `cat`,
+ * because Deno lets only a process with all permissions read `/sys` itself.
  */
 function readV1Limit(): number {
   const { state } = Deno.permissions.querySync({ name: "run" });

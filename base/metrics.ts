@@ -44,7 +44,7 @@ export class Histogram {
   }
 }
 
-/** From `first` on, each bound is twice the one before. */
+/** Returns `count` bounds for buckets: `first`, and then each bound twice the previous bound. */
 function doubling(first: number, count: number): readonly number[] {
   return Array.from({ length: count }, (_, at) => first * 2 ** at);
 }
@@ -53,7 +53,7 @@ function doubling(first: number, count: number): readonly number[] {
 export const DISK_BOUNDS_S = doubling(0.001, 14);
 /** etcd's buckets for the time between nodes: 0.1 ms to 3 s. */
 export const NETWORK_BOUNDS_S = doubling(0.0001, 16);
-/** etcd's buckets for requests, and some below: 0.5 ms to 10 s. */
+/** etcd's buckets for requests, plus a few for shorter times: 0.5 ms to 10 s. */
 export const REQUEST_BOUNDS_S: readonly number[] = [
   ...[0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5],
   ...[1, 2.5, 5, 10],
@@ -64,7 +64,10 @@ export type Labels = Readonly<Record<string, string>>;
 /** The value of a metric for one combination of labels. */
 export type Series = readonly [labels: Labels, value: number | Histogram];
 
-/** A description in one sentence, and one value without labels or any number of series. */
+/**
+ * A metric: its description in one sentence, and either a single value or a series for each
+ * combination of labels.
+ */
 export type Metric = readonly [
   help: string,
   value: number | Histogram | Series[],

@@ -1,5 +1,6 @@
 /**
- * Keeps the outcome honest for an operation that takes several calls.
+ * Errors for an operation that consists of several calls. Once one call has changed something, the
+ * operation must not fail with an error whose `noEffect` is true, even if a later call does.
  *
  * @module
  */
@@ -7,8 +8,9 @@
 import { DkvError, OutcomeUnknownError } from "./errors.ts";
 
 /**
- * Awaits a step after a change, whose error must not have `noEffect`. `known` says what was
- * changed.
+ * Awaits a step that follows a change. If the step fails, its error becomes an
+ * {@linkcode OutcomeUnknownError}, because the operation as a whole has had an effect. `known` says
+ * what was changed.
  */
 export function afterChange<T>(step: Promise<T>, known: string): Promise<T> {
   return step.catch((cause) =>
@@ -17,19 +19,19 @@ export function afterChange<T>(step: Promise<T>, known: string): Promise<T> {
 }
 
 /**
- * Like `Promise.all` for independent writes, but waits for all of them. The error has `noEffect`
- * only if none can have had an effect.
+ * Like `Promise.all` for independent writes, but waits for all of them even if some fail. The error
+ * has `noEffect` only if every write has failed without an effect.
  */
 export async function allWrites<T>(
   writes: readonly Promise<T>[],
 ): Promise<T[]> {
   const settled = await Promise.allSettled(writes);
-  const errors = settled.flatMap((one) =>
-    one.status === "rejected" ? [one.reason] : []
+  const errors = settled.flatMap((result) =>
+    result.status === "rejected" ? [result.reason] : []
   );
   if (errors.length === 0) return await Promise.all(writes);
-  const unknown = errors.find((one) =>
-    one instanceof DkvError && !one.noEffect
+  const unknown = errors.find((error) =>
+    error instanceof DkvError && !error.noEffect
   );
   if (errors.length === writes.length) throw unknown ?? errors[0];
   throw new OutcomeUnknownError(

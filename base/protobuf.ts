@@ -25,8 +25,9 @@ const BYTES = 2;
 const FIXED32 = 5;
 
 /**
- * Small messages share a buffer of this size, because allocating one for each costs more than
- * writing it. Each message keeps the whole buffer alive, so it must not be large.
+ * Small messages are written one after the other into a shared buffer of this size, because
+ * allocating a buffer costs more than writing a small message. Each message keeps the whole buffer
+ * alive, so the buffer must not be large.
  */
 const SLAB_BYTES = 1 << 15;
 
@@ -44,7 +45,7 @@ const DEPTH_MAX = 256;
 /** The value of an absent bytes field. */
 export const NO_BYTES: Uint8Array = new Uint8Array(0);
 
-/** A message that its reader is still completing. */
+/** A message without `readonly`, for the generated code that fills in its fields while decoding. */
 export type Mutable<Message> = {
   -readonly [Name in keyof Message]: Message[Name];
 };
@@ -69,8 +70,8 @@ export interface ClientMethod<Request, Response, Kind = MethodKind> {
 }
 
 /**
- * Limits for a message from a stranger: two bytes on the wire can become an object of a hundred
- * bytes.
+ * Limits for decoding a message from an untrusted sender. A limit on its size isn't enough, because
+ * two bytes on the wire can become an object of a hundred bytes.
  */
 export interface ReaderLimits {
   /** The fields of the message and of all nested messages. */
@@ -83,7 +84,10 @@ export interface ReaderLimits {
   readonly depthMax: number;
 }
 
-/** More than the largest message can have. Unlike Infinity, V8 stores it as a small integer. */
+/**
+ * Stands for no limit: it is more than the largest message can reach. Unlike Infinity, V8 stores it
+ * as a small integer, which is faster to count down.
+ */
 const UNLIMITED = 2 ** 30 - 1;
 
 const encoder = new TextEncoder();
@@ -104,8 +108,9 @@ export class Writer {
   readonly #lengthBytesMin: number;
 
   /**
-   * The length of each nested message is padded to `lengthBytesMin`. With 3,
-   * {@linkcode Writer.close} never has to move a body of up to 2 MiB, however deeply it is nested.
+   * `lengthBytesMin` is the least number of bytes in which the length of a nested message is
+   * written; shorter lengths are padded. With 3, every length up to 2 MiB fits, so
+   * {@linkcode Writer.close} never has to move such a body, however deeply it is nested.
    */
   constructor({ lengthBytesMin = 1 } = {}) {
     this.#lengthBytesMin = lengthBytesMin;
@@ -113,7 +118,7 @@ export class Writer {
 
   /**
    * Discards everything written since the last `finish`, such as a message that threw halfway.
-   * Knowing about how large the next message is saves copies.
+   * `expectedBytes` reserves room for the next message, so that the buffer need not grow in steps.
    */
   reset(expectedBytes = 0): void {
     this.#at = this.#start;
@@ -128,13 +133,17 @@ export class Writer {
       start,
       this.#at - start,
     );
-    // Small messages would keep the rest of a large buffer alive.
+    // After a large message, treat its buffer as full. Otherwise, the next small messages would be
+    // written into the rest of that buffer, and keep all of it alive.
     if (this.#buffer.length > SLAB_BYTES) this.#at = this.#buffer.length;
     this.#start = this.#at;
     return message;
   }
 
-  /** Returns the message without keeping it: the next `reset` reuses its memory. */
+  /**
+   * Returns the message as a temporary view. Unlike after `finish`, the next `reset` lets later
+   * messages overwrite it.
+   */
   view(): Uint8Array {
     return this.#buffer.subarray(this.#start, this.#at);
   }
@@ -153,7 +162,10 @@ export class Writer {
     this.#bigVarint(value);
   }
 
-  /** Writes what {@linkcode Reader.wide} returns. */
+  /**
+   * Writes an int64 field that is given as a number or as a bigint, as {@linkcode Reader.wide}
+   * returns it.
+   */
   wide(field: number, value: number | bigint): void {
     if (typeof value === "number") this.int64(field, value);
     else this.bigint(field, value);
@@ -166,7 +178,7 @@ export class Writer {
 
   /** Like {@linkcode Writer.int64}, but refuses negative numbers. */
   uint64(field: number, value: number): void {
-    // Not a condition of `assert`, which would build the message each time.
+    // The `if` avoids building the message for every call, as `assert(condition, text)` would.
     if (!(value >= 0)) assert(false, `Not a safe integer from 0: ${value}`);
     this.int64(field, value);
   }
@@ -223,7 +235,7 @@ export class Writer {
     }
   }
 
-  /** Writes what {@linkcode Reader.upperBound} returns. */
+  /** Writes the end of a range as latin1. Null, for no bound, is written as an empty field. */
   upperBound(field: number, value: string | null): void {
     this.latin1(field, value ?? "");
   }
@@ -292,7 +304,10 @@ export class Writer {
     this.#at += shift;
   }
 
-  /** Writes a string with one byte for each code unit; returns all units combined with OR. */
+  /**
+   * Writes a string field with one byte for each code unit. Returns the bitwise OR of all units,
+   * from which the caller sees whether they were all ASCII, or all latin1.
+   */
   #units(field: number, value: string): number {
     const length = value.length;
     this.#reserve(20 + length);
@@ -347,8 +362,8 @@ export class Writer {
     if (value >= 0 && value <= 0x7fffffff && Number.isInteger(value)) {
       return this.#small(value);
     }
-    // Not a condition of `assert`, which would build the message for each revision of a restored
-    // store.
+    // The `if` avoids building the message for every call, as `assert(condition, text)` would. This
+    // path is hot in a restored store, whose revisions can all be above 2^31.
     if (!Number.isSafeInteger(value)) {
       assert(false, `Not a safe integer: ${value}`);
     }
@@ -360,7 +375,10 @@ export class Writer {
     this.#small(value);
   }
 
-  /** Shifts two halves of 32 bits, because each operation on a bigint would allocate. */
+  /**
+   * Writes a 64-bit varint into reserved space. It shifts two halves of 32 bits, because each
+   * operation on a bigint would allocate.
+   */
   #bigVarint(value: bigint): void {
     this.#view.setBigUint64(this.#at, value, true);
     let low = this.#view.getUint32(this.#at, true);
@@ -426,7 +444,10 @@ export class Reader {
     this.#end = data.length;
   }
 
-  /** Makes unknown fields errors, for data that all replicas must understand alike. */
+  /**
+   * Makes the reader refuse unknown fields. This is for data that all replicas must understand
+   * alike: a replica that skipped a field would end up with a different state.
+   */
   strict(): this {
     this.#isStrict = true;
     return this;
@@ -495,8 +516,8 @@ export class Reader {
   }
 
   /**
-   * Reads a nested message with `read`. A malformed message doesn't end the outer message:
-   * `recover` gets the error and the bytes, and returns a substitute.
+   * Reads a nested message with `read`. If the nested message is malformed, the outer message can
+   * still be read: `recover` gets the error and the bytes, and returns a substitute.
    */
   attempt<Message>(
     read: (reader: Reader) => Message,
@@ -520,8 +541,8 @@ export class Reader {
   }
 
   /**
-   * Reads a nested message that was left out, like an empty message. Call it at the end of the
-   * outer message.
+   * Returns the default value of a nested message that the sender has left out. Call it at the end
+   * of the outer message, where `read` finds no fields and so returns all defaults.
    */
   absent<Message>(read: (reader: Reader) => Message): Message {
     return read(this);
@@ -547,8 +568,8 @@ export class Reader {
   }
 
   /**
-   * Reads any int64, and clamps it to the safe integers. So a number above all revisions stays
-   * above them.
+   * Reads any int64, and clamps it to the safe integers. A huge number, such as a bound that is
+   * meant to be above all revisions, thus keeps its meaning instead of being refused.
    */
   clamped(): number {
     const value = this.wide();
@@ -628,7 +649,10 @@ export class Reader {
     return new Uint8Array(data.buffer, data.byteOffset + start, length);
   }
 
-  /** Skips a bytes field and returns its length. Its last byte is the one before {@linkcode at}. */
+  /**
+   * Skips a bytes field and returns its length. Afterwards, the field's bytes end just before the
+   * position {@linkcode at}.
+   */
   skipBytes(): number {
     const length = this.#length();
     this.#take(length);
@@ -654,7 +678,10 @@ export class Reader {
     return this.bytes();
   }
 
-  /** Reads a bytes field as latin1. Returns `likely` itself if equal, which saves a new string. */
+  /**
+   * Reads a bytes field as latin1. If the field equals `likely`, returns that string instead of
+   * allocating a new string.
+   */
   latin1(likely = ""): string {
     const length = this.#length();
     const start = this.#take(length);
@@ -669,8 +696,8 @@ export class Reader {
 
   /**
    * Like {@linkcode Reader.latin1}, for a field that mostly has the same value as in the previous
-   * message, such as the client of the commands in a batch. A `Map` has to hash a new string, but
-   * not the same string again.
+   * message, such as the client of the commands in a batch. It returns the previous string if the
+   * value is equal. That speeds up lookups in a `Map`, because V8 caches the hash of a string.
    */
   recurring(): string {
     return this.#recurring = this.latin1(this.#recurring);
@@ -712,8 +739,8 @@ export class Reader {
   }
 
   /**
-   * Skips a field that a newer version may have added. If one of the `known` fields gets here, its
-   * wire type is wrong.
+   * Skips a field that a newer version may have added. `known` lists the field numbers of the
+   * message: a known field gets here only if its wire type is wrong, which is an error.
    */
   skipUnknown(tag: number, known: readonly number[]): void {
     if (this.#isStrict || known.includes(tag >> 3)) throw this.unexpected(tag);

@@ -7,8 +7,8 @@
 import { Buffer } from "node:buffer";
 
 /**
- * Returns random bytes as hexadecimal digits, two for each byte. The npm package's command runs it
- * on Node 20.
+ * Returns random bytes as hexadecimal digits, two for each byte. It uses `Buffer` instead of
+ * `toHex`, because the command in the npm package must run on Node 20.
  */
 export function randomHex(bytes: number): string {
   return crypto.getRandomValues(Buffer.alloc(bytes)).toString("hex");

@@ -7,8 +7,8 @@
 export class RecentMap<K, V> extends Map<K, V> {
   readonly #sizeMax: number;
   /**
-   * An iterator that stays before the oldest key. A new iterator would have to skip the slots of
-   * all deleted keys.
+   * An iterator whose next key is always the oldest key. It is kept between evictions, because a
+   * new iterator would have to skip the slots of all deleted keys each time.
    */
   #oldest: Iterator<K> | null = null;
 
@@ -18,7 +18,8 @@ export class RecentMap<K, V> extends Map<K, V> {
   }
 
   override set(key: K, value: V): this {
-    // An iterator that doesn't advance keeps every table that the map has outgrown.
+    // Drop the iterator when a key is replaced. Replacements make V8 rebuild the map's table
+    // without advancing the iterator, and a waiting iterator keeps all old tables in memory.
     if (this.delete(key)) this.#oldest = null;
     super.set(key, value);
     if (this.size > this.#sizeMax) {

@@ -10,13 +10,14 @@ import { Scheduler } from "./scheduler.ts";
 import { Budget } from "./budget.ts";
 import { LIMITS, MIB } from "./limits.ts";
 
-/** The part of the unsent bytes that large responses may take. */
+/** The fraction of a budget for unsent bytes that large, streamed responses may fill. */
 const STREAMED_PART = 3 / 4;
 /**
- * A node with less memory gets a share of the budgets in `LIMITS`. The least share fits the largest
- * request.
+ * A node with at least this much memory gets the full budgets of `LIMITS`. A node with less memory
+ * gets proportionally smaller budgets.
  */
 const FULL_MEMORY_BYTES = 1024 * MIB;
+/** The budgets never shrink below this fraction, which still has room for the largest request. */
 const SHARE_MIN = 1 / 4;
 
 /** One connection's share of the node's budgets with the same names. */
@@ -27,7 +28,8 @@ export interface OutputBudgets {
 }
 
 /**
- * What the calls of clients use.
+ * The scheduler and the memory budgets that the calls of all clients share. In the drawing, each
+ * budget is the parent of the next, so bytes that are charged on the right also count on the left:
  *
  * ```text
  *   requestBytes ── connection
@@ -36,35 +38,52 @@ export interface OutputBudgets {
  */
 export class NodeResources {
   readonly scheduler: Scheduler;
-  /** The requests of open calls. */
+  /** The memory of the requests of all open calls. */
   readonly requestBytes: Budget;
-  /** Watches and the like, which would otherwise leave no room for requests. */
+  /**
+   * Slots for watches and other calls that stay open for long. A call with a slot doesn't count for
+   * `requestBytes`, so that idle watches leave room for other requests.
+   */
   readonly longLivedCalls: Budget;
-  /** The announced sizes of the large requests that clients may send now. */
+  /** The memory that is reserved for large requests while clients send them. */
   readonly uploadBytes: Budget;
+  /**
+   * Slots for connections whose calls begin with a large HTTP/2 window. See
+   * `LIMITS.wideWindowBytes`.
+   */
   readonly wideConnections: Budget;
-  /** Responses that clients have not read yet, and results that wait for them. */
+  /** Responses that clients have not read yet, and results that wait to be sent. */
   readonly unsentBytes: Budget;
-  /** The same bytes with a lower limit, so that reads of ranges leave room for reads of one key. */
+  /**
+   * Counts unread responses like `unsentBytes`, but has half its limit. Reads of ranges wait for
+   * this budget, so that they leave room for reads of one key.
+   */
   readonly unsentRangeBytes: Budget;
   /**
-   * The same bytes with the lowest limit. Large responses pause first, so that small reads never
-   * wait for them.
+   * Counts unread responses like `unsentRangeBytes`, but has an even lower limit. Large responses
+   * wait for this budget, so they pause first, and small reads never wait for them.
    */
   readonly streamedBytes: Budget;
   /**
-   * Large responses being sent. Each holds its position in the range, and up to a page of entries.
+   * Slots for large responses that are being sent. They are limited because each holds its position
+   * in the range, and up to a page of entries.
    */
   readonly largeResponses = new Budget(LIMITS.largeResponsesMax);
-  /** One read at a time may sort many keys, or collect its result in memory over many steps. */
+  /**
+   * A single slot for reads that sort many keys or collect their whole result in memory. Such reads
+   * take turns, so that their memory doesn't add up.
+   */
   readonly collectingReads = new Budget(1);
-  /** The order of the keys in sorted responses that clients have not read yet. */
+  /**
+   * The memory of the sorted lists of keys, which sorted responses keep until their clients have
+   * read them.
+   */
   readonly sortedKeyBytes: Budget;
   /** Unread responses to unauthenticated clients. Users never wait for these. */
   readonly unauthenticatedBytes = new Budget(
     LIMITS.unauthenticatedUnsentBytesMax,
   );
-  /** Compressed requests, after decompression. */
+  /** Limits the bytes per second that compressed requests may decompress to. */
   readonly inflatedBytes: TokenBucket;
   readonly #share: number;
 
@@ -108,10 +127,11 @@ export class NodeResources {
 }
 
 /**
- * A node admits the load of this many databases at their limits, so that one database can't block
- * the others.
+ * The budgets of a node are this many times the budgets of one database. So a single database at
+ * its limits leaves room for the other databases.
  */
 const FULL_DATABASES_MAX = 2;
+/** The limit of {@linkcode GroupBudgets.unverified}. */
 const UNVERIFIED_MAX = 1000;
 
 /**
@@ -119,7 +139,7 @@ const UNVERIFIED_MAX = 1000;
  * database.
  */
 export class GroupBudgets {
-  /** Writes of this node's clients without a result. */
+  /** The writes of this node's clients that have no result yet, and their size. */
   readonly proposals: Budget;
   readonly proposalBytes: Budget;
   /** Writes of other nodes' clients that wait for a log entry. */
@@ -128,8 +148,9 @@ export class GroupBudgets {
   readonly reads: Budget;
   readonly watches: Budget;
   /**
-   * Refused callers that wait until this node knows the current users. Further callers are refused
-   * at once, so that they don't use up the reads of `default`.
+   * Slots for callers that seem to lack a permission. Such a caller waits until this node has
+   * caught up, because the permission may have just been granted. Without a free slot, the caller
+   * is refused at once, so that such callers can't use up the budget for reads of `default`.
    */
   readonly unverified: Budget;
 

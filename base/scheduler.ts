@@ -1,12 +1,14 @@
 /**
- * Divides a node's long work into time slices. Raft is not scheduled: its timers and messages run
- * whenever the event loop is free, and the scheduler frees it, sockets included, after every slice.
+ * Divides a node's long work into time slices, so that the work doesn't block the event loop. After
+ * each slice, the scheduler lets the event loop read its sockets and run its timers. Raft's
+ * messages and timers don't go through the scheduler: they run in these gaps.
  *
  * ```text
  *   slice: step, step, step ─▶ pause, if the priority has a share ─▶ sockets are read ─▶ slice …
  * ```
  *
- * Each priority has its own slices, so none starves another.
+ * Each priority has its own slices, so no priority starves another. A priority with a _share_, such
+ * as 25%, pauses after each slice for long enough to use only that share of the time.
  *
  * @module
  */
@@ -28,34 +30,38 @@ export function allSteps<T>(steps: Steps<T>): T {
 }
 
 interface Policy {
-  /** No step begins after this much work without a pause. */
+  /**
+   * The length of a slice: after this much work, no further step begins until the slice has ended.
+   */
   readonly sliceMs: number;
   /** The pause after a slice that took `spentMs`. */
   readonly pauseMs: (spentMs: number) => number;
 }
 
 /**
- * The longest pause. It needs a limit, because a slice also seems long if the whole process was
- * suspended.
+ * The longest pause after a slice. Pauses grow with the measured time of the slice, and a slice
+ * seems very long if the whole process was suspended meanwhile.
  */
 const PAUSE_MS_MAX = 1000;
 /**
- * After a slice this long, the rest of the node needs more than one read of its sockets to catch
- * up.
+ * After a slice of this length, even a priority without a share pauses, for the same time. So much
+ * has piled up by then that one read of the sockets isn't enough for the node to catch up.
  */
 const LONG_SLICE_MS = 50;
-/** The limit for slices that grow on a busy node. */
+/** On a busy node, slices grow (see `#scheduleSlice`), but only up to this length. */
 const SLICE_MS_MAX = 20;
 /**
- * Slices follow a moving average with this weight, so that one garbage collection doesn't make them
- * long.
+ * The length of a slice follows a moving average, in which the newest measurement has this weight.
+ * So a single pause for garbage collection doesn't make the slices long.
  */
 const WEIGHT = 1 / 16;
 /** The time that is charged for a step if the clock stands still, as in the simulator. */
 const UNTIMED_STEP_MS = 0.25;
 
+/** The pause of a priority that may use all of the time: none, except after a very long slice. */
 const unlimited = (spentMs: number) =>
   spentMs < LONG_SLICE_MS ? 0 : LONG_SLICE_MS;
+/** The pause of a priority that may use `percent` of the time. */
 const share = (percent: number) => (spentMs: number) =>
   Math.min(spentMs * (100 / percent - 1), PAUSE_MS_MAX);
 
@@ -68,7 +74,10 @@ const POLICIES = {
   bulk: { sliceMs: 2, pauseMs: unlimited },
   /** Work that nobody waits for. */
   background: { sliceMs: 2, pauseMs: share(25) },
-  /** A full backup on a busy node. Sending its pages costs about twice as much again. */
+  /**
+   * A full backup on a busy node. The share is small because sending the pages, which happens
+   * outside the slices, takes about twice as long as reading them.
+   */
   backup: { sliceMs: 2, pauseMs: share(4) },
   /** All work for connections without a valid login. */
   unauthenticated: { sliceMs: 1, pauseMs: share(10) },
@@ -86,7 +95,8 @@ export interface JobOptions {
   /** Runs before the jobs of its priority that aren't urgent. */
   readonly isUrgent?: boolean;
   /**
-   * Gets the error of a step that had to wait, which ends the job. Default: the error is uncaught.
+   * Gets the error if a step throws, which ends the job. Default: the error is uncaught. This
+   * doesn't apply to the steps that `run` executes at once: their errors go to the caller of `run`.
    */
   readonly onError?: (error: unknown) => void;
 }
@@ -108,7 +118,8 @@ export class Scheduler {
   }
 
   /**
-   * Like `schedule`, but begins at once if the slice has time left. Null if the job is done then.
+   * Like `schedule`, but runs steps at once as long as the current slice has time left. Returns
+   * null if that has finished the job.
    */
   run(step: Step, options: JobOptions): Cancel | null {
     const queue = this.#queues[options.priority];
@@ -134,7 +145,7 @@ export class Scheduler {
     });
   }
 
-  /** No more steps run, and no timer is left. */
+  /** Drops all jobs and cancels all timers. No step runs afterwards. */
   stop(): void {
     for (const queue of Object.values(this.#queues)) queue.stop();
   }
@@ -153,8 +164,9 @@ const URGENT = {};
 class RunQueue {
   readonly #clock: Clock;
   readonly #policy: Policy;
-  /** By owner; the first one is next. No set is empty. */
+  /** The waiting jobs, by owner. The first owner of the map has the next turn. No set is empty. */
   readonly #jobs = new Map<object, Set<Job>>();
+  /** The current length of a slice: the policy's `sliceMs`, or more on a busy node. */
   #sliceMs: number;
   /** The time spent on steps since the last pause. */
   #spentMs = 0;
@@ -178,10 +190,15 @@ class RunQueue {
     return () => this.#remove(job);
   }
 
-  /** Returns true if the job is done. It never overtakes a waiting job. */
+  /**
+   * Runs steps of a new job at once, while the slice has time and no other job waits. Returns true
+   * if the job is done.
+   */
   runNow(step: Step): boolean {
     if (this.#cancelSlice === null && this.#policy.pauseMs(1) === 0) {
-      // Short jobs with time in between are not one slice. Pausing them would stall a busy node.
+      // The time since the last step counts as a pause, and is taken off the time spent. Otherwise,
+      // many short jobs with gaps between them would add up to a full slice, and stall a busy node
+      // for no reason.
       const idleMs = Math.max(0, this.#clock.nowMs() - this.#idleSinceMs);
       this.#spentMs = Math.max(0, this.#spentMs - idleMs);
     }
@@ -203,7 +220,8 @@ class RunQueue {
   }
 
   #timed(step: Step): boolean {
-    // A step may run other jobs, whose time must not count twice.
+    // A step may run other jobs, which add to `#spentMs`. Their time is part of this step's time,
+    // so the sum starts from the value before the step.
     const spentMs = this.#spentMs;
     const startMs = this.#clock.nowMs();
     this.#idleSinceMs = Infinity;
@@ -230,7 +248,9 @@ class RunQueue {
     const poll = () => {
       const startMs = clock.nowMs();
       this.#cancelSlice = clock.afterPoll(() => {
-        // Slices grow with the other work, or a watcher would never catch up with a busy node.
+        // The time until this callback was taken by the node's other work. Slices grow towards half
+        // of that time. With fixed slices, a watcher would never catch up with the writes of a busy
+        // node.
         const fairMs = Math.min((clock.nowMs() - startMs) / 2, SLICE_MS_MAX);
         const meanMs = this.#sliceMs + (fairMs - this.#sliceMs) * WEIGHT;
         this.#sliceMs = Math.max(this.#policy.sliceMs, meanMs);
@@ -247,7 +267,8 @@ class RunQueue {
     try {
       while (this.#hasTime && this.#jobs.size > 0) this.#stepNext();
     } finally {
-      // The promise callbacks that the steps have caused belong to the slice.
+      // Steps may resolve promises, whose callbacks run right after this function. Their time
+      // counts for the slice too.
       const endMs = this.#clock.nowMs();
       this.#clock.afterMicrotasks(() => {
         this.#spentMs += this.#clock.nowMs() - endMs;

@@ -2,15 +2,15 @@
  * A map for in-flight operations: its keys are numbers that are added in ascending order and
  * removed in roughly the same order.
  *
- * A `Map` would cost a write more than half a microsecond in garbage collection. V8 replaces the
- * table of a `Map` after many deletions, and the old table refers to the new one. Once an old table
- * is in the old generation, it keeps all later ones and everything in them alive until the next
+ * A `Map` would add more than half a microsecond of garbage collection to each write. V8 replaces
+ * the table of a `Map` after many deletions, and the old table refers to the new table. Once an old
+ * table is in the old generation, it keeps all later tables and their contents alive until the next
  * full collection, and each minor collection copies them.
  *
  * @module
  */
 
-/** Smaller arrays keep their holes. */
+/** Arrays with fewer places are never compacted: removing their holes isn't worth the time. */
 const PLACES_MIN = 64;
 
 /**
@@ -44,7 +44,7 @@ export class SlidingMap<Value> {
     return this.#keys[at] === key ? this.#values[at] : undefined;
   }
 
-  /** Fast for a key larger than all others. */
+  /** Adds or replaces a value. This is fast if the key is larger than all other keys. */
   set(key: number, value: Value): void {
     let at = this.#find(key);
     if (at < this.#end && this.#keys[at] !== key) {

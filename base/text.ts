@@ -31,8 +31,8 @@ export function printable(bytes: Uint8Array, { lines = false } = {}): string {
 
 /**
  * Escapes control characters, because stored data must not move the cursor of a terminal or change
- * its colors. The characters that `JSON.stringify` leaves as they are get JSON's escapes, so JSON
- * keeps its meaning.
+ * its colors. The control characters from U+007F on, which `JSON.stringify` doesn't escape, become
+ * `\u00XX`. So the function can be applied to a JSON text without changing its meaning.
  *
  * @param options `lines` keeps newlines and tabs.
  */
@@ -46,8 +46,9 @@ export function escaped(text: string, { lines = false } = {}): string {
 }
 
 /**
- * For a message that repeats a wrong setting: removes a login before an address, and a PEM file,
- * also in base64, that was given in place of its path. The placeholder `USER:PASSWORD@` stays.
+ * Removes secrets from a text that an error message is about to repeat: a `user:password@` before
+ * an address, and the contents of a PEM file, plain or in base64, that were given instead of its
+ * path. The literal placeholder `USER:PASSWORD@` of the help texts stays.
  */
 export function withoutSecrets(text: string): string {
   return text.replace(
@@ -67,28 +68,28 @@ function hex(code: number): string {
  */
 export function shortened(text: string, length: number): string {
   if (text.length <= length) return text;
-  // Half a surrogate pair isn't a character.
+  // If the cut splits a surrogate pair, drop the first half too, which isn't a valid character.
   return `${text.slice(0, length - 1).replace(/[\ud800-\udbff]$/, "")}…`;
 }
 
-/** `1,234,567`. */
+/** Rounds a number, and groups its digits: `1,234,567`. */
 export function formatCount(count: number): string {
   return Math.round(count).toLocaleString("en-US");
 }
 
-/** `1 key`, `2,000 keys`. */
+/** A number with a noun in the singular or the plural: `1 key`, `2,000 keys`. */
 export function counted(count: number, noun: string): string {
   return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
 }
 
-/** `node1`, `node1 and node2`, `node1, node2 and node3`. */
+/** Joins names as in a sentence: `node1`, `node1 and node2`, `node1, node2 and node3`. */
 export function listed(names: readonly string[]): string {
   return names.length < 2
     ? names.join()
     : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
 }
 
-/** `0:07`, `12:40`, `2:05:00`. */
+/** A duration as on a stopwatch: `0:07`, `12:40`, `2:05:00`. */
 export function formatDuration(seconds: number): string {
   const whole = Math.ceil(seconds);
   const pad = (number: number) => String(number).padStart(2, "0");
@@ -104,7 +105,7 @@ export function offsetText(aheadMs: number): string {
   return `${seconds} s ${aheadMs > 0 ? "ahead" : "behind"}`;
 }
 
-/** A Unix time as `--at` takes it. */
+/** Formats a Unix time in ISO 8601 and UTC, a form that the flag `--at` also accepts. */
 export function formatTime(wallTimeMs: number): string {
   return new Date(wallTimeMs).toISOString();
 }

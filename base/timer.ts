@@ -1,5 +1,5 @@
 /**
- * Timeouts of any length: programs choose them, and `setTimeout` only supports 24 days.
+ * A timer for delays that users choose, and that may exceed the 24 days that `setTimeout` supports.
  *
  * @module
  */

@@ -29,7 +29,9 @@ export class TokenBucket {
     this.#refilledMs = clock.nowMs();
   }
 
-  /** Negative while the bucket is in debt. */
+  /**
+   * The tokens that the bucket has now. Negative if {@linkcode take} has taken more than it had.
+   */
   get tokens(): number {
     const nowMs = this.#clock.nowMs();
     const refill = (nowMs - this.#refilledMs) * this.#perMs;
@@ -44,7 +46,10 @@ export class TokenBucket {
     return true;
   }
 
-  /** Takes tokens for what has already happened, even into debt. A negative amount returns them. */
+  /**
+   * Takes tokens for something that has already happened, even if the bucket then has fewer than
+   * zero. A negative amount puts tokens back.
+   */
   take(amount: number): void {
     this.#tokens = this.tokens - amount;
   }

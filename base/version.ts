@@ -21,7 +21,7 @@ export const RELEASE: string = manifest.version;
 
 /** The oldest cluster version that this release supports. */
 export const CLUSTER_VERSION_MIN = 3;
-/** The newest one, with which new clusters start. */
+/** The newest cluster version that this release supports. New clusters start with it. */
 export const CLUSTER_VERSION_MAX = 3;
 
 /** The advice for data and nodes below {@linkcode CLUSTER_VERSION_MIN}. */
@@ -30,8 +30,9 @@ export const RESTORE_ADVICE =
   `on a new cluster of dkv ${RELEASE}`;
 
 /**
- * Refuses a data directory of an unsupported release. `format` is that field of its
- * `identity.json`; a format that isn't a number is damage, which the caller must find.
+ * Refuses a data directory that an unsupported release has written. `format` is the field `format`
+ * of the directory's `identity.json`. If it isn't a number, the file is damaged, which this
+ * function leaves to the caller's own checks.
  *
  * @throws {DkvError} FORMAT_UNSUPPORTED
  */

@@ -9,8 +9,8 @@ import { allocate } from "../buffer_pool.ts";
 const NO_BYTES = new Uint8Array(0);
 const BYTES_MIN = 4096;
 /**
- * A larger buffer is released once its bytes were taken, because a node may have thousands of
- * buffers.
+ * Once its bytes have been taken, a buffer above this size is replaced by a small buffer. A node
+ * may have thousands of buffers, and each would otherwise stay at its peak size.
  */
 const KEPT_BYTES_MAX = 16 * 1024;
 
@@ -47,7 +47,9 @@ export class ByteBuffer {
     this.#length += bytes.length;
   }
 
-  /** Appends a few bytes of another buffer, which is faster than making a view of them. */
+  /**
+   * Appends a few bytes of another buffer. Copying them one by one is faster than making a view.
+   */
   appendFrom(other: ByteBuffer, start: number, end: number): void {
     this.reserve(end - start);
     const bytes = this.#bytes;
@@ -77,11 +79,13 @@ export class ByteBuffer {
   }
 
   /**
-   * Returns all bytes, which never change unless the caller recycles them, and empties the buffer.
+   * Returns all bytes and empties the buffer. Later writes don't change the returned bytes, unless
+   * the caller gives them to the buffer pool.
    */
   take(): Uint8Array {
     if (this.#length === 0) return NO_BYTES;
-    // A large buffer is released anyway, so it needs no copy unless much of it is unused.
+    // `clear` drops a large array anyway, so the caller can have it without a copy. But if much of
+    // the array is unused, a copy keeps less memory alive.
     const isHandedOver = this.capacity > KEPT_BYTES_MAX &&
       this.#length > this.capacity * 7 / 8;
     const taken = isHandedOver

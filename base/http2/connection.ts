@@ -8,8 +8,9 @@
  *   socket ◀─ takeOutput() ◀─ frames ◀─ queues of streams ◀─ sendHeaders, sendData, reset
  * ```
  *
- * Data leaves its queue only when `takeOutput` is called and the peer's windows permit it. So an
- * application that calls it only while the socket accepts bytes can limit `queuedBytes`.
+ * Data stays in the queue of its stream until `takeOutput` is called and the peer's windows permit
+ * it. An application should call `takeOutput` only while the socket accepts bytes. Then
+ * `queuedBytes` shows how far the peer is behind, and the application can stop producing data.
  *
  * This module handles the received frames and the states of the streams. `data_scheduler.ts`
  * decides which stream sends next, `stream_ids.ts` knows which ids have been used, and
@@ -47,7 +48,10 @@ import { uint32 } from "./byte_buffer.ts";
 const OUTPUT_BYTES_MAX = 4 * OUTPUT_BYTES;
 
 export class Http2Connection<Owner> {
-  /** See {@linkcode Http2Limits.windowBytes}. It may be raised later. */
+  /**
+   * The size to which this end renews the peer's windows. It starts as
+   * {@linkcode Http2Limits.windowBytes}, and the application may raise it.
+   */
   windowBytes: number;
   /** How much the peer may send on a new stream. {@linkcode setInitialWindow} changes it. */
   initialWindowBytes: number;
@@ -63,7 +67,10 @@ export class Http2Connection<Owner> {
   readonly #data = new DataScheduler<Owner>(this.#output);
   readonly #floods = new FloodGuard();
   #events: Http2Event<Owner>[] = [];
-  /** The headers that were checked last: equal calls have the same array. */
+  /**
+   * The result of the last check of headers. The decoder returns the same array for a repeated
+   * header block, so a repeated block need not be checked again.
+   */
   #checked: { headers: Headers; contentLength: number | null } | null = null;
   #hasSettings = false;
   #hasFailed = false;
@@ -91,7 +98,7 @@ export class Http2Connection<Owner> {
     this.#sendSettings();
   }
 
-  /** Open streams. */
+  /** The number of open streams. */
   get streams(): number {
     return this.#streams.size;
   }
@@ -103,7 +110,7 @@ export class Http2Connection<Owner> {
     return isExhausted ? 0 : this.peerStreamsMax - this.#streams.size;
   }
 
-  /** The bytes that have not been taken as output. */
+  /** The frames and the queued data that {@linkcode takeOutput} hasn't returned yet. */
   get queuedBytes(): number {
     return this.#data.queuedBytes + this.#output.length;
   }
@@ -120,7 +127,8 @@ export class Http2Connection<Owner> {
   }
 
   /**
-   * Call about once per second: renews the budget for frames that cost more than they are worth.
+   * Call about once per second. Starts a new count of the peer's control frames, and notes which
+   * streams the peer doesn't read.
    */
   tick(): void {
     this.#floods.tick();
@@ -188,8 +196,9 @@ export class Http2Connection<Owner> {
   }
 
   /**
-   * Asks the peer to open no more streams. All streams that it opens before it reads the request
-   * are served, so no call is lost.
+   * Sends GOAWAY, which asks the peer to open no more streams. The frame names the highest possible
+   * stream id, so the streams that the peer opens before it reads the frame are still served, and
+   * no call is lost.
    */
   goAway(): void {
     if (this.#isGoingAway || this.#hasFailed) return;
@@ -198,8 +207,8 @@ export class Http2Connection<Owner> {
   }
 
   /**
-   * Tells a client that the server is closing the connection, and which stream was its last. The
-   * client can safely repeat later ones elsewhere (RFC 9113, section 6.8).
+   * Sends the final GOAWAY, which tells a client the last stream that the server has accepted. The
+   * client can safely repeat the requests of later streams elsewhere (RFC 9113, section 6.8).
    */
   sayLastStream(): void {
     if (!this.#hasFailed) {
@@ -243,7 +252,10 @@ export class Http2Connection<Owner> {
     return this.#events;
   }
 
-  /** A change also applies to open streams (RFC 9113, 6.9.2). */
+  /**
+   * Sets how much the peer may send on a new stream. The windows of open streams change by the same
+   * amount (RFC 9113, 6.9.2).
+   */
   setInitialWindow(bytes: number): void {
     const change = bytes - this.initialWindowBytes;
     this.initialWindowBytes = bytes;
@@ -251,7 +263,9 @@ export class Http2Connection<Owner> {
     this.#output.settings([[frame.INITIAL_WINDOW_SIZE, bytes]]);
   }
 
-  /** Lets the peer send more on a stream. */
+  /**
+   * Ends the pause of a stream, and renews its window if the peer has used more than half of it.
+   */
   resume(stream: Http2Stream<Owner>): void {
     const { windowBytes } = this;
     stream.isPaused = false;
@@ -314,7 +328,8 @@ export class Http2Connection<Owner> {
     const isEnd = (flags & frame.END_STREAM) !== 0;
     if (payload.length === 0 && !isEnd) this.#floods.count();
     this.#receiveWindow -= payload.length;
-    // This window is enlarged as soon as data arrives, so no frame exceeds it.
+    // The window of the whole connection is renewed as soon as half of it is used, even for paused
+    // streams. So no frame can exceed it, and there is nothing to check.
     if (this.#receiveWindow < this.windowBytes / 2) {
       this.#output.windowUpdate(0, this.windowBytes - this.#receiveWindow);
       this.#receiveWindow = this.windowBytes;
@@ -339,7 +354,8 @@ export class Http2Connection<Owner> {
   }
 
   #onHeaders({ flags, streamId, payload }: Frame): void {
-    // Always decoded, because later headers depend on it.
+    // Decode the block even if its stream is refused or closed: it may change HPACK's table, on
+    // which later blocks depend.
     const headers = this.#decoder.decode(payload);
     const isEnd = (flags & frame.END_STREAM) !== 0;
     const stream = this.#streams.get(streamId) ?? this.#accept(streamId);
@@ -352,7 +368,7 @@ export class Http2Connection<Owner> {
     if (contentLength === null || isOutOfPlace || isEnd && contentLength > 0) {
       return this.#abort(stream, frame.PROTOCOL_ERROR);
     }
-    // An interim response (1xx): the real one follows.
+    // An interim response (1xx) is skipped: the final response follows on the same stream.
     if (isFirst && !this.#isServer && /^1\d\d$/.test(headers[1] ?? "")) {
       this.#floods.count();
       return isEnd ? this.#abort(stream, frame.PROTOCOL_ERROR) : undefined;
@@ -462,10 +478,12 @@ export class Http2Connection<Owner> {
       case frame.INITIAL_WINDOW_SIZE:
         frame.checkWindow(value);
         return this.#resizeWindows(value);
+      // The value is only checked. This end keeps to the default size, because larger frames would
+      // delay the other streams.
       case frame.MAX_FRAME_SIZE:
         if (value < frame.FRAME_BYTES_MAX || value >= 2 ** 24) {
           protocolError(`MAX_FRAME_SIZE is ${value}`);
-        } // Not used: larger frames would delay the other streams.
+        }
     }
   }
 
@@ -525,7 +543,8 @@ export class Http2Connection<Owner> {
   #closeLocal(stream: Http2Stream<Owner>): void {
     stream.isLocalClosed = true;
     if (stream.isRemoteClosed) return this.#remove(stream);
-    // The response is complete: the client need not send the rest of its request.
+    // A server's response is complete while the request isn't. A reset without an error tells the
+    // client that it need not send the rest (RFC 9113, 8.1).
     if (this.#isServer) this.reset(stream, frame.NO_ERROR);
   }
 

@@ -93,14 +93,17 @@ export function checkWindow(bytes: number): void {
   throw new ConnectionError(FLOW_CONTROL_ERROR, "a window above 2^31-1");
 }
 
-/** RFC 9113, 5.3.1. Priorities have no other effect. */
+/**
+ * Checks that a stream's priority doesn't depend on the stream itself (RFC 9113, 5.3.1). Apart from
+ * this check, dkv ignores priorities.
+ */
 export function checkDependency(streamId: number, payload: Uint8Array): void {
   if ((uint32(payload, 0) & 0x7fff_ffff) === streamId) {
     protocolError("a stream depends on itself");
   }
 }
 
-/** A header block without its end. */
+/** A header block whose last CONTINUATION frame hasn't arrived yet. */
 interface PartialBlock {
   readonly streamId: number;
   readonly flags: number;
@@ -117,7 +120,10 @@ export class FrameReader {
   #rest = NO_BYTES;
   #block: PartialBlock | null = null;
 
-  /** `onNuisance` is called for each CONTINUATION. */
+  /**
+   * `onNuisance` is called for each CONTINUATION frame, so that the connection can stop a flood of
+   * them (see `flood_guard.ts`).
+   */
   constructor(
     { expectsPreface, blockBytesMax, onNuisance }: {
       expectsPreface: boolean;
@@ -136,13 +142,15 @@ export class FrameReader {
   }
 
   /**
-   * Calls `onFrame` for each complete frame, also across calls.
+   * Calls `onFrame` for each complete frame. An incomplete frame is kept until later calls complete
+   * it.
    *
    * @throws {ConnectionError}
    */
   read(bytes: Uint8Array, onFrame: (frame: Frame) => void): void {
     let at = 0;
-    // Copy only the bytes that complete the last frame: first its head, which has the length.
+    // If the previous call has left an incomplete frame, copy just the bytes that complete it:
+    // first its head, which has the length, and then its payload. The other frames need no copy.
     while (this.#rest.length > 0 && at < bytes.length) {
       const rest = this.#rest;
       const wanted = !this.#hasPreface ? PREFACE.length : FRAME_HEADER_BYTES +

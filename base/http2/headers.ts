@@ -6,7 +6,7 @@
 
 import type { Headers } from "./hpack.ts";
 
-/** RFC 9113, 8.2.2: headers that belong to a connection of HTTP/1.1. */
+/** Headers about an HTTP/1.1 connection, which HTTP/2 forbids (RFC 9113, 8.2.2). */
 const CONNECTION_HEADERS: ReadonlySet<string> = new Set([
   "connection",
   "keep-alive",

@@ -12,12 +12,19 @@ export type Headers = readonly string[];
 
 /** Headers to send. */
 export interface HeaderList {
-  /** Likely to be sent again: from the second time on, each of them takes one byte. */
+  /**
+   * Headers that are likely to be sent again. They go into HPACK's table, so from the second time
+   * on, each takes one byte.
+   */
   readonly constant: Headers;
+  /** Headers that change, such as a date. They are sent in full each time. */
   readonly variable?: Headers;
 }
 
-/** A header block that can't be decoded. The connection must be closed: its state is lost. */
+/**
+ * A header block can't be decoded. The connection must be closed, because the tables of its two
+ * ends no longer agree.
+ */
 export class HpackError extends Error {}
 
 /** The size of each dynamic table in the default settings of HTTP/2. */
@@ -50,7 +57,10 @@ const STATIC_TABLE: readonly Entry[] = Object.entries({
 }).flatMap(([name, values]) => values.map((value): Entry => [name, value]))
   .concat(STATIC_NAMES.split(" ").map((name): Entry => [name, ""]));
 
-/** The entries that both ends have added. Their indexes follow the indexes of the static table. */
+/**
+ * The headers that a connection has sent before, to which later blocks refer by index. Both ends
+ * keep a copy. The indexes follow the indexes of the static table.
+ */
 class DynamicTable {
   /** The newest first. There are at most 128. */
   readonly entries: Entry[] = [];
@@ -86,8 +96,8 @@ export class HpackDecoder {
   #bytes: Uint8Array = new Uint8Array(0);
   #at = 0;
   /**
-   * The last block that did not change the table, and its headers. They are valid until the table
-   * changes.
+   * A cache of the last block that did not change the table, with its decoded headers. The cache is
+   * valid as long as the table has the generation `#knownGeneration`.
    */
   #knownBlock = new Uint8Array(0);
   #knownHeaders: Headers = [];
@@ -99,8 +109,9 @@ export class HpackDecoder {
   }
 
   /**
-   * Returns the headers, or null if there are too many. The table is up to date in both cases.
-   * Equal blocks usually give the same array: most calls of a client have equal headers.
+   * Returns the headers, or null if the list exceeds the size limit. The table is updated in both
+   * cases. A block that equals the previous block usually returns the same array, so that callers
+   * can skip their own work for it: most calls of a client have equal headers.
    *
    * @throws {HpackError}
    */
@@ -239,7 +250,10 @@ export class HpackEncoder {
     this.#table.add(name, value);
   }
 
-  /** Empties both tables, which is simpler than to evict the same entries. */
+  /**
+   * Tells the peer the new size of the table. It first sets the size to 0, which empties the tables
+   * of both ends, so that they certainly agree afterwards.
+   */
   #sendSize(output: ByteBuffer): void {
     this.#isResized = false;
     for (const value of [0, this.#bytesMax]) {
@@ -306,7 +320,9 @@ function decodeHuffman(bytes: Uint8Array): string {
   /** The bits since the last complete code. */
   let bits = 0;
   /**
-   * How many codes have fewer bits, and how far the bits are above the first code of their length.
+   * `shorter` counts the codes with fewer than `bits` bits. `offset` is the value of the bits so
+   * far, minus the first code of that length. The bits are a complete code if `offset` is below the
+   * number of codes of that length.
    */
   let shorter = 0;
   let offset = 0;

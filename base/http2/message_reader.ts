@@ -14,12 +14,15 @@ export const PREFIX_BYTES = 5;
 const RESERVED_PER_BYTE = 7;
 
 /**
- * The prefixes of short messages, by length: in Deno 2.9.3, even a tiny array takes 0.6 µs to
- * allocate.
+ * A cache of the prefixes of short messages, by the length of the message. In Deno 2.9.3, even a
+ * tiny array takes 0.6 µs to allocate.
  */
 const PREFIXES = new Array<Uint8Array | undefined>(2048);
 
-/** What precedes an uncompressed message of `length` bytes. It must not be changed. */
+/**
+ * The five bytes that precede an uncompressed message of `length` bytes. The array may be shared,
+ * so the caller must not change it.
+ */
 export function prefixOf(length: number): Uint8Array {
   if (length >= PREFIXES.length) return newPrefix(length);
   return PREFIXES[length] ??= newPrefix(length);
@@ -32,7 +35,11 @@ function newPrefix(length: number): Uint8Array {
   return prefix;
 }
 
-/** @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED */
+/**
+ * Decompresses a message.
+ *
+ * @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED
+ */
 export type Decompress = (message: Uint8Array) => Uint8Array;
 
 function refuseCompressed(): never {
@@ -43,7 +50,10 @@ function refuseCompressed(): never {
 export class MessageReader {
   readonly #bytesMax: number;
   readonly #decompress: Decompress;
-  /** An incomplete message. Copied, because a view would keep everything received with it. */
+  /**
+   * The beginning of an incomplete message. It is a copy, because a view would keep the socket's
+   * whole buffer in memory.
+   */
   #partial: ByteBuffer | null = null;
 
   constructor(bytesMax: number, decompress: Decompress = refuseCompressed) {
@@ -70,7 +80,9 @@ export class MessageReader {
       const missing = PREFIX_BYTES + this.#lengthAt(partial, 0) -
         partial.length;
       if (missing > 0) {
-        // Doubling would copy a large message several times. A mere prefix must not reserve memory.
+        // Reserve the rest of a large message at once, because doubling the buffer would copy it
+        // several times. But do so only when a part of it has arrived: otherwise, five bytes that
+        // announce a large message would be enough to take that much memory.
         if (missing <= RESERVED_PER_BYTE * partial.length) {
           this.#partial.reserve(missing);
         }

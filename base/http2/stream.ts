@@ -10,14 +10,17 @@ import type { HeaderList, Headers } from "./hpack.ts";
 export interface Http2Limits {
   /** Streams that the peer may have open at the same time. */
   readonly streamsMax: number;
-  /** The size of a decoded header list. An encoded one may have as many bytes. */
+  /** The largest header list, after decoding. The same limit applies to the encoded block. */
   readonly headerBytesMax: number;
   /**
    * The bytes that the peer may send on a stream, or on the connection, without a WINDOW_UPDATE. At
    * least 65,535, which a peer may send before it has read any settings.
    */
   readonly windowBytes: number;
-  /** If set, a stream begins paused and with this smaller window. */
+  /**
+   * If set, a stream begins with this smaller window, and paused: the application decides when the
+   * peer may send more.
+   */
   readonly initialWindowBytes?: number;
 }
 
@@ -43,23 +46,26 @@ export class Http2Stream<Owner> {
   stalledTicks = 0;
   /** How much of the first piece in the queue has been sent. */
   queueOffset = 0;
-  /** Sent after the queue. */
+  /** The trailers to send after the queued data; null if there are none. */
   trailers: HeaderList | null = null;
   /** True if this end will send nothing after the queue and the trailers. */
   isEnding = false;
   /** True if the peer has sent everything. */
   isRemoteClosed = false;
   isLocalClosed = false;
-  /** The stream's place among the streams with data to send; 0 if it has none. */
+  /**
+   * The number of the stream's turn in `DataScheduler`; 0 if the stream has nothing that it may
+   * send.
+   */
   turn = 0;
   sendWindow: number;
   receiveWindow: number;
   /**
-   * While the application sets it, the peer gets no more window. `Http2Connection.resume` clears
-   * it.
+   * The application sets this to stop the peer: the stream's window is then not renewed.
+   * `Http2Connection.resume` clears it.
    */
   isPaused = false;
-  /** The application sets it once it has decided when to resume a stream that began paused. */
+  /** For the application: true once it has decided when to resume a stream that began paused. */
   isAdmitted = false;
   /** True after the first headers from the peer. */
   hasHeaders = false;
@@ -76,8 +82,8 @@ export class Http2Stream<Owner> {
   }
 
   /**
-   * Call while the queue waits. Copies a small rest of the first piece, because a view would keep
-   * the whole piece in memory.
+   * Frees memory while the queue waits for the peer. If most of the first piece has been sent, the
+   * piece is replaced by a copy of its rest, so that the sent part can be collected.
    */
   shrinkQueue(): void {
     const piece = this.queue[0];
@@ -116,7 +122,7 @@ export type Http2Event<Owner> =
     readonly isEnd: boolean;
   }
   | {
-    /** The stream is closed before both ends were done. */
+    /** The stream has been aborted before both ends were done. */
     readonly type: "reset";
     readonly stream: Http2Stream<Owner>;
     readonly code: number;

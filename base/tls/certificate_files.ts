@@ -28,12 +28,12 @@ export interface CertificatePaths {
 }
 
 /**
- * An optional file beside the trusted CAs, with one common name per line. They count as the user
- * root.
+ * The name of an optional file in the folder of the trusted CAs. It lists common names, one per
+ * line. A client whose certificate has one of these names is the user root.
  */
 export const ROOT_NAMES_FILE = "root-names";
 
-/** @param ca The path of the trusted CAs. */
+/** The path of {@linkcode ROOT_NAMES_FILE}, given the path of the file with the trusted CAs. */
 export function rootNamesPath(ca: string): string {
   return `${dirname(ca)}/${ROOT_NAMES_FILE}`;
 }
@@ -60,7 +60,10 @@ export function readIfExists(path: string): PemFile | null {
   }
 }
 
-/** Only the private key in a file, because Deno 2.9.3 doesn't skip certificates before it. */
+/**
+ * Extracts the private key from a PEM file. The file may also have certificates, and Deno 2.9.3
+ * fails to find a key that comes after them.
+ */
 export function privateKeyIn({ text }: PemFile): string {
   return `${text.match(KEY_REGEXP)?.[0] ?? ""}\n`;
 }
@@ -79,7 +82,8 @@ export function certificatesIn(file: PemFile): X509Certificate[] {
 }
 
 /**
- * Returns the certificate that belongs to a private key, which is the first one in its file.
+ * Returns the first certificate in `file`, after checking that the private key in `key` belongs to
+ * it.
  *
  * @throws {DkvError} CONFIG_INVALID
  */

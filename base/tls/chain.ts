@@ -1,5 +1,5 @@
 /**
- * Follows a node's own certificate through its intermediate CAs to a trusted one, to find mistakes
+ * Follows a node's own certificate through its intermediate CAs to a trusted CA, to find mistakes
  * in the files before clients do.
  *
  * Issuers are matched by name and key identifier. The signatures are left to the TLS handshake:
@@ -14,7 +14,10 @@ import { certificatesIn, type PemFile, unusable } from "./certificate_files.ts";
 import { authorityKeyIdOf, subjectKeyIdOf } from "./extensions.ts";
 
 export interface Chain {
-  /** The certificate and all known intermediate CAs, in order: a client may trust only the root. */
+  /**
+   * What the node sends in a TLS handshake: its certificate and all known intermediate CAs, in
+   * order. A client that trusts only the root needs all of them.
+   */
   readonly presented: readonly X509Certificate[];
   /** The certificate that expires first, among all up to the highest trusted CA. */
   readonly firstToExpire: X509Certificate;
@@ -31,7 +34,7 @@ export function chainOf(cert: PemFile, ca: PemFile): Chain {
   const [own, ...others] = certificatesIn(cert);
   const trusted = certificatesIn(ca);
   const path = pathFrom(own!, [...trusted, ...others]);
-  const end = path.findLastIndex((one) => trusted.includes(one));
+  const end = path.findLastIndex((link) => trusted.includes(link));
   if (end < 0) {
     throw unusable(
       cert,
@@ -42,7 +45,7 @@ export function chainOf(cert: PemFile, ca: PemFile): Chain {
     );
   }
   const needed = path.slice(0, end + 1);
-  const invalid = needed.find((one) => !isValidNow(one));
+  const invalid = needed.find((link) => !isValidNow(link));
   if (invalid !== undefined) {
     const { subject, validFrom, validTo } = invalid;
     const period = `from ${validFrom} to ${validTo}`;
@@ -54,10 +57,13 @@ export function chainOf(cert: PemFile, ca: PemFile): Chain {
       `${nameOf(subject)} is valid only ${period}, and ${clock}`,
     );
   }
-  // The others may be cross-signed CAs, for clients that trust another root.
+  // The file may also have CAs that aren't on the path, such as cross-signed CAs. They are sent
+  // too, for clients that trust another root.
   const intermediates = [...path.slice(1), ...others]
-    .filter((one) => isValidNow(one) && !isIssuedBy(one, one));
-  const byText = new Map(intermediates.map((one) => [String(one), one]));
+    .filter((issuer) => isValidNow(issuer) && !isIssuedBy(issuer, issuer));
+  const byText = new Map(
+    intermediates.map((issuer) => [String(issuer), issuer]),
+  );
   return {
     presented: [own!, ...byText.values()],
     firstToExpire: needed.sort(byExpiry)[0]!,
@@ -74,11 +80,14 @@ function pathFrom(
   certificate: X509Certificate,
   candidates: readonly X509Certificate[],
 ): X509Certificate[] {
-  const issuers = candidates.filter((one) => isIssuedBy(certificate, one));
-  // A renewed CA can have the name and the key of an expired one.
+  const issuers = candidates.filter((candidate) =>
+    isIssuedBy(certificate, candidate)
+  );
+  // A renewed CA can have the same name and key as an expired CA, so prefer an issuer that is
+  // valid.
   const issuer = issuers.find(isValidNow) ?? issuers[0];
   if (issuer === undefined) return [certificate];
-  const rest = candidates.filter((one) => !issuers.includes(one));
+  const rest = candidates.filter((candidate) => !issuers.includes(candidate));
   return [certificate, ...pathFrom(issuer, rest)];
 }
 

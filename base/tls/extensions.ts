@@ -88,7 +88,7 @@ function elementsOf(bytes: Uint8Array): Element[] {
     let length = bytes[at + 1]!;
     at += 2;
     if (length >= 0x80) {
-      // The length of the length.
+      // In the long form, the low seven bits say how many of the following bytes hold the length.
       const end = at + length - 0x80;
       length = 0;
       for (const byte of bytes.subarray(at, end)) length = length * 256 + byte;

@@ -24,7 +24,10 @@ import { nodeUri } from "./subject.ts";
 const DAY_MS = 24 * 3_600_000;
 const CA_DAYS = 3650;
 const CERTIFICATE_DAYS = 365;
-/** Clocks of other machines may be behind. */
+/**
+ * A certificate is valid from this long before its creation, because the clocks of other machines
+ * may be behind.
+ */
 const BACKDATED_MS = 3_600_000;
 const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
 
@@ -70,7 +73,8 @@ export async function createCertificate(
   const keys = await generateKeys();
   const issuer = new x509.X509Certificate(authority.certificate);
   const signingAlgorithm = signingAlgorithmOf(issuer);
-  // CAs derive the identifier from their key in different ways.
+  // Copy the identifier of the CA's key from its certificate. Computing it could give another
+  // value, because CAs derive it from their key in different ways.
   const keyId = subjectKeyIdOf(new Uint8Array(issuer.rawData));
   const certificate = await x509.X509CertificateGenerator.create({
     subject: [{ CN: [owner.type === "node" ? owner.id : owner.name] }],
@@ -129,7 +133,10 @@ async function toPem(
   };
 }
 
-/** The CA of kubeadm has an RSA key by default, or one on the curve P-256 or P-384. */
+/**
+ * The algorithm with which a CA signs, which depends on its key. The CA may come from kubeadm,
+ * which uses an RSA key by default, or a key on the curve P-256 or P-384.
+ */
 function signingAlgorithmOf({ publicKey }: x509.X509Certificate) {
   const { name, namedCurve } = publicKey.algorithm as EcKeyAlgorithm;
   const hash = namedCurve === "P-384" ? "SHA-384" : "SHA-256";

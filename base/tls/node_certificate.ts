@@ -26,7 +26,7 @@ import { type CertificateNames, type Subject, subjectOf } from "./subject.ts";
 
 /** The options of `node:tls`, as PEM texts. */
 export interface TlsFiles {
-  /** One CA, or several while they are replaced. */
+  /** The trusted CAs: usually one, but several while an old CA is being replaced. */
   readonly ca: string;
   readonly cert: string;
   readonly key: string;
@@ -49,7 +49,10 @@ interface Checked {
 const DAY_SECONDS = 24 * 3600;
 const WARNING_DAYS = 30;
 const RENEW = "Renew it with: dkv certs renew";
-/** The group may read a key, because Kubernetes and systemd deliver keys with the mode 0440. */
+/**
+ * The permission bits that a private key must not have: any access for others, and writing for the
+ * group. The group may read, because Kubernetes and systemd deliver keys with the mode 0440.
+ */
 const FORBIDDEN_KEY_MODE = 0o027;
 
 export class NodeCertificate {
@@ -80,8 +83,9 @@ export class NodeCertificate {
   }
 
   /**
-   * A warning if the node trusts a CA above or beside its own issuer, such as a company's root.
-   * Otherwise empty.
+   * A warning if the node trusts a CA other than its own issuer that may have further CAs under it,
+   * such as a company's root. Any of these CAs could issue a certificate for the user root. Empty
+   * if there is no such CA.
    */
   get trustWarning(): string {
     const { certificate, trusted, contents } = this.#current;
@@ -95,7 +99,7 @@ export class NodeCertificate {
       `To prevent that, put only a CA that is reserved for this cluster into ${contents.ca.path}`;
   }
 
-  /** The owner of a client's certificate, which must be verified. */
+  /** The owner of a client's certificate. The TLS handshake must have verified the certificate. */
   ownerOf(certificate: CertificateNames): Subject {
     const subject = subjectOf(certificate);
     const isRoot = subject.user !== null &&
@@ -104,8 +108,8 @@ export class NodeCertificate {
   }
 
   /**
-   * What to do if new files are invalid, which the node would refuse at its next start, or if the
-   * certificate expires soon. Otherwise empty.
+   * A warning for the operator if the certificate expires soon, or if the files have been replaced
+   * by invalid files, with which the node couldn't start again. Otherwise empty.
    */
   get warning(): string {
     if (this.#refusal !== "") return this.#refusal;

@@ -1,6 +1,7 @@
 /**
- * How a node connects to the others: with its own certificate, and only to the node that it means.
- * The address doesn't matter, so nodes can move without new certificates.
+ * How a node connects to other nodes. It shows its own certificate, and checks that the other
+ * side's certificate has the id of the intended node. The address isn't checked, so nodes can move
+ * without new certificates.
  *
  * @module
  */

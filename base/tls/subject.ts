@@ -36,9 +36,12 @@ export function nodeUri(nodeId: string): string {
   return `${NODE_URI}${nodeId}`;
 }
 
-/** The certificate must be verified. */
+/**
+ * Reads the owner from a certificate. This function trusts the certificate, so the caller must have
+ * verified it.
+ */
 export function subjectOf(certificate: CertificateNames): Subject {
-  const uri = urisOf(certificate.raw).find((one) => one.startsWith(NODE_URI));
+  const uri = urisOf(certificate.raw).find((uri) => uri.startsWith(NODE_URI));
   if (uri !== undefined) {
     return { ...NOBODY, nodeId: uri.slice(NODE_URI.length) };
   }
