@@ -21,11 +21,12 @@ import type { Credentials } from "../authentication.ts";
 export const CALL_BYTES = 2048;
 /** How long a request may be incomplete, in ticks of about a second. */
 export const REQUEST_TICKS_MAX = 60;
-/** The prefix of a message has 32 bits for its size. */
+/** The largest gRPC message: its prefix has 32 bits for the size. */
 export const GRPC_MESSAGE_BYTES_MAX = 2 ** 32 - 1;
 /** A stream of responses waits while this much of it is unsent. */
 export const QUEUED_BYTES_MAX = 256 * 1024;
 
+/** A call as its connection sees it: the receiver of the data of one stream. */
 export interface StreamOwner {
   /** The memory that the request takes. */
   readonly requestBytes: number;
@@ -49,12 +50,12 @@ export type CallStream = Http2Stream<StreamOwner>;
 /** Takes the response of a call. */
 export interface Responder {
   /**
-   * False if more than `bytesMax` is queued. While clients leave too much unread, false if anything
-   * is queued.
+   * True if the call may send more, which is while its stream has at most `bytesMax` queued. When
+   * the node's budget for unread responses is exceeded, true only if nothing is queued.
    */
   hasRoom(stream: CallStream, bytesMax: number): boolean;
   sendHeaders(stream: CallStream, headers: HeaderList): void;
-  /** A whole gRPC message comes with its `prefix`. */
+  /** Queues a part of the response. To send a whole gRPC message, pass its `prefix` as well. */
   sendBody(
     stream: CallStream,
     data: Uint8Array | Pieces,
@@ -75,25 +76,39 @@ export interface Sender extends Responder {
   readonly peer: string;
   /** The budgets for the unread responses on the call's connection. */
   readonly output: OutputBudgets;
-  /** Asks a client that waits for it to send the body. */
+  /**
+   * Sends `100 Continue` if the client uses HTTP/1.1 and waits for that before it sends the body.
+   */
   continue(stream: CallStream): void;
   reset(stream: CallStream): void;
-  /** See `Scheduler.run`. */
+  /**
+   * Runs work for a call in the scheduler's time slices, at the priority of the client. Returns
+   * null if the work is done already, as `Scheduler.run` does.
+   */
   runJob(step: Step): Cancel | null;
+  /** Asks the client to open a new connection, which a load balancer can give to another node. */
   askToReconnect(): void;
   /** Counts decompressed bytes. Returns false if they exceed the limit for this second. */
   mayInflate(bytes: number): boolean;
-  /** True for the methods for other nodes, which never wait. */
+  /**
+   * True for the methods that only other nodes call. Their requests never wait for a time slice.
+   */
   isPriorityCall(path: string): boolean;
-  /** The error for a large request if nobody has logged in on this connection; otherwise null. */
+  /**
+   * The error for a client that has yet to log in on this connection; otherwise null. Calls ask
+   * before they decode a large request, so that such a client can't make the node do that work.
+   */
   refusalOfUnauthenticated(call: AttemptedCall): DkvError | null;
-  /** Called when input that had to wait was handled, which changes the memory of the request. */
+  /**
+   * Call after handling input that had to wait. The connection then counts the memory of the
+   * request again, and lets the client send more unless the stream is paused.
+   */
   onResumed(stream: CallStream): void;
   /** Called once for each call, when it is over. */
   onDone(call: StreamOwner): void;
 }
 
-/** Where a call takes place. */
+/** The stream of a call, and the connection that the stream belongs to. */
 export interface CallPlace {
   readonly stream: CallStream;
   readonly sender: Sender;
@@ -103,8 +118,8 @@ export interface CallPlace {
 export const TOKEN_HEADER = "token";
 
 /**
- * The token of a call. Like etcd 3.5.30, dkv also takes it from `authorization`; like 3.6, after
- * `Bearer`.
+ * The token of a call, from the header `token`. Like etcd 3.5.30, dkv also accepts it in the header
+ * `authorization`, and like etcd 3.6, also with the prefix `Bearer`.
  */
 export function tokenOf(headers: Headers): string | undefined {
   return headerOf(headers, TOKEN_HEADER) ??
@@ -121,8 +136,8 @@ export const DATABASE_HEADER = "dkv-database";
 export const CLUSTER_HEADER = "dkv-cluster";
 
 /**
- * The metadata with the id of the node whose `Status` or `Activity` is wanted. A browser reaches
- * only one node.
+ * The metadata with the id of the node whose `Status` or `Activity` the client wants. The console
+ * needs it because a browser reaches only one node, which passes the call on.
  */
 export const NODE_HEADER = "dkv-node";
 

@@ -39,7 +39,7 @@ type Definition = Pick<
   "path" | "requestStream" | "responseStream"
 >;
 
-/** The calls of one method. Recording one takes no memory. */
+/** The statistics of the calls of one method. Recording a call allocates no memory. */
 export class CallStatistics {
   readonly #definition: Definition;
   readonly durations = new Histogram(REQUEST_BOUNDS_S);
@@ -80,32 +80,41 @@ export class CallStatistics {
   /** Writes the metrics of all methods that have been called. */
   static write(text: MetricsText, all: Iterable<CallStatistics>): void {
     const called = [...all].filter(({ started }) => started > 0);
-    const each = (field: "started" | "received" | "sent" | "durations") =>
-      called.map((one): Series => [one.labels, one[field]]);
+    const seriesOf = (field: "started" | "received" | "sent" | "durations") =>
+      called.map((method): Series => [method.labels, method[field]]);
     text.add({
-      grpc_server_started_total: ["Calls that have begun.", each("started")],
+      grpc_server_started_total: [
+        "Calls that have begun.",
+        seriesOf("started"),
+      ],
       grpc_server_msg_received_total: [
         "Messages received from clients.",
-        each("received"),
+        seriesOf("received"),
       ],
-      grpc_server_msg_sent_total: ["Messages sent to clients.", each("sent")],
+      grpc_server_msg_sent_total: [
+        "Messages sent to clients.",
+        seriesOf("sent"),
+      ],
       grpc_server_handled_total: [
         "Calls that have ended, by status.",
-        called.flatMap((one) => one.#handledSeries),
+        called.flatMap((method) => method.#handledSeries),
       ],
       grpc_server_handling_seconds: [
         "The duration of calls.",
-        each("durations"),
+        seriesOf("durations"),
       ],
     });
   }
 }
 
-// ------------------------------------------------------------------ pipelined operations Measures
-// the operations of dkv's own client. They share one call, so the metrics of calls don't show them.
+// ------------------------------------------------------------------ pipelined operations
 
 export type OperationType = "get" | "put" | "delete" | "transact";
 
+/**
+ * Measures the operations of dkv's own client. They all travel in one long `Pipeline` call, so the
+ * metrics of calls don't show them.
+ */
 export class OperationStatistics {
   readonly #durations: Readonly<Record<OperationType, Histogram>> = {
     get: new Histogram(REQUEST_BOUNDS_S),

@@ -112,7 +112,10 @@ export interface StreamCall extends HandlerOptions {
   readonly signal: AbortSignal;
 }
 
-/** A response without a header gets the header of the context, with the current revision. */
+/**
+ * What a unary handler returns: its response, or the encoded response. If the handler leaves out
+ * the header, the header of the context is added, with the current revision.
+ */
 export type Reply<Response> =
   | (keyof Response extends "header" ? void : never)
   | Omit<Response, "header"> & Partial<Response>
@@ -177,7 +180,8 @@ export function serve<
 ): Served[] {
   return (Object.keys(handlers) as (Names & string)[]).map((name) => {
     const method = methods[name];
-    // `Handler` has chosen the type of the handler by the same `kind`.
+    // The cast is safe: the type `Handler` has chosen the handler's type by the same `kind` that
+    // chooses the adapter here.
     const run = ADAPTERS[method.kind](context, handlers[name] as never);
     return { name, method, run };
   });
@@ -201,8 +205,8 @@ function contextOf<C extends UnaryContext>(context: C, call: ServerCall): C {
 }
 
 /**
- * Like {@linkcode contextOf}, but waits for a replica that is opening: etcd's clients don't retry
- * writes.
+ * Like {@linkcode contextOf}, but if the database's replica is still opening, waits for it instead
+ * of failing. etcd's clients wouldn't retry a write after that error.
  */
 function contextOrWait<C extends UnaryContext>(
   context: C,
@@ -219,7 +223,10 @@ function contextOrWait<C extends UnaryContext>(
   }
 }
 
-/** Returns the context for a database, which is made once for each of its replicas on this node. */
+/**
+ * Returns a function that finds the context for a database. `make` creates a context only once for
+ * each replica on this node.
+ */
 export function contextsByService<C extends UnaryContext>(
   router: DatabaseRouter,
   make: (service: KeyValueService) => C,
@@ -232,8 +239,8 @@ export function contextsByService<C extends UnaryContext>(
 const INSPECT = { type: "inspect" } as const;
 
 /**
- * The context with headers that hide the current revision while the caller may not use the
- * database. The revision reveals how much others write.
+ * Returns the context for a caller. Its headers have the revision 0 instead of the current revision
+ * whenever the caller may not use the database, because the revision reveals how much others write.
  */
 export function visibleTo<C extends UnaryContext>(
   caller: Caller,
@@ -253,7 +260,7 @@ export function requiresLeader(call: Pick<DuplexStream, "header">): boolean {
   return call.header(REQUIRE_LEADER_HEADER) === "true";
 }
 
-/** Refuses a new call that {@linkcode requiresLeader}. */
+/** The error for a new call that {@linkcode requiresLeader} while the node has no leader. */
 export class LeaderRequired extends DkvError {}
 
 /**
@@ -278,7 +285,8 @@ function unaryHandler<Request, C extends UnaryContext>(
       const own = found instanceof Promise ? await found : found;
       const options = optionsOf(call, own);
       checkLeader(own, call);
-      // Check before the call, which may end the caller's own login.
+      // Check the permission before the handler runs, because the handler may end the caller's own
+      // login, for example by changing the password.
       const mayInspect = own.service.admission.isAllowed(
         INSPECT,
         options.caller,
@@ -310,7 +318,8 @@ function streamHandler<Request, C extends UnaryContext>(
         ...optionsOf(call, own),
       });
       for await (const response of responses) {
-        // A response counts for the budgets only once it is written, so the wait comes afterwards.
+        // Write first, and then wait for the client. A response that waited before being written
+        // would take memory that no budget counts.
         call.write(response);
         await call.drained();
         if (signal.aborted) return;
@@ -361,8 +370,8 @@ export class ResponseWriter<Response = unknown> {
   #cancelWait: Cancel | null = null;
 
   /**
-   * `onRoom` is called when a client that was behind has caught up. With the node's `unsentBytes`,
-   * there is also no room while that budget is exceeded.
+   * `onRoom` is called when `hasRoom` becomes true again. If the node's budget `unsentBytes` is
+   * given, `hasRoom` is also false while that budget is exceeded.
    */
   constructor(
     call: DuplexStream<unknown, Response>,
@@ -393,8 +402,8 @@ export class ResponseWriter<Response = unknown> {
 }
 
 /**
- * Pauses a stream while it has many requests without a response. Call the returned function for
- * each request, and its result when that request is done.
+ * Pauses a stream while too many of its requests have no response. Returns a function `begin`: call
+ * it for each request, and call the function that `begin` returns when that request is done.
  */
 export function limitInFlight(
   call: Pick<DuplexStream, "pause" | "resume">,
@@ -467,8 +476,9 @@ export function timeoutOf(
 }
 
 /**
- * Converts anything thrown to an error for the client. Corrupt data also stops its replica, and a
- * failed assertion the node; with any other unexpected error, only this call fails.
+ * Converts anything thrown to an error for the client. Two errors have further effects: corrupt
+ * data stops the affected replica, and a failed assertion stops the node. After any other
+ * unexpected error, only this call fails.
  */
 export function toError(
   error: unknown,
@@ -478,7 +488,8 @@ export function toError(
     error instanceof DkvError && error.code === "DATA_CORRUPT";
   if (ends) onFatalError(error);
   if (error instanceof DkvError) {
-    // Clients repeat the request after this error, and an intact replica serves it.
+    // Corrupt data is reported as UNREACHABLE, because clients then repeat the request on another
+    // node, whose replica is intact.
     return ends ? new DkvError("UNREACHABLE", error.message) : error;
   }
   const { message, stack } = error as Error;

@@ -19,8 +19,9 @@ import {
   type RequestHead,
 } from "./http1_request.ts";
 
-/** How long the head of a request may take, and how long a connection may be unused. */
+/** How long the request line and the headers of a request may take to arrive, in ticks. */
 const HEAD_TICKS_MAX = 10;
+/** How long a connection may stay open without a request, in ticks. */
 const IDLE_TICKS_MAX = 120;
 /** {@linkcode Http1Connection.takeOutput} returns about this many bytes at a time. */
 const OUTPUT_BYTES = 256 * 1024;
@@ -35,7 +36,7 @@ export class Http1Connection<Owner> {
   readonly #headBytesMax: number;
   /** Bytes that have not been parsed. */
   #input: Uint8Array = NOTHING;
-  /** No line ends before this position of the input. */
+  /** The input before this position has been searched for the end of the head, without success. */
   #searched = 0;
   /** The current request, until it and its response are complete. */
   #stream: Http2Stream<Owner> | null = null;
@@ -47,8 +48,9 @@ export class Http1Connection<Owner> {
   #output: Uint8Array[] = [];
   #outputBytes = 0;
   #isClosing = false;
-  /** For how many ticks there has been no request, and its head has been incomplete. */
+  /** For how many ticks there has been no request. */
   #idleTicks = 0;
+  /** For how many ticks the head of the next request has been incomplete. */
   #headTicks = 0;
   #events: Http2Event<Owner>[] = [];
 
@@ -77,7 +79,8 @@ export class Http1Connection<Owner> {
   }
 
   /**
-   * True if the next request may have arrived: call {@linkcode receive}, even without new bytes.
+   * True if the next request may be waiting in the input, because the client has sent it before the
+   * previous response was complete. Call {@linkcode receive} then, even without new bytes.
    */
   get hasInput(): boolean {
     return this.#stream === null && !this.#isClosing &&
@@ -102,7 +105,10 @@ export class Http1Connection<Owner> {
     if (this.#stream !== null) visit(this.#stream);
   }
 
-  /** The current request is the last one. */
+  /**
+   * Closes the connection after the current request. The response announces that with
+   * `connection: close`.
+   */
   goAway(): void {
     this.#isClosing = true;
   }
@@ -122,7 +128,7 @@ export class Http1Connection<Owner> {
       if (!(error instanceof ConnectionError)) throw error;
       this.#fail(error);
     }
-    // A view would keep what has been parsed in memory.
+    // Copy the unparsed rest, because a view would keep the parsed bytes in memory too.
     if (this.#input.length > 0) this.#input = this.#input.slice();
     return this.#events;
   }
@@ -131,10 +137,14 @@ export class Http1Connection<Owner> {
     return this.#stream !== null && !this.#stream.isRemoteClosed;
   }
 
-  /** Reads the head of the next request. False if it isn't complete, or not due. */
+  /**
+   * Reads the head of the next request. Returns false if the head is incomplete, or if the previous
+   * request is still in progress.
+   */
   #readHead(): boolean {
     if (this.#stream !== null) {
-      // The next request has to wait. A client that sends much more loses the rest.
+      // The next request has to wait for the current response. If the client sends more than a head
+      // meanwhile, its input is dropped, and the connection closes after the response.
       if (this.#input.length > this.#headBytesMax) this.#stopReading();
       return false;
     }
@@ -152,7 +162,7 @@ export class Http1Connection<Owner> {
     return true;
   }
 
-  /** The position after the empty line; -1 if it has not arrived. */
+  /** The position after the empty line that ends the head; -1 if that line has not arrived. */
   #findHeadEnd(): number {
     const input = this.#input;
     for (let at = this.#searched; at < input.length; at++) {
@@ -211,8 +221,8 @@ export class Http1Connection<Owner> {
 
   #fail({ code: status, message: reason }: ConnectionError): void {
     const stream = this.#stream;
-    // Once a part of another response has been sent, the client would read this response as more of
-    // it.
+    // An error response can be sent only if no response has begun. Otherwise, the client would read
+    // the error as more of the body.
     const canRespond = stream === null || this.#head !== null;
     this.#stopReading();
     if (stream !== null) {
@@ -260,7 +270,8 @@ export class Http1Connection<Owner> {
     const { isHttp10 } = this.#head;
     this.#head = null;
     const hasLength = [...constant, ...variable].includes("content-length");
-    // The rest of the request is not read.
+    // The response begins before the request is complete. The rest of the request is ignored, so
+    // the connection can't be used for another request.
     if (!stream.isRemoteClosed) this.#stopReading();
     this.#isChunkedResponse = !hasLength && !isEnd && !isHttp10;
     const more = [
@@ -330,7 +341,7 @@ export class Http1Connection<Owner> {
   }
 }
 
-/** The headers begin with `:status`. */
+/** Encodes the status line and the headers of a response. The first header must be `:status`. */
 function headBytes([, status = "500", ...all]: Headers): Uint8Array {
   let text = `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? "Status"}\r\n`;
   for (let i = 0; i < all.length; i += 2) {

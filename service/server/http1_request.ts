@@ -25,8 +25,8 @@ const TOKEN_REGEXP = /^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/;
 /** Printable characters, spaces and tabs, and the bytes above ASCII. */
 const VALUE_REGEXP = /^[\t\x20-\x7e\x80-\xff]*$/;
 /**
- * Without the lookbehind, the search would start again at each space inside a value, and take
- * quadratic time.
+ * Matches the spaces and tabs around a header's value. Without the lookbehind, the search would
+ * start again at each space inside a value, and take quadratic time.
  */
 const PADDING_REGEXP = /^[ \t]+|(?<![ \t])[ \t]+$/g;
 
@@ -79,7 +79,7 @@ const SINGLE_HEADERS: ReadonlySet<string> = new Set([
   "transfer-encoding",
 ]);
 
-/** Proxies may send the whole URL. */
+/** Splits the target in a request line. It is usually a path, but proxies may send a whole URL. */
 function splitTarget(target: string): { path: string; authority?: string } {
   if (target.startsWith("/")) return { path: target };
   const [, authority, path] = target.match(/^http:\/\/([^/?#]+)(\/.*)?$/i) ??
@@ -95,7 +95,8 @@ function bodyBytesOf(
   const length = headers.get("content-length");
   const encoding = headers.get("transfer-encoding");
   if (encoding !== undefined) {
-    // RFC 9112, 6.1: a proxy may have used the length.
+    // With both headers, a proxy may have ended the body by the length, and this server would end
+    // it by the chunks. That would allow request smuggling (RFC 9112, 6.1).
     if (length !== undefined || isHttp10) {
       refuse("The length of the body is ambiguous");
     }
@@ -107,12 +108,15 @@ function bodyBytesOf(
   return Number(length);
 }
 
-/** The connection is closed after the response. */
+/** Refuses a malformed request with an HTTP status. The connection is closed after the response. */
 export function refuse(text: string, status = 400): never {
   throw new ConnectionError(status, text);
 }
 
-/** The line with a chunk's size, or a trailer. Both may have text that is ignored. */
+/**
+ * The longest line with a chunk's size or with a trailer. Both kinds may have any text, which is
+ * ignored.
+ */
 const LINE_BYTES_MAX = 4096;
 const TRAILERS_MAX = 64;
 const CR = 13;
@@ -149,7 +153,10 @@ export class ChunkReader {
     return at;
   }
 
-  /** True at the end of a line, without which no byte may follow a CR. */
+  /**
+   * Adds a byte to the current line, and returns true if the byte ends the line. CR and LF may only
+   * occur together.
+   */
   #takeByte(byte: number): boolean {
     const isAfterCr = this.#line.endsWith("\r");
     if (isAfterCr !== (byte === LF)) refuseChunk();

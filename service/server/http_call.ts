@@ -33,13 +33,19 @@ import {
 
 export interface HttpCallOptions extends CallPlace {
   readonly routes: HttpRoutes;
-  /** True if the route responds in a time slice, unless the request has a login. */
+  /**
+   * True if the route must wait for a time slice before it responds. A request with a valid login
+   * never waits.
+   */
   readonly mustWait: boolean;
 }
 
 /** The memory of a header's name or value besides its characters, approximately. */
 const TEXT_OVERHEAD_BYTES = 16;
-/** For streams: nginx would otherwise hold back the end of a message until its buffer is full. */
+/**
+ * A header for streamed responses. Without it, a proxy such as nginx would hold back the end of a
+ * message until its buffer is full.
+ */
 export const UNBUFFERED: Headers = ["x-accel-buffering", "no"];
 const EMPTY: Uint8Array = new Uint8Array(0);
 
@@ -52,7 +58,10 @@ export class HttpCall implements StreamOwner, CallHandle {
   #accepted: AcceptedRequest | null = null;
   /** The header `content-length`; 0 if it is missing. */
   #announcedBytes = 0;
-  /** One buffer, because an array for each frame can take far more memory than its bytes. */
+  /**
+   * The body so far. It is copied into one buffer, because keeping an array for each frame could
+   * take far more memory than the bytes themselves.
+   */
   #body = EMPTY;
   #bodyBytes = 0;
   #requestTicks = 0;
@@ -147,7 +156,7 @@ export class HttpCall implements StreamOwner, CallHandle {
   }
 
   fail(error: DkvError): void {
-    // The response has begun, so it can only be cut off.
+    // Once a streamed response has begun, its status can't be changed, so it is only cut off.
     if (this.#source !== null) return this.#source.stop();
     this.#send(textResponse(ERROR_TABLE[error.code].http, error.message));
   }
@@ -158,8 +167,9 @@ export class HttpCall implements StreamOwner, CallHandle {
   }
 
   #growBody(bytes: number, bytesMax: number): void {
-    // Larger steps save copies, and waste nothing if the final size is known. But after its first
-    // part, a request may have to wait for memory.
+    // If the size is announced, grow eightfold up to that size, which saves copies and wastes
+    // nothing. Don't allocate the whole size at once: after its first part, the request may have to
+    // wait until the node has memory for it.
     const capacity = bytes <= this.#announcedBytes
       ? Math.min(8 * this.#bodyBytes, this.#announcedBytes)
       : Math.min(2 * this.#body.length, bytesMax);
@@ -188,7 +198,8 @@ export class HttpCall implements StreamOwner, CallHandle {
     }
     this.#isRunning = true;
     const { sender, stream } = this.#options;
-    // Health checks are about this very node.
+    // After 503, the client should try another node. A health check is exempt, because it asks
+    // about this very node.
     if (status === 503 && !this.#accepted?.hasPriority) sender.askToReconnect();
     const bytes = isBytes ? lengthOf([body].flat()) : body.bytes;
     const length = bytes === undefined

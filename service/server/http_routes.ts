@@ -30,7 +30,7 @@ export interface HttpRequest {
 
 /** A body that is created at the pace of the client. */
 export interface BodySource extends Omit<ByteStream, "bytes"> {
-  /** The size, if it is known. The client gets an error if the body ends before. */
+  /** The size, if it is known. If the body ends earlier, the response is aborted. */
   readonly bytes?: number | undefined;
 }
 
@@ -42,16 +42,21 @@ export interface HttpResponse {
   readonly headers?: readonly string[];
 }
 
-/** A client of gRPC-Web, or of the console's files. */
+/** What the server must know about a browser that calls gRPC-Web or loads the console's files. */
 export interface Browser {
   readonly acceptsGzip: boolean;
-  /** True for the node's own page, whose connections stay with this node. */
+  /**
+   * True if the request comes from the node's own console. The node never asks its connections to
+   * reconnect elsewhere.
+   */
   readonly isConsole: boolean;
-  /** The headers that let the page read a response. */
+  /** The CORS headers, without which a page of another origin can't read the response. */
   readonly headers: readonly string[];
 }
 
-/** A request whose headers are fine. */
+/**
+ * A request that a route has accepted by its headers. The route responds once the body has arrived.
+ */
 export interface AcceptedRequest {
   /** A short name for metrics. */
   readonly name: string;
@@ -88,7 +93,10 @@ export type Route = (request: HttpRequest) => Decision | null;
 export interface HttpRoutesOptions {
   /** Tried in this order. */
   readonly routes: readonly Route[];
-  /** Tried first, and under any host name, because they give web pages no data. Default: none. */
+  /**
+   * Routes that are tried first, and whatever the header `Host` says. They must give a web page no
+   * data, because they aren't protected against DNS rebinding. Default: none.
+   */
   readonly routesForAnyHost?: readonly Route[];
   /**
    * The names under which clients may reach the other routes, besides IP addresses and localhost.
@@ -196,8 +204,8 @@ export class HttpRoutes {
   }
 
   /**
-   * A web page can let its own name point to this node (DNS rebinding), but can't change the
-   * header.
+   * Refuses a request whose header `Host` has an unknown name, to prevent DNS rebinding. A web page
+   * can make its own name resolve to this node, but the browser then sends that name as the host.
    */
   #checkHost({ authority }: HttpRequest): HttpResponse | null {
     const { hostNames } = this.#options;
@@ -207,7 +215,8 @@ export class HttpRoutes {
     if (isIpAddress(host) || host === "localhost" || hostNames.has(host)) {
       return null;
     }
-    // The host becomes part of a response, so it isn't repeated verbatim.
+    // The host comes from the client, so the response repeats it only if it has harmless
+    // characters.
     const shown = /^[\w.:-]{1,253}$/.test(host) ? host : "in the request";
     return textResponse(
       403,
@@ -235,7 +244,10 @@ export function jsonResponse(status: number, value: object): HttpResponse {
   return { status, type: "application/json", body };
 }
 
-/** Call only for a request whose origin has been checked. */
+/**
+ * Describes the browser that has sent a request. The result allows the request's origin to read the
+ * response, so the caller must have checked that origin.
+ */
 export function browserOf({ header, method, authority }: HttpRequest): Browser {
   const encodings = header("accept-encoding") ?? "";
   const origin = header("origin");

@@ -44,8 +44,9 @@ const EMPTY: Uint8Array = new Uint8Array(0);
 const decoder = new TextDecoder();
 
 /**
- * The headers of the gRPC call for a request. As in grpc-gateway, metadata can have the prefix
- * `Grpc-Metadata-`. Only the listed names pass, so a client can't send the headers that nodes use.
+ * The headers of the gRPC call that a plain HTTP request stands for. As in grpc-gateway, metadata
+ * can have the prefix `Grpc-Metadata-`. Only the listed names pass, so a client can't forge the
+ * headers with which nodes pass calls on.
  */
 export function callHeadersOf(
   { header }: HttpRequest,
@@ -125,7 +126,10 @@ export class JsonCall extends ServerCall {
     this.#options.sender.onDone(this);
   }
 
-  /** The connection keeps the call until its response has been printed. */
+  /**
+   * Unlike an ordinary call, this call doesn't tell the connection yet that it is done: its
+   * response may still be waiting to be printed. `cancel` does that afterwards.
+   */
   protected override release(): void {
     this.#wantsRequests = false;
     this.#cancelJob?.();
@@ -147,11 +151,15 @@ export class JsonCall extends ServerCall {
     return false;
   }
 
-  /** As in etcd, a single request can be empty, and text after it is ignored. */
+  /**
+   * Passes the requests that `data` completes to the gRPC call. As in etcd, a method with a single
+   * request accepts an empty body, and ignores any text after the first JSON object.
+   */
   #split(data: Uint8Array): void {
     if (this.#options.browser) {
       this.#wantsRequests = !this.#hasEnd || this.#body.length > 0;
-      // The end of the requests would end their watches, and `fetch` can't keep a request open.
+      // A watch must not see the end of its requests, which would end the watch. A browser can't
+      // avoid ending them, because `fetch` can't keep a request open.
       const isWatch = this.#options.method.name === "Watch";
       return super.receive(data, !this.#wantsRequests && !isWatch);
     }
@@ -169,7 +177,8 @@ export class JsonCall extends ServerCall {
 
   #encode(text: Uint8Array): Uint8Array {
     const { method, sender } = this.#options;
-    // The call rejects such a message without decoding it, with the error of its API.
+    // A large message from a client without a login is passed on unparsed. `ServerCall` refuses it
+    // by its size without decoding it, so the client gets the usual error of its API.
     const isRefused = text.length > LIMITS.unauthenticatedMessageBytesMax &&
       sender.refusalOfUnauthenticated(this.info) !== null;
     if (isRefused) return text;

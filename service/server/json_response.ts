@@ -7,10 +7,10 @@
  *   stream   {"result": MESSAGE}, one per line  {"error": {"code": N, "message": TEXT, …}}
  * ```
  *
- * Errors have the fields of both versions of that library, because clients depend on either:
- * Patroni 4.0.7 reads only the fields of version 1.
+ * Errors have the fields of both version 1 and version 2 of grpc-gateway, because clients depend on
+ * either: Patroni 4.0.7 reads only the fields of version 1.
  *
- * gRPC-Web has the messages as they are, and then a frame with the trailers.
+ * For gRPC-Web, the messages aren't translated, and a frame with the trailers follows them.
  *
  * @module
  */
@@ -36,7 +36,7 @@ import {
 } from "./http_routes.ts";
 import { JsonPrinter } from "./proto_json.ts";
 
-/** By gRPC status code, as in grpc-gateway 1.16. All others are 500. */
+/** The HTTP status for each gRPC status code, as in grpc-gateway 1.16. Any other code gives 500. */
 const HTTP_STATUS: Readonly<Record<number, number>> = {
   1: 408,
   3: 400,
@@ -58,18 +58,18 @@ const WEB_TYPE = "application/grpc-web+proto";
 /** The protobuf bytes that are printed in one step. */
 const STEP_BYTES = 32 * 1024;
 /**
- * A unary response begins when it is complete or has this size. Until then, an error can replace
- * it.
+ * A unary response is held back until it is complete or has this size. Until then, an error can
+ * still replace it, with the right HTTP status.
  */
 const BUFFERED_BYTES_MAX = 64 * 1024;
 /**
- * A larger message of a stream is sent in several chunks: the events of one revision can have any
- * size.
+ * A message of a stream is sent as one chunk, unless it exceeds this size. The limit is needed
+ * because the events of one revision can have any size.
  */
 const CHUNK_BYTES_MAX = 8 * 1024 * 1024;
 /**
- * A smaller response, such as a response with a token, isn't compressed. Nor is a response that has
- * already begun.
+ * A gRPC-Web response is compressed only from this size on, and only if none of it has been sent
+ * yet. So a small response with a secret, such as a token, is never compressed.
  */
 const GZIPPED_BYTES_MIN = 2048;
 
@@ -83,7 +83,10 @@ export interface JsonResponseOptions extends JsonMethod, CallPlace {
 export class JsonResponse implements Responder {
   readonly #isStream: boolean;
   readonly #options: JsonResponseOptions;
-  /** gRPC messages with their prefixes, in pieces of at most `STEP_BYTES`. They count as unsent. */
+  /**
+   * The gRPC messages that wait to be printed, with their prefixes, in pieces of at most
+   * `STEP_BYTES`. They count for the connection's budget of unsent bytes.
+   */
   #input: Uint8Array[] = [];
   #queuedBytes = 0;
   #prefix: number[] = [];
@@ -105,7 +108,10 @@ export class JsonResponse implements Responder {
       this.#options.sender.hasRoom(stream, bytesMax);
   }
 
-  /** The HTTP status depends on the first message or the error. */
+  /**
+   * Does nothing. The HTTP headers are sent later, because their status depends on whether a
+   * message or an error comes first.
+   */
   sendHeaders(): void {}
 
   sendBody(
@@ -155,11 +161,13 @@ export class JsonResponse implements Responder {
     try {
       this.#print(data);
     } catch {
-      // Only another node can send a malformed message.
+      // The message is malformed. This node doesn't produce such messages, so it came from another
+      // node through the proxy.
       this.#cutOff();
       return false;
     }
-    // This can make the call write more, which must queue behind `data`.
+    // Releasing the budget can make the call write more at once. So `data` leaves the queue only
+    // afterwards: the new data then finds the queue busy, and doesn't start a second job.
     this.#count(-data.length);
     this.#input.shift();
     if (this.#isBusy) return true;
@@ -262,11 +270,14 @@ export function refusalOf(
     : textResponse(503, statusIn(variable).message);
 }
 
-/** As in gRPC-Web: the lines of HTTP/1.1 headers, in a message whose first flag is set. */
+/**
+ * Encodes trailers as gRPC-Web does: as lines of HTTP/1.1 headers, in a message whose first byte is
+ * 0x80.
+ */
 function trailersFrame(trailers: Headers): Uint8Array {
   const text = Buffer.from(
-    trailers.map((one, at) => one + (at % 2 === 0 ? ": " : "\r\n")).join("")
-      // An early error of gRPC also has the headers of the response.
+    trailers.map((text, at) => text + (at % 2 === 0 ? ": " : "\r\n")).join("")
+      // If a call fails before its first message, its trailers include the response's headers.
       .replace(/^(:status|content-type): .*\r\n/gm, ""),
   );
   return joinBytes([prefixOf(text.length).with(0, 0x80), text]);

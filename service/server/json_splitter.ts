@@ -1,6 +1,7 @@
 /**
- * Splits the body of a request into JSON texts that follow each other, and bounds each before it is
- * parsed: two characters can become an object of a hundred bytes.
+ * Splits the body of a request into the JSON texts that follow each other in it. It also limits the
+ * depth and the number of values of each text before the text is parsed, because two characters can
+ * become an object of a hundred bytes.
  *
  * @module
  */
@@ -9,7 +10,7 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { ByteBuffer } from "../../base/http2/byte_buffer.ts";
 
-/** protobufjs encodes no more levels of messages. */
+/** The deepest nesting of a JSON text. protobufjs can't encode messages with more levels. */
 const DEPTH_MAX = 100;
 
 const SPACE = 0x20;
@@ -21,7 +22,10 @@ const CLOSE_ARRAY = 0x5d;
 const OPEN_OBJECT = 0x7b;
 const CLOSE_OBJECT = 0x7d;
 
-/** It only matches brackets, and leaves the rest of the syntax to the parser. */
+/**
+ * Finds the end of each text by matching brackets. `JSON.parse` checks the rest of the syntax
+ * later.
+ */
 export class JsonSplitter {
   readonly #partial = new ByteBuffer();
   #depth = 0;

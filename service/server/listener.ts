@@ -1,8 +1,8 @@
 /**
  * Accepts connections on one address.
  *
- * In Deno 2.9, a server of `node:net` can stop accepting connections without reporting an error, so
- * {@linkcode Listener.renew} can replace it.
+ * In Deno 2.9, a server of `node:net` can stop accepting connections without reporting an error.
+ * {@linkcode Listener.renew} replaces such a server.
  *
  * @module
  */
@@ -24,7 +24,7 @@ export interface ListenerOptions extends Address {
   /** The certificate; null for connections without TLS. */
   readonly tls: NodeCertificate | null;
   /**
-   * Called for each connection as soon as it takes a file descriptor. Returns false if few are
+   * Called for each new socket, before its TLS handshake. Returns false if few file descriptors are
    * left.
    */
   readonly onAccept: () => boolean;
@@ -88,11 +88,13 @@ export class Listener {
       ALPNProtocols: ["h2", "http/1.1"],
       handshakeTimeout: HANDSHAKE_MS_MAX,
       requestCert: true,
-      // Clients may use a password instead, and get a better error than a failed handshake.
+      // Accept a client without a valid certificate. It may log in with a password instead, and
+      // otherwise gets a clearer error from its call than from a failed handshake.
       rejectUnauthorized: false,
     });
     server.on("secureConnection", (socket) => {
-      // Handshakes are tracked by address, so a connection without one must not be served.
+      // Without an address, the socket can't be removed from `#handshakes`, and would later be
+      // closed as an unfinished handshake. So it isn't served at all.
       if (socket.remoteAddress === undefined) return socket.destroy();
       this.#handshakes.delete(addressOf(socket));
       this.#options.onConnection(socket);
@@ -110,7 +112,8 @@ export class Listener {
     socket.on("close", () => this.#handshakes.delete(address));
     for (const [oldest, other] of this.#handshakes) {
       if (this.#handshakes.size <= max) break;
-      // Right away, because "close" follows only after other connections have been accepted.
+      // Abort the oldest handshake. Remove it from the map now, because its event "close" comes
+      // only after more connections have been accepted.
       this.#handshakes.delete(oldest);
       other.destroy();
     }
@@ -157,7 +160,8 @@ function listenError(
       "another process uses this address. Stop it, or change the address in the configuration",
     );
   }
-  // Deno can't permit all IPv6 addresses that a name may have.
+  // For a name, the likely cause is a missing permission: Deno has no way to permit all IPv6
+  // addresses that a name may resolve to.
   const advice =
     `. For a name with an IPv6 address, set the listen address [::]:${port}`;
   return fail("CONFIG_INVALID", cause.message + (isName ? advice : ""));

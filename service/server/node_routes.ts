@@ -19,14 +19,18 @@ import type { Credentials } from "../authentication.ts";
 import { isProxied } from "./proxy.ts";
 
 /**
- * The release of etcd that the tests compare dkv with. The patch number counts: kube-apiserver 1.34
- * sends progress requests only from 3.5.13 on, and kubeadm 1.34 requires 3.5.24.
+ * The etcd version that a node reports: the release that the tests compare dkv with. The patch
+ * number matters: kube-apiserver 1.34 sends progress requests only from 3.5.13 on, and kubeadm 1.34
+ * requires 3.5.24.
  */
 export const ETCD_VERSION = "3.5.30";
 /** As in etcd, the version of a cluster has no patch number. */
 export const ETCD_CLUSTER_VERSION = "3.5.0";
 
-/** Patroni 3.0.2 sends `GET /version` with the body `{}`. */
+/**
+ * The monitoring routes accept and ignore a body up to this size, because Patroni 3.0.2 sends
+ * `GET /version` with the body `{}`.
+ */
 const IGNORED_BODY_BYTES_MAX = 1024;
 
 export interface NodeRoutesOptions {
@@ -47,7 +51,7 @@ export interface NodeRoutesOptions {
 }
 
 export class NodeRoutes {
-  /** On the port for gRPC clients. Like etcd, it serves monitoring under any host name. */
+  /** The routes on the port for gRPC clients. As in etcd, monitoring works under any host name. */
   readonly clientPort: HttpRoutes;
   readonly httpPort: HttpRoutes;
 
@@ -94,7 +98,9 @@ function monitoringRoute(options: NodeRoutesOptions): Route {
       const health = String(isReady);
       return jsonResponse(isReady ? 200 : 503, { health, reason });
     },
-    // A restart helps with nothing that a node can report: after a fatal error, it exits by itself.
+    // A node that responds is always alive. A failed liveness probe causes a restart, which solves
+    // none of the problems that a node can report, and after a fatal error, the node exits by
+    // itself.
     "/livez": () => probe({ ...options.readiness(), isReady: true }),
     "/readyz": () => probe(options.readiness()),
     "/metrics": (_, reader) => {
@@ -123,8 +129,8 @@ function monitoringRoute(options: NodeRoutesOptions): Route {
 }
 
 /**
- * With the parameters of etcd 3.5.30, whose liveness probes use
- * `?exclude=NOSPACE&serializable=true`.
+ * The result of `/health`, with the query parameters of etcd 3.5.30: `serializable=true` ignores
+ * whether the node is ready, and `exclude=NOSPACE` ignores that alarm. Liveness probes use both.
  */
 function healthOf(
   options: NodeRoutesOptions,

@@ -33,7 +33,10 @@ export function encodeJson(text: string, type: protobuf.Type): Uint8Array {
   return type.encode(toMessage(value ?? {}, type)).finish();
 }
 
-/** Clients send lease ids as numbers, which a double would round. */
+/**
+ * A reviver for `JSON.parse` that reads integers as bigints. Clients send 64-bit lease ids as JSON
+ * numbers, which a double would round.
+ */
 function keepLargeIntegers(
   _name: string,
   value: unknown,
@@ -45,7 +48,7 @@ function keepLargeIntegers(
 }
 
 const INTEGER_REGEXP = /^-?\d{1,20}$/;
-/** Both alphabets of RFC 4648, with or without padding. */
+/** Matches a character that is in neither base64 alphabet of RFC 4648. */
 const NOT_BASE64_REGEXP = /[^\w+/-]/;
 
 function toMessage(value: unknown, type: protobuf.Type): object {
@@ -96,7 +99,7 @@ function toValue(value: unknown, field: protobuf.Field): unknown {
 
 function toBytes(value: unknown, field: protobuf.Field): Uint8Array {
   if (typeof value === "string") {
-    // The program base64 breaks lines.
+    // Ignore line breaks, which the program `base64` inserts into long output.
     const digits = value.replace(/[\r\n]+/g, "").replace(/==?$/, "");
     const isValid = !NOT_BASE64_REGEXP.test(digits) && digits.length % 4 !== 1;
     if (isValid) return Buffer.from(digits, "base64");
@@ -104,7 +107,10 @@ function toBytes(value: unknown, field: protobuf.Field): Uint8Array {
   throw wrongType(field, "a string in base64");
 }
 
-/** A number for 32 bits, and a decimal string for 64. */
+/**
+ * Checks an integer, and returns it as protobufjs takes it: a number for a 32-bit field, and a
+ * decimal string for a 64-bit field.
+ */
 function toInteger(value: unknown, field: protobuf.Field): number | string {
   const type = scalarOf(field);
   const bits = field.long ? 64 : 32;
@@ -136,7 +142,7 @@ function malformed(text: string): DkvError {
 // ------------------------------------------------------------------ to JSON
 
 const LENGTH_DELIMITED = 2;
-/** A tag, and a number or a length. */
+/** The most bytes that the start of a field takes: a tag, and then a number or a length. */
 const FIELD_HEAD_BYTES_MAX = 15;
 /** The default values of all scalar types, as JSON. The default of 64-bit integers is `"0"`. */
 const DEFAULTS: readonly string[] = ['""', "0", "false"];
@@ -159,7 +165,7 @@ export class JsonPrinter {
   readonly #bytes: number;
   /** The open messages, the outermost first. */
   readonly #open: OpenMessage[];
-  /** The bytes from `#position` on. */
+  /** The received bytes that haven't been printed yet. They begin at `#position` in the message. */
   #unread: Uint8Array[] = [];
   #position = 0;
   #receivedBytes = 0;

@@ -1,10 +1,10 @@
 /**
- * Passes calls of clients on to another node if this node can't serve them itself: because its full
- * disk takes no more log entries, or because it has no intact replica of the database.
+ * Passes the calls of clients on to another node if this node can't serve them itself: because its
+ * disk is too full for more log entries, or because it has no intact replica of the database.
  *
- * The messages are passed on without decoding them, so this works for all methods of gRPC, and for
- * Deno KV. All go to the other node's address for gRPC, the only one that every node may connect
- * to.
+ * The messages are passed on without decoding them, so this works for all gRPC methods, and for
+ * Deno KV. Even Deno KV requests go to the other node's gRPC address, because that is the only
+ * address that every node has permission to connect to.
  *
  * @module
  */
@@ -36,12 +36,13 @@ import { joinBytes, lengthOf } from "../../base/bytes.ts";
 import type { HttpRequest, HttpResponse } from "./http_routes.ts";
 
 /**
- * Methods that need the current state of the store, not this node's own state. Logins stay here,
- * where the address of the client limits its attempts.
+ * The methods that can be passed on: they are about the store, so any replica can serve them.
+ * Logins are never passed on, because only this node knows the client's address, by which failed
+ * attempts are limited.
  */
 const PATH_REGEXP =
   /^\/(kvstore\.v1\.(KeyValue|Queues|History|Databases)|etcdserverpb\.(KV|Watch|Lease|Auth)|v3(lock|election)pb\.\w+)\/(?!Authenticate$)/;
-/** Methods about the node itself. */
+/** The methods about one node. They are passed on if the client names another node. */
 const NODE_PATH_REGEXP = /^\/kvstore\.v1\.Cluster\/(Status|Activity)$/;
 
 /** Which method is called, by whom, and for which database. */
@@ -50,6 +51,7 @@ export interface ProxiedCall {
   readonly credentials: Credentials;
   /** Undefined for `default`. */
   readonly database: string | undefined;
+  /** Which nodes have passed the call on so far; null if it comes from its client. */
   readonly hop: Hop | null;
   /** The node that the client has asked for, if any. */
   readonly nodeId?: string | undefined;
@@ -69,11 +71,14 @@ export interface OwnCall extends Pick<Credentials, "token" | "user"> {
   readonly message: Uint8Array;
 }
 
-/** {@linkcode Hop.via}, with commas. */
+/**
+ * The header that marks a call as passed on. It lists the nodes of {@linkcode Hop.via}, separated
+ * by commas.
+ */
 export const PROXIED = "dkv-relayed";
-/** {@linkcode Hop.epoch}. */
+/** The header with {@linkcode Hop.epoch}. */
 const EPOCH = "dkv-epoch";
-/** The user in the certificate of the client. */
+/** The header with the user in the client's certificate, which the other node can't see itself. */
 export const PROXIED_USER = "dkv-user";
 /** The headers of Deno KV that the other node needs. */
 const HTTP_HEADERS: readonly string[] = [
@@ -82,16 +87,22 @@ const HTTP_HEADERS: readonly string[] = [
   "x-denokv-database-id",
   "x-transaction-domain-id",
 ];
-/** Calls of clients without permissions, which must not take the place of others. */
+/**
+ * How many calls of clients whose permissions this node can't confirm may be passed on at a time.
+ * Without a limit, such clients could crowd out the calls of users.
+ */
 const UNVERIFIED_MAX = 100;
 /** The most bytes that all calls together may have waiting for other nodes. */
 const QUEUED_BYTES_MAX = LIMITS.requestBytesMax / 2;
 /**
- * A response of Deno KV begins when it is complete or has this size, so the response to a write is
- * never cut off.
+ * A Deno KV response is held back until it is complete or has this size. The small response to a
+ * write is thus passed on either whole or not at all.
  */
 const BUFFERED_BYTES_MAX = 256 * 1024;
-/** Far below the size at which the other node closes the connection, which all clients share. */
+/**
+ * The most characters in the headers of a call that is passed on. It is far below the size at which
+ * the other node would close the connection, and so fail the calls of all clients that share it.
+ */
 const HEADER_CHARACTERS_MAX = LIMITS.headerBytesMax / 4;
 
 interface CallProxyOptions {
@@ -102,8 +113,9 @@ interface CallProxyOptions {
 
 export class CallProxy {
   readonly #options: CallProxyOptions;
-  /** All connections, and the connections that gRPC calls share. */
+  /** All open connections to other nodes. */
   readonly #upstreams = new Set<Upstream>();
+  /** The connections that gRPC calls share. Each Deno KV request has a connection of its own. */
   readonly #shared = new Set<Upstream>();
   readonly #queuedBytes = new Budget(QUEUED_BYTES_MAX);
   readonly #unverified = new Budget(UNVERIFIED_MAX);
@@ -135,8 +147,9 @@ export class CallProxy {
   }
 
   /**
-   * Passes on a running call with a single request, which must be safe to repeat. Its handler must
-   * not respond any more. False if this node is the one to serve it.
+   * Passes on a call whose handler has already begun on this node. The call must have a single
+   * request that is safe to repeat, and its handler must not respond any more. Returns false, and
+   * does nothing, if this node should still serve the call.
    *
    * @param login Replaces the token of the call, which may have expired while the call was waiting.
    */
@@ -192,12 +205,15 @@ export class CallProxy {
         body: { next, stop, bytes: length ? Number(length) : undefined },
       });
     };
-    // A new connection: on a reused one that breaks, the outcome of a write would be unknown.
+    // Each request gets a new connection. If that fails to connect, the request certainly had no
+    // effect. If a reused connection turned out to be broken, the outcome of a write would be
+    // unknown.
     const upstream = this.#connect(target);
     const other = upstream.call(request.path, headers, {
       onHeaders(headers) {
         head = headers;
-        // A watch. It ends if the connection breaks, and the client opens another one.
+        // A response without a length is a watch, and is passed on from the start. If the
+        // connection breaks, the watch ends, and the client opens a new watch.
         if (headerOf(head, "content-length") === undefined) respond();
       },
       onData(data) {
@@ -264,7 +280,8 @@ export class CallProxy {
   }
 
   /**
-   * Call every second. Without it, a request to a node that has become silent would wait forever.
+   * Call every second. Fails the calls to nodes with which this node has lost contact, because they
+   * would otherwise wait forever.
    */
   tick(): void {
     for (const upstream of this.#upstreams) {
@@ -274,7 +291,7 @@ export class CallProxy {
     }
   }
 
-  /** Calls in flight end normally. */
+  /** Closes each connection as soon as its calls have ended. */
   close(): void {
     for (const upstream of this.#upstreams) upstream.retire();
   }
@@ -294,7 +311,10 @@ export class CallProxy {
     return upstream;
   }
 
-  /** A connection with room for another call: on a full one, the call would have to wait. */
+  /**
+   * Returns a shared connection to the target that has room for another call. Opens a new
+   * connection if all are full, so that the call doesn't have to wait.
+   */
   #sharedTo(target: ProxyTarget): Upstream {
     for (const upstream of this.#shared) {
       if (upstream.options.address !== target.address) continue;
@@ -306,15 +326,18 @@ export class CallProxy {
   }
 
   /**
-   * If the target takes no connection, for example because it is stopping, the call goes to another
-   * replica: clients of etcd don't repeat a write themselves.
+   * Forwards the messages of a call to another node, and the responses back. If the target accepts
+   * no connection, for example because it is stopping, the call goes to another replica, because
+   * etcd's clients don't repeat a write themselves.
    */
   #passOn(call: ServerCall, info: CallInfo, first: ProxyTarget): void {
     const { path } = info.method.definition;
     let target = first;
     let upstream: Upstream | null = null;
     let other: UpstreamCall | undefined;
-    /** The request so far, until a node has received it. Null is its end. */
+    /**
+     * The request so far, kept for another attempt until a node has connected. Null marks its end.
+     */
     let unsent: (Uint8Array | null)[] = [];
     const send = (piece: Uint8Array | null) => {
       if (upstream?.hasConnected) unsent = [];
@@ -363,7 +386,7 @@ export class CallProxy {
     open();
   }
 
-  /** The node to try after one that took no connection; null if there is none. */
+  /** The node to try after `failed` has accepted no connection; null if there is none. */
   #after(
     failed: ProxyTarget,
     { method, credentials, database }: CallInfo,
@@ -392,7 +415,9 @@ function endWith(call: ServerCall, trailers: Headers): void {
   else call.emit("error", grpcStatus({ code, message }, ownCode));
 }
 
-/** Null for a request that comes from its client. */
+/**
+ * Reads from a request's headers which nodes have passed it on. Null if it comes from its client.
+ */
 export function hopOf(
   header: (name: string) => string | null | undefined,
 ): Hop | null {
@@ -400,7 +425,12 @@ export function hopOf(
   return via ? { via, epoch: Number(header(EPOCH) ?? 0) } : null;
 }
 
-/** Leaves out the headers without a value. @throws {DkvError} REQUEST_TOO_LARGE */
+/**
+ * The headers for the other node: the nodes that have passed the call on, and `others`, except for
+ * headers without a value.
+ *
+ * @throws {DkvError} REQUEST_TOO_LARGE
+ */
 function headersOf(
   { via, epoch }: Hop,
   others: readonly (readonly [string, string | null | undefined])[],
@@ -435,8 +465,8 @@ function withHandler(
 }
 
 /**
- * What the other node needs to know. Other headers of the client could break the connection, which
- * all clients of this node share.
+ * The headers of a gRPC call that is passed on. Only the listed headers of the client are copied:
+ * any other header might make the other node close the connection, which all clients share.
  */
 function grpcHeadersOf(
   info: Partial<Omit<CallInfo, "credentials">> & {
@@ -453,12 +483,15 @@ function grpcHeadersOf(
     ...[CLUSTER_HEADER, REQUIRE_LEADER_HEADER, WRITE_ID_HEADER].map((name) =>
       [name, headerOf(info.headers ?? [], name)] as const
     ),
-    // The other node trusts it, because it comes from a node.
+    // The other node believes this header only if the connection has a node's certificate.
     [PROXIED_USER, user && encodeURIComponent(user)],
   ]);
 }
 
-/** True for a request that another node has passed on. Browsers always send an origin with POST. */
+/**
+ * True for a request that another node has passed on. A web page can't pretend to be a node,
+ * because browsers always add the header `origin` to a POST, and nodes never do.
+ */
 export function isProxied(request: HttpRequest): boolean {
   return hopOf(request.header) !== null && request.header("origin") === null;
 }

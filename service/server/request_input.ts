@@ -1,5 +1,6 @@
 /**
- * What connections and calls have received, and not handled yet because it waits for a time slice.
+ * Queues for input that a connection or a call has received, but that must wait for a time slice of
+ * the scheduler.
  *
  * @module
  */
@@ -10,8 +11,8 @@ import { ByteBuffer } from "../../base/http2/byte_buffer.ts";
 import type { MessageReader } from "../../base/http2/message_reader.ts";
 
 /**
- * Data is split into messages in pieces of this size, which may decompress to 1000 times their
- * size.
+ * One step splits at most this much data into messages. The amount is small because compressed
+ * messages may grow to 1000 times their size.
  */
 const PIECE_BYTES = 16 * 1024;
 /** The memory of a message besides its bytes, approximately. */
@@ -41,12 +42,18 @@ export class ByteQueue {
     else (this.#later ??= new ByteBuffer()).append(data);
   }
 
-  /** Call if the data has to wait: a view would keep everything received with it. */
+  /**
+   * Replaces the first chunk by a copy. Call it if the chunk has to wait: as a view, it would keep
+   * the socket's whole buffer in memory.
+   */
   detach(): void {
     if (this.#data !== EMPTY) this.#data = this.#data.slice();
   }
 
-  /** A part of a chunk is copied, because a view would keep all of the chunk in memory. */
+  /**
+   * Removes and returns up to `bytesMax` bytes. If they are only a part of a chunk, they are
+   * copied, because a view would keep the whole chunk in memory.
+   */
   take(bytesMax: number): Uint8Array {
     const data = this.#data;
     const isWhole = this.#at === 0 && data.length <= bytesMax;
@@ -61,7 +68,7 @@ export class ByteQueue {
   }
 }
 
-/** The messages of a call. */
+/** The received messages of a call that its handler hasn't been given yet. */
 export class RequestQueue {
   /** The bytes that follow the messages, not yet split. */
   readonly data = new ByteQueue();
@@ -74,7 +81,7 @@ export class RequestQueue {
     this.#reader = reader;
   }
 
-  /** The memory that it takes, without the reader's. */
+  /** The memory that the queue takes, not counting the incomplete message in the reader. */
   get bytes(): number {
     return this.#messageBytes + this.data.memoryBytes;
   }

@@ -1,8 +1,7 @@
 /**
- * The server of a node, for gRPC and plain HTTP, on plain sockets. It serves the same definitions
- * and handlers as the server of grpc-js, on the implementations of HTTP/2 and HTTP/1.1 in
- * `base/http2/` and `service/server/http1_connection.ts`, and limits what clients can make a node
- * do.
+ * The server of a node, for gRPC and plain HTTP. It accepts the same service definitions and
+ * handlers as the server of grpc-js, but runs on dkv's own HTTP/2 and HTTP/1.1 (`base/http2/`,
+ * `http1_connection.ts`), so that it can limit the memory and time that clients take.
  *
  * @module
  */
@@ -33,9 +32,12 @@ const DRAIN_POLL_MS = 10;
 const KEY_CALL_REGEXP =
   /\.(KV|KeyValue)\/(Put|Get|Delete|Transact|List|Count|Range|DeleteRange|Txn)$/;
 
-/** Connections above the limits, for priority calls. */
+/**
+ * The most _spare_ connections: connections that are accepted although the server has too many, so
+ * that other nodes and health checks still get through.
+ */
 const SPARES_MAX = 64;
-/** Descriptors that must stay free for the disk, for other nodes and for spare connections. */
+/** File descriptors that must stay free for the disk, for other nodes and for spare connections. */
 const FREE_DESCRIPTORS = 128;
 /** How many connections are accepted until the free descriptors are counted again. */
 const DESCRIPTOR_CHECK_INTERVAL = 16;
@@ -102,12 +104,18 @@ export class GrpcServer {
     this.#priorityPaths = Object.values(priority).map(({ path }) => path);
   }
 
-  /** The response to unknown methods while some services are still to be added; null afterwards. */
+  /**
+   * While some services have yet to be added, the error message for calls of unknown methods. Null
+   * afterwards.
+   */
   get notReady(): string | null {
     return this.#notReady;
   }
 
-  /** With `isBrief`, calls of unknown methods wait for the next change instead of being refused. */
+  /**
+   * Sets {@linkcode notReady}. With `isBrief`, calls of unknown methods aren't refused, but wait
+   * until this method is called again without it.
+   */
   setNotReady(reason: string | null, { isBrief = false } = {}): void {
     this.#notReady = reason;
     this.#isStarting = isBrief;
@@ -115,7 +123,7 @@ export class GrpcServer {
     for (const connection of this.#connections) connection.handleEarlyCalls();
   }
 
-  /** Like the method of grpc-js's server. */
+  /** Adds the handlers of a service, like `addService` of grpc-js's server. */
   addService(
     service: grpc.ServiceDefinition,
     implementation: grpc.UntypedServiceImplementation,
@@ -135,7 +143,10 @@ export class GrpcServer {
     return this.#connections.size;
   }
 
-  /** The durations of the calls that read or write keys once. */
+  /**
+   * The histograms of the methods that read or write keys in a single call, such as `Put` and
+   * `Range`.
+   */
   get durations(): Histogram[] {
     return [...this.#methods.values()]
       .filter(({ definition: { path }, statistics: { started } }) =>
@@ -185,7 +196,8 @@ export class GrpcServer {
     this.#options.onTick?.();
     this.proxy.tick();
     for (const connection of this.#connections) connection.tick();
-    // After a stall, the node only seems cut off, and connections idle, until it has read its
+    // If the process was stalled, unread messages may wait in its sockets. The node then only seems
+    // to have lost the majority, and busy connections seem idle. So check again after reading the
     // sockets.
     if (this.#options.isCutOff?.()) {
       this.resources.scheduler.clock.afterPoll(() => {
@@ -244,7 +256,7 @@ export class GrpcServer {
       this.#connections.size >= LIMITS.connectionsMax ||
       sameAddress >= connectionsPerAddressMax;
     if (isSpare && this.#spares.size >= SPARES_MAX) {
-      const [oldest] = [...this.#spares].filter((one) => !one.hasPriority);
+      const [oldest] = [...this.#spares].filter((spare) => !spare.hasPriority);
       if (oldest === undefined) return void socket.destroy();
       oldest.destroy();
       this.#spares.delete(oldest);
@@ -288,7 +300,10 @@ export class GrpcServer {
     return database === undefined ? info : { ...info, database };
   }
 
-  /** Also counts connections without a complete handshake, which take descriptors as well. */
+  /**
+   * Returns true if enough file descriptors are free. It is called for each accepted socket, even
+   * before its TLS handshake, because such a socket takes a descriptor as well.
+   */
   #checkDescriptors(): boolean {
     const isDue = this.#accepted++ % DESCRIPTOR_CHECK_INTERVAL === 0;
     if (isDue || !this.#hasDescriptors) {
@@ -297,7 +312,10 @@ export class GrpcServer {
     return this.#hasDescriptors;
   }
 
-  /** True if enough descriptors are free. There is no permission to ask for their limit. */
+  /**
+   * True if enough file descriptors are free. The node has no permission to ask the system for
+   * their limit, so it tries to open that many files.
+   */
   #countDescriptors(): boolean {
     const { readable } = this.#options;
     if (readable === undefined) return true;
@@ -314,7 +332,10 @@ export class GrpcServer {
     }
   }
 
-  /** Responses that are ready at the same time leave each connection in one write. */
+  /**
+   * Writes the output of all connections that have some. It runs once per iteration of the event
+   * loop, so that a connection sends all responses of the iteration in one write.
+   */
   #flushAll(): void {
     this.#flush = undefined;
     const connections = this.#unsent;
@@ -324,9 +345,10 @@ export class GrpcServer {
 }
 
 /**
- * The connection whose requests take the most memory. If unauthenticated clients take much of it,
- * it is one of their connections: otherwise, many small connections could get the connections of
- * users and nodes closed.
+ * Chooses the connection to close when requests take too much memory: the connection whose requests
+ * take the most. If unauthenticated clients use more than a quarter of the budget, only their
+ * connections are candidates. Otherwise, they could fill the budget with many small connections,
+ * and so get the larger connections of users and nodes closed.
  */
 export function connectionToClose<
   T extends Pick<ServerConnection, "requestBytes" | "isUnauthenticated">,
@@ -335,14 +357,18 @@ export function connectionToClose<
   bytesMax: number = LIMITS.requestBytesMax,
 ): T | undefined {
   let unauthenticatedBytes = 0;
-  for (const one of connections) {
-    if (one.isUnauthenticated) unauthenticatedBytes += one.requestBytes;
+  for (const connection of connections) {
+    if (connection.isUnauthenticated) {
+      unauthenticatedBytes += connection.requestBytes;
+    }
   }
   const sparesOthers = unauthenticatedBytes > bytesMax / 4;
   let largest: T | undefined;
-  for (const one of connections) {
-    if (sparesOthers && !one.isUnauthenticated) continue;
-    if (one.requestBytes > (largest?.requestBytes ?? 0)) largest = one;
+  for (const connection of connections) {
+    if (sparesOthers && !connection.isUnauthenticated) continue;
+    if (connection.requestBytes > (largest?.requestBytes ?? 0)) {
+      largest = connection;
+    }
   }
   return largest;
 }

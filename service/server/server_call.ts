@@ -1,6 +1,7 @@
 /**
- * One gRPC call on the server. It has the part of grpc-js's interface that dkv's handlers and the
- * reflection service use. Only an error can have metadata.
+ * One gRPC call on the server. It offers the part of grpc-js's interface for calls that dkv's
+ * handlers and the reflection service use. Unlike in grpc-js, a response can have metadata only if
+ * it is an error.
  *
  * @module
  */
@@ -63,7 +64,8 @@ export interface ServerMethod {
 /** What a request's headers say about the call. Calls with equal headers share one object. */
 export interface CallInfo {
   /**
-   * Set if the handler passes the call on to another node: the method that the client has called.
+   * Set if this node passes the call on to another node. It is the method that the client has
+   * called, while `method` has the handler that forwards the messages.
    */
   readonly original?: ServerMethod;
   readonly method: ServerMethod;
@@ -92,10 +94,14 @@ const RESPONSE_HEADERS: HeaderList = {
 const ENDLESS_REGEXP = /\/(Watch|Observe|Listen)$/;
 const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
 /**
- * Above this, flow control stops a client whose requests arrive faster than the node handles them.
+ * When this many bytes of a call wait to be handled, its stream is paused. Flow control then stops
+ * a client that sends requests faster than the node handles them.
  */
 const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
-/** A unary request up to this size costs little more than its call, and never waits. */
+/**
+ * A unary request up to this size is handled at once, without a time slice: decoding it costs
+ * little more than opening its call.
+ */
 const SMALL_REQUEST_BYTES = 512;
 /** The text of a status is cut to this length. */
 const MESSAGE_CHARACTERS_MAX = 2048;
@@ -111,8 +117,8 @@ const MS_PER_UNIT: Readonly<Record<string, number>> = {
 export class ServerCall extends EventEmitter
   implements StreamOwner, CertifiedCall {
   /**
-   * The only message of the request, which is decoded when the request ends: decoded, it may be far
-   * larger.
+   * The encoded message of a call with a single request. It is decoded only when the client has
+   * ended the request, because the decoded form may take far more memory while the call waits.
    */
   message: Uint8Array | null = null;
   request: unknown;
@@ -125,14 +131,16 @@ export class ServerCall extends EventEmitter
   readonly #reader: MessageReader;
   readonly #deadline: number;
   readonly #startedMs = performance.now();
-  /** Null while the input is too small to need time slices. */
+  /** The input that is handled in time slices. Null as long as all input was handled at once. */
   #queue: RequestQueue | null = null;
   /** Not null while input waits for a time slice. */
   #cancelJob: Cancel | null = null;
   /** True once the client has sent everything. */
   #hasEnd = false;
   #receivedBytes = 0;
-  /** Requests since the client has fallen behind with reading. */
+  /**
+   * The requests that were handled since the client has fallen behind with reading the responses.
+   */
   #unreadRequests = 0;
   /** The size of the message of a unary call. */
   #messageBytes = 0;
@@ -187,7 +195,10 @@ export class ServerCall extends EventEmitter
 
   // ---------------------------------------------------------------- for the server
 
-  /** Starts the handler of a method whose client sends a stream. */
+  /**
+   * Call once the headers have arrived. If the client sends a stream of requests, this starts the
+   * handler. Any other handler starts when its request is complete.
+   */
   start(): void {
     if (Number.isNaN(this.#deadline)) {
       return this.fail(new DkvError("MALFORMED", "Invalid grpc-timeout value"));
@@ -217,7 +228,10 @@ export class ServerCall extends EventEmitter
     if (wasEmpty) queue.data.detach();
   }
 
-  /** Handlers respond to each request, so requests also wait while their client reads nothing. */
+  /**
+   * True if no more requests may be handled for now: either the handler has paused the call, or the
+   * client has stopped reading, so that more requests would only pile up responses.
+   */
   get #isPaused(): boolean {
     return this.#isPausedByHandler ||
       this.#unreadRequests >= LIMITS.unreadRequestsMax;
@@ -255,7 +269,8 @@ export class ServerCall extends EventEmitter
       if (!(error instanceof DkvError)) throw error;
       this.fail(error);
     }
-    // HTTP/2 flow control stops the client until the queue is empty.
+    // Once the stream is paused, it stays paused until the queue is empty. HTTP/2 flow control
+    // stops the client meanwhile.
     const wasPaused = this.#hasPausedStream;
     this.#hasPausedStream = this.#isPaused || wasPaused && !queue.isEmpty;
     if (this.#hasPausedStream !== wasPaused) {
@@ -269,7 +284,10 @@ export class ServerCall extends EventEmitter
     return hasMore;
   }
 
-  /** A few compressed bytes can take long to decompress. */
+  /**
+   * Returns the function that decompresses the call's messages. It limits the decompressed bytes
+   * per second, because a few compressed bytes could otherwise keep the node busy for long.
+   */
   #decompressor(encoding: string, bytesMax: number) {
     return (message: Uint8Array) => {
       const inflated = decompress(message, { encoding, bytesMax });
@@ -316,8 +334,9 @@ export class ServerCall extends EventEmitter
   tick(): void {
     this.onSent();
     if (Date.now() >= this.#deadline) {
-      // Most clients cancel by themselves. Without an error code of dkv: the call may have had an
-      // effect.
+      // Most clients cancel the call themselves at their deadline. The status has no `dkv-code`,
+      // because dkv's DEADLINE_EXCEEDED promises that the call had no effect, and it may have had
+      // an effect.
       const code = grpc.status.DEADLINE_EXCEEDED;
       return this.#abort({ code, details: "Deadline exceeded" });
     }
@@ -341,8 +360,8 @@ export class ServerCall extends EventEmitter
 
   /** Ends the call, and tells its handler to stop. */
   fail(error: DkvError): void {
-    // The other node may still apply the request, so the code must not promise that it had no
-    // effect.
+    // If the call has been passed on, the other node may still apply the request. The error's own
+    // code would promise that it had no effect, so the call fails like a broken connection instead.
     const code = this.#isRunning && this.info.original
       ? "UNREACHABLE"
       : error.code;
@@ -424,8 +443,9 @@ export class ServerCall extends EventEmitter
           `The response has ${message.bytes} bytes, but gRPC allows ${GRPC_MESSAGE_BYTES_MAX}`;
         return this.#fail({ code: grpc.status.RESOURCE_EXHAUSTED, details });
       }
-      // A variable would keep the last piece in memory during the wait, and no budget would count
-      // it.
+      // The pieces pass through this function, not through a variable of the loop. A variable would
+      // keep the last piece in memory while the call waits for the client, and no budget would
+      // count it.
       const send = (piece: Uint8Array | null) => {
         if (piece !== null) this.writeEncoded(piece);
         return piece !== null;
@@ -462,7 +482,7 @@ export class ServerCall extends EventEmitter
   #fail(status: Status): void {
     if (this.#isDone) return;
     this.#isDone = true;
-    // Errors of Node.js have texts as codes.
+    // The status may be an error of Node.js, whose `code` is a text such as `EPIPE`.
     const code = status.code !== undefined && Number.isInteger(status.code)
       ? status.code
       : grpc.status.UNKNOWN;
@@ -496,7 +516,7 @@ export class ServerCall extends EventEmitter
     if (this.#hasPausedStream) this.#handleQueue();
   }
 
-  /** As `Date.now()`; Infinity if the client has set no deadline. */
+  /** The client's deadline as a Unix time in milliseconds; Infinity if the client has set none. */
   getDeadline(): number {
     return this.#deadline;
   }
@@ -518,7 +538,10 @@ export class ServerCall extends EventEmitter
     this.info.method.statistics.sent++;
   }
 
-  /** Like {@linkcode write}, for any part of encoded messages with their prefixes. */
+  /**
+   * Like {@linkcode write}, but sends bytes as they are. They may be any part of a sequence of
+   * encoded messages, each with its gRPC prefix.
+   */
   writeEncoded(data: Uint8Array): boolean {
     if (this.#isDone) return false;
     this.#sendHeaders();
@@ -526,7 +549,10 @@ export class ServerCall extends EventEmitter
     return !this.writableNeedDrain;
   }
 
-  /** True if the client is behind, or if the node has sent too much that nobody has read. */
+  /**
+   * True if the handler should wait for "drain" before it writes more: because this client has many
+   * unread bytes, or because all clients together have.
+   */
   get writableNeedDrain(): boolean {
     if (this.#isDone) return false;
     return this.#needsDrain ||= !this.#responder.hasRoom(
@@ -566,7 +592,10 @@ function errorTrailers(status: number, text: string, more: Headers): Headers {
   return ["grpc-status", String(status), "grpc-message", message, ...more];
 }
 
-/** As `Date.now()`; NaN if the header is invalid. */
+/**
+ * Converts the header `grpc-timeout` to a deadline, as a Unix time in milliseconds. NaN if the
+ * header is invalid.
+ */
 function deadlineOf(timeout: string): number {
   const [, digits, unit = ""] = timeout.match(/^(\d{1,8})([HMSmun])$/) ?? [];
   return Date.now() + Math.ceil(Number(digits) * (MS_PER_UNIT[unit] ?? NaN));

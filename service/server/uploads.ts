@@ -16,13 +16,14 @@ import type { Cancel } from "../../base/clock.ts";
 import { LIMITS } from "../../base/limits.ts";
 
 /**
- * In ticks of about a second. A slower call goes on without its reservation, so that it can't block
- * the others. It still counts for `LIMITS.requestBytesMax`.
+ * How long a request keeps its reservation of memory, in ticks of about a second. A slower request
+ * goes on without the reservation, so that it can't block other uploads. Its bytes still count for
+ * `LIMITS.requestBytesMax`.
  */
 const RESERVED_TICKS = 5;
 /**
- * Without large requests, a connection leaves its wide window to another connection after this
- * time.
+ * After this many ticks without a large request, a connection returns to the small window, and
+ * frees its slot for another connection.
  */
 const WIDE_TICKS = 60;
 
@@ -39,7 +40,10 @@ export class Uploads<Call> {
   readonly #reserved = new Map<Call, { bytes: number; ticks: number }>();
 
   readonly #window: WindowOptions;
-  /** How long the window stays wide; 0 if it is small. */
+  /**
+   * For how many more ticks new calls begin with the wide window; 0 if they begin with the small
+   * window.
+   */
   #wideTicks = 0;
   /** True if a request has waited since the last tick. */
   #hasWaited = false;
@@ -49,7 +53,9 @@ export class Uploads<Call> {
     this.#window = window;
   }
 
-  /** Calls `resume` when there is room for the request. */
+  /**
+   * Reserves `bytes` for the request of a call, and calls `resume` as soon as that has succeeded.
+   */
   add(call: Call, bytes: number, resume: () => void): void {
     const cancel = this.#budget.acquire(bytes, () => {
       this.#waiting.delete(call);
@@ -61,7 +67,10 @@ export class Uploads<Call> {
     if (this.#hasWaited) this.narrow();
   }
 
-  /** Call after `add` for a request with HTTP/2. */
+  /**
+   * Lets the next calls begin with the wide window, if a slot is free and no request has had to
+   * wait. Call it after `add`, for HTTP/2 only.
+   */
   widen(): void {
     if (this.#wideTicks === 0) {
       if (this.#hasWaited || !this.#window.slots.tryAcquire(1)) return;

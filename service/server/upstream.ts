@@ -1,6 +1,7 @@
 /**
- * A connection of the proxy to another node. Responses arrive in pieces, and only as fast as the
- * client reads them: a large one stays on the node that has made it, whose budgets count it.
+ * A connection of the proxy to another node. A response arrives in pieces, and only as fast as the
+ * client reads it. So a large response waits on the node that produces it, whose budgets count it,
+ * and takes little memory here.
  *
  * @module
  */
@@ -17,7 +18,7 @@ import type { Headers } from "../../base/http2/hpack.ts";
 import type { Http2Event } from "../../base/http2/stream.ts";
 import type { PeerTlsOptions } from "../../base/tls/peer_credentials.ts";
 
-/** The bytes that the other node may still send of a paused response. */
+/** The HTTP/2 window: how much the other node may still send after a response has been paused. */
 const WINDOW_BYTES = 256 * 1024;
 /** The approximate memory of a queued piece of a request, without its content. */
 const PIECE_BYTES = 256;
@@ -58,8 +59,9 @@ export class Upstream {
     windowBytes: WINDOW_BYTES,
   });
   /**
-   * Requests wait for the response to this preface, because the kernel also connects to a node that
-   * is about to stop.
+   * The first bytes of HTTP/2, which are sent alone. Requests follow only after the other node has
+   * answered them. An open socket proves nothing, because the kernel also accepts connections for a
+   * node that is about to stop.
    */
   readonly #preface = this.#http.takeOutput().slice();
   /** The handlers of the calls whose response is incomplete. */
@@ -142,7 +144,8 @@ export class Upstream {
         ? connect(target)
         : connectTls({ ...target, ...tls, ALPNProtocols: ["h2"] });
     } catch (error) {
-      return this.destroy(String(error)); // The address may come from another node.
+      // `connect` throws at once for some addresses, and the address may come from another node.
+      return this.destroy(String(error));
     }
     this.#socket.on(tls === null ? "connect" : "secureConnect", () => {
       this.#socket?.setNoDelay(true);
@@ -183,7 +186,8 @@ export class Upstream {
     if (!this.isUsable && this.#handlers.size === 0) return this.destroy("");
     if (this.#socket === null) return this.#connect();
     const http = this.#http;
-    // The other node's window bounds the data in the socket's buffer.
+    // There is no need to wait for the socket to drain: the other node's HTTP/2 window limits how
+    // much data can pile up in the socket's buffer.
     while (this.hasConnected && http.hasOutput) {
       this.#socket.write(http.takeOutput());
     }
