@@ -1,5 +1,5 @@
 /**
- * What the entries of the Raft log mean to the store.
+ * Converts the entries of the Raft log to the form in which the store applies them.
  *
  * @module
  */
@@ -20,7 +20,10 @@ export function toAppliedEntry(entry: Entry): AppliedEntry {
   return { index, term, batch };
 }
 
-/** True if an entry of `default` may give a host a replica, or take one away. */
+/**
+ * True if an entry of the group `default` may change the catalogue so that a node gets or loses a
+ * replica. The first step of a restore counts, because that step creates databases.
+ */
 export function placesReplicas(entry: Entry): boolean {
   const commands = toAppliedEntry(entry).batch?.commands ?? [];
   return commands.some(({ request }) =>

@@ -20,7 +20,11 @@ const scope = self as unknown as {
   postMessage(problem: CheckpointProblem): void;
 };
 
-/** Each pass copies the pages committed during the previous one, so a few are enough. */
+/**
+ * The maximum number of passes of one checkpoint. The node keeps committing meanwhile, and each
+ * pass copies only the pages that were committed during the previous pass, so a few passes are
+ * enough.
+ */
 const PASSES_MAX = 8;
 
 scope.onmessage = ({ data: { path, state } }) => {
@@ -41,8 +45,9 @@ scope.onmessage = ({ data: { path, state } }) => {
 };
 
 /**
- * Copies until a pass reaches the end of the log. Only then does SQLite sync the file; otherwise, a
- * commit would have to.
+ * Copies the write-ahead log into the SQLite file, and repeats that until a pass reaches the end of
+ * the log. SQLite syncs the file only after such a complete pass. If the worker stopped earlier, a
+ * later commit would have to sync the file, and would block the node meanwhile.
  */
 function copyLog(path: string): void {
   using db = new DatabaseSync(path);

@@ -1,6 +1,6 @@
 /**
- * Makes the checkpoints of a replica's SQLite file in a worker, so that commits don't wait for
- * them.
+ * Makes the checkpoints of a replica's SQLite file in a worker thread, so that commits don't wait
+ * for them. A checkpoint copies the pages in SQLite's write-ahead log into the file itself.
  *
  * ```text
  *   node     commit  commit  commit  commit  commit  commit + the last few pages  commit
@@ -17,19 +17,25 @@
 import { assert, DkvError, type ErrorCode } from "../../base/errors.ts";
 import type { Checkpointer } from "./wal.ts";
 
-/** States of the worker, in the shared number. */
+/** The states of the worker, as stored in {@linkcode CheckpointRequest.state}. */
 export const IDLE = 0;
 export const WORKING = 1;
 /** The log could not be copied: the disk is full, or there is a {@linkcode CheckpointProblem}. */
 export const FAILED = 2;
 
-/** What to copy. The worker replaces WORKING in `state` when it is done. */
+/**
+ * Asks the worker for a checkpoint of the SQLite file at `path`. `state` is one number in shared
+ * memory, which the worker changes from WORKING to IDLE or FAILED when it is done.
+ */
 export interface CheckpointRequest {
   readonly path: string;
   readonly state: Int32Array;
 }
 
-/** An error that must stop the replica or the node. */
+/**
+ * An error of a checkpoint that the worker reports to the node, such as a damaged file or a failed
+ * disk. It must stop the replica or the node.
+ */
 export interface CheckpointProblem {
   readonly path: string;
   readonly code: ErrorCode;
@@ -41,9 +47,12 @@ const SETTLE_TIMEOUT_MS = 10_000;
 
 /** How to make a {@linkcode CheckpointThread}. */
 export interface CheckpointThreadOptions {
-  /** The file is damaged or the disk has failed. */
+  /** Called if a checkpoint finds that the file is damaged or that the disk has failed. */
   readonly onProblem: (error: DkvError, path: string) => void;
-  /** The worker cannot run, for this reason. From now on, commits make the checkpoints. */
+  /**
+   * Called once if the worker has crashed or hangs. From then on, commits make the checkpoints
+   * themselves, in the main thread.
+   */
   readonly onLost: (reason: string) => void;
   /** Replaces the worker in tests. Default: `checkpoint_worker.ts`. */
   readonly startWorker?: () => Worker;
@@ -87,8 +96,12 @@ class FileCheckpointer implements Checkpointer {
   }
 }
 
-/** The worker of a node, which copies one file at a time. It starts with the first checkpoint. */
+/**
+ * The worker thread that all SQLite files of a node share. It makes one checkpoint at a time, and
+ * is only started when the first checkpoint is requested.
+ */
 export class CheckpointThread {
+  /** True once the worker has failed or was ended. It is never started again. */
   isLost = false;
   readonly #options: CheckpointThreadOptions;
   #worker: Worker | null = null;
@@ -112,6 +125,7 @@ export class CheckpointThread {
     this.#worker?.terminate();
   }
 
+  /** Gives up the worker because it has crashed or hangs, and reports the reason. */
   lose(reason: string): void {
     if (this.isLost) return;
     this.end();

@@ -1,6 +1,6 @@
 /**
- * The files of a node's replicas, and what they share: the journal, the reserve, the checkpointer
- * and a cache.
+ * The files of a node's replicas, and what the replicas share: the journal, the disk space that is
+ * reserved for commits, the thread for checkpoints, and the cache of values.
  *
  * ```text
  *   default.db, g1.db, …     one SQLite file per replica
@@ -43,7 +43,10 @@ import { removeOldSnapshots, SnapshotWorkers } from "./snapshots.ts";
 import { SqliteRows } from "./sqlite.ts";
 import { ValueCache } from "./value_cache.ts";
 
-/** Verifying this many bytes takes a few milliseconds. A worker verifies larger files. */
+/**
+ * A file up to this size is verified in the main thread, which takes a few milliseconds. A worker
+ * verifies larger files, so that they don't block the node.
+ */
 const VERIFY_AT_ONCE_BYTES = 2 * 1024 * 1024;
 const REPLICA_REGEXP = /^(default|g\d+)\.db$/;
 
@@ -56,11 +59,17 @@ export type OpenOptions = Omit<ReplicaStorageOptions, "path" | "journal"> & {
 /** A data directory, real or simulated. */
 export interface ReplicaFiles {
   readonly journal: Journal;
-  /** Free space besides the reserve; negative while a part of the reserve is missing. */
+  /**
+   * The free space on the disk, in bytes, after subtracting what the reserve for commits
+   * (`reserve.ts`) still lacks. Negative if the disk is too full to complete the reserve.
+   */
   readonly spareBytes: number;
-  /** The replicas that were saved last; null if the list is missing. */
+  /**
+   * Reads the list that {@linkcode saveList} has saved: the groups for which this node has created
+   * a replica, each with the member id of that replica. Null if there is no list.
+   */
   loadList(): Map<GroupId, MemberId> | null;
-  /** Replaces the list durably. False if the disk is full. */
+  /** Replaces the list of this node's replicas durably. Returns false if the disk is full. */
   saveList(created: ReadonlyMap<GroupId, MemberId>): boolean;
   exists(id: GroupId): boolean;
   /**
@@ -69,9 +78,15 @@ export interface ReplicaFiles {
    * @throws {DkvError} DATA_CORRUPT, DISK_FULL, DISK_FAILED
    */
   open(id: GroupId, options: OpenOptions): ReplicaStorage;
-  /** Reads a whole file. Calls `done` with the error or null, at once or later. */
+  /**
+   * Reads the whole file of a replica and verifies its checksums. Calls `done` with the error or
+   * null, at once or later.
+   */
   verify(storage: ReplicaStorage, done: (error: unknown) => void): void;
-  /** Keeps a closed file under another name, durably. It no longer `exists`. */
+  /**
+   * Renames the damaged file of a replica durably, so that an operator can still inspect it. The
+   * file must be closed. Afterwards, {@linkcode exists} returns false.
+   */
   setAside(id: GroupId): void;
   /** Deletes a closed file. */
   remove(id: GroupId): void;
@@ -81,7 +96,7 @@ export interface ReplicaFiles {
 
 /** How long writes to the disk take, in seconds. */
 export interface DiskTimes {
-  /** Log entries, with one fsync. */
+  /** The syncs of the journal, which make log entries durable. */
   readonly sync: Histogram;
   /** SQLite's commits. */
   readonly commit: Histogram;
@@ -100,9 +115,12 @@ export class DataDirectory implements ReplicaFiles {
   readonly #reserve: DiskReserve;
   readonly #checkpoints: CheckpointThread;
   readonly #valueCache = new ValueCache(LIMITS.valueCacheBytes);
-  /** By the path of the file. */
+  /** For the path of each SQLite file, the callback that gets the errors of its checkpoints. */
   readonly #onFailure = new Map<string, OpenOptions["onFailure"]>();
-  /** Resolves when the worker has verified all files so far. */
+  /**
+   * Resolves when all verifications so far have ended. The next verification waits for this
+   * promise, so that workers read one file at a time.
+   */
   #verified: Promise<void> = Promise.resolve();
 
   /**
@@ -226,8 +244,9 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   /**
-   * A running node locks the file of `default`. Its journal would look damaged, and must not be
-   * touched.
+   * Opens the journal, but first opens the SQLite file of `default` as a lock: that fails if
+   * another process runs a node in this directory. Without the lock, this process would read a
+   * journal that is being written, take it for damaged, and might write to it.
    */
   #openJournal(): Journal {
     const path = this.#pathOf(DEFAULT);
@@ -250,7 +269,11 @@ export class DataDirectory implements ReplicaFiles {
     }
   }
 
-  /** SQLite needs a little space even to read a file. */
+  /**
+   * Calls `open`, and while it fails because the disk is full, releases reserved space and tries
+   * again. SQLite needs a little space even to read a file, so a node couldn't start on a full disk
+   * otherwise.
+   */
   #usingReserve<T>(open: () => T): T {
     for (;;) {
       try {

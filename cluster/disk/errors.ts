@@ -14,12 +14,16 @@ import { lacksSpace } from "./free_space.ts";
 
 const SQLITE_IOERR = 10;
 const SQLITE_IOERR_WRITE = 10 + (3 << 8);
-/** No space for the index of the write-ahead log. */
+/**
+ * SQLite's code for a failure to enlarge the `-shm` file, which is the index of the write-ahead
+ * log. It means that the disk is full.
+ */
 const SQLITE_IOERR_SHMSIZE = 10 + (19 << 8);
 
 /**
- * What the errors of SQLite mean, by their primary codes (https://sqlite.org/rescode.html), or else
- * by their texts: in Deno, errors of `exec` and of opening a file have no code.
+ * How to classify an error of SQLite. Each row has a kind of fault, the primary result codes that
+ * mean it (https://sqlite.org/rescode.html), and a pattern for the message. The pattern is for
+ * errors without a code: in Deno, the errors of `exec` and of opening a file have none.
  */
 const FAULTS = [
   ["damaged", [11], /malformed|corrupt|unsupported file format/],
@@ -40,8 +44,9 @@ export function corruptError(
 }
 
 /**
- * Damage that a node can't repair by copying one replica again: damage to the journal, which holds
- * the votes of all replicas, or to `default`, which says what the other replicas are.
+ * Damage that a node can't repair by copying a single replica again from other nodes. It is damage
+ * to the journal, which holds the votes of all replicas, or to the file of `default`, whose
+ * catalogue says which other replicas the node has.
  */
 export class NodeDamageError extends DkvError {
   /** Turns damage into a {@linkcode NodeDamageError}, and returns any other error as it is. */
@@ -116,7 +121,8 @@ export function isFull(path: string, error: unknown): boolean {
 
 function faultOf(path: string, error: unknown) {
   const { message = "", errcode } = error as Error & { errcode?: number };
-  // The statements are fixed, so they fail in this way only if the schema in the file is damaged.
+  // dkv's SQL statements never change, so a missing table or column means that the schema in the
+  // file is damaged.
   if (/no such (table|column)|has \d+ columns/.test(message)) return "damaged";
   if (errcode === SQLITE_IOERR_SHMSIZE) return "full";
   if (/Input\/output error/.test(message)) return "failed";
@@ -126,8 +132,9 @@ function faultOf(path: string, error: unknown) {
         ? text.test(message)
         : codes.some((code) => code === (errcode & 0xff))
     ) ?? [];
-  // Without a code, a log index that can't grow looks like any other I/O error, and so does an
-  // exceeded quota. Only the file system can tell them apart.
+  // Two kinds of missing space look like any other I/O error: an exceeded disk quota, and a `-shm`
+  // file that can't grow, if the error has no code. Writing a small test file tells them from a
+  // failed disk.
   const isUnclear = fault === "failed" &&
     [undefined, SQLITE_IOERR, SQLITE_IOERR_WRITE].includes(errcode);
   return isUnclear && lacksSpace(path) ? "full" : fault;

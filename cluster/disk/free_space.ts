@@ -7,10 +7,16 @@
 import { rmSync, statfsSync, statSync } from "node:fs";
 import { isNoSpace } from "../../base/files.ts";
 
-/** More than SQLite writes at a time. */
+/**
+ * The size of the test file of {@linkcode lacksSpace}. It is more than SQLite writes at a time, so
+ * the test fails whenever a write of SQLite would fail for lack of space.
+ */
 const PROBE_BYTES = 128 * 1024;
 
-/** In bytes; Infinity without the permission to find out, which isn't requested. */
+/**
+ * The free space of the file system that contains `path`, in bytes. Returns Infinity if the process
+ * lacks Deno's permission for `statfs`, rather than prompt for the permission.
+ */
 export function availableBytes(path: string): number {
   const { state } = Deno.permissions.querySync({ name: "sys", kind: "statfs" });
   if (state !== "granted") return Infinity;
@@ -18,12 +24,15 @@ export function availableBytes(path: string): number {
   return bavail * bsize;
 }
 
-/** 0 if the file doesn't exist. */
+/** The size of a file; 0 if the file doesn't exist. */
 export function fileBytes(path: string): number {
   return statSync(path, { throwIfNoEntry: false })?.size ?? 0;
 }
 
-/** True if a small file next to `path` finds no space: the disk is full, or a quota is used up. */
+/**
+ * Tries to write a small test file next to `path`. Returns true if that fails because the disk is
+ * full or a disk quota is used up.
+ */
 export function lacksSpace(path: string): boolean {
   try {
     try {

@@ -11,18 +11,22 @@ import { entryBytes } from "../../replicate/log.ts";
 import type { Entry, HardState, Index, Term } from "../../replicate/message.ts";
 import { type EntryLocation, readEntry } from "./journal_frame.ts";
 
-/** What the last commit of a group's SQLite file recorded about the journal. */
+/**
+ * Says which of a group's records in the journal are no longer needed. Each commit saves the mark
+ * in the group's SQLite file, so that a restart knows which records to replay.
+ */
 export interface JournalMark {
   /** The entries up to this index were dropped from the log. */
   readonly index: Index;
   /**
-   * The last frame at that time. It must exist. A term and vote in a later frame are newer than the
-   * term and vote in the SQLite file.
+   * The last durable frame of the journal at the time of the commit. If the journal ends before
+   * this frame, it has lost data. A term and vote in a later frame are newer than the term and vote
+   * in the SQLite file.
    */
   readonly frame: number;
   /**
-   * The frames up to this number are void, because a snapshot replaced them, or because an earlier
-   * replica of the group wrote them.
+   * A restart ignores the group's records in the frames up to this number. Either a snapshot has
+   * replaced these records, or they belong to an earlier replica of the group on this node.
    */
   readonly voidFrame: number;
 }
@@ -55,25 +59,31 @@ export interface GroupLogOptions {
 interface LogSlot {
   readonly term: Term;
   readonly bytes: number;
-  /** Null until the entry is written. */
+  /** Where the entry is in the journal; null until the entry is written. */
   location: EntryLocation | null;
-  /** Null once the entry is written. */
+  /**
+   * The entry itself, until it is written. Then it is null, and the entry is read from the journal
+   * when it is needed.
+   */
   entry: Entry | null;
 }
 
 export class GroupLog {
   readonly group: string;
-  /** What the SQLite file covers: its last commit. */
+  /**
+   * The mark that the last durable commit of the group's SQLite file has saved. The journal keeps
+   * every record that the mark doesn't cover.
+   */
   mark: JournalMark;
   readonly #options: GroupLogOptions;
   #hardState: HardState | null = null;
   /** The index of the first entry in `#slots`. */
   #first: Index = 0;
-  /** One for each entry of the log. */
+  /** One slot for each entry of the log, in the order of their indexes. */
   #slots: LogSlot[] = [];
   #bytes = 0;
 
-  /** Continues from the records of this group in the journal. */
+  /** Rebuilds the log from the records of this group that were found in the journal. */
   constructor(records: readonly ReplayedRecord[], options: GroupLogOptions) {
     this.group = options.group;
     this.mark = options.mark;
@@ -84,7 +94,10 @@ export class GroupLog {
 
   // ---------------------------------------------------------------- reading
 
-  /** The last term, vote and commit index; null if the SQLite file has the newest. */
+  /**
+   * The last term, vote and commit index that were found in the journal when it was opened; null if
+   * the SQLite file has the newest values.
+   */
   get hardState(): HardState | null {
     return this.#hardState;
   }
@@ -122,7 +135,9 @@ export class GroupLog {
   }
 
   /**
-   * The index of the last entry before the entries that end at `last` and fit into these limits.
+   * Counts back from the entry `last`, and takes as many entries as fit into `entriesMax` and
+   * `bytesMax`. Returns the index just before these entries: dropping the log up to that index
+   * keeps them.
    */
   before(
     last: Index,
@@ -177,7 +192,10 @@ export class GroupLog {
     slot.entry = null;
   }
 
-  /** Drops the entries up to `index`. Their files are kept until the journal releases them. */
+  /**
+   * Drops the entries up to `index` from memory. Their records stay on the disk until the journal
+   * releases their segments.
+   */
   drop(index: Index): void {
     const gone = this.#slots.splice(0, index + 1 - this.#first);
     this.#bytes -= bytesOf(gone);
@@ -226,7 +244,10 @@ export class GroupLog {
     }
   }
 
-  /** Drops the entries up to `index`, as before the restart. The log must continue after it. */
+  /**
+   * Drops the replayed entries up to `index`: they were dropped before the restart, but the journal
+   * still had their records. Fails if entries are missing between `index` and the rest of the log.
+   */
   #dropAgain(index: Index): void {
     if (this.#slots.length === 0 || this.lastIndex <= index) this.#slots = [];
     else if (this.#first > index + 1) {

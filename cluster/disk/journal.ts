@@ -1,7 +1,8 @@
 /**
  * The journal of a node: the logs, terms and votes of all its groups, in files that are only
- * appended to. One write and one fsync make all changes of a Ready cycle durable. The rows in
- * SQLite are committed later; after a crash, the stores apply the entries in the journal again.
+ * appended to. The files are called segments, and each write adds one frame of records. One write
+ * and one fsync make all changes of a Ready cycle durable. The rows in SQLite are committed later;
+ * after a crash, the stores apply the entries in the journal again.
  *
  * ```text
  *   segment 4              segment 5                        segment 6 (spare)
@@ -22,7 +23,9 @@
  * damage.
  *
  * The journal releases a segment once all groups have committed its records to SQLite. Each segment
- * begins with every group's last frame and index, so the journal detects a file that loses commits.
+ * begins with the last frame and the last log index that every group had written before. So after
+ * older segments are gone, the journal can still detect a SQLite file that has lost its last
+ * commits and would need these segments.
  *
  * @module
  */
@@ -65,7 +68,10 @@ export interface JournalOptions {
   readonly syncTimes?: Histogram | undefined;
 }
 
-/** Gets null once records are durable, or the error of the disk. */
+/**
+ * A callback for the end of a sync. It gets null if the data is durable, or else the error of the
+ * disk.
+ */
 export type OnDurable = (error: unknown) => void;
 
 interface NumberedSegment {
@@ -75,38 +81,48 @@ interface NumberedSegment {
 
 /** A segment that holds frames. */
 interface LiveSegment extends NumberedSegment {
-  /** Where the next frame goes. */
+  /** The offset in the segment at which the next frame is written. */
   end: number;
-  /** What each group has written to it. */
+  /** For each group, its last frame and its highest log index in this segment. */
   readonly uses: Map<string, Mutable<SegmentUse>>;
 }
 
 const SEGMENT_BYTES = 8 * 1024 * 1024;
 /** No record is added to a frame that has reached this size. */
 const FRAME_BYTES_MAX = 2 * 1024 * 1024;
-/** Space is allocated in steps of this size, so that no step takes long. */
+/**
+ * The zeros with which a segment is extended. Space is allocated in steps of this size, so that no
+ * step blocks the node for long.
+ */
 const EXTENSION = new Uint8Array(1024 * 1024);
 /**
- * The journal keeps this many used segments as spares, and more until twice the reserve is
- * allocated. With less room for what a commit releases, a busy journal would fill new segments with
- * zeros, and so write everything twice.
+ * A released segment is kept as a spare for reuse while there are fewer spares than this, or while
+ * less than twice the reserve is allocated. One commit can release several segments at once. If the
+ * journal deleted them, it would soon have to fill new segments with zeros, and so would write
+ * everything twice.
  */
 const SPARES_MIN = 2;
 
-/** See the drawing in the module comment. */
+/**
+ * Appends the records of all groups to the segments, syncs them, and reuses the segments that no
+ * group needs any more. The module comment has a drawing.
+ */
 export class Journal {
   /** The format of new frames, which is the cluster version. */
   format = CLUSTER_VERSION_MIN;
   readonly #options: JournalOptions;
   readonly #segmentBytes: number;
   readonly #reserveBytes: number;
-  /** In ascending order; the last one is being written. */
+  /** The segments that hold frames, in ascending order. New frames go to the last segment. */
   readonly #live: LiveSegment[] = [];
-  /** The segments after the live segments, in ascending order. */
+  /** The segments that are allocated for future frames, in ascending order. */
   #spares: NumberedSegment[] = [];
   /** The number of the last frame that was written. */
   #lastFrame = 0;
-  /** At most one less than `#lastFrame`. */
+  /**
+   * The number of the last frame that was synced. It is `#lastFrame` or one less, because a frame
+   * is only written once the frame before it is synced.
+   */
   #durableFrame = 0;
   readonly #logs = new Map<string, GroupLog>();
   /** The records of groups that have not been opened yet. */
@@ -114,20 +130,23 @@ export class Journal {
   /** The last frame and index that each group has written. */
   readonly #lastUses = new Map<string, SegmentUse>();
   /**
-   * The last frame and index of each group in the segments that were released before the journal
-   * was opened.
+   * The last frame and log index of each group in the segments that were released before the
+   * journal was opened. These records are gone, so each group's SQLite file must cover them.
    */
   readonly #releasedUses = new Map<string, SegmentUse>();
+  /** The records that wait for the next frame. */
   #unwritten: JournalRecord[] = [];
-  /**
-   * Callers that wait for `#unwritten`, and earlier callers that wait for the sync in the
-   * background.
-   */
+  /** The callbacks of {@linkcode afterSync} whose records aren't all written yet. */
   #waitingForWrite: OnDurable[] = [];
+  /** The callbacks whose records are written, and only wait for the running sync. */
   #waitingForSync: OnDurable[] = [];
   #isSyncing = false;
+  /** True if {@linkcode release} was called during a sync, and must run when the sync ends. */
   #isReleaseDue = false;
-  /** After a failed fsync, the next one may succeed although data is lost. So none may follow. */
+  /**
+   * The first error of a write or sync, which all later syncs report, too. After a failed fsync,
+   * the operating system may report success for the next fsync although the data is lost.
+   */
   #failure: { readonly error: unknown } | null = null;
   #isFull = false;
   #isClosed = false;
@@ -184,7 +203,10 @@ export class Journal {
     this.#lastUses.delete(group);
   }
 
-  /** Like {@linkcode remove}, but {@linkcode open} later refuses a file that needs the records. */
+  /**
+   * Discards the records of a group, but remembers how far they went. So {@linkcode open} later
+   * refuses a SQLite file of the group that would need the discarded records.
+   */
   giveUp(group: string): void {
     this.#unwritten = this.#unwritten.filter((record) =>
       record.group !== group
@@ -252,8 +274,9 @@ export class Journal {
   }
 
   /**
-   * Notifies the callers whose records are durable, and starts the next sync. Even after a blocking
-   * sync, they wait for the one in the background: only one of two concurrent fsyncs gets an error.
+   * Calls back the callers whose records are durable, and starts the next sync if others still
+   * wait. While a sync runs in the background, nobody is called back, even if a blocking sync has
+   * succeeded meanwhile: of two concurrent fsyncs, only one reports an error of the disk.
    */
   #continueSyncing(): void {
     if (this.#isSyncing || this.#isClosed) return;
@@ -298,8 +321,9 @@ export class Journal {
   }
 
   /**
-   * Writes the next records, usually all. Several megabytes are split, because a frame must fit
-   * into the space that is allocated in one segment.
+   * Writes the waiting records as one frame, without syncing it. If they have several megabytes,
+   * the rest waits for the next frame, because a frame must fit into the allocated space of one
+   * segment.
    */
   #writeFrame(): void {
     let bytes = 0;
@@ -335,17 +359,19 @@ export class Journal {
       const location = locations[next++]!;
       this.#logs.get(record.group)?.written(record.entry, location);
     }
-    // While clients are always waiting, nobody calls `reserve`.
+    // The node only calls `reserve` when it is idle. Under constant load, the reserve would run
+    // out, so it is refilled here once a quarter of it is used.
     const lowBytes = this.#reserveBytes * 3 / 4;
     while (!this.#isFull && this.#allocatedBytes < lowBytes) this.reserve();
   }
 
   /**
-   * Removes or reuses the segments that no group needs: the SQLite files have what they contain.
-   * Call it after a group's {@linkcode GroupLog.mark} has changed.
+   * Deletes or recycles the oldest segments, as long as the SQLite files of all groups cover their
+   * records. Call it after a group's {@linkcode GroupLog.mark} has changed.
    */
   release(): void {
-    // Only the end of the sync in the background shows whether the last frame is durable.
+    // Segments may only go once the last frame is durable. If a sync is running in the background,
+    // only its result shows that, so the release waits for the result.
     this.#isReleaseDue = this.#isSyncing;
     if (this.#isReleaseDue) return;
     while (this.#live.length > 1 && !this.#isNeeded(this.#live[0]!)) {
@@ -364,8 +390,8 @@ export class Journal {
   }
 
   /**
-   * The groups that keep the journal from releasing outdated segments: segments followed by more
-   * than `bytesMax` bytes.
+   * The groups that still need an outdated segment, and so keep the journal from shrinking. A
+   * segment is outdated if more than `bytesMax` bytes were written to later segments.
    */
   holders(bytesMax: number): ReadonlySet<string> {
     const uses = this.#outdated(bytesMax).flatMap((live) => [...live.uses]);
@@ -394,8 +420,9 @@ export class Journal {
   }
 
   /**
-   * Allocates the next step of the reserve. Call it while no client is waiting. Returns true if
-   * more steps are needed.
+   * Allocates one more megabyte for future frames, if less than `reserveBytes` is allocated. It
+   * blocks for a sync, so call it while no client is waiting. Returns false if the reserve was
+   * already complete, or if the disk is full.
    */
   reserve(): boolean {
     if (!this.lacksReserve) {
@@ -421,7 +448,7 @@ export class Journal {
     return this.#allocatedBytes < this.#reserveBytes;
   }
 
-  /** Returns the spare segments that the reserve doesn't need to the file system. */
+  /** Deletes the spare segments that the reserve doesn't need, to free disk space. */
   trim(): void {
     for (let last; (last = this.#spares.at(-1)) !== undefined;) {
       if (this.#allocatedBytes - last.segment.bytes < this.#reserveBytes) {
@@ -437,8 +464,8 @@ export class Journal {
   }
 
   /**
-   * True if, in addition, half of the reserve is used up. The rest is for entries that have already
-   * been sent to this replica, and for terms and votes.
+   * True if the disk is full, and half of the space that was allocated in advance is used up. The
+   * other half is for entries that are already on their way to this node, and for terms and votes.
    */
   get exhausted(): boolean {
     return this.#isFull && this.#allocatedBytes < this.#reserveBytes / 2;
@@ -485,8 +512,9 @@ export class Journal {
   }
 
   /**
-   * A full disk may have cut any segment short, so a frame goes to the next spare rather than make
-   * one grow.
+   * Returns the segment for a frame of `bytes`: the current segment if it has room, otherwise the
+   * next spare or a new file. A segment may be shorter than usual, because the disk was full when
+   * it was allocated. The frame then goes to a spare, since enlarging the short segment could fail.
    */
   #segmentFor(bytes: number): LiveSegment {
     const { end, number, segment } = this.#current;
@@ -548,7 +576,10 @@ export class Journal {
     }
   }
 
-  /** True if the segment doesn't continue the previous one: its frames are old. */
+  /**
+   * True if a segment with these bytes is a spare: it doesn't begin with the next frame, so it has
+   * only zeros, or old frames from before it was recycled.
+   */
   #isSpare(bytes: Uint8Array): boolean {
     if (this.#live.length === 0) return false;
     const frame = decodeFrame(bytes, 0);
@@ -573,8 +604,9 @@ export class Journal {
   }
 
   /**
-   * The next frame is missing or broken. Throws if there is a later frame, because then the next
-   * frame was once synced, not interrupted by a crash.
+   * Call when the next frame is missing or broken. That is harmless if a crash interrupted its
+   * write. But if an intact later frame follows, the broken frame had been synced, so the journal
+   * is damaged, and this method throws.
    */
   #checkInterrupted(bytes: Uint8Array, from: number): void {
     const number = this.#lastFrame + 1;
@@ -582,7 +614,10 @@ export class Journal {
     throw this.#corrupt(`frame ${number} of its journal fails its checksum`);
   }
 
-  /** Keeps the records until their group is opened. */
+  /**
+   * Keeps the records of a frame that was read at the start, until {@linkcode open} hands them to
+   * the log of their group. Of an entry, it keeps the location instead of the data.
+   */
   #replay({ number: frame, records }: JournalFrame, data: Uint8Array): void {
     const live = this.#current;
     const { segment, end: start } = live;
@@ -613,7 +648,10 @@ export class Journal {
   }
 }
 
-/** True if a SQLite file with this mark doesn't need these records. */
+/**
+ * True if a group whose SQLite file has this mark no longer needs its records in a segment: the
+ * file was committed after them, and their entries were dropped from the log or are void.
+ */
 function covers(mark: JournalMark, { frame, index }: SegmentUse): boolean {
   return frame <= mark.frame &&
     (index <= mark.index || frame <= mark.voidFrame);

@@ -6,8 +6,9 @@
  *   crc32 4 │ length 4 │ number 8 │ format 1 │ JournalRecords of proto/journal.proto │ padding
  * ```
  *
- * Each field is followed by its size in bytes. Numbers are little-endian, and `number` is a double.
- * The checksum covers everything after itself except for the padding, which ends at a multiple of 8.
+ * In the drawing, each field is followed by its size in bytes. Numbers are little-endian, and
+ * `number` is a double. The padding fills the frame up to a multiple of 8 bytes. The checksum
+ * covers everything after itself, except for the padding.
  *
  * @module
  */
@@ -35,19 +36,25 @@ export interface JournalFrame {
   readonly bytes: number;
 }
 
-/** Frames begin at multiples of this, so a search needs to check fewer positions. */
+/**
+ * Frames begin at multiples of this many bytes, so that {@linkcode hasLaterFrame} has fewer offsets
+ * to check when it searches a segment.
+ */
 const FRAME_ALIGNMENT = 8;
 /** Offsets in the header. */
 const AT = { crc: 0, length: 4, number: 8, format: 16 } as const;
 const HEADER_BYTES = 17;
 const BLANK_HEADER = new Uint8Array(HEADER_BYTES);
-/** By their length. */
+/** Arrays of zeros that pad a frame: `PADDINGS[n]` has `n` bytes. */
 const PADDINGS = Array.from(
   { length: FRAME_ALIGNMENT },
   (_, bytes) => new Uint8Array(bytes),
 );
 
-/** It copies the data of an entry only once, and reuses its buffer for all frames. */
+/**
+ * The encoder of all frames, which reuses its buffer. It leaves three bytes for the length of each
+ * nested message, so that it rarely has to move the data of an entry to make room for a length.
+ */
 const writer = new Writer({ lengthBytesMin: 3 });
 
 /** Encodes a frame. The result is valid until the next call. */
@@ -94,8 +101,9 @@ export function decodeFrame(
 }
 
 /**
- * Where an entry is in a segment. With a checksum of its own, which only exists in memory, it can
- * be read without the rest of its frame: the entries of all other groups.
+ * Where a log entry is in a segment. `crc` is a checksum of this entry alone, which exists only in
+ * memory. Without it, reading one entry would mean reading and verifying its whole frame, with the
+ * entries of all other groups.
  */
 export interface EntryLocation {
   readonly segment: Segment;
@@ -128,7 +136,7 @@ export function locateEntries(
   return locations;
 }
 
-/** Null if the entry fails its checksum. */
+/** Reads a log entry from its segment. Returns null if the entry fails its checksum. */
 export function readEntry(
   { segment, at, bytes, crc }: EntryLocation,
 ): Entry | null {
@@ -148,7 +156,7 @@ export function hasLaterFrame(
     at + HEADER_BYTES <= bytes.length;
     at += FRAME_ALIGNMENT
   ) {
-    // The number alone rules out nearly all positions.
+    // Checking the frame number first rules out nearly all offsets without computing a checksum.
     const found = view.getFloat64(at + AT.number, true);
     if (found <= number || !Number.isSafeInteger(found)) continue;
     if (decodeFrame(bytes, at) !== null) return true;

@@ -9,18 +9,25 @@ import { DkvError } from "../../base/errors.ts";
 import { isNoSpace, syncDirectory } from "../../base/files.ts";
 
 /**
- * Handing a sync to another thread makes a single write an eighth slower on a disk that syncs in
- * 0.5 ms. So syncs block until `count` syncs in a row have each taken `durationMs`.
+ * When a disk counts as slow: after `count` syncs in a row have each taken `durationMs` or longer.
+ * Until then, small frames are synced in the main thread, because handing the sync to another
+ * thread makes a single write an eighth slower on a disk that syncs in 0.5 ms.
  */
 const SLOW_SYNCS = { count: 4, durationMs: 1 } as const;
-/** A frame of this size means that the node is busy, so its sync runs in the background. */
+/**
+ * A frame of at least this size means that the node has many requests. Its sync runs in the
+ * background even on a fast disk, so that the node can keep working.
+ */
 const BUSY_BYTES = 4096;
-/** A sync in the background is timed with this precision while the event loop is busy. */
+/**
+ * The interval of the timer that limits the measured duration of a sync in the background. See
+ * `SegmentFile.startSync`.
+ */
 const TIMING_STEP_MS = 10;
 
 /** One file of a journal. */
 export interface Segment {
-  /** The size of the file. Writes below it need no new space. */
+  /** The size of the file. A write within this size needs no new disk space. */
   readonly bytes: number;
   /** Reads up to `length` bytes from offset `at` on; fewer at the end of the file. */
   read(at: number, length: number): Uint8Array;
@@ -29,8 +36,9 @@ export interface Segment {
   /** Makes everything written durable. */
   sync(): void;
   /**
-   * Like `sync`, but blocks only if that is cheaper. Calls `done` at once or later, with the error
-   * or null.
+   * Makes everything written durable, in the background unless the disk is fast and the last write
+   * was small. Calls `done` at once or later, with the error or null, and with the duration of the
+   * sync.
    */
   startSync(done: (error: unknown, durationMs: number) => void): void;
   close(): void;
@@ -163,8 +171,9 @@ class SegmentFile implements Segment {
       }
       return end(null);
     }
-    // A busy event loop notices the end late, which must not look like a slow disk. It skips
-    // timers, too.
+    // A busy event loop notices the end of the sync late, which must not look like a slow disk.
+    // Such a loop also misses the ticks of an interval timer. So the reported duration is at most
+    // the time that the ticks have counted.
     let boundMs = TIMING_STEP_MS;
     const timer = setInterval(() => boundMs += TIMING_STEP_MS, TIMING_STEP_MS);
     this.#file.syncData().then(() => null, (error) => error).then((error) => {

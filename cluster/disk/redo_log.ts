@@ -16,14 +16,24 @@ export interface WriteStatement {
   run(...values: ColumnValue[]): void;
 }
 
-/** The log stays in memory, so a commit is overdue at this size. */
+/**
+ * At this size, the transaction should be committed without delay, because the redo log is kept in
+ * memory.
+ */
 const BYTES_MAX = 8 * 1024 * 1024;
-/** Counted for each statement: even one without data changes a page, usually with others. */
+/**
+ * The size that each statement adds to the log besides its blobs. It estimates the disk space of
+ * the commit: even a statement without data changes a page, which it usually shares with other
+ * statements.
+ */
 const STATEMENT_BYTES = 1024;
 
 const CHUNK_BYTES = 32 * 1024;
 
-/** Shared by all logs. With new memory for each blob, a put took 6 % more CPU time. */
+/**
+ * Unused chunks for blobs, which all redo logs share. Allocating new memory for each blob made a
+ * put take 6 % more CPU time.
+ */
 const freeChunks: Uint8Array[] = [];
 
 /** Where a log keeps a blob, counted from the start of its first chunk. */
@@ -36,7 +46,11 @@ type LoggedValue = number | string | Extent;
 
 export class RedoLog {
   #steps: { statement: WriteStatement; values: LoggedValue[] }[] = [];
-  /** Copies of the blobs. A view would keep a whole message from another node in memory. */
+  /**
+   * Copies of the blobs that the statements have written, one after the other. Keeping the original
+   * blobs would cost more: each may be a view that keeps a whole message from another node in
+   * memory.
+   */
   readonly #chunks: Uint8Array[] = [];
   #blobBytes = 0;
 

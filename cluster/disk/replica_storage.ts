@@ -40,13 +40,15 @@ import { corruptError, translateError, translateErrors } from "./errors.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 
 /**
- * Where the log begins, and how far the SQLite file covers the journal. Saved in the SQLite file.
+ * The last entry that was dropped from the log, and which records of the journal the SQLite file
+ * makes unnecessary. It is saved in the SQLite file under the name `start`.
  */
 interface LogStart extends JournalMark {
   /** The term of the entry at `index`. */
   readonly term: Term;
   /**
-   * See {@linkcode ReplicaStorage.wasOutvoted}. It is here because a snapshot replaces this record.
+   * See {@linkcode ReplicaStorage.wasOutvoted}. The flag is part of this record because installing
+   * a snapshot replaces the record, and so clears the flag together with the wrong data.
    */
   readonly wasOutvoted?: boolean;
 }
@@ -69,11 +71,12 @@ export interface ReplicaStorageOptions extends SqliteRowsOptions {
   /** The journal of the node. */
   readonly journal: Journal;
   /**
-   * What an empty file means:
+   * How to treat a SQLite file that is empty or doesn't exist:
    *
-   * - `uncommitted` (default): the journal has everything.
-   * - `new`: the records in the journal belong to an earlier replica.
-   * - `damaged`: the replica has run before, so it has lost its votes and entries.
+   * - `uncommitted` (default): the replica has never committed, so the journal has all its data.
+   * - `new`: the replica is being created. Any records of its group in the journal belong to an
+   *   earlier replica, and are ignored.
+   * - `damaged`: the replica has committed before, so the file has lost its data. Opening it fails.
    */
   readonly ifEmpty?: "uncommitted" | "new" | "damaged";
   /** True for a copy of a replica's rows without its journal. `journal` must then be empty. */
@@ -89,7 +92,9 @@ export interface ReplicaStorageOptions extends SqliteRowsOptions {
 const EMPTY_HARD_STATE: HardState = { term: 0, vote: null, commit: 0 };
 const EMPTY_START: LogStart = { index: 0, term: 0, frame: 0, voidFrame: 0 };
 /**
- * Rare commits cost less in total; frequent ones are shorter, and leave less to replay on startup.
+ * By default, a commit is due after this many bytes of log entries. It is a compromise: rare
+ * commits cost less in total, while frequent commits are shorter and leave less to replay on
+ * startup.
  */
 const COMMIT_BYTES = 4 * 1024 * 1024;
 /**
@@ -104,7 +109,8 @@ export class ReplicaStorage implements LogStorage {
   /** The SQLite file. */
   readonly path: string;
   /**
-   * True while the rows have a part of a log entry. Commits wait, so a crash discards that part.
+   * True while the store has applied only a part of a log entry. No commit is made meanwhile, so
+   * that after a crash, the file has either all changes of the entry or none.
    */
   isInEntry = false;
   readonly #options: ReplicaStorageOptions;
@@ -120,10 +126,16 @@ export class ReplicaStorage implements LogStorage {
   #isCommitWanted = false;
   /** How often {@linkcode ReplicaStorage.commitSoon} was called since the last commit. */
   #commitCalls = 0;
-  /** What the last commit covers, until the journal has been told. */
+  /**
+   * The mark that the last commit has saved. It waits here until that commit is synced, and is then
+   * passed to the journal, which may release the records that the mark covers.
+   */
   #committedMark: JournalMark | null = null;
   #isSyncingRows = false;
-  /** The error of a sync in the background. It makes a commit due, which throws it. */
+  /**
+   * The error of a sync in the background, which has no caller to throw to. It makes
+   * {@linkcode isCommitDue} true, and the next {@linkcode commit} throws it.
+   */
   #failure: Error | null = null;
   #isClosed = false;
 
@@ -204,14 +216,18 @@ export class ReplicaStorage implements LogStorage {
     return this.#log.bytes;
   }
 
-  /** The last entry before the newest applied ones that fit into these limits. */
+  /**
+   * The index up to which the log can be dropped so that the newest applied entries remain, as many
+   * as fit into these limits.
+   */
   beforeNewest(limits: { entriesMax: number; bytesMax: number }): Index {
     return this.#log.before(this.#storeState.appliedIndex, limits);
   }
 
   /**
-   * The last entry that is so old that it keeps the journal from releasing more than `bytesMax`; 0
-   * if there is none.
+   * The index of this group's last entry in the old segments of the journal, which are followed by
+   * more than `bytesMax` bytes; 0 if there is none. The journal can't release these segments until
+   * the log is dropped up to this index.
    */
   outdatedIndex(bytesMax: number): Index {
     return this.#journal.outdated(this.#log.group, bytesMax);
@@ -250,7 +266,7 @@ export class ReplicaStorage implements LogStorage {
 
   /** Saves the store's state. It becomes durable with the next commit, together with the rows. */
   saveStoreState(state: StoreState): void {
-    // Otherwise an idle node would commit, and sync, unchanged values.
+    // Skip an unchanged state. Saving it would make even an idle node commit and sync its file.
     if (isSameState(state, this.#storeState)) return;
     if (state.clusterVersion > this.#storeState.clusterVersion) {
       this.rows.migrate(state.clusterVersion);
@@ -259,12 +275,15 @@ export class ReplicaStorage implements LogStorage {
     this.rows.save("store", state);
   }
 
-  /** True if the last comparison found that a majority has other data. */
+  /**
+   * True if the last comparison of state hashes found that this replica's data differs from the
+   * data of a majority. It is saved, so that the replica still distrusts its data after a restart.
+   */
   get wasOutvoted(): boolean {
     return this.#start.wasOutvoted ?? false;
   }
 
-  /** Saves the result of a comparison, and makes a commit due. */
+  /** Saves a new value of {@linkcode wasOutvoted}, and makes a commit due. */
   saveOutvoted(wasOutvoted: boolean): void {
     if (wasOutvoted === this.wasOutvoted) return;
     this.#start = { ...this.#start, wasOutvoted };
@@ -310,10 +329,12 @@ export class ReplicaStorage implements LogStorage {
   }
 
   /**
-   * Makes everything written so far durable. If the rows have to wait for space or for the end of
-   * an entry, the journal keeps their entries. With `inBackground`, it doesn't wait for the sync of
-   * the rows, unless an earlier one is still running. The journal then keeps their entries until
-   * that sync has ended.
+   * Syncs the journal, and commits the SQLite transaction. The transaction stays open if the disk
+   * is full, or if an entry is only partly applied. That loses nothing, because the journal then
+   * keeps the entries.
+   *
+   * With `inBackground`, the method doesn't wait for the sync of the SQLite file, unless an earlier
+   * sync is still running. The journal keeps the entries until that sync has ended.
    *
    * @throws {DkvError} as {@linkcode ReplicaStorage.sync}, also for an earlier commit in the
    *   background
@@ -334,7 +355,10 @@ export class ReplicaStorage implements LogStorage {
     this.#afterCommit();
   }
 
-  /** Makes a commit due. */
+  /**
+   * Asks for a commit of the changed rows. The commit only becomes due after `commitCalls` calls,
+   * so that a node with many groups commits each group less often.
+   */
   commitSoon(): void {
     const { commitCalls = 1 } = this.#options;
     if (this.rows.dirty && ++this.#commitCalls >= commitCalls) {
@@ -342,7 +366,10 @@ export class ReplicaStorage implements LogStorage {
     }
   }
 
-  /** Makes a commit due, so that the journal can release what it covers. */
+  /**
+   * Makes a commit due even if no row has changed. The commit saves the journal's current frame, so
+   * that the journal can release older segments.
+   */
   releaseJournal(): void {
     this.#markFrame();
     this.#isCommitWanted = true;
@@ -380,17 +407,24 @@ export class ReplicaStorage implements LogStorage {
     return this.rows.full || this.#journal.full;
   }
 
-  /** True if, in addition, the reserve is nearly used up. */
+  /**
+   * True if the disk is full, and the space that was reserved for the rows or for the journal is
+   * nearly used up, too.
+   */
   get exhausted(): boolean {
     return this.rows.exhausted || this.#journal.exhausted;
   }
 
-  /** Commits, then tries to allocate the reserve again. For a disk that was full. */
+  /**
+   * Tries to recover from a full disk: commits, gives unused space of the SQLite file and the
+   * journal back to the file system, and allocates the reserves again.
+   */
   makeSpace(): void {
     if (this.#failure !== null) throw this.#failure;
     this.sync();
     if (this.isInEntry) return;
-    // Otherwise, each attempt would use a page of the reserve.
+    // Save the mark only together with other changes. Saving it changes a page, so each call on a
+    // full disk would use up more of the reserve.
     if (this.rows.dirty) this.#markFrame();
     this.rows.checkpoint();
     this.#afterCommit();
@@ -402,9 +436,9 @@ export class ReplicaStorage implements LogStorage {
 
   /**
    * Replaces all rows with the rows in `file`, and keeps this replica's term and vote. The switch
-   * is one rename, so a crash leaves either the old state or the new one. The new rows mark the
-   * frames of the old journal as void. The file must have passed `verifyDatabase` and `metaOf` of
-   * `sqlite.ts`.
+   * is one rename, so a crash leaves either the old state or the new state. The new file records
+   * that the group's earlier records in the journal are void, so a restart doesn't replay the old
+   * log. The file must have passed `verifyDatabase` and `metaOf` of `sqlite.ts`.
    */
   installSnapshot(file: SqliteFile, { index, term }: SnapshotMeta): void {
     const incoming = new SqliteRows(file);
@@ -436,7 +470,10 @@ export class ReplicaStorage implements LogStorage {
     return translateErrors(this.path, run);
   }
 
-  /** Records that the next commit covers the whole journal, which must be synced. */
+  /**
+   * Saves the journal's last durable frame, and the current term and vote, with the next commit.
+   * After that commit, a restart needs no term or vote from the frames so far.
+   */
   #markFrame(): void {
     this.#start = { ...this.#start, frame: this.#journal.frame };
     this.rows.save("start", this.#start);
@@ -463,7 +500,11 @@ export class ReplicaStorage implements LogStorage {
     }
   }
 
-  /** A later sync doesn't count until the sync in the background has succeeded, too. */
+  /**
+   * Tells the journal what the last commit covers, so that it can release segments. While a sync of
+   * the SQLite file runs in the background, this waits even if a later blocking sync has succeeded:
+   * of two concurrent fsyncs, only one reports an error of the disk.
+   */
   #releaseCommitted(): void {
     if (this.#isSyncingRows || this.#committedMark === null) return;
     this.#log.mark = this.#committedMark;
@@ -491,7 +532,7 @@ export class ReplicaStorage implements LogStorage {
     return log;
   }
 
-  /** Prepares an empty file. */
+  /** Handles a SQLite file without saved values, as the option `ifEmpty` says. */
   #begin(): void {
     const { ifEmpty = "uncommitted" } = this.#options;
     if (ifEmpty === "uncommitted") return;

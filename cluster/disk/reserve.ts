@@ -1,6 +1,6 @@
 /**
- * The disk space that all groups of a node share for commits on a full disk: a file
- * of zeros, which shrinks when a group needs space.
+ * Disk space that a node sets aside, so that its groups can still commit when the disk is full. The
+ * reserve is a file of zeros, which shrinks when a group needs space.
  *
  * Another program can take the released space first. So a group must be able to postpone its
  * commit; see `redo_log.ts`.
@@ -13,7 +13,10 @@ import { unlessFull } from "../../base/files.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 
 const ZEROS = new Uint8Array(1024 * 1024);
-/** Enough for a usual commit and its checkpoint. */
+/**
+ * The least space that the reserve releases at a time: enough for a usual commit and its
+ * checkpoint.
+ */
 const RELEASE_BYTES = 4 * 1024 * 1024;
 
 export class DiskReserve {
@@ -28,7 +31,10 @@ export class DiskReserve {
     this.#bytes = fileBytes(path);
   }
 
-  /** Above 0 if the disk had no space for the whole reserve. */
+  /**
+   * How many bytes the reserve lacks. Above 0 if a part of it was released, and the disk has had no
+   * space to refill it.
+   */
   get missingBytes(): number {
     return Math.max(0, this.#fullBytes - this.#bytes);
   }
@@ -40,8 +46,8 @@ export class DiskReserve {
   }
 
   /**
-   * Returns `bytes` or more to the file system, as far as the reserve has them. False if nothing is
-   * left.
+   * Shrinks the file to free at least `bytes` on the disk, or all that is left of the reserve.
+   * Returns false if the reserve was already empty.
    */
   release(bytes = 0): boolean {
     if (this.#bytes === 0) return false;
@@ -54,7 +60,10 @@ export class DiskReserve {
     if (this.missingBytes > 0) this.#resize(this.#fullBytes);
   }
 
-  /** Opens the file each time, because an operator may have deleted it to free space. */
+  /**
+   * Truncates the file, or extends it with zeros until it has `bytes` or the disk is full. It opens
+   * the file each time, because an operator may have deleted the file to free space.
+   */
   #resize(bytes: number): void {
     this.#bytes = 0;
     unlessFull(() => {

@@ -20,8 +20,9 @@ export type LeaseColumns = [
 ];
 
 /**
- * The rows of the tables with a kind, a name and data. In separate tables, damage to one spares the
- * others.
+ * The tables whose rows consist of a kind, a name and data, each with the type of its rows. One
+ * table could hold them all, but with separate tables, a damaged page of sessions doesn't cost the
+ * users or the catalogue.
  */
 interface Records {
   session: SessionRow;
@@ -60,7 +61,10 @@ export type TimelineColumns = [
   offsetBytes: number,
 ];
 
-/** Damage can change the type of a column, too. */
+/**
+ * True if the value of a column is a blob. In a damaged file, a column can have another type than
+ * the schema declares, and computing its checksum would then throw.
+ */
 export function isBlob(column: unknown): boolean {
   return column instanceof Uint8Array;
 }

@@ -20,7 +20,10 @@ import type { RedoLog, WriteStatement } from "./redo_log.ts";
 import type * as row from "./row_codec.ts";
 import type { BlockColumns, BlockMetaColumns } from "./version_block.ts";
 
-/** The format of a file whose store has this cluster version. */
+/**
+ * The format number of a SQLite file whose store has this cluster version. The file keeps the
+ * number in its `user_version`.
+ */
 export function fileFormatAt(clusterVersion: number): number {
   return clusterVersion + 3;
 }
@@ -65,9 +68,9 @@ ${RECORD_TABLES.map(recordSchema).join("")}
 `;
 
 /**
- * Twice SQLite's default. Each page costs a checksum and two system calls in the write-ahead log,
- * and another call in the file. With half as many pages, a commit and its checkpoint take an eighth
- * less time, or a fifth less with large values.
+ * The page size of the SQLite files, which is twice SQLite's default. Each page costs a checksum
+ * and two system calls in the write-ahead log, and another call in the file. With half as many
+ * pages, a commit and its checkpoint take an eighth less time, or a fifth less with large values.
  */
 export const PAGE_BYTES = 8192;
 
@@ -78,7 +81,8 @@ export const PAGE_BYTES = 8192;
 const CACHE_BYTES = 16 * 1024 * 1024;
 
 /**
- * How many free pages a file returns at a time. As many may have to move, through the write-ahead
+ * How many free pages a file gives back to the file system at a time. To shrink the file, SQLite
+ * may have to move as many used pages from its end, and these pages need space in the write-ahead
  * log.
  */
 const SHRINK_PAGES = 256;
@@ -95,8 +99,9 @@ export function imageOf(db: DatabaseSync): Uint8Array {
 }
 
 /**
- * Checks the format of a file without changing it. Damage is left for {@linkcode openDatabase} to
- * find. With `readsWal`, SQLite may create a file next to it.
+ * Checks that this release can read the format of a SQLite file, without changing the file. It
+ * ignores damage, which {@linkcode openDatabase} finds later. With `readsWal`, it also considers
+ * the write-ahead log, for which SQLite may create a `-shm` file.
  *
  * @throws {DkvError} FORMAT_UNSUPPORTED
  */
@@ -110,7 +115,7 @@ export function checkFileFormat(path: string, { readsWal = true } = {}): void {
       using db = new DatabaseSync(path, { readOnly: true });
       format = pragmaOf(db, "user_version") >>> 0;
     } catch {
-      // Opening the file reports the reason.
+      // Ignore the error here: `openDatabase` will run into it, too, and report it.
     }
   }
   if (format <= FORMAT_MAX) checkFormat(path, format);
@@ -150,7 +155,8 @@ export function openDatabase(
     db.exec(`PRAGMA page_size=${PAGE_BYTES}`);
     const format = pragmaOf(db, "user_version") >>> 0;
     checkFormat(path, format);
-    // So the file can later return its free pages to the file system.
+    // Incremental vacuum lets the file give its free pages back to the file system later. It must
+    // be enabled before the tables are created.
     if (format === 0) db.exec("PRAGMA auto_vacuum=INCREMENTAL");
     db.exec(
       "PRAGMA journal_mode=WAL; PRAGMA synchronous=NORMAL; PRAGMA wal_autocheckpoint=0; " +
@@ -169,9 +175,10 @@ export function openDatabase(
 }
 
 /**
- * Keeps changed pages in memory until the commit, so that the next statements can't fail for lack
- * of space. It sets the highest threshold for spills, because SQLite 3.53 can't switch
- * `cache_spill` on or off within a transaction (`findings/sqlite-cache-spill.sh`).
+ * Makes SQLite keep all changed pages in memory until the commit, so that only the commit can fail
+ * for lack of disk space. SQLite would otherwise write ("spill") pages when its cache is full. This
+ * sets the highest possible threshold for spills, because SQLite 3.53 can't switch `cache_spill` on
+ * or off within a transaction (`findings/sqlite-cache-spill.sh`).
  */
 export function keepPages(db: DatabaseSync, cacheBytes = CACHE_BYTES): void {
   db.exec(
@@ -179,7 +186,10 @@ export function keepPages(db: DatabaseSync, cacheBytes = CACHE_BYTES): void {
   );
 }
 
-/** Lets SQLite write an older page of the transaction to the write-ahead log for each new page. */
+/**
+ * The opposite of {@linkcode keepPages}: shrinks SQLite's cache, so that for each page that the
+ * transaction changes, SQLite writes an older changed page to the write-ahead log.
+ */
 export function spillPages(db: DatabaseSync): void {
   db.exec("PRAGMA cache_size=32; PRAGMA cache_spill=1");
 }
@@ -209,7 +219,11 @@ export interface Query<Columns> {
   all(...values: (number | string)[]): Columns[];
 }
 
-/** The result of a checkpoint. Both numbers of frames are -1 for a database in memory. */
+/**
+ * The row that `PRAGMA wal_checkpoint` returns: whether another connection was in the way, the
+ * number of pages in the write-ahead log, and how many of them are copied into the file. Both
+ * counts are -1 for a database in memory.
+ */
 type WalColumns = [busy: number, frames: number, copied: number];
 
 /** See {@linkcode prepareStatements}. */
@@ -229,7 +243,8 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
     rollback: db.prepare("ROLLBACK"),
     checkpoint: rows<WalColumns>("PRAGMA wal_checkpoint(PASSIVE)"),
     truncateWal: rows("PRAGMA wal_checkpoint(TRUNCATE)"),
-    // `run` and `exec` would stop after the first page.
+    // `incremental_vacuum` frees one page per step, and only `all` runs all steps. `run` and `exec`
+    // would stop after the first page.
     shrink: redo.recording({
       run: () => db.prepare(`PRAGMA incremental_vacuum(${SHRINK_PAGES})`).all(),
     }),
@@ -246,11 +261,19 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
   };
 }
 
-/** The blocks with the versions from one position to another, up to a number of blocks. */
+/**
+ * The end of a query for the blocks that hold a range of versions. Its parameters are the first
+ * position, the last position, and the maximum number of blocks. The first block may begin before
+ * the range.
+ */
 const EVENT_RANGE = "FROM event WHERE position BETWEEN " +
   "ifnull((SELECT max(position) FROM event WHERE position <= ?), 0) AND ? ORDER BY position LIMIT ?";
 
-/** See `packedBlocks`. One blob for many rows takes half the time of reading them one by one. */
+/**
+ * An SQL expression that encodes a row of table `event` in the format that `packedBlocks` of
+ * `version_block.ts` reads. Fetching many rows as one such blob takes half the time of fetching
+ * them one by one.
+ */
 const PACKED_BLOCK =
   "unhex(printf('%016x%08x%08x%08x%08x', position, crc, value_crc, " +
   "length(meta), length(value))) || meta || value";

@@ -17,14 +17,17 @@ import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 interface CopyRequest {
   readonly source: string;
   readonly target: string;
-  /** As in {@linkcode ReplicaStorageOptions}. */
+  /** The first members of the group. They apply if the file has no saved configuration. */
   readonly bootstrap: Configuration;
 }
 
-/** A copy, or the path of a file that is to be verified. */
+/** What the worker is asked to do: to copy a file, or to verify the file at a path. */
 export type WorkerRequest = CopyRequest | string;
 
-/** The state in the copy, if one was requested, or the error. */
+/**
+ * The worker's response: the error, or else which log entry and members the copy has. `meta` is
+ * null after a verification.
+ */
 export type WorkerResult =
   | { readonly meta: SnapshotMeta | null }
   | { readonly code: ErrorCode; readonly message: string };
@@ -35,11 +38,14 @@ const scope = self as unknown as {
 };
 
 /**
- * More pages than a file can have. A copy made in one step is consistent, and doesn't have to start
- * over when the node commits.
+ * The number of pages that SQLite's backup copies per step: more than a file can have. A backup in
+ * several steps would start over whenever the node commits between two steps.
  */
 const ALL_PAGES = 2 ** 31 - 1;
-/** The node locks its file for a moment while it installs a snapshot. */
+/**
+ * How long a verification waits for a locked file. The node locks its file for a moment while it
+ * installs a snapshot.
+ */
 const BUSY_MS_MAX = 10_000;
 
 scope.onmessage = async ({ data }) => {

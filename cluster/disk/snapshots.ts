@@ -42,8 +42,9 @@ export class SnapshotWorkers {
   #isClosed = false;
 
   /**
-   * Copies the committed state of the SQLite file `source`. The receiver verifies the copy. Remove
-   * it afterwards, with {@linkcode removeSnapshot}.
+   * Copies the committed state of the SQLite file `source` into a new file, to be sent as a
+   * snapshot. The node that receives the copy verifies its rows. Remove the copy afterwards, with
+   * {@linkcode removeSnapshot}.
    *
    * @throws {DkvError} DATA_CORRUPT if its saved values are damaged; DISK_FULL, DISK_FAILED,
    *   INTERNAL, SHUTTING_DOWN

@@ -81,18 +81,26 @@ export interface SqliteFile {
 export interface SqliteRowsOptions extends SqliteFile {
   /** Space for commits on a full disk. Once it is used up, commits are postponed. */
   readonly reserve?: DiskReserve | undefined;
-  /** At this size, SQLite's write-ahead log starts over. Default: 2 MiB. */
+  /** When SQLite's write-ahead log has this size, it is copied and reused. Default: 2 MiB. */
   readonly walBytes?: number | undefined;
   /** How much of the file SQLite caches. Default: 16 MiB. */
   readonly cacheBytes?: number | undefined;
   /** The cache that the replicas of the node share. Default: none. */
   readonly valueCache?: ValueCache | undefined;
-  /** Makes the checkpoints. It is closed with the file. Default: commits make them. */
+  /**
+   * Makes checkpoints in the background, and is closed together with the file. Default: none, so
+   * commits make the checkpoints.
+   */
   readonly checkpointer?: Checkpointer | undefined;
 }
 
 /**
- * Names of the values saved with the rows, as JSON. `hard` is Raft's term, vote and commit index.
+ * The names of the small values that are saved as JSON together with the rows:
+ *
+ * - `hard`: Raft's term, vote and commit index
+ * - `store`: the counters of the store, such as its revision and applied index
+ * - `configuration`: the members of the group
+ * - `start`: where the log begins, and which records of the journal are still needed
  */
 export type SavedName = typeof SAVED_NAMES[number];
 const SAVED_NAMES = ["hard", "store", "configuration", "start"] as const;
@@ -109,7 +117,10 @@ export class SqliteRows implements Rows {
   #wal!: WriteAheadLog;
   #versions!: VersionTable;
   #timeline!: TimelineTable;
-  /** Sessions to write before the next commit: each changes with every write of its client. */
+  /**
+   * The changed client sessions, each with a function that encodes it. A session changes with every
+   * write of its client, so its row is only written once, just before the commit.
+   */
   readonly #sessions = new Map<string, () => Uint8Array>();
   /** Values to write before the next commit. */
   readonly #unsaved = new Map<SavedName, unknown>();
@@ -119,7 +130,10 @@ export class SqliteRows implements Rows {
   #damage: DkvError | null = null;
   #failure: Error | null = null;
   #isCommitPostponed = false;
-  /** True once the disk has had no space for pages of the open transaction. */
+  /**
+   * True if the open transaction was rolled back on a full disk, and rebuilt from the redo log.
+   * From then on, it keeps all its pages in memory until the commit.
+   */
   #hasRestarted = false;
 
   /**
@@ -200,7 +214,8 @@ export class SqliteRows implements Rows {
 
   removeLease(lease: bigint): void {
     this.#write(() => this.#sql.leaseRemove.run(lease.toString()));
-    // A renewal is removed with compacted rows, which is no effect of an entry.
+    // This table also holds the renewals of TTLs. Compaction removes them in the background, not as
+    // an effect of a log entry, so their removal doesn't belong in the timeline.
     if (isLease(lease)) this.#timeline.add({ type: "removeLease", lease });
   }
 
@@ -245,15 +260,16 @@ export class SqliteRows implements Rows {
   // ---------------------------------------------------------------- backups
 
   /**
-   * Adds an applied entry to the timeline, with the rows that were written since the previous one.
+   * Call after each applied log entry. Adds the entry to the timeline (`timeline_table.ts`), after
+   * the changes of leases, users and the catalogue that the entry has made.
    */
   endEntry(state: StoreState): void {
     this.#write(() => this.#timeline.endEntry(state));
   }
 
   /**
-   * Writes the buffers, so that a block of versions and one of the timeline end with the last
-   * entry.
+   * Writes the buffered versions and timeline events to their tables. Backups read only the tables,
+   * and would otherwise miss the newest entries.
    */
   endBlocks(): void {
     this.#flushVersions();
@@ -295,7 +311,8 @@ export class SqliteRows implements Rows {
   /** The last committed value; undefined if there is none. */
   saved<T>(name: SavedName): T | undefined {
     const rows = this.#run(() => this.#sql.stateAll.all());
-    // No checksum covers the names, and a vote under a damaged name must not look like no vote.
+    // No checksum covers the names of the rows. So if the row is missing, and another row has an
+    // unknown name, that is damage. Otherwise, a replica could forget its vote and vote twice.
     const row = rows.find(([rowName]) => rowName === name) ??
       rows.find(([rowName]) => !SAVED_NAMES.some((known) => known === rowName));
     if (row === undefined) return undefined;
@@ -313,14 +330,17 @@ export class SqliteRows implements Rows {
     return this.#dirty;
   }
 
-  /** True if the last commit found no space, not even in the reserve. */
+  /**
+   * True if the last commit failed because the disk and the reserve were full. The transaction is
+   * then still open, with all its changes.
+   */
   get isCommitPostponed(): boolean {
     return this.#isCommitPostponed;
   }
 
   /**
-   * About how much space the next commit and checkpoint need. Rows go to the log, and then to the
-   * file.
+   * About how many bytes of disk space the next commit and checkpoint need. New rows count twice,
+   * because they are written to the write-ahead log first, and then to the file.
    */
   get pendingBytes(): number {
     return 2 * (this.#redo.bytes + this.#versions.bufferBytes) +
@@ -333,8 +353,9 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * The error that has cost the open transaction: SQLite rolls back after an I/O error, even in a
-   * read. All later operations throw the error, because they would save a state without its rows.
+   * The error that made SQLite roll back the open transaction, or null. An I/O error does that even
+   * in a read. All later operations throw this error: a later commit would save an applied index
+   * without the rows that were lost.
    */
   get failure(): Error | null {
     return this.#failure;
@@ -346,9 +367,11 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * Makes everything written so far durable, unless {@linkcode isCommitPostponed} afterwards.
-   * Starts or makes a checkpoint if one is due. With `onDurable`, it doesn't wait for the disk, and
-   * calls `onDurable` at once or later, unless the commit is postponed.
+   * Commits everything written so far, and starts or makes a checkpoint if one is due. On a full
+   * disk, the commit may be postponed: see {@linkcode isCommitPostponed}.
+   *
+   * Without `onDurable`, the method blocks until the commit is durable. With `onDurable`, it syncs
+   * in the background and calls `onDurable` at once or later, but never for a postponed commit.
    */
   commit(onDurable?: OnDurable): void {
     this.#run(() => {
@@ -362,8 +385,8 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * Commits, and copies SQLite's write-ahead log into the file if the disk has space for it.
-   * Returns the space of the log, and some free pages, to the other files.
+   * Commits, and copies SQLite's write-ahead log into the file if the disk has space for that. It
+   * then gives the space of the log, and some free pages of the file, back to the file system.
    */
   checkpoint(): void {
     this.#run(() => {
@@ -432,8 +455,8 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * True if, in addition, the reserved space is nearly used up, and no more rows may wait in
-   * memory.
+   * True if no more rows can be taken: the disk and the reserve have no space for a commit, and the
+   * open transaction has reached its limit in memory.
    */
   get exhausted(): boolean {
     return this.#isCommitPostponed && this.#redo.isFull;
@@ -499,6 +522,7 @@ export class SqliteRows implements Rows {
     this.#forget();
   }
 
+  /** Discards all buffers and caches, after the file was opened or rolled back. */
   #forget(): void {
     this.#timeline = new TimelineTable(this.#sql, this.#path);
     this.#versions = new VersionTable(this.#sql, this.#options);
@@ -507,16 +531,20 @@ export class SqliteRows implements Rows {
     this.#clean();
   }
 
+  /** Resets what is tracked for the open transaction, after that transaction has ended. */
   #clean(): void {
     this.#redo.clear();
     this.#isCommitPostponed = this.#hasRestarted = this.#dirty = false;
   }
 
-  /** Writes everything that is buffered and commits. False if the transaction stays open. */
+  /**
+   * Writes all buffers to their tables, and commits. Returns false if there is no disk space for
+   * the commit: the transaction then stays open.
+   */
   #end(onDurable?: OnDurable): boolean {
     const { reserve } = this.#options;
-    // Each attempt writes the whole transaction, which blocks the node for a second after a large
-    // delete.
+    // Don't retry a postponed commit until there is room for it. Each attempt writes the whole
+    // transaction, which blocks the node for a second after a large delete.
     const isHopeless = this.#isCommitPostponed &&
       reserve?.hasRoomFor(2 * this.#redo.bytes) === false;
     if (isHopeless) return false;
@@ -538,9 +566,10 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * While a commit is overdue, usually because it waits for the end of a long log entry, each
-   * insert writes pages to the disk. Otherwise, a commit with the pages of a million keys would
-   * block the node for half a second.
+   * Wraps an insert statement, so that it writes changed pages to the write-ahead log early once
+   * the transaction is very large. That usually happens when a commit must wait for the end of a
+   * long log entry. Otherwise, a commit with the pages of a million keys would block the node for
+   * half a second.
    */
   #spilling(insert: WriteStatement): WriteStatement {
     const run: WriteStatement["run"] = (...values) => {
@@ -559,8 +588,9 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * Runs a statement that writes pages. False if the disk has no space: the transaction is then
-   * open as before.
+   * Runs a statement that writes pages to the disk. If the disk is full, SQLite may roll back the
+   * whole transaction. This method then rebuilds the transaction from the redo log, as it was
+   * before the statement, and returns false.
    */
   #tryWriting(run: () => void): boolean {
     try {
@@ -588,6 +618,10 @@ export class SqliteRows implements Rows {
     this.#sessions.clear();
   }
 
+  /**
+   * Runs a function that uses SQLite. Converts its errors, and remembers them in {@linkcode damage}
+   * or {@linkcode failure}.
+   */
   #run<T>(run: () => T): T {
     if (this.#failure !== null) throw this.#failure;
     try {
@@ -635,7 +669,7 @@ export function verifyDatabase(db: DatabaseSync, path: string): void {
   for (const table of RECORD_TABLES) {
     for (const row of sql[table].all.all()) recordOf(row, { table, path });
   }
-  // The other two tables may not fit into memory.
+  // Read the leases and the timeline in pages, because these tables may not fit into memory.
   for (let after: string | undefined = ""; after !== undefined;) {
     const page = sql.leasePage.all(after, VERIFIED_LEASES);
     after = page.map((row) => leaseOf(row, path)).at(-1)?.lease.toString();
@@ -647,8 +681,8 @@ export function verifyDatabase(db: DatabaseSync, path: string): void {
 }
 
 /**
- * Which state a copy of a replica's file contains. It verifies the saved values, which
- * {@linkcode verifyDatabase} doesn't.
+ * Returns the last applied entry and the members that a copy of a replica's file has saved. It also
+ * verifies the checksums of all saved values, which {@linkcode verifyDatabase} doesn't.
  *
  * @throws {DkvError} DATA_CORRUPT
  */

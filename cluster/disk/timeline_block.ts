@@ -4,11 +4,11 @@
  * state.
  *
  * ```text
- *   lease 7 │ entry 41, 10:15:00.120 │ entry 42, 10:15:00.125 │ row of user ann │ auth │ entry 43, …
+ *   lease 7 │ entry 41, 10:15:00.120 │ entry 42, 10:15:00.125 │ user ann │ auth │ entry 43, …
  * ```
  *
- * An entry's effects precede it. Backups contain these blocks, so a change here needs a new format
- * in `cluster/backup/frame.ts`.
+ * The effects of an entry come before the event for the entry itself. Backups contain these blocks,
+ * so a change here needs a new format in `cluster/backup/frame.ts`.
  *
  * @module
  */
@@ -17,7 +17,10 @@ import { type Reader, Writer } from "../../base/protobuf.ts";
 import type { TimeOfDay } from "../../store/eras.ts";
 import type { LeaseRow, SettingRow, StoreState } from "../../store/rows.ts";
 
-/** Each field is encoded as the difference to the previous entry of the block. */
+/**
+ * The fields of a {@linkcode Point} that are encoded for every entry. Each is stored as its
+ * difference from the previous entry of the block, which keeps the numbers small.
+ */
 const POINT_FIELDS = [
   "appliedIndex",
   "position",
@@ -48,10 +51,13 @@ export type TimelineEvent =
   | { readonly type: "removeLease"; readonly lease: bigint }
   | { readonly type: "putRow"; readonly row: SettingRow }
   | { readonly type: "removeRow"; readonly row: Omit<SettingRow, "data"> }
-  /** Without the secret that signs tokens: a reader of a backup could use it to log in as root. */
+  /**
+   * Says whether authentication is enabled. The event leaves out the secret that signs tokens,
+   * because a reader of a backup could use the secret to log in as root.
+   */
   | { readonly type: "auth"; readonly isEnabled: boolean };
 
-/** An event begins with its index in this list. */
+/** The types of events. An encoded event begins with the index of its type in this list. */
 const TYPES = [
   "entry",
   "putLease",
@@ -59,10 +65,14 @@ const TYPES = [
   "putRow",
   "removeRow",
   "auth",
-  // Precedes an entry whose era differs from the era of the previous entry of the block.
+  // Not an event of its own: it sets `era` and `shiftMs` for the following entries of the block. It
+  // is only written when the era changes, which means that the clocks have jumped.
   "era",
 ] as const;
-/** The order identifies the fields. `Writer` needs a number for all but integers. */
+/**
+ * The protobuf field number of all strings, bytes and lease ids in a block. `Writer` requires a
+ * number for these types, but the decoder ignores it, and recognizes the fields by their order.
+ */
 const FIELD = 1;
 
 const writer = new Writer();

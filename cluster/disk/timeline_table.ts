@@ -1,6 +1,8 @@
 /**
- * Table `timeline` of a replica's SQLite file, and a buffer for its newest events. It lets a backup
- * continue from any entry of the retained history, long after the log has dropped that entry.
+ * Table `timeline` of a replica's SQLite file, and a buffer for its newest events. The timeline has
+ * the time of each log entry, and the entry's effects on leases, users and the catalogue. It lets a
+ * backup continue from any entry of the retained history, long after the log has dropped that
+ * entry.
  *
  * The timeline is derived from the replicated state and never affects it. Each block names the
  * entry that precedes it, so that a reader notices a gap.
@@ -38,7 +40,8 @@ export interface TimelineBlock {
 export type TimelineHorizon = Pick<TimelineBlock, "revision" | "timeMs">;
 
 /**
- * The two adjacent points at which a condition becomes true. Null at either end of the timeline.
+ * The result of a search of the timeline: the last entry for which a condition is false, and the
+ * first entry for which it is true. Either is null if the timeline has no such entry.
  */
 export interface Boundary {
   readonly before: Point | null;
@@ -48,19 +51,21 @@ export interface Boundary {
 const BLOCK_EVENTS = 256;
 /** The approximate size of a row without its data. */
 const ROW_BYTES = 40;
-/** The blocks of one step, which takes a few milliseconds. */
+/** The most blocks that one call of `prune` removes, so that it takes only a few milliseconds. */
 const PRUNE_BLOCKS_MAX = 512;
 
 export class TimelineTable {
   readonly #sql: Statements;
   readonly #path: string;
   #events: TimelineEvent[] = [];
-  /** The state after the last buffered entry, and the index before the first one. */
+  /** The state of the store after the last buffered entry; null if no entry is buffered. */
   #last: StoreState | null = null;
+  /** The index of the entry before the first buffered entry. */
   #afterIndex = 0;
   #userRevision = 0;
-  /** Caches of the table; undefined until they are needed. */
+  /** The first block of the table, or null if the table is empty; undefined until it is read. */
   #oldest: TimelineBlock | null | undefined;
+  /** The `offsetBytes` of the next block; undefined until it is needed. */
   #endBytes: number | undefined;
 
   constructor(sql: Statements, path: string) {
@@ -73,8 +78,10 @@ export class TimelineTable {
     this.#events.push(event);
   }
 
+  /** Records an entry that has been applied, with the state of the store after it. */
   endEntry(state: StoreState): void {
-    // A restore replaces all keys, which no event describes. The gap makes a backup copy them.
+    // A restore replaces all keys, which no event can describe. So its entries are left out. An
+    // incremental backup notices the gap, and copies the whole group again.
     if (state.restore?.isLoading) return this.flush();
     if (state.userRevision !== this.#userRevision) {
       this.#userRevision = state.userRevision;
@@ -86,7 +93,10 @@ export class TimelineTable {
     if (this.#events.length >= BLOCK_EVENTS) this.flush();
   }
 
-  /** Writes the buffered entries to the table, and discards later effects. */
+  /**
+   * Writes the buffered entries to the table, as one block. Effects that were added after the last
+   * complete entry are discarded.
+   */
   flush(): void {
     const events = this.#events.splice(0);
     if (this.#last === null) return;
@@ -94,7 +104,8 @@ export class TimelineTable {
     this.#last = null;
     events.length = events.findLastIndex(({ type }) => type === "entry") + 1;
     const data = encodeEvents(events);
-    // A gap makes a backup copy the group again, which is cheaper after such an entry.
+    // Leave out a block that is too large for a frame of a backup. An incremental backup notices
+    // the gap and copies the whole group again, which is cheaper after so large a change.
     if (data.length > LIMITS.backupFrameBytesMax) return;
     const offset = this.#end;
     const numbers = [appliedIndex, this.#afterIndex, revision, timeMs, offset];
@@ -108,11 +119,17 @@ export class TimelineTable {
     return this.#decode(this.#sql.timelineAfter.get(index));
   }
 
-  /** A binary search. Once `isReached` is true for a point, it must be for all later ones. */
+  /**
+   * Finds the first entry for which `isReached` is true, and the entry before it. This is a binary
+   * search, so once `isReached` is true for an entry, it must be true for all later entries.
+   */
   search(isReached: (point: Point) => boolean): Boundary {
     let before: Point | null = null;
     let after: Point | null = null;
-    /** Takes the closest points of a block, and says where to go on. */
+    /**
+     * Updates `before` and `after` from the entries of one block. Returns whether the boundary is
+     * inside this block, or must be searched in earlier or later blocks.
+     */
     const narrow = (events: Iterable<TimelineEvent>) => {
       let isEarly = false;
       for (const event of events) {
@@ -148,8 +165,9 @@ export class TimelineTable {
   }
 
   /**
-   * Removes some blocks that are too old or too many. The last old block stays, because it says
-   * which revision was current at the horizon. Returns true if it changed the table.
+   * Removes some of the oldest blocks, if they are before the horizon or the table exceeds its size
+   * limit. The last block before the horizon stays, because it says which revision was current at
+   * the horizon. Returns true if the table has changed.
    */
   prune({ revision, timeMs }: TimelineHorizon): boolean {
     const isNeeded = (block: TimelineBlock) =>

@@ -1,25 +1,34 @@
 /**
- * Keeps the values that reads have needed, for all replicas of a node. A statement of SQLite and
- * its checksums cost several times as much as sending a small value.
+ * A cache of the values that were read from SQLite, shared by all replicas of a node. Without it,
+ * each read runs a statement and verifies checksums, which costs several times as much as sending a
+ * small value.
  *
  * Values are packed into chunks outside the heap, so the garbage collector has no object per value.
- * A chunk is never overwritten, so readers get views. A full cache starts over.
+ * A chunk is never overwritten, so readers get views instead of copies. When the cache is full, it
+ * drops all values.
  *
  * @module
  */
 
-/** How many reads the doorkeeper remembers, at most. A power of two. */
+/**
+ * How many recently read positions {@linkcode ValueCache.offer} remembers, at most. A power of two.
+ */
 const RECENT_POSITIONS = 16 * 1024;
-/** Copying a larger value costs more than finding it. */
+/** Larger values aren't cached: copying them costs more than finding them in SQLite. */
 const VALUE_BYTES_MAX = 16 * 1024;
-/** A view keeps its whole chunk in memory, so chunks are small. */
+/**
+ * The size of a chunk. It is small, because a view of one value keeps its whole chunk in memory.
+ */
 const CHUNK_BYTES = 32 * 1024;
-/** Each value follows its length. */
+/** In a chunk, each value is preceded by its length, in this many bytes. */
 const LENGTH_BYTES = 2;
-/** The entry of a value in its map, approximately. */
+/** About how much memory the entry for one value takes in a {@linkcode CachedValues} map. */
 const VALUE_OVERHEAD_BYTES = 40;
 
-/** The addresses of one table's values by position. A position never gets another value. */
+/**
+ * The cached values of one replica: for the position of a version, the address of its value in the
+ * chunks. The value at a position never changes, so an entry never becomes stale.
+ */
 export type CachedValues = Map<number, number>;
 
 export class ValueCache {
@@ -45,8 +54,9 @@ export class ValueCache {
   }
 
   /**
-   * Like {@linkcode add}, but only for a value that is read again soon. So a scan of a large range
-   * leaves the cache alone (the "doorkeeper" of Einziger et al., "TinyLFU", 2017).
+   * Adds a value only if its position was offered a short time ago, too. Otherwise, one scan of a
+   * large range would push all useful values out of the cache. This is the "doorkeeper" of Einziger
+   * et al., "TinyLFU", 2017.
    */
   offer(table: CachedValues, position: number, value: Uint8Array): void {
     const slot = position % RECENT_POSITIONS;
@@ -54,7 +64,10 @@ export class ValueCache {
     this.#recent[slot] = position;
   }
 
-  /** Call with a value that `table` lacks. The cache may add it, and may empty any table. */
+  /**
+   * Caches a value that `table` doesn't have yet, unless the value is too large. If the cache is
+   * full, it drops the values of all tables instead.
+   */
   add(table: CachedValues, position: number, value: Uint8Array): void {
     if (value.length > VALUE_BYTES_MAX) return;
     const bytes = LENGTH_BYTES + value.length;

@@ -106,9 +106,9 @@ function seal(
 }
 
 /**
- * Splits the blocks in a page of a backup. Each has big-endian numbers: its position (8 bytes),
- * `crc`, `value_crc`, and the lengths of `meta` and `value` (4 bytes each). These two columns
- * follow.
+ * Splits a blob of concatenated blocks, as backups contain them, into the columns of each block. A
+ * block begins with big-endian numbers: its position (8 bytes), `crc`, `value_crc`, and the lengths
+ * of `meta` and `value` (4 bytes each). The bytes of `meta` and `value` follow.
  */
 export function* packedBlocks(packed: Uint8Array): Generator<BlockColumns> {
   const view = new DataView(packed.buffer, packed.byteOffset, packed.length);
@@ -136,7 +136,9 @@ export function isIntact(
     crc32(value) === valueCrc;
 }
 
-/** A copy of a version that stays valid. */
+/**
+ * Copies the version at a cursor, without its value. The cursor itself changes when it moves on.
+ */
 export function scannedOf(row: VersionView): ScannedVersion {
   const { position, revision, createRevision, version, lease, valueBytes } =
     row;
@@ -212,7 +214,7 @@ export class Block extends BlockMeta {
     return versions;
   }
 
-  /** The block with other versions, of which there must be at least one. */
+  /** Returns a new block at the same position with the given versions, which must not be empty. */
   with(versions: readonly VersionRow[]): Block {
     return new Block(blockOf(this.position, versions), "A new block");
   }
@@ -233,7 +235,9 @@ export class Block extends BlockMeta {
   }
 
   /**
-   * Continues from the last version that was found, because ranges read in the order of the file.
+   * Returns a cursor at the version with this position; undefined if the block doesn't have it. The
+   * search continues from the previous result if possible, because range reads ask for ascending
+   * positions.
    */
   #find(position: number): VersionCursor | undefined {
     let row = this.#found;

@@ -1,6 +1,7 @@
 /**
- * The versions of all keys in the SQLite file: table `event`, which holds them in blocks, and a
- * buffer for the newest ones, so that many of them are written as one block.
+ * The versions of all keys in the SQLite file. Each put or delete is a version, and its position
+ * numbers it in the order of the changes. Table `event` holds the versions in blocks. A buffer
+ * collects the newest versions, so that many of them are written as one block.
  *
  * ```text
  *   table `event`   │ 1 … 14 │ 15 … 27 │ 28 │ 29 … 43 │        buffer   44, 45, 46
@@ -30,18 +31,28 @@ import type { CachedValues, ValueCache } from "./value_cache.ts";
 const BUFFER_VERSIONS_MAX = 256;
 const BUFFER_BYTES_MAX = 1024 * 1024;
 /**
- * Enough to fill a block. Flushing sooner than necessary keeps versions from surviving V8's young
- * generation.
+ * With this many versions, or `FLUSH_BYTES` of values, the buffer fills a block, and is flushed
+ * when the node has time. Waiting for the buffer's limit would let the versions survive into V8's
+ * old generation, where they cost more to collect.
  */
 const FLUSH_VERSIONS = 16;
 const FLUSH_BYTES = 2000;
 const PAGE_BLOCKS_MAX = 128;
-/** How many blocks one statement looks up. For fewer, a statement for each is as fast. */
+/**
+ * The least and the most blocks that one statement fetches for positions that are far apart. Below
+ * `min`, a separate statement for each block is just as fast.
+ */
 const SCATTERED_BLOCKS = { min: 4, max: 50 } as const;
-/** Removing a version reads its block, so a removal ends after this many bytes. */
+/**
+ * One call of `remove` ends after it has read this many bytes of values. Removing a version reads
+ * its whole block, so large values would otherwise block the node.
+ */
 const REMOVAL_BYTES_MAX = 1024 * 1024;
 
-/** The positions above `after`, up to `last`. A page has at most `bytesMax` bytes, or one block. */
+/**
+ * A request for the blocks with the positions above `after`, up to `last`. The response has at most
+ * `bytesMax` bytes, unless a single block is larger.
+ */
 export interface BlockRange {
   readonly after: number;
   readonly last: number;
@@ -49,10 +60,11 @@ export interface BlockRange {
 }
 
 /**
- * Verified blocks with all versions up to position `last`. The first may begin before the range.
+ * The response to a {@linkcode BlockRange}: verified blocks with all requested versions up to
+ * position `last`. The first block may begin before the requested range.
  */
 export interface BlockPage {
-  /** See {@linkcode packedBlocks}. */
+  /** The blocks, concatenated in the format that {@linkcode packedBlocks} reads. */
   readonly packed: Uint8Array;
   readonly last: number;
 }
@@ -84,7 +96,7 @@ export class VersionTable {
    */
   append(row: VersionRow): void {
     const last = this.#buffer.at(-1);
-    // Not a condition of `assert`, which would build the message for each version.
+    // The `if` avoids building the message of the assertion for every version.
     if (last !== undefined && row.position !== last.position + 1) {
       assert(false, `Version ${row.position} follows ${last.position}`);
     }
@@ -148,7 +160,8 @@ export class VersionTable {
       if (value === undefined) missing.push(at);
       else values[at] = value;
     });
-    // In the order of the file, so that each block is read and verified once.
+    // Read the uncached values in the order of their positions, so that each block is read and
+    // verified only once.
     missing.sort((a, b) => positions[a]! - positions[b]!);
     const ahead = this.#scatteredBlocks(missing.map((at) => positions[at]!));
     let next = ahead.next().value;
@@ -162,12 +175,16 @@ export class VersionTable {
       this.#cache?.offer(this.#cached, position, value);
       values[at] = value;
     }
-    // The last block may share its buffer with many others, and would keep them in memory.
+    // Don't keep the last block: it may be a view of a blob with many other blocks, and would keep
+    // that whole blob in memory.
     if (missing.length >= SCATTERED_BLOCKS.min) this.#block = null;
     return values;
   }
 
-  /** The value of a single key enters the cache with its first read. */
+  /**
+   * Reads the value for a read of a single key. Unlike the values of a range, it is cached at its
+   * first read.
+   */
   #value(position: number): Uint8Array {
     const cached = this.#cache?.get(this.#cached, position);
     if (cached !== undefined) return cached;
@@ -177,8 +194,9 @@ export class VersionTable {
   }
 
   /**
-   * Reads most of the blocks of ascending positions that are far apart, with one statement for
-   * many.
+   * Fetches in advance the blocks for ascending positions that are too far apart to share a block,
+   * with one statement for many blocks. It skips large blocks, and yields nothing for only a few
+   * positions. The caller reads the remaining blocks one by one.
    */
   *#scatteredBlocks(positions: readonly number[]): Generator<Block, undefined> {
     const buffered = this.#buffer[0]?.position ?? Infinity;
@@ -239,7 +257,8 @@ export class VersionTable {
       }
       if (blocks.length < count) return;
       const last = blocks.at(-1)![0];
-      // A file may be read before it is verified.
+      // In a damaged file that isn't verified yet, rows can be out of order. Without this check,
+      // the loop might never end.
       if (last < first) {
         throw corruptError(this.#path, "its rows are out of order");
       }

@@ -23,15 +23,16 @@ import { PAGE_BYTES, type Statements } from "./schema.ts";
 /** Makes checkpoints while commits continue. */
 export interface Checkpointer {
   /**
-   * After `failed`, the next commit makes the checkpoint. `absent` is final: from then on, commits
-   * make all of them.
+   * `idle`: ready to begin. `working`: a checkpoint is running. `failed`: the last checkpoint has
+   * failed, so the next commit makes one itself. `absent`: the checkpointer is gone for good, so
+   * commits make all checkpoints.
    */
   readonly state: "idle" | "working" | "failed" | "absent";
   /** Starts copying the committed pages. Call it only when idle. */
   begin(path: string): void;
   /** Blocks while a checkpoint is running; clears a failure. */
   settle(): void;
-  /** Settles, then becomes absent. */
+  /** Waits like `settle`, and then sets the state to `absent`. */
   close(): void;
 }
 
@@ -51,16 +52,26 @@ type WalStatements = Pick<
   "location" | "walFrames" | "checkpoint" | "truncateWal"
 >;
 
-/** The default limit of the log: earlier checkpoints aren't worth their cost. */
+/**
+ * By default, the log is copied completely and reused when it has reached this size. More frequent
+ * checkpoints aren't worth their cost.
+ */
 const LIMIT_BYTES = 2 * 1024 * 1024;
 /**
- * The checkpointer copies the log in this many parts. They are small because a commit waits while
- * the disk writes the bytes of a checkpoint.
+ * The checkpointer starts whenever the log has grown by its limit divided by this number. Small
+ * parts keep commits fast, because the sync of a commit waits while the disk writes the pages of a
+ * checkpoint.
  */
 const PARTS = 4;
-/** A commit copies the remainder of the log if it is at most this fraction of the limit. */
+/**
+ * Once the log has reached its limit, a commit makes the last checkpoint itself if the part that is
+ * still to be copied is at most the limit divided by this number.
+ */
 const REST_PARTS = 64;
-/** The log may exceed its limit by this fraction while the checkpointer is behind. */
+/**
+ * While the checkpointer is behind, the log may exceed its limit by the limit divided by this
+ * number. After that, a commit waits and makes the checkpoint itself.
+ */
 const LATE_PARTS = 4;
 /** A page in the log, with its header. */
 const FRAME_BYTES = PAGE_BYTES + 24;
@@ -68,7 +79,10 @@ const FRAME_BYTES = PAGE_BYTES + 24;
 /** The log of an open file. */
 export class WriteAheadLog {
   readonly #path: string;
-  /** Null in memory. SQLite has no locks on this file that closing it could release. */
+  /**
+   * The file of the log, opened only to sync it; null for a database in memory. Closing a file
+   * releases all of the process's POSIX locks on it, but SQLite holds no locks on this file.
+   */
   #file: Deno.FsFile | null;
   readonly #sql: WalStatements;
   readonly #limitBytes: number;
@@ -76,10 +90,11 @@ export class WriteAheadLog {
   /** Size of the log since SQLite last restarted it. */
   #bytes = 0;
   #restBytes = 0;
-  /** The size up to which the checkpointer has been started. */
+  /** The size that the log had when the checkpointer was last started. */
   #begunBytes = 0;
   /**
-   * Room beyond the limit for one very large commit, until the checkpointer has copied that commit.
+   * How much further the log may exceed its limit after a very large commit. It gives the
+   * checkpointer time to copy that commit, which would otherwise block the node.
    */
   #extraBytes = 0;
   /** True if the last checkpoint failed because the file couldn't grow. */
@@ -97,7 +112,9 @@ export class WriteAheadLog {
     this.#file = isFile ? Deno.openSync(`${file}-wal`, { write: true }) : null;
   }
 
-  /** True if the file has no space to take in the log. */
+  /**
+   * True if the last checkpoint failed because the disk had no space for the SQLite file to grow.
+   */
   get full(): boolean {
     return this.#full;
   }
@@ -129,10 +146,10 @@ export class WriteAheadLog {
     const restBytes = this.#measure();
     if (this.#bytes < this.#begunBytes) this.#begunBytes = 0; // SQLite restarted the log.
     if (restBytes <= this.#limitBytes) this.#extraBytes = 0;
-    // Pages are at least half full.
+    // Pages are at least half full, so a commit takes at most twice its size in the log.
     this.#extraBytes = Math.max(this.#extraBytes, 2 * largeBytes);
-    // On a full disk, only `ReplicaStorage.makeSpace` retries, because a checkpoint costs more than
-    // a commit.
+    // After a checkpoint has failed on a full disk, commits don't try again, because each attempt
+    // costs more than the commit itself. `ReplicaStorage.makeSpace` retries instead.
     if (this.#full) return;
     const limitBytes = this.#limitBytes;
     const isLate =
