@@ -22,7 +22,8 @@ import {
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 
 /**
- * The protocol had one version before there were cluster versions. Since then, they rise together.
+ * The version of the peer protocol is the cluster version plus this offset. The protocol already
+ * had one version before cluster versions were introduced, and since then, both rise together.
  */
 const PROTOCOL_OFFSET = 1;
 /** The newest version of the peer protocol. */
@@ -30,7 +31,10 @@ export const PROTOCOL_VERSION = CLUSTER_VERSION_MAX + PROTOCOL_OFFSET;
 
 type ProtocolVersions = Pick<Hello, "protocolVersion" | "protocolVersionMax">;
 
-/** The versions in this node's hello. */
+/**
+ * The protocol versions for this node's hello: the version that belongs to the current cluster
+ * version, and the newest version that this release speaks.
+ */
 export function protocolVersionsAt(clusterVersion: number): ProtocolVersions {
   return {
     protocolVersion: clusterVersion + PROTOCOL_OFFSET,
@@ -38,7 +42,10 @@ export function protocolVersionsAt(clusterVersion: number): ProtocolVersions {
   };
 }
 
-/** The cluster version that a node knew at its hello, and the newest one that it supports. */
+/**
+ * Converts the protocol versions in a hello to cluster versions: the version that the sender knew
+ * at the time, and the newest version that it supports.
+ */
 export function clusterVersionsOf(
   { protocolVersion, protocolVersionMax = protocolVersion }: ProtocolVersions,
 ): { current: number; max: number } {
@@ -51,7 +58,11 @@ export function clusterVersionsOf(
 /** The Raft message that a snapshot is sent with. */
 export type SnapshotMessage = Message & { readonly type: "snapshot" };
 
-/** The data of an entry is six messages deep, and must be copied only once. */
+/**
+ * The encoder of all messages to other nodes. The data of a log entry is nested six messages deep.
+ * Leaving three bytes for each length saves moving that data at every level to make room for the
+ * length.
+ */
 const writer = new Writer({ lengthBytesMin: 3 });
 
 /** Encodes a message for grpc-js. */
@@ -76,7 +87,9 @@ export function encodeFrame(frame: Frame): Buffer {
 }
 
 /**
- * Entries are checked later, against the state of their replica: see `replicate/message_check.ts`.
+ * Decodes a frame from another node. Throws `MALFORMED` for invalid bytes, an unknown cluster
+ * version, or a snapshot message, which may only arrive together with its snapshot. Log entries are
+ * checked later, against the state of their replica: see `replicate/message_check.ts`.
  */
 export function decodeFrame(bytes: Uint8Array): Frame {
   const reader = new Reader(bytes, "Frame");

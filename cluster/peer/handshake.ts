@@ -26,16 +26,21 @@ export interface Expectation {
    * nodes.
    */
   readonly nodes: readonly NodeId[];
-  /** The last check: returns a reason to refuse, or null. The hello has only the digest. */
+  /**
+   * The last check of the other node's hello: returns a reason to refuse the node, or null. In that
+   * hello, `incarnation` is already replaced with its digest.
+   */
   readonly admit: (hello: Hello) => string | null;
 }
 
-/** Longer texts from other nodes are cut in messages. */
+/** A text from another node is cut to this length before it appears in an error or in the log. */
 const QUOTED_CHARACTERS_MAX = 64;
 
 /**
- * Replaces the incarnation with its digest: in responses, because anyone can ask, and in what
- * others send, because this node remembers only digests.
+ * Returns a hello in which the incarnation, the secret id of a data directory, is replaced with its
+ * digest. This node responds with the digest, because anyone can call it, and could use the id to
+ * pose as this node. It also converts the hellos that it receives, because it remembers only
+ * digests.
  */
 export function withDigest(hello: Hello): Hello {
   const { incarnation } = hello;
@@ -94,7 +99,10 @@ function firstMismatch(
   return null;
 }
 
-/** Each node must support the cluster version of the other one. */
+/**
+ * Returns a reason to refuse the other node if either node doesn't support the cluster version that
+ * the other node uses; otherwise null.
+ */
 function versionMismatch(hello: Hello, own: Hello): string | null {
   const { current, max } = clusterVersionsOf(hello);
   const isOlder = max < clusterVersionsOf(own).current;

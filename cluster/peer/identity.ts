@@ -14,8 +14,9 @@
  *   node2     node2/7f3a…        7f3a…         the node after it lost its disk
  * ```
  *
- * For the same reason, every node remembers how far the journal of each member has come. A lower
- * position means that its data directory is an older copy.
+ * For the same reason, every node remembers the position of each member's journal: the number of
+ * its last synced frame. If a member returns with a lower position, its data directory is an older
+ * copy, which lacks votes and acknowledgements.
  *
  * A program that knows a member's incarnation can pose as that member. Therefore, a node sends its
  * incarnation only to nodes that it connects to, and a digest to nodes that connect to it. This
@@ -44,7 +45,7 @@ import {
   CLUSTER_VERSION_MIN,
 } from "../../base/version.ts";
 
-/** Only this user may read the data. */
+/** The mode of a data directory: only the user who runs the node may read it. */
 const DIRECTORY_MODE = 0o700;
 
 const TEXT = z.string().min(1);
@@ -64,15 +65,15 @@ const IDENTITY = z.object({
   /** The random id of this data directory: 32 hexadecimal digits. */
   incarnation: TEXT,
   /**
-   * True if another node had data while this directory was empty. Then it never bootstraps a
-   * cluster.
+   * True if another node had data while this directory was empty. This node then never bootstraps a
+   * cluster, because that would create a second cluster next to the existing cluster.
    */
   hasSeenData: z.boolean().default(false),
 });
 
 export type Identity = Readonly<z.infer<typeof IDENTITY>>;
 
-/** The identity of a data directory with data. */
+/** The identity of a data directory whose node has bootstrapped a cluster or joined one. */
 export type MemberIdentity = Identity & { readonly memberId: MemberId };
 
 export interface IdentityOptions {
@@ -120,10 +121,16 @@ export function isRejoined(member: MemberId): boolean {
   return member.includes("/");
 }
 
-/** SQLite files and journals. A directory with any of them isn't new. */
+/**
+ * Matches the names of SQLite files and of the journal's segments. A directory with such a file
+ * isn't new.
+ */
 const DATA_REGEXP = /\.db(-log\.\d+)?$/;
 
-/** Someone else may have created the directory, for example to mount a disk there. */
+/**
+ * Takes away the access of other users to a data directory. dkv creates the directory without that
+ * access, but an operator may have created it before, for example to mount a disk there.
+ */
 function keepOthersOut(directory: string): void {
   const { mode } = Deno.statSync(directory);
   if (((mode ?? 0) & 0o077) === 0) return;
@@ -149,7 +156,7 @@ export function openIdentity(options: IdentityOptions): Identity {
   const json = readJson(path);
   const { format, memberId, incarnation, hasSeenData } = Object(json);
   const isEmpty = json === undefined || memberId === null;
-  // Checked first, because another format may have other fields.
+  // Check the format before the fields, because another format may have other fields.
   if (!isEmpty) checkDirectoryFormat(directory, format);
   keepOthersOut(directory);
   if (!isEmpty) return checkIdentity(checked(path, json, IDENTITY), options);
@@ -162,8 +169,9 @@ export function openIdentity(options: IdentityOptions): Identity {
       );
     }
   }
-  // An empty directory keeps its incarnation, which other initial members may have saved. The rest
-  // may have been corrected in the configuration file.
+  // A directory without data keeps its incarnation, because other initial members may have saved it
+  // already. The other fields are taken from the configuration file again, since the operator may
+  // have corrected that file.
   const identity = {
     ...newIdentity(options, TEXT.safeParse(incarnation).data ?? randomHex(16)),
     hasSeenData: hasSeenData === true,
@@ -196,8 +204,9 @@ export function saveIdentity(directory: string, identity: Identity): void {
 }
 
 /**
- * Makes the node a member of a cluster: an initial member, or a new member in place of its former
- * one.
+ * Returns the identity with a member id. An initial member uses its node id. A node that joins
+ * later appends a part of its incarnation, so that it never has the member id of its earlier data
+ * directory.
  */
 export function asMember(
   identity: Identity,
@@ -268,12 +277,15 @@ const KNOWN = z.record(
   z.object({
     /** The digest of the incarnation. */
     digest: TEXT,
-    /** How far the journal has come, at least. */
+    /** The highest position of the member's journal that this node has seen. */
     position: z.int(),
   }),
 );
 
-/** The hello of a member, with the digest in place of the incarnation. */
+/**
+ * What a member says about its data directory in its hello. Here, `incarnation` is the digest of
+ * the incarnation.
+ */
 type Claim = { readonly incarnation: string; readonly position: number };
 
 /** The data directories of the other members, saved in `peers.json`. */
@@ -291,7 +303,10 @@ export class KnownMembers {
     this.#known = new Map(Object.entries(known));
   }
 
-  /** Replaces everything with the initial members of a new cluster. */
+  /**
+   * Forgets all members, and saves the initial members of a new cluster instead. `founders` has the
+   * digest of each node's incarnation, by node id.
+   */
   bootstrap(founders: ReadonlyMap<string, string>): void {
     this.#known.clear();
     for (const [nodeId, digest] of founders) {
@@ -309,14 +324,21 @@ export class KnownMembers {
     );
   }
 
-  /** How far the journal of a data directory has come, at least; 0 if it is not known. */
+  /**
+   * The highest journal position that this node has seen of the data directory whose incarnation
+   * has this digest; 0 if the directory is unknown.
+   */
   positionOf(incarnation: string): number {
     const found = [...this.#known.values()]
       .find((known) => known.digest === incarnation);
     return found?.position ?? 0;
   }
 
-  /** Call with the position that a member has sent along with its votes and acknowledgements. */
+  /**
+   * Remembers that a member's journal has reached a position. Call it with the position in each
+   * frame of messages, so that {@linkcode refusalOf} can recognize an older copy of the member's
+   * directory.
+   */
   advance(member: MemberId, position: number): void {
     const known = this.#known.get(member);
     if (known === undefined || position <= known.position) return;
@@ -353,7 +375,9 @@ export class KnownMembers {
     this.save();
   }
 
-  /** Saves what is new, unless the disk is full: then, a later call does it. */
+  /**
+   * Writes `peers.json` if something has changed. On a full disk, it leaves that to a later call.
+   */
   save(): void {
     if (!this.#isSaved) unlessFull(() => this.#write());
   }

@@ -39,7 +39,11 @@ export interface AcceptOptions {
   readonly onEnd: (accepted: AcceptedCall, error: DkvError | null) => void;
 }
 
-/** What streams and snapshots have in common. The dialer is the node that opened the call. */
+/**
+ * The accepting end of a call from another node, which is called the dialer. This base class has
+ * what streams of messages and transfers of snapshots share: the check of the dialer's hello, and
+ * the end of the call.
+ */
 export abstract class AcceptedCall {
   /** The node id that the dialer claims to have; empty before its hello. Only for the log. */
   claimedId = "";
@@ -66,7 +70,7 @@ export abstract class AcceptedCall {
     call.on("error", () => this.close(null));
   }
 
-  /** How long the call may make no progress. */
+  /** {@linkcode Peers} ends the call if it makes no progress for this long. */
   abstract get silenceMsMax(): number;
   protected abstract receive(bytes: Buffer): void;
   /** Called when the dialer has ended its side of the call. */
@@ -92,7 +96,10 @@ export abstract class AcceptedCall {
     this.options.onOpen(this, this.dialer!);
   }
 
-  /** Returns false if the call had already ended. */
+  /**
+   * Marks the call as ended, and reports that to `onEnd`. Returns false if the call had already
+   * ended.
+   */
   protected close(error: DkvError | null): boolean {
     if (this.isEnded) return false;
     this.isEnded = true;
@@ -102,7 +109,9 @@ export abstract class AcceptedCall {
 }
 
 /**
- * A stream of messages. It opens once the dialer accepts this node, too: the address may be wrong.
+ * The receiving end of another node's stream of messages. The stream only counts as open with the
+ * first ping or messages after the welcome. Until then, the dialer may still refuse this node, for
+ * example because it has dialed a wrong address.
  */
 export class Inbound extends AcceptedCall {
   /** Size of all delivered frames after the hello. */
@@ -134,7 +143,8 @@ export class Inbound extends AcceptedCall {
       if (!(error instanceof DkvError)) throw error;
       return this.end(error);
     }
-    // Outside of `try`: errors from here on are bugs in this node, not the dialer.
+    // This is outside of the `try` block on purpose: an error from here on is a bug in this node,
+    // and must not be blamed on the dialer.
     this.#handle(frame);
     if (frame.type === "hello" || this.isEnded) return;
     this.#acknowledge(bytes.length, frame.type === "ping");

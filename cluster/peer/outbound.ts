@@ -50,20 +50,28 @@ export interface OutboundOptions {
   readonly onUnreachable: (nodeId: NodeId) => void;
 }
 
-/** One attempt to connect, and the connection that results from it. */
+/**
+ * One `Exchange` call to the other node, from the dial to its end, with the messages that are
+ * queued or in flight on it. Each reconnection gets a new stream, so no count carries over.
+ */
 class OutboundStream {
   readonly dial: Dial;
+  /** True once both nodes have accepted each other in the handshake. */
   isOpen = false;
   /**
-   * When the attempt began, and then when the other node last responded, as `performance.now()`.
+   * When the other node last responded, as `performance.now()`. Before the welcome, it is the time
+   * of the dial.
    */
   movedMs = performance.now();
-  /** Set once this node has sent a goodbye and is waiting for the other one to end the call. */
+  /**
+   * The reason why this node has refused the other node, or null. Once it is set, this node has
+   * sent a goodbye, and waits for the other node to end the call.
+   */
   leaving: DkvError | null = null;
   /** Messages for the next flush. */
   queue: Envelope[] = [];
   queueBytes = 0;
-  /** In the order in which they were sent. */
+  /** The frames that are sent and not acknowledged yet, the oldest first. */
   readonly inFlight: SentFrame[] = [];
   /** The number of messages that are sent or queued, and not acknowledged. */
   messages = 0;
@@ -75,7 +83,10 @@ class OutboundStream {
     this.dial = dial;
   }
 
-  /** Writes a frame that is acknowledged, which the hello and the goodbye are not. */
+  /**
+   * Sends a frame, and counts it as in flight until the other node acknowledges it. Not for the
+   * hello and the goodbye, which are never acknowledged.
+   */
   write(frame: Frame): void {
     const bytes = encodeFrame(frame);
     this.sentBytes += bytes.length;
@@ -103,7 +114,7 @@ export class Outbound {
   readonly roundTrips = new Histogram(NETWORK_BOUNDS_S);
   /** The number of messages that were not sent. */
   dropped = 0;
-  /** Why the last attempt ended, if one of the nodes refused the other; otherwise null. */
+  /** Why the last stream ended, if one of the nodes refused the other; otherwise null. */
   refusal: string | null = null;
   /** The address that was dialed last, as `host:port`. */
   dialed: string;
@@ -112,17 +123,20 @@ export class Outbound {
   /** The configured address. */
   #address: string;
   /**
-   * The address that the node has reported, if it is new. It is dialed alternately with `#address`.
+   * The address that the other node has named in its own hello, if that address is new; otherwise
+   * the same as `#address`. Dials alternate between the two, so a node that has moved is found even
+   * if the configured address is outdated.
    */
   #reported: string;
   #isReportedNext = false;
   /**
-   * The address that the node reported when it was last reached at `#address`. The two may differ
-   * permanently, so the same report is ignored from then on.
+   * The address that the other node named as its own when it was last reached at `#address`. A
+   * node's own address may always differ from the address at which others reach it, so this address
+   * isn't taken as a sign that the node has moved.
    */
   #knownReport = "";
   #isStopped = false;
-  /** Null while waiting or stopped. */
+  /** The current stream; null while waiting for the next dial, and after {@linkcode stop}. */
   #stream: OutboundStream | null = null;
   #timer: ReturnType<typeof setTimeout> | undefined;
   /** Failed attempts since the connection was last open. */
@@ -146,7 +160,8 @@ export class Outbound {
   }
 
   /**
-   * False as soon as the response to a ping is overdue, which is long before the connection ends.
+   * True if the connection is open and the other node answers pings on time. It turns false after
+   * one and a half ping intervals of silence, long before the connection times out.
    */
   get isResponsive(): boolean {
     const { peerPingMs } = this.#options.limits;
@@ -199,7 +214,7 @@ export class Outbound {
   /**
    * Connects immediately, because the other node has just connected to this node.
    *
-   * @param reported The address that it has reported.
+   * @param reported The address that the other node has named in its hello.
    */
   retryNow(reported = this.#address): void {
     this.#reported = reported === this.#knownReport ? this.#address : reported;
@@ -326,7 +341,7 @@ export class Outbound {
     this.#reason = "";
     this.refusal = null;
     stream.movedMs = performance.now();
-    // Tells the other node that this node has accepted it.
+    // The first ping tells the other node that this node has accepted its welcome.
     stream.write({ type: "ping" });
     this.#options.logger.info(`connected to ${this.#nodeId}`, {
       address: this.dialed,
@@ -355,7 +370,8 @@ export class Outbound {
   }
 
   /**
-   * Ends an attempt or its connection, if it is the current one, and schedules the next attempt.
+   * Ends a stream after an error, and schedules the next dial with exponential backoff. Does
+   * nothing if the stream has already been replaced.
    */
   #lose(stream: OutboundStream, error: DkvError): void {
     if (stream !== this.#stream) return;
@@ -394,7 +410,8 @@ export class Outbound {
     if (!isRefusal && now - this.#disconnectedMs < limits.peerQuietMs) {
       return logger.debug(text, fields);
     }
-    // Numbers, such as times, don't make a failure different.
+    // Log a repeated failure only once. Digits are left out of the comparison, because the messages
+    // contain durations that differ each time.
     const reason = `${error.code}: ${error.message.replace(/\d+/g, "")}`;
     if (reason === this.#reason) return;
     this.#reason = reason;

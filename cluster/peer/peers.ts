@@ -46,7 +46,10 @@ import {
   type SnapshotSource,
 } from "./snapshot_transfer.ts";
 
-/** How many reasons to close connections are logged in a minute. Each is logged only once. */
+/**
+ * The most lines about closed incoming connections that are logged per minute. The same reason for
+ * the same node is logged only once.
+ */
 const REASONS_MAX = 32;
 const MINUTE_MS = 60_000;
 
@@ -54,12 +57,15 @@ const MINUTE_MS = 60_000;
 export interface PeersOptions {
   /** How this node introduces itself. */
   readonly hello: () => Hello;
-  /** How far the journal of this node has come. */
+  /** Returns the number of the last synced frame of this node's journal. */
   readonly position: () => number;
   readonly clusterVersion: () => number;
   /** `host:port` of every other node. {@linkcode Peers.setAddresses} changes them. */
   readonly addresses: ReadonlyMap<NodeId, string>;
-  /** Whether a node without an address above may connect. */
+  /**
+   * Returns true if the node with this hello may connect although it isn't in `addresses`, because
+   * the cluster has invited it.
+   */
   readonly invites: (hello: Hello) => boolean;
   /** Overrides some of {@linkcode PEER_LIMITS}. */
   readonly limits?: Partial<PeerLimits>;
@@ -78,7 +84,8 @@ export interface PeersOptions {
   /** Called when messages to the node were dropped, or may have been lost in flight. */
   readonly onUnreachable: (nodeId: NodeId) => void;
   /**
-   * The last check of a handshake: a reason to refuse the node, for example a new disk, or null.
+   * The last check of a handshake. Returns a reason to refuse the other node, for example that it
+   * has a new data directory under its old member id, or null.
    */
   readonly admit: (hello: Hello) => string | null;
   /** Opens the destination of an incoming snapshot. Throws a {@linkcode DkvError} to refuse it. */
@@ -97,16 +104,20 @@ type CompleteOptions = PeersOptions & {
 /** All connections of one node. */
 export class Peers {
   readonly #options: CompleteOptions;
-  /** To each other node. Only this class changes the map. */
+  /** The outgoing connection to each other node. Only this class changes the map. */
   readonly outbound = new Map<NodeId, Outbound>();
-  /** The accepted calls. After the handshake, each node has at most one call in each set. */
+  /** The incoming streams of messages. After its handshake, each node has at most one. */
   readonly #streams = new Set<AcceptedCall>();
+  /** The incoming snapshots. After its handshake, each node has at most one. */
   readonly #receivers = new Set<AcceptedCall>();
-  /** At most one snapshot is sent to each node. */
+  /** The outgoing snapshots. At most one is sent to each node at a time. */
   readonly #senders = new Map<NodeId, SnapshotSender>();
   /** Snapshots and closed connections whose end gRPC has not reported yet. */
   readonly #ending = new Set<Promise<void>>();
-  /** Why connections were closed, by the node id that was claimed. It may be false. */
+  /**
+   * The reasons for closing incoming connections that have been logged, so that they aren't logged
+   * again. The key is the node id that the caller has claimed, which may be false.
+   */
   readonly #closed = new Map<string, Set<string>>();
   #loggedReasons = 0;
   #loggingMs = 0;
@@ -144,8 +155,9 @@ export class Peers {
   }
 
   /**
-   * Changes the addresses of all other nodes. If the address of a node changed, an open connection
-   * is kept until it ends. The connections of missing nodes end immediately.
+   * Replaces the addresses of all other nodes. If the address of a node has changed, an open
+   * connection is kept until it ends. The connections of a node that isn't in `addresses` end
+   * immediately.
    */
   setAddresses(addresses: ReadonlyMap<NodeId, string>): void {
     if (this.#stopped) return;
@@ -245,7 +257,10 @@ export class Peers {
     return this.outbound.get(nodeId)?.open ?? false;
   }
 
-  /** True if the other node is connected, and has responded to the last ping. Only for messages. */
+  /**
+   * True if the other node is connected, and has responded to the last ping. It is meant for
+   * reports to people, such as the node's status.
+   */
   isResponsive(nodeId: NodeId): boolean {
     return this.outbound.get(nodeId)?.isResponsive ?? false;
   }
@@ -282,7 +297,10 @@ export class Peers {
     return refusalOf(withDigest(dialer), { own: hello(), nodes, admit });
   }
 
-  /** `calls` are the other calls of the same kind. */
+  /**
+   * Connects a new incoming call to this node. `calls` is the set that the call belongs to:
+   * `#streams` or `#receivers`.
+   */
   #acceptOptions(call: ServerCall, calls: Set<AcceptedCall>): AcceptOptions {
     const isStream = calls === this.#streams;
     const { isSecure } = this.#options.credentials;
@@ -305,7 +323,8 @@ export class Peers {
         this.outbound.get(nodeId)?.retryNow(mayReach ? address : undefined);
       },
       onMessages: (from, messages) => {
-        // Not before this point: after the welcome, the other node may still refuse this node.
+        // The connection works, so a later failure should be logged again. The welcome would be too
+        // early for this, because the other node may still refuse this node after it.
         this.#closed.delete(from.nodeId);
         if (!this.#stopped) this.#options.onMessages(from, messages);
       },
@@ -321,7 +340,8 @@ export class Peers {
   }
 
   /**
-   * Refuses the call if this node is stopping, or if too many calls are still in their handshake.
+   * Takes a new incoming stream or snapshot. Ends the call at once if this node is stopping, or if
+   * too many calls are still in their handshake.
    */
   #accept(call: ServerCall, calls: Set<AcceptedCall>): void {
     const options = this.#acceptOptions(call, calls);
@@ -364,7 +384,8 @@ export class Peers {
   }
 
   /**
-   * True if the refusal must be logged. Logging every refusal would let anyone who can connect fill
+   * True if this reason for closing a connection should be logged: it is new for this node id, and
+   * the limit per minute isn't reached. Logging every refusal would let anyone who can connect fill
    * the log.
    */
   #isNews(claimedId: string, reason: string): boolean {

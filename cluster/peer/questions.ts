@@ -29,10 +29,10 @@ import {
 } from "./rpc.ts";
 
 export interface Question {
-  /** Of the node that asks. */
+  /** The hello of the node that asks. */
   readonly hello: Hello;
   readonly timeoutMs: number;
-  /** Called once. */
+  /** Called once, with the other node's report, or with the reason why there is none. */
   readonly respond: (response: Report | DkvError) => void;
 }
 
@@ -61,7 +61,7 @@ export function askWith(credentials: PeerCredentials): Ask {
   };
 }
 
-/** Adds the method to a server. */
+/** Adds the gRPC method `Ask` to a server. `node` answers the questions. */
 export function serveQuestions(
   server: Pick<grpc.Server, "addService">,
   node: { answer(question: Question): void },
@@ -81,7 +81,8 @@ export function serveQuestions(
         if (hello.type !== "hello") {
           throw new DkvError("MALFORMED", "The question has no hello");
         }
-        // Every node may ask without naming itself.
+        // A hello without a node id only asks who this node is. Any node's certificate is good
+        // enough for that question.
         const nodeId = hello.nodeId || (call.certifiedId ?? "");
         const refusal = certificateRefusal(call, { nodeId, isSecure });
         if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);

@@ -17,7 +17,10 @@ import { DkvError, isErrorCode } from "../../base/errors.ts";
 import { SERVER_NAME } from "../../base/tls/peer_credentials.ts";
 import type { CertifiedCall } from "../../base/tls/subject.ts";
 
-/** An encoded frame can be a little larger than its estimated size. */
+/**
+ * The largest gRPC message between nodes. It is a little above the limit for frames, because that
+ * limit is checked against an estimate of the encoded size.
+ */
 export const MESSAGE_BYTES_MAX = LIMITS.peerFrameBytesMax + 64 * KIB;
 /** The trailer with the error code of dkv. */
 const CODE_TRAILER = "dkv-code";
@@ -32,11 +35,11 @@ export const PEER_LIMITS = {
    * The maximum number of unacknowledged bytes, sent or queued. Beyond it, messages are dropped.
    */
   peerUnackedBytesMax: LIMITS.peerUnackedBytesMax,
-  /** The same, as a number of messages. */
+  /** The maximum number of unacknowledged messages, sent or queued. Further ones are dropped. */
   peerQueueMessagesMax: 8192,
-  /** A receiver acknowledges after this many bytes, … */
+  /** A receiver sends an acknowledgement when it has received this many bytes since the last. */
   peerAcknowledgeBytes: 256 * KIB,
-  /** … after this many frames, or when it receives a ping. */
+  /** A receiver also sends an acknowledgement after this many frames, and for every ping. */
   peerAcknowledgeFrames: 256,
   /** How often pings are sent and timeouts are checked. */
   peerPingMs: 1000,
@@ -46,11 +49,14 @@ export const PEER_LIMITS = {
   peerHandshakeMsMax: 3000,
   /** The maximum number of accepted calls without a hello. */
   peerHandshakesMax: 64,
-  /** The time before the first retry. It doubles with each failure … */
+  /** The longest pause before the first new dial. It doubles with each failure. */
   peerBackoffMsMin: 50,
-  /** … up to this. */
+  /** The pause between two dials stops growing at this length. */
   peerBackoffMsMax: 1000,
-  /** Failures to connect are logged as warnings after this time: a restart is shorter. */
+  /**
+   * Failures to connect are only logged as warnings once a node has been disconnected for this
+   * long, so that an ordinary restart of the other node causes no such warnings.
+   */
   peerQuietMs: 3000,
   /**
    * The maximum number of bytes of a snapshot that are sent but not yet written by the receiver.
@@ -119,7 +125,10 @@ export interface Dial {
   readonly close: () => Promise<DkvError>;
 }
 
-/** A new connection, so that a call never waits for the backoff of an earlier one. */
+/**
+ * Creates a gRPC client with a connection of its own. On a shared connection, a call would have to
+ * wait for the backoff that grpc-js has begun after an earlier failure.
+ */
 export function clientOf(
   address: string,
   credentials: grpc.ChannelCredentials,
@@ -169,8 +178,9 @@ export function dial(
 }
 
 /**
- * Not in the same iteration of the event loop as the dial: grpc-js 1.14 resolves the address in the
- * next one, and would then try to connect forever, although the client was closed.
+ * Closes a client in the next iteration of the event loop. grpc-js 1.14 resolves the address one
+ * iteration after the dial. If the client were closed before that, grpc-js would try to connect
+ * forever.
  */
 export function closeLater(client: grpc.Client): void {
   setImmediate(() => client.close());
@@ -213,8 +223,8 @@ const SYSTEM_REASONS: Readonly<Record<string, string>> = {
 };
 
 /**
- * Explanations of the errors of TLS, and of grpc-js if a node with TLS ends a connection without
- * it.
+ * Plain explanations of the errors that TLS causes, by a pattern for the original message. "Failed
+ * to connect" is what grpc-js reports if this node has no TLS, and the other node requires it.
  */
 const TLS_REASONS: readonly (readonly [error: RegExp, reason: string])[] = [
   [

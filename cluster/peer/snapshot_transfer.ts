@@ -142,7 +142,7 @@ export class SnapshotSender {
         this.#sentBytes = endBytes;
       }
     }
-    // The receiver compares the size with the header.
+    // The sender doesn't check that the source had the announced size: the receiver does.
     this.#write({ type: "end", sha256: hash.digest() });
     this.#state = "sent";
   }
@@ -182,8 +182,8 @@ export class SnapshotSender {
   }
 
   /**
-   * Waits for replies until the condition holds. Throws if the transfer has failed, even if it
-   * holds.
+   * Waits for replies of the receiver until `holds` returns true. If the transfer has failed, it
+   * throws even if `holds` is already true, so that the sender stops reading its source.
    */
   async #until(holds: () => boolean): Promise<void> {
     do await Promise.race([
@@ -214,7 +214,10 @@ export class SnapshotReceiver extends AcceptedCall {
   /** Null before the header, and after the sink has finished. */
   #sink: IncomingSnapshot | null = null;
   #receivedBytes = 0;
-  /** True while the sink stores the complete snapshot. There is no time limit for this here. */
+  /**
+   * True while the sink verifies and stores the complete snapshot. The receiver sets no time limit
+   * for that step; the sender has `snapshotFinishMsMax`.
+   */
   #finishing = false;
 
   constructor(call: ServerCall, options: SnapshotReceiverOptions) {
@@ -234,7 +237,8 @@ export class SnapshotReceiver extends AcceptedCall {
 
   protected receive(bytes: Buffer): void {
     this.#queueBytes += bytes.length;
-    // A correct sender stays below this limit, because it waits for the written bytes.
+    // A correct sender stays below this limit, because it pauses until this node reports how many
+    // bytes it has written.
     const max = this.options.limits.snapshotUnackedBytesMax + HEADERS_BYTES_MAX;
     if (this.#queueBytes > max) {
       const text =
@@ -319,7 +323,7 @@ export class SnapshotReceiver extends AcceptedCall {
 
   protected override close(error: DkvError | null): boolean {
     if (!super.close(error)) return false;
-    // Not before the end of the chunk that is being written.
+    // Abort the sink only after the chunk that is being written, so that the two don't overlap.
     this.#handled.then(() => this.#sink?.abort());
     return true;
   }
