@@ -1,10 +1,13 @@
 /**
- * The verified sections of a backup file, or of a directory that `dkv backup --follow` writes:
+ * An archive is the table of contents of a backup file, or of a directory that
+ * `dkv backup --follow` writes. Reading it verifies all checksums. Such a directory has full
+ * backups, called bases, and files with incremental backups, called rounds:
  *
  * ```text
  *   000001.base       an ordinary backup
- *   000001.changes    incremental backups, one after the other, each of which continues the previous one
- *   000002.base       began at the same time as 000002.changes, so the files before it can be deleted
+ *   000001.changes    incremental backups, each of which continues the previous backup
+ *   000002.base       a later ordinary backup, which began at the same time as 000002.changes,
+ *                     so the files before it can be deleted
  *   000002.changes    the newest such file grows, and may end inside a backup
  * ```
  *
@@ -27,8 +30,8 @@ import {
 } from "./scan.ts";
 
 /**
- * A search for a time reads the whole timeline of one section, so rounds are merged only for this
- * long.
+ * Consecutive sections of a group are merged only while they began within this time. A search for a
+ * point in time reads the whole timeline of one section, so a longer section would make it slow.
  */
 const MERGED_MS = 5 * 60_000;
 
@@ -39,9 +42,15 @@ export interface ArchiveFile {
 }
 
 export interface ArchivedSection extends StoredSection {
-  /** The Unix time at which its first backup began. */
+  /**
+   * The Unix time at which the backup with this section began. If several sections were merged, it
+   * is the time of the first.
+   */
   readonly beganMs: number;
-  /** No later entry of the group had been acknowledged by this Unix time. */
+  /**
+   * The section has every write to its group that was acknowledged before this Unix time. The time
+   * advances with each later incremental backup that finds no changes in the group.
+   */
   confirmedMs: number;
 }
 
@@ -66,10 +75,10 @@ export class Archive {
   readonly path: string;
   /** The sections of each group. */
   readonly sections = new Map<GroupId, ArchivedSection[]>();
-  /** The sections that the next incremental backup continues. */
+  /** For each group, the section that the next incremental backup continues. */
   readonly heads = new Map<GroupId, ArchivedSection>();
   readonly warnings: string[] = [];
-  /** Of the last backup; null if there is none. */
+  /** The header of the last backup that was read; null if there is none. */
   header: Header | null = null;
   /** The size of the complete backups in the last file with changes. */
   completeBytes = 0;
@@ -116,7 +125,9 @@ export class Archive {
 
   #add({ header, sections, missing, warnings }: Contents, path: string): void {
     this.#checkContinues(header, path);
-    // The changes run past later bases, so that the time while a base is written is covered.
+    // Only the first base and the incremental backups move the heads. The incremental backups
+    // continue each other regardless of later bases, so that they also cover the time during which
+    // a base was written.
     const movesHeads = header.isIncremental || this.header === null;
     this.header = header;
     this.warnings.push(...warnings);
@@ -134,7 +145,8 @@ export class Archive {
     const unreachable = new Set(missing.map(({ group }) => group));
     for (const [group, head] of this.heads) {
       if (unreachable.has(group)) continue;
-      // Not the maximum, which would keep the time of clocks that have been corrected.
+      // Take the newest time even if it is earlier. If the clocks were ahead and have been
+      // corrected, the maximum would keep their wrong time.
       head.confirmedMs = header.wallTimeMs;
     }
   }
@@ -157,8 +169,9 @@ export class Archive {
 }
 
 /**
- * Adds a section to its group's sections, merged into the last section if possible. A day has
- * 300,000 rounds, and a merged round takes only four numbers.
+ * Adds a section to the sections of its group. If it continues the last section, the two are merged
+ * to save memory: a day has 300,000 incremental backups, and a merged section adds only four
+ * offsets.
  */
 function append(sections: ArchivedSection[], next: ArchivedSection): void {
   const last = sections.at(-1);

@@ -44,9 +44,15 @@ export interface BackupDatabase extends Omit<Database, "groups"> {
 export interface BackupGroup {
   readonly id: GroupId;
   readonly revision: number;
-  /** The highest revision in the source. Above `revision` after going back in time. */
+  /**
+   * The highest revision of the group in the source. It is above `revision` if the backup was
+   * opened at an earlier point in time.
+   */
   readonly newestRevision: number;
-  /** The number of keys that exist at `revision`; an estimate after going back in time. */
+  /**
+   * The number of keys that exist at `revision`. It is only an estimate if the backup was opened at
+   * an earlier point in time.
+   */
   readonly keys: number;
   /**
    * The retained versions in the order of their revisions, in pages of about 256 KiB or one value.
@@ -56,8 +62,9 @@ export interface BackupGroup {
    */
   versions(): AsyncIterable<readonly BackupVersion[]>;
   /**
-   * The same versions, in the blocks in which replicas store them. Null for other sources, and if
-   * `versions` changes them.
+   * Returns the same versions as `versions`, in the blocks in which replicas store them, so that a
+   * restore needn't encode them again. Null if the source isn't a backup of dkv, or if `versions`
+   * has to convert them.
    */
   readonly blocks: (() => AsyncIterable<readonly Block[]>) | null;
   /** All leases, in pages. */
@@ -67,7 +74,10 @@ export interface BackupGroup {
 /** A put or a delete of a key. */
 export type BackupVersion = Omit<VersionRow, "position">;
 
-/** The settings of `default` until it gets a quota. */
+/**
+ * The settings of the database `default` if the catalogue has no row for it. It gets a row with its
+ * first quota.
+ */
 export const DEFAULT_DATABASE = {
   name: DEFAULT,
   isSharded: false,
@@ -75,7 +85,10 @@ export const DEFAULT_DATABASE = {
   quota: UNLIMITED,
 } as const;
 
-/** A replica applies a page in a few milliseconds, during which its other databases wait. */
+/**
+ * The size of the pages in which a restore sends data. A replica applies a page in a few
+ * milliseconds, during which the node's other databases wait.
+ */
 export const PAGE_BYTES = 256 * 1024;
 /**
  * An upper bound for the encoding of a lease, or of a version or user besides its name and value.
@@ -83,7 +96,8 @@ export const PAGE_BYTES = 256 * 1024;
 const RECORD_OVERHEAD_BYTES = 48;
 
 /**
- * Data of another store, as the only database. `versions` and `leases` may be called repeatedly.
+ * Wraps the data of another store, such as etcd or Deno KV, as a backup whose only database is
+ * `default`. `versions` and `leases` may be called repeatedly.
  */
 export function importedBackup(
   { versions, leases, revision, keys, ...backup }:

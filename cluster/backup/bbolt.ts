@@ -4,14 +4,17 @@
  *
  * ```text
  *   page     id u64, flags u16, count u16, overflow pages u32; then `count` elements of 16 bytes
- *   meta     magic u32, format u32, page size u32, flags u32, root page u64, …, transaction u64, FNV-1a u64
+ *   meta     magic u32, format u32, page size u32, flags u32, root page u64, …,
+ *            transaction u64, FNV-1a checksum u64
  *   branch   offset u32, key size u32, child page u64
- *   leaf     flags u32, offset u32, key size u32, value size u32; the offset counts from the element
- *   bucket   a value in the root's tree: root page u64, sequence u64; with root 0, its only page follows
+ *   leaf     flags u32, offset u32, key size u32, value size u32;
+ *            the offset counts from the element
+ *   bucket   a value in the root's tree: root page u64, sequence u64;
+ *            with root 0, the bucket's only page follows
  * ```
  *
- * Data pages have no checksums. This finds damage to their structure, but not inside keys and
- * values.
+ * bbolt's data pages have no checksums. So this module finds damage to their structure, but not
+ * damage inside keys and values.
  *
  * @module
  */
@@ -25,7 +28,7 @@ const MAGIC = 0xED0CDAED;
 const FORMAT = 2;
 /** The size of a page's header, of an element, and of a bucket's header. */
 const UNIT_BYTES = 16;
-/** Offsets in pages 0 and 1. */
+/** The offsets of the fields in a meta page. Pages 0 and 1 are the meta pages. */
 const META = {
   magic: 16,
   format: 20,
@@ -46,7 +49,7 @@ export interface BoltEntry {
   readonly value: Buffer;
 }
 
-/** True if the path is a file that begins like one of bbolt. */
+/** True if the file at `path` begins with the magic number of bbolt. */
 export function isBolt(path: string): boolean {
   return headOf(path, META.end).readUInt32LE(META.magic) === MAGIC;
 }
@@ -84,7 +87,10 @@ class Pages {
   readonly #path: string;
   readonly #fileBytes: number;
   readonly #pageBytes: number;
-  /** A pass reads no page twice, unless the pages form a cycle. */
+  /**
+   * The size of all pages that were read so far. An intact tree has each page once, so if this
+   * exceeds the size of the file, pages overlap or form a cycle.
+   */
   #passedBytes = 0;
 
   constructor(file: Deno.FsFile, path: string) {
@@ -105,7 +111,10 @@ class Pages {
     }
   }
 
-  /** The root of the tree of buckets. Transactions alternate between the two meta pages. */
+  /**
+   * Reads the root page of the tree of buckets. bbolt's transactions write the two meta pages in
+   * turn, so the meta page with the higher transaction id names the current root.
+   */
   root(): Buffer {
     const [even, odd] = [this.read(0n), this.read(1n)];
     if (![even, odd].every(isIntactMeta)) {

@@ -25,13 +25,19 @@ import type { DataType } from "./scan.ts";
 
 const PAGE_LEASES = 4096;
 
-/** The end of a replay. */
+/** The point at which the replay of a chain ends. */
 export interface Stop extends Point {
-  /** True if `revision` is not the last one of the entry at `appliedIndex`. */
+  /**
+   * True if the replay ends in the middle of the log entry `appliedIndex`: that entry made further
+   * revisions after `revision`.
+   */
   readonly isInsideEntry?: boolean;
 }
 
-/** The chains in the sections of one group, oldest first. Each runs as far as it can. */
+/**
+ * Builds the chains of one group, oldest first. A chain begins at each full section, or at the
+ * creation of the group, and includes all later sections until the first gap.
+ */
 export function chainsOf(sections: readonly ArchivedSection[]): Chain[] {
   return sections.filter(({ sinceIndex }) => !sinceIndex)
     .map((first) => new Chain(first, sections))
@@ -39,7 +45,8 @@ export function chainsOf(sections: readonly ArchivedSection[]): Chain[] {
 }
 
 /**
- * The last entry of a group at a Unix time; null if no chain has the time.
+ * Finds the last log entry that a group had applied at the Unix time `atMs`, and the chain that has
+ * this entry. Returns null if no chain covers that time.
  *
  * @throws {DkvError} TIME_AMBIGUOUS
  */
@@ -50,7 +57,8 @@ export async function stopAtTime(
   const last = chains.at(-1);
   if (last === undefined) return null;
   const { end, throughMs: wallTimeMs } = last;
-  // The follower has seen the group run until then.
+  // `dkv backup --follow` has seen the group running, without new entries, until `throughMs`. So
+  // advance the log time of the last entry to that moment, too.
   const timeMs = end.timeMs + wallTimeMs - end.wallTimeMs;
   const now = { ...end, wallTimeMs, timeMs };
   const search = findMoment(atMs, { ...period, first: chains[0]!.start, now });
@@ -85,7 +93,8 @@ export class Chain {
   constructor(first: ArchivedSection, all: readonly ArchivedSection[]) {
     const isFull = first.sinceIndex === null;
     this.start = isFull ? first.end : ORIGIN;
-    // Entries from before `dkv upgrade finalize` have no time.
+    // Entries from before `dkv upgrade finalize` have no Unix time. The time at which the backup
+    // began then takes its place.
     this.fromMs = isFull ? first.end.wallTimeMs || first.beganMs : 0;
     this.#sections = [first];
     let throughMs = 0;
@@ -106,7 +115,10 @@ export class Chain {
     return this.#sections.at(-1)!.end;
   }
 
-  /** Like `TimelineTable.search`. The condition must not hold for the start. */
+  /**
+   * Finds the first entry of the chain for which `isReached` is true, and the entry before it, like
+   * `TimelineTable.search`. `isReached` must be false for the start of the chain.
+   */
   async search(isReached: (point: Point) => boolean): Promise<Boundary> {
     const at = this.#sections.findIndex(({ end }) => isReached(end));
     if (at < 0) return { before: this.end, after: null };
@@ -120,7 +132,7 @@ export class Chain {
     return { before, after: section.end };
   }
 
-  /** The moment in which the group reached a revision. */
+  /** Finds the point at which the group reached a revision, which may be inside a log entry. */
   async stopAtRevision(revision: number): Promise<Stop> {
     if (revision === this.start.revision) return this.start;
     const section = this.#sections.find(({ end }) => end.revision >= revision);
@@ -139,17 +151,19 @@ export class Chain {
   }
 
   /**
-   * The versions up to `stop`, in pages. A block is decoded only if the replay may need just a part
-   * of it.
+   * Yields the blocks with the versions up to `stop`, in pages. Most blocks pass unchanged. A block
+   * is only decoded if some of its versions may be after `stop`, or may have been yielded already.
    */
   async *blocks(stop: Stop): AsyncGenerator<Block[]> {
     let last = 0;
     let isOver = false;
     const isWanted = ({ position, revision, key }: VersionRow) => {
-      // Sections overlap where blocks do, and where a base was written meanwhile.
+      // Skip versions that were yielded already. Sections overlap, because they consist of whole
+      // blocks, and because a base is written while the incremental backups go on.
       if (position <= last || position > stop.position) return false;
       last = position;
-      // The changes of queues that follow a revision in its entry may complete it.
+      // Stop at the first later revision, unless it changes a queue. The store hands out messages
+      // at the end of a log entry, and such changes may belong to the revision before them.
       isOver ||= revision > stop.revision && !isQueueKey(key);
       return !isOver;
     };
@@ -170,7 +184,7 @@ export class Chain {
     }
   }
 
-  /** Users, roles and the catalogue. */
+  /** Replays the users, the roles and the catalogue up to `stop`. */
   async settings(
     stop: Stop,
   ): Promise<{ isAuthEnabled: boolean; rows: SettingRow[] }> {
@@ -190,7 +204,11 @@ export class Chain {
     return { isAuthEnabled, rows: [...rows.values()] };
   }
 
-  /** Streams the leases and renewals of a full state. A replay keeps them in memory. */
+  /**
+   * Yields the leases and the renewals of TTLs that exist at `stop`, in pages. If `stop` is the
+   * start of the chain, they are streamed from the file. Otherwise, all of them are held in memory
+   * while their changes are replayed.
+   */
   async *leases(stop: Stop): AsyncGenerator<LeaseRow[]> {
     if (stop.appliedIndex === this.start.appliedIndex) {
       return yield* this.#firstLeases();
@@ -199,7 +217,9 @@ export class Chain {
     for await (const page of this.#firstLeases()) {
       for (const row of page) leases.set(row.lease, row);
     }
-    // The timeline doesn't say when in an entry a lease began or ended, but its keys do.
+    // The replay may stop inside an entry that grants or ends leases, and the timeline doesn't say
+    // whether that happened before or after the stop. Such a lease is kept only if a key is
+    // attached to it at the stop.
     const uncertain = new Set<bigint>();
     await this.#replay(stop, (event, index) => {
       const isDivided = stop.isInsideEntry && index === stop.appliedIndex;
@@ -209,7 +229,8 @@ export class Chain {
         if (isDivided && isNew) uncertain.add(lease);
         leases.set(lease, event.row);
       } else if (event.type === "removeLease") {
-        // A renewal whose version was replaced does no harm.
+        // If the replay stops inside this entry, a removed renewal can simply stay: it has no
+        // effect once its version is replaced.
         if (!isDivided) leases.delete(event.lease);
         else if (isLease(event.lease)) uncertain.add(event.lease);
       }
@@ -241,7 +262,8 @@ export class Chain {
   }
 
   /**
-   * Calls `apply` once for each effect of the entries after the start, with the index of its entry.
+   * Replays the timeline from the start of the chain to `stop`. Calls `apply` once for each change
+   * of a lease, a user or the catalogue, with the index of the log entry that made the change.
    */
   async #replay(
     stop: Stop,
@@ -292,7 +314,10 @@ async function* pointsOf(
   }
 }
 
-/** The bodies of the frames of one type, verified again. */
+/**
+ * Reads the frames of one type from the files of these sections, verifies their checksums again,
+ * and yields their bodies.
+ */
 async function* bodies(
   sections: readonly ArchivedSection[],
   wanted: DataType,

@@ -37,7 +37,11 @@ import { checkSqliteFile, rowsOf } from "./sqlite_file.ts";
 
 const SQLITE_MAGIC = "SQLite format 3\0";
 const MESSAGE_COLUMNS = "data, backoff_schedule, keys_if_undelivered";
-/** What versions 1 and 2 in `migration_state` lack for the next version, as far as dkv reads it. */
+/**
+ * SQL that upgrades a file from version 1 of Deno KV's tables to version 2, and from 2 to 3. It
+ * adds only the tables and columns that dkv reads. Table `migration_state` has the version of a
+ * file.
+ */
 const MIGRATIONS = [
   `CREATE TABLE queue (ts, id, ${MESSAGE_COLUMNS}); CREATE TABLE queue_running AS SELECT * FROM queue`,
   "ALTER TABLE kv ADD expiration_ms NOT NULL DEFAULT -1",
@@ -46,9 +50,15 @@ const SCHEMA_VERSION = MIGRATIONS.length + 1;
 const UNDECODABLE = "can't be decoded (--unverified accepts that)";
 const NO_CHECKSUMS =
   "Files of Deno KV have no checksums: the structure and the keys are intact, but a changed byte inside a value can't be found";
-/** Deno writes this before an object of its own, and then an object with its `type`. */
+/**
+ * The bytes with which Deno marks a host object, such as a Blob, in V8's serialization format. An
+ * ordinary object follows, whose property `type` names the class.
+ */
 const HOST_OBJECT = "\\\\\xff\xff\xff\xff\x0f";
-/** The bytes of a Blob were only in the memory of the process that stored it. */
+/**
+ * Matches a serialized value that contains a Blob or a File. Such a value can't be restored: the
+ * contents of the Blob were only in the memory of the process that stored it.
+ */
 const BLOB_REGEXP = new RegExp(`${HOST_OBJECT}o".type".(?:Blob|File)`, "s");
 
 interface EntryRow {
@@ -71,8 +81,9 @@ export function isSqlite(path: string): boolean {
 }
 
 /**
- * Copies the file and its write-ahead log to `scratch`, a directory, because SQLite changes files
- * even to read them. The warnings name the entries and messages that are left out.
+ * Opens and verifies a file of Deno KV. It works on a copy of the file and its write-ahead log in
+ * the directory `scratch`, because SQLite changes files even to read them. The warnings of the
+ * result name the entries and messages that are left out.
  *
  * @param options `isUnverified` accepts values that can't be decoded, and a log with a damaged end.
  * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
@@ -86,7 +97,7 @@ export async function openDenoKvFile(
   },
 ): Promise<Backup> {
   const copy = `${scratch}/kv.db`;
-  // The log is beside the file itself, not beside a link to it.
+  // If `path` is a symbolic link, the write-ahead log is next to its target.
   const real = await Deno.realPath(path);
   for (const suffix of ["", "-wal"]) {
     if (!existsSync(real + suffix)) continue;
@@ -124,7 +135,8 @@ export async function openDenoKvFile(
 }
 
 /**
- * Gives the copy the newest tables, and returns its revision.
+ * Upgrades the tables in the copy of the file to the newest version. Returns the version of Deno
+ * KV's last write, which becomes the revision of the backup.
  *
  * @throws {DkvError} FORMAT_UNSUPPORTED
  */
@@ -147,7 +159,8 @@ function isDecodable(value: DenoKvValue): boolean {
     if (value.encoding === "v8") deserialize(value.data);
     return true;
   } catch {
-    // Only Deno KV itself can decode these.
+    // Node's deserializer fails on Deno's host objects, so a value with such an object counts as
+    // decodable.
     return new RegExp(HOST_OBJECT).test(toLatin1(value.data));
   }
 }

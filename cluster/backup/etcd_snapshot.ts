@@ -31,7 +31,7 @@ import { damagedBackup, paddingBytes } from "./frame.ts";
 
 const DIGEST_BYTES = 32;
 const REVISION_BYTES = 17;
-/** In place of a hash. No password matches it. */
+/** Stored as the password hash of a user who has no password yet. No password matches it. */
 const NO_MATCH = "!";
 const UNVERIFIED =
   "The file has no checksum, so damage inside its keys and values can't be found. " +
@@ -50,14 +50,15 @@ export async function openEtcdSnapshot(
   const { size, mtime } = await Deno.stat(path);
   const isBare = isUnverified && paddingBytes(size) === 0;
   const digest = isBare ? "unverified" : await verifiedDigest(path);
-  // A snapshot records no time.
+  // A snapshot doesn't say when it was made, so use the modification time of its file.
   const wallTimeMs = mtime?.getTime() ?? Date.now();
   const auth = settingsOf(path, "auth");
   const leases = new Set(leasesOf(path).map(({ lease }) => lease)).add(0n);
   return importedBackup({
     ...survey(path),
     wallTimeMs,
-    // etcd keeps a key whose lease is missing, and it never expires.
+    // In etcd, a key whose lease is missing never expires. So such a key is restored without a
+    // lease.
     versions: () =>
       lastPerRevision(versionsOf(path)).map((version) =>
         leases.has(version.lease) ? version : { ...version, lease: 0n }
@@ -90,7 +91,10 @@ async function verifiedDigest(path: string): Promise<string> {
   );
 }
 
-/** Finds the revision and the number of keys, in constant memory. */
+/**
+ * Reads all versions once to check them, and returns the revision of the snapshot and its number of
+ * keys. It needs only constant memory.
+ */
 function survey(path: string): { revision: number; keys: number } {
   const meta = settingsOf(path, "meta");
   const compacted = numberOf(meta.get("finishedCompactRev"));
@@ -101,7 +105,8 @@ function survey(path: string): { revision: number; keys: number } {
   let revision = 1;
   let keys = 0;
   for (const record of versionsOf(path)) {
-    // Only compaction leaves gaps.
+    // Revisions must be consecutive, except where compaction has removed some. Any other gap means
+    // that records are lost.
     if (
       record.revision < revision ||
       record.revision > Math.max(revision, scheduled) + 1
@@ -112,7 +117,7 @@ function survey(path: string): { revision: number; keys: number } {
       );
     }
     revision = record.revision;
-    // etcd accepts more with a higher --max-request-bytes.
+    // An etcd with a raised --max-request-bytes may have keys that are too large for dkv.
     const bytes = record.key.length + record.value.length;
     if (bytes > LIMITS.commandBytesMax) {
       throw new DkvError(
@@ -123,7 +128,8 @@ function survey(path: string): { revision: number; keys: number } {
           `at most ${LIMITS.commandBytesMax}: delete it in etcd, and compact`,
       );
     }
-    // Compaction leaves one put of each key that existed then.
+    // Count the keys without remembering them. Up to the compacted revision, each existing key has
+    // exactly one put. After it, a put with version 1 adds a key, and a delete removes a key.
     if (record.type === "delete") keys -= Number(revision > compacted);
     else if (revision <= compacted || record.version === 1) keys++;
   }
@@ -209,8 +215,9 @@ function* usersOf(path: string): Generator<UserRow> {
 }
 
 function encodeUser({ password, roles, options }: etcd.User): Uint8Array {
-  // In dkv, a user without a hash can never get a password. In etcd, only a user with this option
-  // can't.
+  // In dkv, a user with an empty hash can never get a password. In etcd, that only holds for users
+  // with the option `noPassword`. So any other user gets a hash that matches nothing, and can be
+  // given a password later.
   if (!options?.noPassword) password ||= NO_MATCH;
   return encode(writeUser, { password, roles, credential: 0 });
 }

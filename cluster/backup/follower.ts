@@ -1,7 +1,7 @@
 /**
- * Keeps a directory (`archive.ts`) up to date: appends an incremental backup several times a
- * second, writes a new base now and then, and deletes the files that the retention period no longer
- * needs.
+ * `dkv backup --follow`: keeps a directory of backups (`archive.ts`) up to date. Several times a
+ * second, it appends an incremental backup, called a round. Now and then, it writes a new full
+ * backup, called a base, and deletes the files that the retention period no longer needs.
  *
  * @module
  */
@@ -17,8 +17,8 @@ import { copyBackup, saveBackup, type Saved } from "./save.ts";
 import type { Cursor } from "./section.ts";
 
 /**
- * The pause between two rounds. It grows with their duration, which grows with the number of
- * groups.
+ * The bounds of the pause between two incremental backups. Within them, the pause is as long as the
+ * last backup took, so a cluster with many groups gets longer pauses.
  */
 const PAUSE_MS = { min: 250, max: 2000 };
 /** A new base is written this many times per retention period. */
@@ -41,8 +41,8 @@ export interface FollowOptions {
 }
 
 /**
- * Creates the directory or resumes it, and returns after the signal. It outlasts outages of the
- * cluster.
+ * Writes backups into a directory until `options.signal` aborts. It creates the directory, or
+ * continues the backups in it. While the cluster is unavailable, it waits and retries.
  *
  * @throws {DkvError} CONFIG_INVALID if another process writes to the directory; BACKUP_INVALID if
  *   it is damaged; IDENTITY_MISMATCH if it belongs to another cluster; a lasting error of the first
@@ -92,20 +92,27 @@ class Follower implements AsyncDisposable {
   readonly #directory: string;
   readonly #options: FollowOptions;
   readonly #clusterId: string;
-  /** With the names, because the cluster forgets the name of a deleted group. */
+  /**
+   * Where the saved data of each group ends. A cursor also keeps the name of its group for the log,
+   * because the cluster no longer knows the name once the group is deleted.
+   */
   readonly #cursors = new Map<GroupId, Cursor & { name: string }>();
   readonly #disposed = new AbortController();
   #round: number;
-  /** The file that gets the changes, its number, and the size of its complete backups. */
+  /** The `.changes` file to which incremental backups are appended. */
   #file: Deno.FsFile;
+  /** The number in the name of `#file`. */
   #number: number;
+  /** The size of the complete backups in `#file`. A failed backup is cut off at this size. */
   #bytes: number;
-  /** By the monotonic clock. */
+  /** When the next base is due, as `performance.now()`; Infinity while a base is being written. */
   #nextBaseMs: number;
   /** The Unix time of the last round by the clocks of the cluster. */
   #clusterMs = 0;
   /**
-   * The Unix time at which the monotonic clock was 0, at the latest. Known after the first round.
+   * The later of this machine's and the cluster's clock at the first pruning, minus the monotonic
+   * time. Together with the monotonic clock, it caps all later readings, so a clock that jumps
+   * forward can't get backups deleted early.
    */
   #originMs: number | undefined;
   #base: Promise<void> = Promise.resolve();
@@ -150,7 +157,10 @@ class Follower implements AsyncDisposable {
     this.#file.close();
   }
 
-  /** Returns true if the round reached all groups. */
+  /**
+   * Fetches one incremental backup and appends it durably. Returns true if it covers all groups,
+   * and false if the cluster or a group was unavailable.
+   */
   async #appendRound(): Promise<boolean> {
     const { fetch, isTransient } = this.#options;
     let saved: Saved;
@@ -199,7 +209,10 @@ class Follower implements AsyncDisposable {
     }
   }
 
-  /** The rounds continue meanwhile, in a new file. */
+  /**
+   * Starts to write a new base in the background. The incremental backups continue meanwhile, in a
+   * new file with the same number as the base.
+   */
   #beginBase(): void {
     const { fetch, log } = this.#options;
     this.#file.close();
@@ -221,9 +234,9 @@ class Follower implements AsyncDisposable {
   }
 
   /**
-   * Deletes the files before the newest base that is older than the retention period. This machine,
-   * the cluster and the monotonic clock must all say so, because any of the first two may jump
-   * ahead.
+   * Deletes the files before the newest base that is older than the retention period. The base must
+   * be that old by this machine's clock, by the cluster's clock and by the monotonic clock, because
+   * either of the first two may jump ahead.
    */
   #prune(): void {
     const clocks = [Date.now(), this.#clusterMs];
@@ -234,7 +247,7 @@ class Follower implements AsyncDisposable {
     const first = files.findLastIndex(({ kind, path }) =>
       kind === "base" && completedMs(path) <= horizonMs
     );
-    // Oldest first, so that a crash leaves no hole.
+    // Delete the oldest files first, so that a crash leaves no gap between the remaining files.
     for (const { path } of files.slice(0, Math.max(0, first))) {
       Deno.removeSync(path);
       syncDirectory(this.#directory);
@@ -271,13 +284,21 @@ function openForAppend(path: string): Deno.FsFile {
   });
 }
 
-/** A base must not seem old because the clock of this machine was behind when it wrote the base. */
+/**
+ * Raises the modification time of a new base to the cluster's time, if that is later. Otherwise, a
+ * base that was written while this machine's clock was behind would seem old, and the files before
+ * it would be deleted too early.
+ */
 function markCompleted(basePath: string, clusterMs: number): void {
   const time = new Date(Math.max(completedMs(basePath), clusterMs));
   Deno.utimeSync(basePath, time, time);
 }
 
-/** Copying a directory can only make its bases seem newer, which keeps them longer. */
+/**
+ * The Unix time at which a base was completed: the modification time of its file. Copying the
+ * directory may reset that time, which is safe, because bases that seem newer only keep files
+ * longer.
+ */
 function completedMs(basePath: string): number {
   return Deno.statSync(basePath).mtime?.getTime() ?? Date.now();
 }

@@ -59,7 +59,9 @@ export function versionsOfMessage(
   const base = baseOf(message.queue);
   const deadline = leaseOfDeadline(message.dueAtMs);
   const dueAtMs = deadlineOf(deadline);
-  // A restored cluster continues from a revision above any time in milliseconds.
+  // A sequence normally comes from a revision. The time of the enqueue can take its place: a
+  // restored cluster continues from a revision above any time in milliseconds, so new messages
+  // still sort after the restored messages.
   const sequence = sequenceOf(message.enqueuedAtMs, 0);
   const places = {
     ready: PLACE.ready(0),
@@ -95,14 +97,18 @@ export function versionsOfMessage(
   ];
 }
 
-/** A group of a backup of 0.2.0, with its messages converted. Running messages become ready. */
+/**
+ * Wraps a group from a backup of dkv 0.2.0, so that its messages appear in the current format.
+ * Messages that were running become ready.
+ */
 export function withConvertedMessages(group: BackupGroup): BackupGroup {
   return {
     ...group,
     blocks: null,
     async *versions() {
-      // A message has moved from key to key. Only a first pass can tell which version is its last
-      // one.
+      // In 0.2.0, a message moved to another key whenever its state changed, so the history has it
+      // several times. A first pass finds the keys that still exist, and only their last versions
+      // are converted.
       const last = new Map<Key, number>();
       for await (const page of group.versions()) {
         for (const { key, type, revision } of page) {
@@ -129,7 +135,11 @@ export function withConvertedMessages(group: BackupGroup): BackupGroup {
   };
 }
 
-/** Messages that no request could name any more stay ordinary keys. */
+/**
+ * A quick test whether a key may be a message of 0.2.0. It is false if the key is too long or has a
+ * zero byte after a slash: no request could name such a queue today, so the key stays an ordinary
+ * key.
+ */
 function mayBeOld(key: Key): boolean {
   return key.includes("queue:") && key.length <= LIMITS.queueBytesMax &&
     !key.includes("/\0");
@@ -154,7 +164,7 @@ function decodeOld(
     const header: OldHeader = JSON.parse(line);
     return { ...header, ...message, value: stored.subarray(end + 1) };
   } catch {
-    // As in 0.2.0, bytes in another format are the value.
+    // The value has no valid line of JSON. As in 0.2.0, all its bytes are then the message.
     return message;
   }
 }

@@ -2,17 +2,22 @@
  * The format of a backup.
  *
  * ```text
- *   backup    "dkv backup\n" │ header │ (section │ missing │ warning)… │ trailer │ etcd's digest, if any
+ *   backup    "dkv backup\n" │ header │ (section │ missing │ warning)… │ trailer │ digest
  *   section   section │ (settings │ leases │ timeline │ versions)… │ sectionEnd
- *   frame     type (1 byte) │ length (4) │ CRC-32 of the body (4) │ CRC-32 of these 9 bytes (4) │ body
+ *   frame     prefix │ body
+ *   prefix    type (1 byte) │ length (4) │ CRC-32 of the body (4) │ CRC-32 of these 9 bytes (4)
  * ```
  *
- * A section holds one group: its full state, or its changes since an earlier section. A section
- * without an end is void, so a node can start over with another replica in the middle of a stream.
+ * Everything between the first text and the digest is a frame. The digest is optional, and only for
+ * etcd's tools.
  *
- * Descriptions are JSON. Data keeps the encoding of the nodes' files
+ * A section holds one group: its full state, or its changes since an earlier section. Readers
+ * ignore a section without a `sectionEnd`. So if a replica fails in the middle of its section, the
+ * node can start the section again with another replica.
+ *
+ * The frames `settings`, `leases`, `timeline` and `versions` keep the encoding of the nodes' files
  * (`cluster/disk/version_block.ts`, `cluster/disk/timeline_block.ts`), so a node does no work per
- * key. Integers in the prefix are big-endian.
+ * key. The bodies of all other frames are JSON. Integers in the prefix are big-endian.
  *
  * @module
  */
@@ -27,20 +32,23 @@ import type { Point } from "../disk/timeline_block.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 
 /**
- * Every later format must keep the magic, the header frame and its `format`. dkv 0.2.0 wrote format 1.
+ * The format that this release writes; dkv 0.2.0 wrote format 1. Every later format must keep the
+ * magic text, the header frame and its field `format`, so that older releases can say why they
+ * can't read a backup.
  */
 export const FORMAT = 2;
 export const MAGIC: Uint8Array = new TextEncoder().encode("dkv backup\n");
 const PREFIX_BYTES = 13;
 const CHUNK_BYTES = 1024 * 1024;
 /**
- * Offsets in the prefix. It has its own checksum, so that a damaged length never looks like a
- * truncation.
+ * The offsets of the fields in a frame's prefix. The prefix has a checksum of its own. Without it,
+ * a damaged length could point beyond the end of the file, and the damage would look like a backup
+ * that is still being written.
  */
 const AT = { type: 0, length: 1, bodyCrc: 5, prefixCrc: 9 } as const;
 /**
- * etcdctl 3.5 accepts a snapshot only if it has a multiple of this size, followed by 32 bytes: its
- * SHA-256 (`hasChecksum` in client/v3/snapshot).
+ * etcdctl 3.5 accepts a snapshot only if its size is a multiple of this number, plus 32 bytes for
+ * its SHA-256 (`hasChecksum` in client/v3/snapshot). So a backup for etcdctl is padded.
  */
 const SECTOR_BYTES = 512;
 
@@ -56,15 +64,15 @@ export interface Header {
   /** True if it continues an earlier backup. It then omits the groups that haven't changed. */
   readonly isIncremental: boolean;
   /**
-   * Numbers the incremental backups of a directory. A base has the number of the last one before
-   * it.
+   * The number of an incremental backup in its directory, with which a reader notices a missing
+   * backup. A base has the number of the last incremental backup before it.
    */
   readonly round: number;
   /** True if padding and a SHA-256 follow the trailer. */
   readonly hasDigest: boolean;
 }
 
-/** Names a group for programs and for people: `g7` and `events#3`. */
+/** The id of a group, such as `g7`, and its name for people, such as `events#3`. */
 export interface GroupName {
   readonly group: GroupId;
   readonly name: string;
@@ -91,11 +99,14 @@ export interface Descriptions {
   readonly sectionEnd: null;
   readonly missing: Missing;
   readonly warning: string;
-  /** The CRC-32 of the prefixes of all earlier frames, which detects lost and reordered ones. */
+  /**
+   * The CRC-32 of the prefixes of all earlier frames. It reveals frames that are lost or out of
+   * order, which the checksums of single frames can't.
+   */
   readonly trailer: number;
 }
 
-/** The type byte is the index in this list. */
+/** The types of frames. The first byte of a frame is the index of its type in this list. */
 const TYPES = [
   "header",
   "section",
@@ -133,7 +144,8 @@ export function frameOf(type: FrameType, body: Uint8Array): Frame {
 }
 
 /**
- * The checksum of a frame's prefix. For the trailer, it continues the one of the earlier frames.
+ * The CRC-32 of a frame's prefix, without the field that holds this checksum. To compute the
+ * trailer's checksum of all prefixes, pass the result for the previous frame as `earlier`.
  */
 export function prefixCrc(frame: Frame, earlier = 0): number {
   return crc32(frame.subarray(0, AT.prefixCrc), earlier);
@@ -160,7 +172,7 @@ export class FrameReader implements AsyncDisposable {
   readonly #chunks: AsyncIterator<Uint8Array>;
   #chunk: Uint8Array = new Uint8Array(0);
 
-  /** The chunks must not change afterwards: frames are views of them. */
+  /** Reads from `chunks`, whose bytes must not change later: the frames are views of them. */
   constructor(chunks: AsyncIterable<Uint8Array>, path: string) {
     this.#chunks = chunks[Symbol.asyncIterator]();
     this.path = path;

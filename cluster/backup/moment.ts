@@ -1,10 +1,12 @@
 /**
- * Finds the log entry that was current at a time. Every `--at` ends here, in a running group or in
- * a backup.
+ * Finds the log entry that was current at a Unix time. Every option `--at` is resolved here, for a
+ * running group as well as for a backup.
  *
- * Each step of the clocks begins a new era (`store/eras.ts`), and nobody knows in which era the
- * clocks were right. A time is certain if only clocks that agree with the current clocks have shown
- * it. Otherwise, it is read by the clocks of each era, and all must arrive at the same revision.
+ * Leaders stamp the entries with their clocks, and clocks can jump. Each jump begins a new era
+ * (`store/eras.ts`), and nobody knows in which era the clocks were right. A time is certain if it
+ * appears only in eras whose clocks agree with the current clocks. Any other time is interpreted
+ * once with the clocks of each era, and is refused unless all interpretations arrive at the same
+ * revision. In this example, the clocks were five hours ahead for a while:
  *
  * ```text
  *   stamps   10:00  10:01 │ 15:02  15:03 │ 10:04  10:05  now
@@ -24,32 +26,46 @@ import type { Boundary } from "../disk/timeline_table.ts";
 /** The number of revisions that an error names. */
 const CANDIDATES_MAX = 8;
 
-/** Yields conditions, and gets the boundary at which each condition becomes true. */
+/**
+ * A search that leaves reading the timeline to its caller, so it works both on SQLite and on backup
+ * files. It yields a condition, and the caller passes back the two adjacent entries between which
+ * the condition becomes true.
+ */
 export type Search<Result> = Generator<
   (point: Point) => boolean,
   Result,
   Boundary
 >;
 
+/** The part of a group's history in which a time is searched. */
 export interface Period {
   /** The database or shard, for errors. */
   readonly name: string;
   readonly first: Point;
-  /** The last entry, but with the clocks at the end of the period. */
+  /** The last entry of the period, with its times advanced to the end of the period. */
   readonly now: Point;
-  /** Takes the time as the clocks showed it, even if they were set afterwards. */
+  /**
+   * True to compare the time with the stamps of the entries as they are, even if the clocks have
+   * been corrected since.
+   */
   readonly isAsStamped?: boolean | undefined;
 }
 
-/** A time by the clocks of one era. */
+/**
+ * One interpretation of the requested time: the entries before and after it, assuming that the time
+ * was read from the clocks of one era.
+ */
 interface Reading extends Boundary {
   /** How far these clocks were ahead of the current clocks. */
   readonly aheadMs: number;
-  /** Undefined if the time is outside of the period. */
+  /** The revision at that time; undefined if the time is outside of the period. */
   readonly revision: number | undefined;
-  /** True if the time is within the era itself. */
+  /** True if the time falls into the era itself, so that the era's clocks really showed it. */
   readonly isShown: boolean;
-  /** The time between the two entries without a leader, who would have noticed a step forward. */
+  /**
+   * How much of the time between the two entries passed without a leader. A leader would have
+   * noticed if the clocks had jumped forward; without a leader, such a jump looks like an outage.
+   */
   readonly unobservedMs: number;
 }
 
@@ -75,6 +91,8 @@ export function* findMoment(timeMs: number, period: Period): Search<Boundary> {
   const isCertain = (reading: Reading) =>
     period.isAsStamped ||
     Math.abs(reading.aheadMs) <= CLOCK_ERROR_MS_MAX && !isDoubted(reading);
+  // If the time appears only in eras that can be trusted, these readings decide. Otherwise, the
+  // readings of all eras must agree.
   const heard = shown.length > 0 && shown.every(isCertain) ? shown : readings;
   const last = heard.at(-1)!;
   if (heard.every(({ revision }) => revision === last.revision)) return last;
@@ -109,8 +127,8 @@ function* read(
 }
 
 /**
- * True if the outage around a reading may really be a step forward, by as much as other clocks were
- * ahead.
+ * True if the time without a leader in the first reading is long enough to hide an unnoticed
+ * forward jump, of the size by which the clocks of the second reading were ahead.
  */
 function mayHide({ unobservedMs }: Reading, { aheadMs }: Reading): boolean {
   return aheadMs > CLOCK_ERROR_MS_MAX &&

@@ -37,7 +37,10 @@ import {
 /** The newest copy of a group, after its replay. */
 interface Newest extends ReplicaCopy {
   readonly store: Store;
-  /** The hosts whose copies have their logs. */
+  /**
+   * The hosts whose directories have an intact, current log of the group. Any write that these
+   * hosts have acknowledged is in the newest copy.
+   */
   readonly witnesses: readonly string[];
 }
 
@@ -166,14 +169,16 @@ class Salvage {
   }
 
   /**
-   * A database for each group that is newer than the catalogue. Older unlisted ones were deleted.
+   * Invents a database for each group that has a file, but was created after the state of the
+   * salvaged catalogue, so that its data isn't lost. A group that is older and missing from the
+   * catalogue was deleted on purpose, and is left out.
    */
   #orphans({ rows, state }: Settings): SettingRow[] {
     const unlisted = new Set(this.#nodes.flatMap(({ groups }) => groups));
     for (const { kind, name } of rows) {
       if (kind === "group") unlisted.delete(name);
     }
-    // `default` has no number.
+    // The id `default` yields NaN here, so that group is never included.
     return [...unlisted].filter((id) => Number(id.slice(1)) > state.lastGroup)
       .map((id) => {
         const name = `recovered-${id}`;
@@ -190,7 +195,11 @@ class Salvage {
       });
   }
 
-  /** An empty section, so that the other shards, or the users, can be restored. */
+  /**
+   * Yields a `missing` frame and an empty section for a group whose data is lost. Without the
+   * section, the other shards of its database couldn't be restored. For `default`, the section
+   * carries the users and the catalogue.
+   */
   *#lost(
     { reason, ...name }: GroupName & { reason: string },
     settings: Settings | null,
@@ -203,7 +212,10 @@ class Salvage {
     yield describe("sectionEnd", null);
   }
 
-  /** Warns if the absent replicas were a majority, which could acknowledge writes by itself. */
+  /**
+   * Adds a warning if the replicas whose logs aren't available were a majority of the group. They
+   * may have acknowledged writes that none of the available copies has.
+   */
   #checkWitnesses(
     { store, node, witnesses }: Newest,
     { name, hosts }: GroupName & { hosts: readonly (readonly string[])[] },
@@ -221,7 +233,10 @@ class Salvage {
   }
 }
 
-/** The current and the former hosts in the row of a group. */
+/**
+ * Two lists from a group's row in the catalogue: the hosts of its replicas, and the hosts of the
+ * replicas that it is moving away from. Empty if there is no such row.
+ */
 function hostsOf(group: GroupId, { rows }: Settings): string[][] {
   const row = rows.find(({ kind, name }) => kind === "group" && name === group);
   if (row === undefined) return [];

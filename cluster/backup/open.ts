@@ -53,7 +53,9 @@ export interface OpenOptions {
   readonly isUnverified?: boolean;
 }
 
-/** The end of one group's replay. */
+/**
+ * What to restore of one group: a chain of its sections, and the point at which the replay stops.
+ */
 interface Target {
   readonly chain: Chain;
   readonly stop: Stop;
@@ -101,10 +103,7 @@ export async function backupOf(
       : await findTime(archive, { ...name, atMs, isAsStamped });
   const warnings = [...archive.warnings];
   const main = await targetOf(MAIN).catch((error) => {
-    // A gap in `default` must not prevent the restore of another database.
-    const chain = chainsOf(archive.sections.get(DEFAULT) ?? []).findLast((
-      { fromMs },
-    ) => fromMs <= (atMs ?? 0));
+    const chain = mainChainBefore(archive, atMs ?? 0);
     const isOther = (only ?? DEFAULT) !== DEFAULT;
     if (!hasCode(error, "BACKUP_INCOMPLETE") || !isOther || !chain) throw error;
     warnings.push(
@@ -156,6 +155,16 @@ export async function backupOf(
 }
 
 /**
+ * The last chain of `default` that begins by a Unix time. The catalogue and the users come from
+ * `default`. If that group has a gap at the requested time, another database can still be restored,
+ * with the catalogue and the users at the end of this chain.
+ */
+function mainChainBefore(archive: Archive, atMs: number): Chain | undefined {
+  return chainsOf(archive.sections.get(DEFAULT) ?? [])
+    .findLast(({ fromMs }) => fromMs <= atMs);
+}
+
+/**
  * The databases in the rows of a catalogue, sorted by name, except databases whose restore is
  * unfinished.
  */
@@ -186,7 +195,10 @@ export function describePeriods(archive: Archive, group: string): string {
   }).join(" and ");
 }
 
-/** The periods of each database that has had a name. */
+/**
+ * Describes the restorable periods of each database that has had this name. There are several such
+ * databases if the name was used again after a deletion.
+ */
 function periodsNamed(archive: Archive, name: string | undefined): string[] {
   return [...archive.sections]
     .filter(([, [first]]) => first?.name.replace(/#0$/, "") === name)
@@ -214,7 +226,11 @@ async function findTime(
   );
 }
 
-/** If several databases have had the name, this takes the newest one with the revision. */
+/**
+ * Finds the point at which a database reached a revision, and the Unix time at which the other
+ * groups should stop. If several databases have had the name, it takes the newest that has the
+ * revision.
+ */
 async function findRevision(
   archive: Archive,
   { name, atRevision }: { name: string; atRevision: number },
@@ -249,9 +265,11 @@ async function findRevision(
   }
   const stop = await chain.stopAtRevision(atRevision);
   const { group, beganMs } = chain.sectionOf(stop);
-  // The revision of a base can be much older than the bases of the other groups.
+  // If the revision is the start of a base, its entry may be much older than the backup, and the
+  // other groups have no state from that time. They then stop at the time when the base began.
   const atMs = Math.max(stop.wallTimeMs, stop === chain.start ? beganMs : 0);
-  // The other groups had the same clocks then, right or wrong.
+  // The time comes from a stamp, and the other groups were stamped by the same clocks. So it is
+  // compared with their stamps as they are, even if those clocks were wrong.
   return { chain, stop, group, atMs, isAsStamped: true };
 }
 
@@ -280,7 +298,11 @@ function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
   return isOld ? withConvertedMessages(group) : group;
 }
 
-/** The versions of a replay, each with its last deadline. A restore gives them new positions. */
+/**
+ * Yields the blocks of a replay, with each renewed TTL written into its version. A renewal is
+ * stored separately and refers to its version by position. A restore gives the versions new
+ * positions, so the renewals would be lost otherwise.
+ */
 async function* renewedBlocks(
   chain: Chain,
   stop: Stop,

@@ -1,6 +1,6 @@
 /**
- * Brings the versions of a backup into the form in which replicas store them, once for all
- * replicas.
+ * Packs the versions of a backup into the blocks in which replicas store them. `dkv restore` does
+ * that once, so that each replica only has to verify and insert the blocks.
  *
  * @module
  */
@@ -17,11 +17,15 @@ export interface PreparedBlock extends VersionBlock {
 }
 
 /**
- * Compaction and rare writes leave small blocks. Below this average size, packing them again saves
- * time.
+ * The blocks of a page are packed again if their average size is below this. Compaction and rare
+ * writes leave such small blocks, and restoring them one by one would take longer than packing
+ * them.
  */
 const KEPT_BYTES_MIN = BLOCK_BYTES / 4;
-/** Other stores may leave anything in these fields of a delete. */
+/**
+ * The fields of a delete as dkv stores them. They replace whatever another store has left in these
+ * fields.
+ */
 const DELETE = { createRevision: 0, version: 0, lease: 0n, value: NO_BYTES };
 
 /** The versions of a group, in pages. Most blocks of dkv's own backups stay as they are. */

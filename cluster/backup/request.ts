@@ -21,7 +21,7 @@ export interface BackupRequest extends Omit<RequestMessage, "cursors"> {
   readonly cursors: ReadonlyMap<GroupId, Cursor>;
 }
 
-/** Asks for everything. */
+/** The request for a full backup of all groups. */
 export const FULL_BACKUP: BackupRequest = {
   cursors: new Map(),
   clusterId: "",
@@ -30,8 +30,9 @@ export const FULL_BACKUP: BackupRequest = {
 };
 
 /**
- * Where the section of a group begins; undefined in a full backup. A new group is followed from its
- * start.
+ * The point after which a group's section must begin; undefined if the request is for a full
+ * backup. If an incremental request has no cursor for the group, the group is new, and its section
+ * begins at its creation.
  */
 export function cursorOf(
   { cursors }: BackupRequest,

@@ -50,30 +50,37 @@ const BLOCKS_IN_FLIGHT = 4;
 const GROUPS_IN_FLIGHT = 4;
 const USER_BYTES_PER_STEP = MIB;
 /**
- * The bytes that each version adds to the size of a step, so that a step with tiny keys doesn't
- * take much longer.
+ * Each version counts as this many extra bytes when the steps of a restore are filled, because a
+ * replica must add it to its key index. Otherwise, a step with many tiny keys would block the
+ * replica much longer than other steps.
  */
 const INDEX_COST_BYTES = 16;
 
 const CLOCK_ORIGIN_MS = Date.UTC(2020, 0);
-/** More than a group can make. The store accepts the resulting revisions until 2091. */
+/**
+ * How fast the revision that is derived from the clock grows: faster than any group can write. The
+ * store accepts the resulting revisions until 2091.
+ */
 const REVISIONS_PER_MS = 1000;
 /**
- * The distance that etcd's documentation suggests for `etcdutl snapshot restore --bump-revision`.
+ * How far the revision is raised if it can't be derived from the clock. etcd's documentation
+ * suggests this distance for `etcdutl snapshot restore --bump-revision`.
  */
 const REVISION_GAP = 1_000_000_000;
 
 /**
- * The revision from which a restored cluster continues. Clients may have seen revisions that the
- * backup doesn't have, even from an earlier restore of the same file. No fixed distance covers
- * these, so the revision is the time in microseconds, which advances faster than any group.
+ * The revision from which a restored cluster continues. It must be above every revision that a
+ * client has seen, including revisions after the backup, and revisions after an earlier restore of
+ * the same file. No fixed distance from the backup guarantees that. So the revision is the number
+ * of microseconds since 2020, which grows faster than the revision of any group.
  */
 export function revisionAfter(backup: Backup, nowMs: number): number {
   const newest = backup.databases.flatMap(({ groups }) => groups)
     .reduce((max, { newestRevision }) => Math.max(max, newestRevision), 0);
   const byClock = (nowMs - CLOCK_ORIGIN_MS) * REVISIONS_PER_MS;
   if (byClock > newest) return byClock;
-  // This clock is slow, or the revisions have been raised beyond it.
+  // The backup has revisions beyond the clock: this machine's clock is behind, or someone has
+  // raised the revisions. So continue from the backup, and allow for the time since it was made.
   const ageMs = Math.max(0, Math.floor(nowMs - backup.wallTimeMs));
   return newest + REVISION_GAP + ageMs * REVISIONS_PER_MS;
 }
@@ -101,7 +108,8 @@ export function onlyDatabase(
       `Database ${name} has shards, which ${DEFAULT} can't have`,
     );
   }
-  // Deno KV can't use a sharded database.
+  // A new name requires new keys for Deno KV. A sharded database has no such keys, because Deno KV
+  // can't use it.
   const groups = as === name || isSharded
     ? database.groups
     : database.groups.map((group) => withSwappedKeys(group, [name, as]));
@@ -109,7 +117,10 @@ export function onlyDatabase(
   return { ...backup, databases, users, isAuthEnabled: false };
 }
 
-/** The keys and the queue of Deno KV contain the name of their database. */
+/**
+ * Wraps a group whose database is restored under another name. The keys and the queue of Deno KV
+ * contain the name of their database, so the two names are exchanged in these keys.
+ */
 function withSwappedKeys(
   group: BackupGroup,
   names: readonly [string, string],
@@ -162,7 +173,8 @@ export async function restoreBackup(
   if (main) {
     await load(main, { to: cluster, id, onProgress, contents: versionBlocks });
   }
-  // Leases come last: they run once they are loaded, and nobody can renew them until the end.
+  // Load the leases last. A lease begins to run out when it is loaded, and its client can't renew
+  // it until the restore is complete.
   await forEachShard(shards, async (shard) => {
     await using to = await connect(shard.name);
     await load(shard, { to, id, onProgress, contents: leaseBlocks });
@@ -205,12 +217,18 @@ async function forEachShard<Shard>(
   }));
 }
 
-/** The contents of blocks, each with its number of versions. */
+/**
+ * Yields the contents of the `load` steps of a restore, each with its number of versions for the
+ * progress report.
+ */
 type Blocks = AsyncGenerator<
   Pick<StepOf<"load">, "value" | "leases"> & { versions: number }
 >;
 
-/** Sends the next blocks of a group, a few at a time, and counts them in `target`. */
+/**
+ * Sends the blocks that `contents` yields for a group, with a few in flight at a time.
+ * `target.blocks` numbers them, and continues across calls.
+ */
 async function load(
   target: { readonly group: BackupGroup; blocks: number },
   { to, id, onProgress, contents }:
@@ -224,7 +242,9 @@ async function load(
       inFlight.shift();
     } catch (error) {
       if (!hasCode(error, "SEQUENCE_STALE")) throw error;
-      // A new block would overtake the repeated ones, and so would every block after it.
+      // The block arrived before an earlier block, so the group refused it. Repeat all refused
+      // blocks in order before sending a new block. A new block would otherwise overtake them and
+      // be refused, too, and so would every block after it.
       for (const { loaded, send } of inFlight.splice(0)) {
         await loaded.catch(send);
       }
@@ -243,8 +263,9 @@ async function load(
 }
 
 /**
- * Fills each step, whatever the size of the pages: calls share a connection, so a short step
- * overtakes.
+ * Yields the versions of a group in steps of nearly equal size, however large the pages of the
+ * backup are. Concurrent steps share a connection, so a small step would overtake a large step,
+ * arrive out of order, and have to be repeated.
  */
 async function* versionBlocks(group: BackupGroup): Blocks {
   const stepOf = (some: readonly PreparedBlock[]) => ({

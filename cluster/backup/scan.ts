@@ -29,8 +29,8 @@ const SHA256_BYTES = 32;
 export interface StoredSection extends Section {
   readonly path: string;
   /**
-   * For each type of frame, the parts of the file that include all such frames: start, end, start,
-   * …
+   * For each type of data frame, the ranges of the file that contain all the section's frames of
+   * that type. The array has pairs of offsets: start, end, start, end, and so on.
    */
   readonly extents: Partial<Record<DataType, number[]>>;
 }
@@ -44,7 +44,10 @@ export interface Contents {
   readonly warnings: string[];
 }
 
-/** Gets estimates of the keys so far, and of their share of the backup from 0 to 1. */
+/**
+ * Receives estimates of the progress: the number of keys read so far, and the fraction of the
+ * backup, from 0 to 1.
+ */
 export type OnProgress = (keys: number, fraction: number) => void;
 
 /** Like {@linkcode scanNext}, for a stream with exactly one backup. */
@@ -87,7 +90,7 @@ export async function scanNext(
     else if (type === "warning") found.warnings.push(parse(body, reader));
     else if (type === "section") {
       const section = parse<Section>(body, reader);
-      // Backups of 0.2.0 have no eras.
+      // Backups of 0.2.0 lack the fields `era` and `shiftMs`, so `ORIGIN` supplies them.
       const end = { ...ORIGIN, ...section.end };
       open = { ...section, end, path, extents: {} };
     } else if (open === null || type === "header") {

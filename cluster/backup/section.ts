@@ -1,9 +1,10 @@
 /**
  * Turns a replica into a section of a backup while the replica keeps applying entries.
  *
- * Versions and the timeline are only appended to, so their ends at the first step define a
- * consistent state. Leases are a copy-on-write view. The section needs no copy of the file and no
- * open transaction; it only needs compacted rows to stay until it is done (`RowRemoval.pin`).
+ * A section is a generator, and the replica applies entries between its steps. Versions and the
+ * timeline are only appended to, so their ends at the first step define a consistent state. Leases
+ * are a copy-on-write view. So the section needs no copy of the file and no open transaction. Its
+ * caller only has to keep compacted rows from being removed until it is done (`RowRemoval.pin`).
  *
  * @module
  */
@@ -41,15 +42,17 @@ type SectionRows = Pick<
 export type Cursor = Pick<Point, "appliedIndex" | "position" | "revision">;
 
 /**
- * Each page takes about a millisecond. With its prefixes, it fits a receiver's buffer of 256 KiB.
+ * The size of the data in one frame, which takes about a millisecond to read. It is a little below
+ * 256 KiB, so that the frame with its prefixes fits into a receiver's buffer of that size.
  */
 const PAGE_BYTES = 240 * 1024;
 
 /**
- * The state of the replica at the first step. Returns false, and leaves the section void, if the
- * replica removes rows meanwhile.
+ * Yields the frames of a full section: the state that the replica has when the generator starts.
+ * Returns false if the replica removes compacted rows meanwhile. The section then has no end frame,
+ * so readers ignore it.
  *
- * @param otherSettings In place of the replica's users and catalogue.
+ * @param otherSettings Rows to save instead of the replica's own users and catalogue.
  * @throws {DkvError} DATA_CORRUPT
  */
 export function* fullSection(
@@ -76,9 +79,9 @@ export function* fullSection(
 }
 
 /**
- * The changes from a cursor to the first step; nothing if there are none. Returns false, and leaves
- * the section void, if the replica no longer has all of them. The first blocks may begin before the
- * cursor.
+ * Yields the frames of an incremental section: the changes from `since` until the generator starts,
+ * or no frames if there are none. The first blocks may begin before `since`. Returns false if the
+ * replica no longer has all these changes. The section then has no end frame, so readers ignore it.
  *
  * @throws {DkvError} DATA_CORRUPT; IDENTITY_MISMATCH if the cursor is ahead of the replica
  */
@@ -147,7 +150,8 @@ function begin(
 }
 
 /**
- * The blocks with a range of positions. Returns false as soon as rows of it may have been removed.
+ * Yields frames with the blocks for the positions above `after`, up to `last`. Returns false as
+ * soon as `isIntact` says that rows in this range may have been removed.
  */
 function* versionFrames(
   rows: SectionRows,

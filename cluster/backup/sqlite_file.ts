@@ -10,12 +10,19 @@ import type { DatabaseSync } from "node:sqlite";
 import { fileBytes } from "../disk/free_space.ts";
 import { integrityProblem, pragmaOf } from "../disk/schema.ts";
 
-/** A value of Deno KV has at most 64 KiB. */
+/**
+ * How many rows are read at a time. A value of Deno KV has at most 64 KiB, so a page has at most 16
+ * MiB of values.
+ */
 const PAGE_ROWS = 256;
-/** The header of the log. Frames with another salt are from before the log started over. */
+/**
+ * The header of the write-ahead log: its size, and the offset of its salt. The salt changes
+ * whenever SQLite reuses the log, so frames with another salt are outdated.
+ */
 const LOG = { bytes: 32, salt: 16 } as const;
 /**
- * The header of a frame, before its page. `commit` is 0 except in the last frame of a transaction.
+ * The header that precedes each page in the write-ahead log: its size, and the offsets of two
+ * fields. `commit` is 0 except in the last frame of a transaction.
  */
 const FRAME = { bytes: 24, commit: 4, salt: 8 } as const;
 
@@ -25,7 +32,7 @@ export function checkSqliteFile(
   { path, checksLog }: { path: string; checksLog: boolean },
 ): void {
   const pageBytes = pragmaOf(db, "page_size");
-  // SQLite would read zeros in place of the rest of the page.
+  // SQLite wouldn't notice a file that ends inside a page: it reads the missing bytes as zeros.
   if (fileBytes(path) % pageBytes !== 0) throw new Error("it is truncated");
   if (checksLog && !isLogWhole(db, { path: `${path}-wal`, pageBytes })) {
     throw new Error(
@@ -36,7 +43,11 @@ export function checkSqliteFile(
   if (problem !== null) throw new Error(problem);
 }
 
-/** SQLite takes a frame that fails its checksum for the end of the log, even if commits follow. */
+/**
+ * False if the write-ahead log is truncated, or has a commit after the last frame that SQLite
+ * accepts. SQLite takes a frame that fails its checksum for the end of the log, so it would
+ * silently drop all later commits.
+ */
 function isLogWhole(
   db: DatabaseSync,
   { path, pageBytes }: { path: string; pageBytes: number },
@@ -61,7 +72,8 @@ function isLogWhole(
   const first = LOG.bytes + Math.max(0, intact) * frameBytes;
   for (let at = first; at + frameBytes <= bytes; at += frameBytes) {
     const frame = headerAt(at);
-    // Without an intact frame, the salt itself may be damaged.
+    // If SQLite has accepted no frame at all, the salt in the header may be the damaged part, so
+    // every frame counts.
     const isCurrent = intact <= 0 || frame.readBigUInt64BE(FRAME.salt) === salt;
     if (isCurrent && frame.readUInt32BE(FRAME.commit) !== 0) return false;
   }

@@ -42,7 +42,10 @@ export interface ReplicaCopy extends Disposable {
   readonly node: StoppedNode;
   /** False if the entries after the file's last commit are lost. */
   readonly hasLog: boolean;
-  /** The last entry. Raft elects by the same two numbers, so the highest copy has the most. */
+  /**
+   * The term and index of the copy's last entry. The copy with the highest term, and then the
+   * highest index, is the newest: Raft compares logs in the same way in an election.
+   */
   readonly last: { readonly term: number; readonly index: number };
 }
 
@@ -76,12 +79,15 @@ export class StoppedNode implements Disposable {
       throw new DkvError("CONFIG_INVALID", text);
     }
     checkDirectoryFormat(path, identity?.format);
-    // The files decide if the identity is lost. The journal of an older release can't be decoded.
+    // Check the format of each SQLite file, too, because `identity.json` may be lost. This must
+    // come before the journal is opened: the journal of an older release can't be decoded.
     for (const group of this.groups) {
       checkFileFormat(`${path}/${group}.db`, { readsWal: false });
     }
     this.host = identity?.memberId ?? "";
-    // No directory belongs to the member "?", so unknown founders never make up a majority.
+    // If the initial members are unknown, use a placeholder that no directory belongs to. The
+    // available directories then never look like a majority, and the backup warns that writes may
+    // be missing.
     this.#bootstrap = simpleConfiguration(identity?.founders ?? ["?"], []);
     const main = `${path}/${DEFAULT}.db`;
     const segments = new SegmentFiles(main, { isReadOnly: true });
@@ -91,8 +97,9 @@ export class StoppedNode implements Disposable {
   }
 
   /**
-   * The most that the directory has of a group: its file and its log, or else the file alone, or
-   * else a log that is still complete. Null if it has none of these.
+   * Opens a temporary copy of a group's replica, from as much as is intact: the SQLite file with
+   * the log in the journal, or else the file alone, or else a log that still begins with the first
+   * entry. Returns null if the directory has none of these.
    */
   open(group: GroupId): ReplicaCopy | null {
     using cleanup = new DisposableStack();
@@ -134,7 +141,10 @@ export class StoppedNode implements Disposable {
     return Math.max(0, ...dataFilesOf(this.path).map(({ timeMs }) => timeMs));
   }
 
-  /** True if another node has seen a later state of this directory: it is an older copy. */
+  /**
+   * True if the node `other` has seen this node at a later journal position than this directory
+   * has. This directory is then an older copy, and may lack acknowledged writes.
+   */
   isOutdatedFor(other: StoppedNode): boolean {
     const peers = other.#unlessDamaged(() =>
       readJson(`${other.path}/peers.json`)
@@ -142,7 +152,10 @@ export class StoppedNode implements Disposable {
     return (peers?.[this.host]?.position ?? 0) > (this.#journal?.frame ?? 0);
   }
 
-  /** The intact tables of a damaged `default.db`. They are small, so most damage misses them. */
+  /**
+   * Reads the users, the catalogue and the store's state from a damaged `default.db`, as far as
+   * they are intact. Their tables are small, so most damage misses them.
+   */
   salvageSettings(): Settings {
     using cleanup = new DisposableStack();
     const path = this.#copy(DEFAULT, cleanup);
@@ -210,7 +223,8 @@ export class StoppedNode implements Disposable {
       return run();
     } catch (error) {
       if (!hasCode(error, "DATA_CORRUPT")) throw error;
-      // Without the advice for a node whose cluster still runs.
+      // Use the original message. `NodeDamageError` adds the advice to rejoin the cluster, which
+      // doesn't apply to a backup of stopped nodes.
       const { message } = error instanceof NodeDamageError
         ? error.cause as Error
         : error;
@@ -221,8 +235,9 @@ export class StoppedNode implements Disposable {
 }
 
 /**
- * Applies the whole log. The leader may have acknowledged entries before this replica learned that
- * they were committed, so the commit index is not a safe place to stop.
+ * Loads the store of a copy, and applies its whole log, even beyond its commit index. The leader
+ * may have acknowledged entries to clients before this replica learned that they were committed, so
+ * stopping at the commit index could lose writes.
  */
 export function replay({ storage, last }: ReplicaCopy): Store {
   const { rows } = storage;
@@ -233,7 +248,8 @@ export function replay({ storage, last }: ReplicaCopy): Store {
       storage.saveConfiguration(entry.configuration, index);
     }
     store.apply(toAppliedEntry(entry));
-    // `storage.commit` would release segments of the journal.
+    // Commit only the rows of the temporary copy. `storage.commit` would also release segments of
+    // the journal, which is the original and must not change.
     if (rows.isCommitOverdue) rows.commit();
   }
   return store;
