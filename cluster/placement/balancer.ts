@@ -56,13 +56,15 @@ export type Decision =
 export interface BalancerOptions {
   /** A node that is down for longer loses its replicas. */
   readonly replaceAfterMs: number;
-  /** Before the balancer acts, nodes must have had too much or too little for this long. */
+  /**
+   * The balancer only acts on a node whose load or data has differed from the mean for this long.
+   */
   readonly unevenMs: number;
-  /** How long a group isn't balanced again. */
+  /** After the balancer has moved a group for evenness, it leaves the group alone for this long. */
   readonly restMs: number;
   /** No further repair starts while this many bytes are being copied. */
   readonly repairBytesMax: number;
-  /** The same limit, for the copies to one node. */
+  /** No further repair starts to a node while this many bytes are being copied to that node. */
   readonly repairBytesPerNodeMax: number;
   /** Balancing isn't urgent: it waits while this many replicas are being copied. */
   readonly copiesMax: number;
@@ -80,11 +82,17 @@ const BALANCER_DEFAULTS: BalancerOptions = {
   copiesPerNodeMax: 2,
 };
 
-/** Uneven nodes for which one call looks for moves. */
+/** The most uneven nodes for which one call of `decide` looks for moves. */
 const NODES_PER_CALL_MAX = 10;
-/** The fullest and emptiest nodes, which usually have a good move for an uneven node. */
+/**
+ * A short search for a move considers only this many of the fullest and of the emptiest nodes. They
+ * usually offer a good move, and searching all nodes is slow in a large cluster.
+ */
 const FEW_NODES = 10;
-/** Copying a smaller replica costs as much as copying this many bytes. */
+/**
+ * The fixed cost of a move, expressed in bytes. It is added to the size of the replica when moves
+ * are compared, so that a tiny replica doesn't seem free to move.
+ */
 const COPY_BYTES_MIN = 16 * MIB;
 
 /** A way to make two nodes more even. */
@@ -98,9 +106,12 @@ interface Move {
 
 export class Balancer {
   readonly #options: BalancerOptions;
-  /** Nodes with too much or too little, and since when. */
+  /** The nodes whose load or data differs too much from the mean, each with the time since when. */
   #unevenSinceMs = new Map<HostId, number>();
-  /** Groups that were balanced, and until when they rest. */
+  /**
+   * The groups that were recently moved for evenness, each with the time until which it is left
+   * alone.
+   */
   readonly #restUntilMs = new Map<GroupId, number>();
 
   constructor(options: Partial<BalancerOptions> = {}) {
@@ -108,7 +119,8 @@ export class Balancer {
   }
 
   /**
-   * Decides on at most one change per group. It changes a moving group only if the move has failed.
+   * Returns the next changes, at most one per group. A group that is already moving is only changed
+   * if its move has failed.
    */
   decide(state: ClusterState): Decision[] {
     const cluster = new PlannedCluster(state, this.#options.replaceAfterMs);
@@ -122,8 +134,9 @@ export class Balancer {
   }
 
   /**
-   * Brings a leader to its place. Moves a replica there if necessary, unless the replicas would be
-   * closer.
+   * Moves the leadership of a group to the node or zone that an operator has chosen for it. If the
+   * group has no replica there, it first moves a replica, unless more replicas would then share a
+   * machine or a zone.
    */
   #placeLeader(
     planned: PlannedGroup,
@@ -174,7 +187,8 @@ export class Balancer {
       else if (decision !== "later") decided(decision);
     }
     if (stuck === null) return decisions;
-    // One long search per call. If it fails, the other nodes get their turn in the next calls.
+    // Searching all nodes is slow, so each call does it for only one node. If that finds nothing
+    // either, the node's waiting time starts again, so that the next calls search for other nodes.
     const decision = this.#improve(stuck, { cluster, searched: Infinity });
     if (decision === "none") this.#unevenSinceMs.set(stuck.host, timeMs);
     else if (decision !== "later") decided(decision);
@@ -204,8 +218,10 @@ export class Balancer {
   }
 
   /**
-   * The best change that makes a node more even with the others; "none" if there is none, "later"
-   * if too many replicas are being copied. Considers the `searched` fullest and emptiest nodes.
+   * Finds the best change that brings a node closer to the mean: a transfer of leadership if
+   * possible, otherwise the move of a replica. Returns "none" if no change helps, and "later" if
+   * too many replicas are being copied. For a move, it considers only as many of the fullest and
+   * emptiest nodes as `searched` says.
    */
   #improve(
     node: PlannedNode,
@@ -226,7 +242,8 @@ export class Balancer {
     const away = () => bestMove([node], { to, evenness });
     const from = nodes.toReversed().slice(0, searched);
     const here = () => bestMove(from, { to: [node], evenness });
-    // A node can have too much to do and too little to store, so the other way can help, too.
+    // An empty node first tries to take a replica, and a full node to give a replica away. The
+    // opposite direction can help, too, since a node can have too much load and too little data.
     const move = isEmpty ? here() ?? away() : away() ?? here();
     if (move === null) return "none";
     const { planned } = move;
@@ -300,20 +317,27 @@ function emptiestFirst(
 
 // ---------------------------------------------------------------- repairs
 
-// Decides which groups need a replica on another node, whatever the load:
+// The functions below decide which groups need a replica on another node, whatever the load. The
+// reasons, from the most urgent:
 //
 // 1. a node has lost its disk, or is down for long
 // 2. the group has fewer or more replicas than it should
 // 3. a node is draining
-// 4. two replicas share a machine or a zone, and the cluster has enough of them
+// 4. two replicas share a machine or a zone, although the cluster has enough machines or zones
 //
 // A group without a majority can't change its members. It waits until its nodes return.
 
-/** The most urgent first. */
+/**
+ * The reasons for a repair, the most urgent first: a replica is lost, the group has the wrong
+ * number of replicas, a node is draining, or replicas should be further apart.
+ */
 const REASONS = ["lost", "count", "drain", "apart"] as const;
 type RepairReason = typeof REASONS[number];
 
-/** A replica that must be replaced, added (`from` is null) or removed. */
+/**
+ * Why a group needs a repair, and the host whose replica must be replaced or removed. `from` is
+ * null if a replica must be added.
+ */
 interface Problem {
   readonly reason: RepairReason;
   readonly from: HostId | null;
@@ -339,7 +363,8 @@ function repairReplicas(
     if (!isSurplus && cluster.copyBytes >= limits.repairBytesMax) break;
     const to = isSurplus ? null : chooseTarget(cluster, need, isReady);
     if (to !== null && !isReady(to)) continue;
-    // The catalogue lets a group drop a failed additional replica, but not replace it in one step.
+    // If a group was getting an additional replica and that move has failed, the catalogue only
+    // allows dropping the new replica, not redirecting it. A later call then adds another.
     const isGrowing = planned.isMoving && !group.hasFormer;
     const hosts = to === null && !isSurplus
       ? withoutTarget(cluster, need)
@@ -360,10 +385,10 @@ function withoutTarget(
 ): HostId[] | null {
   const { group: { hosts, voters }, isMoving } = planned;
   if (from === null) return null;
-  // The balancer undoes a move to a node that is down or gone, because the move blocks the group's
-  // other repairs. It lets a move to a full disk wait: an undo would free the space, and the move
-  // would begin again. It drops a replica on a removed node, which would otherwise count toward the
-  // majority for ever.
+  // Give up the replica in two cases. A move to a node that is down or gone is undone, because it
+  // blocks the group's other repairs. A replica on a removed node is dropped, because it would
+  // count toward the majority for ever. A move to a full disk keeps waiting: undoing it would free
+  // the space, and the same move would begin again.
   const isHopeless = isMoving
     ? !cluster.nodes.get(from)?.isUp
     : cluster.isRemoved(from);
@@ -426,8 +451,9 @@ function needOf(
     const lost = hosts.filter((host) =>
       replicas.every((node) => node.host !== host)
     );
-    // Replicas of nodes that have a new disk or were removed come first: the others may have no
-    // node to go to.
+    // If several replicas are lost, begin with a replica that can surely be repaired: its node is
+    // back with a new disk and can take it again, or its node was removed, so it can be dropped.
+    // For the others, there may be no free node.
     const first = lost.find((host) => cluster.storingNodeOf(host)) ??
       lost.find((host) => cluster.isRemoved(host));
     return { reason: "lost", from: first ?? lost[0]! };
@@ -447,7 +473,10 @@ function needOf(
     : null;
 }
 
-/** The replica with the most conflicts; a follower if possible. */
+/**
+ * The replica that shares the most machines and zones with the group's other replicas. If there is
+ * a tie, a follower is preferred to the leader.
+ */
 function closest({ replicas, leader }: PlannedGroup): PlannedNode {
   const score = (node: PlannedNode) =>
     conflictsWith(node, replicas) + (node === leader ? 0 : 0.5);
@@ -476,16 +505,20 @@ function chooseTarget(
   const { available, evenness } = cluster;
   const { group, replicas } = planned;
   const others = replicas.filter(({ host }) => host !== from);
-  // Also the nodes that have lost their disk since: a group has one replica per node.
+  // A group may have only one replica per node. So compare node ids, not hosts: a node that is back
+  // with a new disk is a new host, but the group may still list its old host.
   const taken = group.hosts.filter((host) => host !== from).map(nodeOfMember);
   const added = amountsOn(undefined, planned);
   const oldNode = from === null ? null : nodeOfMember(from);
   const cost = (node: PlannedNode): number => {
-    // The node that the move should have emptied still has the data.
+    // Best is a node that is still a voter, such as the source of a failed move: it already has the
+    // data.
     if (group.voters.includes(node.host)) return -2;
-    // The node that has lost its disk: the others have their share already.
+    // Next best is the node that had the replica before it lost its disk. That node is now empty,
+    // while the others have their share.
     if (node.nodeId === oldNode) return -1;
-    // A busy node still counts: it is better to wait for it than to break the rule.
+    // A node that is busy with other copies comes last, but isn't excluded. Waiting for it is
+    // better than putting two replicas on one machine or into one zone.
     return isReady(node) ? evenness.cost(node.amounts, added) : Infinity;
   };
   const leaving = replicas.find(({ host }) => host === from);
@@ -496,8 +529,8 @@ function chooseTarget(
     !taken.includes(nodeId) && host !== from
   );
   const best = bestNode(free, { others, cost, conflictsMax });
-  // A draining node keeps the replicas that no other node can take, even if it has lost its disk or
-  // a file.
+  // If no other node can take the replica, it goes back to the node that has lost it through a new
+  // disk or a damaged file, even if that node is draining.
   const keeper = from ?? group.vacated;
   if (best !== null || keeper === undefined) return best;
   const node = cluster.storingNodeOf(keeper);

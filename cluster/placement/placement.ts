@@ -28,18 +28,24 @@ import type { ConfigurationChange, MemberId } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 
 /**
- * Groups have at most seven replicas, so 21 pairs: one shared machine outweighs all shared zones.
+ * The penalty for two replicas of a group on one machine. It outweighs any number of shared zones:
+ * a group has at most seven replicas, which make 21 pairs, at `ZONE_CONFLICT` each.
  */
 const MACHINE_CONFLICT = 100;
 const ZONE_CONFLICT = 1;
 
-/** How badly two replicas of a group on these nodes would break the rule; 0 if they wouldn't. */
+/**
+ * The penalty for two replicas of a group on these nodes: 0 unless they share a machine or a zone.
+ */
 function conflict(a: NodeLocation, b: NodeLocation): number {
   return (a.machine === b.machine ? MACHINE_CONFLICT : 0) +
     (a.zone !== null && a.zone === b.zone ? ZONE_CONFLICT : 0);
 }
 
-/** How badly a replica on this node would break the rule, given the nodes of the other replicas. */
+/**
+ * The sum of the penalties for the machines and zones that a replica on `node` would share with the
+ * group's replicas on `others`.
+ */
 export function conflictsWith(
   node: NodeLocation,
   others: readonly NodeLocation[],
@@ -51,7 +57,10 @@ export function conflictsWith(
   return conflicts;
 }
 
-/** How many more conflicts a group has after a replica moves; negative if it has fewer. */
+/**
+ * How much the penalty for shared machines and zones rises if a group on `nodes` moves a replica;
+ * negative if it falls.
+ */
 export function addedConflicts(
   nodes: readonly NodeLocation[],
   { from, to }: { from: NodeLocation; to: NodeLocation },
@@ -60,7 +69,7 @@ export function addedConflicts(
     conflictsWith(from, nodes);
 }
 
-/** How badly these nodes of one group break the rule together. */
+/** The total penalty for the machines and zones that replicas on these nodes share. */
 export function conflictsAmong(nodes: readonly NodeLocation[]): number {
   let twice = 0;
   for (const node of nodes) twice += conflictsWith(node, nodes);
@@ -68,8 +77,9 @@ export function conflictsAmong(nodes: readonly NodeLocation[]): number {
 }
 
 /**
- * The node for one more replica next to `others`: among the nodes that break the rule least, the
- * node with the lowest `cost`. Null if no node has at most `conflictsMax` conflicts.
+ * Chooses the node for one more replica of a group that has replicas on `others`. Among the nodes
+ * with the lowest penalty for shared machines and zones, it takes the node with the lowest `cost`.
+ * Returns null if every node has a penalty above `conflictsMax`.
  */
 export function bestNode<T extends NodeLocation>(
   nodes: readonly T[],
@@ -122,7 +132,10 @@ export function placeNewGroups(
   { groups, replicas }: { groups: number; replicas: number },
 ): HostId[][] {
   const { available, evenness } = new PlannedCluster(state);
-  /** Below 1, so that it only decides between nodes with equally many new replicas. */
+  /**
+   * How full each node is, scaled to below 1. Each new replica adds 1 to a node's cost, so the
+   * fullness only decides between nodes with equally many new replicas.
+   */
   const fullness = new Map<PlannedNode, number>();
   for (const node of available) {
     const sum = evenness.fullness(node.amounts);
@@ -161,8 +174,9 @@ export function placementChange(
   if (isJoint(configuration)) return null;
   const members = membersOf(configuration);
   const missing = wanted.filter((id) => !members.includes(id));
-  // Hold the learners. Otherwise, the leader would promote them before it can remove the old
-  // replicas.
+  // Add the new replicas as learners that aren't promoted automatically. Otherwise, the leader
+  // would promote them as soon as they have caught up, rather than in the same change that removes
+  // the old replicas.
   if (missing.length > 0) return { addLearners: missing, hold: missing };
   const followers = leader.progress();
   const promote = wanted.filter((id) => configuration.learners.includes(id));

@@ -1,6 +1,7 @@
 /**
- * The cluster as it will be when all moves are complete: the moves in progress, and the moves that
- * the balancer has just decided. So the balancer doesn't send everything to the same empty node.
+ * The balancer's model of the cluster as it will be when all moves are complete: the moves in
+ * progress, and the moves that the balancer has just decided. With only the current state, the
+ * balancer would send everything to the same empty node.
  *
  * @module
  */
@@ -10,11 +11,14 @@ import { MIB } from "../../base/limits.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { GroupId, HostId } from "../../store/catalogue.ts";
 
-/** A copy counts as at least this many bytes: it also costs files, syncs and membership changes. */
+/**
+ * For the limits on concurrent copies, a replica counts as at least this many bytes, because even
+ * an empty replica costs files, syncs and membership changes.
+ */
 const SMALL_COPY_BYTES = MIB;
 /**
- * A copy counts as at most this many bytes, so that one huge replica doesn't hold up all other
- * repairs.
+ * For the limits on concurrent copies, a replica counts as at most this many bytes, so that one
+ * huge replica doesn't hold up all other repairs.
  */
 export const LARGE_COPY_BYTES = 32 * MIB;
 
@@ -47,7 +51,10 @@ export interface BalancerGroup {
    * yet.
    */
   readonly hasFormer: boolean;
-  /** The host that has lost its replica without a replacement, as after damage. */
+  /**
+   * The host whose replica was last dropped without a replacement, for example because its file was
+   * damaged. The balancer falls back on that host's node if no other node can take a new replica.
+   */
   readonly vacated?: HostId | undefined;
   /** How many replicas the group should have: 3 or 5. */
   readonly replicasWanted: number;
@@ -90,7 +97,10 @@ export interface PlannedNode extends NodeLocation {
   readonly groups: PlannedGroup[];
   /** Replicas that are being copied to this node. */
   incoming: number;
-  /** What the incoming replicas count against the limits, see {@linkcode copyBytesOf}. */
+  /**
+   * The size of the replicas that are being copied to this node, as {@linkcode copyBytesOf} counts
+   * it.
+   */
   incomingBytes: number;
 }
 
@@ -153,7 +163,8 @@ export class PlannedCluster {
     for (const node of replicas) {
       add(node, amountsOn(node, planned));
       node.groups.push(planned);
-      // A copy to a node that is down doesn't use anything.
+      // A move to a node that is down copies nothing for now, so it doesn't count against the
+      // limits.
       const isCopying = isMoving && node.isUp &&
         !group.voters.includes(node.host);
       if (isCopying) this.#addCopy(group, node);
@@ -162,8 +173,9 @@ export class PlannedCluster {
   }
 
   /**
-   * Returns a host's node, with any data directory, if it can store replicas, even while it is
-   * draining.
+   * Finds the node of a host, even if the node now has a new data directory and thus another host
+   * id. Returns undefined if the node is down, gone or has a full disk. A draining node is
+   * returned.
    */
   storingNodeOf(host: HostId): PlannedNode | undefined {
     const nodeId = nodeOfMember(host);
@@ -188,9 +200,9 @@ export class PlannedCluster {
   }
 
   /**
-   * Replaces one replica of a group, and returns the hosts of the group's new replicas. Without
-   * `from`, the group gets one more; without `to`, one less. `from` may be a host that has lost its
-   * disk.
+   * Records in the plan that a group's replica moves from the host `from` to the node `to`, and
+   * returns the group's new list of hosts. If `from` is null, the group gains a replica; if `to` is
+   * null, it loses a replica. `from` may be a host that has lost its disk.
    */
   replace(
     planned: PlannedGroup,
@@ -198,7 +210,7 @@ export class PlannedCluster {
   ): HostId[] {
     const { group } = planned;
     const old = from === null ? undefined : this.nodes.get(from);
-    // A leader that leaves hands over to the replica that replaces it.
+    // If the old replica is the leader, its replacement will lead, and so gets the leader's load.
     const moved = amountsOn(old, planned);
     if (old !== undefined) add(old, moved, -1);
     if (to !== null) {
@@ -214,7 +226,7 @@ export class PlannedCluster {
     return hosts;
   }
 
-  /** Transfers the leadership of a group, and returns that decision. */
+  /** Records in the plan that another node leads a group, and returns that decision. */
   transfer(planned: PlannedGroup, to: PlannedNode) {
     const moved = leadershipAmounts(planned);
     if (planned.leader !== null) add(planned.leader, moved, -1);
@@ -235,12 +247,15 @@ export function amountsOn(
     : [group.followerLoad, group.bytes, 1, 0];
 }
 
-/** What a group's leader costs its node more than a follower. */
+/** How much more a group costs the node of its leader than the node of a follower. */
 export function leadershipAmounts({ group }: PlannedGroup): Amounts {
   return [group.leaderLoad - group.followerLoad, 0, 0, 1];
 }
 
-/** A group whose size hasn't been reported yet may be large. */
+/**
+ * The size with which a copy of a group counts against the limits on concurrent copies. A group
+ * whose size hasn't been reported yet counts as large, to be safe.
+ */
 function copyBytesOf({ bytes }: BalancerGroup): number {
   if (bytes === 0) return LARGE_COPY_BYTES;
   return Math.min(Math.max(bytes, SMALL_COPY_BYTES), LARGE_COPY_BYTES);
@@ -257,7 +272,8 @@ function add({ amounts }: PlannedNode, added: Amounts, sign: 1 | -1 = 1): void {
 
 // ---------------------------------------------------------------- evenness
 
-// What each node has to do and to store, and how much more even it would get if a replica moved.
+// The code below measures how evenly the nodes share the work and the data, and how much a move
+// would improve that.
 //
 // The balancer compares nodes by four measures: load, bytes, replicas and leaders. The last two
 // matter for groups that are idle now and could be busy later. A measure is _even_ if all nodes
@@ -272,12 +288,16 @@ interface Measure {
   /** How much the measure counts, compared with the others. */
   readonly weight: number;
   /**
-   * If the mean is lower than this, differences are relative to this instead: they don't matter.
+   * Differences between nodes are measured relative to the mean, but at least to this amount. So in
+   * a nearly idle or empty cluster, tiny differences cause no moves.
    */
   readonly unitMin: number;
-  /** A node is uneven if it differs from the mean by this share of the mean, */
+  /** A node is only uneven if it differs from the mean by at least this fraction of the mean. */
   readonly shareMin: number;
-  /** and by this amount: with 4 replicas on 3 nodes, a node with 2 isn't uneven. */
+  /**
+   * A node is only uneven if it also differs from the mean by at least this amount. With 4 replicas
+   * on 3 nodes, the node with 2 replicas isn't uneven, since no move could improve that.
+   */
   readonly amountMin: number;
 }
 
@@ -307,10 +327,10 @@ export class Evenness {
       const sum = nodes.reduce((sum, amounts) => sum + amounts[at]!, 0);
       const mean = sum / Math.max(1, nodes.length);
       const unit = Math.max(mean, unitMin);
-      // What a difference counts.
+      // The weight of a squared difference in this measure, after scaling it by the unit.
       const factor = weight / unit ** 2;
-      // What each unit of a move must gain at least. Otherwise, two nodes could exchange their
-      // roles again and again.
+      // The least gain that a move must bring for each unit that it moves. Without this margin, two
+      // nearly equal nodes could pass a replica back and forth for ever.
       const margin = weight * shareMin / 2 / unit;
       return { ...measure, mean, unit, factor, margin };
     });
@@ -351,7 +371,10 @@ export class Evenness {
     );
   }
 
-  /** How much a node has to do and to store, where 1 in each measure is the mean. */
+  /**
+   * A single number for how much a node has to do and to store: the weighted sum of its four
+   * measures, each relative to its mean.
+   */
   fullness(node: Amounts): number {
     return this.#scales.reduce(
       (sum, { weight, unit }, at) => sum + weight * node[at]! / unit,

@@ -6,9 +6,10 @@
  * - Does a node that has just started still wait for replicas?
  *
  * A replica counts if its node runs with the same data directory, and has reported that the replica
- * votes. Every node reports to every other one, so all nodes can answer, also right after an
- * election. A report names the epoch of the catalogue that it is about, and ends with the
- * connection: it never vouches for a newer replica, or for a process that has since restarted.
+ * votes. Every node reports to every other node, so all nodes can answer, even right after an
+ * election. A report names the epoch (the version) of the catalogue that it is based on, so it says
+ * nothing about replicas that were placed later. It is discarded when the connection ends, because
+ * the node may have restarted.
  *
  * @module
  */
@@ -66,11 +67,14 @@ export class Redundancy {
   readonly #options: RedundancyOptions;
   /** The running members of `default`, each with its last report; null until the first one. */
   readonly #running = new Map<HostId, ReplicaReport | null>();
-  /** Groups in which {@linkcode awaitedGroups} has found this node's replica without a vote. */
+  /**
+   * The groups in which {@linkcode awaitedGroups} has seen a replica of this node that didn't vote.
+   * If such a replica is then dropped, the node keeps waiting for its replacement.
+   */
   readonly #awaited = new Set<GroupId>();
   /**
-   * {@linkcode weakest} visits all groups, so it is kept until the catalogue, the members or a node
-   * change.
+   * The results of {@linkcode weakest} and {@linkcode isReplicated}, which visit all groups. They
+   * are kept until the catalogue, the members, a connection or a report changes.
    */
   #cached:
     | {
@@ -85,7 +89,10 @@ export class Redundancy {
     this.#options = options;
   }
 
-  /** Call on every tick. Returns true if a node has connected, which then needs a report. */
+  /**
+   * Updates which nodes are connected; call it on every tick. Returns true if a node has newly
+   * connected, so that the caller sends it this node's report.
+   */
   tick(): boolean {
     const { isUp } = this.#options;
     const gone = [...this.#running.keys()].filter((host) => !isUp(host));
@@ -136,8 +143,9 @@ export class Redundancy {
     let weakest: GroupId | null = null;
     let spareReplicas = Infinity;
     for (const group of this.#catalogue.groups()) {
-      // Until the reports are in, no node may be stopped, but there is no reason for an alarm
-      // either.
+      // If a group only seems to lack its majority because reports are still missing, count it as
+      // having no spare replica. That keeps operators from stopping a node, without raising a false
+      // alarm.
       const known = this.#spare(group);
       const spare = known >= 0
         ? known
@@ -149,8 +157,8 @@ export class Redundancy {
   }
 
   /**
-   * True if waiting makes the stop of a node no safer: every group can lose one, or has all the
-   * replicas that its settings and the number of nodes allow.
+   * True if an operator who wants to stop a node gains nothing by waiting: every group can either
+   * lose a node, or already has all the replicas that its settings and the number of nodes allow.
    */
   get isReplicated(): boolean {
     if ((this.weakest?.spareReplicas ?? 1) > 0) return true;
@@ -158,6 +166,10 @@ export class Redundancy {
       .every((group) => this.#spare(group) > 0 || this.#isComplete(group));
   }
 
+  /**
+   * True if a group can't lose a node only because it has fewer than three replicas, and it won't
+   * get more: all its replicas vote, and its settings or the number of nodes allow no others.
+   */
   #isComplete(group: GroupPlacement): boolean {
     const nodes = this.#hosts.filter((host) => !isInvited(host));
     const wanted = this.#catalogue.database(group.database)!.replicas;
@@ -167,12 +179,16 @@ export class Redundancy {
       group.former.length === 0 && this.#spare(group) === 0;
   }
 
-  /** Replicas count as available until a report or a lost connection shows otherwise. */
+  /**
+   * Which replicas of a group are unavailable, and whether the rest are a majority. A replica
+   * counts as available until a report or a lost connection shows otherwise.
+   */
   healthOf(group: GroupPlacement): GroupHealth {
     const unavailable = [...group.replicas, ...group.former].filter(
       (replica) => {
         const { host } = replica;
-        // A replica that is part of a move doesn't vote at its beginning or its end.
+        // During a move, it is normal that the new replica doesn't vote yet, or that the old
+        // replica no longer votes. So these two only count as unavailable if their node is down.
         return isReplacement(replica, group) || group.former.includes(replica)
           ? !this.#options.isUp(host)
           : this.#votes(group.id, { host, epoch: epochOf(replica) }) === false;
@@ -195,7 +211,11 @@ export class Redundancy {
     );
   }
 
-  /** Why the cluster can't do without the data of these hosts; null if it can. */
+  /**
+   * Says why these hosts must not be removed: some group would have no majority without their
+   * replicas. Returns null if they may be removed. `isBusy` is true if a later attempt may succeed
+   * by itself.
+   */
   refusalToRemove(
     hosts: readonly HostId[],
   ): { reason: string; isBusy: boolean } | null {
@@ -214,7 +234,8 @@ export class Redundancy {
         "`dkv status --wait` returns or the node is drained. If that directory is damaged or lost, save " +
         "what is left in it, or on a stopped node, with `dkv backup FILE --data DIR`. Only then run " +
         `\`dkv database del ${first.database}\` and \`dkv restore FILE --database ${first.database}\``,
-      // The replicas run, so their reports or the end of a move may change the answer.
+      // If enough of the wanted replicas are on running nodes, the refusal is only temporary: it
+      // ends when their reports arrive or a move completes.
       isBusy: endangered.every(({ replicas }) =>
         spareOf([replicas], stays) >= 0
       ),
@@ -233,9 +254,10 @@ export class Redundancy {
   }
 
   /**
-   * The groups that a node waits for after its start, until it is ready: an operator takes that as
-   * the signal to stop the next node. Groups that can't be repaired aren't among them, since they
-   * would keep all nodes from serving the other databases.
+   * The groups that keep this node from reporting that it is ready after its start, because its
+   * replica doesn't vote yet. Operators take readiness as the signal to stop the next node, which
+   * could otherwise cost these groups their majority. Groups that can't be repaired are left out:
+   * they would keep all nodes unready, and so from serving the other databases.
    */
   awaitedGroups(): GroupId[] {
     const members = this.#hosts;
@@ -253,7 +275,9 @@ export class Redundancy {
     const node = nodeOfMember(host);
     const isPredecessor = (replica: PlacedReplica) =>
       replica.host !== host && nodeOfMember(replica.host) === node;
-    // A replacement also waits while nodes are down: the next disk may have the last copy.
+    // The group still lists this node's previous data directory. Wait as long as the disks of a
+    // majority exist, even if their nodes are down: the next disk that an operator replaces may
+    // have the last copy.
     if (replicas.some(isPredecessor) || former.some(isPredecessor)) {
       return spareOf(voterSetsOf(group), hasDisk) >= 0;
     }
@@ -261,11 +285,13 @@ export class Redundancy {
     const isOwn = (replica: PlacedReplica) => replica.host === host;
     if (replicas.some(isOwn) || former.some(isOwn)) this.#awaited.add(id);
     if (replicas.some(isOwn)) {
-      // In an ordinary move, the old replica votes until the new one does.
+      // This node's replica doesn't vote yet. There is no need to wait if it is the target of a
+      // move whose old replicas are up, because they vote until this replica does.
       return former.length === 0 ||
         !former.every((replica) => isUp(replica.host));
     }
-    // The balancer is about to give the group another replica, perhaps on this node.
+    // This node has no replica of the group. Wait if the group lacks a replica that the balancer is
+    // about to add, since this node may get it.
     const wanted = this.#catalogue.database(database)!.replicas;
     return replicas.filter(hasDisk).length < wanted &&
       replicas.every((replica) => !hasDisk(replica) || isUp(replica.host)) &&
@@ -296,7 +322,11 @@ export class Redundancy {
     return futureMembersOf(this.#options.configuration());
   }
 
-  /** `unknown`: whether to count the replicas that no report covers yet. */
+  /**
+   * How many more voting replicas a group has than a majority needs; negative if it has too few.
+   * `without` names hosts whose replicas don't count. `unknown` says whether a replica counts if no
+   * report covers it yet.
+   */
   #spare(
     group: GroupPlacement,
     { without = [], unknown = false }: {
@@ -307,7 +337,8 @@ export class Redundancy {
     return spareOf(voterSetsOf(group), (replica) => {
       const { host } = replica;
       if (without.includes(host)) return false;
-      // The group needs the vote of an incoming replica only once the replica has the data.
+      // The new replica of a move only becomes a voter once it has the data. So it counts whenever
+      // its node is up, even if it is still copying.
       if (isReplacement(replica, group)) return this.#options.isUp(host);
       const epoch = epochOf(replica);
       return this.#votes(group.id, { host, epoch }) ?? unknown;
@@ -335,8 +366,9 @@ function isReplacement(replica: PlacedReplica, group: GroupPlacement): boolean {
 }
 
 /**
- * The sets of voters that a group may have. Only its leader knows how far a move has come, so each
- * of them needs a majority. If a move was redirected, any of the former replicas may hold the seat.
+ * The sets of voters that a group may have at the moment. During a move, only the group's leader
+ * knows whether the old or the new replica is the voter, so each possible set needs a majority. If
+ * the move was redirected, there are several former replicas, and any one of them may be the voter.
  */
 function voterSetsOf(group: GroupPlacement): (readonly PlacedReplica[])[] {
   const { replicas, former } = group;
