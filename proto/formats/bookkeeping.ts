@@ -8,10 +8,10 @@
  *                 BOOKKEEPING  kind   path
  * ```
  *
- * A range ends where its part of the key space ends (`endOf` in `store/range.ts`). So lists,
+ * A range that begins among the data also ends there (`endOf` in `store/range.ts`). So lists,
  * counts, watches, deletes and reverts of data never reach bookkeeping, while snapshots, backups
- * and quotas cover bookkeeping like any key. Permissions and shards go by the path, as if the path
- * were the key.
+ * and quotas cover bookkeeping like any key. The permissions and the shard of a bookkeeping key are
+ * decided by its path, as if the path were the key.
  *
  * @module
  */
@@ -19,10 +19,11 @@
 import type { Key } from "../../base/latin1.ts";
 
 /**
- * The first key after the data. It is longer than the highest UUID, which programs do use as a key.
+ * The prefix of all bookkeeping keys; every key of a program sorts before it. It has 17 bytes
+ * because programs do use the highest UUID, which is 16 bytes of 0xff, as a key.
  */
 export const BOOKKEEPING: Key = "\xff".repeat(17);
-/** The bytes before the path. */
+/** The number of bytes before the path in a bookkeeping key: the prefix and the kind. */
 export const BOOKKEEPING_HEAD_BYTES: number = BOOKKEEPING.length + 1;
 
 const KINDS = { lock: "l", queue: "q" } as const;

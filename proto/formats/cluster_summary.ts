@@ -25,8 +25,8 @@ export interface Row {
 }
 
 /**
- * Drops the status of the nodes in other clusters than `clusterId`. Default: the cluster with most
- * rows.
+ * Replaces the status of each node that belongs to another cluster than `clusterId` with an error.
+ * Without `clusterId`, the cluster of most of the nodes counts as the right cluster.
  */
 export function inOneCluster(rows: readonly Row[], clusterId?: string): Row[] {
   const ids = rows.flatMap(({ status }) => status?.clusterId || []);
@@ -41,7 +41,10 @@ export function inOneCluster(rows: readonly Row[], clusterId?: string): Row[] {
 }
 
 export const UNREACHABLE = "unreachable";
-/** A node does nothing else while it syncs, so from outside, these causes look the same. */
+/**
+ * Describes a node that accepts connections, but doesn't respond. The text names several causes
+ * because they look the same from outside: a node that is blocked in a sync does nothing else.
+ */
 export const STALLED =
   "stalled (by a hanging disk, or a paused or overloaded process)";
 
@@ -58,7 +61,7 @@ export interface ClusterSummary {
 /** A node that lacks more log entries is catching up, and doesn't count as a complete copy. */
 const LAG_MAX = 1000;
 
-/** Null if no node has responded. */
+/** Summarizes the cluster from the status of its nodes. Returns null if no node has responded. */
 export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const view = viewOf(statuses);
@@ -72,7 +75,8 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     const verb = acceptsWrites ? "accepts" : "does not accept";
     return { acceptsWrites, text: `${verb} writes; log in to see more` };
   }
-  // Nodes differ in which replicas they reach, and in how recent their reports are.
+  // Take the most pessimistic report about the weakest shard. The nodes can disagree, because they
+  // reach different replicas, and their information differs in age.
   const [{ weakestShard, spareReplicas } = view] = statuses.filter((status) =>
     status.weakestShard !== "" && (status === view || status.notReady === "")
   ).sort((a, b) => a.spareReplicas - b.spareReplicas);
@@ -137,7 +141,10 @@ export function isLimited({ members }: NodeStatus): boolean {
   return members.length === 0;
 }
 
-/** The status of the leader, which knows most, or else the status of the newest node. */
+/**
+ * Chooses the best informed status: the leader's, or else the status with the highest term and the
+ * longest log.
+ */
 function viewOf(statuses: readonly NodeStatus[]): NodeStatus | undefined {
   const rank = ({ role }: NodeStatus) => role === "leader" ? 1 : 0;
   return statuses.toSorted((a, b) =>
@@ -174,7 +181,8 @@ function conditionOf(
   const own = rows.find(({ status }) => status?.nodeId === nodeId)?.status;
   const isVoter = suffrage === "voter";
   const row = rows.find((row) => row.address === address);
-  // Only a leader notices at once that a connected node doesn't respond.
+  // A stalled node keeps its connections, and only a leader notices at once that it doesn't
+  // respond. So a follower's claim to be connected to a stalled node is ignored.
   const isSilent = row?.isStalled && view.role !== "leader";
   const isRunning = connected && !isSilent || own !== undefined;
   const isStarted = !memberId.endsWith("/invited");
@@ -216,8 +224,9 @@ function conditionOf(
 }
 
 /**
- * Of two voters that are not connected, only the first counts as complete: if the other nodes fail,
- * these two can't replace them.
+ * Marks a voter as having a problem if it isn't connected to an earlier healthy voter in the list.
+ * Two voters that can't reach each other must not both count as healthy: if the other nodes failed,
+ * these two couldn't form a majority together.
  */
 function withoutCutLinks(
   members: readonly MemberCondition[],
@@ -245,7 +254,10 @@ function withoutCutLinks(
   });
 }
 
-/** `node2 is catching up, 80 %`, `node2 and node3 are unreachable`. */
+/**
+ * Lists the problems of members, such as `node2 is catching up, 80 %` or
+ * `node2 and node3 are unreachable`.
+ */
 function problemText(members: readonly MemberCondition[]): string {
   const nodesOf = new Map<string, string[]>();
   for (const { nodeId, problem } of members) {

@@ -4,12 +4,13 @@
  * ```text
  *   bits  63 … 45   44   43 … 0
  *         marker    0    Unix time in ms, until the year 2527   a deadline
- *         marker    1    the position of a version              the id of a renewal (`store/renewals.ts`)
+ *         marker    1    the position of a version              the id of a renewal
  * ```
  *
- * So rows, snapshots, backups and all protocols carry deadlines without a field of their own, and a
- * write that keeps the lease of a key also keeps its TTL. No lease can be granted with such an id.
- * The ids are negative, and etcd and dkv choose only positive ones.
+ * `store/renewals.ts` explains renewals. With this encoding, rows, snapshots, backups and all
+ * protocols carry deadlines without a field of their own, and a write that keeps the lease of a key
+ * also keeps its TTL. No lease can be granted with such an id. These ids are negative, and etcd and
+ * dkv choose only positive ids.
  *
  * @module
  */
@@ -20,8 +21,8 @@ const FIRST_RENEWAL = FIRST_DEADLINE + BigInt(NUMBERS);
 const END = FIRST_RENEWAL + BigInt(NUMBERS);
 
 /**
- * The id for a deadline in Unix milliseconds. One beyond the range becomes its first or last
- * moment.
+ * Encodes a deadline, in Unix milliseconds, as a lease id. A deadline that is too early or too late
+ * to encode becomes the first or the last possible moment.
  */
 export function leaseOfDeadline(deadlineMs: number): bigint {
   const wholeMs = Math.max(1, Math.min(Math.ceil(deadlineMs), NUMBERS - 1));

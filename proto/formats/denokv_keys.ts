@@ -23,7 +23,7 @@ export function entryKey(database: string, key: Key): Key {
 
 /** The keys of all entries of a database. */
 export function entryRange(database: string): { start: Key; end: Key } {
-  // The end has the character after the slash.
+  // "0" is the character after "/", so the end is the first key after all keys with the prefix.
   return { start: entryKey(database, ""), end: `${ENTRIES}${database}0` };
 }
 
@@ -43,14 +43,18 @@ export function entryPrefixLength(database: string): number {
   return ENTRIES.length + database.length + 1;
 }
 
-/** An atomic write that changes nothing else writes this key, because it needs its own revision. */
+/**
+ * The key that an atomic write puts if it changes no entry. Deno KV gives every successful write a
+ * new versionstamp, and the store only makes a new revision if some key changes.
+ */
 export function commitKey(database: string): Key {
   return COMMITS + database;
 }
 
 /**
- * Turns a key of either database into the same key of the other one, and returns other keys
- * unchanged. Unlike a change in one direction, this never makes two keys equal.
+ * Exchanges two names in the keys of Deno KV: a key of database `a` becomes the same key of `b`,
+ * and the other way round. Other keys stay unchanged. Renaming in only one direction could make two
+ * different keys equal.
  */
 export function swapDatabases(
   key: Key,

@@ -90,7 +90,7 @@ export function fromDenoKvNumber(number: DenoKvNumber): DenoKvValue {
 
 /** The first byte of serialized data; the version follows. */
 const V8_VERSION = 0xff;
-/** Readable by every V8 since 2020. */
+/** The version of V8's serialization format that dkv writes. Every V8 since 2020 reads it. */
 const WRITTEN_VERSION = 15;
 const TAG = { int32: 0x49, uint32: 0x55, double: 0x4e, bigint: 0x5a } as const;
 const DIGIT_BYTES = 8;

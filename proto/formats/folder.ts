@@ -9,10 +9,16 @@ import { decodeKey, encodeKey, type KeyPart } from "./denokv_key.ts";
 import { fromLatin1, type Key, prefixEnd } from "../../base/latin1.ts";
 import { entryPrefixLength, parseEntryKey } from "./denokv_keys.ts";
 
-/** Twice what Deno KV allows. Decoding a much longer key would take too long. */
+/**
+ * Longer keys aren't decoded as keys of Deno KV, because that would take too long. It is twice the
+ * size that Deno KV allows.
+ */
 const DECODED_BYTES_MAX = 4096;
 
-/** The parts of a Deno KV key from a position on, by default all; empty for any other key. */
+/**
+ * Decodes the parts of a Deno KV key that begin at byte offset `start` of the store's key; by
+ * default all parts. Returns an empty array for any other key.
+ */
 export function denoKvParts(key: Key, start = 0): KeyPart[] {
   const entry = parseEntryKey(key);
   if (entry === null || key.length > DECODED_BYTES_MAX) return [];
@@ -31,7 +37,7 @@ export function folderRange(prefix: Key): { start: Key; end: Key } {
     : { start: prefix, end: prefixEnd(prefix) };
 }
 
-/** Adds up the parts of a folder that two shards have. */
+/** Adds up the counts that two shards have reported for the same folder. */
 export function joinFolders<
   Folder extends { keys: number; bytes: number; isEstimate: boolean },
 >(a: Folder, b: Folder): Folder {
@@ -39,7 +45,10 @@ export function joinFolders<
   return { ...a, keys: a.keys + b.keys, bytes: a.bytes + b.bytes, isEstimate };
 }
 
-/** The folder directly below a prefix that contains the key; null if the key is there itself. */
+/**
+ * The folder directly below `prefix` that contains the key. Returns null if the key is directly
+ * below the prefix, and so in no subfolder.
+ */
 export function folderOf(key: Key, prefix: Key): Key | null {
   const parts = parseEntryKey(prefix) ? denoKvParts(key, prefix.length) : [];
   if (parts.length === 1) return null;
@@ -49,8 +58,9 @@ export function folderOf(key: Key, prefix: Key): Key | null {
     ? prefix.length + encodeKey(parts.slice(0, 1)).length
     : prefix.length + separator + 1;
   const folder = key.slice(0, end);
-  // Browsing goes on after the folder, so bytes that only look like a part must not make it go
-  // back.
+  // Only return a folder whose range really contains the key, which can fail for bytes that merely
+  // look like a part of a Deno KV key. Browsing continues at the end of the folder, and would
+  // otherwise return to this key for ever.
   const { start, end: after } = folderRange(folder);
   return key >= start && (after === "" || key < after) ? folder : null;
 }

@@ -18,7 +18,10 @@ import { bookkeepingKey, pathOf } from "./bookkeeping.ts";
 /** Follows the name of a lock of dkv's API, so a name must not contain it. */
 export const NAME_END = "/\0";
 const LOCKS = bookkeepingKey("lock", "");
-/** A slash, a sign and 16 digits. */
+/**
+ * The longest end of a key of etcd's API that names the lease: a slash, a minus sign and 16
+ * hexadecimal digits.
+ */
 const LEASE_CHARACTERS_MAX = 18;
 
 /** What the keys of all candidates for a lock of dkv's API begin with. */

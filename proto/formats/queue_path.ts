@@ -8,8 +8,9 @@
 /** The name of the only queue of a Deno KV database. */
 export const DENO_KV_QUEUE = "denokv";
 /**
- * Follows the prefix of a Deno KV database in the path of its queue, as latin1. No key of Deno KV
- * begins with this byte, and a permission for the database includes it.
+ * The byte between the prefix of a Deno KV database and the rest of its queue's path, as latin1. No
+ * key of Deno KV begins with this byte, so the queue can't collide with an entry. The path still
+ * begins with the prefix, so a permission for the database covers the queue.
  */
 export const DENO_KV_QUEUES = "\xff";
 
@@ -38,7 +39,7 @@ export function denoKvDatabaseOf(path: string): string | null {
   return path === denoKvQueuePath(database) ? database : null;
 }
 
-/** Splits the path of a queue; null if it is none. */
+/** Splits `PREFIXqueue:NAME/` into its prefix and name; null if `path` doesn't have that form. */
 export function queuePartsOf(
   path: string,
 ): { prefix: string; name: string } | null {

@@ -29,7 +29,10 @@ const HASH_PRIME = 0x01000193;
 
 const encoder = new TextEncoder();
 
-/** The part of a key that determines its shard. Clients must not change how it is found. */
+/**
+ * Returns the part of a key that determines its shard, as a view. Clients compute shards, too, so
+ * this rule must never change.
+ */
 export function shardKeyOf(key: Uint8Array): Uint8Array {
   const path = pathOfBytes(key);
   const slash = path.indexOf(SLASH);
@@ -41,8 +44,8 @@ export function shardKeyOf(key: Uint8Array): Uint8Array {
 }
 
 /**
- * The shard key of all keys from `start` to `end`, which is exclusive, or empty for no upper bound.
- * Null if they can have different ones.
+ * The shard key that all keys in a range share; null if keys in the range can have different shard
+ * keys. `end` is exclusive, and empty for no upper bound.
  */
 export function shardKeyOfRange(
   start: Uint8Array,
@@ -51,7 +54,8 @@ export function shardKeyOfRange(
   const shardKey = shardKeyOf(start);
   const endText = toLatin1(end);
   if (endText === `${toLatin1(start)}\0`) return shardKey;
-  // All keys that begin like `start`, up to the byte after its shard key, have the same one.
+  // The byte after the shard key, a `/` or `}`, ends it. So all keys that begin like `start`, up to
+  // and including that byte, share its shard key. The range must not go beyond these keys.
   const last = shardKey.byteOffset - start.byteOffset + shardKey.length;
   const byte = start[last];
   if (byte === undefined || end.length === 0) return null;
@@ -62,8 +66,8 @@ export function shardKeyOfRange(
 
 /** The number of the shard with a key, from 0. Text counts as its UTF-8 bytes. */
 export function shardOf(key: string | Uint8Array, shards: number): number {
-  // Every operation comes here. Most keys are short, in ASCII and without braces, and this takes a
-  // tenth of the time that it takes to encode them.
+  // This runs for every operation, so it has a fast path for the usual key: ASCII without braces.
+  // Hashing such a key directly takes a tenth of the time of encoding it first.
   let hash = HASH_START;
   for (let at = 0; at < key.length; at++) {
     const byte = typeof key === "string" ? key.charCodeAt(at) : key[at]!;

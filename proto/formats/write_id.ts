@@ -23,7 +23,11 @@ export function formatWriteId(id: WriteId<Uint8Array>): string {
   return `${hex.join("")}/${id.sequence}/${id.doneBelow}`;
 }
 
-/** Returns the client in Latin-1. @throws {DkvError} MALFORMED */
+/**
+ * Parses the metadata. The `client` of the result has the bytes of the id as a Latin-1 string.
+ *
+ * @throws {DkvError} MALFORMED
+ */
 export function parseWriteId(text: string): WriteId<string> {
   const [, hex, sequence, doneBelow] =
     /^((?:[\da-f]{2})+)\/(\d+)\/(\d+)$/.exec(text) ?? [];

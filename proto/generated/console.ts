@@ -192,7 +192,10 @@ export const HISTORY_DIFF: pb.ClientMethod<DiffRequest, DiffResponse, "unary"> =
   readResponse: readDiffResponse,
 };
 
-/** Undoes one page of such differences in one transaction. Repeating it has no effect. */
+/**
+ * Undoes one page of the differences that Diff returns, in one transaction. Repeating the call has
+ * no effect.
+ */
 export const HISTORY_REVERT: pb.ClientMethod<RevertRequest, RevertResponse, "unary"> = {
   path: "/kvstore.v1.History/Revert",
   kind: "unary",
@@ -242,7 +245,10 @@ export const CLUSTER_STATUS: pb.ClientMethod<StatusRequest, StatusResponse, "una
   readResponse: readStatusResponse,
 };
 
-/** Returns the recent requests and events of the same node. Only for the role root. */
+/**
+ * Returns the recent requests and events of the node that Status would describe. Only for the role
+ * root.
+ */
 export const CLUSTER_ACTIVITY: pb.ClientMethod<ActivityRequest, ActivityResponse, "unary"> = {
   path: "/kvstore.v1.Cluster/Activity",
   kind: "unary",
@@ -411,13 +417,15 @@ export interface WriteId {
    */
   readonly doneBelow: number;
   /**
-   * The sequence number of an earlier write that must take effect first, if it is not below
-   * `done_below`. Otherwise, the write fails with OUT_OF_ORDER.
+   * The sequence number of an earlier write that must take effect first. If the store hasn't
+   * applied that write, this write fails with OUT_OF_ORDER. A number below `done_below` counts as
+   * applied.
    */
   readonly after?: number | undefined;
   /**
-   * Only nodes set it, for a step of a write with several commands. A step is applied only while
-   * the write has no result, and doesn't give it one.
+   * Only nodes set this, if one request takes several commands, as a change of members does. The
+   * store skips such a command if the request already has a result, and doesn't save the command's
+   * result as the result of the request.
    */
   readonly isStep?: boolean | undefined;
   /** Further writes that must take effect first, like `after`. */
@@ -468,7 +476,10 @@ export interface BackupRequest {
   readonly cursors?: readonly (BackupCursor)[] | undefined;
   /** The call fails on a cluster with another id. Empty for any cluster. */
   readonly clusterId?: string | undefined;
-  /** Copied into the header of the backup. */
+  /**
+   * The number of this backup in a series of incremental backups. The node only copies it into the
+   * header of the backup.
+   */
   readonly round?: number | undefined;
   /**
    * Between nodes: return only the section of this group, from this node's replica, one frame per
@@ -500,11 +511,14 @@ export function writeBackupRequest(writer: pb.Writer, message: BackupRequest): v
 export interface BackupCursor {
   /** The id of the group. */
   readonly group: string;
-  /** Its last log entry. */
+  /** The index of the last log entry that the section includes. */
   readonly appliedIndex: number;
-  /** The number of its last version of a key. */
+  /**
+   * The position of the last put or delete that the section includes. A group numbers these changes
+   * from 1.
+   */
   readonly position: number;
-  /** Its revision. */
+  /** The revision of the group at the end of the section. */
   readonly revision: number;
 }
 
@@ -959,7 +973,10 @@ export interface Compare {
    * none, the comparison is made with a key that doesn't exist.
    */
   readonly end?: string | undefined;
-  /** The number of keys. With a bound for `mod_revision`, it proves that a range is unchanged. */
+  /**
+   * The number of keys in the range. Together with a comparison of `mod_revision`, which catches
+   * puts, it proves that a range is unchanged, because it catches deletes.
+   */
   readonly count?: number | undefined;
 }
 
@@ -1011,7 +1028,7 @@ export function numberOfCompareRelation(name: CompareRelation): number {
 export interface ModifyRequest {
   readonly key?: string | undefined;
   readonly function?: ModifyRequestFunction | undefined;
-  /** Only for numbers. */
+  /** How numbers are encoded. Only for ADD, MIN and MAX. */
   readonly encoding?: ModifyRequestEncoding | undefined;
   /** A number in that encoding, any bytes for APPEND and SET, or empty for KEEP. */
   readonly operand?: string | undefined;
@@ -1741,8 +1758,9 @@ export interface TransactRequest {
   /** Makes retries safe. Not allowed in a pipeline, which has its own. */
   readonly writeId?: WriteId | undefined;
   /**
-   * For a transaction that only reads: at the revision of the response, all keys that have expired
-   * are deleted, not only the keys that it names. So later reads at that revision see none of them.
+   * For a read-only transaction whose revision the client will use for further reads. The node
+   * first waits until all expired keys are deleted, not only the keys that the transaction names.
+   * Otherwise, those further reads could see expired keys.
    */
   readonly isSnapshot?: boolean | undefined;
 }
@@ -1864,8 +1882,8 @@ export interface CreateWatch {
   /** To resume within a revision: how many events of `from_revision` have arrived already. */
   readonly skipEvents: number;
   /**
-   * Answer as for a `ConfirmWatch` once the watch has caught up. gRPC-Web can't send a later
-   * request.
+   * Also send a WatchConfirmed once the watch has caught up, as if the client had sent a
+   * ConfirmWatch. This is for gRPC-Web, whose clients can't send a second request on a stream.
    */
   readonly andConfirm?: boolean | undefined;
 }
@@ -2129,8 +2147,8 @@ export interface WatchCreated {
 
 /**
  * Changes in order, each delivered once. All changes of a revision are in the same message, unless
- * they are too many. They then come in parts: `through_revision` is below their revision, but for
- * the last part, which may be empty.
+ * they are too many. They then come in several messages, and `through_revision` stays below their
+ * revision until the last of these messages, which may have no events.
  */
 export interface WatchEvents {
   readonly events: readonly (Event)[];
@@ -2601,7 +2619,10 @@ export function writeFailure(writer: pb.Writer, message: Failure): void {
   }
 }
 
-/** Changes one message, or up to 256. Other messages than the action names stay as they are. */
+/**
+ * Changes one message, or up to 256. A message that isn't in a state that the action names stays as
+ * it is.
+ */
 export interface ChangeMessagesRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue?: string | undefined;
@@ -2610,8 +2631,8 @@ export interface ChangeMessagesRequest {
   /** The id of the message; empty with `all_through_revision`. */
   readonly id?: string | undefined;
   /**
-   * Cancel the messages that existed at this revision, or drop or retry the messages that were dead
-   * then.
+   * Changes many messages instead of the message `id`: cancels the messages that existed at this
+   * revision, or drops or retries the messages that were dead at this revision.
    */
   readonly allThroughRevision?: number | undefined;
   /**
@@ -2651,8 +2672,8 @@ export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestA
 
 /**
  * Ends the deliveries to a listener. Its messages that aren't in `started` become ready again, as
- * if they had never been delivered, so the program must not start any more of them. No message
- * counts as a crash.
+ * if they had never been delivered, so the program must not start any more of them. Unlike the loss
+ * of a listener, this doesn't count against any message.
  */
 export interface StopListeningRequest {
   /** PREFIX + "queue:NAME/". */
@@ -2750,11 +2771,11 @@ export interface QueueChangeResponse {
 export interface QueueMessage {
   /** Unique in its queue. */
   readonly id: string;
-  /** ListMessages may cut it. */
+  /** The payload. ListMessages may return only its beginning. */
   readonly value: string;
   /** The size of the whole value. */
   readonly valueBytes: number;
-  /** Where it is. */
+  /** The state of the message. */
   readonly state: QueueMessageState;
   /**
    * The number of the running or next delivery, from 1. For a dead message, it is 1 more than the
@@ -2772,10 +2793,14 @@ export interface QueueMessage {
   /** Why the last delivery failed: the error, then its causes. */
   readonly errors: readonly (Failure)[];
   /**
-   * Of a running message: the revision that handed it out. With the id, it identifies the delivery.
+   * Only for a running message: the revision that handed it out. Together with the id, it
+   * identifies the delivery.
    */
   readonly delivery: number;
-  /** Of a running message: as in ListenRequest. Empty in ListenResponse. */
+  /**
+   * Only for a running message: the `holder` in the ListenRequest of its listener. Empty in a
+   * ListenResponse.
+   */
   readonly holder: string;
   /** As in EnqueueRequest. */
   readonly traceParent?: string | undefined;
@@ -3013,9 +3038,9 @@ export interface GetQueueResponse {
   readonly header: Header | null;
   /** Its counts. */
   readonly status: QueueStatus | null;
-  /** The first 1000. */
+  /** The first 1000 listeners of the queue. */
   readonly listeners: readonly (QueueListener)[];
-  /** The first 1000, sorted by name. */
+  /** The first 1000 schedules of the queue, sorted by name. */
   readonly schedules: readonly (QueueSchedule)[];
 }
 
@@ -3257,7 +3282,7 @@ export function readGetMessageResponse(reader: pb.Reader): GetMessageResponse {
 }
 
 export interface LocateRequest {
-  /** 0 for now. */
+  /** The time to look up, as Unix time in milliseconds; 0 for now. */
   readonly timeMs?: number | undefined;
 }
 
@@ -3328,7 +3353,10 @@ export function writeLastChangeRequest(writer: pb.Writer, message: LastChangeReq
 
 export interface LastChangeResponse {
   readonly header: Header | null;
-  /** 0 if there is none whose previous state can still be read. */
+  /**
+   * The revision of the last change; 0 if there is no change whose previous state can still be
+   * read.
+   */
   readonly revision: number;
   /** Its time; 0 if that is no longer known. */
   readonly timeMs: number;
@@ -3365,7 +3393,7 @@ export interface DensityRequest {
   readonly range?: Range | undefined;
   /** The start of the period, as Unix time by the current clocks of the nodes. */
   readonly fromMs?: number | undefined;
-  /** Its end. */
+  /** The end of the period. */
   readonly untilMs?: number | undefined;
 }
 
@@ -3424,7 +3452,7 @@ export function readDensityResponse(reader: pb.Reader): DensityResponse {
 }
 
 export interface VersionsRequest {
-  /** It doesn't have to exist any more. */
+  /** The key, which doesn't have to exist any more. */
   readonly key?: string | undefined;
   /** Begin with the version that was current at this revision; 0 for the newest. */
   readonly revision?: number | undefined;
@@ -3513,11 +3541,13 @@ export function readKeyVersion(reader: pb.Reader): KeyVersion {
 }
 
 export interface DiffRequest {
-  /** For a later page, it starts at `next`. */
+  /**
+   * The keys to compare. For a later page, the range starts at the `next` of the previous response.
+   */
   readonly range?: Range | undefined;
-  /** One state; 0 for the current one. */
+  /** The revision of the first state; 0 for the current revision. */
   readonly fromRevision?: number | undefined;
-  /** The other state; 0 for the current one. */
+  /** The revision of the second state; 0 for the current revision. */
   readonly toRevision?: number | undefined;
   /** Return only the counts, for a much larger page. */
   readonly countOnly?: boolean | undefined;
@@ -3546,7 +3576,7 @@ export interface DiffResponse {
   readonly differences: readonly (Difference)[];
   /** Where the next page starts; empty after the last one. */
   readonly next: string;
-  /** As requested, but never 0. */
+  /** The `to_revision` of the request, or the current revision if that was 0. */
   readonly toRevision: number;
   /** The number of keys of this page that exist only at `to_revision`. */
   readonly created: number;
@@ -3612,8 +3642,8 @@ export interface Difference {
   /** Absent if it didn't exist at `to_revision`. */
   readonly to: Entry | null;
   /**
-   * False if either entry has a lease, the TTL of `from` has ended, or the key is too large for a
-   * transaction.
+   * True if Revert can undo this difference. False if either entry has a lease, the TTL of `from`
+   * has ended, or the key is too large for a transaction.
    */
   readonly mayRevert: boolean;
 }
@@ -3647,13 +3677,16 @@ export function readDifference(reader: pb.Reader): Difference {
 }
 
 export interface RevertRequest {
-  /** For a later page, it starts at `next`. */
+  /**
+   * The keys to compare. For a later page, the range starts at the `next` of the previous response.
+   */
   readonly range?: Range | undefined;
   /** The state to go back to. */
   readonly fromRevision?: number | undefined;
   /**
-   * The state of the preview; 0 for the current one, but not with a write id. Keys that have
-   * changed since stay as they are.
+   * The revision whose differences are undone, usually the `to_revision` of an earlier Diff. Keys
+   * that have changed since stay as they are. 0 means the current revision, and isn't allowed with
+   * a write id.
    */
   readonly toRevision?: number | undefined;
   /**
@@ -3742,11 +3775,11 @@ export function writeTopRequest(writer: pb.Writer, message: TopRequest): void {
 /** Each list has up to ten rows, the busiest or slowest first. */
 export interface TopResponse {
   readonly header: Header | null;
-  /** Single keys. */
+  /** The keys with the most requests. */
   readonly keys: readonly (BusyKey)[];
-  /** Folders, as in `Browse`, up to the fourth level. */
+  /** The folders with the most requests, as in `Browse`, up to the fourth level. */
   readonly prefixes: readonly (BusyKey)[];
-  /** Of the sampled requests, and of all requests with a range or a large value. */
+  /** The slowest among the sampled requests and all requests with a range or a large value. */
   readonly slowest: readonly (SlowOperation)[];
   /** The nodes that didn't respond, whose requests are missing. */
   readonly missingNodes: readonly (string)[];
@@ -3800,7 +3833,7 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
 
 /** The estimated number of requests for a key or prefix. */
 export interface BusyKey {
-  /** Without the number of a shard. */
+  /** The name of the database, without the number of a shard. */
   readonly database: string;
   /** The key or prefix. */
   readonly key: string;
@@ -3840,7 +3873,7 @@ export function readBusyKey(reader: pb.Reader): BusyKey {
 }
 
 export interface SlowOperation {
-  /** Without the number of a shard. */
+  /** The name of the database, without the number of a shard. */
   readonly database: string;
   /** Its first key, or the start of its range; at most 512 bytes. Empty if it has no key. */
   readonly key: string;
@@ -4079,18 +4112,23 @@ export interface StatusResponse {
    * only `default`.
    */
   readonly weakestShard: string;
-  /** How many nodes it can lose before it refuses writes; negative if it already does. */
+  /**
+   * How many nodes `weakest_shard` can lose before it refuses writes; negative if it already does.
+   */
   readonly spareReplicas: number;
   /**
-   * The node passes calls for the client's database on to another node, which therefore responds
-   * faster.
+   * True if this node passes the calls for the client's database on to another node. The client
+   * gets faster responses if it connects to that node instead.
    */
   readonly proxies: boolean;
-  /** The name of the client's database; empty for `default`. The client may not have named it. */
+  /**
+   * The name of the database that the client's calls use; empty for `default`. It may come from the
+   * settings of the user, if the client hasn't named a database.
+   */
   readonly database: string;
   /**
-   * Every database can lose a node, or has all the replicas that its settings and the number of
-   * nodes allow.
+   * True if every database can lose a node, or has all the replicas that its settings and the
+   * number of nodes allow.
    */
   readonly isReplicated: boolean;
   /** Says that the node's disk is slow, or has stalled recently. Usually empty. */
@@ -4921,7 +4959,7 @@ export function readListUsersResponseRole(reader: pb.Reader): ListUsersResponseR
   return { name: $name, permissions: $permissions };
 }
 
-/** 0 means unlimited. */
+/** The limits of a database. In each field, 0 means unlimited. */
 export interface Quota {
   /** The size of the data on disk, with its history. */
   readonly bytes: number;
@@ -5023,11 +5061,17 @@ export function readListDatabasesResponse(reader: pb.Reader): ListDatabasesRespo
 export interface Database {
   /** 1 to 64 of a-z 0-9 . _ - */
   readonly name: string;
-  /** The first part of a key, up to `/`, determines its shard. */
+  /**
+   * True if the keys are divided among shards. The first part of a key, up to `/`, then determines
+   * its shard.
+   */
   readonly isSharded: boolean;
   /** What its clients may use. */
   readonly quota: Quota;
-  /** One if the database isn't sharded; none for `default`, which every node has. */
+  /**
+   * The shards. A database that isn't sharded has one. `default` has none, because every node has
+   * that database.
+   */
   readonly shards: readonly (Shard)[];
   /** The node or zone where its leaders should be. Absent: anywhere. */
   readonly leaderPlace?: string | undefined;
@@ -5077,7 +5121,7 @@ export function readDatabase(reader: pb.Reader): Database {
 export interface Shard {
   /** The Raft group with the data. */
   readonly group: string;
-  /** Nodes. */
+  /** The ids of the nodes that should have a replica. */
   readonly replicas: readonly (string)[];
   /** The data is being copied to other nodes. */
   readonly isMoving: boolean;
@@ -5255,7 +5299,9 @@ export function writeSetQuota(writer: pb.Writer, message: SetQuota): void {
   }
 }
 
-/** Says where the leaders of a database should be, while a node there can lead. */
+/**
+ * Says where the leaders of a database should be. If no node there can lead, another node leads.
+ */
 export interface PlaceLeaders {
   /** The name of the database. */
   readonly name: string;

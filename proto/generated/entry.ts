@@ -18,13 +18,13 @@ export interface CommandBatch {
   /** The leader's clock as Unix time in milliseconds. Keys with a TTL expire by it. */
   readonly wallTimeMs?: number | undefined;
   /**
-   * How far the clocks have jumped since the previous entry, if the leader has seen it. Negative
-   * for back.
+   * How far the clocks have jumped since the previous entry, in milliseconds, if the leader has
+   * noticed a jump. Negative if they were set back.
    */
   readonly clockStepMs?: number | undefined;
   /**
-   * The leader knows that the disks or the quota have no room, so the occurrences of schedules
-   * wait.
+   * True if the leader knows that the disks or the quota are full. Schedules then enqueue no
+   * messages in this entry; their occurrences wait until there is room.
    */
   readonly isFull?: boolean | undefined;
 }
@@ -100,13 +100,16 @@ export interface Command {
   readonly origin: number;
   /** Unique per origin. The origin uses it to find the client that waits for the result. */
   readonly id: number;
-  /** Absent if retries don't have to be recognized. */
+  /**
+   * Lets the store recognize a retry of this write; absent if retries don't have to be recognized.
+   */
   readonly writeId: imported.WriteId | null;
   /** Who sent the request, so that every replica decides alike whether it is allowed. */
   readonly caller: Caller;
   /**
-   * The result only says where to read its entries. So they can have any size, and only the
-   * client's node reads them. Not for commands with a write id, whose results are stored.
+   * If true, the result doesn't contain the entries that the command reads, but says where to find
+   * them. Only the client's node then reads them, and they can have any size. Not allowed with a
+   * write id, because the store keeps the results of such commands.
    */
   readonly deferReads?: boolean | undefined;
   /** The change to make. store/operations/ has a module for each. */
@@ -865,9 +868,12 @@ export function writeNothing(_writer: pb.Writer, _message: Nothing): void {
 
 /** A user, and how the user has logged in. */
 export interface Login {
-  /** In UTF-8. */
+  /** The name of the user, in UTF-8. */
   readonly name: string;
-  /** Which password the user logged in with, as in User; 0 for a client certificate. */
+  /**
+   * The `credential` of the User at the time of the login, so that a new password ends older
+   * logins; 0 for a login with a client certificate.
+   */
   readonly credential: number;
 }
 
@@ -904,8 +910,9 @@ export interface Revoke {
   /** The id of the lease. */
   readonly lease: bigint;
   /**
-   * If present, the lease is only revoked if all of its keys are in these ranges, which the user
-   * may write. Groups other than `default` need them, since these groups don't have the users.
+   * The ranges that the user may write. If present, the lease is only revoked if all its keys are
+   * in these ranges. Groups other than `default` don't know the users, so they can't look the
+   * ranges up themselves.
    */
   readonly writable?: Ranges | undefined;
 }
@@ -975,7 +982,7 @@ export function writeRanges(writer: pb.Writer, message: Ranges): void {
 
 /** Sets the id of the cluster. */
 export interface Identify {
-  /** Latin-1. It can't change afterwards. */
+  /** The random id, in Latin-1. Once it is set, it never changes. */
   readonly clusterId: string;
 }
 
@@ -2178,7 +2185,7 @@ export function writeRoleRange(writer: pb.Writer, message: RoleRange): void {
 
 /** Enables authentication. */
 export interface EnableAuth {
-  /** Random. Signs the tokens of users. */
+  /** A random secret with which the nodes sign the tokens of users. */
   readonly secret: string;
   /** Also add the user root with the role root. Otherwise, that user must exist. */
   readonly addRoot: boolean;
@@ -2278,8 +2285,9 @@ export interface DatabaseAccess {
   /** Refuse writes. */
   readonly isReadOnly: boolean;
   /**
-   * False if the data is in `default`: for that database itself, and for users from backups of dkv
-   * 0.2.0, whose configuration file could list further databases.
+   * True if `database` names a database of the catalogue. False if the data is in `default`: that
+   * holds for `default` itself, and for users from backups of dkv 0.2.0, which kept the further
+   * databases of its configuration file there.
    */
   readonly isInCatalogue: boolean;
 }
@@ -2735,13 +2743,13 @@ function readCatalogueChange_placeLeaders(reader: pb.Reader) {
 export interface NewDatabase {
   /** Its name in this cluster. */
   readonly name: string;
-  /** Otherwise, it has one shard. */
+  /** True if its keys are divided among shards. Otherwise, `shards` has one element. */
   readonly isSharded: boolean;
   /** How many replicas each group should have, once there are enough nodes. */
   readonly replicas: number;
   /** What its clients may use. */
   readonly quota: imported.Quota;
-  /** The first hosts of each shard. */
+  /** For each shard, the hosts of its initial replicas. */
   readonly shards: readonly (Hosts)[];
 }
 
@@ -2839,7 +2847,7 @@ export interface PlaceGroup {
   readonly group: string;
   /** Where the group should be. The first host should lead. */
   readonly hosts: readonly (string)[];
-  /** The epoch of the catalogue that the decision was based on. */
+  /** The epoch (the version) of the catalogue on which the balancer based this decision. */
   readonly epoch: number;
 }
 
@@ -3017,11 +3025,16 @@ export function writeEndSessions(writer: pb.Writer, message: EndSessions): void 
   }
 }
 
-/** Adds a listener to a queue, or gives it another stream. */
+/**
+ * Adds a listener to a queue. If the listener exists, its messages go to a new stream from now on.
+ */
 export interface Listen {
   /** As the client has sent it. */
   readonly request: imported.ListenRequest;
-  /** Random, and new for each stream. */
+  /**
+   * A random id of the gRPC stream that delivers the messages. It keeps the end of an old stream
+   * from pausing a listener that already has a new stream.
+   */
   readonly stream: number;
 }
 
@@ -3066,7 +3079,10 @@ export interface PauseListener {
   readonly lease: bigint;
   /** As in Listen. */
   readonly stream: number;
-  /** The stream has sent no message that was handed out after this revision. */
+  /**
+   * The revision that handed out the last message that the stream has sent. Messages that were
+   * handed out later never reached the client, so they become ready again.
+   */
   readonly sentThrough: number;
 }
 
@@ -3114,7 +3130,10 @@ export function writePauseListener(writer: pb.Writer, message: PauseListener): v
   }
 }
 
-/** Gives the timers of schedules their deadlines. */
+/**
+ * Sets the next occurrences of schedules with cron expressions. The leader computes them and puts
+ * them into the log, so that all replicas use the same times.
+ */
 export interface PlanSchedules {
   /** One for each timer. */
   readonly occurrences: readonly (PlannedOccurrence)[];
@@ -3149,9 +3168,9 @@ export function writePlanSchedules(writer: pb.Writer, message: PlanSchedules): v
 export interface PlannedOccurrence {
   /** The key of the timer. */
   readonly timer: string;
-  /** The revision since which the timer waits for this deadline. */
+  /** The revision at which the timer began to wait for its next occurrence to be computed. */
   readonly revision: number;
-  /** Unix time; 0 for never. */
+  /** The next occurrence, as Unix time in milliseconds; 0 if there is none. */
   readonly atMs: number;
 }
 
@@ -3192,43 +3211,50 @@ export function writePlannedOccurrence(writer: pb.Writer, message: PlannedOccurr
 }
 
 /**
- * A message of a queue, as the value of a key (store/queues/keys.ts). Backups contain this message
- * and the next two, so their fields must stay. Fields without more words are as in EnqueueRequest
- * and QueueMessage.
+ * A message of a queue, as the value of a key (store/queues/keys.ts). Backups contain this message,
+ * StoredListener and ScheduleTimer, so their fields must stay. EnqueueRequest and QueueMessage say
+ * more about the fields with the same names.
  */
 export interface StoredMessage {
-  /** Only in the first record of a message. */
+  /**
+   * The payload. Only the record that the enqueue writes has it; later records of the message leave
+   * it out, so that it isn't written again.
+   */
   readonly value: Uint8Array;
-  /** Higher comes first. */
+  /** Messages with a higher priority are delivered first. */
   readonly priority: number;
-  /** In UTF-8. */
+  /** The order key, in UTF-8; empty if the message has none. */
   readonly orderKey: string;
-  /** Absent for the default. */
+  /** The pauses before retries; absent for the default pauses. */
   readonly backoff: imported.Backoff | null;
-  /** 0 for an id that the store has chosen. */
+  /** How long the id stays in use after the message is completed; 0 if the store chose the id. */
   readonly keepIdMs: number;
-  /** Keys of Deno KV. */
+  /** The keys of Deno KV to which the message is written if it can't be delivered. */
   readonly keysIfUndelivered: readonly (string)[];
-  /** Unix time. */
+  /** When the message was enqueued, as Unix time. */
   readonly enqueuedAtMs: number;
-  /** Unix time. */
+  /** When the message is or was due, as Unix time. */
   readonly dueAtMs: number;
-  /** Sorts the messages with one order key. */
+  /** Sorts like the order of the enqueues. Messages with the same order key run in this order. */
   readonly sequence: string;
   /**
-   * The part of its state's key before the id. A running message has the place that it had when it
-   * was ready.
+   * Each message has a second key, which says what state it is in and sorts it among the messages
+   * in that state. This is the part of that key before the id. A running message keeps the place
+   * that it had when it was ready.
    */
   readonly place: string;
-  /** The deliveries that have ended. */
+  /** The number of deliveries that have ended. */
   readonly attempts: number;
-  /** The deliveries that have failed. */
+  /** The number of deliveries that have failed. */
   readonly failures: number;
-  /** The deliveries whose listener was lost while it held no other message. */
+  /**
+   * How often a listener was lost while it held only this message. Such a message may be what
+   * crashes its listeners, so it dies after too many losses.
+   */
   readonly crashes: number;
   /** Why the last delivery failed. */
   readonly errors: readonly (imported.Failure)[];
-  /** In UTF-8. */
+  /** The W3C trace context of the enqueue, in UTF-8. */
   readonly traceParent?: string | undefined;
 }
 
@@ -3376,7 +3402,7 @@ export function writeStoredMessage(writer: pb.Writer, message: StoredMessage): v
 
 /** A listener of a queue, as the value of a key. */
 export interface StoredListener {
-  /** 0 while it gets no more messages. */
+  /** How many messages the listener may hold at a time; 0 while it is stopping or has no stream. */
   readonly concurrency: number;
   /** As in ListenRequest. */
   readonly holder: string;
@@ -3758,7 +3784,7 @@ export interface RestoreLoad {
    * `bytes meta = 1`, which `store/block_meta.ts` describes, and `bytes values = 2`.
    */
   readonly value: Uint8Array;
-  /** No version may follow a lease. */
+  /** Leases of the group. They come last: after a block with leases, no block may have versions. */
   readonly leases: readonly (RestoredLease)[];
 }
 
@@ -3859,7 +3885,10 @@ export function writeRestoredLease(writer: pb.Writer, message: RestoredLease): v
 
 /** Users and roles of a backup. */
 export interface RestoreUsers {
-  /** Users and roles that exist stay as they are. */
+  /**
+   * The users and roles to add. If the cluster already has a user or role of that name, it stays as
+   * it is.
+   */
   readonly users: readonly (UserRow)[];
 }
 
@@ -3890,9 +3919,9 @@ export function writeRestoreUsers(writer: pb.Writer, message: RestoreUsers): voi
 
 /** A user or a role, on disk or in a backup. */
 export interface UserRow {
-  /** The message in `data`. */
+  /** Says whether `data` is a User or a Role. */
   readonly kind: UserRowKind;
-  /** In UTF-8. */
+  /** The name of the user or role, in UTF-8. */
   readonly name: string;
   /** Message User or Role. */
   readonly data: Uint8Array;
@@ -3934,7 +3963,7 @@ export function writeUserRow(writer: pb.Writer, message: UserRow): void {
   }
 }
 
-/** The message in `data`. */
+/** Whether a row is a user or a role. */
 export type UserRowKind = "user" | "role";
 
 export function readUserRowKind(reader: pb.Reader): UserRowKind {
@@ -3960,7 +3989,10 @@ export interface RestoreCommit {
   readonly databases: readonly (string)[];
   /** As in RestoreUsers. */
   readonly users: readonly (UserRow)[];
-  /** Enables authentication with this secret, unless it is empty or authentication is enabled. */
+  /**
+   * The secret that signs tokens. If it isn't empty, and authentication is disabled, the step
+   * enables authentication with this secret.
+   */
   readonly secret: string;
   /** If present, the quota of `default`. */
   readonly quota: imported.Quota | null;
@@ -4053,17 +4085,21 @@ export function writeRestoreCancel(_writer: pb.Writer, _message: RestoreCancel):
 }
 
 /**
- * A user, stored in its own row. Backups contain this row and the next three, so their fields must
- * stay.
+ * A user, stored in its own row. Backups contain the messages User, Role, Database and
+ * GroupPlacement, so their fields must stay.
  */
 export interface User {
   /**
-   * Hashed. Empty for a user without a password. Except for root, such a user can't get one later.
+   * The hash of the password. Empty for a user without a password. Except for root, such a user
+   * can't get a password later.
    */
   readonly password: string;
   /** The names of the user's roles, sorted. */
   readonly roles: readonly (string)[];
-  /** The revision of the users in which the password or the access token was set. */
+  /**
+   * Identifies the current password or access token: the value of the counter of user changes when
+   * it was set. A login with an older value is no longer valid.
+   */
   readonly credential: number;
   /** Only for a user with an access token instead of a password and roles. */
   readonly databaseAccess?: DatabaseAccess | undefined;
@@ -4163,7 +4199,7 @@ export function writeRole(writer: pb.Writer, message: Role): void {
 export interface Database {
   /** The ids of its groups: one per shard, in order. */
   readonly groups: readonly (string)[];
-  /** Otherwise, it has one group. */
+  /** True if its keys are divided among shards. Otherwise, it has one group. */
   readonly isSharded: boolean;
   /** What its clients may use. */
   readonly quota: imported.Quota;
@@ -4171,7 +4207,9 @@ export interface Database {
   readonly replicas: number;
   /** The id of the restore that created it. */
   readonly restoreId?: string | undefined;
-  /** That restore is unfinished, so clients can't use the database. */
+  /**
+   * True while the restore `restore_id` is unfinished. Clients can't use the database until then.
+   */
   readonly isRestoring?: boolean | undefined;
   /** The node or zone where its leaders should be. */
   readonly leaderPlace?: string | undefined;
@@ -4255,21 +4293,28 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
 export interface GroupPlacement {
   /** The name of the database. */
   readonly database: string;
-  /** The first replicas. Constant, because the group starts with them as its members. */
+  /**
+   * The replicas with which the group was created. The list never changes, because each replica
+   * takes it as the membership before the first log entry.
+   */
   readonly founders: readonly (Replica)[];
   /** Where the group should be. The first replica should lead. */
   readonly replicas: readonly (Replica)[];
   /**
-   * No longer wanted, but perhaps still members. They keep their data until the group's leader
-   * reports that they aren't members.
+   * The replicas that the group is moving away from, which may still be members. They keep their
+   * data until the group's leader reports that they are no longer members.
    */
   readonly former: readonly (Replica)[];
   /** The epoch of the catalogue in which the placement last changed. */
   readonly epoch: number;
-  /** The id of the replica that may not vote yet; empty if all replicas vote. */
+  /**
+   * The id of the new replica of an unfinished move, which may not be a voter yet; empty if no
+   * replica is being added.
+   */
   readonly incoming: string;
   /**
-   * The host that last lost its replica without a replacement, until the group gets a new replica.
+   * The host whose replica was last dropped without a replacement, for example after damage. It is
+   * cleared when the group gets a new replica.
    */
   readonly vacated?: string | undefined;
 }
@@ -4401,7 +4446,7 @@ export interface Session {
   readonly timeMs: number;
   /** The log index of the client's last write. */
   readonly index: number;
-  /** The index of the client's last write in its log entry. */
+  /** The position of the client's last write among the commands of its log entry. */
   readonly offset: number;
   /** The results that the client has not confirmed. */
   readonly results: readonly (StoredResult)[];

@@ -8,17 +8,17 @@ import * as pb from "../../base/protobuf.ts";
 
 /** A version of a key, in the bucket `key`. */
 export interface KeyValue {
-  /** Not empty. */
+  /** The key, which is never empty. */
   readonly key: string;
   /** The revision that created the key. */
   readonly createRevision: number;
   /** The revision of this put; 0 for a delete. */
   readonly modRevision: number;
-  /** The number of puts since then. */
+  /** The number of puts since the key was created. */
   readonly version: number;
-  /** May be empty. */
+  /** The value, which may be empty. */
   readonly value: Uint8Array;
-  /** 0 for none. */
+  /** The lease that the key is attached to; 0 for none. */
   readonly lease: bigint;
 }
 
@@ -82,13 +82,16 @@ export function writeKeyValue(writer: pb.Writer, message: KeyValue): void {
   }
 }
 
-/** In the bucket `lease`. */
+/** A lease, in the bucket `lease`. */
 export interface Lease {
   /** The id of the lease. */
   readonly lease: bigint;
   /** The lease expires this long after a renewal. */
   readonly ttlSeconds: number;
-  /** 0 unless etcd was started with lease checkpoints. */
+  /**
+   * The time that the lease had left at its last checkpoint; 0 unless etcd was started with lease
+   * checkpoints.
+   */
   readonly remainingSeconds: number;
 }
 
@@ -128,13 +131,13 @@ export function writeLease(writer: pb.Writer, message: Lease): void {
   }
 }
 
-/** In the bucket `authUsers`. */
+/** A user, in the bucket `authUsers`. */
 export interface User {
   /** A bcrypt hash. */
   readonly password: string;
   /** The names of its roles. */
   readonly roles: readonly (string)[];
-  /** May be absent. */
+  /** How the user was added; may be absent. */
   readonly options: UserOptions | null;
 }
 
@@ -205,7 +208,7 @@ export function writeUserOptions(writer: pb.Writer, message: UserOptions): void 
   }
 }
 
-/** In the bucket `authRoles`. */
+/** A role, in the bucket `authRoles`. */
 export interface Role {
   /** Sorted by their first keys. */
   readonly permissions: readonly (Permission)[];

@@ -188,7 +188,7 @@ function readJournalRecord_lastUse(reader: pb.Reader) {
   return { type: "lastUse" as const, group: "", frame: $frame, index: $index };
 }
 
-/** What Raft must not forget. */
+/** The state that Raft must keep across restarts, besides its log. */
 export interface State {
   /** The current term. */
   readonly term: number;
@@ -293,7 +293,7 @@ export function writeAppendEntry(writer: pb.Writer, message: AppendEntry): void 
 
 /** The last records of a group in a segment. */
 export interface SegmentUse {
-  /** The number of their frame. */
+  /** The number of the last frame with a record of the group. */
   readonly frame: number;
   /** The highest index of the group's entries; 0 if there is none. */
   readonly index: number;

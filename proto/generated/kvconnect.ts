@@ -155,11 +155,11 @@ export function writeReadRange(writer: pb.Writer, message: ReadRange): void {
 export interface SnapshotReadOutput {
   /** One for each range, in the order of the request. */
   readonly ranges: readonly (ReadRangeOutput)[];
-  /** Only in versions 1 and 2. Never set. */
+  /** Says that reads are disabled, in versions 1 and 2 of the protocol. dkv never sets it. */
   readonly readDisabled: boolean;
   /** Always true: every read is linearizable. */
   readonly readIsStronglyConsistent: boolean;
-  /** Since version 3. */
+  /** The outcome of the read, since version 3 of the protocol. */
   readonly status: ReadStatus;
 }
 
@@ -305,7 +305,7 @@ export interface AtomicWrite {
   readonly checks: readonly (Check)[];
   /** Made in this order. */
   readonly mutations: readonly (Mutation)[];
-  /** Refused: dkv has no queues. */
+  /** Must be empty: dkv refuses `enqueue` through KV Connect. */
   readonly enqueues: readonly (Enqueue)[];
 }
 
@@ -782,7 +782,10 @@ export function writeWatchOutput(writer: pb.Writer, message: WatchOutput): void 
 
 /** The entry of a watched key. */
 export interface WatchKeyOutput {
-  /** Always true: clients treat an unchanged key like one that doesn't exist. */
+  /**
+   * Always true. If it were false for an unchanged key, clients would treat the key as if it didn't
+   * exist.
+   */
   readonly changed: boolean;
   /** Absent if the key doesn't exist. */
   readonly entryIfChanged: Entry | null;

@@ -131,9 +131,9 @@ export const KEY_VALUE_BROWSE: pb.ServerMethod<BrowseRequest, BrowseResponse, "u
 
 /**
  * Enters the queue for a lock or an election, and waits for the candidates ahead. A call with a
- * deadline returns after half of its time, so that the client can tell a long wait from a silent
- * node. Repeating a call has no effect. To release the lock or to leave the queue, revoke the
- * lease.
+ * deadline returns after half of its time even if it doesn't hold the lock, so that the client can
+ * tell a long wait from a node that doesn't respond. Repeating a call has no effect. To release the
+ * lock or to leave the queue, revoke the lease.
  */
 export const KEY_VALUE_LOCK: pb.ServerMethod<LockRequest, LockResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/Lock",
@@ -305,7 +305,10 @@ export const HISTORY_DIFF: pb.ServerMethod<DiffRequest, DiffResponse, "unary"> =
   writeResponse: writeDiffResponse,
 };
 
-/** Undoes one page of such differences in one transaction. Repeating it has no effect. */
+/**
+ * Undoes one page of the differences that Diff returns, in one transaction. Repeating the call has
+ * no effect.
+ */
 export const HISTORY_REVERT: pb.ServerMethod<RevertRequest, RevertResponse, "unary"> = {
   path: "/kvstore.v1.History/Revert",
   kind: "unary",
@@ -355,7 +358,10 @@ export const CLUSTER_STATUS: pb.ServerMethod<StatusRequest, StatusResponse, "una
   writeResponse: writeStatusResponse,
 };
 
-/** Returns the recent requests and events of the same node. Only for the role root. */
+/**
+ * Returns the recent requests and events of the node that Status would describe. Only for the role
+ * root.
+ */
 export const CLUSTER_ACTIVITY: pb.ServerMethod<ActivityRequest, ActivityResponse, "unary"> = {
   path: "/kvstore.v1.Cluster/Activity",
   kind: "unary",
@@ -549,13 +555,15 @@ export interface WriteId {
    */
   readonly doneBelow: number;
   /**
-   * The sequence number of an earlier write that must take effect first, if it is not below
-   * `done_below`. Otherwise, the write fails with OUT_OF_ORDER.
+   * The sequence number of an earlier write that must take effect first. If the store hasn't
+   * applied that write, this write fails with OUT_OF_ORDER. A number below `done_below` counts as
+   * applied.
    */
   readonly after?: number | undefined;
   /**
-   * Only nodes set it, for a step of a write with several commands. A step is applied only while
-   * the write has no result, and doesn't give it one.
+   * Only nodes set this, if one request takes several commands, as a change of members does. The
+   * store skips such a command if the request already has a result, and doesn't save the command's
+   * result as the result of the request.
    */
   readonly isStep?: boolean | undefined;
   /** Further writes that must take effect first, like `after`. */
@@ -671,7 +679,10 @@ export interface BackupRequest {
   readonly cursors: readonly (BackupCursor)[];
   /** The call fails on a cluster with another id. Empty for any cluster. */
   readonly clusterId: string;
-  /** Copied into the header of the backup. */
+  /**
+   * The number of this backup in a series of incremental backups. The node only copies it into the
+   * header of the backup.
+   */
   readonly round: number;
   /**
    * Between nodes: return only the section of this group, from this node's replica, one frame per
@@ -733,11 +744,14 @@ export function writeBackupRequest(writer: pb.Writer, message: BackupRequest): v
 export interface BackupCursor {
   /** The id of the group. */
   readonly group: string;
-  /** Its last log entry. */
+  /** The index of the last log entry that the section includes. */
   readonly appliedIndex: number;
-  /** The number of its last version of a key. */
+  /**
+   * The position of the last put or delete that the section includes. A group numbers these changes
+   * from 1.
+   */
   readonly position: number;
-  /** Its revision. */
+  /** The revision of the group at the end of the section. */
   readonly revision: number;
 }
 
@@ -1536,7 +1550,10 @@ export interface Compare {
    * none, the comparison is made with a key that doesn't exist.
    */
   readonly end?: string | null | undefined;
-  /** The number of keys. With a bound for `mod_revision`, it proves that a range is unchanged. */
+  /**
+   * The number of keys in the range. Together with a comparison of `mod_revision`, which catches
+   * puts, it proves that a range is unchanged, because it catches deletes.
+   */
   readonly count?: number | undefined;
 }
 
@@ -1681,7 +1698,7 @@ export function numberOfCompareRelation(name: CompareRelation): number {
 export interface ModifyRequest {
   readonly key: string;
   readonly function: ModifyRequestFunction;
-  /** Only for numbers. */
+  /** How numbers are encoded. Only for ADD, MIN and MAX. */
   readonly encoding: ModifyRequestEncoding;
   /** A number in that encoding, any bytes for APPEND and SET, or empty for KEEP. */
   readonly operand: Uint8Array;
@@ -3409,8 +3426,9 @@ export interface TransactRequest {
   /** Makes retries safe. Not allowed in a pipeline, which has its own. */
   readonly writeId?: WriteId | undefined;
   /**
-   * For a transaction that only reads: at the revision of the response, all keys that have expired
-   * are deleted, not only the keys that it names. So later reads at that revision see none of them.
+   * For a read-only transaction whose revision the client will use for further reads. The node
+   * first waits until all expired keys are deleted, not only the keys that the transaction names.
+   * Otherwise, those further reads could see expired keys.
    */
   readonly isSnapshot?: boolean | undefined;
 }
@@ -3705,8 +3723,8 @@ export interface CreateWatch {
   /** To resume within a revision: how many events of `from_revision` have arrived already. */
   readonly skipEvents: number;
   /**
-   * Answer as for a `ConfirmWatch` once the watch has caught up. gRPC-Web can't send a later
-   * request.
+   * Also send a WatchConfirmed once the watch has caught up, as if the client had sent a
+   * ConfirmWatch. This is for gRPC-Web, whose clients can't send a second request on a stream.
    */
   readonly andConfirm?: boolean | undefined;
 }
@@ -4144,8 +4162,8 @@ export function writeWatchCreated(writer: pb.Writer, message: WatchCreated): voi
 
 /**
  * Changes in order, each delivered once. All changes of a revision are in the same message, unless
- * they are too many. They then come in parts: `through_revision` is below their revision, but for
- * the last part, which may be empty.
+ * they are too many. They then come in several messages, and `through_revision` stays below their
+ * revision until the last of these messages, which may have no events.
  */
 export interface WatchEvents {
   readonly events: readonly (Event)[];
@@ -4304,13 +4322,14 @@ export interface PipelineRequest {
   readonly doneBelow: number;
   readonly operations: readonly (PipelineOperation)[];
   /**
-   * The client sends no more writes, and none that it has sent is on its way: the store can forget
-   * their results.
+   * True if the client will send no more writes, and has none in flight. The store can then forget
+   * the results that it keeps for the client's retries.
    */
   readonly endsSession: boolean;
   /**
-   * The id of a get that the client sends to the leader. At the same time, it sends this id without
-   * operations to a follower, whose result is its `statement`. See `confirmed_by`.
+   * For a linearizable get in one round trip. The client sends the get to the leader, with the
+   * get's id in this field. At the same time, it sends the same id without operations to a
+   * follower, which responds with a `statement`. See `confirmed_by` in PipelineResult.
    */
   readonly parallelGet?: number | undefined;
 }
@@ -4381,9 +4400,10 @@ export interface PipelineOperation {
   readonly timeoutMs: number;
   readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | null;
   /**
-   * The sequence number of an earlier write that must take effect first, if it is not below
-   * `done_below`. Otherwise, this write fails with OUT_OF_ORDER. A read with `sequence` and `after`
-   * runs in the log like a write, so a later write can follow it in turn.
+   * The sequence number of an earlier write that must take effect first. If the store hasn't
+   * applied that write, this operation fails with OUT_OF_ORDER. A number below `done_below` counts
+   * as applied. A read with `sequence` and `after` goes through the log like a write, so a later
+   * write can name the read in its own `after`.
    */
   readonly after: number;
   /** Further operations that must take effect first, like `after`. */
@@ -4908,7 +4928,10 @@ export function writeAtomicWriteResponse(writer: pb.Writer, message: AtomicWrite
 export interface PipelineResponse {
   readonly header?: Header | undefined;
   readonly results: readonly (PipelineResult)[];
-  /** The statement of this node can confirm a `parallel_get`. */
+  /**
+   * True if this node is a follower that makes a majority together with the leader. The client can
+   * then ask this node to confirm a `parallel_get`.
+   */
   readonly isWitness?: boolean | undefined;
 }
 
@@ -4963,8 +4986,10 @@ export interface PipelineResult {
   readonly id: number | bigint;
   readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "statement" } & Statement | null;
   /**
-   * Only for a `parallel_get`: statements, separated by spaces. If it is present, the result counts
-   * only if the statement of the follower is among them. Otherwise, the client must repeat the get.
+   * Only in the leader's result of a `parallel_get`: the statements of followers that would prove
+   * that it was still the leader, separated by spaces. If the field is present, the result counts
+   * only if the statement that the client got from the follower is among them. Otherwise, the
+   * client must repeat the get.
    */
   readonly confirmedBy?: string | undefined;
 }
@@ -5629,10 +5654,14 @@ export function writeTimeToLiveResponse(writer: pb.Writer, message: TimeToLiveRe
 export interface CompactRequest {
   /** The first revision that can still be read and watched. */
   readonly revision: number;
-  /** Continue from this revision if the store hasn't reached it. Otherwise, that is an error. */
+  /**
+   * If the store hasn't reached `revision` yet, raise its revision to that number. Without this
+   * flag, a future revision is an error.
+   */
   readonly raise: boolean;
   /**
-   * As in the cluster's own compactions: a watch can still start earlier if it misses no change.
+   * Compact as the cluster's automatic compaction does: a watch may still start before `revision`,
+   * as long as it would miss no change.
    */
   readonly isAutomatic?: boolean | undefined;
 }
@@ -6584,7 +6613,10 @@ export function writeFailure(writer: pb.Writer, message: Failure): void {
   }
 }
 
-/** Changes one message, or up to 256. Other messages than the action names stay as they are. */
+/**
+ * Changes one message, or up to 256. A message that isn't in a state that the action names stays as
+ * it is.
+ */
 export interface ChangeMessagesRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string;
@@ -6593,8 +6625,8 @@ export interface ChangeMessagesRequest {
   /** The id of the message; empty with `all_through_revision`. */
   readonly id: string;
   /**
-   * Cancel the messages that existed at this revision, or drop or retry the messages that were dead
-   * then.
+   * Changes many messages instead of the message `id`: cancels the messages that existed at this
+   * revision, or drops or retries the messages that were dead at this revision.
    */
   readonly allThroughRevision: number;
   /**
@@ -6676,8 +6708,8 @@ export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestA
 
 /**
  * Ends the deliveries to a listener. Its messages that aren't in `started` become ready again, as
- * if they had never been delivered, so the program must not start any more of them. No message
- * counts as a crash.
+ * if they had never been delivered, so the program must not start any more of them. Unlike the loss
+ * of a listener, this doesn't count against any message.
  */
 export interface StopListeningRequest {
   /** PREFIX + "queue:NAME/". */
@@ -6874,10 +6906,11 @@ export interface ListenRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string;
   /**
-   * Identifies the listener in its queue. When the lease ends, the stream fails with
-   * LEASE_NOT_FOUND. The messages of the listener then run one at a time, and a message that was
-   * alone in 10 such losses is dead. 0 writes nothing and takes no messages: after its first
-   * response, the stream ends as soon as a message is ready.
+   * The lease that identifies the listener in its queue. When the lease ends, the stream fails with
+   * LEASE_NOT_FOUND. One of the listener's messages may have crashed the program, so these messages
+   * are then delivered one at a time. A message is dead after 10 listeners were lost while they
+   * held only that message. With 0, the call only waits: it writes nothing and takes no messages,
+   * and after the first response, the stream ends as soon as a message is ready.
    */
   readonly lease: bigint;
   /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
@@ -6987,11 +7020,11 @@ export function writeListenResponse(writer: pb.Writer, message: ListenResponse):
 export interface QueueMessage {
   /** Unique in its queue. */
   readonly id: string;
-  /** ListMessages may cut it. */
+  /** The payload. ListMessages may return only its beginning. */
   readonly value: Uint8Array;
   /** The size of the whole value. */
   readonly valueBytes: number;
-  /** Where it is. */
+  /** The state of the message. */
   readonly state: QueueMessageState;
   /**
    * The number of the running or next delivery, from 1. For a dead message, it is 1 more than the
@@ -7009,10 +7042,14 @@ export interface QueueMessage {
   /** Why the last delivery failed: the error, then its causes. */
   readonly errors: readonly (Failure)[];
   /**
-   * Of a running message: the revision that handed it out. With the id, it identifies the delivery.
+   * Only for a running message: the revision that handed it out. Together with the id, it
+   * identifies the delivery.
    */
   readonly delivery: number;
-  /** Of a running message: as in ListenRequest. Empty in ListenResponse. */
+  /**
+   * Only for a running message: the `holder` in the ListenRequest of its listener. Empty in a
+   * ListenResponse.
+   */
   readonly holder: string;
   /** As in EnqueueRequest. */
   readonly traceParent?: string | undefined;
@@ -7367,9 +7404,9 @@ export interface GetQueueResponse {
   readonly header?: Header | undefined;
   /** Its counts. */
   readonly status: QueueStatus | null;
-  /** The first 1000. */
+  /** The first 1000 listeners of the queue. */
   readonly listeners: readonly (QueueListener)[];
-  /** The first 1000, sorted by name. */
+  /** The first 1000 schedules of the queue, sorted by name. */
   readonly schedules: readonly (QueueSchedule)[];
 }
 
@@ -7746,7 +7783,7 @@ export function writeGetMessageResponse(writer: pb.Writer, message: GetMessageRe
 }
 
 export interface LocateRequest {
-  /** 0 for now. */
+  /** The time to look up, as Unix time in milliseconds; 0 for now. */
   readonly timeMs: number;
 }
 
@@ -7870,7 +7907,10 @@ export function writeLastChangeRequest(writer: pb.Writer, message: LastChangeReq
 
 export interface LastChangeResponse {
   readonly header?: Header | undefined;
-  /** 0 if there is none whose previous state can still be read. */
+  /**
+   * The revision of the last change; 0 if there is no change whose previous state can still be
+   * read.
+   */
   readonly revision: number;
   /** Its time; 0 if that is no longer known. */
   readonly timeMs: number;
@@ -7921,7 +7961,7 @@ export interface DensityRequest {
   readonly range: Range;
   /** The start of the period, as Unix time by the current clocks of the nodes. */
   readonly fromMs: number;
-  /** Its end. */
+  /** The end of the period. */
   readonly untilMs: number;
 }
 
@@ -8022,7 +8062,7 @@ export function writeDensityResponse(writer: pb.Writer, message: DensityResponse
 }
 
 export interface VersionsRequest {
-  /** It doesn't have to exist any more. */
+  /** The key, which doesn't have to exist any more. */
   readonly key: string;
   /** Begin with the version that was current at this revision; 0 for the newest. */
   readonly revision: number;
@@ -8160,11 +8200,13 @@ export function writeKeyVersion(writer: pb.Writer, message: KeyVersion): void {
 }
 
 export interface DiffRequest {
-  /** For a later page, it starts at `next`. */
+  /**
+   * The keys to compare. For a later page, the range starts at the `next` of the previous response.
+   */
   readonly range: Range;
-  /** One state; 0 for the current one. */
+  /** The revision of the first state; 0 for the current revision. */
   readonly fromRevision: number;
-  /** The other state; 0 for the current one. */
+  /** The revision of the second state; 0 for the current revision. */
   readonly toRevision: number;
   /** Return only the counts, for a much larger page. */
   readonly countOnly: boolean;
@@ -8225,7 +8267,7 @@ export interface DiffResponse {
   readonly differences: readonly (Difference)[];
   /** Where the next page starts; empty after the last one. */
   readonly next: string;
-  /** As requested, but never 0. */
+  /** The `to_revision` of the request, or the current revision if that was 0. */
   readonly toRevision: number;
   /** The number of keys of this page that exist only at `to_revision`. */
   readonly created: number;
@@ -8319,8 +8361,8 @@ export interface Difference {
   /** Absent if it didn't exist at `to_revision`. */
   readonly to: Entry | null;
   /**
-   * False if either entry has a lease, the TTL of `from` has ended, or the key is too large for a
-   * transaction.
+   * True if Revert can undo this difference. False if either entry has a lease, the TTL of `from`
+   * has ended, or the key is too large for a transaction.
    */
   readonly mayRevert: boolean;
 }
@@ -8370,13 +8412,16 @@ export function writeDifference(writer: pb.Writer, message: Difference): void {
 }
 
 export interface RevertRequest {
-  /** For a later page, it starts at `next`. */
+  /**
+   * The keys to compare. For a later page, the range starts at the `next` of the previous response.
+   */
   readonly range: Range;
   /** The state to go back to. */
   readonly fromRevision: number;
   /**
-   * The state of the preview; 0 for the current one, but not with a write id. Keys that have
-   * changed since stay as they are.
+   * The revision whose differences are undone, usually the `to_revision` of an earlier Diff. Keys
+   * that have changed since stay as they are. 0 means the current revision, and isn't allowed with
+   * a write id.
    */
   readonly toRevision: number;
   /**
@@ -8531,11 +8576,11 @@ export function writeTopRequest(writer: pb.Writer, message: TopRequest): void {
 /** Each list has up to ten rows, the busiest or slowest first. */
 export interface TopResponse {
   readonly header?: Header | undefined;
-  /** Single keys. */
+  /** The keys with the most requests. */
   readonly keys: readonly (BusyKey)[];
-  /** Folders, as in `Browse`, up to the fourth level. */
+  /** The folders with the most requests, as in `Browse`, up to the fourth level. */
   readonly prefixes: readonly (BusyKey)[];
-  /** Of the sampled requests, and of all requests with a range or a large value. */
+  /** The slowest among the sampled requests and all requests with a range or a large value. */
   readonly slowest: readonly (SlowOperation)[];
   /** The nodes that didn't respond, whose requests are missing. */
   readonly missingNodes: readonly (string)[];
@@ -8615,7 +8660,7 @@ export function writeTopResponse(writer: pb.Writer, message: TopResponse): void 
 
 /** The estimated number of requests for a key or prefix. */
 export interface BusyKey {
-  /** Without the number of a shard. */
+  /** The name of the database, without the number of a shard. */
   readonly database: string;
   /** The key or prefix. */
   readonly key: string;
@@ -8670,7 +8715,7 @@ export function writeBusyKey(writer: pb.Writer, message: BusyKey): void {
 }
 
 export interface SlowOperation {
-  /** Without the number of a shard. */
+  /** The name of the database, without the number of a shard. */
   readonly database: string;
   /** Its first key, or the start of its range; at most 512 bytes. Empty if it has no key. */
   readonly key: string;
@@ -8995,18 +9040,23 @@ export interface StatusResponse {
    * only `default`.
    */
   readonly weakestShard: string;
-  /** How many nodes it can lose before it refuses writes; negative if it already does. */
+  /**
+   * How many nodes `weakest_shard` can lose before it refuses writes; negative if it already does.
+   */
   readonly spareReplicas: number;
   /**
-   * The node passes calls for the client's database on to another node, which therefore responds
-   * faster.
+   * True if this node passes the calls for the client's database on to another node. The client
+   * gets faster responses if it connects to that node instead.
    */
   readonly proxies: boolean;
-  /** The name of the client's database; empty for `default`. The client may not have named it. */
+  /**
+   * The name of the database that the client's calls use; empty for `default`. It may come from the
+   * settings of the user, if the client hasn't named a database.
+   */
   readonly database: string;
   /**
-   * Every database can lose a node, or has all the replicas that its settings and the number of
-   * nodes allow.
+   * True if every database can lose a node, or has all the replicas that its settings and the
+   * number of nodes allow.
    */
   readonly isReplicated: boolean;
   /** Says that the node's disk is slow, or has stalled recently. Usually empty. */
@@ -10520,7 +10570,7 @@ export function writeListUsersResponseRole(writer: pb.Writer, message: ListUsers
   }
 }
 
-/** 0 means unlimited. */
+/** The limits of a database. In each field, 0 means unlimited. */
 export interface Quota {
   /** The size of the data on disk, with its history. */
   readonly bytes: number;
@@ -10650,11 +10700,17 @@ export function writeListDatabasesResponse(writer: pb.Writer, message: ListDatab
 export interface Database {
   /** 1 to 64 of a-z 0-9 . _ - */
   readonly name: string;
-  /** The first part of a key, up to `/`, determines its shard. */
+  /**
+   * True if the keys are divided among shards. The first part of a key, up to `/`, then determines
+   * its shard.
+   */
   readonly isSharded: boolean;
   /** What its clients may use. */
   readonly quota: Quota;
-  /** One if the database isn't sharded; none for `default`, which every node has. */
+  /**
+   * The shards. A database that isn't sharded has one. `default` has none, because every node has
+   * that database.
+   */
   readonly shards: readonly (Shard)[];
   /** The node or zone where its leaders should be. Absent: anywhere. */
   readonly leaderPlace?: string | undefined;
@@ -10726,7 +10782,7 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
 export interface Shard {
   /** The Raft group with the data. */
   readonly group: string;
-  /** Nodes. */
+  /** The ids of the nodes that should have a replica. */
   readonly replicas: readonly (string)[];
   /** The data is being copied to other nodes. */
   readonly isMoving: boolean;
@@ -11127,7 +11183,9 @@ export function writeSetQuota(writer: pb.Writer, message: SetQuota): void {
   }
 }
 
-/** Says where the leaders of a database should be, while a node there can lead. */
+/**
+ * Says where the leaders of a database should be. If no node there can lead, another node leads.
+ */
 export interface PlaceLeaders {
   /** The name of the database. */
   readonly name: string;

@@ -86,8 +86,8 @@ export interface Hello {
    */
   readonly address: string;
   /**
-   * How far the node's journal has come: the number of its last sync. A lower one than before means
-   * that the data directory is an older copy.
+   * The position of the node's journal: the number of its last synced frame. If it is lower than
+   * the other node has seen before, the data directory is an older copy.
    */
   readonly position: number;
   /** The newest version of this protocol that the node can speak. */
@@ -400,8 +400,8 @@ export interface Messages {
   /** In the order in which they were sent. */
   readonly envelopes: readonly (Envelope)[];
   /**
-   * How far the sender's journal has come. It contains the votes and acknowledgements in this
-   * frame.
+   * The position of the sender's journal, as in Hello. The votes and acknowledgements in this frame
+   * are durable at this position.
    */
   readonly position: number;
   /** The cluster version that the sender knows. Default: the version in its hello. */
@@ -501,11 +501,14 @@ export function writeGoodbye(writer: pb.Writer, message: Goodbye): void {
   }
 }
 
-/** What a node tells another one that starts. */
+/** The response to `Ask`: what a node tells another node that is starting. */
 export interface Report {
   /** How the node introduces itself. */
   readonly hello: Hello;
-  /** The initial members, if the asking node's data directory is one of theirs. */
+  /**
+   * The initial members of the cluster, if the asking node's data directory belongs to one of them;
+   * otherwise empty.
+   */
   readonly founders: readonly (Founder)[];
   /** The members in the last committed configuration. */
   readonly members: readonly (string)[];
@@ -513,7 +516,7 @@ export interface Report {
   readonly configurationIndex: number;
   /** How far the journal of the asking node had come when this node last heard from it. */
   readonly position: number;
-  /** Whether a majority confirms the leader now. Only for a node without data. */
+  /** True if a majority has just confirmed the leader. Only set if the asking node has no data. */
   readonly hasLeader: boolean;
   /** The members that don't vote. */
   readonly learners: readonly (string)[];
@@ -839,8 +842,8 @@ export function writeAcknowledgement(writer: pb.Writer, message: Acknowledgement
 }
 
 /**
- * A message between two replicas. The Raft core handles `append` to `snapshot`, and
- * `transfer_leadership`. The node handles `load`, and the group all others.
+ * A message between two replicas. The Raft core handles the bodies from `append` to `snapshot`, and
+ * `transfer_leadership`. The node handles `load`, and the group handles all others.
  */
 export type Message = { readonly from: string; readonly to: string; readonly term: number } & ({ readonly type: "append" } & Append | { readonly type: "appendReply" } & AppendReply | { readonly type: "appendReject" } & AppendReject | { readonly type: "heartbeat" } & Heartbeat | { readonly type: "heartbeatReply" } & HeartbeatReply | { readonly type: "vote" } & Vote | { readonly type: "voteReply" } & VoteReply | { readonly type: "timeoutNow" } & TimeoutNow | { readonly type: "readIndex" } & ReadIndex | { readonly type: "readIndexReply" } & ReadIndexReply | { readonly type: "snapshot" } & Snapshot | { readonly type: "forward" } & Forward | { readonly type: "forwardRefused" } & ForwardRefused | { readonly type: "transferLeadership" } & TransferLeadership | { readonly type: "configure" } & Configure | { readonly type: "configureRefused" } & ConfigureRefused | { readonly type: "stateHash" } & StateHash | { readonly type: "sleep" } & Sleep | { readonly type: "load" } & Load);
 
@@ -1595,7 +1598,7 @@ export function writeAppend(writer: pb.Writer, message: Append): void {
 
 /** Follower to leader: the entries are durable. */
 export interface AppendReply {
-  /** The index of the last of them. */
+  /** The index of the last accepted entry. */
   readonly index: number;
   /** Clients of the follower are waiting, so send the next commit index immediately. */
   readonly awaitsCommit?: boolean | undefined;
@@ -1689,7 +1692,10 @@ export function writeAppendReject(writer: pb.Writer, message: AppendReject): voi
 export interface Heartbeat {
   /** The commit index, but at most the last index that the follower is known to have. */
   readonly commit: number;
-  /** The last read round, which the response confirms. */
+  /**
+   * The number of the leader's latest round of linearizable reads. Once a majority has returned
+   * this number, the leader knows that it still led when these reads began.
+   */
   readonly readRound: number;
 }
 
@@ -2219,7 +2225,10 @@ export function writeTransferLeadership(writer: pb.Writer, message: TransferLead
 export interface Configure {
   /** The change. */
   readonly change: ConfigurationChange;
-  /** Chosen by the sender, for the refusal. */
+  /**
+   * Chosen by the sender. ConfigureRefused repeats it, so that the sender knows which change was
+   * refused.
+   */
   readonly id: number;
 }
 
@@ -2403,7 +2412,10 @@ export function writeConfigureRefused(writer: pb.Writer, message: ConfigureRefus
   }
 }
 
-/** Any node to any other, regularly. */
+/**
+ * Any node to any other node, regularly: the state of the sender's disk and replicas, for the
+ * balancer and for counting the voting replicas of each group.
+ */
 export interface Load {
   /** True if the node must not get more data. */
   readonly isDiskFull: boolean;
@@ -2465,7 +2477,7 @@ export function writeLoad(writer: pb.Writer, message: Load): void {
   }
 }
 
-/** What a group has to do. */
+/** The load and the size of a group, as its leader reports them. */
 export interface GroupLoad {
   /** The id of the group. */
   readonly group: string;
@@ -2532,9 +2544,12 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
   }
 }
 
-/** The group is idle: until there is work, its members send each other nothing. */
+/**
+ * Leader to follower: the group is idle. Until there is new work, its members send each other
+ * nothing, and the follower doesn't start an election for lack of heartbeats.
+ */
 export interface Sleep {
-  /** The last entry of the log. */
+  /** The index of the leader's last entry. A follower whose log ends elsewhere stays awake. */
   readonly index: number;
 }
 
@@ -2559,8 +2574,8 @@ export function writeSleep(writer: pb.Writer, message: Sleep): void {
 }
 
 /**
- * Any member to any other: the hash of its state. The leader chooses the entry, and the others
- * respond with their hash after the same one.
+ * Any member to any other: the hash of the sender's state, to detect replicas with different data.
+ * The leader chooses a log entry, and the others respond with their hash after the same entry.
  */
 export interface StateHash {
   /** The index of the entry. */
@@ -2603,7 +2618,10 @@ export interface Place {
   readonly member: string;
   /** host:port. */
   readonly address: string;
-  /** The node's provisional name, if it was invited by address before its own name was known. */
+  /**
+   * If the node was invited by its address, before its id was known: the name that it had until it
+   * joined.
+   */
   readonly invitedAs?: string | undefined;
 }
 
