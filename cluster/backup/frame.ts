@@ -165,7 +165,7 @@ export class TruncatedError extends DkvError {
 
 /** Splits a stream of bytes into frames, and verifies their checksums. */
 export class FrameReader implements AsyncDisposable {
-  /** For messages. */
+  /** The name of the file or stream, for error messages. */
   readonly path: string;
   /** The number of bytes that have been consumed. */
   offset = 0;

@@ -50,7 +50,7 @@ export interface Contents {
  */
 export type OnProgress = (keys: number, fraction: number) => void;
 
-/** Like {@linkcode scanNext}, for a stream with exactly one backup. */
+/** Verifies a stream that must contain exactly one backup, and returns its table of contents. */
 export async function scan(
   reader: FrameReader,
   onProgress?: OnProgress,

@@ -51,9 +51,9 @@ export interface ReplicaCopy extends Disposable {
 
 export class StoppedNode implements Disposable {
   readonly path: string;
-  /** Its member id in `default`; empty if that is unknown. */
+  /** The member id of this data directory in the group `default`; empty if it is unknown. */
   readonly host: string;
-  /** The groups of which it has a file. */
+  /** The groups that have a SQLite file in this directory. */
   readonly groups: readonly GroupId[];
   readonly #options: StoppedNodeOptions;
   readonly #bootstrap: Configuration;

@@ -226,7 +226,7 @@ export interface Query<Columns> {
  */
 type WalColumns = [busy: number, frames: number, copied: number];
 
-/** See {@linkcode prepareStatements}. */
+/** The prepared statements of one open SQLite file. */
 export type Statements = ReturnType<typeof prepareStatements>;
 
 /** Prepares every statement that runs more than once. */

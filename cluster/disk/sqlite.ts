@@ -284,7 +284,7 @@ export class SqliteRows implements Rows {
     return this.#run(() => this.#timeline.after(index));
   }
 
-  /** See {@linkcode TimelineTable.search}. */
+  /** Finds the first entry for which `isReached` is true: see {@linkcode TimelineTable.search}. */
   searchTimeline(isReached: (point: Point) => boolean): Boundary {
     return this.#run(() => this.#timeline.search(isReached));
   }
@@ -462,7 +462,7 @@ export class SqliteRows implements Rows {
     return this.#isCommitPostponed && this.#redo.isFull;
   }
 
-  /** See {@linkcode verifyDatabase}. */
+  /** Reads the whole file and verifies its checksums: see {@linkcode verifyDatabase}. */
   verify(): void {
     this.#run(() => verifyDatabase(this.#db, this.#path));
   }

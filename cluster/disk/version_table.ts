@@ -71,7 +71,7 @@ export interface BlockPage {
 
 export class VersionTable {
   readonly #sql: Statements;
-  /** For error messages. */
+  /** The path of the SQLite file, for error messages. */
   readonly #path: string;
   /** The buffer: the newest versions, at consecutive positions. */
   #buffer: VersionRow[] = [];
@@ -216,7 +216,10 @@ export class VersionTable {
     }
   }
 
-  /** See {@linkcode Rows.removeVersions}. */
+  /**
+   * Removes the versions at these ascending positions, and returns how many it has removed. If
+   * their values are large, it stops early, but it removes at least one version.
+   */
   remove(positions: readonly number[]): number {
     this.flush();
     let at = 0;

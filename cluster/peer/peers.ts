@@ -69,7 +69,7 @@ export interface PeersOptions {
   readonly invites: (hello: Hello) => boolean;
   /** Overrides some of {@linkcode PEER_LIMITS}. */
   readonly limits?: Partial<PeerLimits>;
-  /** For the connections that this node opens. Default: not encrypted. */
+  /** The TLS credentials for the connections that this node opens. Default: no encryption. */
   readonly credentials?: PeerCredentials | undefined;
   readonly logger: Pick<Logger, LogLevel>;
   /** Whether this node is permitted to connect to an address that another node has reported. */
@@ -252,7 +252,7 @@ export class Peers {
     for (const stream of callsOf(nodeId, this.#streams)) stream.end(error);
   }
 
-  /** True if this node can send to the other one. False for ids without an address. */
+  /** True if this node can send messages to the other node. False for ids without an address. */
   connected(nodeId: NodeId): boolean {
     return this.outbound.get(nodeId)?.open ?? false;
   }
@@ -265,7 +265,7 @@ export class Peers {
     return this.outbound.get(nodeId)?.isResponsive ?? false;
   }
 
-  /** Why this node and the other one refuse each other; null if they don't. */
+  /** Why one of the two nodes has refused the other in the last handshake; null if neither has. */
   refusalOf(nodeId: NodeId): string | null {
     return this.outbound.get(nodeId)?.refusal ?? null;
   }

@@ -404,7 +404,10 @@ function withoutTarget(
 }
 
 function needsOf(cluster: PlannedCluster): Need[] {
-  /** For each number of replicas, the conflicts that can't be avoided. */
+  /**
+   * For each number of replicas, the lowest possible penalty for shared machines and zones in this
+   * cluster. A group with that penalty needs no repair.
+   */
   const unavoidable = new Map<number, number>();
   const fewest = (count: number) =>
     conflictsAmong(chooseNodes(cluster.available, { count, cost: () => 0 }));

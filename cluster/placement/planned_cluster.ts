@@ -107,7 +107,10 @@ export interface PlannedNode extends NodeLocation {
 /** A group with its nodes. */
 export interface PlannedGroup {
   readonly group: BalancerGroup;
-  /** In the order of `group.hosts`, without hosts that have lost their disk. */
+  /**
+   * The nodes of the replicas, in the order of `group.hosts`. Hosts that have lost their disk are
+   * left out.
+   */
   readonly replicas: readonly PlannedNode[];
   readonly leader: PlannedNode | null;
   /** True while the group may have other members than the catalogue wants. */

@@ -9,7 +9,7 @@ import { assert } from "../../base/errors.ts";
 
 export type DenoKvEncoding = "v8" | "u64" | "bytes";
 
-/** In the order of their numbers in KV Connect messages, which begin at 1. */
+/** The encodings, in the order of their numbers in KV Connect messages, which begin at 1. */
 const ENCODINGS: readonly DenoKvEncoding[] = ["v8", "u64", "bytes"];
 
 export interface DenoKvValue {
