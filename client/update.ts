@@ -19,7 +19,8 @@
 
 import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
-import { checkRegularly, Deadline } from "./transport/deadline.ts";
+import { Deadline } from "./transport/deadline.ts";
+import { watchDeadlines } from "./transport/deadline_watcher.ts";
 import { type Key, nameOf, toBytes, type Value } from "./keys.ts";
 import type { Operation } from "./operation.ts";
 import type { Requests } from "./requests.ts";
@@ -346,7 +347,7 @@ class Timeouts {
     const response = request({ timeoutMs: endMs - nowMs });
     const firstEndMs = this.#silentSinceMs + this.#defaultMs;
     if (endMs > firstEndMs) {
-      const stop = checkRegularly((ms) => ms > firstEndMs && this.#expire(ms));
+      const stop = watchDeadlines((ms) => ms > firstEndMs && this.#expire(ms));
       response.then(stop, stop);
     }
     const result = await response;

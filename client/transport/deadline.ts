@@ -6,6 +6,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { CallOptions } from "../arguments.ts";
+import { watchDeadlines } from "./deadline_watcher.ts";
 import { attend } from "./worker_requests.ts";
 
 /**
@@ -14,29 +15,6 @@ import { attend } from "./worker_requests.ts";
  * commit, within these shares.
  */
 const LAST_PART = { min: 0.05, max: 0.25 };
-const SWEEP_MS = 25;
-
-/**
- * All waits share one timer: a timer for each is the largest cost that a short transaction adds.
- */
-let sweeper: ReturnType<typeof setInterval> | undefined;
-const checks = new Set<(nowMs: number) => void>();
-
-function sweep(): void {
-  const nowMs = performance.now();
-  for (const check of checks) check(nowMs);
-}
-
-/**
- * Calls `check` with `performance.now()` every few milliseconds, until the result is called. @internal
- */
-export function checkRegularly(check: (nowMs: number) => void): () => void {
-  if (checks.size === 0) sweeper = setInterval(sweep, SWEEP_MS);
-  checks.add(check);
-  return () => {
-    if (checks.delete(check) && checks.size === 0) clearInterval(sweeper);
-  };
-}
 
 /** @internal */
 export class Deadline {
@@ -88,7 +66,7 @@ export class Deadline {
           signal?.removeEventListener("abort", abort);
           stopChecking();
         };
-        const stopChecking = checkRegularly(check);
+        const stopChecking = watchDeadlines(check);
         signal?.addEventListener("abort", abort);
         step.then((result) => (end(), resolve(result)), fail);
         if (signal?.aborted) abort();

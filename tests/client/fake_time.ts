@@ -39,6 +39,11 @@ export class FakeTime implements Disposable {
     performance.now = () => this.#nowMs;
   }
 
+  /** The number of timers that are set. A real timer would keep the process alive. */
+  get timers(): number {
+    return this.#timers.size;
+  }
+
   /** Fires the timers that become due, in order. Promises settle between them. */
   async advance(ms: number): Promise<void> {
     const endMs = this.#nowMs + ms;

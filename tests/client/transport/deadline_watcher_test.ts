@@ -1,0 +1,30 @@
+import { assertEquals } from "@std/assert";
+import { watchDeadlines } from "../../../client/transport/deadline_watcher.ts";
+import { FakeTime } from "../fake_time.ts";
+
+Deno.test("deadline watcher: all checks share one timer, which ends with the last check", async () => {
+  using time = new FakeTime();
+  const seen: string[] = [];
+  const stopA = watchDeadlines((nowMs) => seen.push(`a ${nowMs}`));
+  await time.advance(30);
+  const stopB = watchDeadlines((nowMs) => seen.push(`b ${nowMs}`));
+  assertEquals(time.timers, 1);
+  await time.advance(25);
+  stopA();
+  await time.advance(25);
+  stopB();
+  assertEquals(time.timers, 0);
+  assertEquals(seen, ["a 25", "a 50", "b 50", "b 75"]);
+});
+
+Deno.test("deadline watcher: a check may stop itself, and start another check", async () => {
+  using time = new FakeTime();
+  const seen: number[] = [];
+  let stop = watchDeadlines(() => {
+    stop();
+    stop = watchDeadlines((nowMs) => seen.push(nowMs));
+  });
+  await time.advance(75);
+  assertEquals([seen.slice(-2), time.timers], [[50, 75], 1]);
+  stop();
+});
