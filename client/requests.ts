@@ -26,11 +26,9 @@ import {
   type TransactResult,
   transactResult,
 } from "./operation.ts";
-import type {
-  PipelineResponse,
-  Request,
-  SubmitOptions,
-} from "./transport/pipeline.ts";
+import type { SubmitOptions } from "./transport/operation_lifecycle.ts";
+import type { Request } from "./transport/pending_operation.ts";
+import type { PipelineResponse } from "./transport/pipeline.ts";
 import { Prefix } from "./prefix.ts";
 import type { Entry } from "./result.ts";
 import type { Shard, Shards } from "./shards.ts";

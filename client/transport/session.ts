@@ -7,6 +7,12 @@
 
 import { SlidingMap } from "../../base/sliding_map.ts";
 
+/**
+ * How far the sequence number of a write may be ahead of the oldest unsettled write. The store
+ * remembers the results of a client's last 4096 writes, and would not recognize an older retry.
+ */
+export const SEQUENCES_MAX = 4000;
+
 export class Session {
   #client: Uint8Array | undefined;
   lastSequence = 0;

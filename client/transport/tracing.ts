@@ -12,8 +12,7 @@ import { DkvError } from "../../base/errors.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { Key } from "../keys.ts";
-
-type Request = NonNullable<api.PipelineOperation["operation"]>;
+import type { Request } from "./pending_operation.ts";
 
 /** Where every copy of `@opentelemetry/api` 1.x keeps what the program has registered. */
 const REGISTRY = Symbol.for("opentelemetry.js.api.1");

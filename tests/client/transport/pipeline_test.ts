@@ -9,13 +9,16 @@ import {
   assertGreaterOrEqual,
   assertLess,
   assertRejects,
+  assertStrictEquals,
+  assertStringIncludes,
 } from "@std/assert";
 import {
   type Client,
   connect,
   OutcomeUnknownError,
 } from "../../../client/client.ts";
-import { DkvError } from "../../../base/errors.ts";
+import { DkvError, hasCode } from "../../../base/errors.ts";
+import type { CallOptions } from "../../../client/arguments.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
 import { type FakeCall, serveFake, stopClock } from "../fake_node.ts";
@@ -525,6 +528,45 @@ testThree(
       for (let at = 0; at < 3; at++) assertEquals(await read(), "follower");
       assert(leader.messages.length > 0);
     }
+  },
+);
+
+testThree(
+  "a get that waits for its witness keeps its own signal, timeout and stack",
+  async (kv, [leader, ...followers]) => {
+    leader.behave = ({ operations }) =>
+      operations.map(({ id }) => ({ id, get: {}, confirmedBy: "a" }));
+    const stop = new AbortController();
+    /** Returns the error of a get at the leader that no follower responds to. */
+    async function unconfirmedGet(options: CallOptions): Promise<Error> {
+      for (const follower of followers) {
+        follower.isWitness = true;
+        follower.behave = (message) =>
+          message.operations.length > 0
+            ? mixed(message)
+            : [{ id: message.parallelGet, statement: { value: "a" } }];
+      }
+      leader.messages.length = 0;
+      await eventually("parallel gets with both followers", async () => {
+        await kv.get("a");
+        return leader.messages.length >= 4;
+      });
+      for (const follower of followers) {
+        follower.behave =
+          () => (options.signal && stop.abort(new Error("stopped")), null);
+      }
+      return await kv.get("a", options).then(
+        () => new Error("A result"),
+        (error) => error,
+      );
+    }
+    assertStrictEquals(
+      await unconfirmedGet({ signal: stop.signal }),
+      stop.signal.reason,
+    );
+    const late = await unconfirmedGet({ timeoutMs: 100 });
+    assert(hasCode(late, "DEADLINE_EXCEEDED"), late.message);
+    assertStringIncludes(late.stack!, "unconfirmedGet");
   },
 );
 

@@ -1,0 +1,243 @@
+/**
+ * The beginning and the end of each operation of a pipeline. At the beginning, the operation gets
+ * its sequence number and its place among the calls on its keys (`call_order.ts`), and joins the
+ * send queue. At the end, its caller gets a result or an error, and the calls that have waited for
+ * the operation go on. `pipeline.ts` does the sending in between.
+ *
+ * @module
+ */
+
+import { assert, DkvError } from "../../base/errors.ts";
+import type { CallOptions } from "../arguments.ts";
+import type { FullTarget } from "../keys.ts";
+import { CallOrder, namesOf } from "./call_order.ts";
+import { rejected } from "./caller.ts";
+import {
+  encodeOperation,
+  PendingOperation,
+  type Request,
+  type Response,
+} from "./pending_operation.ts";
+import { finalError } from "./retry.ts";
+import type { SendQueue } from "./send_queue.ts";
+import { SEQUENCES_MAX, type Session } from "./session.ts";
+
+/**
+ * The most memory that the waiting operations of a client may take. Further calls get OVERLOADED.
+ */
+const WAITING_BYTES_MAX = 256 * 1024 * 1024;
+/**
+ * A request names at most this many earlier operations that the store must apply first. If there
+ * are more, the client holds the request back until the others have their results.
+ */
+const FOLLOWED_MAX = 128;
+
+/** How to submit an operation. The default timeout is the timeout of the client. */
+export interface SubmitOptions<Response, Result> extends CallOptions {
+  /** True unless the operation only reads. */
+  readonly write: boolean;
+  /** The operation takes effect after the client's earlier operations on these keys. */
+  readonly targets: readonly FullTarget[];
+  /**
+   * Turns the node's response into the caller's result. Doing that in a `then` would cost each call
+   * another promise.
+   */
+  convert(response: Response): Result;
+}
+
+/** What the pipelines of all shards of a client have in common. */
+export interface ClientState {
+  /** The timeout of an operation that has none of its own. */
+  readonly timeoutMs: number;
+  /** The memory of the operations that wait to be sent. */
+  waitingBytes: number;
+  /** Counts the unsettled writes, which the client waits for before it closes. */
+  beginWrite(): void;
+  endWrite(): void;
+}
+
+export interface LifecycleOptions {
+  readonly client: ClientState;
+  readonly session: Session;
+  readonly queue: Pick<SendQueue, "push" | "unparkBehind">;
+}
+
+export class OperationLifecycle {
+  readonly #client: ClientState;
+  readonly #session: Session;
+  readonly #queue: LifecycleOptions["queue"];
+  readonly #order = new CallOrder<PendingOperation>();
+  #lastId = 0;
+
+  constructor({ client, session, queue }: LifecycleOptions) {
+    this.#client = client;
+    this.#session = session;
+    this.#queue = queue;
+  }
+
+  /**
+   * Adds an operation to the send queue. The promise is settled by {@linkcode succeed}, by
+   * {@linkcode fail}, or by the caller's signal.
+   *
+   * @throws {DkvError} OVERLOADED or REQUEST_TOO_LARGE, as a rejection.
+   */
+  begin(
+    operation: Request,
+    options: SubmitOptions<unknown, unknown>,
+  ): Promise<unknown> {
+    return new Promise((resolve, reject) => {
+      options.signal?.throwIfAborted();
+      const { waitingBytes } = this.#client;
+      if (waitingBytes > WAITING_BYTES_MAX) {
+        const text =
+          `Too many operations wait in this client: ${waitingBytes} bytes, at most ${WAITING_BYTES_MAX}`;
+        throw new DkvError("OVERLOADED", text);
+      }
+      const id = this.#lastId + 1;
+      const keys = namesOf(options.targets);
+      if (options.write) this.#moveReadsIntoLog(keys);
+      const sequence = options.write ? this.#session.lastSequence + 1 : 0;
+      const pending = new PendingOperation({
+        encoded: encodeOperation({
+          id,
+          sequence,
+          timeoutMs: 0,
+          operation,
+          after: 0,
+        }),
+        keys,
+        id,
+        sequence,
+        timeoutMs: options.timeoutMs ?? this.#client.timeoutMs,
+        convert: options.convert,
+        resolve,
+        reject,
+      });
+      this.#lastId = id;
+      pending.isGet = operation.type === "get";
+      pending.isSerializable = "serializable" in operation &&
+        operation.serializable;
+      this.#order.add(pending);
+      if (options.write) {
+        this.#client.beginWrite();
+        this.#session.begin();
+        if (pending.earlier !== null) leaveOrderToStore(pending);
+      } else if (pending.earlier !== null) {
+        pending.issuedAtSequence = this.#session.lastSequence;
+      }
+      if (options.signal !== undefined) this.#listen(pending, options.signal);
+      this.#queue.push(pending);
+    });
+  }
+
+  /** Gives the caller the result of an operation. */
+  succeed(pending: PendingOperation, response: Response): void {
+    pending.follows = pending.earlier = null;
+    this.#settle(pending).resolve(pending.convert(response));
+  }
+
+  /** Gives the caller an error, which becomes OUTCOME_UNKNOWN for a write that may take effect. */
+  fail(pending: PendingOperation, error: DkvError): void {
+    // A node treats a read in the log like a write, but a read has no outcome to be unsure of.
+    if (!pending.isWrite && error.code === "OUTCOME_UNKNOWN") {
+      const text = "The read got no result in time";
+      error = new DkvError("DEADLINE_EXCEEDED", text);
+    }
+    const reason = finalError(error, { maybeApplied: mayTakeEffect(pending) });
+    this.#settle(pending).resolve(rejected(reason));
+  }
+
+  /**
+   * Call before a write of `keys`. Gives sequence numbers to the reads of these keys that still
+   * wait for an earlier write, so that the store runs them between the two writes. Otherwise, the
+   * new write would wait for the reads, and the reads for the earlier write: a round trip each.
+   */
+  #moveReadsIntoLog(keys: readonly string[]): void {
+    for (const key of keys) {
+      this.#order.readsOn(key)?.forEach((read) => {
+        if (!this.#mayMoveIntoLog(read)) return;
+        read.earlier?.forEach((write) => this.#queue.unparkBehind(write));
+        read.sequence = this.#session.begin();
+        this.#client.waitingBytes += leaveOrderToStore(read);
+      });
+    }
+  }
+
+  /**
+   * True if a read still waits for a write, and may get a sequence number now.
+   *
+   * The send queue stops at an operation whose number is `SEQUENCES_MAX` ahead of the oldest
+   * unsettled write. If that write were queued behind the read, neither would ever be sent. So the
+   * read's number must either be within that window already, or the read must be so recent that
+   * all writes behind it have numbers close to the number of the read.
+   */
+  #mayMoveIntoLog(read: PendingOperation): boolean {
+    const { lastSequence, doneBelow } = this.#session;
+    const isWaiting = read.issuedAtSequence > 0 && read.sequence === 0 &&
+      read.attempts === 0 && !read.settled &&
+      read.earlier?.some(isInLog) === true;
+    const isNew = read.deadlineMs === Infinity &&
+      lastSequence < read.issuedAtSequence + SEQUENCES_MAX / 2;
+    return isWaiting && (isNew || lastSequence + 1 < doneBelow + SEQUENCES_MAX);
+  }
+
+  #listen(pending: PendingOperation, signal: AbortSignal): void {
+    const abort = () => {
+      const maybeApplied = mayTakeEffect(pending);
+      this.#settle(pending).reject(finalError(signal.reason, { maybeApplied }));
+    };
+    signal.addEventListener("abort", abort);
+    pending.unlisten = () => signal.removeEventListener("abort", abort);
+  }
+
+  /** Marks an operation as settled, and releases the calls that have waited for it. */
+  #settle(pending: PendingOperation): PendingOperation {
+    assert(!pending.settled, () => `Operation ${pending.id} is settled twice`);
+    pending.settled = true;
+    pending.unlisten?.();
+    this.#order.remove(pending);
+    this.#queue.unparkBehind(pending);
+    if (pending.sequence > 0) this.#session.unsettled.delete(pending.sequence);
+    if (pending.isWrite) this.#client.endWrite();
+    return pending;
+  }
+}
+
+/** True for an unsettled operation that goes through the log, so that a request can name it. */
+function isInLog({ sequence, settled }: PendingOperation): boolean {
+  return sequence > 0 && !settled;
+}
+
+/**
+ * Adds the sequence numbers of the earlier operations on its keys to the request of an operation.
+ * The store then applies the operation only after them, so the client can send it right behind
+ * them, without waiting for their results. Returns the number of bytes that the request has gained.
+ */
+function leaveOrderToStore(pending: PendingOperation): number {
+  const { encoded, sequence } = pending;
+  const earlier = new Set(pending.earlier);
+  const follows = [...earlier].filter(isInLog).slice(0, FOLLOWED_MAX);
+  const [after, ...all] = follows.map((followed) => followed.sequence);
+  if (after === undefined) return 0;
+  for (const followed of follows) earlier.delete(followed);
+  pending.earlier = [...earlier];
+  pending.follows = follows;
+  // Protobuf merges two encodings that follow each other, so the request needn't be encoded again.
+  const head = encodeOperation({
+    id: 0,
+    sequence,
+    timeoutMs: 0,
+    operation: null,
+    after,
+    alsoAfter: all.length > 0 ? { all } : undefined,
+  });
+  pending.encoded = new Uint8Array(head.length + encoded.length);
+  pending.encoded.set(head);
+  pending.encoded.set(encoded, head.length);
+  return head.length;
+}
+
+/** True for a write that a node may have received, and has not refused. */
+function mayTakeEffect(pending: PendingOperation): boolean {
+  return pending.isWrite && (pending.maybeApplied || pending.isInFlight);
+}

@@ -1,0 +1,123 @@
+/**
+ * What the client keeps of a put, get, delete or transaction until it has a result: the encoded
+ * request, its place among the other calls on its keys, and the state of its attempts.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { encode } from "../../base/protobuf.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
+import type { OrderedCall } from "./call_order.ts";
+
+/** The most bytes that a message adds to an encoded operation: a tag, a length and a timeout. */
+export const OPERATION_HEAD_BYTES = 10;
+/**
+ * The client itself refuses a larger operation. A node would end the whole stream, and so disturb
+ * the other operations on the stream.
+ */
+const OPERATION_BYTES_MAX = 8 * 1024 * 1024;
+/** The approximate memory of a pending operation, besides its encoded bytes. */
+const OPERATION_OVERHEAD_BYTES = 400;
+
+/** A put, get, delete, transaction or atomic write, as a node receives it. */
+export type Request = NonNullable<api.PipelineOperation["operation"]>;
+
+/** A node's response to a {@linkcode Request}. */
+export type Response = api.PipelineResult["result"];
+
+type PendingFields = Pick<
+  PendingOperation,
+  | "encoded"
+  | "id"
+  | "sequence"
+  | "keys"
+  | "timeoutMs"
+  | "convert"
+  | "resolve"
+  | "reject"
+>;
+
+/**
+ * An operation, from its call until its promise is settled. All times are by `performance.now()`.
+ *
+ * This is a class for the sake of garbage collection. When many objects of one literal have lived
+ * for a while, V8 allocates the next ones in the old generation, where each would keep everything
+ * it refers to alive long after its response. V8 doesn't do that for objects made by a constructor.
+ */
+export class PendingOperation implements OrderedCall<PendingOperation> {
+  /**
+   * A `PipelineOperation` without its timeout. It is encoded during the call, so that the program
+   * can reuse its buffers at once, and a retry sends the same bytes.
+   */
+  encoded: Uint8Array;
+  /** The node repeats this number in its response. */
+  readonly id: number;
+  /** Its number in the session. A read has 0, unless it goes through the log like a write. */
+  sequence: number;
+  readonly isWrite: boolean;
+  /**
+   * For a read that waits for an earlier write of its key: the session's last sequence number at
+   * the time of the call. 0 for all other operations.
+   */
+  issuedAtSequence = 0;
+  readonly keys: readonly string[];
+  follows: PendingOperation[] | null = null;
+  earlier: PendingOperation[] | null = null;
+  /** The operations that have left the send queue until this operation is sent or settled. */
+  parked: PendingOperation[] | null = null;
+  isInFlight = false;
+  isGet = false;
+  isSerializable = false;
+  readonly timeoutMs: number;
+  /** Turns the node's response into the caller's result. */
+  readonly convert: (response: unknown) => unknown;
+  readonly resolve: (result: unknown) => void;
+  readonly reject: (reason: unknown) => void;
+  /** Infinity until the end of the event loop's iteration in which the program made the call. */
+  deadlineMs = Infinity;
+  /** Removes the listener from the caller's abort signal. */
+  unlisten: (() => void) | null = null;
+  /** How often the operation was sent. */
+  attempts = 0;
+  /** The number of the message that carried its last attempt. */
+  message = 0;
+  /** If the last attempt has no response by this time, its stream counts as dead. */
+  responseDueMs = Infinity;
+  /** While the operation is paused: when to send it again. */
+  retryAtMs = 0;
+  /** True if a failed attempt of this write may have taken effect. */
+  maybeApplied = false;
+  /** Why the last attempt failed. */
+  error: DkvError | null = null;
+  /** True once the caller has a result or an error. The operation may still be in flight. */
+  settled = false;
+
+  constructor(fields: PendingFields) {
+    this.encoded = fields.encoded;
+    this.id = fields.id;
+    this.sequence = fields.sequence;
+    this.isWrite = fields.sequence > 0;
+    this.keys = fields.keys;
+    this.timeoutMs = fields.timeoutMs;
+    this.convert = fields.convert;
+    this.resolve = fields.resolve;
+    this.reject = fields.reject;
+  }
+
+  /** Its approximate memory, in bytes. */
+  get bytes(): number {
+    return OPERATION_OVERHEAD_BYTES + this.encoded.length;
+  }
+}
+
+/** @throws {DkvError} REQUEST_TOO_LARGE */
+export function encodeOperation(operation: api.PipelineOperation): Uint8Array {
+  const bytes = encode(writePipelineOperation, operation);
+  const size = bytes.length + OPERATION_HEAD_BYTES;
+  if (size <= OPERATION_BYTES_MAX) return bytes;
+  const text =
+    `The request is too large: ${size} bytes, at most ${OPERATION_BYTES_MAX}`;
+  throw new DkvError("REQUEST_TOO_LARGE", text);
+}
