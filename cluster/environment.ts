@@ -10,7 +10,6 @@ import { runInNewContext } from "node:vm";
 import type { ProcessMemory } from "./node_memory.ts";
 import { isAddress } from "../base/address.ts";
 import type { Budget } from "../base/budget.ts";
-import type { Clock } from "../base/clock.ts";
 import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import {
@@ -20,49 +19,21 @@ import {
 } from "./disk/data_directory.ts";
 import { Snapshots } from "./snapshots.ts";
 import { Peers, type PeersOptions } from "./peer/peers.ts";
-import type { MemberId, SnapshotMeta, Term } from "../replicate/message.ts";
-import type { IncomingSnapshot } from "../base/files.ts";
-import type { KeyLoader } from "../store/index/key_loader.ts";
-import type { StepLimits } from "../store/pace.ts";
-import type { HostedReplica, HostedReplicaOptions } from "./hosted_replica.ts";
+import type { ReplicaEnvironment } from "./hosted_replica.ts";
 
 /** The connections to the other nodes. */
 export type Network = Omit<Peers, "addTo" | "outbound" | "sendSnapshot">;
 
-/** The snapshots of one replica, for members that need entries which the leader has dropped. */
-export interface SnapshotTransfers {
-  /**
-   * Makes a snapshot, sends it with `Group.snapshotMessage`, and then calls `Group.snapshotSent`.
-   */
-  send(to: MemberId, term: Term): void;
-  receive(meta: SnapshotMeta): IncomingSnapshot;
-  /** Replaces the state on disk with the snapshot that was received for `meta`. */
-  install(meta: SnapshotMeta): KeyLoader;
-  /**
-   * Removes the received snapshots that Raft will never install: the replica has their entries, or
-   * has halted.
-   */
-  discardObsolete(): void;
-}
-
-export interface Environment<N extends Network = Network> {
-  readonly clock: Clock;
-  readonly scheduler: Scheduler;
+/** What a node gets from the process that it runs in, beyond what each replica gets. */
+export interface Environment<N extends Network = Network>
+  extends ReplicaEnvironment {
   readonly files: ReplicaFiles;
-  /** The simulator has tiny steps. */
-  readonly stepLimits?: StepLimits;
   /** Default: no limits. */
   readonly memory?: ProcessMemory;
-  /** Twice as many hexadecimal digits as `bytes`. */
-  randomHex(bytes: number): string;
   /** Whether the process is permitted to connect to an address. */
   readonly mayReach: (address: string) => boolean;
   /** Called once. */
   connect(options: PeersOptions): N;
-  snapshotsOf(
-    replica: HostedReplica,
-    options: HostedReplicaOptions,
-  ): SnapshotTransfers;
 }
 
 /**
@@ -96,7 +67,8 @@ export function processEnvironment(
         files,
         scheduler,
         slots,
-        peers: () => peers,
+        sendSnapshot: (nodeId, snapshot) =>
+          peers.sendSnapshot(nodeId, snapshot),
       }),
   };
 }

@@ -29,7 +29,11 @@ import type { DefaultGroup } from "./default_group.ts";
 import { Balancing } from "./balancing.ts";
 import type { Group } from "./group/group.ts";
 import { NodeHealth } from "./health.ts";
-import type { HostedReplica } from "./hosted_replica.ts";
+import {
+  HostedReplica,
+  type ReplicaLinks,
+  type SharedOutputs,
+} from "./hosted_replica.ts";
 import { KnownUsers } from "./known_users.ts";
 import { LoadReports } from "./load_reports.ts";
 import type { NodeMetrics } from "./metrics.ts";
@@ -86,8 +90,6 @@ export class NodeHost<N extends Network = Network> {
   readonly settings: Settings;
   readonly ticker: Ticker;
   readonly clocks: PeerClocks;
-  /** Limits the log lines about slow requests. */
-  readonly slowLines: TokenBucket;
   readonly version: ClusterVersion;
   readonly cycles: ReadyCycles<HostedReplica>;
   readonly replicas: Replicas;
@@ -126,7 +128,6 @@ export class NodeHost<N extends Network = Network> {
       idleRole: () => this.#idleRole(),
     });
     this.clocks = new PeerClocks(clock, { ...identity, ...settings });
-    this.slowLines = new TokenBucket(clock, { perSecond: 1, burst: 10 });
     this.version = this.#makeVersion();
     this.maintenance = this.#makeMaintenance();
     this.cycles = new ReadyCycles<HostedReplica>({
@@ -141,7 +142,7 @@ export class NodeHost<N extends Network = Network> {
       directory: options.directory,
       logger,
     });
-    this.replicas = new Replicas(this);
+    this.replicas = this.#makeReplicas();
     const main = this.defaultGroup;
     this.addresses = this.#makeAddresses();
     this.users = new KnownUsers(main, () => clock.nowMs());
@@ -330,7 +331,7 @@ export class NodeHost<N extends Network = Network> {
     this.slowDisk.tick();
     this.#checkClock();
     this.health.tick();
-    if (!this.users.tick()) this.replicas.checkPermissions();
+    if (!this.users.tick()) this.replicas.checkPermissions(this.users);
     this.#endIfRemoved();
   }
 
@@ -383,6 +384,65 @@ export class NodeHost<N extends Network = Network> {
       releaseJournal: (holders) => this.replicas.releaseJournal(holders),
       logger,
     });
+  }
+
+  #makeReplicas(): Replicas {
+    const { identity, directory, credentials, logger } = this.options;
+    const environment = this.environment;
+    const links = this.#makeLinks();
+    return new Replicas({
+      identity,
+      directory,
+      files: environment.files,
+      scheduler: environment.scheduler,
+      founding: {
+        // A cluster with TLS begins with authentication enabled.
+        tokenSecret: credentials?.isSecure ? environment.randomHex(32) : "",
+        clusterId: environment.randomHex(16),
+      },
+      start: (options) => new HostedReplica(options, links),
+      mayLeave: (group) => this.redundancy.mayLeave(group),
+      onFailure: (error) => this.fail(error),
+      logger,
+    });
+  }
+
+  #makeLinks(): ReplicaLinks {
+    const { clock } = this.environment;
+    return {
+      settings: this.settings,
+      environment: this.environment,
+      outputs: this.#makeOutputs(),
+      cycles: this.cycles,
+      send: (nodeId, group, message) => this.peers.send(nodeId, group, message),
+      isConnected: (nodeId) => this.peers.connected(nodeId),
+      onImpossibleMessage: (nodeId, reason) => {
+        this.health.conflict = reason;
+        const text = `Impossible message: ${reason}`;
+        this.peers.refuse(nodeId, new DkvError("MALFORMED", text));
+      },
+      slowLines: new TokenBucket(clock, { perSecond: 1, burst: 10 }),
+    };
+  }
+
+  #makeOutputs(): SharedOutputs {
+    const { clock } = this.environment;
+    const { sync, commit } = this.options.metrics.diskTimes;
+    return {
+      now: () => ({
+        nowMs: clock.nowMs(),
+        diskMs: 1000 * (sync.sum + commit.sum),
+      }),
+      sinceTickMs: () => this.ticker.sinceTickMs,
+      wallMsOf: (member, isAlone) => this.clocks.wallMsOf(member, isAlone),
+      clusterConfiguration: () => this.defaultGroup.latestConfiguration,
+      clusterVersion: () => this.version.current,
+      writeRefusal: () => this.writeRefusal,
+      isUnfit: () =>
+        this.slowDisk.isSlow || this.maintenance.isFilling || this.isStopping,
+      refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
+      usersChanged: () => this.replicas.checkPermissions(this.users),
+    };
   }
 
   #makeAddresses(): PeerAddresses {

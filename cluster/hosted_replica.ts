@@ -5,10 +5,13 @@
  * @module
  */
 
-import type { Cancel } from "../base/clock.ts";
-import { DkvError } from "../base/errors.ts";
+import type { Cancel, Clock } from "../base/clock.ts";
+import type { Settings } from "../base/config.ts";
+import type { IncomingSnapshot } from "../base/files.ts";
 import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
+import type { Scheduler } from "../base/scheduler.ts";
+import type { TokenBucket } from "../base/token_bucket.ts";
 import type {
   ReplicaStorage,
   ReplicaStorageOptions,
@@ -17,9 +20,16 @@ import { Group } from "./group/group.ts";
 import type { GroupOptions, GroupOutputs } from "./group/group_options.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import { membersOf } from "../replicate/members.ts";
-import type { Configuration, MemberId } from "../replicate/message.ts";
-import type { SnapshotTransfers } from "./environment.ts";
-import type { NodeHost } from "./host.ts";
+import type {
+  Configuration,
+  MemberId,
+  Message,
+  SnapshotMeta,
+  Term,
+} from "../replicate/message.ts";
+import type { GroupId } from "../store/catalogue.ts";
+import type { KeyLoader } from "../store/index/key_loader.ts";
+import type { StepLimits } from "../store/pace.ts";
 
 /** Trades the speed of one group for the cost of many. No guarantee depends on it. */
 export interface Tuning
@@ -72,6 +82,69 @@ export interface HostedReplicaOptions
   readonly onFailure: (error: unknown) => void;
 }
 
+/** The snapshots of one replica, for members that need entries which the leader has dropped. */
+export interface SnapshotTransfers {
+  /**
+   * Makes a snapshot, sends it with `Group.snapshotMessage`, and then calls `Group.snapshotSent`.
+   */
+  send(to: MemberId, term: Term): void;
+  receive(meta: SnapshotMeta): IncomingSnapshot;
+  /** Replaces the state on disk with the snapshot that was received for `meta`. */
+  install(meta: SnapshotMeta): KeyLoader;
+  /**
+   * Removes the received snapshots that Raft will never install: the replica has their entries, or
+   * has halted.
+   */
+  discardObsolete(): void;
+}
+
+/** What a replica gets from the real or simulated process that it runs in. */
+export interface ReplicaEnvironment {
+  readonly clock: Clock;
+  readonly scheduler: Scheduler;
+  /** How much of a log entry is applied in one step. The simulator sets tiny limits. */
+  readonly stepLimits?: StepLimits;
+  /** Returns `bytes` random bytes, each as two hexadecimal digits. */
+  randomHex(bytes: number): string;
+  /** Called once for each replica. */
+  snapshotsOf(
+    replica: HostedReplica,
+    options: HostedReplicaOptions,
+  ): SnapshotTransfers;
+}
+
+/** The outputs that are the same for all groups of a node. */
+export type SharedOutputs = Required<
+  Pick<
+    GroupOutputs,
+    | "now"
+    | "sinceTickMs"
+    | "wallMsOf"
+    | "clusterConfiguration"
+    | "clusterVersion"
+    | "writeRefusal"
+    | "isUnfit"
+    | "refusalToRemove"
+    | "usersChanged"
+  >
+>;
+
+/** What connects a replica to its node. All replicas of a node get the same object. */
+export interface ReplicaLinks {
+  readonly settings: Settings;
+  readonly environment: ReplicaEnvironment;
+  readonly outputs: SharedOutputs;
+  /** Runs the Ready cycles: `wake` includes a replica in the next cycle. */
+  readonly cycles: { wake(replica: HostedReplica): void };
+  /** Sends a message to another node. It may get lost. */
+  readonly send: (nodeId: string, group: GroupId, message: Message) => void;
+  readonly isConnected: (nodeId: string) => boolean;
+  /** Called when a node has sent a message that no correct replica sends. */
+  readonly onImpossibleMessage: (nodeId: string, reason: string) => void;
+  /** Limits the log lines about slow requests, so that an overloaded node doesn't flood its log. */
+  readonly slowLines: TokenBucket;
+}
+
 export class HostedReplica {
   readonly group: Group;
   readonly disk: ReplicaStorage;
@@ -81,12 +154,10 @@ export class HostedReplica {
   readonly fail: (error: unknown) => void;
   /** True once nothing more may be written or sent. */
   isHalted = false;
-  readonly #host: NodeHost;
   #cancelTimer: Cancel = () => {};
 
-  constructor(options: HostedReplicaOptions, host: NodeHost) {
-    const { environment, settings } = host;
-    this.#host = host;
+  constructor(options: HostedReplicaOptions, links: ReplicaLinks) {
+    const { environment, settings } = links;
     this.disk = options.disk;
     this.database = options.database;
     this.fail = options.onFailure;
@@ -97,9 +168,14 @@ export class HostedReplica {
       stepLimits: environment.stepLimits,
       seed: Number.parseInt(environment.randomHex(4), 16),
       origin: Number.parseInt(environment.randomHex(6), 16),
-      outputs: this.#outputs(options),
+      outputs: this.#outputs(options, links),
     });
     this.snapshots = environment.snapshotsOf(this, options);
+  }
+
+  /** The current term of the group. */
+  get term(): Term {
+    return this.group.core.term;
   }
 
   /** Call when messages to a node may be lost, or its connection to this node has ended. */
@@ -136,27 +212,12 @@ export class HostedReplica {
     }
   }
 
-  #outputs(options: HostedReplicaOptions): GroupOutputs {
-    const { disk, database, tuning, logger } = options;
-    const host = this.#host;
-    const { cycles, environment, settings } = host;
-    const { sync, commit } = host.options.metrics.diskTimes;
+  #outputs(options: HostedReplicaOptions, links: ReplicaLinks): GroupOutputs {
+    const { id, disk, database, tuning, logger } = options;
+    const { cycles, environment, settings, send } = links;
     return {
-      now: () => ({
-        nowMs: environment.clock.nowMs(),
-        diskMs: 1000 * (sync.sum + commit.sum),
-      }),
-      sinceTickMs: () => host.ticker.sinceTickMs,
-      wallMsOf: (member, isAlone) => host.clocks.wallMsOf(member, isAlone),
-      clusterConfiguration: () => host.group.core.configuration,
-      clusterVersion: () => host.version.current,
-      writeRefusal: () => host.writeRefusal,
-      isUnfit: () =>
-        host.slowDisk.isSlow || host.maintenance.isFilling || host.isStopping,
-      refusalToRemove: (hosts) => host.redundancy.refusalToRemove(hosts),
-      usersChanged: () => host.replicas.checkPermissions(),
-      send: (message) =>
-        host.peers.send(nodeOfMember(message.to), options.id, message),
+      ...links.outputs,
+      send: (message) => send(nodeOfMember(message.to), id, message),
       runJob: (step, priority) =>
         environment.scheduler.run(() => !this.isHalted && step(), {
           priority,
@@ -165,21 +226,18 @@ export class HostedReplica {
       wake: () => cycles.wake(this),
       ...tuning.quiesces && {
         isReachable: (member: MemberId) =>
-          host.peers.connected(nodeOfMember(member)),
+          links.isConnected(nodeOfMember(member)),
       },
       after: (delayMs, run) => {
         this.#cancelTimer = environment.clock.after(delayMs, run);
       },
       sendSnapshot: (to, term) => this.snapshots.send(to, term),
       installSnapshot: (meta) => this.snapshots.install(meta),
-      refused: ({ from }, reason) => {
-        host.health.conflict = reason;
-        const text = `Impossible message: ${reason}`;
-        host.peers.refuse(nodeOfMember(from), new DkvError("MALFORMED", text));
-      },
+      refused: ({ from }, reason) =>
+        links.onImpossibleMessage(nodeOfMember(from), reason),
       timed: (request, times) => {
         if (times.totalMs < settings.slowRequestMs) return;
-        if (!host.slowLines.tryTake(1)) return;
+        if (!links.slowLines.tryTake(1)) return;
         logger.warn("slow request", { request, database, ...times });
       },
       diskExhausted: () => disk.exhausted,

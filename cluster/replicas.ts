@@ -19,6 +19,8 @@
 import { GroupBudgets } from "../base/resources.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
+import type { Logger } from "../base/log.ts";
+import type { Scheduler } from "../base/scheduler.ts";
 import { DefaultGroup } from "./default_group.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { corruptError, NodeDamageError } from "./disk/errors.ts";
@@ -37,7 +39,6 @@ import {
   type PlacedReplica,
 } from "../store/catalogue.ts";
 import { KeyLoader } from "../store/index/key_loader.ts";
-import type { NodeHost } from "./host.ts";
 import {
   isRejoined,
   type MemberIdentity,
@@ -46,9 +47,10 @@ import {
 import {
   FAST,
   frugal,
-  HostedReplica,
+  type HostedReplica,
   type HostedReplicaOptions,
 } from "./hosted_replica.ts";
+import type { KnownUsers } from "./known_users.ts";
 import type { ReplicaWork } from "./load_reports.ts";
 import { Moves } from "./moves.ts";
 
@@ -61,6 +63,23 @@ export interface ReplicaObserver {
   closed(group: Group): void;
   /** How many reads of clients a replica has served. */
   readsOf(group: Group): number;
+}
+
+export interface ReplicasOptions {
+  readonly identity: MemberIdentity;
+  /** The path of the data directory, for messages. */
+  readonly directory: string;
+  readonly files: ReplicaFiles;
+  readonly scheduler: Scheduler;
+  /** What this node writes into the log of `default` if it is the first leader of a new cluster. */
+  readonly founding: Pick<HostedReplicaOptions, "clusterId" | "tokenSecret">;
+  /** Starts a replica whose file is open and whose keys are loaded. */
+  readonly start: (options: HostedReplicaOptions) => HostedReplica;
+  /** True if a majority of a group votes without this node's replica. */
+  readonly mayLeave: (group: GroupPlacement) => boolean;
+  /** Called with an error that isn't limited to one replica. It must stop the node. */
+  readonly onFailure: (error: unknown) => void;
+  readonly logger: Logger;
 }
 
 type ReplicaSpec =
@@ -83,7 +102,7 @@ export class Replicas {
   readonly main: HostedReplica;
   /** What {@linkcode main} knows about the cluster. */
   readonly defaultGroup: DefaultGroup;
-  readonly #host: NodeHost;
+  readonly #options: ReplicasOptions;
   /** This node's member id in `default`. */
   readonly #hostId: MemberId;
   readonly #files: ReplicaFiles;
@@ -107,18 +126,17 @@ export class Replicas {
    *
    * @throws {DkvError} DATA_CORRUPT, DISK_FULL, DISK_FAILED
    */
-  constructor(host: NodeHost) {
-    const { environment, options: { identity, credentials, logger } } = host;
-    this.#host = host;
+  constructor(options: ReplicasOptions) {
+    const { identity, founding, logger } = options;
+    this.#options = options;
     this.#hostId = identity.memberId;
-    this.#files = environment.files;
+    this.#files = options.files;
     const slot = this.#addSlot({
       id: DEFAULT,
       database: DEFAULT,
       member: identity.memberId,
       bootstrap: bootstrapOf(identity),
-      tokenSecret: credentials?.isSecure ? environment.randomHex(32) : "",
-      clusterId: environment.randomHex(16),
+      ...founding,
       ifEmpty: "uncommitted",
       tuning: FAST,
       logger,
@@ -243,8 +261,7 @@ export class Replicas {
   }
 
   /** Ends the watches of users that have lost their permissions. Call when users have changed. */
-  checkPermissions(): void {
-    const { users } = this.#host;
+  checkPermissions(users: KnownUsers): void {
     for (const { group, database } of this.all) {
       // The group that holds the users checks its watches as it applies each change.
       if (group.id !== DEFAULT) {
@@ -327,7 +344,7 @@ export class Replicas {
     const { id, bootstrap, ifEmpty, tuning } = slot.spec;
     if (ifEmpty === "damaged" && !this.#files.exists(id)) {
       throw corruptError(
-        `${this.#host.options.directory}/${id}.db`,
+        `${this.#options.directory}/${id}.db`,
         "it is missing or empty",
       );
     }
@@ -361,13 +378,13 @@ export class Replicas {
     const budgets = this.#budgets.get(database) ??
       new GroupBudgets(parent);
     this.#budgets.set(database, budgets);
-    slot.replica = new HostedReplica({
+    slot.replica = this.#options.start({
       ...slot.spec,
       disk,
       loader,
       budgets,
       onFailure,
-    }, this.#host);
+    });
     this.#observer?.opened(slot.replica);
   }
 
@@ -375,7 +392,7 @@ export class Replicas {
   #schedule(steps: Generator<void>, slot: Slot): void {
     const step = () =>
       this.#state !== "halted" && slot.disk !== null && !steps.next().done;
-    this.#host.environment.scheduler.schedule(step, {
+    this.#options.scheduler.schedule(step, {
       priority: "bulk",
       onError: (error) => this.#fail(slot, error),
     });
@@ -409,7 +426,7 @@ export class Replicas {
     if (isStopped || this.#state === "halted") return;
     const isLocal = hasCode(error, "DATA_CORRUPT") &&
       !(error instanceof NodeDamageError) && id !== DEFAULT;
-    if (!isLocal) return this.#host.fail(NodeDamageError.from(error));
+    if (!isLocal) return this.#options.onFailure(NodeDamageError.from(error));
     slot.damage = error as Error;
     this.#stop(slot);
     logger.error(
@@ -425,7 +442,7 @@ export class Replicas {
    */
   #leave(id: GroupId): void {
     const placement = this.#catalogue.group(id);
-    if (placement === null || !this.#host.redundancy.mayLeave(placement)) {
+    if (placement === null || !this.#options.mayLeave(placement)) {
       return;
     }
     const { replicas, epoch } = placement;
@@ -448,7 +465,7 @@ export class Replicas {
    * lost the memory of their votes.
    */
   #createList(): Map<GroupId, MemberId> {
-    const path = `${this.#host.options.directory}/groups.json`;
+    const path = `${this.#options.directory}/groups.json`;
     if (this.#placements.length > 0) throw corruptError(path, "it is missing");
     if (this.#files.saveList(new Map())) return new Map();
     throw new DkvError("DISK_FULL", `No space left to create ${path}`);
@@ -514,7 +531,7 @@ export class Replicas {
       tokenSecret: "",
       ifEmpty: isNew ? "new" : "damaged",
       tuning: frugal(this.#placements.length),
-      logger: this.#host.options.logger.with({ database, group: id }),
+      logger: this.#options.logger.with({ database, group: id }),
     });
     try {
       this.#openFile(slot);

@@ -15,20 +15,22 @@ import {
   writeAll,
 } from "../base/files.ts";
 import { LIMITS } from "../base/limits.ts";
+import type { Logger } from "../base/log.ts";
 import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type {
+  Configuration,
   Index,
   MemberId,
   SnapshotMeta,
   Term,
 } from "../replicate/message.ts";
 import { KeyLoader } from "../store/index/key_loader.ts";
-import type { DataDirectory } from "./disk/data_directory.ts";
-import { removeSnapshot } from "./disk/snapshots.ts";
+import type { ReplicaStorage } from "./disk/replica_storage.ts";
+import { removeSnapshot, type SnapshotWorkers } from "./disk/snapshots.ts";
 import { metaOf, SqliteRows } from "./disk/sqlite.ts";
-import type { SnapshotTransfers } from "./environment.ts";
-import type { HostedReplica, HostedReplicaOptions } from "./hosted_replica.ts";
+import type { Group } from "./group/group.ts";
+import type { SnapshotTransfers } from "./hosted_replica.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import type { Peers } from "./peer/peers.ts";
 
@@ -39,12 +41,33 @@ const LOAD_MS_MAX = 30_000;
 /** These errors of a receiver say nothing about the snapshot. */
 const OWN_FAILURES: readonly ErrorCode[] = ["DISK_FULL", "SHUTTING_DOWN"];
 
-interface Options extends Pick<HostedReplicaOptions, "bootstrap" | "logger"> {
-  readonly files: DataDirectory;
+/** The replica whose snapshots are sent and received. */
+export interface SnapshotReplica {
+  readonly group: Pick<Group, "id" | "snapshotMessage" | "snapshotSent">;
+  /** The current term of the group. */
+  readonly term: Term;
+  readonly disk: Pick<ReplicaStorage, "path" | "installSnapshot"> & {
+    readonly storeState: { readonly appliedIndex: Index };
+  };
+  /** True once nothing more may be written or sent. */
+  readonly isHalted: boolean;
+  /** Stops the replica, because its file is damaged. */
+  fail(error: unknown): void;
+}
+
+export interface SnapshotsOptions {
+  /** The members with which the group began. They count until the file has a configuration. */
+  readonly bootstrap: Configuration;
+  /** The path of the data directory, and the threads that copy and verify its files. */
+  readonly files: { readonly path: string; readonly workers: SnapshotWorkers };
   readonly scheduler: Scheduler;
-  readonly peers: () => Peers;
-  /** By node, for all groups: another node accepts one snapshot at a time. */
+  readonly sendSnapshot: Peers["sendSnapshot"];
+  /**
+   * One slot for each other node, by node id. All groups share the slots, because a node accepts
+   * only one snapshot at a time from this node.
+   */
   readonly slots: Map<string, Budget>;
+  readonly logger: Pick<Logger, "info" | "warn">;
 }
 
 interface Arrived {
@@ -55,14 +78,14 @@ interface Arrived {
 }
 
 export class Snapshots implements SnapshotTransfers {
-  readonly #replica: HostedReplica;
-  readonly #options: Options;
+  readonly #replica: SnapshotReplica;
+  readonly #options: SnapshotsOptions;
   /** Members whose snapshot waits for its slot, or is being sent. */
   readonly #sending = new Set<MemberId>();
   /** Complete incoming files that haven't been installed yet, by term and index. */
   readonly #arrived = new Map<string, Arrived>();
 
-  constructor(replica: HostedReplica, options: Options) {
+  constructor(replica: SnapshotReplica, options: SnapshotsOptions) {
     this.#replica = replica;
     this.#options = options;
   }
@@ -87,9 +110,10 @@ export class Snapshots implements SnapshotTransfers {
 
   /** Returns the index of the snapshot; null if this node no longer leads in `term`. */
   async #send(to: MemberId, term: Term): Promise<Index | null> {
-    const { peers, logger, bootstrap, files: { workers } } = this.#options;
+    const { sendSnapshot, logger, bootstrap, files: { workers } } =
+      this.#options;
     const { group, disk, isHalted } = this.#replica;
-    if (isHalted || group.core.term !== term) return null;
+    if (isHalted || this.#replica.term !== term) return null;
     const { path, meta, bytes } = await workers.copy(disk.path, bootstrap);
     try {
       const message = group.snapshotMessage(to, { term, meta });
@@ -97,7 +121,7 @@ export class Snapshots implements SnapshotTransfers {
       logger.info("sending a snapshot", { to, index: meta.index, bytes });
       const source = readPieces(path, LIMITS.snapshotChunkBytes);
       const snapshot = { group: group.id, message, bytes, source };
-      await peers().sendSnapshot(nodeOfMember(to), snapshot)
+      await sendSnapshot(nodeOfMember(to), snapshot)
         .catch(async (cause) => {
           // The receiver has refused the copy, so its source may be damaged.
           if (hasCode(cause, "MALFORMED")) await workers.verify(disk.path);

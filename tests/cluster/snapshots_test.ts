@@ -1,9 +1,8 @@
-import { assertEquals } from "@std/assert";
+import { assertEquals, fail } from "@std/assert";
 import { SYSTEM_CLOCK } from "../../base/clock.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { SnapshotWorkers } from "../../cluster/disk/snapshots.ts";
-import type { HostedReplica } from "../../cluster/hosted_replica.ts";
 import { Snapshots } from "../../cluster/snapshots.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
@@ -21,19 +20,34 @@ directoryTest(
     const workers = new SnapshotWorkers();
     using cleanup = new DisposableStack();
     cleanup.defer(() => workers.close());
-    const scheduler = new Scheduler(SYSTEM_CLOCK);
-    const options = { files: { path, workers }, scheduler, bootstrap };
+    const unused = () => fail("the replica only receives");
+    const options = {
+      bootstrap,
+      files: { path, workers },
+      scheduler: new Scheduler(SYSTEM_CLOCK),
+      sendSnapshot: unused,
+      slots: new Map(),
+      logger: { info: unused, warn: unused },
+    };
+    const diskAt = (appliedIndex: number) => ({
+      path: `${path}/g1.db`,
+      storeState: { appliedIndex },
+      installSnapshot: unused,
+    });
     const incoming = () =>
       [...Deno.readDirSync(path)].filter(({ name }) =>
         /^incoming.*db$/.test(name)
       );
-    const caughtUp = { disk: { storeState: { appliedIndex: 5 } } };
+    const caughtUp = { disk: diskAt(5) };
     for (const change of [caughtUp, { isHalted: true }]) {
-      const replica = { disk: { storeState: { appliedIndex: 4 } } };
-      const snapshots = new Snapshots(
-        replica as HostedReplica,
-        options as ConstructorParameters<typeof Snapshots>[1],
-      );
+      const replica = {
+        group: { id: "g1", snapshotMessage: unused, snapshotSent: unused },
+        term: 1,
+        disk: diskAt(4),
+        isHalted: false,
+        fail: unused,
+      };
+      const snapshots = new Snapshots(replica, options);
       const sink = snapshots.receive({
         index: 5,
         term: 1,

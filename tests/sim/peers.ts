@@ -7,8 +7,11 @@
  */
 
 import { type DkvError, hasCode } from "../../base/errors.ts";
-import type { Network, SnapshotTransfers } from "../../cluster/environment.ts";
-import type { HostedReplica } from "../../cluster/hosted_replica.ts";
+import type { Network } from "../../cluster/environment.ts";
+import type {
+  HostedReplica,
+  SnapshotTransfers,
+} from "../../cluster/hosted_replica.ts";
 import { decodeFrame, encodeFrame } from "../../cluster/peer/frame.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
 import { refusalOf, withDigest } from "../../cluster/peer/handshake.ts";
