@@ -210,7 +210,7 @@ export class Node {
       known: this.#known,
       clock: SYSTEM_CLOCK,
       ask: askWith(this.#credentials),
-      host: () => this.#host,
+      data: () => this.#host?.data ?? null,
       onData: () => {
         this.#identity = { ...this.#identity, hasSeenData: true };
         saveIdentity(directory, this.#identity);

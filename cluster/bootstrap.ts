@@ -15,7 +15,9 @@ import { withDigest } from "./peer/handshake.ts";
 import { digestOf, type Identity, type KnownMembers } from "./peer/identity.ts";
 import type { Ask, Question } from "./peer/questions.ts";
 import { membersOf } from "../replicate/members.ts";
-import { helloOf, type NodeHost } from "./host.ts";
+import type { Configuration, Index } from "../replicate/message.ts";
+import type { ReadCallback } from "./group/pending_reads.ts";
+import { type HelloData, helloOf } from "./hello.ts";
 import {
   type Answer,
   decideStart,
@@ -43,14 +45,28 @@ const RETRY_MS = 500;
  */
 const REFRESH_MS_PER_NODE = 500;
 
+/** What a node with data knows about its cluster at one moment, and what it can find out. */
+export interface MemberData extends HelloData {
+  /** The newest configuration of `default` that the node has applied, and the index of its entry. */
+  readonly configuration: Configuration;
+  readonly configurationIndex: Index;
+  readonly hasLeader: boolean;
+  /** The address of every other node, by node id. */
+  addresses(): ReadonlyMap<string, string>;
+  /** Makes a linearizable read of `default`. Throws if the node is overloaded or stopping. */
+  read(done: ReadCallback, timeoutMs: number): void;
+  /** Why a node must not start over with an empty data directory; empty if it may. */
+  refusalToReplace(nodeId: string): string;
+}
+
 export interface BootstrapOptions {
   readonly config: Config;
   readonly identity: () => Identity;
   /** Nodes that the operator has declared to be without data. */
   readonly absent: readonly string[];
   readonly known: KnownMembers;
-  /** Null while the data directory is empty. */
-  readonly host: () => NodeHost | null;
+  /** Returns null while the data directory is empty. */
+  readonly data: () => MemberData | null;
   readonly clock: Clock;
   readonly ask: Ask;
   /** Called when a node without data learns that another one has data. */
@@ -163,8 +179,8 @@ export class Bootstrap {
 
   /** Describes a problem that only an operator can solve; null if there is none. */
   problem(): string | null {
-    const { storage, group } = this.#options.host() ?? {};
-    if (storage === undefined || group?.core.leader !== null) return null;
+    const data = this.#options.data();
+    if (data === null || data.hasLeader) return null;
     const { founders } = this.#options.known;
     // An initial member that doesn't know yet that the cluster is bootstrapped has lost nothing.
     const empty = [...this.#seen.values()]
@@ -172,7 +188,7 @@ export class Bootstrap {
         memberId === "" && founders.get(nodeId) !== incarnation
       )
       .map(({ nodeId }) => nodeId);
-    return lostMajority(storage.configuration.configuration.voters, empty);
+    return lostMajority(data.configuration.voters, empty);
   }
 
   /**
@@ -194,9 +210,9 @@ export class Bootstrap {
   }
 
   #decide(asked: ReadonlyMap<string, string>): StartDecision {
-    const { absent, host } = this.#options;
+    const { absent } = this.#options;
     const identity = this.#options.identity();
-    const { storage } = host() ?? {};
+    const data = this.#options.data();
     const self = {
       ...identity,
       incarnation: digestOf(identity.incarnation),
@@ -204,11 +220,11 @@ export class Bootstrap {
       seen: new Map(
         [...this.#seen].map(([nodeId, hello]) => [nodeId, hello.incarnation]),
       ),
-      member: storage === undefined || identity.memberId === null ? null : {
+      member: data === null || identity.memberId === null ? null : {
         memberId: identity.memberId,
-        position: host()!.position,
-        members: membersOf(storage.configuration.configuration),
-        configurationIndex: storage.configuration.index,
+        position: data.position,
+        members: membersOf(data.configuration),
+        configurationIndex: data.configurationIndex,
       },
     };
     return decideStart(self, { asked, answers: this.#answers });
@@ -219,9 +235,9 @@ export class Bootstrap {
    * configuration file.
    */
   #addresses(): ReadonlyMap<string, string> {
-    const { config, identity, host } = this.#options;
+    const { config, identity, data } = this.#options;
     const { nodeId } = identity();
-    return host()?.addresses.current() ?? new Map(
+    return data()?.addresses() ?? new Map(
       config.nodes.filter(({ id }) => id !== nodeId)
         .map(({ id, address }) => [id, address]),
     );
@@ -272,13 +288,13 @@ export class Bootstrap {
   }
 
   #hello(): Hello {
-    const { config, host, identity } = this.#options;
-    return helloOf(host(), { config, identity: identity() });
+    const { config, data, identity } = this.#options;
+    return helloOf(data(), { config, identity: identity() });
   }
 
   /** Answers the question of another node. */
   answer({ hello, timeoutMs: leftMs, respond }: Question): void {
-    const { config, identity, host } = this.#options;
+    const { config, identity, data } = this.#options;
     // Leave half of the time for the response.
     const timeoutMs = Math.max(1, Math.min(leftMs, ANSWER_MS_MAX) / 2);
     const question = { hello: withDigest(hello), timeoutMs, respond };
@@ -293,7 +309,7 @@ export class Bootstrap {
     }
     const report = () => this.#report(question);
     if (!config.nodes.some(({ id }) => id === nodeId)) report();
-    else if (host() === null) {
+    else if (data() === null) {
       // Record the asking node before we answer "no data", because it may bootstrap a cluster on
       // that answer.
       this.#remember(question, (error) => error ? respond(error) : report());
@@ -304,22 +320,23 @@ export class Bootstrap {
   }
 
   #report({ hello: asking, timeoutMs, respond }: Question): void {
-    const { known, host } = this.#options;
+    const { known } = this.#options;
     const { nodeId, incarnation } = asking;
-    const { storage, group } = host() ?? {};
+    const data = this.#options.data();
     const isInitialMember = known.founders.get(nodeId) === incarnation;
-    const members = storage === undefined
+    const members = data === null
       ? [...known.founders.keys()]
-      : membersOf(storage.configuration.configuration);
+      : membersOf(data.configuration);
     // An initial member doesn't join: it only needs the list of initial members. It must not wait
     // for a leader, because without it there may be none.
     const mayJoin = nodeId !== "" && asking.memberId === "" &&
       !(isInitialMember && members.includes(nodeId));
     const finish = (isLed: boolean) => {
-      // The leader checks again when it changes the members. Here, the node learns the reason.
-      const joinRefusal = isLed
-        ? host()!.redundancy.refusalToReplace(nodeId)
-        : "";
+      // The configuration may have changed during the read.
+      const now = this.#options.data();
+      // The leader checks this again when it changes the members. But only this response tells the
+      // asking node why it can't join.
+      const joinRefusal = isLed ? now!.refusalToReplace(nodeId) : "";
       respond({
         hello: { ...withDigest(this.#hello()), clusterId: "" },
         founders: Array.from(
@@ -327,17 +344,17 @@ export class Bootstrap {
           ([nodeId, incarnation]) => ({ nodeId, incarnation }),
         ),
         members,
-        learners: storage?.configuration.configuration.learners ?? [],
-        configurationIndex: storage?.configuration.index ?? 0,
+        learners: now?.configuration.learners ?? [],
+        configurationIndex: now?.configurationIndex ?? 0,
         hasLeader: isLed && joinRefusal === "",
         joinRefusal,
         position: known.positionOf(incarnation),
       });
     };
-    if (group === undefined || !mayJoin) return finish(false);
+    if (data === null || !mayJoin) return finish(false);
     try {
       // A majority must confirm the leader, which may just have lost it.
-      group.read((error) => finish(error === null), timeoutMs);
+      data.read((error) => finish(error === null), timeoutMs);
     } catch {
       finish(false); // The node is overloaded or stopping.
     }
@@ -367,7 +384,7 @@ function answerOf(
   return {
     ...report,
     founders: new Map(
-      report.founders.map((one) => [one.nodeId, one.incarnation]),
+      report.founders.map((founder) => [founder.nodeId, founder.incarnation]),
     ),
     nodeId,
     incarnation,

@@ -9,12 +9,10 @@
 import type { PeerCredentials } from "../base/tls/peer_credentials.ts";
 import { type Config, nodeOf, type Settings } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import { RELEASE } from "../base/version.ts";
 import { TokenBucket } from "../base/token_bucket.ts";
 import type { Logger } from "../base/log.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import {
-  type Identity,
   isRejoined,
   type KnownMembers,
   type MemberIdentity,
@@ -22,12 +20,13 @@ import {
 } from "./peer/identity.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 import type { MemberId } from "../replicate/message.ts";
-import type { Hello } from "../proto/generated/peer.ts";
-import { clusterVersionsOf, protocolVersionsAt } from "./peer/frame.ts";
+import { clusterVersionsOf } from "./peer/frame.ts";
 import { ClusterVersion } from "./cluster_version.ts";
 import type { DefaultGroup } from "./default_group.ts";
 import { Balancing } from "./balancing.ts";
 import type { Group } from "./group/group.ts";
+import type { MemberData } from "./bootstrap.ts";
+import { helloOf } from "./hello.ts";
 import { NodeHealth } from "./health.ts";
 import {
   HostedReplica,
@@ -192,6 +191,23 @@ export class NodeHost<N extends Network = Network> {
   /** Why this node refuses writes; null if it accepts them. */
   get writeRefusal(): string | null {
     return this.maintenance.writeRefusal;
+  }
+
+  /** What this node tells other nodes that start or connect, as of this moment. */
+  get data(): MemberData {
+    const main = this.defaultGroup;
+    const { configuration, index } = this.storage.configuration;
+    return {
+      clusterVersion: this.version.current,
+      clusterId: main.clusterId,
+      position: this.position,
+      configuration,
+      configurationIndex: index,
+      hasLeader: main.leader !== null,
+      addresses: () => this.addresses.current(),
+      read: (done, timeoutMs) => main.read(done, timeoutMs),
+      refusalToReplace: (nodeId) => this.redundancy.refusalToReplace(nodeId),
+    };
   }
 
   /** Connects to the other nodes and starts the timers. */
@@ -497,7 +513,7 @@ export class NodeHost<N extends Network = Network> {
     const { zone } = nodeOf(config, identity.nodeId);
     return this.environment.connect({
       hello: () => ({
-        ...helloOf(this, this.options),
+        ...helloOf(this.data, this.options),
         ...zone !== null && { zone },
       }),
       clusterVersion: () => this.version.current,
@@ -545,23 +561,4 @@ export class NodeHost<N extends Network = Network> {
       },
     });
   }
-}
-
-/** How a node introduces itself. `host` is null while its data directory is empty. */
-export function helloOf(
-  host: NodeHost | null,
-  { config, identity }: { config: Config; identity: Identity },
-): Hello {
-  return {
-    ...protocolVersionsAt(host?.version.current ?? identity.format),
-    clusterName: config.cluster,
-    fingerprint: identity.fingerprint,
-    clusterId: host?.group.store.state.clusterId ?? "",
-    nodeId: identity.nodeId,
-    memberId: identity.memberId ?? "",
-    incarnation: identity.incarnation,
-    softwareVersion: RELEASE,
-    address: nodeOf(config, identity.nodeId).address,
-    position: host?.position ?? 0,
-  };
 }

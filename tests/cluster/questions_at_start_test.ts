@@ -46,7 +46,7 @@ async function startNode(
     known: new KnownMembers(directory),
     clock: SYSTEM_CLOCK,
     ask: askWith(new PeerCredentials(null)),
-    host: () => null,
+    data: () => null,
     onData: () => {},
     onWaiting: (reason) => reasons.push(reason),
     log: () => {},

@@ -143,7 +143,7 @@ export class Process implements Clock {
       identity: () => directory.identity,
       absent: [],
       known: this.#known,
-      host: () => this.host,
+      data: () => this.host?.data ?? null,
       clock: this,
       ask: ({ nodeId }, question) => this.#ask(nodeId, question),
       onData: () => {
