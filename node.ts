@@ -44,6 +44,7 @@ import { mayReach, processEnvironment } from "./cluster/environment.ts";
 import type { Peers } from "./cluster/peer/peers.ts";
 import { NodeHost } from "./cluster/host.ts";
 import { NodeMetrics } from "./cluster/metrics.ts";
+import type { Replicas } from "./cluster/replicas.ts";
 import { checkRuntime } from "./cluster/runtime_check.ts";
 import { KeyValueService } from "./service/key_value_service.ts";
 import { replicaStatus, statusOf } from "./cluster/status.ts";
@@ -268,7 +269,12 @@ export class Node {
       const admin = this.#isHttpUnprotected ? null : this.#services?.admin;
       const caller = admin?.authentication.validCallerOf(reader) ?? null;
       const mayCount = (name: string) => admin?.mayCount(caller, name) ?? false;
-      this.#metrics.write(text, { host, connections, mayCount });
+      this.#metrics.write(text, {
+        node: host.figures,
+        peers: host.peers.outbound,
+        connections,
+        mayCount,
+      });
     }
     this.#metrics.writeCertificate(text, this.#certificate);
     this.#server.writeMetrics(text);
@@ -560,11 +566,11 @@ export class Node {
       sampler: this.#sampler,
       activity: (sinceMs) => this.#activity.since(sinceMs),
       status: async (database = DEFAULT) => ({
-        ...statusOf(host, config),
+        ...statusOf(host.statusFacts, config),
         uptimeMs: Math.round(performance.now() - this.#startedMs),
         certificateWarning: this.#certificate?.warning ?? "",
         ...database !== DEFAULT &&
-          await databaseStatus(database, { router, host }),
+          await databaseStatus(database, { router, replicas: host.replicas }),
       }),
     }, etcd.definitions);
     return { ...context, grpc, etcd, denoKv: new KvConnect(context) };
@@ -692,14 +698,17 @@ function checkAbsent(config: Config, absent: readonly string[]): void {
 /** What the status says about the database that a client uses, in place of `default`. */
 async function databaseStatus(
   name: string,
-  { router, host }: { router: DatabaseRouter; host: NodeHost<Peers> },
+  { router, replicas }: {
+    router: DatabaseRouter;
+    replicas: Pick<Replicas, "get">;
+  },
 ): Promise<Partial<Omit<StatusResponse, "header">>> {
   await router.learnOf(name);
   const shards = router.shardsOf(name);
   // The client then asks for the leader of each shard.
   if (shards > 0) return { shards, database: name };
   return {
-    ...replicaStatus(host.replicas.get(router.groupOf(name))?.group),
+    ...replicaStatus(replicas.get(router.groupOf(name))?.summary),
     ...router.leadership(name),
     database: name,
   };

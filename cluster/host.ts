@@ -35,7 +35,8 @@ import {
 } from "./hosted_replica.ts";
 import { KnownUsers } from "./known_users.ts";
 import { LoadReports } from "./load_reports.ts";
-import type { NodeMetrics } from "./metrics.ts";
+import type { StatusFacts } from "./status.ts";
+import type { NodeFigures, NodeMetrics } from "./metrics.ts";
 import { PeerAddresses } from "./peer_addresses.ts";
 import { PeerClocks } from "./peer_clocks.ts";
 import { removed } from "./start_decision.ts";
@@ -207,6 +208,49 @@ export class NodeHost<N extends Network = Network> {
       addresses: () => this.addresses.current(),
       read: (done, timeoutMs) => main.read(done, timeoutMs),
       refusalToReplace: (nodeId) => this.redundancy.refusalToReplace(nodeId),
+    };
+  }
+
+  /** What `Cluster.Status` reports, as of this moment. */
+  get statusFacts(): StatusFacts {
+    const { replicas, redundancy } = this;
+    return {
+      main: replicas.main.summary,
+      readiness: this.health.readiness,
+      diskBytes: replicas.all.reduce(
+        (sum, { disk }) => sum + disk.rows.bytes,
+        0,
+      ),
+      writeRefusal: this.writeRefusal ?? this.memory.refusal,
+      clockWarning: this.clockWarning,
+      diskWarning: this.slowDisk.warning,
+      isReplicated: redundancy.isReplicated,
+      weakest: redundancy.weakest,
+      isConnected: (nodeId) => this.peers.connected(nodeId),
+    };
+  }
+
+  /** What the metrics report, as of this moment. */
+  get figures(): NodeFigures {
+    const { main, all } = this.replicas;
+    return {
+      isReady: this.health.readiness.isReady,
+      main: main.summary,
+      others: all.filter((replica) => replica !== main).map(({ summary }) =>
+        summary
+      ),
+      ledKeys: all.flatMap(({ ledKeys }) => ledKeys ?? []),
+      disk: {
+        directory: this.options.directory,
+        isFull: this.writeRefusal !== null,
+        isSlow: this.slowDisk.isSlow,
+        bytes: main.disk.rows.bytes,
+        freeBytes: main.disk.rows.freeBytes,
+        logBytes: main.disk.logBytes,
+      },
+      memory: this.memory,
+      failuresTolerated: this.redundancy.failuresTolerated,
+      notVoting: this.redundancy.ownReport.notVoting,
     };
   }
 

@@ -18,6 +18,8 @@ import type {
 } from "./disk/replica_storage.ts";
 import { Group } from "./group/group.ts";
 import type { GroupOptions, GroupOutputs } from "./group/group_options.ts";
+import type { LedKeys } from "./queue_metrics.ts";
+import { type ReplicaSummary, summaryOf } from "./replica_summary.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import { membersOf } from "../replicate/members.ts";
 import type {
@@ -176,6 +178,31 @@ export class HostedReplica {
   /** The current term of the group. */
   get term(): Term {
     return this.group.core.term;
+  }
+
+  get summary(): ReplicaSummary {
+    return summaryOf(this.group);
+  }
+
+  /** The keys of the group; null unless this replica leads, and while a restore loads the keys. */
+  get ledKeys(): LedKeys | null {
+    const { core, store } = this.group;
+    if (core.role !== "leader" || store.isRestoring) return null;
+    return {
+      database: this.database,
+      ranges: store.ranges,
+      wallMs: this.group.wallMs,
+    };
+  }
+
+  /** About how much memory the keys and their history take. */
+  get indexBytes(): number {
+    return this.group.store.indexBytes;
+  }
+
+  /** Removes compacted versions as soon as there are this many of them for each key. */
+  removeRowsFrom(rowsPerKey: number): void {
+    this.group.rowRemoval.rowsPerKeyMin = rowsPerKey;
   }
 
   /** Call when messages to a node may be lost, or its connection to this node has ended. */

@@ -14,15 +14,55 @@ import {
   REQUEST_BOUNDS_S,
 } from "../base/metrics.ts";
 import type { DiskTimes } from "./disk/data_directory.ts";
-import type { Peers } from "./peer/peers.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
-import { DEFAULT } from "../store/catalogue.ts";
-import type { NodeHost } from "./host.ts";
-import { writeQueueMetrics } from "./queue_metrics.ts";
+import { DEFAULT, type GroupId } from "../store/catalogue.ts";
+import { type LedKeys, writeQueueMetrics } from "./queue_metrics.ts";
+import type { ReplicaSummary } from "./replica_summary.ts";
 
 const READY_HELP = "Whether the node is ready.";
 const LEADER_HELP = "Whether the node knows a leader.";
+
+/** The disk of a node. The sizes are about `default`. */
+export interface DiskFigures {
+  /** The path of the data directory. */
+  readonly directory: string;
+  /** True if the node refuses writes for lack of space. */
+  readonly isFull: boolean;
+  readonly isSlow: boolean;
+  /** The size of the SQLite file, and of the free pages in it. */
+  readonly bytes: number;
+  readonly freeBytes: number;
+  readonly logBytes: number;
+}
+
+/** The state of a node that has data, at the moment at which its metrics are read. */
+export interface NodeFigures {
+  readonly isReady: boolean;
+  /** The replica of `default`. */
+  readonly main: ReplicaSummary;
+  /** The running replicas of all other groups. */
+  readonly others: readonly ReplicaSummary[];
+  readonly ledKeys: readonly LedKeys[];
+  readonly disk: DiskFigures;
+  /** The memory of all key indexes, and its limit. */
+  readonly memory: {
+    readonly indexBytes: number;
+    readonly indexBytesMax: number;
+  };
+  /** How many nodes may fail before any group loses its majority. */
+  readonly failuresTolerated: number;
+  /** The groups whose replica belongs on this node, but doesn't vote. */
+  readonly notVoting: ReadonlySet<GroupId>;
+}
+
+/** The connection to each other node, by node id. */
+export type PeerFigures = ReadonlyMap<string, {
+  /** In seconds. */
+  readonly roundTrips: Histogram;
+  /** The number of messages that could not be sent. */
+  readonly dropped: number;
+}>;
 
 export class NodeMetrics {
   readonly diskTimes: DiskTimes = {
@@ -79,46 +119,46 @@ export class NodeMetrics {
    */
   write(
     text: MetricsText,
-    { host, connections, mayCount }: {
-      host: NodeHost<Peers>;
+    { node, peers, connections, mayCount }: {
+      node: NodeFigures;
+      peers: PeerFigures;
       connections: number;
       mayCount(database: string): boolean;
     },
   ): void {
-    this.#writeRaft(text, host);
-    this.#writeDisk(text, host);
-    writePeers(text, host);
-    writeGroups(text, host);
-    writeStore(text, host, mayCount(DEFAULT));
-    const counted = host.replicas.all.filter((one) => mayCount(one.database));
+    this.#writeRaft(text, node);
+    this.#writeDisk(text, node);
+    writePeers(text, peers, node.main);
+    writeGroups(text, node);
+    writeStore(text, node, mayCount(DEFAULT));
+    const counted = node.ledKeys.filter(({ database }) => mayCount(database));
     writeQueueMetrics(text, counted);
     this.#writeProcess(text, connections);
   }
 
-  #writeRaft(text: MetricsText, { group, health }: NodeHost): void {
-    const { core, member, configuration } = group;
+  #writeRaft(text: MetricsText, { main, isReady }: NodeFigures): void {
     text.add({
-      dkv_ready: [READY_HELP, Number(health.readiness.isReady)],
+      dkv_ready: [READY_HELP, Number(isReady)],
       dkv_cluster_version: [
         "The version of the formats and features that the cluster uses.",
-        group.clusterVersion,
+        main.clusterVersion,
       ],
       dkv_clock_offset_seconds: [
         "How far the clock of this node is ahead of the clocks of a majority; 0 within two seconds.",
-        Math.round((Date.now() - group.wallMs) / 1000) || 0,
+        Math.round((Date.now() - main.wallMs) / 1000) || 0,
       ],
-      etcd_server_has_leader: [LEADER_HELP, Number(core.leader !== null)],
+      etcd_server_has_leader: [LEADER_HELP, Number(main.leader !== null)],
       etcd_server_is_leader: [
         "Whether the node is the leader.",
-        Number(core.role === "leader"),
+        Number(main.role === "leader"),
       ],
       etcd_server_is_learner: [
         "Whether the node is a learner.",
-        Number(configuration.learners.includes(member)),
+        Number(main.appliedConfiguration.learners.includes(main.member)),
       ],
       etcd_server_proposals_pending: [
         "Writes without a result.",
-        group.pending.proposals,
+        main.pendingWrites,
       ],
       etcd_server_leader_changes_seen_total: [
         "Changes of the leader.",
@@ -126,24 +166,22 @@ export class NodeMetrics {
       ],
       etcd_server_proposals_committed_total: [
         "Committed log entries.",
-        core.commit,
+        main.commitIndex,
       ],
       etcd_server_proposals_applied_total: [
         "Applied log entries.",
-        group.store.state.appliedIndex,
+        main.appliedIndex,
       ],
       etcd_server_proposals_failed_total: [
         "Writes that failed for other reasons than their content.",
-        group.failedProposals,
+        main.failedWrites,
       ],
     });
   }
 
-  #writeDisk(text: MetricsText, host: NodeHost): void {
-    const { group: { core }, storage: disk, slowDisk } = host;
-    const isDiskFull = host.writeRefusal !== null;
-    const { bytes, freeBytes } = disk.rows;
-    const spaceBytes = isDiskFull ? 0 : availableBytes(host.options.directory);
+  #writeDisk(text: MetricsText, { main, disk }: NodeFigures): void {
+    const { bytes, freeBytes } = disk;
+    const spaceBytes = disk.isFull ? 0 : availableBytes(disk.directory);
     text.add({
       etcd_disk_wal_fsync_duration_seconds: [
         "The time to write log entries and sync them.",
@@ -164,16 +202,16 @@ export class NodeMetrics {
       ],
       dkv_disk_full: [
         "Whether the node refuses writes for lack of space.",
-        Number(isDiskFull),
+        Number(disk.isFull),
       ],
       dkv_disk_slow: [
         "Whether syncs are too slow for a leader.",
-        Number(slowDisk.isSlow),
+        Number(disk.isSlow),
       ],
       dkv_log_size_bytes: ["The size of the log entries.", disk.logBytes],
       dkv_log_entries: [
         "The number of log entries.",
-        core.lastIndex - core.firstIndex + 1,
+        main.lastIndex - main.firstIndex + 1,
       ],
       dkv_disk_available_bytes: [
         "Free space on the disk of the data directory.",
@@ -212,9 +250,12 @@ export class NodeMetrics {
   }
 }
 
-function writePeers(text: MetricsText, host: NodeHost<Peers>): void {
-  const others = [...host.peers.outbound];
-  const { core } = host.group;
+function writePeers(
+  text: MetricsText,
+  peers: PeerFigures,
+  main: ReplicaSummary,
+): void {
+  const others = [...peers];
   text.add({
     etcd_network_peer_round_trip_time_seconds: [
       "The time until another node has confirmed a message.",
@@ -226,46 +267,46 @@ function writePeers(text: MetricsText, host: NodeHost<Peers>): void {
     ],
     dkv_member_lag_entries: [
       "On the leader: how many log entries a member is behind.",
-      [...core.progress()].map((
+      [...main.progress].map((
         [id, { match }],
-      ) => [{ member: nodeOfMember(id) }, core.lastIndex - match]),
+      ) => [{ member: nodeOfMember(id) }, main.lastIndex - match]),
     ],
   });
 }
 
-function writeGroups(text: MetricsText, host: NodeHost): void {
-  const groups = host.replicas.all.map(({ group }) => group);
-  const cores = groups.filter(({ id }) => id !== DEFAULT).map(({ core }) =>
-    core
-  );
+function writeGroups(text: MetricsText, node: NodeFigures): void {
+  const { main, others } = node;
   text.add({
     dkv_failures_tolerated: [
       "How many more nodes may fail before a database or shard loses its majority.",
-      host.redundancy.failuresTolerated,
+      node.failuresTolerated,
     ],
     dkv_replicas_not_voting: [
       "Replicas on this node that are opening, damaged, being copied, or have wrong data.",
-      host.redundancy.ownReport.notVoting.difference(new Set([DEFAULT])).size,
+      node.notVoting.difference(new Set([DEFAULT])).size,
     ],
     dkv_data_differs: [
       "Whether a replica on this node has other data than others, and no majority has the same.",
-      Number(groups.some(({ stateCheck }) => stateCheck.verdict !== "same")),
+      Number([main, ...others].some(({ hasSameData }) => !hasSameData)),
     ],
-    dkv_groups: ["Databases and shards on this node.", cores.length],
+    dkv_groups: ["Databases and shards on this node.", others.length],
     dkv_groups_led: [
       "The groups that the node leads.",
-      cores.filter(({ role }) => role === "leader").length,
+      others.filter(({ role }) => role === "leader").length,
     ],
     dkv_groups_without_leader: [
       "The groups without a leader, which serve no writes.",
-      cores.filter(({ leader }) => leader === null).length,
+      others.filter(({ leader }) => leader === null).length,
     ],
   });
 }
 
-function writeStore(text: MetricsText, host: NodeHost, mayCount: boolean) {
-  const { group: { store, watchers }, memory } = host;
-  const { sessions, keys, leases } = store.metrics;
+function writeStore(
+  text: MetricsText,
+  { main, memory }: NodeFigures,
+  mayCount: boolean,
+): void {
+  const { sessions, keys, leases, watchers } = main.counts;
   text.add({
     dkv_index_bytes: [
       "Memory for the keys of all databases and their history.",
@@ -276,10 +317,10 @@ function writeStore(text: MetricsText, host: NodeHost, mayCount: boolean) {
       memory.indexBytesMax,
     ],
     dkv_sessions: ["Clients whose writes are recognized.", sessions],
-    dkv_watchers: ["Watches on this node.", watchers.size],
+    dkv_watchers: ["Watches on this node.", watchers],
     ...mayCount && {
       dkv_keys: ["Keys.", keys],
-      dkv_revision: ["The current revision.", store.revision],
+      dkv_revision: ["The current revision.", main.revision],
       dkv_leases: ["Leases.", leases],
     },
   });

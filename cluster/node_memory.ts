@@ -9,7 +9,6 @@
 import type { Settings } from "../base/config.ts";
 import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
-import type { Group } from "./group/group.ts";
 
 /** Long keys are in the heap, and may be nearly all of an index. */
 const HEAP_PART = 3 / 4;
@@ -55,6 +54,14 @@ export interface ProcessMemory {
   /** As `Deno.memoryUsage`. */
   usage(): { rss: number; heapUsed: number; external: number };
   collectGarbage(): void;
+}
+
+/** A replica, as far as the memory of its key index goes. */
+export interface IndexedReplica {
+  /** About how much memory the keys and their history take. */
+  readonly indexBytes: number;
+  /** Makes the replica remove compacted versions as soon as it has this many for each key. */
+  removeRowsFrom(rowsPerKey: number): void;
 }
 
 interface NodeMemoryOptions {
@@ -112,10 +119,10 @@ export class NodeMemory {
   }
 
   /** Call about twice a second. */
-  measure(replicas: readonly { readonly group: Group }[]): void {
+  measure(replicas: readonly IndexedReplica[]): void {
     const wasFull = this.refusal !== null;
     this.indexBytes = 0;
-    for (const { group } of replicas) this.indexBytes += group.store.indexBytes;
+    for (const { indexBytes } of replicas) this.indexBytes += indexBytes;
     const refusal = this.#indexRefusal ?? this.#processRefusal(replicas.length);
     this.refusal = refusal;
     const { logger } = this.#options;
@@ -126,9 +133,7 @@ export class NodeMemory {
     }
     const isTight = this.indexBytes >= TIGHT_PART * this.indexBytesMax;
     const rowsPerKey = refusal !== null ? 0 : isTight ? TIGHT_ROWS_PER_KEY : 1;
-    for (const { group } of replicas) {
-      group.rowRemoval.rowsPerKeyMin = rowsPerKey;
-    }
+    for (const replica of replicas) replica.removeRowsFrom(rowsPerKey);
   }
 
   get #indexRefusal(): string | null {

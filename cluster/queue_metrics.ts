@@ -7,24 +7,31 @@
 import { Buffer } from "node:buffer";
 import type { MetricsText, Series } from "../base/metrics.ts";
 import { MESSAGE_STATES, queuePartsOf } from "../proto/formats/queue_path.ts";
+import type { MvccReader } from "../store/mvcc.ts";
 import { basesIn } from "../store/queues/keys.ts";
 import { queueStatus } from "../store/queues/reads.ts";
-import type { Group } from "./group/group.ts";
 
 /** Clients choose the names of queues, so the number of series needs a limit. */
 const QUEUES_MAX = 200;
 
+/** The keys of a group that this node leads. Queues are stored among them. */
+export interface LedKeys {
+  readonly database: string;
+  readonly ranges: MvccReader;
+  /** The Unix time by which the group decides which messages are due. */
+  readonly wallMs: number;
+}
+
 export function writeQueueMetrics(
   text: MetricsText,
-  replicas: Iterable<{ readonly group: Group; readonly database: string }>,
+  groups: Iterable<LedKeys>,
 ): void {
   const messages: Series[] = [];
   const ages: Series[] = [];
-  for (const { group: { store, core, wallMs }, database } of replicas) {
-    if (core.role !== "leader" || store.isRestoring) continue;
-    const bases = basesIn(() => store.ranges).take(QUEUES_MAX - ages.length);
+  for (const { database, ranges, wallMs } of groups) {
+    const bases = basesIn(() => ranges).take(QUEUES_MAX - ages.length);
     for (const base of bases) {
-      const status = queueStatus(store.ranges, base, wallMs);
+      const status = queueStatus(ranges, base, wallMs);
       const labels = { database, queue: labelOf(status.queue) };
       for (const state of MESSAGE_STATES) {
         messages.push([{ ...labels, state }, status[state]]);

@@ -5,83 +5,102 @@
  */
 
 import type { Config } from "../base/config.ts";
+import type { Readiness } from "../base/readiness.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
-import type { Group } from "./group/group.ts";
-import type { NodeHost } from "./host.ts";
-import { nodeOfMember } from "./peer/identity.ts";
 import { membersOf, placeOf } from "../replicate/members.ts";
+import { nodeOfMember } from "./peer/identity.ts";
+import type { WeakestGroup } from "./placement/redundancy.ts";
+import type { ReplicaSummary } from "./replica_summary.ts";
 
-/** The fields of a `StatusResponse` that the host knows, with `revision` in place of the header. */
-export function statusOf(host: NodeHost, { cluster, nodes }: Config) {
-  const { group, group: { core: { leader } }, redundancy } = host;
-  const { isReady, reason } = host.health.readiness;
-  const { clusterId, restore } = group.store.state;
+/** The facts from which the status of a node is made. */
+export interface StatusFacts {
+  /** The node's replica of `default`. */
+  readonly main: ReplicaSummary;
+  readonly readiness: Readiness;
+  /** The size of the files of all running replicas. */
+  readonly diskBytes: number;
+  /** Why the disk or the memory has no room for writes; null if both have room. */
+  readonly writeRefusal: string | null;
+  /** Each warning is empty if all is well. */
+  readonly clockWarning: string;
+  readonly diskWarning: string;
+  /** True if no database is waiting for a replica that would make the stop of a node safer. */
+  readonly isReplicated: boolean;
+  /** Null if there are no other databases than `default`. */
+  readonly weakest: WeakestGroup | null;
+  readonly isConnected: (nodeId: string) => boolean;
+}
+
+/** Most fields of a `StatusResponse` about `default`, with `revision` in place of the header. */
+export function statusOf(node: StatusFacts, { cluster, nodes }: Config) {
+  const { main, readiness: { isReady, reason }, weakest } = node;
   return {
     cluster,
-    clusterId,
-    memberCount: membersOf(group.core.configuration).length,
-    restoredRevision: restore?.id ? restore.revision : 0,
-    role: roleOf(group),
-    leader: leader === null ? "" : nodeOfMember(leader),
-    ...replicaStatus(group),
-    diskBytes: host.replicas.all
-      .reduce((sum, { disk }) => sum + disk.rows.bytes, 0),
+    clusterId: main.clusterId,
+    memberCount: membersOf(main.latestConfiguration).length,
+    restoredRevision: main.restoredRevision,
+    role: roleOf(main),
+    leader: main.leader === null ? "" : nodeOfMember(main.leader),
+    ...replicaStatus(main),
+    diskBytes: node.diskBytes,
     version: RELEASE,
-    clusterVersion: group.clusterVersion,
+    clusterVersion: main.clusterVersion,
     clusterVersionMax: CLUSTER_VERSION_MAX,
-    members: memberStatus(group, nodes, (id) => host.peers.connected(id)),
-    writeRefusal: host.writeRefusal ?? host.memory.refusal ?? "",
+    members: memberStatus(main, nodes, node.isConnected),
+    writeRefusal: node.writeRefusal ?? "",
     notReady: isReady ? "" : reason,
     warning: isReady ? reason : "",
-    isReplicated: redundancy.isReplicated,
-    clockWarning: host.clockWarning,
-    timeMs: group.wallMs,
-    diskWarning: host.slowDisk.warning,
-    weakestShard: redundancy.weakest?.name ?? "",
-    spareReplicas: redundancy.weakest?.spareReplicas ?? 0,
-    // These fields describe another database than `default`.
+    isReplicated: node.isReplicated,
+    clockWarning: node.clockWarning,
+    timeMs: main.wallMs,
+    diskWarning: node.diskWarning,
+    weakestShard: weakest?.name ?? "",
+    spareReplicas: weakest?.spareReplicas ?? 0,
+    // The caller replaces these fields if the client asks about another database than `default`.
     shards: 0,
     proxies: false,
     database: "",
   };
 }
 
-/** The log and the data of a replica. If the node has none, the numbers are 0. */
-export function replicaStatus(group: Group | undefined) {
-  const { core, store } = group ?? {};
+/** The fields about the log and the data of a replica. Without a replica, the numbers are 0. */
+export function replicaStatus(replica: ReplicaSummary | undefined) {
   return {
-    revision: store?.revision ?? 0,
-    term: core?.term ?? 0,
-    commitIndex: core?.commit ?? 0,
-    appliedIndex: store?.state.appliedIndex ?? 0,
-    firstIndex: core?.firstIndex ?? 0,
-    lastIndex: core?.lastIndex ?? 0,
-    compactRevision: store?.state.compactRevision ?? 0,
-    stateHash: store?.state.hash.toString(16).padStart(8, "0") ?? "",
-    keys: store?.metrics.keys ?? 0,
+    revision: replica?.revision ?? 0,
+    term: replica?.term ?? 0,
+    commitIndex: replica?.commitIndex ?? 0,
+    appliedIndex: replica?.appliedIndex ?? 0,
+    firstIndex: replica?.firstIndex ?? 0,
+    lastIndex: replica?.lastIndex ?? 0,
+    compactRevision: replica?.compactRevision ?? 0,
+    stateHash: replica?.stateHash.toString(16).padStart(8, "0") ?? "",
+    keys: replica?.counts.keys ?? 0,
   };
 }
 
-function roleOf({ member, core: { role, configuration } }: Group): string {
-  if (configuration.learners.includes(member)) return "learner";
+function roleOf({ member, role, latestConfiguration }: ReplicaSummary): string {
+  if (latestConfiguration.learners.includes(member)) return "learner";
   return role === "preCandidate" ? "pre-candidate" : role;
 }
 
+/**
+ * Lists the members of a replica's group. Only the leader knows how far each member has copied the
+ * log. `nodes` has the addresses that the replicated configuration lacks.
+ */
 export function memberStatus(
-  { core, member }: Group,
+  { member, latestConfiguration: configuration, progress }: ReplicaSummary,
   nodes: Config["nodes"],
   isConnected: (nodeId: string) => boolean,
 ) {
-  const { learners } = core.configuration;
-  const progress = core.progress();
-  return membersOf(core.configuration).map((memberId) => {
+  const { learners } = configuration;
+  return membersOf(configuration).map((memberId) => {
     const nodeId = nodeOfMember(memberId);
     const known = nodes.find(({ id }) => id === nodeId);
     const follower = progress.get(memberId);
     return {
       memberId,
       nodeId,
-      address: placeOf(core.configuration, memberId)?.address ??
+      address: placeOf(configuration, memberId)?.address ??
         known?.address ?? "",
       suffrage: learners.includes(memberId) ? "learner" : "voter",
       matchIndex: follower?.match ?? 0,

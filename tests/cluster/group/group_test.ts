@@ -24,6 +24,7 @@ import { put, putEntry } from "../../harness/put_entry.ts";
 import { messageBytes } from "../../../cluster/peer/frame.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import type { MemberId, Message } from "../../../replicate/message.ts";
+import { summaryOf } from "../../../cluster/replica_summary.ts";
 import { memberStatus } from "../../../cluster/status.ts";
 import { del, grant, transact } from "../../store/requests.ts";
 import { runCycle } from "./cycle.ts";
@@ -842,7 +843,9 @@ Deno.test("group: a follower that returns gets all entries that it lacks", () =>
 Deno.test("group: the status names a member that no longer responds, although its connection is open", () => {
   const { world, leader, follower } = elected();
   const silent = () =>
-    memberStatus(leader, [], () => true).filter(({ connected }) => !connected)
+    memberStatus(summaryOf(leader), [], () => true).filter(({ connected }) =>
+      !connected
+    )
       .map(({ memberId }) => memberId);
   assertEquals(silent(), []);
   world.dead.add(follower.member);

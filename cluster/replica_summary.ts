@@ -1,0 +1,91 @@
+/**
+ * The state of a replica at one moment, as plain data. The status and the metrics of a node report
+ * it, and so needn't know where a group keeps each number.
+ *
+ * @module
+ */
+
+import type { Role } from "../replicate/effect.ts";
+import type { MemberProgress } from "../replicate/status.ts";
+import type {
+  Configuration,
+  Index,
+  MemberId,
+  Term,
+} from "../replicate/message.ts";
+import type { GroupId } from "../store/catalogue.ts";
+import type { Group } from "./group/group.ts";
+
+export interface ReplicaSummary {
+  readonly group: GroupId;
+  readonly member: MemberId;
+  readonly role: Role;
+  /** Null if the replica knows no leader. */
+  readonly leader: MemberId | null;
+  readonly term: Term;
+  /** The newest configuration in the log, which may not be committed yet. */
+  readonly latestConfiguration: Configuration;
+  /** The newest configuration that is committed and applied. */
+  readonly appliedConfiguration: Configuration;
+  /** On the leader: how far each other member has copied the log. Otherwise empty. */
+  readonly progress: ReadonlyMap<MemberId, MemberProgress>;
+
+  /** The first and the last entry that the log holds. */
+  readonly firstIndex: Index;
+  readonly lastIndex: Index;
+  readonly commitIndex: Index;
+  readonly appliedIndex: Index;
+  /** The number of this node's writes that have no result yet. */
+  readonly pendingWrites: number;
+  /** The number of this node's writes that have failed for other reasons than their content. */
+  readonly failedWrites: number;
+
+  /** Empty until the first leader has written the id. */
+  readonly clusterId: string;
+  readonly clusterVersion: number;
+  /** The Unix time by the clocks of a majority. */
+  readonly wallMs: number;
+  readonly revision: number;
+  readonly compactRevision: number;
+  /** The revision of the backup from which the data was restored; 0 if it wasn't restored. */
+  readonly restoredRevision: number;
+  /** A hash of the data. Replicas that have applied the same entries have the same hash. */
+  readonly stateHash: number;
+  /** False if a comparison of hashes has found that the replicas of the group differ. */
+  readonly hasSameData: boolean;
+  /** How many keys, client sessions, leases and watches the replica has. */
+  readonly counts: Readonly<
+    Record<"keys" | "sessions" | "leases" | "watchers", number>
+  >;
+}
+
+export function summaryOf(group: Group): ReplicaSummary {
+  const { core, store } = group;
+  const { appliedIndex, clusterId, compactRevision, hash, restore } =
+    store.state;
+  return {
+    group: group.id,
+    member: group.member,
+    role: core.role,
+    leader: core.leader,
+    term: core.term,
+    latestConfiguration: core.configuration,
+    appliedConfiguration: group.configuration,
+    progress: core.progress(),
+    firstIndex: core.firstIndex,
+    lastIndex: core.lastIndex,
+    commitIndex: core.commit,
+    appliedIndex,
+    pendingWrites: group.pending.proposals,
+    failedWrites: group.failedProposals,
+    clusterId,
+    clusterVersion: group.clusterVersion,
+    wallMs: group.wallMs,
+    revision: store.revision,
+    compactRevision,
+    restoredRevision: restore?.id ? restore.revision : 0,
+    stateHash: hash,
+    hasSameData: group.stateCheck.verdict === "same",
+    counts: { ...store.metrics, watchers: group.watchers.size },
+  };
+}
