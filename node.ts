@@ -189,7 +189,7 @@ export class Node {
       tls: this.#certificate,
       proxyTo: (call) => this.#proxyTo(call),
       clusterId: () =>
-        this.#clusterId ||= this.#host?.group.store.state.clusterId ?? "",
+        this.#clusterId ||= this.#host?.defaultGroup.clusterId ?? "",
       onTick: () => this.#sampleActivity(),
       isConnected: (nodeId) => this.#host?.peers.connected(nodeId) ?? false,
       isCutOff: () => this.#host?.health.isCutOff ?? false,
@@ -499,7 +499,7 @@ export class Node {
   /** One administration service, and a key-value service for each replica while it is open. */
   #openServices(host: NodeHost<Peers>): Pick<Services, "admin" | "router"> {
     const { config, id, logger } = this.#options;
-    const catalogue = () => host.group.store.catalogue;
+    const catalogue = () => host.defaultGroup.catalogue;
     const shared = {
       settings: config.settings,
       isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
@@ -652,7 +652,7 @@ function spaceOf(host: NodeHost): Space {
   return {
     refusal: () => host.writeRefusal ?? host.memory.refusal,
     nodesWithFullDisk: () => host.balancing.nodesWithFullDisk,
-    raisedAlarms: () => host.group.store.catalogue.alarms(),
+    raisedAlarms: () => host.defaultGroup.catalogue.alarms(),
     sizeOf: (group) =>
       host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
     defragment: () => host.maintenance.defragment(),

@@ -66,6 +66,16 @@ export class DefaultGroup {
     return this.#group.logTimeMs;
   }
 
+  /** The Unix time by the clocks of a majority; by this node's clock if too few are known. */
+  get wallMs(): number {
+    return this.#group.wallMs;
+  }
+
+  /** True while the only voter of the cluster ignores a jump of its clock. */
+  get isClockHeld(): boolean {
+    return this.#group.isClockHeld;
+  }
+
   // ---------------------------------------------------------------- members
 
   /** The newest configuration in this node's log. Raft uses it even before it is committed. */
@@ -97,6 +107,11 @@ export class DefaultGroup {
   /** Empty until the first leader has written the id. */
   get clusterId(): string {
     return this.#group.store.state.clusterId;
+  }
+
+  /** The cluster version in the last entry that this node has applied. */
+  get appliedClusterVersion(): number {
+    return this.#group.store.clusterVersion;
   }
 
   get catalogue(): CatalogueReader {

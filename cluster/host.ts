@@ -6,28 +6,25 @@
  * @module
  */
 
-import type { PeerCredentials } from "../base/tls/peer_credentials.ts";
-import { type Config, nodeOf, type Settings } from "../base/config.ts";
+import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import { TokenBucket } from "../base/token_bucket.ts";
 import type { Logger } from "../base/log.ts";
-import type { ReplicaStorage } from "./disk/replica_storage.ts";
-import {
-  isRejoined,
-  type KnownMembers,
-  type MemberIdentity,
-  nodeOfMember,
-} from "./peer/identity.ts";
-import { futureMembersOf } from "../replicate/members.ts";
+import type { PeerCredentials } from "../base/tls/peer_credentials.ts";
+import { TokenBucket } from "../base/token_bucket.ts";
+import type { Hello, Messages } from "../proto/generated/peer.ts";
 import type { MemberId } from "../replicate/message.ts";
-import { clusterVersionsOf } from "./peer/frame.ts";
+import { DEFAULT } from "../store/catalogue.ts";
+import { Balancing } from "./balancing.ts";
+import type { MemberData } from "./bootstrap.ts";
+import { ClockWarning } from "./clock_warning.ts";
 import { ClusterVersion } from "./cluster_version.ts";
 import type { DefaultGroup } from "./default_group.ts";
-import { Balancing } from "./balancing.ts";
+import type { ReplicaStorage } from "./disk/replica_storage.ts";
+import { DiskMaintenance } from "./disk_maintenance.ts";
+import type { Environment, Network } from "./environment.ts";
 import type { Group } from "./group/group.ts";
-import type { MemberData } from "./bootstrap.ts";
-import { helloOf } from "./hello.ts";
 import { NodeHealth } from "./health.ts";
+import { helloOf } from "./hello.ts";
 import {
   HostedReplica,
   type ReplicaLinks,
@@ -35,30 +32,30 @@ import {
 } from "./hosted_replica.ts";
 import { KnownUsers } from "./known_users.ts";
 import { LoadReports } from "./load_reports.ts";
-import type { StatusFacts } from "./status.ts";
 import type { NodeFigures, NodeMetrics } from "./metrics.ts";
+import { NodeMemory } from "./node_memory.ts";
+import { clusterVersionsOf } from "./peer/frame.ts";
+import {
+  type KnownMembers,
+  type MemberIdentity,
+  nodeOfMember,
+} from "./peer/identity.ts";
 import { PeerAddresses } from "./peer_addresses.ts";
 import { PeerClocks } from "./peer_clocks.ts";
-import { removed } from "./start_decision.ts";
-import { Redundancy } from "./placement/redundancy.ts";
-import { offsetText } from "../base/text.ts";
-import { DEFAULT } from "../store/catalogue.ts";
-import { CLOCK_ERROR_MS_MAX } from "../store/eras.ts";
-import { SlowDisk } from "./slow_disk.ts";
-import { Ticker } from "./ticker.ts";
 import type { BalancerOptions } from "./placement/balancer.ts";
-import { DiskMaintenance } from "./disk_maintenance.ts";
-import type { Environment, Network } from "./environment.ts";
-import { NodeMemory } from "./node_memory.ts";
-import { Replicas } from "./replicas.ts";
+import { Redundancy } from "./placement/redundancy.ts";
 import { ReadyCycles } from "./ready_cycles.ts";
+import { RemovalCheck } from "./removal_check.ts";
+import { Replicas } from "./replicas.ts";
+import { SlowDisk } from "./slow_disk.ts";
+import { removed } from "./start_decision.ts";
+import type { StatusFacts } from "./status.ts";
+import { Ticker } from "./ticker.ts";
 
 /** How often the leader lets connected nodes join, and every node looks for problems. */
 const CHECK_TICKS = 10;
 /** How often new positions of the other members' journals are saved. */
 const SAVE_TICKS = 200;
-/** A node that isn't a member, and has had no leader for this long, has been removed. */
-const REMOVAL_TICKS = 60;
 /** How long a stopping node waits for a new leader. */
 const TRANSFER_MS_MAX = 2000;
 
@@ -83,65 +80,69 @@ export interface NodeHostOptions {
   readonly onFailure: (error: unknown) => void;
 }
 
-/** The parts of a node reach each other through it. */
+/**
+ * Creates the parts of a node, and connects them. No part knows this class: each part declares the
+ * options that it needs. The public parts are for the services, and for the simulator.
+ */
 export class NodeHost<N extends Network = Network> {
-  readonly options: NodeHostOptions;
-  readonly environment: Environment<N>;
-  readonly settings: Settings;
-  readonly ticker: Ticker;
-  readonly clocks: PeerClocks;
   readonly version: ClusterVersion;
-  readonly cycles: ReadyCycles<HostedReplica>;
-  readonly replicas: Replicas;
   readonly maintenance: DiskMaintenance;
-  readonly slowDisk: SlowDisk;
+  readonly replicas: Replicas;
+  readonly addresses: PeerAddresses;
   /** The users, for all databases except `default`. */
   readonly users: KnownUsers;
   readonly redundancy: Redundancy;
   readonly balancing: Balancing;
-  readonly #reports: LoadReports;
-  readonly addresses: PeerAddresses;
   readonly peers: N;
   readonly memory: NodeMemory;
   readonly health: NodeHealth;
-  /** For `dkv status`; empty if the clock of this node agrees with the clocks of a majority. */
-  clockWarning = "";
-  isStopping = false;
+  readonly #options: NodeHostOptions;
+  readonly #environment: Environment<N>;
+  readonly #ticker: Ticker;
+  readonly #clocks: PeerClocks;
+  readonly #clockWarning: ClockWarning;
+  readonly #cycles: ReadyCycles<HostedReplica>;
+  readonly #slowDisk: SlowDisk;
+  readonly #reports: LoadReports;
+  readonly #removal: RemovalCheck;
+  /** True once the node has begun to hand its groups to other leaders. */
+  #isStopping = false;
   /** True once no more cycles may run. */
   #isHalted = false;
   /** Why nothing more may be written. */
   #failure: { readonly error: unknown } | null = null;
-  /** How long this former member has been without a leader; null until it was a member. */
-  #outsideTicks: number | null = null;
 
   /** @throws {DkvError} DATA_CORRUPT, IDENTITY_MISMATCH */
   constructor(options: NodeHostOptions, environment: Environment<N>) {
     const { config: { settings }, identity, logger } = options;
     const { clock } = environment;
-    this.options = options;
-    this.environment = environment;
-    this.settings = settings;
-    this.ticker = new Ticker({
+    this.#options = options;
+    this.#environment = environment;
+    this.#ticker = new Ticker({
       clock,
       settings,
       onTick: () => this.#try(() => this.#onTick()),
       idleRole: () => this.#idleRole(),
     });
-    this.clocks = new PeerClocks(clock, { ...identity, ...settings });
+    this.#clocks = new PeerClocks(clock, { ...identity, ...settings });
+    this.#clockWarning = new ClockWarning(logger);
+    this.#removal = new RemovalCheck(identity.memberId);
     this.version = this.#makeVersion();
     this.maintenance = this.#makeMaintenance();
-    this.cycles = new ReadyCycles<HostedReplica>({
+    this.#cycles = new ReadyCycles<HostedReplica>({
       clock,
       flush: () => this.peers.flush(),
       maintenance: this.maintenance,
       onFailure: (error) => this.fail(error),
     });
-    this.slowDisk = new SlowDisk({
+    this.#slowDisk = new SlowDisk({
       syncs: options.metrics.diskTimes.sync,
       electionTimeoutMs: settings.electionTicksMin * settings.tickMs,
       directory: options.directory,
       logger,
     });
+    // The replicas need the parts above, and the parts below need the replica of `default`. A part
+    // reaches a later part only through a callback, which no constructor may call.
     this.replicas = this.#makeReplicas();
     const main = this.defaultGroup;
     this.addresses = this.#makeAddresses();
@@ -186,7 +187,7 @@ export class NodeHost<N extends Network = Network> {
    * was made earlier has a lower position.
    */
   get position(): number {
-    return this.environment.files.journal.frame;
+    return this.#environment.files.journal.frame;
   }
 
   /** Why this node refuses writes; null if it accepts them. */
@@ -222,8 +223,8 @@ export class NodeHost<N extends Network = Network> {
         0,
       ),
       writeRefusal: this.writeRefusal ?? this.memory.refusal,
-      clockWarning: this.clockWarning,
-      diskWarning: this.slowDisk.warning,
+      clockWarning: this.#clockWarning.text,
+      diskWarning: this.#slowDisk.warning,
       isReplicated: redundancy.isReplicated,
       weakest: redundancy.weakest,
       isConnected: (nodeId) => this.peers.connected(nodeId),
@@ -241,9 +242,9 @@ export class NodeHost<N extends Network = Network> {
       ),
       ledKeys: all.flatMap(({ ledKeys }) => ledKeys ?? []),
       disk: {
-        directory: this.options.directory,
+        directory: this.#options.directory,
         isFull: this.writeRefusal !== null,
-        isSlow: this.slowDisk.isSlow,
+        isSlow: this.#slowDisk.isSlow,
         bytes: main.disk.rows.bytes,
         freeBytes: main.disk.rows.freeBytes,
         logBytes: main.disk.logBytes,
@@ -258,14 +259,14 @@ export class NodeHost<N extends Network = Network> {
   start(): void {
     this.addresses.checkMembers();
     this.peers.start();
-    this.ticker.start();
+    this.#ticker.start();
   }
 
   /** Transfers leadership, so that the cluster doesn't have to wait for an election timeout. */
   async transferLeadership(): Promise<void> {
-    this.isStopping = true;
-    const { clock } = this.environment;
-    const { tickMs } = this.settings;
+    this.#isStopping = true;
+    const { clock } = this.#environment;
+    const { tickMs } = this.#options.config.settings;
     const endMs = clock.nowMs() + TRANSFER_MS_MAX;
     while (this.#resign() && clock.nowMs() < endMs) {
       await new Promise<void>((resolve) => clock.after(tickMs, resolve));
@@ -279,14 +280,7 @@ export class NodeHost<N extends Network = Network> {
   #resign(): boolean {
     const isConnected = (id: MemberId) =>
       this.peers.connected(nodeOfMember(id));
-    let isWaiting = false;
-    for (const { group } of this.replicas.all) {
-      if (group.core.role !== "leader") continue;
-      if (!group.leadership.resign(isConnected)) continue;
-      group.quiescence.disturb();
-      isWaiting = true;
-    }
-    return isWaiting && !this.#isHalted;
+    return this.replicas.resign(isConnected) && !this.#isHalted;
   }
 
   /** Ends all cycles, pending calls and connections. */
@@ -304,7 +298,7 @@ export class NodeHost<N extends Network = Network> {
    */
   close(): void {
     if (this.#failure !== null) throw this.#failure.error;
-    this.options.known.save();
+    this.#options.known.save();
     this.replicas.close();
   }
 
@@ -317,8 +311,8 @@ export class NodeHost<N extends Network = Network> {
 
   #halt(): void {
     this.#isHalted = true;
-    this.ticker.stop();
-    this.cycles.halt();
+    this.#ticker.stop();
+    this.#cycles.halt();
     this.replicas.halt();
   }
 
@@ -326,7 +320,7 @@ export class NodeHost<N extends Network = Network> {
   fail(error: unknown): void {
     this.#failure ??= { error };
     this.#halt();
-    this.options.onFailure(error);
+    this.#options.onFailure(error);
   }
 
   // ---------------------------------------------------------------- time
@@ -339,92 +333,84 @@ export class NodeHost<N extends Network = Network> {
     }
   }
 
-  /**
-   * Ends the node if the cluster has removed it. The others don't notify it; they disconnect once
-   * the removal is committed. A joining node isn't checked until it has been a member, because it
-   * first receives old configurations that don't include it.
-   */
-  #endIfRemoved(): void {
-    const { memberId } = this.options.identity;
-    const { configuration, leader } = this.group.core;
-    const isMember = futureMembersOf(configuration).includes(memberId);
-    if (isMember || this.#outsideTicks !== null && leader !== null) {
-      this.#outsideTicks = 0;
-    }
-    if (isMember || this.#outsideTicks === null && isRejoined(memberId)) return;
-    this.#outsideTicks = (this.#outsideTicks ?? 0) + 1;
-    if (this.#outsideTicks >= REMOVAL_TICKS) this.fail(removed(memberId));
-  }
-
-  /** See {@linkcode TickerOptions.idleRole}. */
+  /** The node's role in `default` if it has nothing to do but to exchange heartbeats; or null. */
   #idleRole(): "leader" | "follower" | null {
-    const { core: { role, leader }, pending } = this.group;
-    const isIdle = leader !== null && pending.proposals === 0 &&
-      !this.storage.dirty && !this.isStopping &&
-      this.replicas.all.every(({ group }) =>
-        group === this.group || group.quiescence.isQuiescent
-      );
-    return !isIdle ? null : role === "leader" ? role : "follower";
+    const { leader, isLeader } = this.defaultGroup;
+    if (leader === null || this.#isStopping || !this.replicas.isIdle) {
+      return null;
+    }
+    return isLeader ? "leader" : "follower";
   }
 
   #onTick(): void {
+    const main = this.defaultGroup;
     this.maintenance.tick();
     // After a restart, the store is ahead if the disk was too full to save the version.
-    this.version.observe(this.group.store.clusterVersion);
+    this.version.observe(main.appliedClusterVersion);
     this.addresses.update();
     this.replicas.tick();
     if (this.#isHalted) return;
     this.#reports.tick();
     this.balancing.tick();
     this.memory.tick();
-    if (this.group.ticks % CHECK_TICKS === 0) {
+    if (main.ticks % CHECK_TICKS === 0) {
       this.addresses.joinConnected();
       this.memory.measure(this.replicas.all);
-      this.health.obstacle = this.options.problem();
+      this.health.obstacle = this.#options.problem();
     }
-    if (this.group.ticks % SAVE_TICKS === 0 && this.writeRefusal === null) {
-      this.options.known.save();
+    if (main.ticks % SAVE_TICKS === 0 && this.writeRefusal === null) {
+      this.#options.known.save();
       this.version.save();
     }
-    this.options.metrics.tick(this.group.core);
-    if (this.isStopping) this.#resign();
-    this.slowDisk.tick();
+    this.#options.metrics.tick(main);
+    if (this.#isStopping) this.#resign();
+    this.#slowDisk.tick();
     this.#checkClock();
     this.health.tick();
     if (!this.users.tick()) this.replicas.checkPermissions(this.users);
-    this.#endIfRemoved();
+    if (this.#removal.tick(main)) this.fail(removed(main.member));
   }
 
-  /**
-   * One wrong clock does no harm, so only a warning makes an operator correct it before a second
-   * one fails.
-   */
   #checkClock(): void {
-    this.clocks.heldWallMs();
-    const { wallMs, isClockHeld } = this.group;
-    const aheadMs = this.environment.clock.wallMs() - wallMs;
-    const detail = isClockHeld
-      ? "after a jump, which counts after clockHoldMs or a restart"
-      : "compared with the majority";
-    const warning = Math.abs(aheadMs) <= CLOCK_ERROR_MS_MAX
-      ? ""
-      : `its clock is ${offsetText(aheadMs)}, ${detail}`;
-    const { logger } = this.options;
-    if (warning && !this.clockWarning) {
-      logger.warn(`check this node: ${warning}`);
+    this.#clocks.heldWallMs(); // Notices a jump of the clock, even if no group asks for the time.
+    const { wallMs, isClockHeld: isHeld } = this.defaultGroup;
+    const aheadMs = this.#environment.clock.wallMs() - wallMs;
+    this.#clockWarning.update({ aheadMs, isHeld });
+  }
+
+  // ---------------------------------------------------------------- messages of other nodes
+
+  #onMessages(sender: Hello, messages: Messages): void {
+    const { envelopes, position, clusterVersion, wallMs } = messages;
+    const { memberId } = sender;
+    const isFromLeader = memberId === this.defaultGroup.leader;
+    this.#ticker.onMessages({ isFromLeader });
+    if (wallMs) this.#clocks.received(sender.nodeId, wallMs);
+    this.#try(() =>
+      this.version.observe(clusterVersion ?? clusterVersionsOf(sender).current)
+    );
+    // The position needs no check, because a false position harms only its sender: if a node reports
+    // more than its journal has reached, it is refused when it restarts.
+    this.#options.known.advance(memberId, position);
+    // Both branches drop messages that name another sender. Otherwise, a program that listens at the
+    // address of a stopped node could speak for any member.
+    for (const { group, message } of envelopes) {
+      if (message.type !== "load") {
+        this.replicas.receive(group, memberId, message);
+      } else if (message.from === memberId) {
+        this.#reports.receive(message);
+      }
     }
-    if (!warning && this.clockWarning) logger.info("the clock is right again");
-    this.clockWarning = warning;
   }
 
   // ---------------------------------------------------------------- connecting the parts
 
   #makeVersion(): ClusterVersion {
-    const { identity, saveIdentity, logger } = this.options;
+    const { identity, saveIdentity, logger } = this.#options;
     return new ClusterVersion({
       saved: identity.format,
       save: (format) => saveIdentity({ ...identity, format }),
-      journal: this.environment.files.journal,
+      journal: this.#environment.files.journal,
       hellos: () => this.addresses.hellos,
       // The leader of each group must write the new version into its log.
       onRaised: () => this.replicas.wakeAll(),
@@ -433,8 +419,8 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makeMaintenance(): DiskMaintenance {
-    const { directory, logger } = this.options;
-    const { files, scheduler } = this.environment;
+    const { directory, logger } = this.#options;
+    const { files, scheduler } = this.#environment;
     return new DiskMaintenance({
       directory,
       files,
@@ -447,8 +433,8 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makeReplicas(): Replicas {
-    const { identity, directory, credentials, logger } = this.options;
-    const environment = this.environment;
+    const { identity, directory, credentials, logger } = this.#options;
+    const environment = this.#environment;
     const links = this.#makeLinks();
     return new Replicas({
       identity,
@@ -468,12 +454,12 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makeLinks(): ReplicaLinks {
-    const { clock } = this.environment;
+    const { clock } = this.#environment;
     return {
-      settings: this.settings,
-      environment: this.environment,
+      settings: this.#options.config.settings,
+      environment: this.#environment,
       outputs: this.#makeOutputs(),
-      cycles: this.cycles,
+      cycles: this.#cycles,
       send: (nodeId, group, message) => this.peers.send(nodeId, group, message),
       isConnected: (nodeId) => this.peers.connected(nodeId),
       onImpossibleMessage: (nodeId, reason) => {
@@ -486,27 +472,27 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makeOutputs(): SharedOutputs {
-    const { clock } = this.environment;
-    const { sync, commit } = this.options.metrics.diskTimes;
+    const { clock } = this.#environment;
+    const { sync, commit } = this.#options.metrics.diskTimes;
     return {
       now: () => ({
         nowMs: clock.nowMs(),
         diskMs: 1000 * (sync.sum + commit.sum),
       }),
-      sinceTickMs: () => this.ticker.sinceTickMs,
-      wallMsOf: (member, isAlone) => this.clocks.wallMsOf(member, isAlone),
+      sinceTickMs: () => this.#ticker.sinceTickMs,
+      wallMsOf: (member, isAlone) => this.#clocks.wallMsOf(member, isAlone),
       clusterConfiguration: () => this.defaultGroup.latestConfiguration,
       clusterVersion: () => this.version.current,
       writeRefusal: () => this.writeRefusal,
       isUnfit: () =>
-        this.slowDisk.isSlow || this.maintenance.isFilling || this.isStopping,
+        this.#slowDisk.isSlow || this.maintenance.isFilling || this.#isStopping,
       refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
       usersChanged: () => this.replicas.checkPermissions(this.users),
     };
   }
 
   #makeAddresses(): PeerAddresses {
-    const { config, identity, directory, known, logger } = this.options;
+    const { config, identity, directory, known, logger } = this.#options;
     return new PeerAddresses({
       config,
       identity,
@@ -514,7 +500,7 @@ export class NodeHost<N extends Network = Network> {
       main: this.defaultGroup,
       known,
       isConnected: (nodeId) => this.peers.connected(nodeId),
-      mayReach: this.environment.mayReach,
+      mayReach: this.#environment.mayReach,
       onAddresses: (addresses) => this.peers.setAddresses(addresses),
       logger,
     });
@@ -527,7 +513,7 @@ export class NodeHost<N extends Network = Network> {
       isUp: (host) => this.addresses.isUp(host),
       isDiskFull: () => this.writeRefusal !== null,
       work: () => this.replicas.work,
-      tickMs: this.settings.tickMs,
+      tickMs: this.#options.config.settings.tickMs,
       send: (report) =>
         this.peers.send(nodeOfMember(report.to), DEFAULT, report),
       onReport: (report) => this.balancing.receive(report),
@@ -535,7 +521,7 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makeHealth(): NodeHealth {
-    const { config, identity, onReady, logger } = this.options;
+    const { config, identity, onReady, logger } = this.#options;
     const { electionTicksMin, tickMs } = config.settings;
     return new NodeHealth({
       main: this.defaultGroup,
@@ -545,7 +531,7 @@ export class NodeHost<N extends Network = Network> {
       addressOf: (nodeId) => this.addresses.of(nodeId),
       ownAddress: nodeOf(config, identity.nodeId).address,
       writeRefusal: () => this.writeRefusal,
-      clock: this.environment.clock,
+      clock: this.#environment.clock,
       electionTimeoutMs: electionTicksMin * tickMs,
       onReady,
       logger,
@@ -553,48 +539,31 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makePeers(): N {
-    const { config, identity, known, logger } = this.options;
+    const { config, identity, logger } = this.#options;
     const { zone } = nodeOf(config, identity.nodeId);
-    return this.environment.connect({
+    return this.#environment.connect({
       hello: () => ({
-        ...helloOf(this.data, this.options),
+        ...helloOf(this.data, this.#options),
         ...zone !== null && { zone },
       }),
       clusterVersion: () => this.version.current,
       position: () => this.position,
-      credentials: this.options.credentials,
+      credentials: this.#options.credentials,
       addresses: this.addresses.current(),
       invites: (hello) => this.addresses.mayJoin(hello),
-      mayReach: this.environment.mayReach,
+      mayReach: this.#environment.mayReach,
       logger,
-      onMessages: (hello, { envelopes, position, clusterVersion, wallMs }) => {
-        const { memberId } = hello;
-        const isFromLeader = memberId === this.group.core.leader;
-        this.ticker.onMessages({ isFromLeader });
-        if (wallMs) this.clocks.received(hello.nodeId, wallMs);
-        this.#try(() =>
-          this.version.observe(
-            clusterVersion ?? clusterVersionsOf(hello).current,
-          )
-        );
-        // A node can lie only about its own position. If it reports more than its journal has
-        // reached, it is refused when it restarts.
-        known.advance(memberId, position);
-        for (const { group, message } of envelopes) {
-          // A program that listens at the address of a stopped node must not speak for that member.
-          if (message.type !== "load") {
-            this.replicas.receive(group, memberId, message);
-          } else if (message.from === memberId) {
-            this.#reports.receive(message);
-          }
-        }
-      },
+      onMessages: (sender, messages) => this.#onMessages(sender, messages),
       onInboundClosed: (peer) => {
         this.addresses.disconnected(peer);
-        for (const one of this.replicas.all) one.lost(peer, "disconnected");
+        for (const replica of this.replicas.all) {
+          replica.lost(peer, "disconnected");
+        }
       },
       onUnreachable: (peer) => {
-        for (const one of this.replicas.all) one.lost(peer, "unreachable");
+        for (const replica of this.replicas.all) {
+          replica.lost(peer, "unreachable");
+        }
       },
       admit: (hello) => this.addresses.admit(hello),
       snapshotSink: (group, meta) => {

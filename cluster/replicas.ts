@@ -270,6 +270,30 @@ export class Replicas {
     }
   }
 
+  /** True if `default` has no write or commit to finish, and all other groups are quiescent. */
+  get isIdle(): boolean {
+    const { main } = this;
+    return this.defaultGroup.pendingWrites === 0 && !main.disk.dirty &&
+      this.all.every((replica) =>
+        replica === main || replica.group.quiescence.isQuiescent
+      );
+  }
+
+  /**
+   * Offers each group that this node leads to another connected voter. Returns true if any group
+   * has such a voter, so that a new leader is worth waiting for.
+   */
+  resign(isConnected: (member: MemberId) => boolean): boolean {
+    let isWaiting = false;
+    for (const { group } of this.all) {
+      if (group.core.role !== "leader") continue;
+      if (!group.leadership.resign(isConnected)) continue;
+      group.quiescence.disturb();
+      isWaiting = true;
+    }
+    return isWaiting;
+  }
+
   /** Ends the quiescence of all groups. */
   wakeAll(): void {
     for (const { group } of this.all) group.quiescence.disturb();
