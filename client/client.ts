@@ -472,8 +472,9 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   /**
    * Closes the client once its pending writes have completed or timed out. New operations, and
-   * reads that are still pending then, reject with CANCELLED. Leases and locks that were not
-   * released expire after their TTL. It never rejects.
+   * reads that are still pending then, reject with CANCELLED. So does an `update` or `transaction`
+   * that hasn't got to its write yet: await them first. Leases and locks that were not released
+   * expire after their TTL. It never rejects.
    */
   close(): Promise<void> {
     return this.#closed ??= this.#close();
@@ -481,8 +482,9 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   async #close(): Promise<void> {
     const { connections } = this.#endpoints;
-    const turns = this.#requests.shards.turns.finish();
-    if (turns !== null) await turns;
+    // The pipeline doesn't have these writes yet, and would refuse them once it is closing.
+    const { pending } = this.#requests.shards.turns;
+    if (pending.length > 0) await Promise.all(pending);
     const writes = connections.finish();
     if (writes !== null) await writes;
     connections.close();

@@ -83,8 +83,9 @@ import { Watch, type WatchOptions } from "./watch.ts";
 /**
  * The operations on keys and leases. A {@linkcode Client} has them for the whole store.
  *
- * Calls of one client that name the same key take effect in the order in which they were made, even
- * if they aren't awaited. That doesn't hold for prefixes and ranges, nor for serializable reads.
+ * Calls on one key take effect in the order in which they were made. A call that runs your function
+ * (`update`, `transaction`) has no place in that order: await it. The order is among the calls of
+ * one client, awaited or not. It doesn't cover prefixes, ranges and serializable reads.
  *
  * Besides the errors that it names, each method throws a `TypeError` for a wrong argument, and a
  * {@linkcode DkvError}: NO_LEADER, UNREACHABLE or DEADLINE_EXCEEDED after its timeout,
@@ -261,6 +262,7 @@ export class KeyValue {
    * Runs a function as a strictly serializable transaction, and returns its result. The writes of
    * the function are applied together when it returns, and not at all if it throws. If anything
    * that it has read has changed by then, it runs again. `timeoutMs` is for all attempts together.
+   * Later calls don't wait for a transaction, so await it.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -367,9 +369,12 @@ export class KeyValue {
 
   /**
    * Replaces a value by what `change` makes of it, and returns the new value. `change` gets null if
-   * the key doesn't exist. If that value was outdated, the client calls `change` again. The key
-   * keeps its TTL. Updates of one key that wait in this client run one after the other, and share
-   * one write.
+   * the key doesn't exist. If the key has changed before the write, the client calls `change`
+   * again, so it should have no other effects. The key keeps its TTL.
+   *
+   * Later calls don't wait for an update, so await it. `timeoutMs` is for all attempts together.
+   * Without it, the timeout of the client limits each request, and the update goes on until it
+   * succeeds. Each update is a write of its own: for a busy counter, `increment` is much faster.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";

@@ -11,6 +11,7 @@ import { allWrites } from "../base/outcome.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_COUNT } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
+import { Contender } from "./contenders.ts";
 import type { Connections } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
 import type { FullTarget, Key } from "./keys.ts";
@@ -82,14 +83,14 @@ export class Requests {
     return this.#root ??= new Requests(this.shards, { hasTurn: this.hasTurn });
   }
 
-  /** The same requests for a call that has its turn. */
-  get withTurn(): Requests {
-    const { shards, prefix, shard } = this;
-    return new Requests(shards, { prefix, shard, hasTurn: true });
-  }
-
   deadline(limits: CallOptions): Deadline {
     return new Deadline(limits, this.connections.timeoutMs);
+  }
+
+  /** For an update or a transaction, which waits for other calls after a conflict. */
+  contender(deadline: Deadline): Contender {
+    const { timeoutMs } = this.connections;
+    return new Contender(this.shards.conflictQueues, { deadline, timeoutMs });
   }
 
   /**
@@ -97,15 +98,16 @@ export class Requests {
    * for its end.
    */
   async inTurn<Result>(
-    options: CallOptions & { targets: readonly FullTarget[]; write?: boolean },
+    options: CallOptions & { targets: readonly FullTarget[] },
     call: (requests: Requests, deadline: Deadline) => Promise<Result>,
   ): Promise<Result> {
     const deadline = this.deadline(options);
-    const { targets, write = true } = options;
-    const turn = this.shards.turns[write ? "take" : "share"](targets);
+    const turn = this.shards.turns.take(options.targets);
     try {
       await deadline.wait(turn.ready);
-      return await call(this.withTurn, deadline);
+      const { shards, prefix, shard } = this;
+      const withTurn = new Requests(shards, { prefix, shard, hasTurn: true });
+      return await call(withTurn, deadline);
     } finally {
       turn.end();
     }

@@ -22,6 +22,7 @@ import {
   shardKeyOfRange,
   shardOf,
 } from "../proto/formats/shard_key.ts";
+import type { ConflictQueues } from "./contenders.ts";
 import { Endpoints } from "./transport/endpoints.ts";
 import { type FullTarget, isKey, rangeOf, toBytes } from "./keys.ts";
 import { Pipeline } from "./transport/pipeline.ts";
@@ -43,8 +44,8 @@ export class Shards {
   readonly isSharded: boolean;
   /** The calls that the pipelines don't have yet. */
   readonly turns: Turns = new Turns();
-  /** The transactions that run again after a conflict. */
-  readonly retries: Turns = new Turns();
+  /** The updates and transactions that try again after a conflict. */
+  readonly conflictQueues: ConflictQueues = new Map();
   readonly #shards: (Shard | undefined)[];
 
   constructor(endpoints: Endpoints) {

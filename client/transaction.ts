@@ -35,7 +35,7 @@ import {
 } from "./recipes/queue_message.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
-import type { Turn } from "./turns.ts";
+import type { Deadline } from "./transport/deadline.ts";
 
 /** The function of a transaction. It may run several times, so it should have no other effects. */
 export type TxFunction<Result> = (tx: Tx) => Result | Promise<Result>;
@@ -171,6 +171,13 @@ export class Tx {
   }
 }
 
+interface TransactionOptions extends CallOptions {
+  /** Sends the commit in place of an ordinary `transact`, for example to complete a message too. */
+  readonly commit?: Commit;
+  /** Limits the attempts in place of `timeoutMs`. */
+  readonly deadline?: Deadline;
+}
+
 /**
  * Runs a function until its transaction commits. An error of the commit ends the loop, because the
  * commit may have been applied.
@@ -180,14 +187,14 @@ export class Tx {
 export async function transaction<Result>(
   requests: Requests,
   body: TxFunction<Result>,
-  { commit, ...options }: CallOptions & { commit?: Commit },
+  { commit, deadline, ...options }: TransactionOptions,
 ): Promise<Result> {
   checkArgument("function", { kind: "callback", value: body });
   checkOptions(options, CALL_OPTIONS);
   const { root } = requests;
-  const deadline = requests.deadline(options);
+  deadline ??= requests.deadline(options);
   commit ??= (request, left) => root.transact(request, left);
-  let turn: Turn | undefined;
+  const contender = requests.contender(deadline);
   try {
     for (let conflicts = 0;; conflicts++) {
       deadline.left();
@@ -210,15 +217,9 @@ export async function transaction<Result>(
         return done.result;
       }
       deadline.noteConflict(startMs);
-      // The losers of one client try again one at a time: otherwise n of them would take n² / 2
-      // attempts.
-      const { contested } = run;
-      // A call that has the turn of its key must not wait for them, because their reads wait for
-      // that call.
-      if (contested.length > 0 && !root.hasTurn) {
-        turn ??= root.shards.retries.take(contested);
-      }
-      if (turn) await deadline.wait(turn.ready);
+      // A write that has the turn of its key must not wait for other transactions: their reads of
+      // the key wait for that turn.
+      if (!root.hasTurn) await contender.waitForOthers(run.contested);
       if (conflicts === 0) continue;
       const pauseMs = backoffMs(conflicts, {
         cause: "conflict",
@@ -227,6 +228,6 @@ export async function transaction<Result>(
       await deadline.wait(delay(pauseMs, options.signal));
     }
   } finally {
-    turn?.end();
+    contender.leave();
   }
 }

@@ -130,12 +130,11 @@ export class TransactionRun {
   }
 
   /**
-   * The keys that the attempt has both read and written. Attempts that share such a key always
-   * conflict.
+   * The names of the keys that this run has both read and written. Of concurrent runs that share
+   * such a key, only one can commit.
    */
-  get contested(): Key[] {
-    const names = [...this.#writes.keys()];
-    return names.filter((name) => this.#reads.has(name)).map(fromLatin1);
+  get contested(): string[] {
+    return [...this.#writes.keys()].filter((name) => this.#reads.has(name));
   }
 
   /** @throws {DkvError} CROSS_SHARD; CANCELLED once the function has returned. */

@@ -1,17 +1,23 @@
 /**
- * Lets calls on the same key go one after the other. A call needs a turn if it can't be handed to
- * the pipeline at once: it waits for an asynchronous schema, or reads before it writes.
+ * Keeps the place of a write that can't be handed to the pipeline at once, because it waits for an
+ * asynchronous schema, or reads the record's old index entries first.
+ *
+ * The pipeline keeps calls on one key in the order in which it gets them
+ * (`transport/call_order.ts`), so later calls would overtake such a write. The write therefore
+ * takes a turn on its keys. While a key has a turn, each later call on the key takes a turn, too,
+ * and waits for the turns before it. All other calls go straight to the pipeline.
  *
  * @module
  */
 
 import { type FullTarget, isKey, nameOf } from "./keys.ts";
-import { attend, keepRequestAlive } from "./transport/worker_requests.ts";
+import { keepRequestAlive } from "./transport/worker_requests.ts";
 
-/** @internal */
+/** The place of one call in the order of the calls on its keys. @internal */
 export interface Turn {
   /** Resolves when all earlier turns on the keys have ended. */
   readonly ready: Promise<unknown>;
+  /** Call when later calls can no longer overtake the call, or when the call has failed. */
   end(): void;
 }
 
@@ -19,39 +25,19 @@ export interface Turn {
 export class Turns {
   /** By the name of a key: resolves when all its turns have ended. */
   readonly #last = new Map<string, Promise<unknown>>();
-  /** By the name of a key: its last turn, if further calls may share that turn. */
-  readonly #shared = new Map<string, { turn: Turn; holders: number }>();
+
+  /** For each key with turns, a promise that resolves when its present turns have ended. */
+  get pending(): Promise<unknown>[] {
+    return [...this.#last.values()];
+  }
 
   /** True if one of the keys has a turn. Ranges have no turns. */
   isTaken(targets: readonly FullTarget[]): boolean {
     return this.#last.size > 0 &&
-      targets.some((one) => isKey(one) && this.#last.has(nameOf(one)));
+      targets.some((target) => isKey(target) && this.#last.has(nameOf(target)));
   }
 
-  /**
-   * Like `take`, for calls that needn't wait for each other: updates and reads. If reads took turns
-   * of their own, they would keep the updates between them from sharing a write.
-   */
-  share(targets: readonly FullTarget[]): Turn {
-    const joined = targets.filter(isKey).map((key) => {
-      const name = nameOf(key);
-      const shared = this.#shared.get(name) ??
-        { turn: this.take([key]), holders: 0 };
-      this.#shared.set(name, shared);
-      shared.holders++;
-      return { name, shared };
-    });
-    const end = () => {
-      for (const { name, shared } of joined.splice(0)) {
-        if (--shared.holders > 0) continue;
-        if (this.#shared.get(name) === shared) this.#shared.delete(name);
-        shared.turn.end();
-      }
-    };
-    const ready = Promise.all(joined.map(({ shared }) => shared.turn.ready));
-    return { ready, end };
-  }
-
+  /** Takes the next turn on each of the keys. */
   take(targets: readonly FullTarget[]): Turn {
     const names = targets.filter(isKey).map(nameOf);
     const ready = Promise.all(names.map((name) => this.#last.get(name)));
@@ -62,17 +48,8 @@ export class Turns {
         if (this.#last.get(name) === ended) this.#last.delete(name);
       }
     });
-    for (const name of names) {
-      this.#last.set(name, ended);
-      this.#shared.delete(name);
-    }
+    for (const name of names) this.#last.set(name, ended);
     keepRequestAlive(ended);
-    return { ready: attend(ready), end };
-  }
-
-  /** Lets no call join the present turns. Resolves when they have ended; null if there are none. */
-  finish(): Promise<unknown> | null {
-    this.#shared.clear();
-    return this.#last.size === 0 ? null : Promise.all(this.#last.values());
+    return { ready, end };
   }
 }

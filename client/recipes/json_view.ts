@@ -28,7 +28,8 @@ import {
 import { allDeleted, type Requests, sumOf } from "../requests.ts";
 import type { Change, Entry } from "../result.ts";
 import { transaction, Tx } from "../transaction.ts";
-import { update, type UpdateWriter } from "../update.ts";
+import { Deadline } from "../transport/deadline.ts";
+import { update } from "../update.ts";
 import { Watch, type WatchOptions } from "../watch.ts";
 import {
   Indexes,
@@ -178,11 +179,19 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     checkArgument("key", { kind: "text", value: key });
     checkArgument("change", { kind: "callback", value: change });
     checkOptions(options, CALL_OPTIONS);
+    if (this.#hasIndexes) {
+      // As for any update, the client's timeout limits each request, and not all attempts.
+      const limits = {
+        signal: options.signal,
+        deadline: new Deadline(options),
+      };
+      const body = (tx: Tx) => this.in(tx).update(key, change);
+      return await transaction(this.#requests, body, limits);
+    }
     const { schema } = this.#definition;
     let output: Output;
     await update(this.#requests, key, {
       ...options,
-      writer: this.#hasIndexes ? this.#writeUpdate : undefined,
       change: async (bytes) => {
         const old = bytes && { key, text: () => decoder.decode(bytes) };
         const value = await change(old && await parseJson(old, schema));
@@ -193,24 +202,6 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     });
     return output!;
   }
-
-  readonly #writeUpdate: UpdateWriter = (
-    { key, old, value },
-    options,
-  ) =>
-    transaction(this.#requests.withTurn, async (tx) => {
-      const current = await tx.get(key);
-      if (current?.modRevision !== old?.modRevision) {
-        return { succeeded: false };
-      }
-      const write = {
-        key: String(key),
-        text: decoder.decode(value),
-        expiry: await tx.expiryOf(key) ?? {},
-      };
-      await this.#definition.indexes.write(tx, write);
-      return { succeeded: true };
-    }, options);
 
   /**
    * Deletes records, like `Client.delete`. With indexes, each record has a commit and a timeout of

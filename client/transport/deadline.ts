@@ -21,22 +21,27 @@ export class Deadline {
   readonly #timeoutMs: number;
   readonly #endMs: number;
   readonly #signal: AbortSignal | undefined;
+  /** False if neither the call nor its caller has given a timeout. */
+  readonly #hasTimeout: boolean;
   #lastPartMs = 0;
 
-  constructor({ timeoutMs, signal }: CallOptions, defaultMs = Infinity) {
-    this.#timeoutMs = timeoutMs ?? defaultMs;
+  constructor({ timeoutMs, signal }: CallOptions, defaultMs?: number) {
+    this.#hasTimeout = (timeoutMs ?? defaultMs) !== undefined;
+    this.#timeoutMs = timeoutMs ?? defaultMs ?? Infinity;
     this.#endMs = performance.now() + this.#timeoutMs;
     this.#signal = signal;
   }
 
   /**
-   * The options for the next step.
+   * The options for the next step. If the call has no timeout, they have none either, so that the
+   * step gets the timeout of the client.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED, or the reason of the abort.
    */
   left(): CallOptions {
     const signal = this.#signal;
     signal?.throwIfAborted();
+    if (!this.#hasTimeout) return { signal };
     const timeoutMs = this.#endMs - performance.now();
     if (timeoutMs <= 0 || timeoutMs < this.#lastPartMs) throw this.#late();
     return { timeoutMs, signal };

@@ -91,7 +91,8 @@ async function inWorkerd({ cluster, kv, code }: Setting): Promise<void> {
       Deno.connect({ hostname, port }).then((socket) => (socket.close(), true)),
   );
   const get = async (page: string) => {
-    const response = await fetch(`http://${address}/${page}`);
+    const post = { method: "POST", body: "1" };
+    const response = await fetch(`http://${address}/${page}`, post);
     assertEquals(response.status, 200, page);
     return await response.text();
   };

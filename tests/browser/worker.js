@@ -10,7 +10,13 @@ const PAGES = {
     await kv.increment("worker/count");
     return (await kv.get("worker/count")).text();
   },
-  update: () => kv.json("worker/").update("json", (count) => (count ?? 0) + 1),
+  update(request) {
+    // Only the request itself may read its body, so this fails if another request runs `change`.
+    let body;
+    const change = async (count) =>
+      (count ?? 0) + await (body ??= request.json());
+    return kv.json("worker/").update("json", change);
+  },
   async lock() {
     const lock = await kv.lock("worker/lock");
     const count = Number((await kv.get("worker/locked"))?.text() ?? 0);
@@ -35,6 +41,8 @@ const PAGES = {
 };
 
 export default {
-  fetch: async ({ url }) =>
-    new Response(`${await PAGES[new URL(url).pathname.slice(1)]()}`),
+  fetch: async (request) =>
+    new Response(
+      `${await PAGES[new URL(request.url).pathname.slice(1)](request)}`,
+    ),
 };

@@ -1,7 +1,7 @@
 /** Many calls of one client on one key, on one real node. */
 
 import { assertEquals, assertLess, assertRejects } from "@std/assert";
-import { setTimeout as delay } from "node:timers/promises";
+import { setImmediate, setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { clientSteps, create, rejectsWith } from "./helpers.ts";
@@ -57,124 +57,93 @@ clientSteps("hot key", {
     assertEquals(entry?.text(), "first");
   },
 
-  async "waiting updates share writes, and none is lost"(kv, cluster) {
-    await using other = await connect(cluster.addresses);
-    const values = await Promise.all(
-      times(200, (at) => (at % 2 ? kv : other).update("n", plusOne)),
-    );
-    assertEquals(
-      values.map(numberOf).sort((a, b) => a - b),
-      times(200, (at) => at + 1),
-    );
-    assertLess((await kv.get("n"))!.version, 20);
-  },
-
-  async "the next update needs no get, yet never counts on an outdated value"(
-    kv,
-  ) {
-    const result = await kv.update("n", plusOne);
-    result.fill(0);
-    assertEquals(numberOf(await kv.update("n", plusOne)), 2);
-    // These writes come between the last round and the next round.
-    const [, next] = await Promise.all([
-      kv.put("n", "10"),
-      kv.update("n", plusOne),
-    ]);
-    assertEquals(numberOf(next), 11);
-    const seen: number[] = [];
-    await Promise.all([
-      kv.delete("n"),
-      kv.update("n", (value) => {
-        seen.push(numberOf(value));
-        if (value !== null) throw new Error("The key exists");
-        return "new";
-      }),
-    ]);
-    assertEquals([seen, (await kv.get("n"))?.text()], [[11, 0], "new"]);
-  },
-
-  async "later writes don't overtake an update"(kv) {
-    const indexed = kv.json("user/", undefined, { indexes: { name: {} } });
-    const buffer = new TextEncoder().encode("10");
-    const calls = [
-      kv.update("n", plusOne),
-      kv.put("n", buffer),
-      kv.update("n", plusOne),
-      kv.increment("n"),
-      kv.update("gone", plusOne),
-      kv.delete("gone"),
-      ...[kv.json("plain/"), indexed].flatMap((view) => [
-        view.update("gone", () => Promise.resolve({ name: "ann" })),
-        view.delete("gone"),
-      ]),
-    ];
-    buffer.fill(0);
-    await Promise.all(calls);
-    const left = await Array.fromAsync(kv.list());
-    assertEquals(left.map((one) => [one.key, one.text()]), [["n", "12"]]);
-  },
-
-  async "reads between updates don't keep them from sharing writes"(kv) {
-    const calls = () => [
-      kv.update("n", plusOne),
-      kv.get("n"),
-      kv.getMany(["n", "other"]),
-    ];
-    // Behind a put that waits for an update, the reads wait, too.
-    const first = [kv.update("n", plusOne), kv.put("n", "0")];
-    await Promise.all([...first, ...times(200, calls).flat()]);
-    const entry = await kv.get("n");
-    assertEquals(entry?.text(), "200");
-    assertLess(entry!.version, 20);
-  },
-
-  async "a write that waits for an update has its own copy of shared memory"(
-    kv,
-  ) {
-    const bytes = new Uint8Array(new SharedArrayBuffer(1)).fill(0x6b);
-    const calls = [kv.update("k", plusOne), kv.put(bytes, bytes)];
-    bytes.fill(0);
-    const [entry] = await Promise.all([kv.get("k"), ...calls]);
-    assertEquals(entry?.text(), "k");
-  },
-
-  async "an update that always has conflicts doesn't hold up later writes"(
+  async "many updates of one key all succeed, each with few attempts"(
     kv,
     cluster,
   ) {
-    await using other = await connect(cluster.addresses);
-    let isWritten = false;
-    const update = kv.update("n", (value) => {
-      // This put is sent before the write of the update.
-      if (!isWritten) other.put("n", "1");
-      return plusOne(value);
-    });
-    await kv.put("n", "2", { timeoutMs: 5000 }).finally(() => isWritten = true);
-    await update;
-  },
-
-  async "closing a client waits for its updates"(kv, cluster) {
-    const other = await connect(cluster.addresses);
-    const updates = times(10, () => other.update("n", plusOne));
-    await Promise.all([...updates, other.close()]);
-    assertEquals((await kv.get("n"))?.text(), "10");
-  },
-
-  async "callers that go on updating don't keep a client open"(_, cluster) {
-    const other = await connect(cluster.addresses);
-    const updates: Promise<unknown>[] = [];
-    /** Each update begins the next update, so that an update is always pending. */
-    const begin = () =>
-      updates.push(
-        other.update("n", (value) => {
-          if (updates.length < 100) begin();
-          return plusOne(value);
-        }).catch(({ code }) => assertEquals(code, "CANCELLED")),
+    await using stack = new AsyncDisposableStack();
+    const open = async () =>
+      stack.use(await connect(cluster.addresses, { timeoutMs: 60_000 }));
+    const four = await Promise.all(times(4, open));
+    for (const clients of [[kv], four]) {
+      await kv.delete("n");
+      let attempts = 0;
+      const values = await Promise.all(
+        times(
+          100,
+          (at) =>
+            clients[at % clients.length]!.update("n", async (value) => {
+              attempts++;
+              await setImmediate();
+              return plusOne(value);
+            }),
+        ),
       );
-    begin();
-    await other.close();
-    await Promise.all(updates);
-    assertLess(updates.length, 100);
+      assertEquals(
+        values.map(numberOf).sort((a, b) => a - b),
+        times(100, (at) => at + 1),
+      );
+      assertEquals((await kv.get("n"))!.version, 100);
+      // Each update has a first attempt. Each later success can defeat one update of each client.
+      assertLess(attempts, 100 + 100 * clients.length);
+    }
+  },
+
+  async "an update sees the earlier writes of its key"(kv) {
+    await kv.update("n", plusOne);
+    const seen: number[] = [];
+    const change = (value: Uint8Array | null) => {
+      seen.push(numberOf(value));
+      return plusOne(value);
+    };
+    await Promise.all([kv.put("n", "10"), kv.update("n", change)]);
+    await Promise.all([kv.delete("n"), kv.update("n", change)]);
+    assertEquals(seen, [10, 0]);
+  },
+
+  async "a later write doesn't wait for an update, however long it takes"(kv) {
+    const indexed = kv.json("v/", undefined, { indexes: { name: {} } });
+    for (const view of [kv.json("v/"), indexed]) {
+      for (const pause of [() => Promise.resolve(), () => delay(50)]) {
+        await Promise.all([
+          view.update("k", () => pause().then(() => "update")),
+          kv.put("v/k", '"put"'),
+        ]);
+        assertEquals(await view.get("k"), "update");
+      }
+    }
+  },
+
+  async "a write that waits for its turn has its own copy of shared memory"(
+    kv,
+  ) {
+    const indexed = kv.json("v/", undefined, { indexes: { name: {} } });
+    const bytes = new Uint8Array(new SharedArrayBuffer(3));
+    bytes.set(new TextEncoder().encode("v/k"));
+    const calls = [indexed.put("k", 1), kv.put(bytes, bytes)];
+    bytes.fill(0);
+    const [entry] = await Promise.all([kv.get("v/k"), ...calls]);
+    assertEquals(entry?.text(), "v/k");
+  },
+
+  async "closing a client waits for the writes of views, and cancels updates"(
+    kv,
+    cluster,
+  ) {
+    const indexes = { indexes: { name: {} } };
+    const writer = await connect(cluster.addresses, { timeoutMs: 60_000 });
+    const view = writer.json("v/", undefined, indexes);
+    await Promise.all([view.put("k", 1), view.put("k", 2), writer.close()]);
+    const updater = await connect(cluster.addresses);
+    const calls = [
+      ...times(10, () => updater.update("v/k", plusOne)),
+      updater.json("v/", undefined, indexes).update("k", () => 3),
+      updater.transaction(async (tx) =>
+        tx.put("v/k", `${await tx.get("v/k")}`)
+      ),
+    ].map((call) => rejectsWith("CANCELLED", call));
+    await Promise.all([...calls, updater.close()]);
+    assertEquals((await kv.get("v/k"))?.text(), "2");
   },
 
   async "a value that is too large fails only its own update"(kv) {
@@ -221,7 +190,6 @@ clientSteps("hot key", {
     const abort = new AbortController();
     const calls = [
       kv.update("behind", plusOne, patient),
-      // The first update of a key fails, so the next two updates share a round.
       fails("shared"),
       fails("shared"),
       kv.update("shared", plusOne, patient),
@@ -238,7 +206,7 @@ clientSteps("hot key", {
     }
     await Promise.all(calls);
     const entries = await kv.getMany(["behind", "shared", "aborted"], patient);
-    assertEquals(entries.map((one) => one?.text()), ["1", "1", undefined]);
+    assertEquals(entries.map((entry) => entry?.text()), ["1", "1", undefined]);
   },
 
   async "an error of an update counts, also right after another update"(kv) {

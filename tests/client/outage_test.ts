@@ -33,9 +33,8 @@ clusterTest(
       hasty.put("a", "0").catch(() => {}),
     ]);
     const codes = await Promise.all(calls.map(([update]) => update));
-    // The time that an update waits for its turn counts, so later updates don't try one after the
-    // other.
-    assertEquals([codes[0], codes[9]], ["UNREACHABLE", "DEADLINE_EXCEEDED"]);
+    // No update waits for another, so their timeouts don't add up.
+    assertEquals(codes, Array(10).fill("UNREACHABLE"));
     // After a failure, a mirror pauses before it tries again. Closing ends that pause, too.
     const opening = rejectsWith("CANCELLED", hasty.mirror("", { timeoutMs }));
     await rejectsWith("DEADLINE_EXCEEDED", hasty.mirror(""));

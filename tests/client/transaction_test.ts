@@ -409,7 +409,7 @@ clientSteps("transactions", {
     });
     const { revision } = await kv.put("before", "");
     await times(100, add);
-    assertLess((await kv.put("after", "")).revision, revision + 50);
+    assertEquals((await kv.put("after", "")).revision, revision + 101);
     assertEquals(await users.by("score").get(102), { email: "b", score: 102 });
     assertEquals(await Array.fromAsync(users.checkIndexes()), []);
   },
