@@ -56,6 +56,7 @@ import { Shards } from "./shards.ts";
 import { Tracing } from "./transport/tracing.ts";
 
 export { Keyspace } from "./keyspace.ts";
+export type { KeyReader } from "./key_reader.ts";
 export type { KeyValue, NumberLike } from "./key_value.ts";
 export type {
   CreateDatabaseOptions,

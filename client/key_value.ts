@@ -1,11 +1,11 @@
 /**
- * The operations on keys and leases. They are built on {@linkcode Requests}, so they work the same
- * way for the whole store and for the keys with a prefix.
+ * The operations that change keys, and the leases. They are built on {@linkcode Requests}, so they
+ * work the same way for a whole database and for the keys with a prefix.
  *
  * @module
  */
 
-import { DkvError, hasCode } from "../base/errors.ts";
+import { DkvError } from "../base/errors.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import {
   KEY_VALUE_GRANT,
@@ -21,18 +21,14 @@ import {
   checkOptions,
   splitOptions,
 } from "./arguments.ts";
-import { batch, deleteMany, getMany } from "./batch.ts";
+import { batch, deleteMany } from "./batch.ts";
 import { callOf, type Endpoints } from "./transport/endpoints.ts";
 import {
-  checkKeys,
   checkTarget,
   isKey,
   type Key,
-  keyAfter,
   type Keys,
   TARGET,
-  type Target,
-  toBytes,
   type Value,
 } from "./keys.ts";
 import {
@@ -42,16 +38,7 @@ import {
   type LeaseStatus,
   randomLeaseId,
 } from "./lease.ts";
-import {
-  COUNT_OPTIONS,
-  type CountOptions,
-  LIST_OPTIONS,
-  type ListOptions,
-  type Page,
-  page,
-  PAGE_OPTIONS,
-  type PageOptions,
-} from "./list.ts";
+import { KeyReader } from "./key_reader.ts";
 import { errorOf, toInteger } from "./transport/messages.ts";
 import {
   Atomic,
@@ -61,8 +48,6 @@ import {
   DELETE_OPTIONS,
   type DeleteOptions,
   type DeleteResult,
-  GET_OPTIONS,
-  type GetOptions,
   INCREMENT,
   type IncrementOptions,
   type ModifyResult,
@@ -75,13 +60,11 @@ import {
   type TransactResult,
 } from "./operation.ts";
 import type { BatchOperation, Requests } from "./requests.ts";
-import type { Entry } from "./result.ts";
 import { transaction, type TxFunction } from "./transaction.ts";
 import { update, type Updater } from "./update.ts";
-import { Watch, type WatchOptions } from "./watch.ts";
 
 /**
- * The operations on keys and leases. A {@linkcode Client} has them for the whole store.
+ * The operations on keys and leases. A {@linkcode Client} has them for a whole database.
  *
  * Calls on one key take effect in the order in which they were made. A call that runs your function
  * (`update`, `transaction`) has no place in that order: await it. The order is among the calls of
@@ -91,11 +74,12 @@ import { Watch, type WatchOptions } from "./watch.ts";
  * {@linkcode DkvError}: NO_LEADER, UNREACHABLE or DEADLINE_EXCEEDED after its timeout,
  * PERMISSION_DENIED, QUOTA_EXCEEDED, DISK_FULL for a write, or CANCELLED once the client is closed.
  */
-export class KeyValue {
+export class KeyValue extends KeyReader {
   readonly #requests: Requests;
 
   /** @internal */
   constructor(requests: Requests) {
+    super(requests);
     this.#requests = requests;
   }
 
@@ -174,26 +158,6 @@ export class KeyValue {
     const [call, expiry] = splitOptions(options);
     const write = this.atomic().check(key, null).put(key, value, expiry);
     return (await write.commit(call)).ok;
-  }
-
-  /**
-   * Reads a key. Returns its entry, or null if the key doesn't exist. The read sees every write
-   * that completed before it began.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * const entry = await kv.get("user/ann", { timeoutMs: 1000 });
-   * console.log(entry === null ? "nobody" : `${entry.text()}, version ${entry.version}`);
-   * ```
-   *
-   * @throws {DkvError} REVISION_COMPACTED if the history at `revision` has been deleted.
-   */
-  async get(key: Key, options: GetOptions = {}): Promise<Entry | null> {
-    checkBytes("key", key);
-    checkOptions(options, GET_OPTIONS);
-    return (await this.#requests.run({ type: "get", key, ...options })).entry;
   }
 
   /**
@@ -342,29 +306,6 @@ export class KeyValue {
       throw new TypeError("A batch takes only the types put, get and delete");
     }
     return await batch(this.#requests, operations, options);
-  }
-
-  /**
-   * Reads several keys, and returns an entry, or null, for each. All are read at the same revision;
-   * in a sharded database, only keys with the same shard key.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * const [ann, bob] = await kv.getMany(["user/ann", "user/bob"]);
-   * console.log(ann?.text(), bob?.text());
-   * ```
-   *
-   * @throws {DkvError} REVISION_COMPACTED; CROSS_SHARD for a `revision` with different shard keys.
-   */
-  async getMany(
-    keys: readonly Key[],
-    options: GetOptions = {},
-  ): Promise<(Entry | null)[]> {
-    checkArgument("keys", { kind: "array", value: keys });
-    checkOptions(options, GET_OPTIONS);
-    return await getMany(this.#requests, keys, options);
   }
 
   /**
@@ -567,134 +508,6 @@ export class KeyValue {
       .add({ type: "modify", function: "keep", key, lease: 0n, ...ttl })
       .commit(options);
     return ok;
-  }
-
-  /**
-   * Returns how many milliseconds are left until a key is deleted because of its TTL or its lease:
-   * `Infinity` if it has none, `null` if the key doesn't exist.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * await kv.put("code/ann", "4711", { ttlMs: 60_000 });
-   * const leftMs = await kv.ttl("code/ann");
-   * console.log(leftMs === null ? "expired" : `valid for ${leftMs} ms`);
-   * ```
-   *
-   * @throws {DkvError} KEY_EMPTY
-   */
-  async ttl(key: Key, options: CallOptions = {}): Promise<number | null> {
-    checkBytes("key", key);
-    checkOptions(options, CALL_OPTIONS);
-    const requests = this.#requests;
-    const deadline = requests.deadline(options);
-    const range = { start: key, end: keyAfter(toBytes(key)) };
-    // The comparison orders this read with the other calls on the key.
-    const { results: [read] } = await requests.transact({
-      compares: [{ key, version: 0, relation: "greater" }],
-      then: [{ type: "list", range, keysOnly: true }],
-    }, options);
-    const lease = read?.type === "list" ? read.entries[0]?.lease : undefined;
-    if (!lease) return lease === undefined ? null : Infinity;
-    try {
-      // The cluster's clock decides, not the clock of this program.
-      const keys = new KeyValue(requests.beside(requests.prefix.key(key)));
-      return (await keys.timeToLive(lease, deadline.left())).remainingMs;
-    } catch (error) {
-      if (hasCode(error, "LEASE_NOT_FOUND")) return 0;
-      throw error;
-    }
-  }
-
-  /**
-   * Iterates over the entries in a `prefix` or `range`, or over all entries, in key order. All of
-   * them are from the same revision; in a sharded database, each shard is read at a revision of its
-   * own. Memory use stays constant, no matter how many there are.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * for await (const entry of kv.list({ prefix: "user/" })) console.log(entry.key);
-   * ```
-   *
-   * @throws {DkvError} REVISION_COMPACTED if the history is deleted before the last entry is read;
-   * RANGE_INVERTED; CROSS_SHARD for a `revision` of several shards.
-   */
-  list(options: ListOptions = {}): AsyncGenerator<Entry, void, undefined> {
-    checkKeys(options, LIST_OPTIONS);
-    return this.#requests.list(options);
-  }
-
-  /**
-   * Returns a page of entries, and a cursor for the next page, which is null on the last page. The
-   * cursor is safe to use in a URL, and to accept from one.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * const url = new URL("http://localhost/users?cursor=");
-   * const { entries, cursor } = await kv.page({
-   *   prefix: "user/",
-   *   limit: 20,
-   *   cursor: url.searchParams.get("cursor"),
-   * });
-   * console.log(entries.map(({ key }) => key), cursor === null ? "the end" : `?cursor=${cursor}`);
-   * ```
-   *
-   * Each page shows the current entries that follow the last key of the previous page. So a cursor
-   * never expires, and no entry is repeated or skipped when others are added or deleted. To see all
-   * pages as of the same moment, pass the same `revision` each time.
-   *
-   * @throws {DkvError} MALFORMED if the cursor doesn't come from `page`.
-   */
-  async page(options: PageOptions = {}): Promise<Page> {
-    checkKeys(options, PAGE_OPTIONS);
-    return await page((part) => this.#requests.list(part), options);
-  }
-
-  /**
-   * Counts the keys in a `prefix` or `range`, or all keys. Shards are counted at different moments.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * console.log(await kv.count({ prefix: "user/" }), "users");
-   * ```
-   *
-   * @throws {DkvError} REVISION_COMPACTED, RANGE_INVERTED; CROSS_SHARD for a `revision` of several
-   *   shards.
-   */
-  async count(options: CountOptions = {}): Promise<number> {
-    checkKeys(options, COUNT_OPTIONS);
-    return await this.#requests.count(options);
-  }
-
-  /**
-   * Iterates over the changes to a `key`, `prefix` or `range`, or to all keys. Each change is
-   * delivered exactly once and in order, even if nodes or connections fail. With `withCurrent`, the
-   * watch starts with the current entries, and with `from` at a revision in the past. In a sharded
-   * database, only the changes of each shard are in order.
-   *
-   * ```ts
-   * import { connect } from "@dkv/dkv";
-   *
-   * await using kv = await connect("127.0.0.1:50051");
-   * const { revision } = await kv.put("user/ann", "Ann");
-   * for await (const change of kv.watch({ prefix: "user/", from: revision })) {
-   *   console.log(change.type, change.key, change.revision);
-   *   break; // Ends the watch.
-   * }
-   * ```
-   *
-   * The iteration throws a {@linkcode DkvError} `REVISION_COMPACTED` if the history that it needs
-   * has been deleted.
-   */
-  watch(options: WatchOptions | (Target & WatchOptions) = {}): Watch {
-    return new Watch(this.#requests, options, (change) => change);
   }
 
   // ---------------------------------------------------------------- leases

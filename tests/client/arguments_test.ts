@@ -5,6 +5,7 @@ import { CALL_OPTIONS, checkOptions } from "../../client/arguments.ts";
 import { Client, Keyspace } from "../../client/client.ts";
 import { Connections } from "../../client/transport/connections.ts";
 import { Endpoints } from "../../client/transport/endpoints.ts";
+import { KeyReader } from "../../client/key_reader.ts";
 import { KeyValue } from "../../client/key_value.ts";
 
 /** Methods without arguments that can be checked here. */
@@ -187,7 +188,7 @@ Deno.test("arguments: every method refuses unknown options", () =>
   }));
 
 Deno.test("arguments: every method is tested", () => {
-  const methods = [Client, Keyspace, KeyValue]
+  const methods = [Client, Keyspace, KeyValue, KeyReader]
     .flatMap(({ prototype }) => Object.getOwnPropertyNames(prototype));
   const missing = methods.filter((name) =>
     !(name in ARGUMENTS) && !WITHOUT.includes(name) &&
