@@ -513,7 +513,7 @@ export class Node {
       state: () => host.balancing.state,
       finalize: () => host.version.finalize(),
     });
-    const reads = new ReadQueue(this.#server.resources);
+    const readQueue = new ReadQueue(this.#server.resources);
     const router = new DatabaseRouter({
       nodeId: id,
       requestTimeoutMs: config.settings.requestTimeoutMs,
@@ -531,7 +531,7 @@ export class Node {
         bytes: () => storage.rows.usedBytes,
         memoryRefusal: () => host.memory.refusal,
         isDiskExhausted: () => storage.exhausted,
-        reads,
+        readQueue,
         sample: this.#sampler.of(database),
       });
       router.add(group.id, service);
@@ -553,7 +553,7 @@ export class Node {
       router,
       proxy,
       nodeId: id,
-      backups: this.#makeBackups(host, admin),
+      backups: this.#makeBackups(host, { admin, router }),
       isSecure: this.#credentials.isSecure,
       config,
       onFatalError: (error: unknown) => this.#fail(error),
@@ -576,8 +576,11 @@ export class Node {
     return { ...context, grpc, etcd, denoKv: new KvConnect(context) };
   }
 
-  #makeBackups(host: NodeHost<Peers>, admin: AdminService): BackupService {
-    const { config, id } = this.#options;
+  #makeBackups(
+    host: NodeHost<Peers>,
+    { admin, router }: Pick<Services, "admin" | "router">,
+  ): BackupService {
+    const { id } = this.#options;
     const { group: main, replicas } = host;
     return new BackupService({
       nodeId: id,
@@ -590,14 +593,17 @@ export class Node {
       },
       admin,
       reader: new ReplicaReader({
-        replicaOf: (group) => replicas.get(group),
+        replicaOf(group) {
+          const [service, hosted] = [router.find(group), replicas.get(group)];
+          return service && hosted &&
+            { gate: service.gate, hasLeader: service.leader !== "", hosted };
+        },
         commandsApplied: () =>
           replicas.all.reduce(
             (sum, { group }) => sum + group.commandsApplied,
             0,
           ),
         scheduler: this.#scheduler,
-        requestTimeoutMs: config.settings.requestTimeoutMs,
       }),
       relay: relayBackup.bind(null, this.#server.proxy),
     });

@@ -15,7 +15,11 @@ import type {
   NewDatabase,
   RestoreStep,
 } from "../proto/generated/entry.ts";
-import { DEFAULT, type GroupPlacement } from "../store/catalogue.ts";
+import {
+  type CatalogueReader,
+  DEFAULT,
+  type GroupPlacement,
+} from "../store/catalogue.ts";
 import type {
   ChangeDatabasesRequest,
   CreateDatabase,
@@ -31,7 +35,6 @@ import {
   Admission,
   type AdmissionOptions,
   type CallOptions,
-  type ReadOptions,
 } from "./admission.ts";
 import { type Audit, describeChange } from "./audit.ts";
 import { hostsAt, placeNewGroups } from "../cluster/placement/placement.ts";
@@ -45,7 +48,7 @@ import { type Caller, TRUSTED } from "../store/caller.ts";
 import type { KeyRange } from "../store/range.ts";
 import type { Grant } from "../store/grant.ts";
 import type { Request } from "../store/command.ts";
-import type { Access } from "../store/footprint.ts";
+import type { Access, Footprint } from "../store/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
 import type { Group } from "../cluster/group/group.ts";
@@ -60,6 +63,8 @@ import {
   type MembershipOptions,
   refuse,
 } from "./membership.ts";
+import type { ReadGate, WaitingReader } from "../cluster/group/read_gate.ts";
+import { catchUp, gateOf, sharedCatchUp, waitAt } from "./gate.ts";
 
 const LIST = { type: "look" } as const;
 const CHANGE_USERS = {
@@ -84,21 +89,23 @@ export interface AdminServiceOptions
 
 export class AdminService {
   /** This node's replica of `default`. */
-  readonly group: Group;
+  readonly #group: Group;
+  readonly #gate: ReadGate;
+  readonly #sharedCatchUp: () => Promise<void>;
   readonly #options: AdminServiceOptions;
   readonly admission: Admission;
   readonly membership: Membership;
   readonly #passwords = new PasswordHasher();
   readonly authentication = new Authentication({
-    users: () => this.group.store.users,
+    users: () => this.#group.store.users,
     passwords: this.#passwords,
-    catchUp: () => this.admission.catchUp(),
+    catchUp: () => this.#sharedCatchUp(),
     wallMs: () => this.wallMs(),
   });
   #time = { tick: -1, wallMs: 0 };
 
   constructor(group: Group, options: AdminServiceOptions) {
-    this.group = group;
+    this.#group = group;
     this.#options = options;
     this.admission = new Admission(group, {
       ...options,
@@ -106,10 +113,45 @@ export class AdminService {
       database: DEFAULT,
       catalogue: () => group.store.catalogue,
     });
+    this.#gate = gateOf(group, {
+      database: DEFAULT,
+      admission: this.admission,
+      countRead: () => {}, // Quotas don't apply: an administrator must be able to raise them.
+    });
+    this.#sharedCatchUp = sharedCatchUp(this.#gate);
     this.membership = new Membership(group, {
       ...options,
       ...options.settings,
     });
+  }
+
+  /** The random id of the cluster; empty until its first leader has written the id. */
+  get clusterId(): string {
+    return this.#group.store.state.clusterId;
+  }
+
+  /** The databases as this node knows them, which may be stale. */
+  get catalogue(): CatalogueReader {
+    return this.#group.store.catalogue;
+  }
+
+  /** The users as this node knows them, which may be stale. See {@linkcode users}. */
+  get knownUsers(): UserDirectory {
+    return this.#group.store.users;
+  }
+
+  /**
+   * Waits at the gate of `default`, and then throws unless the caller may do this. With
+   * `serializable`, a caller whose permission is already known needs no majority.
+   */
+  async admit(access: Footprint, options: WaitingReader): Promise<void> {
+    await waitAt(this.#gate, access, options);
+    this.admission.check(access, options.caller);
+  }
+
+  /** Resolves when this node knows all users and databases that existed before this call. */
+  catchUp(): Promise<void> {
+    return catchUp(this.#gate, null);
   }
 
   /**
@@ -117,9 +159,9 @@ export class AdminService {
    * a tick.
    */
   wallMs(): number {
-    const { ticks: tick } = this.group;
+    const { ticks: tick } = this.#group;
     if (tick !== this.#time.tick) {
-      this.#time = { tick, wallMs: Math.floor(this.group.wallMs) };
+      this.#time = { tick, wallMs: Math.floor(this.#group.wallMs) };
     }
     return this.#time.wallMs || Date.now();
   }
@@ -171,7 +213,7 @@ export class AdminService {
     if (caller === null || !this.admission.isAllowed(LIST, caller)) {
       return null;
     }
-    const grant = this.group.store.users.grantOf(caller);
+    const grant = this.#group.store.users.grantOf(caller);
     return "type" in grant ? null : grant;
   }
 
@@ -186,7 +228,10 @@ export class AdminService {
 
   /** Like {@linkcode administer}, without a line in the audit log. */
   authorize(action: string, options: CallOptions): Promise<void> {
-    return this.admission.authorize({ type: "administer", action }, options);
+    return this.admit({ type: "administer", action }, {
+      ...options,
+      serializable: true,
+    });
   }
 
   /**
@@ -197,7 +242,7 @@ export class AdminService {
   finalizeUpgrade(options: CallOptions): Promise<void> {
     const action = "finalize the upgrade";
     return this.#options.audit.run(action, options, async () => {
-      await this.admission.checkNow({ type: "administer", action }, options);
+      await this.admit({ type: "administer", action }, options);
       this.#options.finalize?.();
       // Every entry now carries the version, so a command without an effect is enough.
       await afterChange(
@@ -217,9 +262,9 @@ export class AdminService {
   async #write(request: Request, options: CallOptions): Promise<void> {
     const timeoutMs = this.admission.timeoutOf(options);
     const footprint = commandOf(request).footprint(request);
-    await this.admission.authorize(footprint, options);
+    await this.admit(footprint, { ...options, serializable: true });
     const { promise, resolve } = Promise.withResolvers<Result | Error>();
-    this.group.propose(request, {
+    this.#group.propose(request, {
       ...options,
       timeoutMs,
       writeId: options.writeId ?? null,
@@ -240,7 +285,7 @@ export class AdminService {
     await this.#options.audit.run(describeChange(change), options, async () => {
       // Hashing takes long, and logins wait for it. So the permission is checked first.
       if ("password" in change) {
-        await this.admission.checkNow(CHANGE_USERS, options);
+        await this.admit(CHANGE_USERS, options);
       }
       const complete = await withSecrets(change, this.#passwords);
       await this.#write({ type: "changeUsers", change: complete }, {
@@ -256,8 +301,8 @@ export class AdminService {
     access: Access & { type: "readUser" | "readRole" | "look" | "administer" },
     options: CallOptions,
   ): Promise<UserDirectory> {
-    await this.admission.checkNow(access, options);
-    return this.group.store.users;
+    await this.admit(access, options);
+    return this.#group.store.users;
   }
 
   // ---------------------------------------------------------------- alarms
@@ -275,15 +320,14 @@ export class AdminService {
   // ---------------------------------------------------------------- members
 
   /** The members of the cluster. */
-  async members(options: ReadOptions): Promise<MemberInfo[]> {
-    await this.admission.readyFor(LIST, options);
-    this.admission.check(LIST, options.caller);
+  async members(options: WaitingReader): Promise<MemberInfo[]> {
+    await this.admit(LIST, options);
     return this.membership.list();
   }
 
   /** The current members, for a client that is about to change them. */
   async membersToChange(options: CallOptions): Promise<MemberInfo[]> {
-    await this.admission.checkNow(CHANGE_MEMBERS, options);
+    await this.admit(CHANGE_MEMBERS, options);
     return this.membership.list();
   }
 
@@ -300,15 +344,15 @@ export class AdminService {
     const action = `${change.type} member ${printable(nodeId)}`;
     const { writeId = null } = options;
     const isOver = () =>
-      writeId !== null && this.group.store.sessions.isOver(writeId);
+      writeId !== null && this.#group.store.sessions.isOver(writeId);
     return this.#options.audit.run(action, options, async () => {
-      await this.admission.checkNow(CHANGE_MEMBERS, options);
+      await this.admit(CHANGE_MEMBERS, options);
       const timeoutMs = this.admission.timeoutOf(options);
       const step = writeId && { ...writeId, isStep: true };
       const limits = { ...options, timeoutMs, isOver, writeId: step };
       if (!isOver()) await this.#changeMember(nodeId, change, limits);
       // A node that has removed itself can't write any more.
-      const { configuration, member } = this.group;
+      const { configuration, member } = this.#group;
       if (!writeId || !futureMembersOf(configuration).includes(member)) return;
       const written = this.#writeNothing(options);
       await afterChange(written, "The members have changed");
@@ -326,7 +370,7 @@ export class AdminService {
     const isStarted = this.membership.list()
       .some((member) => member.nodeId === nodeId && member.isStarted);
     const isNew = change.type === "remove" && isStarted &&
-      !this.group.store.catalogue.isDraining(nodeId);
+      !this.#group.store.catalogue.isDraining(nodeId);
     const drain = (isDraining: boolean) =>
       this.#write({
         type: "changeCatalogue",
@@ -350,11 +394,11 @@ export class AdminService {
 
   /** `default`, and the databases for which the caller has a permission. */
   async listDatabases(options: CallOptions): Promise<ListDatabasesResponse> {
-    await this.admission.checkNow(LIST, options);
-    const { catalogue } = this.group.store;
+    await this.admit(LIST, options);
+    const { catalogue } = this.#group.store;
     const grant = this.#grantOf(options.caller);
     const mayKnow = (name: string) => name === DEFAULT || grant?.mayUse(name);
-    const restoring = this.group.store.restoring.filter(mayKnow);
+    const restoring = this.#group.store.restoring.filter(mayKnow);
     const loads = new Map(
       this.#options.state().groups.map((group) => [group.id, group]),
     );
@@ -452,7 +496,7 @@ export class AdminService {
       // Blocks skip this wait, and so stay in order.
       if (step.type !== "load") {
         const footprint = commandOf(request).footprint(request);
-        await this.admission.checkNow(footprint, options);
+        await this.admit(footprint, options);
       }
       if (step.type !== "begin") return await this.#write(request, options);
       await this.#writePlanned(() => {
@@ -499,7 +543,7 @@ export class AdminService {
   ): Promise<void> {
     const access = { type: "administer", action: "change databases" } as const;
     await this.#options.audit.run(action, options, async () => {
-      await this.admission.checkNow(access, options);
+      await this.admit(access, options);
       const type = "changeCatalogue";
       await this.#writePlanned(() => ({ type, change: plan() }), options);
     });
@@ -513,12 +557,12 @@ export class AdminService {
     plan: () => Request,
     options: CallOptions,
   ): Promise<void> {
-    const { configuration } = this.group;
+    const { configuration } = this.#group;
     try {
       await this.#write(plan(), options);
     } catch (error) {
       const isOutdated = hasCode(error, "MEMBERSHIP_REFUSED") &&
-        this.group.configuration !== configuration;
+        this.#group.configuration !== configuration;
       if (!isOutdated) throw error;
       await this.#writePlanned(plan, options);
     }

@@ -1,6 +1,7 @@
 /**
- * Decides when a request of a client may run: after its deadline, not at all; otherwise once this
- * node's state is current enough, and if the client has the permissions.
+ * Decides whether a caller may do something on this replica, by the users and the catalogue as this
+ * node knows them now. The read gate (`cluster/group/read_gate.ts`) decides when that knowledge is
+ * current enough.
  *
  * @module
  */
@@ -12,13 +13,8 @@ import {
 } from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
 import type { WriteId } from "../proto/generated/kvstore.ts";
-import {
-  accessesOf,
-  type Footprint,
-  rangeOfAccess,
-} from "../store/footprint.ts";
-import { isOneKey, type Key, type KeyRange } from "../store/range.ts";
-import { DkvError, hasCode } from "../base/errors.ts";
+import { type Footprint } from "../store/footprint.ts";
+import { DkvError } from "../base/errors.ts";
 import { usesData } from "../store/authorization.ts";
 import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
@@ -27,19 +23,14 @@ import type { Group } from "../cluster/group/group.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";
 import type { CallLimits } from "../base/call.ts";
 import type { Settings } from "../base/config.ts";
+import type { ReadCallback } from "../cluster/group/pending_reads.ts";
+import type { ReadAdmission } from "../cluster/group/read_gate.ts";
 
 export interface CallOptions extends CallLimits {
   /** Whose permissions count. */
   readonly caller: Caller;
   /** Identifies a write, so that a retry is not applied again. */
   readonly writeId?: WriteId | null;
-}
-
-export interface ReadOptions extends CallOptions {
-  /** Read what this node has applied, which may be stale. Default: false. */
-  readonly serializable?: boolean | undefined;
-  /** Wait for the deletion of all expired keys, not only of the keys that the read names. */
-  readonly isSnapshot?: boolean | undefined;
 }
 
 export interface AdmissionOptions {
@@ -55,18 +46,18 @@ export interface AdmissionOptions {
   readonly catalogue: () => CatalogueReader;
 }
 
-/** Clients wait a second for the status of a node. */
-const CATCH_UP_MS = 800;
+/** What the admission needs from its replica. */
+type AdmittingGroup = Pick<Group, "id" | "store" | "isClosed" | "divergence">;
+
 const UNPROTECTED =
   "Authentication is disabled, so this node serves only root, with a client certificate. Enable it with: dkv auth enable";
 
-export class Admission {
-  readonly #group: Group;
+export class Admission implements ReadAdmission {
+  readonly #group: AdmittingGroup;
   readonly #options: AdmissionOptions;
   #isVisible = false;
-  #catchingUp: Promise<void> | null = null;
 
-  constructor(group: Group, options: AdmissionOptions) {
+  constructor(group: AdmittingGroup, options: AdmissionOptions) {
     this.#group = group;
     this.#options = options;
   }
@@ -168,93 +159,14 @@ export class Admission {
       : { ...write, writable: { ranges: writable } };
   }
 
-  /** Resolves when the current state can be read. Then throws unless the caller may do this. */
-  async checkNow(access: Footprint, options: CallOptions): Promise<void> {
-    await this.readyFor(access, { ...options, serializable: false });
-    this.check(access, options.caller);
-  }
-
-  /** Like {@linkcode checkNow}, but a caller with known permissions needs no majority. */
-  async authorize(access: Footprint, options: CallOptions): Promise<void> {
-    await this.readyFor(access, { ...options, serializable: true });
-    this.check(access, options.caller);
-  }
-
   /**
-   * Resolves when the state can be read, and has none of `keys` that have expired; by default, no
-   * expired key at all. Reads that arrived before this call can then run, too.
+   * Calls `done(null)` when this node knows the current users. The group `default` has the users
+   * itself, so its next linearizable read is enough, and this calls `done` at once.
    */
-  ready(
-    options: Omit<ReadOptions, "caller">,
-    keys?: readonly (Key | KeyRange)[],
-  ): Promise<void> | void {
-    if (options.serializable) return;
-    const group = this.#group;
-    const timeoutMs = this.timeoutOf(options);
-    const { promise, resolve, reject } = Promise.withResolvers<void>();
-    const done = (error: unknown) => error === null ? resolve() : reject(error);
-    group.read((error) => {
-      if (error !== null) return done(error);
-      const hasExpired = group.hasExpired(keys) || group.hasExpiredLease(keys);
-      if (!hasExpired) return done(null);
-      try {
-        group.deleteExpired(done, timeoutMs);
-      } catch (error) {
-        reject(error);
-      }
-    }, timeoutMs);
-    return promise;
-  }
-
-  /**
-   * Like {@linkcode ready}. A stale state is not enough to refuse a caller, whose user may be new.
-   * Call {@linkcode check} right before each read.
-   */
-  readyFor(access: Footprint, options: ReadOptions): Promise<void> | void {
-    if (this.refusalOf(access, options.caller) === null) {
-      const isEmpty = options.serializable && !this.#group.isFilled;
-      if (isEmpty && usesData(access)) return this.#filled(options);
-      const keys = options.isSnapshot ? undefined : keysOf(access);
-      return this.ready(options, keys);
-    }
-    const isUnauthenticated =
-      this.refusalOfUnauthenticated(options.caller) !== null;
-    const { unverified } = this.#group.budgets;
-    if (isUnauthenticated || unverified.lacking(1) !== null) {
-      this.check(access, options.caller);
-    }
-    return unverified.hold("callers wait for their permissions", async () => {
-      await this.#options.users?.ready(this.timeoutOf(options));
-      await this.ready({ ...options, serializable: false });
-    });
-  }
-
-  /**
-   * Like {@linkcode ready}, but its callers share their reads, so that unauthenticated clients may
-   * call it.
-   *
-   * @throws {DkvError} NO_LEADER
-   */
-  async catchUp(): Promise<void> {
-    const read = async () => await this.ready({ timeoutMs: CATCH_UP_MS }, []);
-    // A read that has already begun is too old.
-    await this.#catchingUp;
-    await (this.#catchingUp ??= read().finally(() => this.#catchingUp = null));
-  }
-
-  /**
-   * Even a serializable read waits for a new replica, which would report that the database is
-   * empty.
-   */
-  async #filled(options: CallLimits): Promise<void> {
-    try {
-      await this.ready({ ...options, serializable: false });
-    } catch (cause) {
-      if (!hasCode(cause, "NO_LEADER")) throw cause;
-      const text =
-        `This node has not received the data of database ${this.#options.database} yet, and can't get it from a leader`;
-      throw new DkvError("NO_LEADER", text, { cause });
-    }
+  refreshUsers(done: ReadCallback, timeoutMs: number): void {
+    const { users } = this.#options;
+    if (users === null) return done(null);
+    users.ready(timeoutMs).then(() => done(null), done);
   }
 
   /** @throws {DkvError} DEADLINE_EXCEEDED if no time is left */
@@ -265,13 +177,4 @@ export class Admission {
     }
     return timeoutMs ?? this.#options.settings.requestTimeoutMs;
   }
-}
-
-/** The keys and ranges that a read concerns; undefined for any. */
-function keysOf(footprint: Footprint): readonly (Key | KeyRange)[] | undefined {
-  const ranges = accessesOf(footprint).flatMap((one) =>
-    rangeOfAccess(one) ?? []
-  );
-  if (ranges.length === 0 && usesData(footprint)) return undefined;
-  return ranges.map((range) => isOneKey(range) ? range.start : range);
 }

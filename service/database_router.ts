@@ -84,6 +84,11 @@ export class DatabaseRouter {
     return database;
   }
 
+  /** The service of this node's replica of a group; undefined if the node has none. */
+  find(group: GroupId): KeyValueService | undefined {
+    return this.#services.get(group);
+  }
+
   /** How many reads of clients a replica has served. */
   readsOf(group: GroupId): number {
     return this.#services.get(group)?.quota.reads ?? 0;
@@ -97,7 +102,7 @@ export class DatabaseRouter {
    */
   async learnOf(name: string): Promise<void> {
     if (this.#knownGroup(name) !== null || this.shardsOf(name) > 0) return;
-    await this.serviceOf(DEFAULT).admission.catchUp();
+    await this.serviceOf(DEFAULT).catchUp();
   }
 
   /** @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_INVALID, NO_LEADER */

@@ -120,7 +120,9 @@ export async function aheadOf(
   let isQueued = false;
   const range = rangeWith(place.prefix);
   // In pages: the queue may be too large to keep for each call.
-  for await (const page of service.list({ ...write, range, keysOnly: true })) {
+  for await (
+    const page of service.reads.list({ ...write, range, keysOnly: true })
+  ) {
     ({ revision } = page);
     for (const { key, createRevision, lease } of page.entries) {
       const other = { key, createRevision, lease };
@@ -186,7 +188,7 @@ export async function* changesOf(
     stopping?.throwIfAborted();
     await new Promise<void>((resolve) => {
       wake = resolve;
-      service.group.resumeWatches();
+      service.resumeWatches();
     });
   }
 }

@@ -17,9 +17,11 @@ import type { Cancel } from "../base/clock.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import type { Priority, Scheduler } from "../base/scheduler.ts";
 import { ALL_ROWS } from "../cluster/group/compaction.ts";
-import type { Group } from "../cluster/group/group.ts";
 import type { HostedReplica } from "../cluster/hosted_replica.ts";
 import type { GroupId } from "../store/catalogue.ts";
+import { type BackupView, replicaGone } from "../cluster/group/backup_view.ts";
+import type { ReadGate } from "../cluster/group/read_gate.ts";
+import { catchUp } from "./gate.ts";
 
 /** Compacted rows wait this long for a client to read the next page… */
 const STALLED_PIN_MS = 60_000;
@@ -30,7 +32,7 @@ const RESTARTS_MAX = 3;
 /** Above this many writes per second on the node, a full backup slows down. */
 const BUSY_WRITES_PER_SECOND = 200;
 const SAMPLE_MS = 50;
-const PAUSE_POLL_MS = 5;
+const POLL_MS = 5;
 
 interface SectionRequest extends BackupRequest {
   /** Called at the moment whose state the section has; again if it starts over. */
@@ -44,11 +46,13 @@ interface Reading {
   readonly since?: Cursor;
 }
 
-/** The members of a running replica that a backup uses. */
-type SourceReplica = Pick<
-  HostedReplica,
-  "group" | "disk" | "isHalted" | "fail"
->;
+/** What a backup needs from a running replica. */
+export interface SourceReplica {
+  readonly gate: ReadGate;
+  readonly hasLeader: boolean;
+  /** The files of the replica, and the means to report that they are damaged. */
+  readonly hosted: Pick<HostedReplica, "disk" | "isHalted" | "fail">;
+}
 
 export interface ReplicaReaderOptions {
   /** This node's running replica of a group; undefined if the node has none. */
@@ -56,13 +60,11 @@ export interface ReplicaReaderOptions {
   /** How many commands the replicas of this node have applied together. Its growth is the load. */
   readonly commandsApplied: () => number;
   readonly scheduler: Scheduler;
-  /** How long a linearizable read may take. */
-  readonly requestTimeoutMs: number;
 }
 
 export class ReplicaReader {
   readonly #options: ReplicaReaderOptions;
-  readonly #followerPins = new WeakMap<Group, Cancel>();
+  readonly #followerPins = new WeakMap<ReadGate, Cancel>();
   #load = { sampledMs: 0, commands: 0, isBusy: false };
 
   constructor(options: ReplicaReaderOptions) {
@@ -75,13 +77,8 @@ export class ReplicaReader {
    *
    * @throws {DkvError} NO_LEADER
    */
-  catchUp(id: GroupId): Promise<void> {
-    return new Promise((resolve, reject) =>
-      this.#replicaOf(id).group.read(
-        (error) => error === null ? resolve() : reject(error),
-        this.#options.requestTimeoutMs,
-      )
-    );
+  async catchUp(id: GroupId): Promise<void> {
+    await catchUp(this.#replicaOf(id).gate, null);
   }
 
   #replicaOf(id: GroupId): SourceReplica {
@@ -101,15 +98,13 @@ export class ReplicaReader {
     request: SectionRequest,
   ): AsyncGenerator<Frame> {
     const replica = this.#replicaOf(name.group);
-    if (replica.group.core.leader === null) {
+    if (!replica.hasLeader) {
       throw new DkvError("NO_LEADER", "The replica has no leader");
     }
     await this.catchUp(name.group);
     const since = cursorOf(request, name.group);
     if (since && (yield* this.#read(replica, { name, request, since }))) return;
     for (let restarts = 0; restarts <= RESTARTS_MAX; restarts++) {
-      const { rowRemoval } = replica.group;
-      while (rowRemoval.isForced && !replica.isHalted) await delay(SAMPLE_MS);
       if (yield* this.#read(replica, { name, request })) return;
     }
     const text = `${name.name} was compacted ${
@@ -120,15 +115,19 @@ export class ReplicaReader {
 
   /** Returns false if the replica lacks rows that the section needs. */
   async *#read(
-    replica: SourceReplica,
+    { gate, hosted }: SourceReplica,
     { name, request, since }: Reading,
   ): AsyncGenerator<Frame, boolean> {
-    // A section begins at the end of an entry.
-    while (replica.group.store.isPaused && !replica.isHalted) {
-      await delay(PAUSE_POLL_MS);
+    // A section begins at the end of an entry. A full one would lose its rows during a removal that
+    // a client has forced.
+    let opened = gate.openBackup();
+    while (opened === null || since === undefined && opened.isRemovalForced) {
+      if (hosted.isHalted) throw replicaGone();
+      await delay(POLL_MS);
+      opened = gate.openBackup();
     }
-    const { group, group: { store }, disk: { rows } } = replica;
-    const source = { ...name, store, rows };
+    const view = opened;
+    const source = { ...name, store: view.store, rows: hosted.disk.rows };
     const steps = since
       ? incrementalSection(source, since)
       : fullSection(source);
@@ -136,20 +135,13 @@ export class ReplicaReader {
     const afterRevision = since?.revision ?? ALL_ROWS;
     let release: Cancel = () => {};
     const step = () => {
-      if (replica.isHalted || group.isClosed || group.store !== store) {
-        const text = "The replica was closed or replaced during the backup";
-        throw new DkvError("UNREACHABLE", text);
-      }
-      if (store.isRestoring) {
-        const text = `${name.name} is being restored`;
-        throw new DkvError("DATABASE_RESTORING", text);
-      }
+      if (hosted.isHalted) throw replicaGone();
+      view.check(name.name);
       release();
-      release = pin(group, afterRevision, STALLED_PIN_MS);
+      release = pin(view, afterRevision, STALLED_PIN_MS);
       return steps.next();
     };
     try {
-      const { revision } = store;
       request.onBegin?.();
       let next = step();
       while (!next.done) {
@@ -159,11 +151,11 @@ export class ReplicaReader {
           { priority: this.#priorityOf(request) },
         );
       }
-      if (request.cursors.size > 0) this.#pinForFollower(group, revision);
+      if (request.cursors.size > 0) this.#pinForFollower(gate, view);
       return next.value;
     } catch (error) {
       if (!hasCode(error, "DATA_CORRUPT")) throw error;
-      replica.fail(error);
+      hosted.fail(error);
       throw new DkvError("UNREACHABLE", error.message);
     } finally {
       release();
@@ -171,10 +163,9 @@ export class ReplicaReader {
   }
 
   /** Otherwise, compacting to the current revision would leave a gap between two rounds. */
-  #pinForFollower(group: Group, afterRevision: number): void {
-    this.#followerPins.get(group)?.();
-    const release = pin(group, afterRevision, FOLLOWER_PIN_MS);
-    this.#followerPins.set(group, release);
+  #pinForFollower(gate: ReadGate, view: BackupView): void {
+    this.#followerPins.get(gate)?.();
+    this.#followerPins.set(gate, pin(view, view.revision, FOLLOWER_PIN_MS));
   }
 
   /** An incremental backup never slows down, because it must keep up with the writes. */
@@ -193,8 +184,8 @@ export class ReplicaReader {
 }
 
 /** Keeps compacted rows until the time has passed or the result is called. */
-function pin(group: Group, afterRevision: number, forMs: number): Cancel {
-  const release = group.rowRemoval.pin(afterRevision, group.logTimeMs);
+function pin(view: BackupView, afterRevision: number, forMs: number): Cancel {
+  const release = view.pin(afterRevision);
   const timer = setTimeout(release, forMs);
   Deno.unrefTimer(timer);
   return () => {

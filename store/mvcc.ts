@@ -378,7 +378,13 @@ export class Mvcc {
 
   /** Counts the keys in a range at a revision, 0 for the current one. */
   count(range: KeyRange, revision: number): number {
-    const at = this.#readable(revision);
+    return this.countAt(range, { revision: this.#readable(revision) });
+  }
+
+  /** Like {@linkcode count}. As `scan` does, it may read a compacted revision. */
+  countAt(range: KeyRange, point: Pick<ReadPoint, "revision">): number {
+    this.#checkKept(point);
+    const at = point.revision;
     let count = this.#index.order.count(range);
     if (at === this.#state.revision) return count;
     this.#index.order.visit(range, (id) => {

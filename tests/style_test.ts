@@ -75,6 +75,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
   "service/denokv": [
     "store",
     "base/tls",
+    "cluster/group",
     "service",
     "service/server",
     "service/grpc",

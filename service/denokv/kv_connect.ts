@@ -50,6 +50,8 @@ import { KeysWatch } from "./watch.ts";
 import type { CallHandle } from "../../base/call.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { hopOf } from "../server/proxy.ts";
+import { keyAccess } from "../../cluster/group/read_gate.ts";
+import { all } from "../../store/footprint.ts";
 
 /** Newest first. */
 const VERSIONS = [3, 2, 1];
@@ -146,9 +148,11 @@ export class KvConnect {
 
   /** Gets access for a user whom this node doesn't know yet. */
   async #logIn(token: string): Promise<Access> {
-    const { authentication, admission } = this.#options.admin;
-    const ready = () => admission.ready({ timeoutMs: null });
-    const user = await authentication.checkToken(token, ready);
+    const { admin } = this.#options;
+    const user = await admin.authentication.checkToken(
+      token,
+      () => admin.catchUp(),
+    );
     if (user === null) throw unauthorized();
     return accessOf(user, this.#options);
   }
@@ -209,7 +213,7 @@ async function read(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
 
 async function write(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
   const { revision, failedChecks } = await call.service.write(
-    toAtomicWrite(body, { ...call, nowMs: call.service.group.wallMs }),
+    toAtomicWrite(body, { ...call, nowMs: call.service.wallMs }),
     { caller: call.caller, timeoutMs: WRITE_WAIT_MS },
   );
   const isApplied = failedChecks.length === 0;
@@ -222,7 +226,8 @@ async function write(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
 
 async function watch(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
   const keys = toWatchedKeys(body, call);
-  await call.service.admission.ready({ timeoutMs: null });
+  const options = { caller: call.caller, timeoutMs: null };
+  await call.service.admit(all(...keys.map(keyAccess)), options);
   const frames = new KeysWatch(keys, call);
   return { status: 200, type: "application/octet-stream", body: frames };
 }

@@ -46,7 +46,7 @@ export function snapshotRead(
   operations: readonly RangeOperation[],
   { service, database, reader, caller }: DataCall,
 ): Promise<Encoded> {
-  return service.read(operations, {
+  return service.reads.respond(operations, {
     reader,
     caller,
     timeoutMs: null,

@@ -13,6 +13,7 @@ import { writeWatchOutput } from "../../proto/generated/kvconnect.ts";
 import { type DataCall, fromEntry } from "./convert.ts";
 import type { BodySource } from "../server/http_routes.ts";
 import { rangeOf } from "../../store/range.ts";
+import { keyAccess } from "../../cluster/group/read_gate.ts";
 
 /** An empty frame is sent after this time without changes. */
 const PING_MS = 5000;
@@ -29,7 +30,7 @@ export class KeysWatch implements BodySource {
   #wake: (() => void) | null = null;
 
   /**
-   * Starts to watch keys of the store. Await `Admission.ready` first.
+   * Starts to watch keys of the store. Await `KeyValueService.admit` first.
    *
    * @throws {DkvError} OVERLOADED
    */
@@ -92,7 +93,7 @@ export class KeysWatch implements BodySource {
   #frame(): Uint8Array {
     const { service, caller, database } = this.#options;
     const keys = this.#keys.map((key) => {
-      const entry = service.getNow(key, { caller });
+      const entry = service.gate.get(keyAccess(key), { caller });
       const entryIfChanged = entry && fromEntry(entry, database);
       return { changed: true, entryIfChanged };
     });

@@ -51,7 +51,7 @@ export function alarmsOf(
 function quotaProblem({ service, space, config }: EtcdContext): string | null {
   const { bytesMax } = service.quota;
   if (bytesMax === 0) return null;
-  const { usedBytes } = space.sizeOf(service.group.id);
+  const { usedBytes } = space.sizeOf(service.groupId);
   const marginBytes = Math.min(config.settings.requestBytesMax, bytesMax / 4);
   return usedBytes + marginBytes < bytesMax
     ? null
@@ -69,7 +69,7 @@ export async function alarm(
   const [name, kind] = [String(memberID), nameOf(type)];
   const { admin } = context;
   // Every user may list alarms, which `etcdctl endpoint health` does.
-  await admin.admission.checkNow(
+  await admin.admit(
     action === "get"
       ? { type: "look" }
       : { type: "administer", action: "change alarms" },

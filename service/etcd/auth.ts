@@ -68,7 +68,7 @@ export function serveAuth(context: EtcdContext): Served[] {
         const login = { name: toName(name), password, reader };
         const { token, caller } = await admin.authentication.logIn(login);
         // The same cluster id and term as in the responses that follow.
-        const database = admin.group.store.users.databaseOf(login.name);
+        const database = admin.knownUsers.databaseOf(login.name);
         const own = member.inDatabase!(database ?? DEFAULT);
         return { header: visibleTo(caller, own).header(), token };
       },

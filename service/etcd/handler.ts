@@ -77,8 +77,8 @@ export function makeEtcdContext(
   const clusterId = (service: KeyValueService) => {
     const known = clusterIds.get(service);
     if (known !== undefined) return known;
-    const { clusterId: random } = admin.group.store.state;
-    const made = hashId([config.cluster, random, service.group.id]);
+    const { clusterId: random } = admin;
+    const made = hashId([config.cluster, random, service.groupId]);
     if (random !== "") clusterIds.set(service, made);
     return made;
   };
@@ -99,7 +99,7 @@ export function makeEtcdContext(
       clusterId: clusterId(service),
       memberId: memberId(nodeId),
       revision,
-      raftTerm: service.group.core.term,
+      raftTerm: service.term,
     }),
     toStatus: (error) => {
       const isEtcd = error instanceof EtcdError;

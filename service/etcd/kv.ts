@@ -7,7 +7,9 @@
 import { type Encoded, mapErrors } from "../../base/bytes.ts";
 import type { KV_METHODS, RangeRequest } from "../../proto/generated/etcd.ts";
 import type { DeleteOperation, TransactRequest } from "../../store/command.ts";
-import type { CallOptions, ReadOptions } from "../admission.ts";
+import type { CallOptions } from "../admission.ts";
+import type { ReadOptions } from "../read_service.ts";
+import { checkLease } from "../../store/operations/validate.ts";
 import type { EncodedResponse } from "../server/call.ts";
 import {
   isPlainGet,
@@ -64,7 +66,13 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
       // As in etcd, an unknown lease is reported before an unknown key, except inside a
       // transaction.
       if (error.code === "KEY_NOT_FOUND" && operation.lease) {
-        await service.timeToLive(operation.lease, options);
+        const { lease } = operation;
+        checkLease(lease);
+        await service.reads.readNow(
+          { type: "inspectData" },
+          options,
+          ({ leases }) => leases.get(lease),
+        );
       }
       throw error;
     });
@@ -87,13 +95,13 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
   async Compact({ revision, physical }, { service, admin }, options) {
     if (revision <= 0) await admin.administer("compact the history", options);
     // etcd accepts revision 0 as long as nothing has been compacted.
-    const { compactRevision } = service.group.store.state;
+    const { compactRevision } = service.status;
     if (revision < 0 || revision === 0 && compactRevision > 0) {
       throw new EtcdError("REVISION_COMPACTED");
     }
-    if (revision === 0) await service.admission.ready(options);
-    else await service.compact({ revision }, options);
-    if (physical) await service.waitForCompaction(options);
+    if (revision === 0) await service.admit({ type: "look" }, options);
+    else await service.maintenance.compact({ revision }, options);
+    if (physical) await service.maintenance.waitForCompaction(options);
   },
 };
 
@@ -103,7 +111,7 @@ function readKey(
   context: EtcdContext,
   { caller, timeoutMs, reader }: CallOptions,
 ): Promise<EncodedResponse> {
-  return context.service.getAs(
+  return context.service.reads.getAs(
     key,
     { caller, timeoutMs, reader, serializable },
     (entry) => ({ encoded: encodeKeyResponse(context.header(), entry) }),
@@ -118,7 +126,7 @@ function readRange(
   // As in etcd, a negative revision means the current revision, except inside a transaction.
   const asked = toRangeOperation(request);
   const operation = asked.revision < 0 ? { ...asked, revision: 0 } : asked;
-  return context.service.read([operation], {
+  return context.service.reads.respond([operation], {
     ...options,
     serializable: request.serializable,
     layout: (at, ranges) =>

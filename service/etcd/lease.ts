@@ -4,7 +4,7 @@
  * @module
  */
 
-import { lengthOf } from "../../base/bytes.ts";
+import { lengthOf, type Pieces } from "../../base/bytes.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { encode } from "../../base/protobuf.ts";
@@ -16,8 +16,11 @@ import { serveRenewals, visibleTo } from "../server/handler.ts";
 import { EtcdError } from "./errors.ts";
 import type { EtcdHandlers } from "./handler.ts";
 import { encodeList } from "./large_responses.ts";
+import type { LeaseInfo } from "../../store.ts";
+import { checkLease } from "../../store/operations/validate.ts";
 
 const SECOND_MS = 1000;
+const INSPECT_DATA = { type: "inspectData" } as const;
 
 /**
  * As in etcd, a granted TTL is at least this many election timeouts, so that a lease can be renewed
@@ -31,9 +34,12 @@ const RENEWAL_ELECTIONS = 4;
 export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
   async LeaseGrant({ ID, TTL }, { service, admin, config }, options) {
     if (TTL * SECOND_MS > LIMITS.leaseTtlMsMax) {
-      await service.admission.authorize({ type: "inspect" }, options);
+      await service.admit({ type: "inspect" }, {
+        ...options,
+        serializable: true,
+      });
       // etcd reports an alarm first.
-      const hasAlarm = admin.group.store.catalogue.alarms().length > 0;
+      const hasAlarm = admin.catalogue.alarms().length > 0;
       throw new EtcdError(hasAlarm ? "noSpace" : "leaseTtlTooLarge");
     }
     const { electionTicksMin, tickMs } = config.settings;
@@ -75,41 +81,71 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
   /** As in etcd, a lease that does not exist has a TTL of -1. */
   async LeaseTimeToLive({ ID, keys }, context, options) {
     const { service } = context;
-    const lease = await service.timeToLive(ID, options)
-      .catch(nullIfMissing(service, options));
     const missing = { ID, TTL: -1, grantedTTL: 0, keys: [] };
+    const read = keys ? readLeaseWithKeys : readLease;
+    const lease = await read(service, ID, options)
+      .catch(nullIfMissing(service, options));
     if (lease === null) return missing;
     const TTL = toSeconds(lease.remainingMs);
     const response = { ...missing, TTL, grantedTTL: toSeconds(lease.ttlMs) };
     if (!keys) return response;
-    const write = etcd.writeLeaseTimeToLiveResponse;
-    const sliceOf = (keys: string[]) => ({
-      ID: 0n,
-      TTL: 0,
-      grantedTTL: 0,
-      keys,
-    });
-    const steps = () => encodeList(lease.keys(), write, sliceOf);
-    const list = await service.reads.runSteps(steps, options, lengthOf)
-      .catch(nullIfMissing(service, options));
-    if (list === null) return missing;
     const header = visibleTo(options.caller, context).header();
-    return { encoded: [encode(write, { header, ...response }), ...list] };
+    const write = etcd.writeLeaseTimeToLiveResponse;
+    return { encoded: [encode(write, { header, ...response }), ...lease.keys] };
   },
 
   async LeaseLeases(_request, context, options) {
-    const { service } = context;
-    const ids = await service.leases(options);
     const write = etcd.writeLeaseLeasesResponse;
-    const sliceOf = (some: bigint[]) => ({
-      leases: some.map((ID) => ({ ID })),
-    });
-    const steps = () => encodeList(ids(), write, sliceOf);
-    const list = await service.reads.runSteps(steps, options, lengthOf);
+    const sliceOf = (ids: bigint[]) => ({ leases: ids.map((ID) => ({ ID })) });
+    const list = await context.service.reads.read<Pieces>(
+      INSPECT_DATA,
+      { ...options, bytesOf: lengthOf },
+      ({ leases }) => encodeList(leases.ids(), write, sliceOf),
+    );
     const header = visibleTo(options.caller, context).header();
     return { encoded: [encode(write, { header, leases: [] }), ...list] };
   },
 };
+
+interface FoundLease extends LeaseInfo {
+  /** Encoded as parts of a `LeaseTimeToLiveResponse`. Empty unless the client has asked for them. */
+  readonly keys: Pieces;
+}
+
+/** @throws {DkvError} LEASE_INVALID, LEASE_NOT_FOUND */
+async function readLease(
+  { reads }: KeyValueService,
+  lease: bigint,
+  options: CallOptions,
+): Promise<FoundLease> {
+  checkLease(lease);
+  return await reads.readNow(
+    INSPECT_DATA,
+    options,
+    ({ leases }) => ({ ...leases.get(lease), keys: [] }),
+  );
+}
+
+/** Like {@linkcode readLease}, in steps: a lease can have a million keys. */
+async function readLeaseWithKeys(
+  { reads }: KeyValueService,
+  lease: bigint,
+  options: CallOptions,
+): Promise<FoundLease> {
+  checkLease(lease);
+  const write = etcd.writeLeaseTimeToLiveResponse;
+  const sliceOf = (keys: string[]) => ({ ID: 0n, TTL: 0, grantedTTL: 0, keys });
+  const bytesOf = ({ keys }: FoundLease) => lengthOf(keys);
+  return await reads.read(
+    INSPECT_DATA,
+    { ...options, bytesOf },
+    function* ({ leases }) {
+      const info = leases.get(lease);
+      const keys = yield* encodeList(leases.keysOf(lease), write, sliceOf);
+      return { ...info, keys };
+    },
+  );
+}
 
 /**
  * Catches the error for a missing lease. No lease has the id 0, but the response to that id needs a
@@ -118,7 +154,10 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
 function nullIfMissing(service: KeyValueService, options: CallOptions) {
   return async (error: unknown) => {
     if (hasCode(error, "LEASE_INVALID")) {
-      await service.admission.authorize({ type: "inspect" }, options);
+      await service.admit({ type: "inspect" }, {
+        ...options,
+        serializable: true,
+      });
     } else if (!hasCode(error, "LEASE_NOT_FOUND")) throw error;
     return null;
   };

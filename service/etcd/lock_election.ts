@@ -193,7 +193,7 @@ async function acquire(
   const { service, write } = client;
   const prefix = prefixOf(request.name);
   const access = { type: "read", range: rangeWith(prefix) } as const;
-  await service.admission.authorize(access, write);
+  await service.admit(access, { ...write, serializable: true });
   const isOwnLease = request.lease === 0n;
   const grant = { type: "grant", lease: 0n, ttlMs: SESSION_TTL_MS } as const;
   const { lease } = isOwnLease ? await service.write(grant, write) : request;
@@ -251,7 +251,7 @@ async function leave(
     lateAtMs = 0;
     if (isPrompt) return void await service.write(remove, write);
     while (true) {
-      const own = await service.get(ticket.key, write);
+      const own = await service.reads.get(ticket.key, write);
       if (own === null) return;
       const { ahead, isQueued } = await aheadOf(client, { ...ticket, ...own });
       if (ahead === null || !isQueued) return;
@@ -320,7 +320,7 @@ async function firstOf(
   let first: StoredEntry | null = null;
   let revision = 0;
   const range = rangeWith(prefixOf(name));
-  for await (const page of service.list({ ...write, range, ...at })) {
+  for await (const page of service.reads.list({ ...write, range, ...at })) {
     ({ revision } = page);
     for (const entry of page.entries) if (isBefore(entry, first)) first = entry;
   }

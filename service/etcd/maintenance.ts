@@ -25,8 +25,8 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
   async Status(_request, context, options) {
     const { service, admin, memberId, space } = context;
     await admin.authorize("read the status", options);
-    const { id, core, store, configuration, member } = service.group;
-    const { bytes, usedBytes } = space.sizeOf(id);
+    const { commitIndex, appliedIndex, isLearner } = service.status;
+    const { bytes, usedBytes } = space.sizeOf(service.groupId);
     const errors = alarmsOf(context).map(({ memberID, alarm, cause }) => {
       // etcd prints the message in protobuf's text format, which omits zeros.
       const member = memberID === 0n ? "" : `memberID:${memberID} `;
@@ -42,11 +42,11 @@ export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
       dbSize: Math.max(bytes, usedBytes),
       dbSizeInUse: usedBytes,
       leader: service.leader === "" ? 0n : memberId(service.leader),
-      raftIndex: core.commit,
-      raftTerm: core.term,
-      raftAppliedIndex: store.state.appliedIndex,
+      raftIndex: commitIndex,
+      raftTerm: service.term,
+      raftAppliedIndex: appliedIndex,
       errors,
-      isLearner: configuration.learners.includes(member),
+      isLearner,
       storageVersion: ETCD_CLUSTER_VERSION,
       dbSizeQuota: service.quota.bytesMax,
       downgradeInfo: { enabled: false, targetVersion: "" },
@@ -98,7 +98,7 @@ export const ON_A_REPLICA: EtcdHandlers<Pick<Methods, ReplicaMethod>> = {
   /** A hash of everything that this node has applied. */
   async Hash(_request, { service, admin }, options) {
     await admin.administer("read hashes", options);
-    return { hash: service.group.store.state.hash % 2 ** 32 };
+    return { hash: service.status.hash % 2 ** 32 };
   },
 
   /** A hash of all entries as of a revision, which is the same on every member. */
@@ -107,7 +107,11 @@ export const ON_A_REPLICA: EtcdHandlers<Pick<Methods, ReplicaMethod>> = {
     const digest = createHash("sha256");
     const revision = Math.max(0, request.revision) || service.revision;
     const all = { range: { start: "", end: null }, revision };
-    const pages = service.list({ ...options, ...all, serializable: true });
+    const pages = service.reads.list({
+      ...options,
+      ...all,
+      serializable: true,
+    });
     for await (const { entries } of pages) {
       for (const { key, value, ...numbers } of entries) {
         const { createRevision, modRevision, version, lease } = numbers;
@@ -118,7 +122,7 @@ export const ON_A_REPLICA: EtcdHandlers<Pick<Methods, ReplicaMethod>> = {
     }
     return {
       hash: digest.digest().readUInt32BE(0),
-      compactRevision: service.group.store.state.compactRevision || -1,
+      compactRevision: service.status.compactRevision || -1,
       hashRevision: revision,
     };
   },
@@ -130,6 +134,6 @@ export const ON_A_REPLICA: EtcdHandlers<Pick<Methods, ReplicaMethod>> = {
       memberId(member.nodeId) === targetID && !member.isLearner
     );
     if (target === undefined) throw new EtcdError("badLeaderTransferee");
-    await service.transferLeadership(target.nodeId, options);
+    await service.maintenance.transferLeadership(target.nodeId, options);
   },
 };

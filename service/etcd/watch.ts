@@ -169,10 +169,10 @@ class EtcdWatchStream {
     }
     // As in etcd, an empty key means the smallest key.
     const range = toRange(request.key || "\0", request.rangeEnd);
-    const { admission } = this.#context.service;
+    const { service } = this.#context;
     const access = { type: "read", range } as const;
     const call = { caller: this.#caller, timeoutMs: null };
-    await admission.authorize(access, call);
+    await service.admit(access, { ...call, serializable: true });
     if (range.end !== null && range.end <= range.start) {
       return this.#refuse(EMPTY_RANGE);
     }
@@ -180,7 +180,7 @@ class EtcdWatchStream {
     // one after the other.
     const nowMs = performance.now();
     const serializable = nowMs - this.#readyMs < READY_MS;
-    await admission.readyFor(access, { ...call, serializable });
+    await service.admit(access, { ...call, serializable });
     if (!serializable) this.#readyMs = nowMs;
     if (this.#isStopped) return;
     const watchId = this.#chooseId(request.watchId);
@@ -236,11 +236,8 @@ class EtcdWatchStream {
         // etcd sends no progress that a client didn't ask for, and programs may take it for a
         // change. So only a watch that would otherwise end at its next reconnect gets it.
         const { resumeRevision } = this.#watches.get(watchId)!;
-        const { eventHistory, state } = this.#context.service.group.store;
-        // The history is gone, but only because of automatic compactions.
         const isNeeded = request.progressNotify ||
-          !eventHistory.hasChangesFrom(range, resumeRevision) &&
-            resumeRevision >= state.watchableRevision;
+          this.#context.service.hasOutlivedHistory(range, resumeRevision);
         if (isNeeded) this.#reportProgress(watchId, revision);
       },
       isPatient: !this.#requiresLeader,

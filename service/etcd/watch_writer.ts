@@ -62,8 +62,8 @@ export class WatchWriter {
     this.#fail = fail;
     this.#writer = new ResponseWriter(
       call,
-      () => context.service.group.resumeWatches(),
-      context.service.reads.resources.unsentBytes,
+      () => context.service.resumeWatches(),
+      context.service.readQueue.resources.unsentBytes,
     );
   }
 
@@ -126,7 +126,7 @@ export class WatchWriter {
       if (hasMore) return true;
       large.isMeasured = true;
       to.watch.repeatRevision();
-      this.#context.service.group.resumeWatches();
+      this.#context.service.resumeWatches();
       return false;
     }
     const isFirst = this.#sending === null;
@@ -153,7 +153,7 @@ export class WatchWriter {
     this.#sending = receiver;
     if (receiver !== null) return;
     for (const run of this.#held.splice(0)) run();
-    this.#context.service.group.resumeWatches();
+    this.#context.service.resumeWatches();
   }
 }
 

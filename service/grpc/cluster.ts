@@ -96,7 +96,7 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
     const { caller } = options;
     const members = await admin.members({ ...options, serializable: true });
     const steps = () => sampler.top((use) => admin.mayRead(caller, use));
-    const own = await service.reads.runSteps(steps, options);
+    const own = await service.readQueue.runSteps(steps, options);
     if (onlyThisNode) return { ...own, missingNodes: [] };
     const others = members.filter((one) =>
       one.isStarted && one.nodeId !== nodeId
@@ -125,7 +125,9 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
 /** The handler that serves the client's database. */
 export const LEADERSHIP: Pick<Handlers, "TransferLeadership"> = {
   async TransferLeadership({ nodeId }, { service }, options) {
-    return { leader: await service.transferLeadership(nodeId, options) };
+    return {
+      leader: await service.maintenance.transferLeadership(nodeId, options),
+    };
   },
 };
 

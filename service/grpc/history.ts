@@ -16,22 +16,17 @@ import { DkvError } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
-import type { Group } from "../../cluster/group/group.ts";
 import { checkRevision } from "../../store/operations/validate.ts";
 import { encodeCommand, type TransactRequest } from "../../store/command.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { checkRequest } from "../../store/operations/table.ts";
 import { steadyMs } from "../../store/eras.ts";
 import {
-  countChanges,
-  diff,
   type Difference,
   differenceBytes,
   type DiffPage,
   isSame,
-  lastChange,
   mayRevert,
-  versionsOf,
 } from "../../store/reads/history.ts";
 import { rangeOf } from "../../store/range.ts";
 import { PAGE_BYTES } from "../../store/reads/range_read.ts";
@@ -40,6 +35,8 @@ import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
 import { checkRange } from "./requests.ts";
+import type { TimelineView, Views } from "../../cluster/group/views.ts";
+import type { View } from "../../store/reads/view.ts";
 
 /** A revert needs fewer than the lowest `transactionOperationsMax`. */
 const PAGE_KEYS = 100;
@@ -51,34 +48,39 @@ const COMMAND_IDS_BYTES = 128;
 
 export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
   Locate: ({ timeMs }, { service }, options) =>
-    service.inspect(
+    service.reads.read(
       { type: "inspect" },
       options,
-      (group) => locateSteps(group, { timeMs, database: service.database }),
+      ({ timeline }) =>
+        locateSteps(timeline, { timeMs, database: service.database }),
     ),
 
   LastChange(query, { service }, options) {
     const access = { type: "read", range: checkRange(query.range) } as const;
     checkRevision(query.revision);
-    return service.inspect(access, options, function* (group) {
-      const revision = yield* lastChange(() => group.store, query);
-      return { revision, timeMs: revision && timeOf(group, revision) };
-    });
+    return service.reads.read(
+      access,
+      options,
+      function* ({ history, timeline }) {
+        const revision = yield* history.lastChange(query);
+        return { revision, timeMs: revision && timeOf(timeline, revision) };
+      },
+    );
   },
 
   Density: (query, { service }, options) =>
-    service.inspect(
+    service.reads.read(
       { type: "read", range: checkRange(query.range) },
       options,
-      (group) => densitySteps(group, query),
+      (views) => densitySteps(views, query),
     ),
 
   Versions(query, { service }, options) {
     checkRevision(query.revision);
-    return service.inspect(
+    return service.reads.read(
       { type: "read", range: rangeOf(query.key) },
       { ...options, bytesOf: versionBytes },
-      (group) => versionSteps(group, query),
+      (views) => versionSteps(views, query),
     );
   },
 
@@ -121,17 +123,17 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
  *   REVISION_FUTURE; TIME_AMBIGUOUS
  */
 export function* locateSteps(
-  group: Group,
+  timeline: TimelineView,
   { timeMs, database }: { timeMs: number; database: string },
 ): Steps<api.LocateResponse> {
-  const { store: { state }, wallMs: nowMs, logTimeMs } = group;
+  const { state, wallMs: nowMs, logTimeMs } = timeline;
   const first =
-    group.timeline(({ revision, wallTimeMs }) =>
+    timeline.search(({ revision, wallTimeMs }) =>
       revision >= state.compactRevision && wallTimeMs > 0
     ).after ?? state;
   const oldestMs = first.wallTimeMs && steadyMs(first) + state.shiftMs;
   if (timeMs === 0) return { revision: state.revision, oldestMs, nowMs };
-  if (group.isClockHeld) {
+  if (timeline.isClockHeld) {
     const text =
       "The clock of the node has jumped: correct the clock, or name a revision instead of a time";
     throw new DkvError("TIME_AMBIGUOUS", text);
@@ -144,7 +146,7 @@ export function* locateSteps(
     const isReached = step.value;
     step = search.next(
       isReached(state)
-        ? group.timeline(isReached)
+        ? timeline.search(isReached)
         : { before: state, after: null },
     );
     yield;
@@ -171,39 +173,39 @@ export function* locateSteps(
 }
 
 /** 0 if the entry with this revision has been removed from the timeline. */
-function timeOf(group: Group, revision: number): number {
-  const { before, after } = group.timeline((one) => one.revision >= revision);
+function timeOf(timeline: TimelineView, revision: number): number {
+  const { before, after } = timeline.search((one) => one.revision >= revision);
   const isKnown = after?.appliedIndex === (before?.appliedIndex ?? 0) + 1;
   return isKnown ? after.wallTimeMs : 0;
 }
 
 /** The parts are in steady time, so a jump of the clocks leaves no gap. */
 function* densitySteps(
-  group: Group,
+  { history, timeline }: Views,
   { range, fromMs, untilMs }: api.DensityRequest,
 ) {
-  const { shiftMs, compactRevision } = group.store.state;
+  const { shiftMs, compactRevision } = timeline.state;
   const bounds: number[] = [];
   for (let at = 0; at <= DENSITY_PARTS; at++) {
     const timeMs = fromMs + (untilMs - fromMs) * at / DENSITY_PARTS - shiftMs;
-    const { before, after } = group.timeline((one) => steadyMs(one) > timeMs);
+    const { before, after } = timeline.search((one) => steadyMs(one) > timeMs);
     bounds.push(Math.max(compactRevision, (before ?? after)?.revision ?? 0));
     if (at % VERSIONS_PER_STEP === 0) yield;
   }
-  return { keys: yield* countChanges(() => group.store, { range, bounds }) };
+  return { keys: yield* history.countChanges({ range, bounds }) };
 }
 
 /** A page of the versions of a key, the newest first. */
 function* versionSteps(
-  group: Group,
+  { history, timeline }: Views,
   query: api.VersionsRequest,
 ): Steps<api.VersionsResponse> {
   const versions: api.KeyVersion[] = [];
-  for (const version of versionsOf(() => group.store, query)) {
+  for (const version of history.versionsOf(query)) {
     const isFull = versions.length === PAGE_KEYS ||
       versionBytes({ versions }) >= PAGE_BYTES;
     if (isFull) return { versions, more: true };
-    versions.push({ ...version, timeMs: timeOf(group, version.revision) });
+    versions.push({ ...version, timeMs: timeOf(timeline, version.revision) });
     if (versions.length % VERSIONS_PER_STEP === 0) yield;
   }
   return { versions, more: false };
@@ -225,10 +227,10 @@ function differences(
   const limit = countOnly ? 0 : PAGE_KEYS;
   const bytesOf = ({ differences }: DiffPage) =>
     differences.reduce((sum, one) => sum + differenceBytes(one), 0);
-  return service.inspect(
+  return service.reads.read(
     { type: "read", range: query.range },
     { ...options, bytesOf },
-    (group) => diff(() => group.store, { ...query, limit }),
+    ({ history }) => history.diff({ ...query, limit }),
   );
 }
 
@@ -238,7 +240,7 @@ function mayUndo(
   one: Difference,
   { caller }: CallOptions,
 ): boolean {
-  if (!mayRevert(one, service.group.wallMs)) return false;
+  if (!mayRevert(one, service.wallMs)) return false;
   // A larger difference has a page of its own, and a page of smaller differences always fits.
   if (differenceBytes(one) <= PAGE_BYTES) return true;
   const request = undoing([one], undo);
@@ -257,18 +259,20 @@ async function undoAll(
   let request = undoing(wanted, undo);
   if (dryRun) {
     const footprint = checkRequest(request, service.settings);
-    await service.admission.authorize(footprint, options);
+    await service.admit(footprint, { ...options, serializable: true });
     request = undoing(wanted, () => []);
   }
   const { results } = await service.write(request, options);
   const changed = wanted.filter((_, at) =>
     results[at]?.type === "transact" && !results[at].succeeded
   );
-  const counting = changed.length === 0 ? Promise.resolve(0) : service.inspect(
-    { type: "read", range },
-    options,
-    (group) => countConflicts(group, changed),
-  );
+  const counting = changed.length === 0
+    ? Promise.resolve(0)
+    : service.reads.read(
+      { type: "read", range },
+      options,
+      ({ keys }) => countConflicts(keys, changed),
+    );
   const text = "The keys were reverted, but the conflicts could not be counted";
   const conflicts = await (dryRun ? counting : afterChange(counting, text));
   const reverted = wanted.length - changed.length;
@@ -279,12 +283,12 @@ async function undoAll(
  * Of keys that have changed since `to`, a key that equals `from` again doesn't count as a conflict.
  */
 function* countConflicts(
-  group: Group,
+  keys: View,
   changed: readonly Difference[],
 ): Steps<number> {
   let conflicts = 0;
   for (const one of changed) {
-    const now = group.store.get(one.key, 0);
+    const now = keys.get(one.key);
     if (!isSame(now, one.from)) conflicts++;
     if (now !== null && entryBytes(now) > PAGE_BYTES / PAGE_KEYS) yield;
   }

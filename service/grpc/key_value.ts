@@ -36,7 +36,10 @@ import {
 } from "./requests.ts";
 import { serveWatch } from "./watch.ts";
 import { browse, findLocks, rangeBelow } from "../../store/reads/browse.ts";
-import { withoutExpired } from "../../store/reads/range_read.ts";
+import { keyAccess } from "../../cluster/group/read_gate.ts";
+import type { LeaseInfo } from "../../store.ts";
+import { checkKey, checkLease } from "../../store/operations/validate.ts";
+import type { Key } from "../../store/range.ts";
 
 export const METHODS = {
   ...KEY_VALUE_METHODS,
@@ -60,13 +63,13 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
     write({ type: "transact", ...request }, service, options),
 
   async Get({ key, ...read }, { service }, options) {
-    return { entry: await service.get(key, { ...options, ...read }) };
+    return { entry: await service.reads.get(key, { ...options, ...read }) };
   },
 
   /** Sends pages at the pace of the client, so that only one page is in memory. */
   async *List(request, { service, header }, options) {
     checkRange(request.range);
-    for await (const page of service.list({ ...options, ...request })) {
+    for await (const page of service.reads.list({ ...options, ...request })) {
       pageWriter.reset(sumBytes(page.entries));
       writeListResponse(pageWriter, { header: header(), ...page });
       yield { encoded: sendOnlyOnce(pageWriter.finish()) };
@@ -75,25 +78,21 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
 
   async Count({ range, ...read }, { service }, options) {
     checkRange(range);
-    return { count: await service.count(range, { ...options, ...read }) };
+    return { count: await service.reads.count(range, { ...options, ...read }) };
   },
 
   Browse: ({ serializable, ...query }, { service }, options) =>
-    service.inspect(
+    service.reads.read(
       { type: "read", range: rangeBelow(query.prefix) },
       { ...options, serializable },
-      (group) => {
-        const expired = service.expiredKeys({ serializable });
-        const ranges = () => withoutExpired(group.store.ranges, expired);
-        return browse(() => ({ ranges: ranges() }), query);
-      },
+      ({ keys }) => browse(keys, query),
     ),
 
   ListLocks: ({ prefix }, { service }, options) =>
-    service.inspect(
+    service.reads.read(
       { type: "read", range: rangeBelow(prefix) },
       options,
-      (group) => findLocks(() => group.store, prefix),
+      ({ keys }) => findLocks(keys, prefix),
     ),
 
   Watch: serveWatch,
@@ -129,10 +128,7 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
 
   async TimeToLive({ lease, key, withKeys }, { service }, options) {
     if (key === "") {
-      const { ttlMs, keys, ...rest } = await service.timeToLive(lease, options);
-      const info = { ...rest, grantedTtlMs: ttlMs, keys: [] };
-      if (!withKeys) return info;
-      return { ...info, keys: await service.reads.runSteps(keys, options) };
+      return await timeToLive(service, { lease, withKeys }, options);
     }
     if (withKeys || lease !== 0n) {
       throw new DkvError(
@@ -140,11 +136,17 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
         "A request for the TTL of a key must not have lease or with_keys",
       );
     }
-    const info = await service.keyTimeToLive(key, options);
-    return { ...info, grantedTtlMs: info.ttlMs, keys: [] };
+    checkKey(key);
+    const info = await service.reads.readNow(
+      keyAccess(key),
+      options,
+      ({ leases }) => leases.ofKey(key),
+    );
+    return leaseResponse(info, []);
   },
 
-  Compact: (request, { service }, options) => service.compact(request, options),
+  Compact: (request, { service }, options) =>
+    service.maintenance.compact(request, options),
 
   async Restore(request, { admin, service }, options) {
     // Decoding takes time, so the permission comes first.
@@ -155,6 +157,30 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
     await target.restore(step, options);
   },
 };
+
+/** @throws {DkvError} LEASE_NOT_FOUND */
+function timeToLive(
+  { reads }: KeyValueService,
+  { lease, withKeys }: { lease: bigint; withKeys: boolean },
+  options: CallOptions,
+) {
+  checkLease(lease);
+  const access = { type: "inspectData" } as const;
+  if (!withKeys) {
+    return reads.readNow(
+      access,
+      options,
+      ({ leases }) => leaseResponse(leases.get(lease), []),
+    );
+  }
+  return reads.read(access, options, function* ({ leases }) {
+    return leaseResponse(leases.get(lease), yield* leases.keysOf(lease));
+  });
+}
+
+function leaseResponse({ lease, ttlMs, remainingMs }: LeaseInfo, keys: Key[]) {
+  return { lease, grantedTtlMs: ttlMs, remainingMs, keys };
+}
 
 /** Moves the write id from a request to its command. */
 function write<Some extends Request & { writeId?: WriteId | undefined }>(

@@ -42,14 +42,9 @@ import {
   readOperationIds,
   type ReceivedRequest,
 } from "./pipeline_codec.ts";
-import { rangeOf } from "../../store/range.ts";
 import type { OperationType } from "../server/call_statistics.ts";
-import {
-  confirmingStatements,
-  isWitness,
-  ownStatement,
-} from "../../cluster/group/parallel_read.ts";
 import { checkKey, checkRevision } from "../../store/operations/validate.ts";
+import { keyAccess } from "../../cluster/group/read_gate.ts";
 
 type Call = DuplexStream<ReceivedRequest, PipelineResponse>;
 
@@ -173,14 +168,14 @@ class PipelineStream {
     this.caller = caller;
     this.#call = call;
     this.#context = context;
-    this.#resources = context.service.reads.resources;
+    this.#resources = context.service.readQueue.resources;
     this.#writer = new ResponseWriter(call, () => this.#flush());
   }
 
   receive(request: ReceivedRequest): void {
     if (this.#hasFailed) return;
     const { client, endsSession, parallelGet } = request;
-    const { admission, group } = this.#context.service;
+    const { service } = this.#context;
     let sender: Sender;
     try {
       sender = {
@@ -196,7 +191,7 @@ class PipelineStream {
     const gets: PendingGet[] = [];
     // One error for all operations: an unauthenticated client sends them faster than the node could
     // serve them.
-    const refusal = admission.refusalOfUnauthenticated(this.caller);
+    const refusal = service.admission.refusalOfUnauthenticated(this.caller);
     for (const [at, operation] of request.operations.entries()) {
       if (this.#inFlight >= IN_FLIGHT_HARD_MAX) {
         const text = `Far too many operations in flight on this stream: ` +
@@ -218,7 +213,7 @@ class PipelineStream {
     if (parallelGet !== undefined && request.operations.length === 0) {
       this.#witness(parallelGet, refusal);
     }
-    if (endsSession && refusal === null) group.endSession(sender.session);
+    if (endsSession && refusal === null) service.endSession(sender.session);
   }
 
   /**
@@ -319,7 +314,7 @@ class PipelineStream {
       return { type: "get", id, bytes, startedMs, timeoutMs, get: operation };
     }
     const request: Request = operation.type === "atomicWrite"
-      ? toAtomicWrite(operation, service.group.wallMs || Date.now())
+      ? toAtomicWrite(operation, service.wallMs || Date.now())
       : operation.type === "get"
       ? { type: "transact", compares: [], then: [operation], else: [] }
       : checkRanges(operation);
@@ -331,65 +326,52 @@ class PipelineStream {
 
   /** A client that doesn't read its results gets no statement, and repeats its get. */
   #witness(id: OperationId, refusal: DkvError | null): void {
-    const { admission, group } = this.#context.service;
+    const { admission, statement } = this.#context.service;
     if (refusal !== null || this.#inFlight >= LIMITS.pipelineInFlightMax) {
       return;
     }
     if (!admission.isAllowed({ type: "look" }, this.caller)) return;
     this.#inFlight++;
-    const result = { type: "statement", value: ownStatement(group) } as const;
+    const result = { type: "statement", value: statement } as const;
     this.#addResult({ id, result, bytes: OPERATION_OVERHEAD_BYTES });
   }
 
+  /** Passes the gets of one message through the gate together, so that they share a read index. */
+  #read(gets: PendingGet[], parallelId?: OperationId): void {
+    if (parallelId !== undefined) {
+      const at = gets.findIndex(({ id }) => id === parallelId);
+      if (at >= 0 && this.#runParallel(gets[at]!)) gets.splice(at, 1);
+      if (gets.length === 0) return;
+    }
+    this.#context.service.gate.waitForGets(gets, this.caller, this.#afterWait);
+  }
+
   /**
-   * Runs a get at once if a witness can confirm it. Errors have no confirmation, so a get that may
-   * fail because this replica is stale takes the usual way.
+   * Runs a get at once if the client can have it confirmed by a follower. False if the get must
+   * wait for a read index instead. A get of a past revision must: it may fail only because this
+   * replica is stale, and no follower confirms an error.
    */
   #runParallel(read: PendingGet): boolean {
-    if (read.get.revision !== 0 || !this.#writer.hasRoom) return false;
-    const { group } = this.#context.service;
-    const keys = [read.get.key];
-    if (group.hasExpired(keys) || group.hasExpiredLease(keys)) return false;
-    const statements = confirmingStatements(group);
+    const { key, revision, serializable } = read.get;
+    if (revision !== 0 || serializable || !this.#writer.hasRoom) return false;
+    const statements = this.#context.service.gate
+      .confirmingStatements(keyAccess(key), this.caller);
     if (statements.length > 0) this.#runGet(read, statements.join(" "));
     return statements.length > 0;
   }
 
-  /** Reads of one message with the same timeout share one read index request. */
-  #read(gets: readonly PendingGet[], parallelId?: OperationId): void {
-    const { admission, group } = this.#context.service;
-    const { caller } = this;
-    const byTimeout = new Map<number | null, PendingGet[]>();
-    for (const read of gets) {
-      const { timeoutMs, get: { key, serializable } } = read;
-      const others = byTimeout.get(timeoutMs);
-      const access = { type: "read", range: rangeOf(key) } as const;
-      const isEmpty = serializable && !group.isFilled;
-      if (isEmpty || !admission.isAllowed(access, caller)) {
-        const options = { caller, timeoutMs, serializable };
-        this.#runWhen(() => admission.readyFor(access, options), [read]);
-      } else if (serializable) this.#gets.push(read);
-      else if (read.id === parallelId && this.#runParallel(read)) continue;
-      else if (others === undefined) byTimeout.set(timeoutMs, [read]);
-      else others.push(read);
-    }
-    this.#runGets();
-    for (const [timeoutMs, reads] of byTimeout) {
-      const keys = reads.map(({ get }) => get.key);
-      this.#runWhen(() => admission.ready({ timeoutMs }, keys), reads);
-    }
-  }
-
-  /** Runs gets when the state of the node is current enough for them. */
-  #runWhen(ready: () => unknown, reads: readonly PendingGet[]): void {
-    Promise.try(ready).then(
-      () => {
-        for (const read of reads) this.#gets.push(read);
-        this.#runGets();
-      },
-      (error) => reads.forEach((read) => this.#fail(read, error)),
-    );
-  }
+  /** The gate calls this inside a Ready cycle, which the gets must not make longer. */
+  readonly #afterWait = (
+    reads: readonly PendingGet[],
+    error: DkvError | null,
+  ): void =>
+    queueMicrotask(() => {
+      for (const read of reads) {
+        if (error === null) this.#gets.push(read);
+        else this.#fail(read, error);
+      }
+      this.#runGets();
+    });
 
   /** Runs gets until their results fill a message: the next ones run when it has been sent. */
   #runGets(): void {
@@ -407,7 +389,7 @@ class PipelineStream {
       const refusal = this.#bytesRefusal() ?? this.#nodeRefusal();
       if (refusal !== null) throw refusal;
       const { id, get: { key, revision, serializable } } = read;
-      const entry = this.#context.service.getNow(key, {
+      const entry = this.#context.service.reads.getAfterWait(key, {
         revision,
         serializable,
         caller: this.caller,
@@ -504,7 +486,7 @@ class PipelineStream {
     const results = all.slice(start, end);
     this.#release(results);
     const { header, service } = this.#context;
-    const witness = isWitness(service.group) || undefined;
+    const witness = service.isWitness || undefined;
     this.#writer.write({ header: header(), results, isWitness: witness });
     return end;
   }

@@ -16,15 +16,14 @@ import { checkQueue, readQueue } from "../../store/operations/queue.ts";
 import { checkCount } from "../../store/operations/validate.ts";
 import {
   baseOf,
-  basesIn,
-  firstKeys,
   KIND,
   listenerOf,
-  queueOf,
   rangeWith,
 } from "../../store/queues/keys.ts";
-import { readListener, runningRange } from "../../store/queues/listeners.ts";
-import * as reads from "../../store/queues/reads.ts";
+import { runningRange } from "../../store/queues/listeners.ts";
+import { messageBytes } from "../../store/queues/reads.ts";
+import type { QueueView } from "../../store/reads/queue_view.ts";
+import type { Views } from "../../cluster/group/views.ts";
 import { type Key, type KeyRange, rangeOf } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
@@ -44,19 +43,18 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
   },
 
   ListQueues: (request, { service }, options) =>
-    service.inspect(
+    service.reads.read(
       { type: "inspectData" },
       options,
-      function* (group) {
+      function* (views) {
+        const view = views.queues;
         const queues: api.QueueStatus[] = [];
-        for (const base of basesIn(() => group.store.ranges, request)) {
-          const queue = queueOf(base);
-          if (service.admission.isAllowed(readQueue(queue), options.caller)) {
+        for (const queue of view.names(request)) {
+          if (views.isAllowed(readQueue(queue))) {
             if (queues.length === QUEUES_PER_PAGE_MAX) {
               return { queues, next: queue };
             }
-            const { store, wallMs } = group;
-            queues.push(reads.queueStatus(store.ranges, base, wallMs));
+            queues.push(view.status(queue));
           }
           yield;
         }
@@ -64,17 +62,17 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
         if (queues.length === 0 && request.start === "") {
           const { prefix } = request;
           const all = queuePartsOf(prefix) ? prefix : `${prefix}queue:`;
-          service.admission.check(readQueue(all), options.caller);
+          views.check(readQueue(all));
         }
         return { queues, next: "" };
       },
     ),
 
   GetQueue: ({ queue }, { service }, options) =>
-    inspect({ service, queue, ...options }, (mvcc, base) => ({
-      status: reads.queueStatus(mvcc, base, service.group.wallMs),
-      listeners: reads.queueListeners(mvcc, base),
-      schedules: reads.queueSchedules(mvcc, base),
+    inspect({ service, queue, ...options }, (view) => ({
+      status: view.status(queue),
+      listeners: view.listeners(queue),
+      schedules: view.schedules(queue),
     })),
 
   ListMessages(request, { service }, options) {
@@ -82,7 +80,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
     checkCount("value_bytes_max", request.valueBytesMax ?? 0);
     return inspect(
       { service, queue: request.queue, ...options },
-      (mvcc, base) => reads.listMessages(mvcc, base, request),
+      (view) => view.messages(request),
       ({ messages }) => messages,
     );
   },
@@ -90,7 +88,7 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
   GetMessage: ({ queue, id }, { service }, options) =>
     inspect(
       { service, queue, ...options },
-      (mvcc, base) => ({ message: reads.findMessage(mvcc, base, id) }),
+      (view) => ({ message: view.message(queue, id) }),
       ({ message }) => message ? [message] : [],
     ),
 };
@@ -98,23 +96,24 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
 /** Reads one queue, in one step. */
 function inspect<Result>(
   options: CallOptions & { service: KeyValueService; queue: Key },
-  read: (mvcc: reads.QueueSource, base: Key) => Result,
+  read: (view: QueueView) => Result,
   messagesOf: (result: Result) => readonly api.QueueMessage[] = () => [],
 ): Promise<Result> {
   const { service, queue } = options;
   checkQueue(queue);
-  return service.inspect(
+  return service.reads.read(
     readQueue(queue),
     { ...options, bytesOf: (result) => bytesOf(messagesOf(result)) },
-    function* (group) {
+    function* ({ queues }) {
+      // The step may be long. After a yield, the read queue runs it in turn with other large reads.
       yield;
-      return read(group.store.ranges, baseOf(queue));
+      return read(queues);
     },
   );
 }
 
 function bytesOf(messages: readonly api.QueueMessage[]): number {
-  return messages.reduce((sum, one) => sum + reads.messageBytes(one), 0);
+  return messages.reduce((sum, one) => sum + messageBytes(one), 0);
 }
 
 /** One call of `Listen`. */
@@ -157,7 +156,7 @@ class ListenerStream implements Disposable {
         await new Promise<void>((resolve) => this.#wake = resolve);
         continue;
       }
-      const messages = await this.#service.reads.run(
+      const messages = await this.#service.readQueue.run(
         () => this.#takeUnsent(),
         { kind: "push", reader, timeoutMs: Infinity, bytesOf },
       );
@@ -170,10 +169,11 @@ class ListenerStream implements Disposable {
 
   async #awaitReady(): Promise<void> {
     const access = readQueue(this.#request.queue);
-    await this.#service.admission.checkNow(access, this.#call);
+    await this.#service.admit(access, this.#call);
     const ready = rangeWith(this.#base + KIND.ready);
     this.#watch(ready, () => this.#finish(null));
-    if (firstKeys(this.#mvcc, ready, 1).length > 0) this.#finish(null);
+    using views = this.#openViews();
+    if (views.queues.hasReady(this.#request.queue)) this.#finish(null);
   }
 
   async #listen(): Promise<void> {
@@ -192,16 +192,17 @@ class ListenerStream implements Disposable {
       if (type === "put") this.#unsent.set(key, modRevision);
       else this.#unsent.delete(key);
     });
-    const held = firstKeys(this.#mvcc, running)
-      .sort((a, b) => a.modRevision - b.modRevision);
+    using views = this.#openViews();
+    const held = views.queues.deliveries(request.queue, request.lease);
     for (const { key, modRevision } of held) this.#unsent.set(key, modRevision);
     const listener = rangeOf(this.#base + KIND.listener + name);
     this.#watch(listener, () => this.#checkListener());
     this.#checkListener();
   }
 
-  get #mvcc(): reads.QueueSource {
-    return this.#service.group.store.ranges;
+  /** The call was admitted when it began, and its watches end if it loses the permission. */
+  #openViews(): Views {
+    return this.#service.gate.openForAdmitted(this.#call.caller);
   }
 
   #watch(range: KeyRange, onEvent: (event: WatchEvent) => void): void {
@@ -226,32 +227,34 @@ class ListenerStream implements Disposable {
 
   /** Ends the stream if its listener has left, was lost, or has another stream. */
   #checkListener(): void {
-    const { lease } = this.#request;
-    const listener = readListener(this.#mvcc, this.#base, listenerOf(lease));
-    if (listener?.stream === this.#id) return;
+    const { queue, lease } = this.#request;
+    using views = this.#openViews();
+    const stream = views.queues.streamOf(queue, lease);
+    if (stream === this.#id) return;
     this.#mayBeListening = false;
-    if (listener !== null) {
+    if (stream !== null) {
       const text = "Another stream has taken over the listener";
       return this.#finish(new DkvError("UNREACHABLE", text));
     }
-    const hasLeft = this.#service.group.store.leaseInfo(lease) !== null;
+    const hasLeft = views.leases.find(lease) !== null;
     const text = `The lease ${lease} of the listener has ended`;
     this.#finish(hasLeft ? null : new DkvError("LEASE_NOT_FOUND", text));
   }
 
   #takeUnsent(): api.QueueMessage[] {
     const { queue } = this.#request;
-    this.#service.admission.check(readQueue(queue), this.#call.caller);
+    using views = this.#openViews();
+    views.check(readQueue(queue));
+    const { queues } = views;
     const messages: api.QueueMessage[] = [];
     let bytes = 0;
-    for (const [key, revision] of this.#unsent) {
+    for (const [key, modRevision] of this.#unsent) {
       if (bytes >= RESPONSE_BYTES) break;
       this.#unsent.delete(key);
-      const record = this.#mvcc.find(key);
-      // After a snapshot, the events are behind the state for a while.
-      if (record?.modRevision !== revision) continue;
-      const message = reads.messageAt(this.#mvcc, this.#base, record);
-      bytes += reads.messageBytes(message);
+      const message = queues.delivered(queue, { key, modRevision });
+      // After a snapshot, the watch is behind the state for a while, and reports old deliveries.
+      if (message === null) continue;
+      bytes += messageBytes(message);
       messages.push(message);
     }
     return messages;

@@ -111,7 +111,7 @@ async function addTokenUser(
 ) {
   // Only administrators learn which databases exist.
   await admin.users(CHANGE_USERS, options);
-  const found = admin.group.store.catalogue.database(database);
+  const found = admin.catalogue.database(database);
   if (found === null) {
     const text = `Database not found: ${printable(database)}`;
     const advice = "Create it with: dkv database create NAME";

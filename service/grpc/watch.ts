@@ -73,8 +73,8 @@ class WatchStream {
     this.#context = context;
     this.#writer = new ResponseWriter(
       call,
-      () => context.service.group.resumeWatches(),
-      context.service.reads.resources.unsentBytes,
+      () => context.service.resumeWatches(),
+      context.service.readQueue.resources.unsentBytes,
     );
   }
 
@@ -106,7 +106,7 @@ class WatchStream {
     const caller = this.#caller;
     const access = { type: "read", range } as const;
     const options = { caller, timeoutMs: null };
-    await service.admission.readyFor(access, options);
+    await service.admit(access, options);
     if (!isOpening()) return;
     const progressed = (throughRevision: number) =>
       this.#write(watchId, { type: "events", events: [], throughRevision });
@@ -130,11 +130,10 @@ class WatchStream {
       },
     });
     const confirm = async () => {
-      await service.admission.readyFor(access, options);
+      await service.admit(access, options);
       if (this.#watches.get(watchId)?.confirm !== confirm) return;
-      service.admission.check(access, caller);
       const isCurrent = (watch.progress() ?? -1) >= service.revision;
-      const wallMs = Math.floor(service.group.wallMs) || Date.now();
+      const wallMs = Math.floor(service.wallMs) || Date.now();
       // The client's next watch then needn't read the same history again.
       if (isCurrent && request.andConfirm) progressed(service.revision);
       this.#write(watchId, { type: "confirmed", isCurrent, wallMs });
@@ -204,6 +203,6 @@ class WatchStream {
 /** Ids of groups are never reused, so a database that is created again gets another one. */
 function historyIdOf({ service, admin }: Context): string {
   // A new group doesn't know the id of the cluster yet.
-  const { clusterId } = admin.group.store.state;
-  return clusterId + (service.group.id === DEFAULT ? "" : service.group.id);
+  const { clusterId } = admin;
+  return clusterId + (service.groupId === DEFAULT ? "" : service.groupId);
 }

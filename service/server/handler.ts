@@ -268,7 +268,7 @@ export class LeaderRequired extends DkvError {}
  * stream.
  */
 function checkLeader(context: UnaryContext, call: ServerCall): void {
-  const { lacksLeader } = context.service.group;
+  const { lacksLeader } = context.service;
   if (lacksLeader && !context.needsNoLeader && requiresLeader(call)) {
     throw new LeaderRequired("NO_LEADER", "The node has no leader");
   }

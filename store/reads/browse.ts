@@ -8,7 +8,7 @@
  *   users/   users/ann/ (2 keys)               users/bob
  * ```
  *
- * Each step sees the newest state, so a page is not a snapshot.
+ * Each page shows one revision, but the next page may show a later one.
  *
  * @module
  */
@@ -24,7 +24,6 @@ import type {
   LockQueue,
 } from "../../proto/generated/kvstore.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import type { Store } from "../../store.ts";
 import { folderOf, folderRange } from "../../proto/formats/folder.ts";
 import {
   type EntryMeta,
@@ -33,7 +32,8 @@ import {
   keyAfter,
   type KeyRange,
 } from "../range.ts";
-import { KEYS_PER_STEP, PAGE_BYTES, type RangeSource } from "./range_read.ts";
+import { KEYS_PER_STEP, PAGE_BYTES } from "./range_read.ts";
+import type { View } from "./view.ts";
 
 /** A key, or a folder: all keys with a prefix. */
 export interface TreeNode {
@@ -82,9 +82,9 @@ export function rangeBelow(prefix: Key): KeyRange {
   return { start, end: end || null };
 }
 
-/** `store` returns the current one: a snapshot may replace it between two steps. */
+/** One page of a level of the tree, or of the results of a search. */
 export function* browse(
-  store: () => { readonly ranges: RangeSource },
+  view: View,
   { prefix, start, search }: TreeQuery,
 ): Steps<TreePage> {
   const { start: first, end } = rangeBelow(prefix);
@@ -101,8 +101,7 @@ export function* browse(
     nodes.length >= PAGE_NODES || bytes >= PAGE_BYTES ||
     work >= VISITED_KEYS_MAX;
   while (rest !== null && !isFull()) {
-    const source = store().ranges;
-    const part = source.scan(rest, { at: source.pointOf(0), keysMax });
+    const part = view.scan(rest, { at: view.point, keysMax });
     rest = part.rest;
     work += part.visited;
     for (const meta of part.metas) {
@@ -114,7 +113,7 @@ export function* browse(
       const folder = search === "" ? folderOf(meta.key, prefix) : null;
       if (text.includes(search)) {
         nodes.push(
-          folder === null ? keyNode(meta) : folderNode(source, folder),
+          folder === null ? keyNode(meta) : yield* folderNode(view, folder),
         );
         bytes += (folder ?? meta.key).length;
       }
@@ -137,11 +136,10 @@ function keyNode({ key, valueBytes: bytes, lease }: EntryMeta): TreeNode {
   return { key, isFolder: false, keys: 1, bytes, isEstimate: false, lease };
 }
 
-function folderNode(source: RangeSource, key: Key): TreeNode {
+function* folderNode(view: View, key: Key): Steps<TreeNode> {
   const range = rangeBelow(key);
-  const at = source.pointOf(0);
-  const keys = source.countIfCurrent(range, at)!;
-  const { metas } = source.scan(range, { at, keysMax: SAMPLE_KEYS });
+  const keys = yield* view.count(range);
+  const { metas } = view.scan(range, { at: view.point, keysMax: SAMPLE_KEYS });
   const sum = metas.reduce((sum, { valueBytes }) => sum + valueBytes, 0);
   const bytes = Math.round(sum * keys / Math.max(1, metas.length));
   const isEstimate = metas.length < keys;
@@ -157,25 +155,23 @@ const CANDIDATES_MAX = 1000;
  * any may be missing.
  */
 export function* findLocks(
-  store: () => Store,
+  view: View,
   prefix: Key,
 ): Steps<{ locks: LockQueue[]; more: boolean }> {
   const range = rangeBelow(prefix);
   const queues = new Map<Key, LockQueue & { candidates: LockCandidate[] }>();
-  const { ranges } = store();
   let found = 0;
   let bytes = 0;
   const isFull = () => found >= CANDIDATES_MAX || bytes >= PAGE_BYTES;
-  const steps = ranges.visitLeased((key, lease) => {
-    if (isFull() || !isWithin(range, pathOf(key))) return;
+  const isWanted = (key: Key) => !isFull() && isWithin(range, pathOf(key));
+  const steps = view.visitLeased(isWanted, ({ key, lease, createRevision }) => {
     const candidate = parseCandidateKey(key, lease);
     if (candidate === null) return;
     const { name, holder } = candidate;
     // Locks of the two APIs don't exclude each other, even if they have the same name.
     const id = isLockKey(key) ? lockPrefix(name) : name;
     const queue = queues.get(id) ?? { name, candidates: [] };
-    const revision = ranges.find(key)!.createRevision;
-    queue.candidates.push({ lease, revision, holder });
+    queue.candidates.push({ lease, revision: createRevision, holder });
     queues.set(id, queue);
     found++;
     bytes += key.length;

@@ -24,81 +24,6 @@ export interface Version {
   readonly entry: StoredEntry | null;
 }
 
-/** The versions of a key, the newest first, from the one that was current at `revision`. */
-export function* versionsOf(
-  store: () => Store,
-  { key, revision }: { key: Key; revision: number },
-): Generator<Version> {
-  let at = store().ranges.pointOf(revision).revision;
-  while (at >= Math.max(1, store().compactRevision)) {
-    const revision = store().keyHistory.revisionAt(key, at);
-    const entry = store().get(key, at);
-    // Some replicas have already removed a compacted delete, so none reports it.
-    if (entry === null && revision < Math.max(1, store().compactRevision)) {
-      return;
-    }
-    yield { revision, entry };
-    at = revision - 1;
-  }
-}
-
-/**
- * The last revision up to `revision` that has changed a range; 0 if the state before it is
- * compacted. It bisects, because the index skips the keys without a change since some revision, and
- * can stop at the first one that has one.
- */
-export function* lastChange(
-  store: () => Store,
-  { range, revision }: { range: KeyRange; revision: number },
-): Steps<number> {
-  const through = store().ranges.pointOf(revision).revision;
-  const oldest = Math.max(1, store().compactRevision);
-  // The result is between these, or else `low` stays `oldest`.
-  let [low, high] = [oldest, through];
-  while (low < high) {
-    const after = Math.floor((low + high) / 2);
-    let part: { revision: number; rest: KeyRange | null } = {
-      revision: after,
-      rest: range,
-    };
-    while (part.rest !== null && part.revision === after) {
-      part = store().keyHistory.lastChange(part.rest, {
-        after,
-        through,
-        keysMax: KEYS_PER_STEP,
-      });
-      yield;
-    }
-    if (part.revision > after) low = part.revision;
-    else high = after;
-  }
-  return low > oldest ? low : 0;
-}
-
-/**
- * For each two neighbours among rising revisions, how many keys of a range have changed between
- * them.
- */
-export function* countChanges(
-  store: () => Store,
-  { range, bounds }: { range: KeyRange; bounds: readonly number[] },
-): Steps<number[]> {
-  const counts = bounds.slice(1).fill(0);
-  // A busy key takes a search for each count.
-  const options = { after: bounds[0]!, keysMax: KEYS_PER_STEP / 4 };
-  for (let rest: KeyRange | null = range; rest; yield) {
-    rest = store().keyHistory.visitChanged(rest, options, (revisionAt) => {
-      let revision = revisionAt(bounds.at(-1)!);
-      for (let at = counts.length - 1; at >= 0; at--) {
-        if (revision <= bounds[at]!) continue;
-        counts[at]!++;
-        revision = revisionAt(bounds[at]!);
-      }
-    });
-  }
-  return counts;
-}
-
 /** A key that differs between two revisions. An entry is null where the key didn't exist. */
 export interface Difference {
   readonly key: Key;
@@ -132,66 +57,161 @@ const STEPS_MAX = VISITED_KEYS_MAX / KEYS_PER_STEP;
 /** Reading a key from disk takes about as long as copying this many bytes. */
 const READ_COST_BYTES = 512;
 
-/**
- * Finds the keys that aren't {@linkcode isSame} at both revisions. A page with several keys has at
- * most `PAGE_BYTES`.
- *
- * @throws {DkvError} REVISION_COMPACTED, REVISION_FUTURE
- */
-export function* diff(store: () => Store, query: DiffQuery): Steps<DiffPage> {
-  const [from = 0, toRevision = 0] = [query.fromRevision, query.toRevision]
-    .map((revision) => store().ranges.pointOf(revision).revision);
-  const differences: Difference[] = [];
-  const counts = { created: 0, changed: 0, deleted: 0 };
-  const page = (next: Key) => ({ differences, counts, toRevision, next });
-  let rest: KeyRange | null = query.range;
-  let pageBytes = 0;
-  let stepBytes = 0;
-  for (let steps = 0; rest !== null; steps++) {
-    if (steps >= STEPS_MAX) return page(rest.start);
-    const part = store().keyHistory.changedKeys(rest, {
-      revisions: [from, toRevision],
-      keysMax: KEYS_PER_STEP,
-    });
-    for (const key of part.keys) {
-      if (steps >= STEPS_MAX) return page(key);
-      const one = {
-        key,
-        from: store().get(key, from),
-        to: store().get(key, toRevision),
-      };
-      const bytes = differenceBytes(one);
-      if (!isSame(one.from, one.to)) {
-        if (query.limit > 0) {
-          pageBytes += bytes;
-          const isFull = differences.length === query.limit ||
-            differences.length > 0 && pageBytes > PAGE_BYTES;
-          if (isFull) return page(key);
-          differences.push({
-            ...one,
-            from: withLastDeadline(store(), one.from),
-          });
-        }
-        counts[!one.from ? "created" : one.to ? "changed" : "deleted"]++;
-      }
-      if ((stepBytes += bytes + READ_COST_BYTES) < PAGE_BYTES) continue;
-      stepBytes = 0;
-      steps++;
-      yield;
-    }
-    rest = part.rest;
-    if (rest !== null) yield;
-  }
-  return page("");
-}
+/** What the history is read from. */
+export type HistorySource = Pick<
+  Store,
+  "ranges" | "keyHistory" | "compactRevision" | "get"
+>;
 
-function withLastDeadline(
-  store: Store,
-  entry: StoredEntry | null,
-): StoredEntry | null {
-  if (entry === null || !isDeadline(entry.lease)) return entry;
-  const deadlineMs = store.keyHistory.lastDeadlineMs(entry);
-  return { ...entry, lease: leaseOfDeadline(deadlineMs) };
+/**
+ * The past revisions of a store. The revision 0 means the newest one when a method begins. All
+ * methods throw `DkvError` REVISION_COMPACTED and REVISION_FUTURE for a revision that they get.
+ */
+export class HistoryView {
+  readonly #store: () => HistorySource;
+
+  /** `store` returns the current store: a snapshot may replace the store between two steps. */
+  constructor(store: () => HistorySource) {
+    this.#store = store;
+  }
+
+  /** The versions of a key, the newest first, from the one that was current at `revision`. */
+  *versionsOf(
+    { key, revision }: { key: Key; revision: number },
+  ): Generator<Version> {
+    let at = this.#store().ranges.pointOf(revision).revision;
+    while (at >= Math.max(1, this.#store().compactRevision)) {
+      const revision = this.#store().keyHistory.revisionAt(key, at);
+      const entry = this.#store().get(key, at);
+      // Some replicas have already removed a compacted delete, so none reports it.
+      if (
+        entry === null && revision < Math.max(1, this.#store().compactRevision)
+      ) {
+        return;
+      }
+      yield { revision, entry };
+      at = revision - 1;
+    }
+  }
+
+  /**
+   * The last revision up to `revision` that has changed a range; 0 if the state before it is
+   * compacted. It bisects, because the index skips the keys without a change since some revision, and
+   * can stop at the first one that has one.
+   */
+  *lastChange(
+    { range, revision }: { range: KeyRange; revision: number },
+  ): Steps<number> {
+    const through = this.#store().ranges.pointOf(revision).revision;
+    const oldest = Math.max(1, this.#store().compactRevision);
+    // The result is between these, or else `low` stays `oldest`.
+    let [low, high] = [oldest, through];
+    while (low < high) {
+      const after = Math.floor((low + high) / 2);
+      let part: { revision: number; rest: KeyRange | null } = {
+        revision: after,
+        rest: range,
+      };
+      while (part.rest !== null && part.revision === after) {
+        part = this.#store().keyHistory.lastChange(part.rest, {
+          after,
+          through,
+          keysMax: KEYS_PER_STEP,
+        });
+        yield;
+      }
+      if (part.revision > after) low = part.revision;
+      else high = after;
+    }
+    return low > oldest ? low : 0;
+  }
+
+  /**
+   * For each two neighbours among rising revisions, how many keys of a range have changed between
+   * them.
+   */
+  *countChanges(
+    { range, bounds }: { range: KeyRange; bounds: readonly number[] },
+  ): Steps<number[]> {
+    const counts = bounds.slice(1).fill(0);
+    // A busy key takes a search for each count.
+    const options = { after: bounds[0]!, keysMax: KEYS_PER_STEP / 4 };
+    for (let rest: KeyRange | null = range; rest; yield) {
+      rest = this.#store().keyHistory.visitChanged(
+        rest,
+        options,
+        (revisionAt) => {
+          let revision = revisionAt(bounds.at(-1)!);
+          for (let at = counts.length - 1; at >= 0; at--) {
+            if (revision <= bounds[at]!) continue;
+            counts[at]!++;
+            revision = revisionAt(bounds[at]!);
+          }
+        },
+      );
+    }
+    return counts;
+  }
+
+  /**
+   * Finds the keys that aren't {@linkcode isSame} at both revisions. A page with several keys has at
+   * most `PAGE_BYTES`.
+   *
+   * @throws {DkvError} REVISION_COMPACTED, REVISION_FUTURE
+   */
+  *diff(query: DiffQuery): Steps<DiffPage> {
+    const [from = 0, toRevision = 0] = [query.fromRevision, query.toRevision]
+      .map((revision) => this.#store().ranges.pointOf(revision).revision);
+    const differences: Difference[] = [];
+    const counts = { created: 0, changed: 0, deleted: 0 };
+    const page = (next: Key) => ({ differences, counts, toRevision, next });
+    let rest: KeyRange | null = query.range;
+    let pageBytes = 0;
+    let stepBytes = 0;
+    for (let steps = 0; rest !== null; steps++) {
+      if (steps >= STEPS_MAX) return page(rest.start);
+      const part = this.#store().keyHistory.changedKeys(rest, {
+        revisions: [from, toRevision],
+        keysMax: KEYS_PER_STEP,
+      });
+      for (const key of part.keys) {
+        if (steps >= STEPS_MAX) return page(key);
+        const one = {
+          key,
+          from: this.#store().get(key, from),
+          to: this.#store().get(key, toRevision),
+        };
+        const bytes = differenceBytes(one);
+        if (!isSame(one.from, one.to)) {
+          if (query.limit > 0) {
+            pageBytes += bytes;
+            const isFull = differences.length === query.limit ||
+              differences.length > 0 && pageBytes > PAGE_BYTES;
+            if (isFull) return page(key);
+            differences.push({
+              ...one,
+              from: this.#withLastDeadline(one.from),
+            });
+          }
+          counts[!one.from ? "created" : one.to ? "changed" : "deleted"]++;
+        }
+        if ((stepBytes += bytes + READ_COST_BYTES) < PAGE_BYTES) continue;
+        stepBytes = 0;
+        steps++;
+        yield;
+      }
+      rest = part.rest;
+      if (rest !== null) yield;
+    }
+    return page("");
+  }
+
+  /** An old version has the deadline with which it was put. This gives it the renewed one. */
+  #withLastDeadline(entry: StoredEntry | null): StoredEntry | null {
+    if (entry === null || !isDeadline(entry.lease)) return entry;
+    const deadlineMs = this.#store().keyHistory.lastDeadlineMs(entry);
+    return { ...entry, lease: leaseOfDeadline(deadlineMs) };
+  }
 }
 
 export function differenceBytes({ from, to }: Difference): number {

@@ -1,69 +1,55 @@
 /**
  * Runs a transaction that only reads, in steps and without a log entry. All steps read the same
- * revision, so the transaction gets the result that it would get in the log at that revision.
+ * view, so the transaction gets the result that it would get in the log at the view's revision.
  *
  * @module
  */
 
-import { DkvError, hasCode } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { Compare } from "../../proto/generated/kvstore.ts";
-import type { Store } from "../../store.ts";
 import type { TransactRequest } from "../command.ts";
 import { comparedRange, isTrueFor, isTrueOfCount } from "../compare.ts";
 import { responseTooLarge, type Selected } from "../execution.ts";
 import { type Scan, scanOf, type Selection } from "../footprint.ts";
 import type { Query } from "../operations/definition.ts";
 import { operationOf } from "../operations/table.ts";
-import {
-  type Key,
-  rangeAfter,
-  type RangeOperation,
-  type StoredEntry,
-} from "../range.ts";
-import { KEYS_PER_STEP, RangeReader } from "./range_read.ts";
+import { rangeAfter, type RangeOperation, type StoredEntry } from "../range.ts";
 import { type ResultOf, sumBytes } from "../result.ts";
+import { KEYS_PER_STEP } from "./range_read.ts";
+import type { View } from "./view.ts";
 
 const BYTES_PER_STEP = 1024 * 1024;
 
 export interface QueryOptions {
-  /** Returns the current store: a snapshot may replace it between two steps. */
-  readonly store: () => Store;
+  readonly view: View;
   readonly responseBytesMax: number;
   /** See `defer_reads` in `proto/entry.proto`. It applies only to range operations here. */
   readonly deferReads?: boolean;
-  /** Comparisons take these keys for deleted. */
-  readonly expired?: ReadonlySet<Key> | undefined;
 }
 
-/** @throws {DkvError} REQUEST_TOO_LARGE, and the errors of `Store.get` */
+/** @throws {DkvError} REQUEST_TOO_LARGE, and the errors of {@linkcode View} */
 export function* query(
   request: TransactRequest,
   options: QueryOptions,
 ): Steps<ResultOf<"transact">> {
-  while (true) {
-    const attempt = new Attempt(options);
-    try {
-      const result = yield* operationOf(request).query!(request, attempt);
-      return result as ResultOf<"transact">;
-    } catch (error) {
-      // The client has asked for no particular revision, so a later one will do.
-      const isOvertaken = attempt.revision < options.store().compactRevision;
-      if (!isOvertaken || !hasCode(error, "REVISION_COMPACTED")) throw error;
-    }
-  }
+  const snapshot = new SnapshotQuery(options);
+  const result = yield* operationOf(request).query!(request, snapshot);
+  return result as ResultOf<"transact">;
 }
 
-class Attempt implements Query {
+/** Evaluates the comparisons and the reads of one transaction against a view. */
+class SnapshotQuery implements Query {
   readonly revision: number;
   readonly #options: QueryOptions;
+  /** How much the response may still grow. */
   #bytesLeft: number;
-  /** The part of the current step that has been used; 1 is all of it. */
+  /** The share of the current step that has been used, from 0. At 1, the query yields. */
   #used = 0;
 
   constructor(options: QueryOptions) {
     this.#options = options;
-    this.revision = options.store().revision;
+    this.revision = options.view.revision;
     this.#bytesLeft = options.responseBytesMax;
   }
 
@@ -73,19 +59,15 @@ class Attempt implements Query {
       isTrue = isTrueFor(compare, entry, () => entry.value);
     const keysOnly = compare.value === undefined;
     const scan = { ...scanOf(comparedRange(compare)), keysOnly };
-    const isExpired = ({ key }: StoredEntry) => this.#options.expired?.has(key);
     if (compare.count !== undefined) {
       let count = 0;
       yield* this.#scan(scan, (page) => {
-        count += page.filter((one) => !isExpired(one)).length;
+        count += page.length;
         return true;
       });
       return isTrueOfCount(compare, count);
     }
-    yield* this.#scan(
-      scan,
-      (page) => page.every((one) => isExpired(one) || holds(one)),
-    );
+    yield* this.#scan(scan, (page) => page.every(holds));
     return isTrue;
   }
 
@@ -108,8 +90,7 @@ class Attempt implements Query {
     let left = limit || Infinity;
     while (true) {
       yield* this.#pace();
-      const { entries, more } = this.#options.store().ranges.list(range, {
-        revision: this.revision,
+      const { entries, more } = this.#options.view.page(range, {
         limit: Math.min(left, KEYS_PER_STEP),
         bytesMax: BYTES_PER_STEP,
         keysOnly,
@@ -124,18 +105,13 @@ class Attempt implements Query {
 
   *#range(operation: RangeOperation): Steps<Selected> {
     const { revision } = this;
-    if (operation.revision > revision) {
-      const text =
-        `Cannot read at revision ${operation.revision}: the store is at revision ${revision}`;
-      throw new DkvError("REVISION_FUTURE", text);
-    }
-    const source = () => this.#options.store().ranges;
-    const at = source().pointOf(operation.revision || revision);
-    if (this.#options.deferReads) {
+    const { view, deferReads } = this.#options;
+    const at = view.pointOf(operation.revision);
+    if (deferReads) {
       const deferred = { operation, at };
       return { entries: [], count: 0, more: false, revision, deferred };
     }
-    const { count, more, bytes, pages } = yield* new RangeReader(source)
+    const { count, more, bytes, pages } = yield* view.newReader()
       .select({ operation, at });
     this.#spend(bytes);
     const entries: StoredEntry[] = [];

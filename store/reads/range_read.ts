@@ -17,12 +17,10 @@ import type { Mvcc } from "../mvcc.ts";
 import {
   type EntryMeta,
   entryWith,
-  isWithin,
   type Key,
   type KeyRange,
   needsAll,
   passes,
-  rangeOf,
   type RangeQuery,
   type StoredEntry,
 } from "../range.ts";
@@ -41,41 +39,6 @@ export type RangeSource = Pick<
   Mvcc,
   "pointOf" | "scan" | "metaAt" | "countIfCurrent" | "values"
 >;
-
-/** Keys that have expired, but that the store still has at a revision. */
-export interface ExpiredKeys {
-  readonly revision: number;
-  readonly keys: ReadonlySet<Key>;
-}
-
-/** A source that lacks expired keys. Its earlier revisions stay as they were. */
-export function withoutExpired(
-  source: RangeSource,
-  expired: ExpiredKeys | null,
-): RangeSource {
-  if (expired === null) return source;
-  const { keys, revision } = expired;
-  return {
-    pointOf: (revision) => source.pointOf(revision),
-    metaAt: (key, at) => source.metaAt(key, at),
-    values: (metas, at) => source.values(metas, at),
-    scan(range, options) {
-      if (options.at.revision < revision) return source.scan(range, options);
-      const part = source.scan(range, { ...options, countOnly: false });
-      const metas = part.metas.filter(({ key }) => !keys.has(key));
-      return { ...part, metas, count: metas.length };
-    },
-    countIfCurrent(range, at) {
-      const count = source.countIfCurrent(range, at);
-      if (count === null) return null;
-      return keys.values().filter((key) => isWithin(range, key))
-        .reduce(
-          (left, key) => left - source.countIfCurrent(rangeOf(key), at)!,
-          count,
-        );
-    },
-  };
-}
 
 /** The entries that a query has selected. */
 export interface Selection {

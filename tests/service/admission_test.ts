@@ -40,18 +40,18 @@ type Read = (
 /** Each returns how many keys it sees. */
 const READS: Record<string, Read> = {
   count: (service, serializable) =>
-    service.count(ALL, { ...CALL, serializable }),
+    service.reads.count(ALL, { ...CALL, serializable }),
 
   async list(service, serializable) {
     const options = { range: ALL, limit: 0, keysOnly: false, reverse: false };
-    const pages = service.list({ ...CALL, ...options, serializable });
+    const pages = service.reads.list({ ...CALL, ...options, serializable });
     return (await Array.fromAsync(pages)).flatMap((one) => one.entries).length;
   },
 
   async "several ranges"(service, serializable) {
     const reads = ["a/user", "a/code"].map((key) => readOf(rangeOf(key)));
     let count = 0;
-    await service.read(reads, {
+    await service.reads.respond(reads, {
       ...CALL,
       serializable,
       // deno-lint-ignore require-yield
@@ -104,7 +104,7 @@ for (const [name, read] of Object.entries(READS)) {
 Deno.test("admission: a past revision keeps a key that has expired since", async () => {
   const { service, revision } = await startExpired();
   const options = { ...CALL, revision, serializable: true };
-  assertEquals(await service.count(ALL, options), 2);
+  assertEquals(await service.reads.count(ALL, options), 2);
 });
 
 Deno.test("admission: a read doesn't see the keys of a lease that is over", async () => {
@@ -113,10 +113,10 @@ Deno.test("admission: a read doesn't see the keys of a lease that is over", asyn
   await service.write(grant(1n, 20 * tickMs), CALL);
   await service.write(put("held", "v", 1n), CALL);
   const options = { ...CALL, serializable: false };
-  assertEquals((await service.get("held", options))?.key, "held");
+  assertEquals((await service.reads.get("held", options))?.key, "held");
   // The read is confirmed in the cycle in which the leader only proposes the expiry.
   for (let tick = 0; tick < 20; tick++) group.tick();
-  assertEquals(await service.get("held", options), null);
+  assertEquals(await service.reads.get("held", options), null);
 });
 
 Deno.test("admission: logins expire by the cluster's time, not by the clock of the node", () => {
@@ -140,7 +140,10 @@ Deno.test("admission: a serializable count waits for the leader if too many keys
     await service.write(transact(...puts), CALL);
   }
   wallMs += 50;
-  assertEquals(await service.count(ALL, { ...CALL, serializable: true }), 1);
+  assertEquals(
+    await service.reads.count(ALL, { ...CALL, serializable: true }),
+    1,
+  );
 });
 
 Deno.test("admission: the occurrence of a schedule waits for room in the quota", async () => {

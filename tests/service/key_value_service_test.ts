@@ -30,6 +30,7 @@ const NOW = {
   serializable: false,
 };
 const WRITE = { caller: ANONYMOUS, timeoutMs: null, writeId: null };
+const INSPECT = { type: "inspectData" } as const;
 const ALL = { start: "", end: null };
 
 function put(service: KeyValueService, key: string, bytes = 1) {
@@ -102,10 +103,10 @@ Deno.test("service: a list goes on after its revision is compacted", async () =>
   );
   await Promise.all(keys.map((key) => put(service, key)));
   const options = { ...NOW, range: ALL, limit: 0, keysOnly: false };
-  const pages = service.list({ ...options, reverse: false });
+  const pages = service.reads.list({ ...options, reverse: false });
   await pages.next();
   const { revision } = await put(service, keys.at(-1)!, 2);
-  await service.compact({ revision }, WRITE);
+  await service.maintenance.compact({ revision }, WRITE);
   const removeRows = () => {
     while (group.rowRemoval.step(group.store));
     return group.store.state.physicalRevision;
@@ -121,10 +122,10 @@ Deno.test("service: a physical compaction without a deadline outlasts the timeou
   const settings = { ...defaultSettings(), requestTimeoutMs: 1, tickMs: 5 };
   const { service, group } = startSingle({ settings });
   const { revision } = await put(service, "a");
-  await service.compact({ revision }, WRITE);
-  const compacted = service.waitForCompaction(WRITE);
+  await service.maintenance.compact({ revision }, WRITE);
+  const compacted = service.maintenance.waitForCompaction(WRITE);
   await assertRefuses(
-    () => service.waitForCompaction({ ...WRITE, timeoutMs: 20 }),
+    () => service.maintenance.waitForCompaction({ ...WRITE, timeoutMs: 20 }),
     "DEADLINE_EXCEEDED",
   );
   while (group.rowRemoval.step(group.store));
@@ -153,7 +154,7 @@ Deno.test("service: a list returns every key up to its limit, in both directions
       const options = { ...NOW, range: ALL, limit, keysOnly: true, reverse };
       const found: string[] = [];
       const flags: boolean[] = [];
-      for await (const page of service.list(options)) {
+      for await (const page of service.reads.list(options)) {
         found.push(...page.entries.map(({ key }) => key));
         flags.push(page.more);
         assertEquals(page.revision, 1 + count);
@@ -188,7 +189,7 @@ Deno.test("service: a read of a large range takes many steps", async () => {
   const countOf = async (kind: Partial<RangeOperation>) => {
     const operation = { ...READ_ALL, ...kind };
     let count = 0;
-    await service.read([operation], {
+    await service.reads.respond([operation], {
       ...NOW,
       reader,
       *layout(at, ranges) {
@@ -254,15 +255,28 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
     [() => put(service, ""), "KEY_EMPTY"],
     [() => put(service, long), "KEY_TOO_LARGE"],
     [() => put(service, "a", LIMITS.valueBytesMax + 1), "VALUE_TOO_LARGE"],
-    [() => service.get("a", { ...NOW, revision: 0.5 }), "REVISION_INVALID"],
-    [() => service.get("a", { ...NOW, revision: 99 }), "REVISION_FUTURE"],
-    [() => service.get("a", { ...NOW, timeoutMs: 0 }), "DEADLINE_EXCEEDED"],
+    [
+      () => service.reads.get("a", { ...NOW, revision: 0.5 }),
+      "REVISION_INVALID",
+    ],
+    [() => service.reads.get("a", { ...NOW, revision: 99 }), "REVISION_FUTURE"],
+    [
+      () => service.reads.get("a", { ...NOW, timeoutMs: 0 }),
+      "DEADLINE_EXCEEDED",
+    ],
     [() => service.write({ type: "revoke", lease: 0n }, NOW), "LEASE_INVALID"],
-    [() => service.timeToLive(9n, NOW), "LEASE_NOT_FOUND"],
-    [() => service.transferLeadership("n9", NOW), "MEMBERSHIP_REFUSED"],
+    [
+      () => service.reads.readNow(INSPECT, NOW, ({ leases }) => leases.get(9n)),
+      "LEASE_NOT_FOUND",
+    ],
+    [
+      () => service.maintenance.transferLeadership("n9", NOW),
+      "MEMBERSHIP_REFUSED",
+    ],
     // The only node can't transfer its leadership.
     [
-      () => service.transferLeadership("", { ...NOW, timeoutMs: 50 }),
+      () =>
+        service.maintenance.transferLeadership("", { ...NOW, timeoutMs: 50 }),
       "MEMBERSHIP_REFUSED",
     ],
   ];
@@ -276,10 +290,10 @@ Deno.test("service: unauthenticated clients don't use up the reads that may wait
   await admin.changeUsers({ type: "enableAuth", addRoot: true }, NOW);
   const settled = Array.from(
     { length: LIMITS.pendingReadsMax + 1 },
-    (_, at) => at % 2 === 0 ? put(service, "a") : service.get("a", NOW),
+    (_, at) => at % 2 === 0 ? put(service, "a") : service.reads.get("a", NOW),
   ).map((one) => one.catch(({ code }) => code));
   const root = { type: "user", name: "root", credential: 0 } as const;
-  assertEquals(await service.get("a", { ...NOW, caller: root }), null);
+  assertEquals(await service.reads.get("a", { ...NOW, caller: root }), null);
   const codes = new Set(await Promise.all(settled));
   assertEquals(codes, new Set(["AUTH_REQUIRED"]));
 });
@@ -287,12 +301,12 @@ Deno.test("service: unauthenticated clients don't use up the reads that may wait
 Deno.test("service: without authentication, a node that others can reach serves only root", async () => {
   const { service } = startSingle({ isExposed: true });
   await assertRefuses(() => put(service, "a"), "AUTH_REQUIRED");
-  await assertRefuses(() => service.get("a", NOW), "AUTH_REQUIRED");
+  await assertRefuses(() => service.reads.get("a", NOW), "AUTH_REQUIRED");
   const user = { type: "user", name: "ann", credential: 0 } as const;
   const asUser = { ...NOW, caller: user };
-  await assertRefuses(() => service.get("a", asUser), "AUTH_REQUIRED");
+  await assertRefuses(() => service.reads.get("a", asUser), "AUTH_REQUIRED");
   const root = { ...NOW, caller: { ...user, name: "root" } };
-  assertEquals(await service.get("a", root), null);
+  assertEquals(await service.reads.get("a", root), null);
 });
 
 Deno.test("service: a watch ends when its user loses the permission in any way", async () => {
@@ -339,10 +353,12 @@ Deno.test("service: more shards don't let more callers without a permission wait
   const caller = { type: "user", name: "eve", credential: 0 } as const;
   const waitingIn = async (used: typeof shards) => {
     const gets = used.flatMap(({ service }) =>
-      Array.from({ length: 2000 }, () => service.get("a", { ...NOW, caller }))
+      Array.from(
+        { length: 2000 },
+        () => service.reads.get("a", { ...NOW, caller }),
+      )
     );
     const refused = Promise.allSettled(gets);
-    await Promise.resolve();
     const waiting = budgets.reads.used;
     await refused;
     return waiting;
@@ -355,14 +371,14 @@ Deno.test("service: more shards don't let more callers without a permission wait
 Deno.test("service: a replica that never got the data refuses serializable reads", async () => {
   const { service, group } = servicesOf(newReplica(["n1", "n2", "n3"]));
   const stale = { ...NOW, serializable: true, timeoutMs: 100 };
-  const pages = service.list({
+  const pages = service.reads.list({
     ...stale,
     range: ALL,
     limit: 0,
     keysOnly: false,
     reverse: false,
   });
-  const refused = [service.get("a", stale), pages.next()].map((read) =>
+  const refused = [service.reads.get("a", stale), pages.next()].map((read) =>
     assertRefuses(() => read, "NO_LEADER")
   );
   while (group.pending.reads > 0) {
@@ -450,13 +466,13 @@ Deno.test("service: the keys of a lease never show a part of a delete", async ()
       ),
     ),
   );
-  const { keys } = await cycled(service.timeToLive(1n, NOW));
+  using views = service.gate.open(INSPECT, NOW);
   const deleted = service.write(delRange({ start: "d", end: "e" }), WRITE);
   for (let count = 0; !group.store.isPaused; count++) {
     assert(count < 10, "the delete doesn't pause");
     runCycle(group);
   }
-  const steps = keys();
+  const steps = views.leases.keysOf(1n);
   assertEquals(steps.next().done, false);
   await cycled(deleted);
   assertEquals(allSteps(steps), keptKeys.sort());
@@ -474,9 +490,8 @@ Deno.test("service: reads of leases and TTLs count for the quota of requests, bu
   const often = (call: () => Promise<unknown>) => () =>
     Promise.all(Array.from({ length: 100 }, call));
   const reads = [
-    () => service.leases(NOW),
-    () => service.timeToLive(1n, NOW),
-    () => service.keyTimeToLive("a", NOW),
+    () => service.reads.read(INSPECT, NOW, ({ leases }) => leases.ids()),
+    () => service.reads.readNow(INSPECT, NOW, ({ leases }) => leases.get(1n)),
   ];
   for (const read of reads) await assertRefuses(often(read), "QUOTA_EXCEEDED");
   await often(() => service.write({ type: "keepAlive", lease: 1n }, WRITE))();

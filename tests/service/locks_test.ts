@@ -9,8 +9,8 @@ Deno.test("locks: fifty candidates get the lock in order, and a release wakes on
   const write = { caller: TRUSTED, timeoutMs: null, writeId: null };
   // A candidate lists the queue when it begins to wait, and whenever it is woken.
   let lists = 0;
-  const list = service.list.bind(service);
-  service.list = (options) => (lists++, list(options));
+  const list = service.reads.list.bind(service.reads);
+  service.reads.list = (options) => (lists++, list(options));
   let watches = 0;
   const watch = service.watch.bind(service);
   service.watch = (options) => (watches++, watch(options));

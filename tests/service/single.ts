@@ -43,7 +43,7 @@ export function servicesOf(
     bytes: () => 0,
     isDiskExhausted: () => false,
     sample: () => null,
-    reads: new ReadQueue(new NodeResources()),
+    readQueue: new ReadQueue(new NodeResources()),
   });
   const admin = new AdminService(group, {
     ...shared,

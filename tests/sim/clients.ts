@@ -9,16 +9,19 @@
 import { trueWallMs } from "./clock.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
-import type { KeyRange, StoredEntry } from "../../store/range.ts";
+import {
+  isOneKey,
+  type KeyRange,
+  rangeAfter,
+  type StoredEntry,
+} from "../../store/range.ts";
+import type { Reader } from "../../cluster/group/read_gate.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { Group } from "../../cluster/group/group.ts";
-import {
-  confirmingStatements,
-  ownStatement,
-} from "../../cluster/group/parallel_read.ts";
+import { ownStatement } from "../../cluster/group/parallel_read.ts";
 import type { Result } from "../../store/result.ts";
 import type { Watch } from "../../store/watch.ts";
-import { listAll, textOf } from "./checks/states.ts";
+import { textOf } from "./checks/states.ts";
 import { WatchCheck } from "./checks/watches.ts";
 import type { SimGroup } from "./group.ts";
 import { GUEST, WEB } from "../store/permission_model.ts";
@@ -64,6 +67,20 @@ type Reply =
   /** Null if the connection broke or the attempt timed out. */
   | { readonly type: "error"; readonly error: DkvError | null };
 
+/** One attempt, as it arrives at a replica. */
+interface Call {
+  readonly operation: Operation;
+  readonly respond: (reply: Reply) => void;
+  readonly fail: (error: unknown) => void;
+}
+
+/** Most lists of a run need several such pages. */
+const SMALL_PAGE = {
+  limit: 8,
+  keysOnly: false,
+  reverse: false,
+  bytesMax: Infinity,
+};
 /** A client gives up after this many attempts. */
 const ATTEMPTS_MAX = 6;
 const LEASE_TTL_MS = [1000, 2000, 4000] as const;
@@ -415,6 +432,7 @@ export class Client {
         if (!(reply.error?.noEffect ?? false)) uncertain();
         this.#replica = this.#random.pick(this.#host.clientTargets());
         const isFinal = reply.error?.code.startsWith("REVISION_") ||
+          reply.error?.code === "PERMISSION_DENIED" ||
           operation.request !== null && operation.writeId === null;
         if (isFinal || attempts >= ATTEMPTS_MAX) {
           history.gaveUp(operation, isUncertain ? "unknown" : "failed");
@@ -471,7 +489,9 @@ export class Client {
       replica.calls.add(lost);
       replica.whenAvailable((group) => {
         try {
-          this.#execute(group, { operation, respond, fail });
+          const call = { operation, respond, fail };
+          if (operation.query === null) this.#propose(group, call);
+          else this.#readThroughGate(replica, call);
         } catch (error) {
           fail(error);
         }
@@ -492,42 +512,38 @@ export class Client {
     witness.whenAvailable((group) => done(ownStatement(group)));
   }
 
-  #execute(
-    group: Group,
-    { operation, respond, fail }: {
-      operation: Operation;
-      respond: (reply: Reply) => void;
-      fail: (error: unknown) => void;
-    },
+  #propose(group: Group, { operation, respond, fail }: Call): void {
+    group.propose(operation.request!, {
+      caller: this.#caller,
+      writeId: operation.writeId,
+      timeoutMs: this.#plan.timeoutMs,
+      settle: (outcome) => {
+        if (outcome instanceof Error) fail(outcome);
+        else if (isRefusal(outcome)) {
+          fail(new DkvError("OVERLOADED", outcome.message));
+        } else respond({ type: "result", result: outcome });
+      },
+    });
+  }
+
+  /** Reads as the handlers of a node do: a key like the pipeline, and a range like a list. */
+  #readThroughGate(
+    replica: SimReplica,
+    { operation, respond, fail }: Call,
   ): void {
-    const { request, query, writeId } = operation;
+    const { gate } = replica;
+    const { range, revision, isLinearizable } = operation.query!;
     const { timeoutMs } = this.#plan;
-    if (request !== null) {
-      return group.propose(request, {
-        caller: this.#caller,
-        writeId,
-        timeoutMs,
-        settle: (outcome) => {
-          if (outcome instanceof Error) fail(outcome);
-          else if (isRefusal(outcome)) {
-            fail(new DkvError("OVERLOADED", outcome.message));
-          } else respond({ type: "result", result: outcome });
-        },
-      });
-    }
-    const read = () => {
-      try {
-        respond({ type: "query", response: readLocally(group, query!) });
-      } catch (error) {
-        fail(error);
-      }
-    };
-    if (!query!.isLinearizable) return read();
-    const statements = confirmingStatements(group);
-    if (
-      statements.length > 0 && query!.revision === 0 && this.#random.chance(400)
-    ) {
-      const response = readLocally(group, query!);
+    const serializable = !isLinearizable;
+    // The guest is often refused, which would leave too few linearizable reads to check.
+    const caller = serializable && this.#caller === GUEST ? GUEST : TRUSTED;
+    const reader = { caller, timeoutMs, serializable, revision };
+    const access = { type: "read", range } as const;
+    const statements = isLinearizable && revision === 0
+      ? gate.confirmingStatements(access, caller)
+      : [];
+    if (statements.length > 0 && this.#random.chance(400)) {
+      const response = readAfterWait(replica, range, reader);
       return this.#askWitness((statement) => {
         const isConfirmed = statements.includes(statement);
         this.#host.cluster.count(
@@ -537,7 +553,18 @@ export class Client {
         else fail(new DkvError("NO_LEADER", "not confirmed"));
       });
     }
-    group.read((error) => error === null ? read() : fail(error), timeoutMs);
+    const read = (error: DkvError | null) => {
+      if (error !== null) return fail(error);
+      try {
+        const response = readAfterWait(replica, range, reader);
+        respond({ type: "query", response });
+      } catch (error) {
+        fail(error);
+      }
+    };
+    if (!isOneKey(range)) return gate.wait(access, reader, read);
+    const get = { key: range.start, serializable };
+    gate.waitForGets([{ get, timeoutMs }], caller, (_, error) => read(error));
   }
 }
 
@@ -546,12 +573,27 @@ function isRefusal(result: Result): result is Result & { type: "error" } {
   return result.type === "error" && result.code === "OVERLOADED";
 }
 
-function readLocally(group: Group, { range, revision }: Query): QueryResponse {
-  const { store } = group;
-  const entries = range.end === range.start + "\0"
-    ? [store.get(range.start, revision)].filter((entry) => entry !== null)
-    : listAll(store, { range, revision });
-  return { entries, revision: store.revision };
+function readAfterWait(
+  { gate, group }: SimReplica,
+  range: KeyRange,
+  reader: Reader,
+): QueryResponse {
+  const { store: { revision }, wallMs } = group!;
+  const hidesExpired = reader.serializable && !reader.revision;
+  const state = { revision, hiddenUntilMs: hidesExpired ? wallMs : 0 };
+  const access = { type: "read", range } as const;
+  if (isOneKey(range)) {
+    const entry = gate.get(access, reader);
+    return { ...state, entries: entry === null ? [] : [entry] };
+  }
+  using views = gate.open(access, reader);
+  const entries: StoredEntry[] = [];
+  for (let rest = range;;) {
+    const page = views.keys.page(rest, SMALL_PAGE);
+    entries.push(...page.entries);
+    if (!page.more) return { ...state, entries };
+    rest = rangeAfter(rest, { entries, reverse: false });
+  }
 }
 
 /** A watch that lasts for the whole run. */

@@ -263,7 +263,7 @@ export class Cluster {
     const groups = this.liveGroups;
     for (const { members, states, moments } of groups) {
       for (const replica of members) states.compareContents(replica);
-      if (this.plan.setsAllClocks) moments.check(members[0]!.group!);
+      if (this.plan.setsAllClocks) moments.check(members[0]!);
     }
     // Watches reconnect only from time to time. Events of leases that expire meanwhile may still be
     // missing, so only wait for these revisions.

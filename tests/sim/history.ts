@@ -23,6 +23,7 @@ import {
 } from "./linearizable.ts";
 import type { Applied, Oracle } from "./oracle.ts";
 import { must, Violation } from "./violation.ts";
+import { deadlineOf } from "../../proto/formats/deadline.ts";
 
 /** A read that needs no log entry. */
 export interface Query {
@@ -38,6 +39,8 @@ export interface QueryResponse {
   readonly entries: readonly StoredEntry[];
   /** The revision of the state that was read. */
   readonly revision: number;
+  /** The read must not show the keys whose TTL has ended by this Unix time; 0 if it shows all. */
+  readonly hiddenUntilMs: number;
 }
 
 /** One operation of one client. */
@@ -125,7 +128,7 @@ export class History {
 
   #checkResponse(
     operation: Operation,
-    { entries, revision }: QueryResponse,
+    { entries, revision, hiddenUntilMs }: QueryResponse,
   ): void {
     const { query, minRevision, client } = operation;
     const { range, isLinearizable } = query!;
@@ -143,6 +146,7 @@ export class History {
       .filter(({ key }) =>
         key >= range.start && (range.end === null || key < range.end)
       )
+      .filter(({ lease }) => deadlineOf(lease) > hiddenUntilMs)
       .sort((a, b) => a.key < b.key ? -1 : 1);
     must(
       entries.length === expected.length &&

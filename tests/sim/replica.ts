@@ -7,6 +7,11 @@
 
 import type { Group } from "../../cluster/group/group.ts";
 import type { HostedReplica } from "../../cluster/hosted_replica.ts";
+import type { ReadGate } from "../../cluster/group/read_gate.ts";
+import { Admission } from "../../service/admission.ts";
+import { gateOf } from "../../service/gate.ts";
+import { DEFAULT } from "../../store/catalogue.ts";
+import { defaultSettings } from "../harness/settings.ts";
 import type { SimDisk } from "./disk.ts";
 import type { SimGroup } from "./group.ts";
 import type { Machine } from "./machine.ts";
@@ -18,6 +23,8 @@ export class SimReplica {
   disk!: SimDisk;
   /** Null while the replica doesn't run. */
   group: Group | null = null;
+  /** The gate of `group`, through which clients read. */
+  gate!: ReadGate;
   /** Increases with each start and end. */
   generation = 0;
   /** Callbacks of pending client calls, which fail when the replica ends. */
@@ -37,6 +44,16 @@ export class SimReplica {
   open({ group, disk }: HostedReplica): void {
     this.generation++;
     this.group = group;
+    // Only the clients of `default` are users, so each group's own store can decide.
+    const admission = new Admission(group, {
+      settings: defaultSettings(),
+      isExposed: false,
+      users: null,
+      database: DEFAULT,
+      catalogue: () => group.store.catalogue,
+    });
+    const countRead = () => {};
+    this.gate = gateOf(group, { database: group.id, admission, countRead });
     this.member = group.member;
     this.disk = disk as SimDisk;
     const [begin, end] = [group.beginCycle, group.endCycle];

@@ -175,6 +175,7 @@ Deno.test("sim: a read of a value never written is detected", () => {
     () =>
       history.succeeded(first, {
         response: {
+          hiddenUntilMs: 0,
           entries: [{
             key: "k",
             value: new Uint8Array([1]),

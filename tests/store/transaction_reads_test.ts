@@ -21,6 +21,7 @@ import {
   put,
   transact,
 } from "./requests.ts";
+import { View } from "../../store/reads/view.ts";
 
 /** Checks that a query in steps has the result that the transaction has in the log. */
 function readBothWays(
@@ -30,7 +31,10 @@ function readBothWays(
 ): Result {
   const expected = applyOne(store, request);
   const run = () => {
-    const steps = query(request, { ...TEST_LIMITS, store: () => store });
+    const steps = query(request, {
+      ...TEST_LIMITS,
+      view: new View(() => store),
+    });
     for (;; betweenSteps()) {
       const step = steps.next();
       if (step.done) return step.value;
@@ -131,17 +135,18 @@ Deno.test("transaction reads: a query sees one revision, whatever is written bet
   }
 });
 
-Deno.test("transaction reads: a query begins again if its revision is compacted", () => {
+Deno.test("transaction reads: a query goes on after its revision is compacted", () => {
   const store = storeWith(keys.slice(0, 2500));
+  const expected = applyOne(store, transact(READ_ALL, READ_ALL));
   const steps = query(transact(READ_ALL, READ_ALL), {
     ...TEST_LIMITS,
-    store: () => store,
+    view: new View(() => store),
   });
   let step = steps.next();
   applyOne(store, put("new"));
   applyOne(store, compact(store.revision));
   while (!step.done) step = steps.next();
-  assertEquals(step.value.revision, store.revision);
+  assertEquals<Result>(step.value, expected);
 });
 
 Deno.test("transaction reads: the values that a write compares are limited in bytes", () => {

@@ -31,8 +31,7 @@ async function start(revision: number, proxyTo: () => string | null) {
   const service: Partial<Record<keyof KeyValueService, unknown>> = {
     write: () =>
       Promise.resolve({ type: "atomicWrite", revision, failedChecks: [] }),
-    group: { wallMs: Date.now() },
-    admission: { ready: () => Promise.resolve() },
+    wallMs: Date.now(),
     revision,
   };
   const router: Partial<DatabaseRouter> = {

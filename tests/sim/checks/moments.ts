@@ -6,7 +6,9 @@
  */
 
 import { DkvError } from "../../../base/errors.ts";
-import type { Group } from "../../../cluster/group/group.ts";
+import type { ReadGate } from "../../../cluster/group/read_gate.ts";
+import { TRUSTED } from "../../../store/caller.ts";
+import type { SimReplica } from "../replica.ts";
 import type { Entry } from "../../../replicate/message.ts";
 import { locateSteps } from "../../../service/grpc/history.ts";
 import { trueWallMs } from "../clock.ts";
@@ -34,7 +36,8 @@ export class Moments {
   }
 
   /** Asks a replica for all moments of the run. Call when the clocks are right again. */
-  check(replica: Group): void {
+  check({ group, gate }: SimReplica): void {
+    const replica = group!;
     const { clock, cluster } = this.#group;
     // If the history begins with wrong clocks that a restart has corrected, nothing shows that they
     // were wrong.
@@ -46,7 +49,7 @@ export class Moments {
     if (firstMs - first.wallTimeMs > ERROR_MS_MAX) return;
     const endMs = trueWallMs(clock);
     for (let ms = trueWallMs({ nowMs: 0 }); ms < endMs; ms += SAMPLE_MS) {
-      const revision = locate(replica, ms);
+      const revision = locate(gate, { timeMs: ms, database: replica.id });
       cluster.count(revision === null ? "times refused" : "times found");
       if (revision === null) continue;
       const low = this.#revisionAt(ms - ERROR_MS_MAX);
@@ -73,9 +76,13 @@ export class Moments {
 }
 
 /** Null if the replica refuses the time. */
-function locate(replica: Group, timeMs: number): number | null {
-  const steps = locateSteps(replica, { timeMs, database: replica.id });
+function locate(
+  gate: ReadGate,
+  time: { timeMs: number; database: string },
+): number | null {
   try {
+    using views = gate.open({ type: "inspect" }, { caller: TRUSTED });
+    const steps = locateSteps(views.timeline, time);
     for (let step = steps.next();; step = steps.next()) {
       if (step.done) return step.value.revision;
     }

@@ -1,0 +1,353 @@
+/**
+ * The one way to read a replica, for all APIs and for the simulator. A read names what it wants to
+ * see, and passes the gate in two calls, because it may have to queue for memory in between:
+ *
+ * ```text
+ *   wait        permission known? ─▶ read index ─▶ expired keys deleted
+ *   open, get   permission ─▶ quota ─▶ expired keys hidden ─▶ rows pinned ─▶ views
+ * ```
+ *
+ * No read sees a key after its TTL. A linearizable read waits until the log has deleted the key, so
+ * the key can't come back for a later read. A serializable read must work without a majority, so
+ * the gate hides the key instead.
+ *
+ * @module
+ */
+
+import type { Budget } from "../../base/budget.ts";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { usesData } from "../../store/authorization.ts";
+import type { Caller } from "../../store/caller.ts";
+import {
+  accessesOf,
+  type Footprint,
+  rangeOfAccess,
+} from "../../store/footprint.ts";
+import {
+  isOneKey,
+  type Key,
+  type KeyRange,
+  rangeOf,
+  type StoredEntry,
+} from "../../store/range.ts";
+import { NO_KEYS } from "../../store/reads/view.ts";
+import { BackupView, type BackupViewSource } from "./backup_view.ts";
+import type { ReadCallback } from "./pending_reads.ts";
+import { type Permissions, type ViewedReplica, Views } from "./views.ts";
+
+/** Keys and ranges; undefined for all keys. */
+type Targets = readonly (Key | KeyRange)[] | undefined;
+
+/** What the gate needs from its replica. `Group` explains each member. */
+export interface GatedReplica extends ViewedReplica, BackupViewSource {
+  readonly store: ViewedReplica["store"] & BackupViewSource["store"];
+  readonly rowRemoval: BackupViewSource["rowRemoval"];
+  readonly isFilled: boolean;
+  read(done: ReadCallback, timeoutMs: number): void;
+  deleteExpired(done: ReadCallback, timeoutMs: number): void;
+  hasExpired(keys?: Targets): boolean;
+  hasExpiredLease(keys?: Targets): boolean;
+}
+
+/** Decides who may read, by the users as this node knows them: see `service/admission.ts`. */
+export interface ReadAdmission extends Permissions {
+  /** The error for a caller that hasn't logged in and may do nothing; otherwise null. */
+  refusalOfUnauthenticated(caller: Caller): DkvError | null;
+  /** Calls `done(null)` when the node knows the current users, if another group has them. */
+  refreshUsers(done: ReadCallback, timeoutMs: number): void;
+  /** The time that a request may take. @throws {DkvError} DEADLINE_EXCEEDED if none is left */
+  timeoutOf(limits: { readonly timeoutMs: number | null }): number;
+}
+
+export interface ReadGateOptions {
+  /** The name of the database, for errors. */
+  readonly database: string;
+  readonly admission: ReadAdmission;
+  /** Limits how many refused callers may wait for a newer state at the same time. */
+  readonly unverified: Budget;
+  /** Counts one read against the quota of the database. @throws {DkvError} QUOTA_EXCEEDED */
+  readonly countRead: () => void;
+  readonly hasLeader: () => boolean;
+  /** See `confirmingStatements` in `parallel_read.ts`. */
+  readonly confirmingStatements: () => string[];
+}
+
+/** How current the result of a read must be. By default, the read is linearizable. */
+export interface Consistency {
+  /** Read what this node has applied, which may be stale, and needs no majority. */
+  readonly serializable?: boolean | undefined;
+  /**
+   * Wait for the deletion of all expired keys, not only of the keys that the read names. The client
+   * sets it if it will read other keys at the same revision.
+   */
+  readonly isSnapshot?: boolean | undefined;
+  /** Read this revision as it was, with the keys that have expired since. 0 for the newest. */
+  readonly revision?: number | undefined;
+}
+
+/** Who reads, and with which consistency. */
+export interface Reader extends Consistency {
+  readonly caller: Caller;
+}
+
+export interface WaitingReader extends Reader {
+  /** Null for the default of the node. */
+  readonly timeoutMs: number | null;
+}
+
+/** The read of a single key, whose `range` has only that key. */
+export interface KeyAccess {
+  readonly type: "read";
+  readonly range: KeyRange;
+}
+
+export function keyAccess(key: Key): KeyAccess {
+  return { type: "read", range: rangeOf(key) };
+}
+
+/** One get of a batch. */
+export interface BatchedGet {
+  readonly get: { readonly key: Key; readonly serializable?: boolean };
+  readonly timeoutMs: number | null;
+}
+
+export class ReadGate {
+  readonly #replica: GatedReplica;
+  readonly #options: ReadGateOptions;
+  readonly #admission: ReadAdmission;
+
+  constructor(replica: GatedReplica, options: ReadGateOptions) {
+    this.#replica = replica;
+    this.#options = options;
+    this.#admission = options.admission;
+  }
+
+  // ---------------------------------------------------------------- waiting
+
+  /**
+   * Calls `done` once, possibly before it returns: with null when the state of the replica is
+   * current enough for the read, or with an error. The permission may still be missing then:
+   * {@linkcode open} and {@linkcode get} decide that with the state that they read.
+   */
+  wait(access: Footprint, reader: WaitingReader, done: ReadCallback): void {
+    if (!this.#admission.isAllowed(access, reader.caller)) {
+      return this.#waitForPermission(access, reader, done);
+    }
+    if (reader.serializable) return this.#waitIfUnfit(access, reader, done);
+    const targets = reader.isSnapshot ? undefined : targetsOf(access);
+    this.#catchUp(targets, reader, done);
+  }
+
+  /**
+   * Like {@linkcode wait}, for the gets of one message. They share their waits as far as their
+   * timeouts allow, so `done` is called once for each part of the batch.
+   */
+  waitForGets<Get extends BatchedGet>(
+    gets: readonly Get[],
+    caller: Caller,
+    done: (gets: readonly Get[], error: DkvError | null) => void,
+  ): void {
+    const ready: Get[] = [];
+    const byTimeout = new Map<number | null, Get[]>();
+    for (const batched of gets) {
+      const { timeoutMs, get: { key, serializable } } = batched;
+      const access = keyAccess(key);
+      const isEmpty = serializable && !this.#replica.isFilled;
+      if (isEmpty || !this.#admission.isAllowed(access, caller)) {
+        const reader = { caller, timeoutMs, serializable };
+        this.wait(access, reader, (error) => done([batched], error));
+      } else if (serializable) ready.push(batched);
+      else {
+        const others = byTimeout.get(timeoutMs);
+        if (others === undefined) byTimeout.set(timeoutMs, [batched]);
+        else others.push(batched);
+      }
+    }
+    if (ready.length > 0) done(ready, null);
+    for (const [timeoutMs, part] of byTimeout) {
+      const keys = part.map(({ get }) => get.key);
+      this.#catchUp(keys, { timeoutMs }, (error) => done(part, error));
+    }
+  }
+
+  /**
+   * Lets a linearizable read of the newest revision skip {@linkcode wait}: its result counts if a
+   * follower makes one of these statements to the client (`parallel_read.ts`). Empty if the read
+   * must wait. A refusal must wait too, because no statement confirms an error.
+   */
+  confirmingStatements(access: Footprint, caller: Caller): string[] {
+    const mustWait = !this.#admission.isAllowed(access, caller) ||
+      this.#hasExpired(targetsOf(access));
+    return mustWait ? [] : this.#options.confirmingStatements();
+  }
+
+  /**
+   * A stale state is not enough to refuse a caller, whose user or permission may be new. But
+   * callers without a permission must not use up the room for pending reads, so only few may wait.
+   */
+  #waitForPermission(
+    access: Footprint,
+    reader: WaitingReader,
+    done: ReadCallback,
+  ): void {
+    const { unverified } = this.#options;
+    let timeoutMs;
+    try {
+      const mayWait = unverified.lacking(1) === null &&
+        this.#admission.refusalOfUnauthenticated(reader.caller) === null;
+      if (!mayWait) this.#admission.check(access, reader.caller);
+      timeoutMs = this.#admission.timeoutOf(reader);
+    } catch (error) {
+      return done(asRefusal(error));
+    }
+    unverified.charge(1);
+    const end: ReadCallback = (error) => {
+      unverified.release(1);
+      done(error);
+    };
+    this.#admission.refreshUsers(
+      (error) => error ? end(error) : this.#catchUp(undefined, reader, end),
+      timeoutMs,
+    );
+  }
+
+  /**
+   * A serializable read waits in only two cases. A new replica would report that the database is
+   * empty. And if more keys have expired than the gate can hide, a leader can delete them.
+   */
+  #waitIfUnfit(
+    access: Footprint,
+    reader: WaitingReader,
+    done: ReadCallback,
+  ): void {
+    if (!this.#replica.isFilled && usesData(access)) {
+      const explain: ReadCallback = (error) =>
+        done(error?.code === "NO_LEADER" ? this.#notFilled(error) : error);
+      return this.#catchUp(undefined, reader, explain);
+    }
+    const canHide = this.#keysToHide(access, reader) !== null;
+    if (canHide || !this.#options.hasLeader()) return done(null);
+    this.#catchUp(undefined, reader, done);
+  }
+
+  #notFilled(cause: DkvError): DkvError {
+    const text =
+      `This node has not received the data of database ${this.#options.database} yet, and can't get it from a leader`;
+    return new DkvError("NO_LEADER", text, { cause });
+  }
+
+  /**
+   * Waits until the replica has applied every write that was acknowledged before this call, and has
+   * deleted the expired keys among `targets`.
+   */
+  #catchUp(
+    targets: Targets,
+    limits: Pick<WaitingReader, "timeoutMs">,
+    done: ReadCallback,
+  ): void {
+    let timeoutMs = 0;
+    const onCurrent: ReadCallback = (error) => {
+      if (error !== null || !this.#hasExpired(targets)) return done(error);
+      try {
+        this.#replica.deleteExpired(done, timeoutMs);
+      } catch (error) {
+        done(asRefusal(error));
+      }
+    };
+    try {
+      timeoutMs = this.#admission.timeoutOf(limits);
+      this.#replica.read(onCurrent, timeoutMs);
+    } catch (error) {
+      done(asRefusal(error));
+    }
+  }
+
+  #hasExpired(targets: Targets): boolean {
+    const replica = this.#replica;
+    return replica.hasExpired(targets) || replica.hasExpiredLease(targets);
+  }
+
+  // ---------------------------------------------------------------- reading
+
+  /**
+   * The views for a read that has waited. Close them when the read has ended.
+   *
+   * @throws {DkvError} PERMISSION_DENIED and the other errors of the admission; QUOTA_EXCEEDED;
+   *   REVISION_COMPACTED, REVISION_FUTURE; NO_LEADER if too many keys have expired
+   */
+  open(access: Footprint, reader: Reader): Views {
+    const expired = this.#enter(access, reader);
+    const { caller, revision } = reader;
+    const permissions = this.#admission;
+    return new Views(this.#replica, { permissions, caller, revision, expired });
+  }
+
+  /**
+   * Like {@linkcode open}, followed by a get. This is the most frequent read. It ends within the
+   * call, so it needs no views and no pin.
+   */
+  get(access: KeyAccess, reader: Reader): StoredEntry | null {
+    const expired = this.#enter(access, reader);
+    const key = access.range.start;
+    const entry = this.#replica.store.get(key, reader.revision ?? 0);
+    return expired.size > 0 && expired.has(key) ? null : entry;
+  }
+
+  /**
+   * Views for a request that is admitted and counted by other means: a write, for the entries in
+   * its result, or a stream, for its later responses. They hide no keys.
+   */
+  openForAdmitted(caller: Caller): Views {
+    return new Views(this.#replica, { permissions: this.#admission, caller });
+  }
+
+  /**
+   * The stored form of the replica, for a backup that has waited. Null while a command has paused,
+   * because the rows then have a part of its changes.
+   */
+  openBackup(): BackupView | null {
+    return this.#replica.store.isPaused ? null : new BackupView(this.#replica);
+  }
+
+  /** Checks the permission and the quota of a read, and returns the keys that it must not see. */
+  #enter(access: Footprint, reader: Reader): ReadonlySet<Key> {
+    this.#admission.check(access, reader.caller);
+    // The node's own reads are exempt: it must be able to clean up after a client that has used up
+    // the quota.
+    if (reader.caller.type !== "trusted") this.#options.countRead();
+    const expired = this.#keysToHide(access, reader);
+    if (expired !== null) return expired;
+    const text =
+      `More than ${LIMITS.expiredKeysSkippedMax} expired keys wait for a leader to delete them`;
+    throw new DkvError("NO_LEADER", text);
+  }
+
+  /** The expired keys that a read could see in the store. Null if there are too many to list. */
+  #keysToHide(access: Footprint, reader: Reader): ReadonlySet<Key> | null {
+    const replica = this.#replica;
+    const mustHide = reader.serializable && !reader.revision;
+    if (!mustHide || !replica.hasExpired()) return NO_KEYS;
+    const targets = targetsOf(access);
+    if (targets?.every((target) => typeof target === "string")) {
+      return new Set(targets.filter((key) => replica.hasExpired([key])));
+    }
+    const max = LIMITS.expiredKeysSkippedMax;
+    const keys = replica.store.expiredKeys(replica.wallMs, max + 1);
+    return keys.length > max ? null : new Set(keys);
+  }
+}
+
+/** The keys and ranges that a read names. A read of data that names none may see any key. */
+function targetsOf(footprint: Footprint): Targets {
+  const ranges = accessesOf(footprint)
+    .flatMap((access) => rangeOfAccess(access) ?? []);
+  if (ranges.length === 0 && usesData(footprint)) return undefined;
+  return ranges.map((range) => isOneKey(range) ? range.start : range);
+}
+
+/** Any other error is a defect of the node, which must not end as the response to one read. */
+function asRefusal(error: unknown): DkvError {
+  if (error instanceof DkvError) return error;
+  throw error;
+}

@@ -1,0 +1,117 @@
+/**
+ * What one read may see of a replica. Only `read_gate.ts` creates these views, so a handler that
+ * has one has passed all the steps of the gate.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import type { Store, StoreState } from "../../store.ts";
+import type { Caller } from "../../store/caller.ts";
+import type { Footprint } from "../../store/footprint.ts";
+import { HistoryView } from "../../store/reads/history.ts";
+import { LeaseView } from "../../store/reads/lease_view.ts";
+import { QueueView } from "../../store/reads/queue_view.ts";
+import { View, type ViewOptions } from "../../store/reads/view.ts";
+import type { Point } from "../disk/timeline_block.ts";
+import type { Boundary } from "../disk/timeline_table.ts";
+import type { RowRemoval } from "./compaction.ts";
+
+/** What the views need from their replica. `Group` explains each member. */
+export interface ViewedReplica {
+  readonly store: Store;
+  readonly rowRemoval: Pick<RowRemoval, "pin">;
+  readonly isClosed: boolean;
+  readonly divergence: DkvError | null;
+  readonly logTimeMs: number;
+  readonly wallMs: number;
+  readonly isClockHeld: boolean;
+  timeline(isReached: (point: Point) => boolean): Boundary;
+}
+
+export interface Permissions {
+  isAllowed(access: Footprint, caller: Caller): boolean;
+  /** Throws a `DkvError` where `isAllowed` is false. */
+  check(access: Footprint, caller: Caller): void;
+}
+
+/** When the entries of the log were written, and what time it is now. */
+export interface TimelineView {
+  /** The state after the last complete command. */
+  readonly state: StoreState;
+  readonly logTimeMs: number;
+  readonly wallMs: number;
+  /** True while the only node of a cluster ignores a jump of its clock. */
+  readonly isClockHeld: boolean;
+  /** Finds the first entry for which a condition holds. It must hold for all later entries, too. */
+  search(isReached: (point: Point) => boolean): Boundary;
+}
+
+export interface ViewsOptions extends ViewOptions {
+  readonly permissions: Permissions;
+  readonly caller: Caller;
+}
+
+/**
+ * Until {@linkcode close}, the replica keeps the rows of all revisions that are readable now, even
+ * if they are compacted meanwhile. The methods of all views throw `DkvError` SHUTTING_DOWN once the
+ * replica is closed, and NO_LEADER once it is known to have wrong data.
+ */
+export class Views implements Disposable {
+  readonly keys: View;
+  readonly close: () => void;
+  readonly #replica: ViewedReplica;
+  readonly #options: ViewsOptions;
+
+  constructor(replica: ViewedReplica, options: ViewsOptions) {
+    this.#replica = replica;
+    this.#options = options;
+    this.keys = new View(this.#store, options);
+    const { rowRemoval, store, logTimeMs } = replica;
+    this.close = rowRemoval.pin(store.compactRevision, logTimeMs);
+  }
+
+  get history(): HistoryView {
+    return new HistoryView(this.#store);
+  }
+
+  get leases(): LeaseView {
+    const options = { clocks: this.#replica, permissions: this };
+    return new LeaseView(this.#store, options);
+  }
+
+  get queues(): QueueView {
+    return new QueueView(() => this.#store().ranges, this.#replica);
+  }
+
+  get timeline(): TimelineView {
+    const replica = this.#replica;
+    const { logTimeMs, wallMs, isClockHeld } = replica;
+    const { state } = this.#store();
+    const search = replica.timeline.bind(replica);
+    return { state, logTimeMs, wallMs, isClockHeld, search };
+  }
+
+  /** True if the caller may do this now: for a read that finds out on its way what it reads. */
+  isAllowed(access: Footprint): boolean {
+    return this.#options.permissions.isAllowed(access, this.#options.caller);
+  }
+
+  /** Throws a `DkvError` where {@linkcode isAllowed} is false. */
+  check(access: Footprint): void {
+    this.#options.permissions.check(access, this.#options.caller);
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
+  /** A function, because a snapshot may replace the store between two steps of a read. */
+  readonly #store = (): Store => {
+    const { isClosed, divergence, store } = this.#replica;
+    if (divergence !== null) throw divergence;
+    if (!isClosed) return store;
+    const text = "The node is stopping, or no longer has this database";
+    throw new DkvError("SHUTTING_DOWN", text);
+  };
+}

@@ -1,0 +1,67 @@
+/**
+ * Connects the read gate (`cluster/group/read_gate.ts`) to a group, and offers its wait as a
+ * promise. The gate itself uses callbacks, so that the simulator can run it.
+ *
+ * @module
+ */
+
+import type { Group } from "../cluster/group/group.ts";
+import { confirmingStatements } from "../cluster/group/parallel_read.ts";
+import {
+  ReadGate,
+  type ReadGateOptions,
+  type WaitingReader,
+} from "../cluster/group/read_gate.ts";
+import { TRUSTED } from "../store/caller.ts";
+import type { Footprint } from "../store/footprint.ts";
+
+/** Clients wait a second for the status of a node. */
+const SHARED_WAIT_MS = 800;
+
+export function gateOf(
+  group: Group,
+  options: Pick<ReadGateOptions, "database" | "admission" | "countRead">,
+): ReadGate {
+  return new ReadGate(group, {
+    ...options,
+    unverified: group.budgets.unverified,
+    hasLeader: () => group.core.leader !== null,
+    confirmingStatements: () => confirmingStatements(group),
+  });
+}
+
+/** {@linkcode ReadGate.wait} as a promise. */
+export function waitAt(
+  gate: ReadGate,
+  access: Footprint,
+  reader: WaitingReader,
+): Promise<void> {
+  return new Promise((resolve, reject) =>
+    gate.wait(access, reader, (error) => error ? reject(error) : resolve())
+  );
+}
+
+/**
+ * Resolves when the replica has applied every write that was acknowledged before this call. It is
+ * the node's own read, so it needs no permission.
+ */
+export function catchUp(
+  gate: ReadGate,
+  timeoutMs: number | null,
+): Promise<void> {
+  return waitAt(gate, { type: "look" }, { caller: TRUSTED, timeoutMs });
+}
+
+/**
+ * Returns a function like {@linkcode catchUp} whose concurrent calls share one read. So clients
+ * that haven't logged in may cause any number of calls. The function rejects with NO_LEADER.
+ */
+export function sharedCatchUp(gate: ReadGate): () => Promise<void> {
+  let running: Promise<void> | null = null;
+  return async () => {
+    // A read that began before this call may miss a write that was acknowledged since.
+    await running;
+    running ??= catchUp(gate, SHARED_WAIT_MS).finally(() => running = null);
+    await running;
+  };
+}

@@ -1,0 +1,372 @@
+/**
+ * Runs the reads of one replica, for all client protocols. Every read passes the gate
+ * (`cluster/group/read_gate.ts`), and gets its time and memory from the node's `ReadQueue`. The
+ * methods differ only in the shape of the result:
+ *
+ * ```text
+ *   get       one entry
+ *   readNow   a small result, computed at once
+ *   read      a result of bounded size, computed in steps
+ *   list      any number of pages, at the pace of the client
+ *   respond   one encoded response of any size, sent in pieces
+ * ```
+ *
+ * All of them reject with the errors of `ReadGate.open` and `ReadQueue.run`.
+ *
+ * @module
+ */
+
+import { allPieces, type Encoded, type Parts } from "../base/bytes.ts";
+import { LIMITS } from "../base/limits.ts";
+import { allSteps, type Steps } from "../base/scheduler.ts";
+import {
+  type Consistency,
+  keyAccess,
+  type Reader,
+  type ReadGate,
+} from "../cluster/group/read_gate.ts";
+import type { Views } from "../cluster/group/views.ts";
+import type { ListPage } from "../store.ts";
+import type { Request, TransactRequest } from "../store/command.ts";
+import {
+  type Access,
+  all,
+  type Footprint,
+  largestSum,
+  type Scan,
+} from "../store/footprint.ts";
+import { checkRangeOperation } from "../store/operations/range.ts";
+import { commandOf } from "../store/operations/table.ts";
+import {
+  checkCount,
+  checkKey,
+  checkRevision,
+} from "../store/operations/validate.ts";
+import {
+  isOneKey,
+  type Key,
+  type KeyRange,
+  rangeAfter,
+  type RangeOperation,
+  readOf,
+  type ReadPoint,
+  type StoredEntry,
+} from "../store/range.ts";
+import { query } from "../store/reads/query.ts";
+import type { RangeReader } from "../store/reads/range_read.ts";
+import {
+  entryBytes,
+  hasDeferred,
+  resultBytes,
+  type ResultOf,
+  sumBytes,
+} from "../store/result.ts";
+import type { CallOptions } from "./admission.ts";
+import { waitAt } from "./gate.ts";
+import type { ReadQueue } from "./read_queue.ts";
+import type { Sample } from "./top.ts";
+
+export interface ReadOptions extends CallOptions, Consistency {}
+
+export interface StepOptions<T> extends ReadOptions {
+  /** The memory that the result takes. Default: 0. */
+  readonly bytesOf?: (result: T) => number;
+}
+
+/** By default, a list has all entries of its range, with their values, in key order. */
+export interface ListOptions extends ReadOptions, Partial<Scan> {
+  readonly range: KeyRange;
+}
+
+export interface ResponseOptions<From> extends ReadOptions {
+  /** Lays out the response, with the entries that it selects through `ranges`. */
+  readonly layout: (from: From, ranges: RangeReader) => Steps<Parts>;
+}
+
+export interface ReadServiceOptions {
+  /** Shared by all groups of the node. */
+  readonly queue: ReadQueue;
+  readonly sample: Sample;
+}
+
+/** The memory to expect for an entry whose size isn't known yet. Most entries are smaller. */
+export const ENTRY_BYTES = 64 * 1024;
+
+export class ReadService {
+  readonly #gate: ReadGate;
+  readonly #queue: ReadQueue;
+  readonly #sample: Sample;
+
+  constructor(gate: ReadGate, options: ReadServiceOptions) {
+    this.#gate = gate;
+    this.#queue = options.queue;
+    this.#sample = options.sample;
+  }
+
+  // ---------------------------------------------------------------- one key
+
+  get(key: Key, options: ReadOptions): Promise<StoredEntry | null> {
+    return this.getAs(key, options, (entry) => entry);
+  }
+
+  /**
+   * Like {@linkcode get}. It calls `convert` in the same step as it reads the entry, so the header
+   * of a response can have the revision that was read.
+   */
+  async getAs<T>(
+    key: Key,
+    options: ReadOptions,
+    convert: (entry: StoredEntry | null) => T,
+  ): Promise<T> {
+    checkKey(key);
+    checkRevision(options.revision ?? 0);
+    const access = keyAccess(key);
+    const end = this.#sample("get", access);
+    await waitAt(this.#gate, access, options);
+    let bytes = 0;
+    const read = () => {
+      const entry = this.#gate.get(access, options);
+      if (entry !== null) bytes = entryBytes(entry);
+      end?.();
+      return convert(entry);
+    };
+    const { reader, timeoutMs } = options;
+    return await this.#queue.run(read, {
+      reader,
+      timeoutMs,
+      kind: "key",
+      bytesOf: () => bytes,
+    });
+  }
+
+  /**
+   * The second half of {@linkcode get}, for a stream that has checked the key, has waited at the
+   * gate, and limits its memory by itself. `arrivedMs` is when the request arrived, by
+   * `performance.now()`.
+   */
+  getAfterWait(
+    key: Key,
+    options: Reader & { readonly arrivedMs: number },
+  ): StoredEntry | null {
+    const access = keyAccess(key);
+    const entry = this.#gate.get(access, options);
+    this.#sample("get", access)?.(options.arrivedMs);
+    return entry;
+  }
+
+  // ---------------------------------------------------------------- bounded results
+
+  /** Runs a read that is too small to queue for time or memory. */
+  async readNow<T>(
+    access: Footprint,
+    options: ReadOptions,
+    read: (views: Views) => T,
+  ): Promise<T> {
+    using views = await this.#open(access, options);
+    return read(views);
+  }
+
+  /**
+   * Runs a read in steps, and checks the permission again before each step. It may call `begin`
+   * twice: see {@linkcode ReadQueue.runSteps}.
+   */
+  async read<T>(
+    access: Footprint,
+    options: StepOptions<T>,
+    begin: (views: Views) => Steps<T>,
+  ): Promise<T> {
+    const end = this.#sample("read", access);
+    using views = await this.#open(access, options);
+    const call = { ...options, check: () => views.check(access) };
+    return await this.#queue.runSteps(() => begin(views), call, options.bytesOf)
+      .finally(end);
+  }
+
+  /** Runs a transaction that can't change anything. It needs no log entry and no write id. */
+  query(
+    request: TransactRequest,
+    options: ReadOptions & { readonly footprint: Footprint },
+  ): Promise<ResultOf<"transact">> {
+    const { isSnapshot } = request;
+    const { responseBytesMax } = LIMITS;
+    return this.read(
+      options.footprint,
+      { ...options, isSnapshot, bytesOf: resultBytes },
+      ({ keys: view }) => query(request, { view, responseBytesMax }),
+    );
+  }
+
+  // ---------------------------------------------------------------- ranges of any size
+
+  /**
+   * Reads a range in pages, all at one revision, even if that revision is compacted meanwhile. Only
+   * the last page can have `more`: if the range has more keys than the limit.
+   */
+  async *list(options: ListOptions): AsyncGenerator<ListPage> {
+    const { range, keysOnly = false, reverse = false } = options;
+    checkRevision(options.revision ?? 0);
+    checkCount("limit", options.limit ?? 0);
+    const access = { type: "read", range } as const;
+    const end = this.#sample("list", access);
+    using views = await this.#open(access, options);
+    let rest = range;
+    let left = options.limit || Infinity;
+    const read = () => {
+      views.check({ type: "read", range: rest });
+      const limit = Math.min(left, LIMITS.listPageEntries);
+      const bytesMax = LIMITS.listPageBytes;
+      return views.keys.page(rest, { limit, keysOnly, reverse, bytesMax });
+    };
+    while (true) {
+      const page = await this.#queue.run(read, {
+        kind: rest === range ? "range" : "nextPage",
+        reader: options.reader,
+        timeoutMs: Infinity,
+        bytesOf: ({ entries }) => sumBytes(entries),
+      });
+      left -= page.entries.length;
+      if (!page.more || left === 0) {
+        end?.();
+        return yield page;
+      }
+      yield { ...page, more: false };
+      rest = rangeAfter(rest, { entries: page.entries, reverse });
+    }
+  }
+
+  /**
+   * Reads ranges for a single response, all at the `revision` of the first. As in etcd, permissions
+   * and compactions count only at the start.
+   */
+  async respond(
+    operations: readonly RangeOperation[],
+    options: ResponseOptions<ReadPoint>,
+  ): Promise<Encoded> {
+    operations.forEach(checkRangeOperation);
+    const { reader, timeoutMs, caller, serializable } = options;
+    const access = all(
+      { type: "look" },
+      ...operations.map(({ range }): Access => ({ type: "read", range })),
+    );
+    const end = this.#sample("range", access);
+    const revision = operations[0]?.revision;
+    const read = { caller, timeoutMs, serializable, revision };
+    await waitAt(this.#gate, access, read);
+    const views = this.#gate.open(access, read);
+    const ranges = views.keys.newReader();
+    const isSmall = operations.every(({ range, limit }) =>
+      limit === 1 || isOneKey(range)
+    );
+    return await this.#queue.respond(options.layout(views.keys.point, ranges), {
+      reader,
+      timeoutMs,
+      kind: isSmall ? "key" : "range",
+      ranges,
+      onEnd() {
+        views.close();
+        end?.();
+      },
+    });
+  }
+
+  /**
+   * Counts the keys of a range. With `isTextOnly`, it leaves out the keys that contain the byte
+   * 0xff, which no text in UTF-8 does.
+   */
+  async count(
+    range: KeyRange,
+    options: ReadOptions & { isTextOnly?: boolean | undefined },
+  ): Promise<number> {
+    const { revision = 0 } = options;
+    checkRevision(revision);
+    const operation = readOf(range, {
+      revision,
+      countOnly: true,
+      keysOnly: true,
+    });
+    let count = 0;
+    const empty = await this.respond([operation], {
+      ...options,
+      *layout(at, ranges) {
+        if (!options.isTextOnly) {
+          ({ count } = yield* ranges.select({ operation, at }));
+          return [];
+        }
+        for (const page of ranges.pages({ operation, at })) {
+          count += page.filter(({ key }) => !key.includes("\xff")).length;
+          yield;
+        }
+        return [];
+      },
+    });
+    if ("stop" in empty) empty.stop();
+    return count;
+  }
+
+  /**
+   * Like {@linkcode query}, with a response of any size. The result that `layout` gets has the
+   * ranges of the transaction as `deferred` reads.
+   */
+  async respondToQuery(
+    request: TransactRequest,
+    options: ResponseOptions<ResultOf<"transact">> & { footprint: Footprint },
+  ): Promise<Encoded> {
+    const { footprint } = options;
+    const end = this.#sample("read", footprint);
+    const views = await this.#open(footprint, options);
+    const { responseBytesMax } = LIMITS;
+    const begin = () =>
+      query(request, { view: views.keys, responseBytesMax, deferReads: true });
+    const call = { ...options, check: () => views.check(footprint) };
+    let result;
+    try {
+      result = await this.#queue.runSteps(begin, call, resultBytes);
+    } catch (error) {
+      views.close();
+      throw error;
+    } finally {
+      end?.();
+    }
+    return await this.respondWith(result, views, { request, options });
+  }
+
+  /**
+   * Encodes the result of a transaction or a delete. It reads the `deferred` entries of the result
+   * from `views`, and closes the views afterwards.
+   */
+  respondWith<Result extends ResultOf<"transact" | "delete">>(
+    result: Result,
+    views: Views,
+    { request, options }: {
+      request: Request;
+      options: ResponseOptions<Result>;
+    },
+  ): Encoded | Promise<Encoded> {
+    const ranges = views.keys.newReader();
+    const steps = options.layout(result, ranges);
+    if (!hasDeferred(result)) {
+      views.close();
+      return allPieces(allSteps(steps));
+    }
+    const { reader, timeoutMs } = options;
+    const footprint = commandOf(request).footprint(request);
+    const isSmall = largestSum(footprint, returnedBytes) <= ENTRY_BYTES;
+    const kind = isSmall ? "key" : "range";
+    const call = { reader, timeoutMs, kind, ranges } as const;
+    return this.#queue.respond(steps, { ...call, onEnd: views.close });
+  }
+
+  async #open(access: Footprint, options: ReadOptions): Promise<Views> {
+    await waitAt(this.#gate, access, options);
+    return this.#gate.open(access, options);
+  }
+}
+
+/** The memory to expect for the entries that an access puts into a result. */
+export function returnedBytes(access: Access): number {
+  if (access.type !== "return") return 0;
+  const { range, limit, keysOnly } = access.selection;
+  return keysOnly || isOneKey(range)
+    ? ENTRY_BYTES
+    : (limit || Infinity) * ENTRY_BYTES;
+}

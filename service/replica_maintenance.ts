@@ -1,0 +1,129 @@
+/**
+ * What an administrator does to one group: compact its history, and transfer its leadership.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import type { Group } from "../cluster/group/group.ts";
+import type { ReadGate } from "../cluster/group/read_gate.ts";
+import { nodeOfMember } from "../cluster/peer/identity.ts";
+import type { CompactRequest } from "../proto/generated/kvstore.ts";
+import type { Request } from "../store/command.ts";
+import { printable } from "../store/operations/validate.ts";
+import type { Admission, CallOptions } from "./admission.ts";
+import type { Audit } from "./audit.ts";
+import { waitAt } from "./gate.ts";
+import { refuse } from "./membership.ts";
+
+type MaintainedGroup = Pick<
+  Group,
+  "core" | "store" | "rowRemoval" | "isClosed" | "transferLeadership"
+>;
+
+export interface ReplicaMaintenanceOptions {
+  readonly gate: ReadGate;
+  readonly admission: Pick<Admission, "check" | "timeoutOf">;
+  readonly audit: Audit;
+  readonly tickMs: number;
+  readonly write: (request: Request, options: CallOptions) => Promise<unknown>;
+}
+
+export class ReplicaMaintenance {
+  readonly #group: MaintainedGroup;
+  readonly #options: ReplicaMaintenanceOptions;
+
+  constructor(group: MaintainedGroup, options: ReplicaMaintenanceOptions) {
+    this.#group = group;
+    this.#options = options;
+  }
+
+  // ---------------------------------------------------------------- history
+
+  /** Drops all versions that are older than the versions at `revision`. */
+  async compact(
+    request: { revision: number } & Partial<CompactRequest>,
+    options: CallOptions,
+  ): Promise<void> {
+    const write = () =>
+      this.#options.write(
+        { type: "compact", raise: false, ...request },
+        options,
+      );
+    await this.#options.audit.run("compact the history", options, write);
+  }
+
+  /** Resolves when this node has deleted the rows of all compacted versions. */
+  async waitForCompaction(options: CallOptions): Promise<void> {
+    const isDone = () => {
+      const { physicalRevision, physicalPosition, compactRevision } =
+        this.#group.store.state;
+      return physicalPosition === 0 && physicalRevision === compactRevision;
+    };
+    this.#group.rowRemoval.force();
+    // As in etcd, only the client's deadline ends the wait: a large history can take minutes.
+    const timeoutMs = options.timeoutMs ?? Infinity;
+    if (await this.#waitFor(isDone, { ...options, timeoutMs })) return;
+    const text =
+      "The history was compacted, but its rows were not deleted before the deadline";
+    throw new DkvError("DEADLINE_EXCEEDED", text);
+  }
+
+  /** Checks a condition on every tick. False if the call or the replica ends first. */
+  async #waitFor(isMet: () => boolean, options: CallOptions): Promise<boolean> {
+    const { tickMs } = this.#options;
+    const endMs = performance.now() +
+      this.#options.admission.timeoutOf(options);
+    while (!isMet() && performance.now() < endMs) {
+      if (options.reader?.cancelled || this.#group.isClosed) break;
+      await new Promise((resolve) => setTimeout(resolve, tickMs));
+    }
+    return isMet();
+  }
+
+  // ---------------------------------------------------------------- leadership
+
+  /** Transfers leadership to a node, or to any if `nodeId` is empty. Returns the new leader. */
+  transferLeadership(nodeId: string, options: CallOptions): Promise<string> {
+    const to = nodeId === "" ? "any node" : printable(nodeId);
+    const run = () => this.#transfer(nodeId, options);
+    return this.#options.audit.run(
+      `transfer the leadership to ${to}`,
+      options,
+      run,
+    );
+  }
+
+  async #transfer(nodeId: string, options: CallOptions): Promise<string> {
+    const action = "transfer the leadership";
+    const access = { type: "administer", action } as const;
+    // Serializable: without a majority, the error should be about the transfer, not about a read.
+    const { gate, admission } = this.#options;
+    await waitAt(gate, access, { ...options, serializable: true });
+    admission.check(access, options.caller);
+    const { configuration, term: before } = this.#group.core;
+    const target = nodeId === ""
+      ? null
+      : configuration.voters.find((member) => nodeOfMember(member) === nodeId);
+    if (target === undefined) {
+      refuse(`${printable(nodeId)} cannot lead: it is not a voter`);
+    }
+    if (target === null && configuration.voters.length < 2) {
+      refuse("Leadership cannot be transferred: there is no other voter");
+    }
+    if (target !== null && this.#group.core.leader === target) return nodeId;
+    this.#group.transferLeadership(target);
+    const hasMoved = () => {
+      const { leader, term } = this.#group.core;
+      return leader !== null && term > before &&
+        (target === null || leader === target);
+    };
+    if (await this.#waitFor(hasMoved, options)) {
+      return nodeOfMember(this.#group.core.leader!);
+    }
+    throw new DkvError(
+      "OUTCOME_UNKNOWN",
+      "Leadership was not transferred before the deadline, but may still be",
+    );
+  }
+}

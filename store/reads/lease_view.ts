@@ -1,0 +1,114 @@
+/**
+ * The leases and TTLs of a store, as one caller may see them. Leases have no history, so the view
+ * shows their newest state.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
+import type { LeaseInfo, Store } from "../../store.ts";
+import type { Access } from "../footprint.ts";
+import { printable } from "../operations/validate.ts";
+import type { Key } from "../range.ts";
+import { KEYS_PER_STEP } from "./range_read.ts";
+
+export type LeaseSource = Pick<
+  Store,
+  "isPaused" | "leaseInfo" | "leaseOfKey" | "leaseIds" | "leaseKeys"
+>;
+
+export interface LeaseViewOptions {
+  /** Leases end by the log time, and TTLs by the Unix time. */
+  readonly clocks: { readonly logTimeMs: number; readonly wallMs: number };
+  /** The permissions of the caller. `check` throws where `isAllowed` is false. */
+  readonly permissions: {
+    isAllowed(access: Access): boolean;
+    check(access: Access): void;
+  };
+}
+
+const ALL_KEYS = { start: "", end: null };
+
+export class LeaseView {
+  readonly #source: () => LeaseSource;
+  readonly #options: LeaseViewOptions;
+
+  /** `source` returns the current store: a snapshot may replace the store between two steps. */
+  constructor(source: () => LeaseSource, options: LeaseViewOptions) {
+    this.#source = source;
+    this.#options = options;
+  }
+
+  /** Null if the lease doesn't exist. */
+  find(lease: bigint): LeaseInfo | null {
+    const { clocks } = this.#options;
+    if (!isDeadline(lease)) {
+      return this.#source().leaseInfo(lease, clocks.logTimeMs);
+    }
+    // The store keeps only the deadline of a TTL, so the remaining time stands in for its length.
+    const remainingMs = Math.max(0, deadlineOf(lease) - clocks.wallMs);
+    return { lease, ttlMs: Math.max(1, remainingMs), remainingMs };
+  }
+
+  /** @throws {DkvError} LEASE_NOT_FOUND */
+  get(lease: bigint): LeaseInfo {
+    const info = this.find(lease);
+    if (info !== null) return info;
+    throw new DkvError("LEASE_NOT_FOUND", `Lease ${lease} does not exist`);
+  }
+
+  /**
+   * The lease or the TTL of a key. The result has the lease 0n if the key doesn't expire.
+   *
+   * @throws {DkvError} KEY_NOT_FOUND
+   */
+  ofKey(key: Key): LeaseInfo {
+    const lease = this.#source().leaseOfKey(key);
+    if (lease === null) {
+      throw new DkvError("KEY_NOT_FOUND", `Key not found: ${printable(key)}`);
+    }
+    return this.find(lease) ?? { lease, ttlMs: 0, remainingMs: 0 };
+  }
+
+  /**
+   * The keys of a lease, sorted.
+   *
+   * @throws {DkvError} LEASE_NOT_FOUND; PERMISSION_DENIED unless the caller may read all the keys
+   */
+  *keysOf(lease: bigint): Steps<Key[]> {
+    // A paused command may have deleted a part of the keys, and the set of keys has no older
+    // version to show instead. So wait for the end of the command.
+    while (this.#source().isPaused) yield;
+    this.get(lease);
+    const keys = this.#source().leaseKeys(lease);
+    yield* this.#checkReadable(keys);
+    return keys;
+  }
+
+  /**
+   * The ids of all leases, the next one to expire first.
+   *
+   * @throws {DkvError} PERMISSION_DENIED unless the caller may read the keys of all leases
+   */
+  *ids(): Steps<bigint[]> {
+    const store = this.#source();
+    const ids = store.leaseIds();
+    const keys = ids.values().flatMap((lease) => store.leaseKeys(lease));
+    yield* this.#checkReadable(keys);
+    return ids;
+  }
+
+  *#checkReadable(leased: Iterable<Key>): Steps<void> {
+    const { permissions } = this.#options;
+    if (permissions.isAllowed({ type: "read", range: ALL_KEYS })) return;
+    const keys: Key[] = [];
+    for (const key of leased) {
+      if (keys.push(key) < KEYS_PER_STEP) continue;
+      permissions.check({ type: "readLeased", keys: keys.splice(0) });
+      yield;
+    }
+    permissions.check({ type: "readLeased", keys });
+  }
+}
