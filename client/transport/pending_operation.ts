@@ -6,10 +6,11 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { encode } from "../../base/protobuf.ts";
+import { encode, type Writer } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
 import type { OrderedCall } from "./call_order.ts";
+import { afterFailure, type FailedCall, type RetryDecision } from "./retry.ts";
 
 /** The most bytes that a message adds to an encoded operation: a tag, a length and a timeout. */
 export const OPERATION_HEAD_BYTES = 10;
@@ -20,6 +21,21 @@ export const OPERATION_HEAD_BYTES = 10;
 const OPERATION_BYTES_MAX = 8 * 1024 * 1024;
 /** The approximate memory of a pending operation, besides its encoded bytes. */
 const OPERATION_OVERHEAD_BYTES = 400;
+/** The number of the field `operations` of a `PipelineRequest`. */
+const OPERATIONS_FIELD = 3;
+
+/**
+ * Timeout of the first attempt; doubled with each attempt. With `GRACE_MS`, it is as long as the
+ * first attempt of a unary call in `endpoints.ts`.
+ */
+const ATTEMPT_MS = 1300;
+/** A stream counts as dead when a response is this much later than the timeout of its attempt. */
+const GRACE_MS = 200;
+/**
+ * The node's timeout is this much shorter than the client's, so that the node's error arrives
+ * before the client gives up. Nodes measure timeouts in ticks, of 50 ms by default.
+ */
+const MARGIN_MS = 100;
 
 /** A put, get, delete, transaction or atomic write, as a node receives it. */
 export type Request = NonNullable<api.PipelineOperation["operation"]>;
@@ -109,6 +125,48 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   /** Its approximate memory, in bytes. */
   get bytes(): number {
     return OPERATION_OVERHEAD_BYTES + this.encoded.length;
+  }
+
+  /**
+   * Begins the next attempt: adds the operation to a `PipelineRequest`, with a timeout for the
+   * node.
+   */
+  writeAttempt(writer: Writer, nowMs: number): void {
+    const attemptMs = ATTEMPT_MS * 2 ** Math.min(this.attempts++, 10);
+    const leftMs = Math.min(attemptMs, this.deadlineMs - nowMs);
+    const marginMs = Math.min(MARGIN_MS, leftMs / 4);
+    this.responseDueMs = nowMs + attemptMs + GRACE_MS;
+    // Only the timeout differs between attempts. It goes in front of the encoded operation, because
+    // protobuf merges two encodings that follow each other.
+    const opened = writer.open(OPERATIONS_FIELD, this.encoded.length + 3);
+    writePipelineOperation(writer, {
+      id: 0,
+      sequence: 0,
+      timeoutMs: Math.max(1, Math.ceil(leftMs - marginMs)),
+      operation: null,
+      after: 0,
+    });
+    writer.raw(this.encoded);
+    writer.close(opened);
+  }
+
+  /** Records that the last attempt has failed, and returns what should follow. */
+  failAttempt(
+    error: DkvError,
+    { usesFetch, stream }: Required<Pick<FailedCall, "usesFetch" | "stream">>,
+  ): RetryDecision {
+    const next = afterFailure(error, {
+      isWrite: this.isWrite,
+      attempts: this.attempts,
+      maybeApplied: this.maybeApplied,
+      leftMs: this.deadlineMs - performance.now(),
+      random: Math.random(),
+      usesFetch,
+      stream,
+    });
+    this.error = error;
+    this.maybeApplied = next.maybeApplied;
+    return next;
   }
 }
 

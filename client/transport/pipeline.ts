@@ -27,7 +27,6 @@ import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   KEY_VALUE_PIPELINE,
   readPipelineResponse,
-  writePipelineOperation,
   writePipelineRequest,
 } from "../../proto/generated/kvstore_client.ts";
 import { blockerOf } from "./call_order.ts";
@@ -47,7 +46,7 @@ import {
   type Request,
   type Response,
 } from "./pending_operation.ts";
-import { afterFailure, type FailedCall, type RetryDecision } from "./retry.ts";
+import type { FailedCall, RetryDecision } from "./retry.ts";
 import { SendQueue } from "./send_queue.ts";
 import { SEQUENCES_MAX, type Session } from "./session.ts";
 import { attend } from "./worker_requests.ts";
@@ -71,21 +70,6 @@ const MESSAGE_BYTES = 128 * 1024;
 const MESSAGE_READS_MAX = 128;
 /** An upper bound on the bytes that a message needs besides its operations. */
 const HEAD_BYTES = 128;
-/** The number of the field `operations` of a `PipelineRequest`. */
-const OPERATIONS_FIELD = 3;
-
-/**
- * Timeout of the first attempt; doubled with each attempt. With `GRACE_MS`, it is as long as the
- * first attempt of a unary call in `endpoints.ts`.
- */
-const ATTEMPT_MS = 1300;
-/** A stream counts as dead when a response is this much later than the timeout of its attempt. */
-const GRACE_MS = 200;
-/**
- * The node's timeout is this much shorter than the client's, so that the node's error arrives
- * before the client gives up. Nodes measure timeouts in ticks, of 50 ms by default.
- */
-const MARGIN_MS = 100;
 
 /** The response to an operation of this type that has succeeded. */
 export type PipelineResponse<Type> = Extract<Response, { readonly type: Type }>;
@@ -349,32 +333,12 @@ export class Pipeline {
         parallelGet,
       });
       for (const pending of batch) {
-        const { encoded, id } = pending;
-        stream.inFlight.set(id, pending);
+        stream.inFlight.set(pending.id, pending);
         pending.message = this.#lastMessage;
-        // Only the timeout differs between attempts. It goes in front of the encoded operation,
-        // because protobuf merges two encodings that follow each other.
-        const opened = writer.open(OPERATIONS_FIELD, encoded.length + 3);
-        writePipelineOperation(writer, {
-          id: 0,
-          sequence: 0,
-          timeoutMs: this.#beginAttempt(pending, nowMs),
-          operation: null,
-          after: 0,
-        });
-        writer.raw(encoded);
-        writer.close(opened);
+        pending.writeAttempt(writer, nowMs);
+        this.#checkAtMs = Math.min(this.#checkAtMs, pending.responseDueMs);
       }
     }, bytes);
-  }
-
-  /** Counts an attempt, and returns the milliseconds that the node may take for it. */
-  #beginAttempt(pending: PendingOperation, nowMs: number): number {
-    const attemptMs = ATTEMPT_MS * 2 ** Math.min(pending.attempts++, 10);
-    const leftMs = Math.min(attemptMs, pending.deadlineMs - nowMs);
-    pending.responseDueMs = nowMs + attemptMs + GRACE_MS;
-    this.#checkAtMs = Math.min(this.#checkAtMs, pending.responseDueMs);
-    return Math.max(1, Math.ceil(leftMs - Math.min(MARGIN_MS, leftMs / 4)));
   }
 
   /**
@@ -463,7 +427,7 @@ export class Pipeline {
     else this.#queue.pause(pending, performance.now() + next.pauseMs);
   }
 
-  /** Decides what follows a failed attempt, and records whether the attempt may have an effect. */
+  /** Decides what follows a failed attempt, and tells the session if the attempt is lost. */
   #decide(
     pending: PendingOperation,
     { error, stream, end }: {
@@ -472,17 +436,8 @@ export class Pipeline {
       end?: FailedCall["stream"];
     },
   ): RetryDecision {
-    const next = afterFailure(error, {
-      isWrite: pending.isWrite,
-      attempts: pending.attempts,
-      maybeApplied: pending.maybeApplied,
-      leftMs: pending.deadlineMs - performance.now(),
-      random: Math.random(),
-      usesFetch: stream.endpoint.connection.usesFetch,
-      stream: end,
-    });
-    pending.error = error;
-    pending.maybeApplied = next.maybeApplied;
+    const { usesFetch } = stream.endpoint.connection;
+    const next = pending.failAttempt(error, { usesFetch, stream: end });
     if (next.isLost && pending.sequence > 0) this.#session.hasLostWrites = true;
     return next;
   }
