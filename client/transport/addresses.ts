@@ -8,7 +8,7 @@ import { joinHostPort, parseHostPort } from "../../base/host_port.ts";
 import { DkvError } from "../../base/errors.ts";
 import { checkArgument } from "../arguments.ts";
 
-/** The nodes of `config/nodes.json`. */
+/** The addresses of the local cluster in `config/nodes.json`. */
 export const DEFAULT_ENDPOINTS =
   "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053";
 
@@ -31,7 +31,8 @@ export function parseAddresses(
   for (const text of all) {
     checkArgument("endpoint", { kind: "text", value: text });
   }
-  // A password may contain commas, so no part of such a text may be shown.
+  // The error doesn't quote the text. It may be a URL with a password, and since a password may
+  // contain commas, any piece of the text could be part of the password.
   if (all.some((text) => /@|:\/\//.test(text))) {
     throw invalid(
       "a URL or a login. A URL must be the only text, and begin with dkv:// or dkvs://",

@@ -1,16 +1,21 @@
 /**
  * Finds the earlier calls of a client that a new call must follow, so that calls on one key take
- * effect in the order in which the program made them, as on one connection to Redis.
+ * effect in the order in which the program made them, as on one connection to Redis. A write
+ * follows the previous write of its key and the reads since then. A read follows the previous
+ * write.
  *
  * ```text
  *   put k ◀── get k ◀─┬─ put k ◀── put k
  *         ◀── get k ◀─┘
  * ```
  *
- * The store keeps the order of calls with sequence numbers (`after` in `proto/kvstore.proto`), so
- * such a call is sent right behind the previous calls. Writes have numbers, and a read between two
- * writes gets a number. Other reads cost no log entry: they wait for the write before them, and the
- * next write waits for them. So thousands of calls on one key take a few round trips.
+ * There are two ways to follow a call. If both calls go through the log, the later request names
+ * the sequence number of the earlier request (`after` in `proto/kvstore.proto`). The store then
+ * keeps the order, so the client sends the calls right behind each other. Otherwise, the client
+ * holds the later call back until the earlier call has its result.
+ *
+ * All writes go through the log, and so does a read between two unsettled writes of its key. So
+ * thousands of calls on one key take only a few round trips.
  *
  * @module
  */
@@ -19,15 +24,18 @@ import { type FullTarget, isKey } from "../keys.ts";
 
 /** What the order needs to know of a call. */
 export interface OrderedCall<Call> {
-  /** 0 for a read outside of the log. */
+  /** Its sequence number; 0 for a read that doesn't go through the log. */
   readonly sequence: number;
-  /** The names of its keys. */
+  /** Its keys, as {@linkcode namesOf} returns them. */
   readonly keys: readonly string[];
   readonly settled: boolean;
   readonly isInFlight: boolean;
   /** The calls that must be settled before this call is sent. */
   earlier: Call[] | null;
-  /** The calls that only must be in flight or settled, because the store keeps the order. */
+  /**
+   * The calls that the request of this call names, so that the store applies them first. This call
+   * may be sent as soon as they are in flight.
+   */
   follows: Call[] | null;
 }
 
@@ -36,10 +44,11 @@ interface KeyCalls<Call> {
   readonly key: string;
   readonly hash: number;
   lastWrite: Call | null;
-  /** Since `lastWrite`. */
+  /** The reads that were made after `lastWrite`. */
   reads: Call[] | null;
+  /** The number of unsettled calls on the key. At 0, the key leaves the table. */
   unsettled: number;
-  /** In the same bucket. */
+  /** The next key in the same bucket of the hash table. */
   next: KeyCalls<Call> | null;
 }
 
@@ -50,8 +59,9 @@ const SEED = Math.random() * 2 ** 32 | 0;
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /**
- * The names of the single keys: ranges have no order with other calls. Binary keys that differ may
- * get the same name, which only orders more calls than necessary.
+ * The keys among the targets, as text. Ranges are left out, because they have no order with other
+ * calls. Two binary keys may decode to the same text; their calls then wait for each other
+ * needlessly, which does no harm.
  */
 export function namesOf(targets: readonly FullTarget[]): readonly string[] {
   if (targets.every(isText)) return targets;
@@ -64,10 +74,11 @@ function isText(target: FullTarget): target is string {
   return typeof target === "string";
 }
 
+/** The unsettled calls of one pipeline, by key. */
 export class CallOrder<Call extends OrderedCall<Call>> {
   /**
-   * A hash table with chaining. With a `Map`, which is rebuilt again and again while keys come and
-   * go, a call takes half as much CPU time again.
+   * A hash table with chaining, from a key to its calls. V8 rebuilds the table of a `Map` again and
+   * again while keys come and go. With a `Map`, a call would take 1.5 times the CPU time.
    */
   #buckets = emptyBuckets<Call>(BUCKETS_MIN);
   #size = 0;
@@ -77,7 +88,7 @@ export class CallOrder<Call extends OrderedCall<Call>> {
     return this.#find(key, hashOf(key))?.reads ?? null;
   }
 
-  /** Adds a call, and sets its `earlier`. */
+  /** Adds a new call, and puts the calls that it must follow into its field `earlier`. */
   add(call: Call): void {
     for (const key of call.keys) {
       const hash = hashOf(key);
@@ -92,14 +103,15 @@ export class CallOrder<Call extends OrderedCall<Call>> {
         calls.reads = null;
       } else if (reads === null) calls.reads = [call];
       else if (reads.push(call) > 2 * calls.unsettled) {
+        // Otherwise, the list would grow for ever on a key that is read all the time.
         calls.reads = reads.filter(({ settled }) => !settled);
       }
     }
   }
 
   /**
-   * Call when a call is settled. If it has failed, later calls wait for the calls that it was
-   * waiting for.
+   * Removes a call that is settled. A call can fail while it still waits for earlier calls. It then
+   * keeps them in `earlier`, so that the calls behind it wait for them instead of overtaking them.
    */
   remove(call: Call): void {
     for (const key of call.keys) {
@@ -107,7 +119,9 @@ export class CallOrder<Call extends OrderedCall<Call>> {
       if (--calls.unsettled === 0) this.#delete(calls);
     }
     if (call.follows !== null) (call.earlier ??= []).push(...call.follows);
-    const left = call.earlier?.filter((one) => !one.settled || one.earlier);
+    const left = call.earlier?.filter((earlier) =>
+      !earlier.settled || earlier.earlier
+    );
     call.earlier = left?.length ? left : null;
     call.follows = null;
   }
@@ -177,7 +191,10 @@ function hashOf(key: string): number {
   return hash >>> 2;
 }
 
-/** A call that `call` has to wait for; null if it may be sent. */
+/**
+ * Returns a call that `call` still has to wait for; null if `call` may be sent. Along the way, it
+ * replaces each settled call in `call.earlier` by the calls that the settled call was waiting for.
+ */
 export function blockerOf<Call extends OrderedCall<Call>>(
   call: Call,
 ): Call | null {
@@ -194,7 +211,7 @@ export function blockerOf<Call extends OrderedCall<Call>>(
     earlier.pop();
     if (last.earlier === null || (seen ??= new Set()).has(last)) continue;
     seen.add(last);
-    for (const one of last.earlier) earlier.push(one);
+    for (const inherited of last.earlier) earlier.push(inherited);
   }
   return call.follows?.find(({ isInFlight }) => !isInFlight) ?? null;
 }

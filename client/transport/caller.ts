@@ -25,9 +25,13 @@ export function withCaller(error: unknown): unknown {
   return new DkvError(code, message, cause === undefined ? {} : { cause });
 }
 
-/** Rejects with the error. Resolve a promise with this, to add its waiting callers to the stack. */
+/**
+ * Returns a promise that rejects with a copy of the error. Resolve a caller's promise with it,
+ * instead of rejecting the caller's promise: the stack of the copy then shows the waiting caller.
+ */
 export async function rejected(error: unknown): Promise<never> {
-  // The other promise subscribes to this promise in the next microtask.
+  // The caller's promise subscribes to this promise only in a later microtask. Until then, the
+  // runtime can't see who waits for this function.
   await null;
   await null;
   throw withCaller(error);

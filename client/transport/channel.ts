@@ -16,9 +16,12 @@ import { errorOf } from "./messages.ts";
 export const KIB = 1024;
 export const MESSAGE_BYTES_MAX = 32 * KIB * KIB;
 export const TICK_MS = 1000;
-/** During a call, a node that was silent for this many ticks is sent a PING… */
+/** If a node is silent for this many ticks while a call is open, the client sends it a PING. */
 export const PING_TICKS = 3;
-/** …and has until this tick to answer it. Suspended processes keep their sockets open. */
+/**
+ * If a node is silent for more ticks, in spite of the PING, its calls fail. The socket alone would
+ * not tell: a suspended process keeps its sockets open.
+ */
 export const SILENT_TICKS_MAX = 6;
 /** The header `grpc-timeout` has at most 8 digits. */
 const TIMEOUT_MS_MAX = 99_999_999;
@@ -36,11 +39,11 @@ export interface CallHandlers {
   onEnd(error: DkvError | null): void;
 }
 
-/** What ends a call early, and what keeps it from being applied again. */
+/** The timeout and the abort signal of a call, and for a write its id. */
 export interface CallLimits {
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal | undefined;
-  /** See `proto/formats/write_id.ts`. */
+  /** Lets the store recognize a retry of a write. `proto/formats/write_id.ts` has the format. */
   readonly writeId?: string;
 }
 
@@ -48,14 +51,18 @@ export interface CallLimits {
 export interface Connecting {
   /** Null for connections without TLS. Returns the options of `node:tls` for a new connection. */
   readonly tls: (() => Record<string, string>) | null;
-  /** Its id is sent with every call, unless it is empty. */
+  /**
+   * The client's cluster. Every call carries its id, once that is known, so that nodes of other
+   * clusters refuse the call.
+   */
   readonly cluster?: { readonly id: string };
-  /** Sent with every call; empty before the login, and without one. */
+  /** The token of the login, which every call carries. Empty if the client has not logged in. */
   token: string;
-  /** True before the login, and after it has ended. */
+  /** True before the first login, and after a node has refused the token. */
   mustLogIn?: boolean;
   /**
-   * How long the node may take for its first bytes, if that is more than it may be silent later.
+   * How long a new connection may wait for the node's first bytes. It matters only if it is longer
+   * than the silence that is allowed later, `SILENT_TICKS_MAX`.
    */
   readonly setupMsMax?: number;
 }
@@ -63,21 +70,22 @@ export interface Connecting {
 /** The limits of the node or the proxy at an address, as earlier connections have shown them. */
 export class ServerLimits {
   /**
-   * Calls on a new connection, until the server's first frame says how many it takes. RFC 9113,
-   * 6.5.2.
+   * How many calls a new connection takes before the server's first frame has told its limit. The
+   * default is the minimum that RFC 9113 recommends in section 6.5.2.
    */
   callsMax = 100;
-  /** The total size of the requests of a call. Only proxies limit it. */
+  /** The most bytes that all requests of one call may have together. Only proxies limit that. */
   callBytesMax = Infinity;
   /**
-   * Messages share a POST up to this size, which nginx accepts by default. 0 once a proxy has
-   * refused such a POST.
+   * Over `fetch`, several messages share a POST up to this size, which nginx accepts by default.
+   * Once a proxy has refused a shared POST, it is 0, and each message gets a POST of its own.
    */
   sharedBytesMax = 1_000_000;
 
   /**
-   * Recognizes a proxy by a response. Nodes have no limit on a call, but nginx applies its
-   * `client_max_body_size`, by default 1 MiB, to all messages together.
+   * Lowers `callBytesMax` if a response comes from a proxy, which the header `server` or the status
+   * 413 shows. A node has no such limit, but nginx applies its `client_max_body_size`, by default 1
+   * MiB, to all messages of a call together.
    */
   learnFrom(headers: Headers): void {
     if (headerOf(headers, "server") !== undefined || isTooLarge(headers)) {
@@ -99,7 +107,10 @@ export function noResponse(address: string): DkvError {
   return new DkvError("UNREACHABLE", `${address} does not respond`);
 }
 
-/** Its code isn't UNREACHABLE, because a retry can't help. */
+/**
+ * The error for an address that the runtime doesn't let the program connect to. Its code isn't
+ * UNREACHABLE, because the client would then retry in vain.
+ */
 export function noPermission(address: string, cause: Error): DkvError {
   const text = `The program has no permission to connect to ${address}`;
   return new DkvError("CONFIG_INVALID", text, { cause });
@@ -112,7 +123,7 @@ export function tooLarge(address: string): DkvError {
 }
 
 export interface CallSettings extends CallLimits {
-  /** Empty for `default`. */
+  /** The name of the database that the call is for; empty for `default`. */
   readonly database: string;
   /** For `Status` and `Activity`: another node, to which the connected node passes the call. */
   readonly nodeId?: string;
@@ -124,7 +135,8 @@ export interface ChannelOptions {
   /** Called when the connection has ended, for any reason. */
   readonly onClose: () => void;
   /**
-   * Called if the connection is set up only after it was retired. Returns true to use it after all.
+   * Called if the node's first bytes arrive when the client has already retired the connection.
+   * Returns true if the client wants to use the connection after all.
    */
   readonly onLate: () => boolean;
 }
@@ -154,8 +166,8 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
   flush(): void {}
 
   /**
-   * Closes the connection when its calls have ended. A load balancer can give the next one to
-   * another node.
+   * Takes no new calls, and closes the connection when its calls have ended. The client then opens
+   * a new connection, which a load balancer may give to another node.
    */
   retire(): void {}
 
@@ -179,7 +191,11 @@ export abstract class ClientCall {
   abstract readonly isFullDuplex: boolean;
   /** True once the node has asked for a new connection. The call may go on. */
   isGoingAway = false;
-  /** What a proxy may see as one request. The bytes include prefixes. */
+  /**
+   * The number of messages, and their bytes with prefixes, in the call's current HTTP request. A
+   * proxy applies its size limit to that request as a whole. Over `fetch`, only messages are
+   * counted.
+   */
   sentMessages = 0;
   sentBytes = 0;
   protected isClosed = false;
@@ -206,15 +222,19 @@ export abstract class ClientCall {
   /** Sends a message in this event-loop iteration. */
   abstract send(message: Uint8Array): void;
   /**
-   * Sends the message that `write` writes, at the latest when {@linkcode Channel.flush} is called.
+   * Adds a message, which `write` encodes and which has about `expectedBytes`. Unlike `send`, it
+   * may wait for the next {@linkcode Channel.flush}, so that many messages share a write.
    */
   abstract queue(write: (writer: Writer) => void, expectedBytes: number): void;
   /** Sends no more messages. */
   abstract end(): void;
-  /** The node stops sending when it has used up its window, until `resume`. */
+  /**
+   * Stops asking for more responses, until `resume`. The node stops sending when it has used up its
+   * flow-control window, so some responses may still arrive.
+   */
   abstract pause(): void;
   abstract resume(): void;
-  /** Called once, when the call ends for any reason. */
+  /** Frees what carries the call. Called once, when the call ends for any reason. */
   protected abstract abort(): void;
 
   /** Ends the call without calling `onEnd`. */
@@ -233,14 +253,18 @@ export abstract class ClientCall {
   }
 }
 
-/** The headers of a call: the headers that most calls share, and the others. */
+/**
+ * The headers of a call. The `constant` headers are the same for most calls, so HTTP/2 can compress
+ * them well; the `variable` headers differ from call to call.
+ */
 export function metadataOf(
   { path }: Method,
   { timeoutMs = Infinity, database, writeId, nodeId }: CallSettings,
   connecting: Connecting,
 ): { constant: Headers; variable: Headers } {
   const ms = Math.max(1, Math.ceil(timeoutMs));
-  // Nodes refuse every call with an expired token, also the calls that lead to the next login.
+  // The calls that lead to a new login carry no token, because nodes refuse every call with an
+  // expired token.
   const isLogin = connecting.mustLogIn && /\/(Status|LogIn)$/.test(path);
   const token = isLogin ? "" : connecting.token;
   const clusterId = connecting.cluster?.id;
@@ -277,7 +301,9 @@ export function statusError(
       return noResponse(address);
     case undefined:
       return cannotReach(address, "the response has no gRPC status");
-    default: // Also RESOURCE_EXHAUSTED, which a proxy may send after it has passed the request on.
+    default:
+      // A status without dkv's own code comes from a proxy, which may have passed the request on.
+      // So even RESOURCE_EXHAUSTED becomes UNREACHABLE, after which a write may have been applied.
       return cannotReach(address, message);
   }
 }

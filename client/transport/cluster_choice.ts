@@ -11,19 +11,25 @@ import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { DEFAULT_ENDPOINTS } from "./addresses.ts";
 
 /**
- * Takes the place of the id for good. No node has this id, so even the old disks refuse the client.
+ * The client's cluster id, for good, once a cluster that was restored from a backup has taken over
+ * the addresses. No node has this id, so all nodes refuse the client, even nodes of the old cluster
+ * that come back.
  */
 const REPLACED = "replaced";
 
 export class ClusterChoice {
-  /** Empty until the cluster is chosen. */
+  /** The id of the client's cluster; empty until the cluster is chosen. */
   id: string;
   readonly #addresses: readonly string[];
-  /** The latest query of each address, and its result if the node knows its cluster. */
+  /** The latest status query to each address. These promises never reject. */
   readonly #queries = new Map<string, Promise<unknown>>();
+  /** The result of that query, for each address whose node has responded and knows its cluster. */
   readonly #statuses = new Map<string, NodeStatus>();
   readonly #chosen = Promise.withResolvers<void>();
-  /** Of the client's cluster; Infinity until one of its nodes has responded. */
+  /**
+   * The revision at which the client's cluster was restored from a backup; Infinity until one of
+   * its nodes has responded. Another cluster with a higher revision counts as its replacement.
+   */
   #restoredRevision = Infinity;
 
   constructor(addresses: readonly string[], id = "") {
@@ -82,20 +88,23 @@ export class ClusterChoice {
   }
 
   #count(id: string): number {
-    return [...this.#statuses.values()].filter((one) => one.clusterId === id)
+    return [...this.#statuses.values()].filter((status) =>
+      status.clusterId === id
+    )
       .length;
   }
 
   /**
-   * True if a cluster can be chosen without a majority, because its other members explain the
-   * silent addresses. A cluster that has a leader although most addresses are silent has its
-   * members elsewhere.
+   * True if the client may choose the cluster of this status, although that cluster has not
+   * responded at a majority of the addresses. No other cluster may have responded, and the silent
+   * addresses must plausibly be members of this cluster that are down. That is not plausible if the
+   * cluster has too few members, or if it has a leader although most addresses are silent.
    */
   #isEnough({ clusterId, memberCount, leader }: NodeStatus): boolean {
     const count = this.#count(clusterId);
     const half = this.#addresses.length / 2;
     if (count < this.#statuses.size) return false;
-    // A single node on this machine has only the first of the default addresses.
+    // A program that uses the default addresses may well run just one node, at the first address.
     if (this.#addresses.join() === DEFAULT_ENDPOINTS) return true;
     return memberCount > half && (count >= half || leader === "");
   }

@@ -41,7 +41,10 @@ export interface ConnectOptions extends CallOptions {
    * timeout.
    */
   readonly lazy?: boolean;
-  /** With `lazy` and a sharded `database`: its number of shards, for which the client can't ask. */
+  /**
+   * The number of shards of `database`. Only a `lazy` client of a sharded database needs it,
+   * because such a client can't ask the cluster before its first call.
+   */
   readonly shards?: number;
   /**
    * Add keys and the ids of messages to the spans of OpenTelemetry. Values are never added.
@@ -50,7 +53,7 @@ export interface ConnectOptions extends CallOptions {
   readonly traceKeys?: boolean;
 }
 
-/** With which certificates to connect. */
+/** The certificates for encrypted connections. */
 export interface TlsOptions {
   /**
    * The certificate of the authority that signed the certificates of the nodes, in PEM format, as
@@ -92,12 +95,14 @@ export const TLS_OPTIONS = {
 /** Addresses, and the options that came with them. */
 export interface ConnectTarget
   extends Pick<ConnectOptions, "user" | "password" | "database" | "clusterId"> {
-  /** The function reads files. */
+  /** True for TLS without files, or a function that reads the certificates from their files. */
   readonly tls?: true | (() => TlsOptions);
   readonly addresses: readonly string[];
 }
 
-/** A password may contain any character, so the login ends at the last `@`. */
+/**
+ * Matches a URL of dkv. A password may contain any character, so the login ends at the last `@`.
+ */
 const URL_REGEXP =
   /^dkv(?<tls>s?):\/\/(?:(?<user>[^:]*)(?::(?<password>.*))?@)?(?<hosts>[^/?@]*)(?:\/(?<database>[^?@]*))?(?:\?(?<query>[^@]*))?$/s;
 const TLS_FILES = ["ca", "cert", "key"] as const;
@@ -119,7 +124,7 @@ export function parseTarget(
   const { clusterId, ...paths } = Object.fromEntries(
     new URLSearchParams(query),
   );
-  const isKnown = (name: string) => TLS_FILES.some((one) => one === name);
+  const isKnown = (name: string) => TLS_FILES.some((file) => file === name);
   if (!Object.keys(paths).every(isKnown)) throw invalidUrl();
   const tls = tlsOf(paths) ?? (parts["tls"] === "s" || undefined);
   try {
@@ -137,7 +142,8 @@ export function parseTarget(
 }
 
 /**
- * Addresses that all begin with `http://` or `https://`, for `fetch`; null for any other endpoints.
+ * The target for endpoints that all begin with `http://` or `https://`, which the client reaches
+ * with `fetch`. Null for any other endpoints.
  */
 export function httpTarget(
   endpoints: string | readonly string[],
@@ -155,7 +161,8 @@ export function defaultEndpoints(): string {
 }
 
 /**
- * What the environment variables say. A URL in DKV_ENDPOINTS takes precedence over the others.
+ * The target that the environment variables describe. A URL in DKV_ENDPOINTS takes precedence over
+ * the other variables.
  *
  * @throws {DkvError} CONFIG_INVALID
  */
@@ -195,7 +202,8 @@ function readTls(paths: Paths): TlsOptions {
     try {
       return path ? [[name, readFileSync(path, "utf8")] as const] : [];
     } catch (cause) {
-      // The path could be a key that was given in place of its file.
+      // The error leaves out the path: someone may have passed a private key instead of its file
+      // name.
       const { code, name: reason } = cause as NodeJS.ErrnoException;
       const text = `Cannot read the file for ${name}: ${code ?? reason}`;
       throw new DkvError("CONFIG_INVALID", text);

@@ -1,6 +1,7 @@
 /**
- * The connections of a client: one to each node, whichever databases and shards it uses. They also
- * share its login.
+ * The connections of a client: one to each node, whichever databases and shards the client uses.
+ * `Connections` also holds what else these databases and shards share: the login, the default
+ * timeout, the count of memory, and everything that ends when the client is closed.
  *
  * @module
  */
@@ -21,7 +22,7 @@ import { type FullTarget, toBase64Url, toBytes } from "../keys.ts";
 import { DefaultChannel, latestOf, setImmediate } from "./runtime.ts";
 import type { Tracing } from "./tracing.ts";
 
-/** A login that is more recent is not repeated. */
+/** The client doesn't log in again within this time after a login. */
 const LOGIN_MS_MIN = 1000;
 const TIMEOUT_MS = 5000;
 
@@ -31,7 +32,10 @@ interface Identity {
   readonly tls?: TlsOptions | (() => TlsOptions) | null;
   readonly clusterId?: string | undefined;
   readonly login?: api.LogInRequest | null;
-  /** For setting up a connection, and for each call without a timeout of its own. Default: 5000. */
+  /**
+   * The timeout for setting up a connection, and for each call that has no timeout of its own.
+   * Default: 5000.
+   */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -40,13 +44,21 @@ export class NodeConnection {
   /** `host:port`. */
   readonly address: string;
   readonly limits: ServerLimits = new ServerLimits();
-  /** The shortest time of a status query since the node last failed; Infinity if there was none. */
+  /**
+   * The shortest time that a status query has taken since the node was last unreachable. Infinity
+   * if no query has succeeded since.
+   */
   roundTripMs = Infinity;
-  /** When the node may be queried again only to measure that time, by `performance.now()`. */
+  /**
+   * The earliest time for the next query that only measures `roundTripMs`, by `performance.now()`.
+   */
   measureAtMs = 0;
   readonly #connecting: Connecting;
   #channel: Channel | null = null;
-  /** All connections that are not closed; the ones besides `#channel` only end their calls. */
+  /**
+   * All connections that are not closed. Only `#channel` gets new calls; the others stay open until
+   * their calls have ended.
+   */
   readonly #channels = new Set<Channel>();
   #isClosed = false;
 
@@ -76,8 +88,9 @@ export class NodeConnection {
   }
 
   /**
-   * Uses a retired connection that was only slow to set up, unless a newer connection is ready. A
-   * new connection would take as long again.
+   * Makes a connection current again that was given up during a slow setup, and is ready now. On a
+   * slow network, each new connection would be given up in the same way, and no call would ever
+   * succeed. Returns false if a newer connection is ready already.
    */
   #adopt(late: Channel): boolean {
     const newer = this.#channel;
@@ -106,15 +119,20 @@ export class NodeConnection {
 }
 
 /**
- * The limits of a write. With `targets`, it changes only these keys, in the store of `endpoints`.
+ * The timeout and the signal of a write, and what it may change. If `targets` is set, the write
+ * changes only these keys, in the shard that `endpoints` leads to.
  */
 export interface WriteScope extends CallOptions {
   readonly endpoints?: object;
   readonly targets?: readonly FullTarget[];
 }
 
+/** Learns of every write of a client, so that its caches and mirrors show its own writes. */
 export interface WriteTracker {
-  /** Call for each write, and return the result to the program. */
+  /**
+   * Takes the promise of a write, and returns the promise that the program gets instead. That
+   * promise is settled only when local copies no longer show the data from before the write.
+   */
   track<Result>(write: Promise<Result>, scope: WriteScope): Promise<Result>;
   close(): void;
 }
@@ -122,11 +140,11 @@ export interface WriteTracker {
 export class Connections {
   readonly all: readonly NodeConnection[];
   readonly cluster: ClusterChoice;
-  /** For each call without a timeout of its own. */
+  /** The timeout of each call that has no timeout of its own. */
   readonly timeoutMs: number;
-  /** The size of the operations that wait in all pipelines of the client. */
+  /** The memory of the operations that wait to be sent, in all pipelines of the client. */
   waitingBytes = 0;
-  /** The same for the operations in flight. */
+  /** The memory of the operations in flight, in all pipelines of the client. */
   inFlightBytes = 0;
   /** The feeds of the client's caches and mirrors, which must know of its writes. */
   readonly feeds: Set<WriteTracker> = new Set();
@@ -136,10 +154,10 @@ export class Connections {
   tracing: Tracing | null = null;
   /** True once the client takes no more calls. */
   isClosing = false;
-  /** The writes of all kinds that are not settled. */
+  /** The number of unsettled writes, in pipelines or in calls of their own. */
   #writes = 0;
   #onWritten = () => {};
-  /** Called at the end of this iteration of the event loop. */
+  /** The functions to call at the end of this iteration of the event loop. */
   #senders: (() => void)[] = [];
   readonly #connecting: Connecting;
   readonly #login: api.LogInRequest | null;
@@ -170,8 +188,9 @@ export class Connections {
   }
 
   /**
-   * Calls `send` at the end of this iteration of the event loop, and then writes once to each node.
-   * With many shards, this takes much less CPU time than a write for each.
+   * Calls `send` at the end of this iteration of the event loop. After all such functions have
+   * queued their messages, each socket gets one write. With many shards, that takes much less CPU
+   * time than a write for each shard.
    */
   atEndOfIteration(send: () => void): void {
     if (this.#senders.push(send) > 1) return;
@@ -183,14 +202,15 @@ export class Connections {
     });
   }
 
-  /** True before the login, and after it has ended. */
+  /** True before the first login, and after a node has refused the client's token. */
   get mustLogIn(): boolean {
     return this.#connecting.mustLogIn === true;
   }
 
   /**
-   * Call when a node refuses the login. False if the client has just logged in: calls from before
-   * may still fail.
+   * Call it when a node refuses the client's token, so that the client logs in again. Does nothing
+   * and returns false if the client has just logged in: the refused call probably had the old
+   * token.
    */
   endLogin(): boolean {
     if (performance.now() - this.#loggedInMs <= LOGIN_MS_MIN) return false;
@@ -219,8 +239,8 @@ export class Connections {
     } catch (error) {
       // Without authentication, everyone may do everything.
       if (!hasCode(error, "AUTH_DISABLED")) throw error;
-      // A token with only the name. Once authentication is enabled, nodes refuse it, which causes a
-      // login.
+      // Calls then carry a token with only the user's name. Once authentication is enabled, nodes
+      // refuse that token, which makes the client log in.
       this.#connecting.token = toBase64Url(toBytes(this.#login!.user));
     }
     this.#connecting.mustLogIn = false;
@@ -235,7 +255,10 @@ export class Connections {
     if (--this.#writes === 0) this.#onWritten();
   }
 
-  /** Takes no more calls. Resolves when all writes are settled; null if they are already. */
+  /**
+   * Makes the client refuse new calls. Returns a promise that resolves when all writes are settled,
+   * or null if no write is pending.
+   */
   finish(): Promise<void> | null {
     this.isClosing = true;
     if (this.#writes === 0) return null;
@@ -257,7 +280,8 @@ function kindOf(
 }
 
 /**
- * `fetch` would ignore the options, and send a password in plain text or trust other authorities.
+ * Refuses options of TLS that `fetch` can't honor. `fetch` would ignore them, and so send a
+ * password in plain text, or trust other certificate authorities than the program has named.
  */
 function checkTls(address: string, read: () => TlsOptions): void {
   if (kindOf(address) !== FetchChannel) return;

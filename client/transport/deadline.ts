@@ -10,13 +10,17 @@ import { watchDeadlines } from "./deadline_watcher.ts";
 import { attend } from "./worker_requests.ts";
 
 /**
- * After a conflict, no step begins in the last part of a timeout. It would end in NO_LEADER or an
- * unknown outcome, which hide that conflicts have used up the time. That part is twice the slowest
- * commit, within these shares.
+ * Once a call has had a conflict, it begins no step in the last part of its timeout. So late a step
+ * would fail with NO_LEADER or an unknown outcome, and hide that conflicts have used up the time.
+ * The last part is twice as long as the slowest commit, but within these shares of the timeout.
  */
 const LAST_PART = { min: 0.05, max: 0.25 };
 
-/** @internal */
+/**
+ * The timeout and the abort signal of one call, which all steps of the call share.
+ *
+ * @internal
+ */
 export class Deadline {
   readonly #timeoutMs: number;
   readonly #endMs: number;
@@ -33,8 +37,8 @@ export class Deadline {
   }
 
   /**
-   * The options for the next step. If the call has no timeout, they have none either, so that the
-   * step gets the timeout of the client.
+   * Returns the options for the next step: the time that is left, and the signal. If the call has
+   * no timeout, the options have none either, so that the step gets the timeout of the client.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED, or the reason of the abort.
    */
@@ -47,7 +51,10 @@ export class Deadline {
     return { timeoutMs, signal };
   }
 
-  /** Call after a conflict. Its commit began at `startMs`, by `performance.now()`. */
+  /**
+   * Records that a commit has failed with a conflict, which makes {@linkcode left} give up a little
+   * before the deadline. The commit began at `startMs`, by `performance.now()`.
+   */
   noteConflict(startMs: number): void {
     const { min, max } = LAST_PART;
     const commitMs = performance.now() - startMs;
@@ -56,8 +63,11 @@ export class Deadline {
   }
 
   /**
-   * Waits for a step that changes nothing. Throws like `left`; `failure` says what has not happened
-   * in time.
+   * Waits for a promise, but only until the deadline or the abort. The step itself goes on, so it
+   * should be a step that changes nothing. `failure` begins the message of the error, such as "The
+   * watch did not open".
+   *
+   * @throws {DkvError} DEADLINE_EXCEEDED, the reason of the abort, or the error of the step.
    */
   wait<Result>(step: Promise<Result>, failure?: string): Promise<Result> {
     const signal = this.#signal;

@@ -1,6 +1,6 @@
 /**
- * The nodes of a cluster as a client sees them: their connections, which node gets the next
- * request, and retries.
+ * The nodes of a cluster as a client sees them, and the choice of the node for the next request. It
+ * also makes the calls that don't go through the pipeline, and repeats them as `retry.ts` decides.
  *
  * ```text
  *             find(): query all nodes, prefer the leader
@@ -10,9 +10,10 @@
  *             or without a leader
  * ```
  *
- * Writes go to the current node, reads to the other serving nodes that are near, round-robin. A
- * node is serving if its last status named a leader and no request to it has failed since. The
- * status of nodes that aren't serving is queried every two seconds.
+ * Writes go to the _current_ node, which is the leader if possible. Reads go to the other serving
+ * nodes that are near, round-robin. A node is _serving_ if its last status named a leader, and no
+ * request to it has failed since. The status of nodes that aren't serving is queried every two
+ * seconds.
  *
  * @module
  */
@@ -65,9 +66,12 @@ const PROBE_MS = 1000;
 const PROBE_MS_MAX = 4000;
 /** How long `find` waits for the leader to respond once another node has. */
 const PREFER_LEADER_MS = 150;
-/** How long an endpoint is avoided if there is another. */
+/**
+ * For this time after a node has failed, a search prefers all other nodes. It is also the interval
+ * of the status queries to nodes that aren't serving, or that seem far away.
+ */
 const AVOID_MS = 2000;
-/** A longer round trip leaves the region. */
+/** A node counts as near if a round trip takes at most this time, as it does within a region. */
 const NEAR_MS = 10;
 /** Timeout of the first attempt of a call; doubled with each attempt. */
 const ATTEMPT_MS = 1500;
@@ -81,8 +85,8 @@ const LOGIN_MS = 5000;
 const OUTNUMBERED_ROUNDS_MAX = 7;
 
 /**
- * A call with one request and one response. Of a method with streams, it uses only the first
- * messages.
+ * A method and its encoded request, for a call that expects one response. If the method has
+ * streams, the call uses only the first message in each direction.
  */
 export interface Call<Response> {
   readonly method: Omit<ClientMethod<never, Response>, "writeRequest">;
@@ -99,9 +103,9 @@ export function callOf<Request, Response>(
 
 /** Options of {@linkcode Endpoints.retry}. The default timeout is the timeout of the client. */
 export interface RetryOptions extends CallOptions {
-  /** True if an attempt without a response may have changed something. */
+  /** True if the call changes something, so that a lost response leaves its outcome unknown. */
   readonly write?: boolean;
-  /** For a read, which needn't go to the current node. */
+  /** Set it for a read. A read may go to any serving node, and not only to the current node. */
   readonly read?: { readonly serializable: boolean } | undefined;
   /** Replaces the timeout of the first attempt, for calls that are expensive to repeat. */
   readonly firstAttemptMs?: number | undefined;
@@ -115,9 +119,12 @@ export class Endpoint {
   nodeId = "";
   /** True if its last status named a leader and it hasn't been avoided since. */
   serving = false;
-  /** True if it has no replica of the database, and would pass reads on. */
+  /** True if the node has no replica of the database, and would pass reads on to another node. */
   proxies = false;
-  /** True if its last response has offered to confirm gets at the leader. */
+  /**
+   * True if the node's last response said that it can be the witness of a parallel get
+   * (`parallel_get.ts`). Only followers can.
+   */
   isWitness = false;
   /** When it was last avoided, by `performance.now()`. */
   avoidedMs = -Infinity;
@@ -134,7 +141,7 @@ export class Endpoint {
     this.#database = database;
   }
 
-  /** True if it serves reads from a replica of its own. */
+  /** True if the node is serving, and reads from a replica of its own. */
   get hasData(): boolean {
     return this.serving && !this.proxies;
   }
@@ -171,7 +178,9 @@ export class Endpoint {
       },
       onEnd(error) {
         if (error === null && response !== null) return resolve(response);
-        // The next connection may have a renewed certificate.
+        // After these errors, the next call gets a new connection. A load balancer may give that
+        // connection to another node, and after AUTH_REQUIRED, it may present a renewed
+        // certificate.
         const isAvoided = error !== null &&
           (shouldAvoidNode(error) || error.code === "AUTH_REQUIRED");
         if (isAvoided && !limits.signal?.aborted) call.channel.retire();
@@ -188,7 +197,10 @@ export class Endpoint {
     return nodeStatusOf(await this.call(callOf(CLUSTER_STATUS, {}), limits));
   }
 
-  /** Like {@linkcode status}, with a timeout that adapts to a slow network or node. */
+  /**
+   * Queries the status, and measures the round trip. The timeout is twice the duration of the last
+   * query, within bounds, so that a slow network or node still gets through.
+   */
   async probe(): Promise<NodeStatus> {
     const startMs = performance.now();
     this.probes++;
@@ -217,21 +229,31 @@ export class Endpoints {
   readonly #closing = new AbortController();
   /** Position of the round-robin over `all`. */
   #readerAt = 0;
-  /** Runs while a node is not serving. */
+  /**
+   * The timer that queries the nodes that aren't serving. It runs only while there are such nodes.
+   */
   #recheck: ReturnType<typeof setInterval> | undefined;
 
   /** The number of shards of the database, once a node was found; 0 if it isn't sharded. */
   shards = 0;
   readonly connections: Connections;
   readonly session: Session = new Session();
-  /** The name of the database if it is sharded, which may be the user's own database. */
+  /**
+   * The name of the database if it is sharded, as the nodes report it. The client may not know the
+   * name otherwise, because a user can have a default database.
+   */
   shardedDatabase = "";
-  /** True once a client relies on a database without shards. */
+  /**
+   * True once `connect` has returned a client without shards. If a node reports shards later, as it
+   * can to a lazy client, calls fail with DATABASE_INVALID.
+   */
   isUnsharded = false;
 
   constructor(connections: Connections, database = "") {
     this.connections = connections;
-    this.all = connections.all.map((one) => new Endpoint(one, database));
+    this.all = connections.all.map((connection) =>
+      new Endpoint(connection, database)
+    );
     this.addresses = this.all.map(({ address }) => address);
     connections.dependents.add(this);
   }
@@ -242,12 +264,13 @@ export class Endpoints {
   }
 
   /**
-   * The node for the next read; null if none is known. Round-robin over the near nodes with a
-   * replica, except the current node, which handles all writes and is used only if there is no
-   * other.
+   * The node for the next read; null if none is known. It goes round-robin over the near nodes that
+   * have a replica. The current node is left out, because it handles all writes, unless there is no
+   * other node.
    *
-   * A follower asks the leader before a linearizable read, so the way to the follower adds to the
-   * time. For a serializable read, a node only has to be about as near as the nearest one.
+   * For a linearizable read, a follower has to ask the leader, so a far follower would only add a
+   * detour: the follower must be near the client. A serializable read needs no other node, so any
+   * node will do that is about as near as the nearest node.
    */
   nextReader({ serializable = false } = {}): Endpoint | null {
     const limitMs = NEAR_MS + (serializable ? this.#nearestMs : 0);
@@ -262,8 +285,9 @@ export class Endpoints {
   }
 
   /**
-   * True if a get is faster at the current node with `reader` as its witness than at `reader`
-   * alone.
+   * True if a parallel get, at the current node and with `reader` as its witness, is faster than an
+   * ordinary get at `reader`. For that, the current node must be near, and must be the leader; a
+   * node that offers to be a witness is not.
    */
   prefersParallel(reader: Endpoint): boolean {
     const leader = this.#current;
@@ -284,7 +308,8 @@ export class Endpoints {
   }
 
   /**
-   * Queries a node that seems far. Its first query includes connecting, and it may have been busy.
+   * Measures the round trip to a node that seems far, at most once per `AVOID_MS`. The earlier time
+   * may be too long: the first query includes connecting, and the node may have been busy.
    */
   #measure(endpoint: Endpoint): void {
     const nowMs = performance.now();
@@ -293,7 +318,10 @@ export class Endpoints {
     this.#refresh(endpoint);
   }
 
-  /** Unlike gets, serializable lists and counts stay at the current node unless it is far. */
+  /**
+   * The node for a read outside of the pipeline, such as a list or a count; null for the current
+   * node. A serializable read stays at the current node, unless another node is much nearer.
+   */
   #readerOf(read: { serializable: boolean }): Endpoint | null {
     const currentMs = this.#current?.connection.roundTripMs ?? 0;
     const stays = read.serializable && currentMs <= this.#nearestMs + NEAR_MS;
@@ -329,8 +357,8 @@ export class Endpoints {
   }
 
   /**
-   * Uses other nodes until the status of this node names a leader again. Logs in again if that is
-   * what the error asks for. Calls from before the last login may still fail with it.
+   * Stops using a node until its status names a leader again. After AUTH_TOKEN_INVALID, it also
+   * forgets the current node, because the search for a node is what logs the client in again.
    */
   avoid(endpoint: Endpoint, error?: DkvError): void {
     const isLoginOver = hasCode(error, "AUTH_TOKEN_INVALID") &&
@@ -338,7 +366,7 @@ export class Endpoints {
     if (isLoginOver) this.#current = null;
     if (this.#current === endpoint) this.#current = null;
     endpoint.avoidedMs = performance.now();
-    // The node may return somewhere else.
+    // The node may come back on another machine, so its distance must be measured again.
     if (hasCode(error, "UNREACHABLE")) {
       endpoint.connection.roundTripMs = Infinity;
     }
@@ -418,8 +446,8 @@ export class Endpoints {
   ): Promise<Response> {
     if (options.write) return await this.write(method, request, options);
     const call = callOf(method, request);
-    const attempt = (one: Endpoint, limits: CallLimits) =>
-      one.call(call, limits);
+    const attempt = (endpoint: Endpoint, limits: CallLimits) =>
+      endpoint.call(call, limits);
     return await this.traced(method, () => this.retry(attempt, options));
   }
 
@@ -455,8 +483,8 @@ export class Endpoints {
   }
 
   /**
-   * Queries the status of one node. If the node tells little without a login, logs in and queries
-   * it again.
+   * Queries the status of one node. With authentication, a node hides most of its status from an
+   * anonymous client. In that case, the client logs in and queries the node again.
    */
   async status(endpoint: Endpoint, limits: CallLimits): Promise<NodeStatus> {
     const { connections } = this;
@@ -468,7 +496,8 @@ export class Endpoints {
       return endpoint.status(limits);
     });
     if (!isAnonymous || !status.clusterId || !isLimited(status)) return status;
-    // The search logs in. `endpoint` may be in another cluster, which must not get the password.
+    // Log in through a search, which only uses nodes of the client's cluster. `endpoint` may belong
+    // to another cluster, and must not get the password then.
     if (connections.mustLogIn) this.#current = null;
     const { timeoutMs } = connections, { signal } = limits;
     await this.#findWithin({ timeoutMs, signal }).catch((error) => {
@@ -493,6 +522,7 @@ export class Endpoints {
     clearInterval(this.#recheck);
   }
 
+  /** Like {@linkcode find}, but gives up at a timeout, with the reason why no node was found. */
   async #findWithin(limits: CallOptions): Promise<Endpoint> {
     return await new Deadline(limits).wait(this.find()).catch((error) => {
       throw hasCode(error, "DEADLINE_EXCEEDED") ? this.reason : error;
@@ -508,7 +538,9 @@ export class Endpoints {
       const found = await this.#probe();
       if (signal.aborted) throw closedError();
       if (found !== null && await this.#logIn(found)) {
-        if (isAnonymous) continue; // The user may have a database of its own.
+        // The status was for an anonymous client. The user may have another default database, with
+        // another leader, so the search queries the nodes again.
+        if (isAnonymous) continue;
         if (found.serving) this.#reason = null;
         this.#current = found;
         found.isWitness = false;
@@ -522,7 +554,8 @@ export class Endpoints {
   }
 
   /**
-   * Logs in unless that isn't necessary. False if another attempt may succeed.
+   * Logs in at a node, if the client has to. Returns false if the login has failed, but may succeed
+   * later or at another node.
    *
    * @throws {DkvError} AUTH_FAILED
    */
@@ -542,8 +575,8 @@ export class Endpoints {
   }
 
   /**
-   * Queries all nodes at once. Prefers the leader, then a node that was not avoided recently, then
-   * any that responds.
+   * One round of a search: queries all nodes at once. It returns the leader if possible, then a
+   * node that was not avoided recently, then any node that responds; null if none does.
    *
    * @throws {DkvError} CONFIG_INVALID if the program has no permission to connect to one of the
    *   nodes, because it would fail later, when it needs that node; or if no node responds, and one
@@ -559,7 +592,10 @@ export class Endpoints {
     /** An error that no retry can fix. */
     let final: DkvError | null = null;
     let open = 0;
-    /** The response of a running node explains more than the silence of the others. */
+    /**
+     * The last error that a node itself has sent. If the search fails, such an error tells the
+     * caller more than the silence of the other nodes.
+     */
     let response: DkvError | undefined;
     let isFinished = false;
     const finish = () => {
@@ -590,14 +626,16 @@ export class Endpoints {
         if (!(error instanceof DkvError)) throw error;
         this.avoid(endpoint, error);
         if (error.code === "CONFIG_INVALID") {
-          if (error.cause === undefined) final = error; // A node's message.
+          // Only a missing permission has a cause. Without a cause, the error comes from a node.
+          if (error.cause === undefined) final = error;
           else reject(this.#forbidden(error));
         } else if (!/^DATABASE_|^IDENTITY_/.test(error.code)) {
           endpoint.connection.reset();
         } else final = error;
         if (error.code !== "UNREACHABLE") response = error;
         this.#reason = response ?? this.#unreachable(error);
-        // This node may come back long before a silent node has timed out.
+        // Query this node again while the round still waits for a silent node. Otherwise, a node
+        // that restarts would go unnoticed until the silent node has timed out.
         if (!isFinished && performance.now() - now < PROBE_MS_MAX) {
           timers.push(setTimeout(() => start(endpoint), PROBE_MS));
         }
@@ -613,7 +651,7 @@ export class Endpoints {
     return promise;
   }
 
-  /** Adds the option that gives the program permission for all nodes. */
+  /** Adds to an error about a missing permission the flag of Deno that permits all nodes. */
   #forbidden(error: DkvError): DkvError {
     const text = `${error.message}: run it with --allow-net=${this.addresses}`;
     return new DkvError(error.code, text, { cause: error.cause });
@@ -645,8 +683,9 @@ export class Endpoints {
   }
 
   /**
-   * Queries the nodes that are not serving, and stops the timer when there are none. Their replica
-   * may have moved, so it also queries the nodes that had none.
+   * Queries the nodes that are not serving, and stops the timer when there are none. It also
+   * queries the nodes without a replica, because the replica of a failed node may have moved to
+   * them.
    */
   #queryAvoided(): void {
     if (this.all.every(({ serving }) => serving)) {

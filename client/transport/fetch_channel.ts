@@ -35,15 +35,18 @@ import {
 import { keepRequestAlive } from "./worker_requests.ts";
 
 const WEB_HEADERS = ["content-type", "application/grpc-web+proto"];
-/** Any response to this method shows that the node is alive, and it needs no login. */
+/**
+ * `fetch` has no PING, so the client calls this method instead. It needs no login, and any response
+ * shows that the node is alive.
+ */
 const PING: Method = { path: "/kvstore.v1.Cluster/Status" };
 
 export class FetchChannel extends Channel<FetchCall> {
-  /** Without a slash at the end. */
+  /** The URL of the node, without a slash at the end. */
   readonly #url: string;
   readonly #connecting: Connecting;
   readonly #limits: ServerLimits;
-  /** Runs only while there are calls. */
+  /** The timer that notices a silent node. It runs only while there are calls. */
   #ticker: ReturnType<typeof setInterval> | undefined;
   #silentTicks = 0;
   /** The runtime manages the connections, so one channel serves until the client is closed. */
@@ -111,7 +114,7 @@ export class FetchChannel extends Channel<FetchCall> {
   }
 
   #tick(): void {
-    // An idle pipeline has no request open, and waits for nothing.
+    // Silence is normal while no call waits for the node: an idle pipeline has no POST open.
     const isIdle = [...this.calls].every(({ isReading }) => !isReading);
     this.#silentTicks = isIdle ? 0 : this.#silentTicks + 1;
     if (this.#silentTicks > SILENT_TICKS_MAX) {
@@ -127,7 +130,7 @@ interface CallContext {
   readonly channel: Channel;
   readonly settings: CallSettings;
   readonly limits: ServerLimits;
-  /** True if the call outlasts the response to a POST, until `end`. */
+  /** True if the call has a stream of requests. It then goes on after each POST, until `end`. */
   readonly isDuplex: boolean;
   post(body: Blob, signal: AbortSignal): Promise<Response>;
   onData(): void;
@@ -142,7 +145,9 @@ class FetchCall extends ClientCall {
   /** For each POST that has not ended, in order: the functions that start and abort it. */
   readonly #posts: { start(): void; abort(): void }[] = [];
   #paused: PromiseWithResolvers<void> | null = null;
+  /** True once the caller sends no further messages. */
   #isLast: boolean;
+  /** True if the call is closed, but its last message must still be sent. */
   #isFarewell = false;
 
   constructor(handlers: CallHandlers, context: CallContext) {
@@ -187,7 +192,8 @@ class FetchCall extends ClientCall {
 
   protected abort(): void {
     this.resume();
-    // As on a socket, the last message still leaves: with it, a closing client ends its session.
+    // If the caller has sent its last message and called `end`, that message still leaves, as it
+    // would on a socket. A closing client ends its session with such a message.
     this.#isFarewell = this.#context.isDuplex && this.#isLast &&
       this.#next !== null;
     for (const { start, abort } of this.#posts) {
@@ -198,8 +204,11 @@ class FetchCall extends ClientCall {
   }
 
   /**
-   * In workerd, only the request that began this function may touch its I/O. So other requests
-   * start and abort the POST through promises, whose callbacks run in this request.
+   * Sends one POST after the earlier POSTs have ended, and reads its response.
+   *
+   * In workerd, only the Worker's request that has started an I/O operation may touch it. So other
+   * requests start and abort the POST by resolving promises, whose callbacks run in the right
+   * request.
    */
   async #post(parts: Uint8Array[]): Promise<void> {
     const [turn, aborted] = [
@@ -209,8 +218,9 @@ class FetchCall extends ClientCall {
     const controller = new AbortController();
     aborted.promise.then(() => controller.abort());
     const post = { start: turn.resolve, abort: aborted.resolve };
+    // Even the first POST waits for a microtask, in which `send` adds its messages to `parts`.
     if (this.#posts.push(post) > 1) await turn.promise;
-    else await null; // The caller adds its messages first.
+    else await null;
     if (parts === this.#next?.parts) this.#next = null;
     if (this.isClosed && !this.#isFarewell) return;
     const signal = this.#isFarewell
@@ -241,14 +251,16 @@ class FetchCall extends ClientCall {
       const text = `status ${status}, ${
         (await response.text()).trim().slice(0, 300)
       }`;
-      // A node's configuration forbids the request, so a retry can't help.
+      // The status 403 means that the node's configuration forbids the request, so a retry can't
+      // help.
       if (status === 403) {
         return new DkvError("CONFIG_INVALID", `${address}: ${text}`);
       }
       return cannotReach(address, `the response isn't gRPC-Web: ${text}`);
     }
     let trailers: Uint8Array | undefined;
-    // The trailers are the only message with a flag, because the client accepts no compression.
+    // gRPC-Web sends the trailers as a last message, with a flag in its prefix. No other message
+    // has a flag, because the client accepts no compression.
     const messages = new MessageReader(
       MESSAGE_BYTES_MAX,
       (flagged) => trailers = flagged,
@@ -281,7 +293,8 @@ function fetchError(address: string, cause: Error): DkvError {
     return new DkvError("MALFORMED", `${address}: ${cause.message}`);
   }
   if (cause.name === "NotCapable") return noPermission(address, cause);
-  // Browsers don't tell a page that CORS is the reason.
+  // A browser doesn't tell a page that it has blocked a request to another origin (CORS). So the
+  // error suggests that cause whenever the node has another origin than the page.
   const isForeign = "document" in globalThis &&
     !address.startsWith(location.origin);
   const hint = isForeign ? `. Is ${location.origin} in httpOrigins?` : "";

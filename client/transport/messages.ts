@@ -1,5 +1,5 @@
 /**
- * What all calls need besides the codecs in `proto/generated/`.
+ * Small conversions between the values of a program and the messages in `proto/generated/`.
  *
  * @module
  */
@@ -8,7 +8,10 @@ import { DkvError, isErrorCode } from "../../base/errors.ts";
 import { Reader } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 
-/** A malformed response is the node's fault, so its error is not `MALFORMED`. */
+/**
+ * Returns a reader for a node's response. If the response can't be decoded, the reader throws
+ * INTERNAL: `MALFORMED` would tell the program that its own request was wrong.
+ */
 export function responseReader(bytes: Uint8Array): Reader {
   return new Reader(bytes, "The node's response", "INTERNAL");
 }
@@ -19,7 +22,10 @@ export function errorOf({ code, message }: api.Error): DkvError {
   return new DkvError("INTERNAL", `${message} (unknown code ${code})`);
 }
 
-/** Makes any number fit a field: fractions are dropped, and the node checks the range. */
+/**
+ * Turns any number into a safe integer, so that it can be encoded. It drops a fraction, clamps a
+ * huge number, and turns NaN into 0. The node checks whether the value is allowed.
+ */
 export function toInteger(value: number): number {
   const max = Number.MAX_SAFE_INTEGER;
   return Math.trunc(Math.min(Math.max(-max, value), max)) || 0;
@@ -30,7 +36,10 @@ export function toInt32(value: number): number {
   return Math.min(Math.max(-(2 ** 31), toInteger(value)), 2 ** 31 - 1);
 }
 
-/** Rounds up, so that no key expires early. The node refuses 0: it must not mean "never". */
+/**
+ * Turns a TTL into whole milliseconds. It rounds up, so that no key expires early. A TTL of 0 is
+ * passed on, and the node refuses it; leaving it out would make the key live for ever.
+ */
 export function toTtlMs(ttlMs: number | undefined): number | undefined {
   return ttlMs === undefined ? undefined : toInteger(Math.ceil(ttlMs));
 }

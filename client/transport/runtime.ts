@@ -21,9 +21,9 @@ export function emitWarning(text: string): void {
   process.emitWarning(text);
 }
 
-/** Undefined if the variable is empty, or if the program may not read it. */
+/** Reads an environment variable. Undefined if it is empty, or if the program may not read it. */
 export function variable(name: string): string | undefined {
-  // Deno would ask the user for permission. Node and Bun have no such object.
+  // Without this query, Deno would prompt the user for permission. Node and Bun have no `Deno`.
   const { Deno: deno }: { Deno?: Pick<typeof Deno, "permissions"> } =
     globalThis;
   const state = deno?.permissions.querySync({ name: "env", variable: name });
@@ -49,8 +49,9 @@ export function holderName(): string {
 }
 
 /**
- * Keeps the previous certificates while the new ones are unusable, as they are while files are
- * being copied.
+ * Returns a function that calls `read` for the current certificates. If they are unusable, as they
+ * are while new files are being copied, the function returns the last usable certificates. Throws
+ * if the very first certificates are unusable.
  */
 export function latestOf(read: () => Pems): () => Record<string, string> {
   const checked = () => {

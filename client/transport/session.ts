@@ -1,6 +1,7 @@
 /**
- * The client's side of a session (`store/sessions.ts`): numbers all writes, in the pipeline or in
- * calls of their own. A write keeps its number when it is sent again, so the store applies it once.
+ * The client's side of a session (`store/sessions.ts`). The session gives each write a sequence
+ * number, whether the write goes through the pipeline or is a call of its own. A write keeps its
+ * number when it is sent again, so the store recognizes the retry and applies the write only once.
  *
  * @module
  */
@@ -15,15 +16,19 @@ export const SEQUENCES_MAX = 4000;
 
 export class Session {
   #client: Uint8Array | undefined;
+  /** The sequence number of the newest write; 0 before the first write. */
   lastSequence = 0;
-  /** True if a write got no response: the store may still receive it. */
+  /**
+   * True once an attempt of a write has got no response. The store may still receive that attempt,
+   * so the client must not end its session when it closes.
+   */
   hasLostWrites = false;
   /** The sequence numbers of the writes that are not settled. */
   readonly unsettled: SlidingMap<true> = new SlidingMap();
 
   /**
-   * A random id; with the sequence number it identifies a write. workerd has no random numbers at
-   * startup.
+   * The random id of the client. Together with a sequence number, it identifies a write. It is made
+   * on first use, because workerd refuses to make random numbers while a Worker starts up.
    */
   get client(): Uint8Array {
     return this.#client ??= crypto.getRandomValues(new Uint8Array(16));

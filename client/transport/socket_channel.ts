@@ -58,13 +58,19 @@ const HTTP2_LIMITS = {
   windowBytes: KIB * KIB,
 };
 
-/** Bounds the number of connections that wait for a node, whatever the timeout of the client. */
+/**
+ * The longest wait for a node's first bytes, whatever the client's timeout is. Each failed attempt
+ * opens a new connection, so without this limit, connections to a silent node would pile up.
+ */
 const SETUP_TICKS_MAX = 60;
 
-/** The first byte of the response to a client without TLS. */
+/** The first byte of a TLS alert, which a node with TLS sends to a client without TLS. */
 const TLS_ALERT = 0x15;
 const OR_CLOCK = "or a clock is wrong";
-/** Deno reports the same error for all three. */
+/**
+ * The explanation for a certificate that can't be verified. It names three causes, because Deno
+ * reports the same error for all of them.
+ */
 const UNVERIFIED =
   `the certificate of the node has expired, or is from an unknown authority, ${OR_CLOCK}`;
 
@@ -89,7 +95,8 @@ export class SocketChannel extends Channel<SocketCall> {
     this.#options = options;
     const target = splitHostPort(address);
     const { tls } = options.connecting;
-    // Proxies route by this name. Node sends none by itself, and RFC 6066 forbids addresses.
+    // Proxies route by the server name of TLS (SNI), which Node.js sends only if it is told to. RFC
+    // 6066 forbids an IP address as that name.
     const name = isIP(target.host) ? {} : { servername: target.host };
     const socket = tls === null ? connect(target) : connectTls({
       ...target,
@@ -105,7 +112,7 @@ export class SocketChannel extends Channel<SocketCall> {
     socket.on("drain", () => this.#unblock());
     socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
     socket.on("error", (error) => this.fail(connectionError(address, error)));
-    // A write between "end" and "close" would fail with a less helpful error.
+    // Fail at "end" already. A write between "end" and "close" would cause a less helpful error.
     const onClosed = () =>
       this.fail(cannotReach(address, "the node closed the connection"));
     socket.on("end", onClosed).on("close", onClosed);
@@ -186,7 +193,10 @@ export class SocketChannel extends Channel<SocketCall> {
     this.flush();
   }
 
-  /** Everything that is sent in one iteration of the event loop leaves in one write. */
+  /**
+   * Flushes at the end of this iteration of the event loop, so that all messages of the iteration
+   * leave in one write.
+   */
   schedule(): void {
     if (this.#isBlocked || this.#isClosed) return;
     this.#flush ??= setImmediate(() => {
@@ -205,7 +215,7 @@ export class SocketChannel extends Channel<SocketCall> {
     this.#hasReceived = true;
     if (isLate && this.#options.onLate()) this.#isRetired = false;
     else if (isLate) this.retire();
-    // Not a Buffer, whose views take longer to make.
+    // The chunk is a `Buffer`. Parsing makes many subarrays, which is faster with a plain array.
     const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
     for (const event of this.#http2.receive(bytes)) this.#onEvent(event);
     if (this.#http2.hasOutput) this.schedule();

@@ -14,9 +14,12 @@ import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { Key } from "../keys.ts";
 import type { Request } from "./pending_operation.ts";
 
-/** Where every copy of `@opentelemetry/api` 1.x keeps what the program has registered. */
+/**
+ * The global property in which `@opentelemetry/api` 1.x keeps the tracer provider that a program
+ * has registered. If the property is missing, the program doesn't trace.
+ */
 const REGISTRY = Symbol.for("opentelemetry.js.api.1");
-/** W3C Trace Context, version 00. */
+/** A `traceparent` of W3C Trace Context, version 00: the trace id, the span id, and flags. */
 const TRACE_PARENT_REGEXP = /^00-(\w{32})-(\w{16})-(\w{2})$/;
 
 interface TracingOptions {
@@ -42,7 +45,7 @@ export class Tracing {
     return REGISTRY in globalThis;
   }
 
-  /** Null if the package isn't installed. */
+  /** Loads `@opentelemetry/api`. Null if the package isn't installed. */
   static async load(options: TracingOptions): Promise<Tracing | null> {
     try {
       return new Tracing(await import("@opentelemetry/api"), options);
@@ -51,7 +54,7 @@ export class Tracing {
     }
   }
 
-  /** Runs a call to the database, with all its retries. */
+  /** Runs a call to the database in one span, which covers all its retries. */
   call<T>(name: string, run: () => Promise<T>, key?: Key): Promise<T> {
     const { database, withKeys } = this.#options;
     const span = this.#start(`${name} ${database}`, {
@@ -67,8 +70,8 @@ export class Tracing {
   }
 
   /**
-   * Runs an operation of the pipeline. Each message that it enqueues gets a span, and carries its
-   * id.
+   * Runs an operation of the pipeline in a span. Each message that the operation enqueues gets a
+   * span of its own, and carries the id of that span, so that the message's handler can link to it.
    */
   submit<T>(
     request: Request,
@@ -87,7 +90,9 @@ export class Tracing {
       };
     };
     const branch = (all: readonly api.Operation[]) =>
-      all.map((one) => one.type === "enqueue" ? stamped(one) : one);
+      all.map((operation) =>
+        operation.type === "enqueue" ? stamped(operation) : operation
+      );
     const traced = request.type === "transact"
       ? { ...request, then: branch(request.then), else: branch(request.else) }
       : request.type === "atomicWrite"
@@ -113,7 +118,7 @@ export class Tracing {
         ? [{ context: { traceId, spanId, traceFlags, isRemote: true } }]
         : [],
     });
-    // Programs choose ids as they choose keys.
+    // An id can be as private as a key, because programs choose both.
     if (this.#options.withKeys) span.setAttribute("messaging.message.id", id);
     return this.#within(span, run);
   }
@@ -123,7 +128,7 @@ export class Tracing {
     queue: Key,
     options: otel.SpanOptions,
   ): otel.Span {
-    // Without its prefix, which is part of a key.
+    // The name leaves out the prefix of the queue, which can be as private as a key.
     const name = queuePartsOf(textOf(queue))?.name;
     return this.#start(`${operation} ${name}`, {
       ...options,

@@ -8,7 +8,10 @@ import { DkvError } from "../../base/errors.ts";
 
 export { FetchChannel as DefaultChannel } from "./fetch_channel.ts";
 
-/** Browsers delay timers, by up to a minute in hidden tabs. */
+/**
+ * Runs a function in a microtask. A timer would be too slow: browsers delay timers, by up to a
+ * minute in hidden tabs.
+ */
 export function setImmediate(run: () => void): void {
   queueMicrotask(run);
 }
@@ -31,7 +34,9 @@ export function readFileSync(): never {
   throw new DkvError("CONFIG_INVALID", "This runtime has no files");
 }
 
-/** `connections.ts` refuses certificates for `fetch`. */
+/**
+ * Returns no certificates, because `fetch` can't use any. `connections.ts` refuses such options.
+ */
 export function latestOf(): () => Record<string, string> {
   return () => ({});
 }

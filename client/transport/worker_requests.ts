@@ -14,8 +14,9 @@ const IS_WORKER = globalThis.navigator?.userAgent === "Cloudflare-Workers";
 const POLL_MS = 25;
 
 /**
- * Cloudflare ends a request 30 s after its response. Whoever still waited for its work would wait
- * forever.
+ * The longest time for work that one request does for others, such as the search for a node.
+ * Cloudflare ends a request 30 s after its response, and with it the work. Other requests that
+ * still waited for the work would wait for ever.
  */
 export const SHARED_WORK_MS_MAX: number = IS_WORKER ? 20_000 : Infinity;
 
@@ -25,17 +26,21 @@ interface Timer {
   readonly run: () => void;
 }
 
+/** The timers of all requests. Any request that is still running may fire them. */
 const timers = new Set<Timer>();
-/** The promises that the running request has got since its last microtask. They share one timer. */
+/**
+ * Counts the unsettled promises that {@linkcode attend} has got from the running request. One
+ * polling timer serves them all. It is reset in the next microtask, before another request runs.
+ */
 let awaited: { count: number } | null = null;
 
-/** In a variable, so that bundlers leave the import alone. */
+/** The name `cloudflare:workers` is computed, so that bundlers don't try to resolve the import. */
 const WORKERS_MODULE = ["cloudflare", "workers"].join(":");
 let workers: { waitUntil(work: Promise<unknown>): void } | undefined;
 
 /**
- * The running request goes on until the work is done, because other requests may depend on the
- * work.
+ * In a Worker, keeps the running request alive until the work is done, even after its response.
+ * Otherwise, the work would silently end, although other requests may wait for it.
  */
 export function keepRequestAlive(work: Promise<unknown>): void {
   if (!IS_WORKER) return;
@@ -46,7 +51,9 @@ export function keepRequestAlive(work: Promise<unknown>): void {
 }
 
 /**
- * Returns a promise that the running request will wait for, and that another request may settle.
+ * Call it for a promise that the running request will await, and that another request may settle.
+ * In a Worker, the running request then polls with a timer of its own until the promise is settled.
+ * Without that timer, workerd would cancel the request as hung. Elsewhere, it does nothing.
  */
 export function attend<T>(result: Promise<T>): Promise<T> {
   if (!IS_WORKER) return result;
@@ -60,7 +67,10 @@ export function attend<T>(result: Promise<T>): Promise<T> {
   return result.finally(() => mine.count--);
 }
 
-/** Runs the due timers of all requests, on a timer of the running request. */
+/**
+ * Runs the due timers of all requests, again and again while `goesOn` returns true. It uses a real
+ * timer of the running request, so a timer still fires if the request that set it has ended.
+ */
 function poll(goesOn: () => boolean, firstMs = POLL_MS): void {
   globalThis.setTimeout(() => {
     const nowMs = performance.now();
@@ -74,6 +84,7 @@ function poll(goesOn: () => boolean, firstMs = POLL_MS): void {
   }, Math.min(firstMs, POLL_MS));
 }
 
+/** Makes the replacement of a global function that starts a timer. */
 function starter(name: "setTimeout" | "setInterval") {
   return (run: () => void, ms = 0): unknown => {
     if (!IS_WORKER) return globalThis[name](run, ms);
@@ -88,7 +99,10 @@ function starter(name: "setTimeout" | "setInterval") {
 export const setTimeout = /* @__PURE__ */ starter("setTimeout");
 export const setInterval = /* @__PURE__ */ starter("setInterval");
 
-/** In workerd, the number of a global timer would name a different timer in each request. */
+/**
+ * Cancels a timer of this module. In a Worker, timers are objects, because workerd numbers its
+ * timers per request: another request would cancel the wrong timer with that number.
+ */
 export function clearTimeout(timer: Timer | number | undefined): void {
   if (IS_WORKER) timers.delete(timer as Timer);
   else globalThis.clearTimeout(timer as number);
