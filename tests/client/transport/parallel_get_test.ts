@@ -15,7 +15,7 @@ const NEW: Get = {
 const SENT: Get = { ...NEW, attempts: 1 };
 const RESPONSE: api.PipelineResult = {
   id: 1,
-  result: { type: "get", entry: null },
+  result: { type: "get", header: null, entry: null },
   confirmedBy: "n2,term5 n3,term5",
 };
 
