@@ -16,7 +16,10 @@ import { UsageError } from "./exit.ts";
 import { type Flags, invalid, type ValuesOf, variableOf } from "./flags.ts";
 import { readVariable } from "./terminal.ts";
 
-/** The texts of the flags that were given, by name: one for each repetition. */
+/**
+ * The values of the flags that were given, as text, by the name of the flag. A repeated flag has
+ * several values.
+ */
 export type GivenFlags = ReadonlyMap<string, readonly string[]>;
 
 /** What the parser must know about a command. */
@@ -46,7 +49,9 @@ export function parseArguments(
   const dashes = line.indexOf("--");
   const before = dashes < 0 ? line : line.slice(0, dashes);
   const afterDashes = dashes < 0 ? null : line.slice(dashes + 1);
-  // Flags may precede the command, so finding it takes the flags of all commands.
+  // The first word that is neither a flag nor a flag's value is the command. Flags may come before
+  // it, and which flags take a value depends on the command. So this first pass uses the flags of
+  // all commands.
   const all = Object.values(commands).map(({ flags }) => flags);
   const [name = "shell"] = split(before, Object.assign({}, ...all)).words;
   const { flags } = commandNamed(name, commands);
@@ -59,8 +64,7 @@ export function parseArguments(
 }
 
 /**
- * The arguments of a task. `deno task node -- --id node1` includes the two dashes, which are
- * dropped.
+ * Drops a leading `--`. `deno task node -- --id node1` passes these two dashes on to the program.
  */
 export function taskArgs(args: readonly string[]): readonly string[] {
   return args[0] === "--" ? args.slice(1) : args;
@@ -74,15 +78,17 @@ export function commandNamed<Command extends CommandSyntax>(
   const found = lookUp(commands, name);
   if (found !== undefined) return found;
   const names = Object.keys(commands);
-  const meant = names.find((one) => commands[one]?.synonyms?.includes(name)) ??
-    closestMatch(name, names);
+  const meant =
+    names.find((known) => commands[known]?.synonyms?.includes(name)) ??
+      closestMatch(name, names);
   throw new UsageError(`Unknown command ${name}${suggestion(meant)}`);
 }
 
 function split(args: readonly string[], flags: Flags) {
   const names = Object.keys(flags);
   const valued = names.filter((name) => flags[name]?.placeholder !== undefined);
-  // `parseArgs` takes "" and "-" as values only after an equals sign.
+  // `parseArgs` doesn't take an empty argument or `-` as the value of the flag before it. So
+  // `--file -` is rewritten to `--file=-`.
   const joined: string[] = [];
   for (const arg of args) {
     const isValue = /^-?$/.test(arg) &&
@@ -123,7 +129,7 @@ export function fits(words: readonly string[], names: readonly string[]) {
   return words.length >= required.length && words.length <= names.length;
 }
 
-/** `KEY and an optional NUMBER`. */
+/** Describes the arguments for an error message: `KEY and an optional NUMBER`. */
 export function namesText(names: readonly string[]): string {
   const text = listed(names).replace(/\[(.*?)]+/g, "an optional $1");
   return text || "no arguments";
@@ -141,8 +147,8 @@ export function parseFlags<F extends Flags>(
 }
 
 /**
- * Takes the flags that weren't given from their environment variables. An empty variable counts as
- * unset.
+ * Adds the flags that weren't given on the command line, but whose environment variables are set.
+ * An empty variable counts as unset.
  *
  * @throws {UsageError} if the variable of a flag without a value is neither true nor false.
  */
@@ -208,12 +214,14 @@ function closestMatch(
   candidates: readonly string[],
 ): string | undefined {
   const distanceMax = word.length <= 3 ? 1 : 2;
-  const distances = candidates.map((one) =>
-    editDistance(word.toLowerCase(), one)
+  const distances = candidates.map((candidate) =>
+    editDistance(word.toLowerCase(), candidate)
   );
   const least = Math.min(...distances);
   if (least <= distanceMax) return candidates[distances.indexOf(least)];
-  return candidates.find((one) => word.length >= 2 && one.startsWith(word));
+  return candidates.find((candidate) =>
+    word.length >= 2 && candidate.startsWith(word)
+  );
 }
 
 /** Counts missing, extra, wrong and swapped characters (Damerau-Levenshtein distance). */

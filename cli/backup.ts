@@ -53,7 +53,8 @@ async function save(
     : saveBackup(chunks, { path, onProgress });
   const saved = await saving.catch((error) => {
     bar.end();
-    // Other commands succeed in this case, as in `dkv list | head`.
+    // The reader of the pipe has exited. Other commands count that as a success, as in
+    // `dkv list | head`, but half a backup must be an error.
     if (!(error instanceof Deno.errors.BrokenPipe)) throw error;
     throw new CommandError("The pipe was closed before the end of the backup");
   });
@@ -79,7 +80,8 @@ export async function saveDirectories(
   using stop = new StopSignals();
   // Imported dynamically: the other modes don't need the store.
   const { offlineBackup } = await import("../cluster/backup/offline.ts");
-  // Next to the backup, because the system's temporary directory is often small.
+  // The scratch directory is next to the backup, because the system's temporary directory is often
+  // too small.
   using scratch = scratchDirectory(
     path === "-" ? {} : { dir: dirname(path) },
   );
@@ -98,7 +100,10 @@ export async function saveDirectories(
   );
 }
 
-/** Keeps a base and every later change in a directory, until a signal arrives. */
+/**
+ * `dkv backup --follow`: keeps a full backup and every later change in a directory, until a signal
+ * arrives.
+ */
 export async function followCluster(
   cli: Invocation,
   { directory, retainMs }: { directory: string; retainMs: number },
@@ -166,13 +171,15 @@ interface Fetch {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** The bytes of a backup. It tries other nodes until one begins to respond. */
+/**
+ * Streams the bytes of a backup. If a node fails before its first response, the next node is tried.
+ */
 export async function* fetchBackup(
   client: Client,
   { request, signal }: Fetch,
 ): AsyncGenerator<Uint8Array> {
-  // A full backup spares the leader. Incremental backups stay with one node, which keeps rows for
-  // them.
+  // A full backup is routed like a read, so that a follower can take the load off the leader.
+  // Incremental backups keep to the same node, because that node holds back compaction for them.
   const read = request.cursors.size === 0 ? { serializable: false } : undefined;
   const responses = await client.retry(
     (endpoint, limits) => startCall(endpoint, { request, ...limits }),
@@ -182,8 +189,9 @@ export async function* fetchBackup(
 }
 
 /**
- * Resolves with the first response, within the timeout. The node then sends only as fast as the
- * stream is read.
+ * Starts the call for a backup, and resolves with the stream of its responses once the first
+ * response has arrived. The timeout applies only to this wait. The node then sends only as fast as
+ * the stream is read.
  */
 function startCall(
   endpoint: Endpoint,
@@ -219,7 +227,10 @@ function startCall(
   return started.promise.finally(() => clearTimeout(timer));
 }
 
-/** The path itself, or for a pipe the path of a temporary copy. */
+/**
+ * Returns the path of a file that can be read more than once: the given path, or for a pipe, a
+ * temporary copy. Disposing of the result deletes the copy.
+ */
 export async function seekable(
   path: string,
 ): Promise<{ path: string } & Disposable> {
@@ -232,7 +243,9 @@ export async function seekable(
   return Object.assign(stack.move(), { path });
 }
 
-/** A directory that only this user can read. */
+/**
+ * Creates a temporary directory that only this user can read. Disposing of the result deletes it.
+ */
 export function scratchDirectory(options: Deno.MakeTempOptions) {
   const path = Deno.makeTempDirSync({ prefix: "dkv-backup-", ...options });
   return {

@@ -39,7 +39,10 @@ import { note } from "./terminal.ts";
 
 const CA = "ca";
 const CA_KEY = `${CA}/ca.key`;
-/** Nodes are always reachable at these hosts from their own machine. */
+/**
+ * Every node's certificate includes these hosts, so that clients on the node's own machine can
+ * connect.
+ */
 const LOCAL_HOSTS = ["localhost", "127.0.0.1", "::1"];
 /** The folder of the certificate for the user root. */
 const ADMIN = "admin";
@@ -55,8 +58,8 @@ const KUBEADM_CLIENTS = [
 const KUBEADM_API_SERVER = "kube-apiserver-etcd-client";
 
 /**
- * Creates the certificate of a new or moved node, if the key of the cluster's CA is beside the
- * certificate of this client.
+ * Creates the certificate of a new or moved node, if possible. That needs the key of the cluster's
+ * CA, in the folder `ca` beside the folder of this client's certificate.
  *
  * @returns the operator's next step; null if the cluster doesn't use TLS.
  */
@@ -160,7 +163,8 @@ export class CertificateFolder {
 
   /** Replaces all certificates except the CA's certificate. */
   async renew(): Promise<void> {
-    // All are read first, so that a damaged certificate doesn't leave the folder half renewed.
+    // Read all certificates before replacing any, so that a damaged certificate doesn't leave the
+    // folder half renewed.
     const owners = this.#names().map((name) =>
       [name, this.#ownerOf(name)] as const
     );
@@ -274,7 +278,7 @@ export class CertificateFolder {
     const directory = `${this.path}/${name}`;
     Deno.mkdirSync(directory, { recursive: true, mode: 0o700 });
     for (const [file, text] of Object.entries(files)) {
-      // Renamed, so that a running node never reads half a file.
+      // Write a new file and rename it, so that a running node never reads half a file.
       const path = `${directory}/${file}`;
       Deno.writeTextFileSync(`${path}.new`, text, { mode: 0o600 });
       Deno.renameSync(`${path}.new`, path);
@@ -284,8 +288,8 @@ export class CertificateFolder {
 }
 
 /**
- * kubeadm's CA for etcd, and the names of its clients, which get the full access that they have in
- * etcd.
+ * Reads the CA that kubeadm has created for etcd, and the names in the certificates of its clients.
+ * These names become root names, so that the clients keep the full access that they have in etcd.
  */
 function kubeadmAuthority(pki: string): KeyPair & { rootNames: string[] } {
   const [ca, key] = ["crt", "key"].map((type) =>

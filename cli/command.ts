@@ -11,19 +11,25 @@ import type { DeclaredFlags, Invocation } from "./invocation.ts";
 
 /** A command of `dkv`. */
 export interface Command<F extends Flags = Flags> extends DeclaredFlags<F> {
-  /** The forms in which it can be called, without its name. Without any, it refuses arguments. */
+  /**
+   * The forms in which the command can be called, without its name, such as `KEY [VALUE]`. A
+   * command without forms takes no arguments.
+   */
   readonly usage?: readonly string[];
   /** What the command does, starting with a verb. The list of commands shows this text. */
   readonly about: string;
   /** Paragraphs for its own help. A paragraph that starts with spaces keeps its line breaks. */
   readonly details?: readonly string[];
-  /** Shell commands. The tests run them in this order. */
+  /** Command lines that the help shows. The tests run them, in this order. */
   readonly examples?: readonly string[];
   /** Names that other tools use for this command, which dkv answers with a suggestion. */
   readonly synonyms?: readonly string[];
   /** Possible values of the first argument, for shell completion. */
   readonly actions?: readonly string[];
-  /** Permissions it needs, besides reading files and using the network. */
+  /**
+   * The permissions of Deno that the command needs, besides reading files and using the network.
+   * The others are revoked before it runs.
+   */
   readonly permissions?: readonly ("run" | "write")[];
   /** What `dkv txn` can do with this command, by the name of the operation. */
   readonly operations?: Readonly<Record<string, TxnOperation>>;
@@ -50,7 +56,10 @@ export interface TxnOperation<
   /** The forms in which it can be written, without its name. */
   readonly usage: readonly string[];
   readonly flags?: F;
-  /** Gets the words of one of the forms; a missing word is empty. */
+  /**
+   * Creates the operation from its arguments, which match one of the forms. A missing argument is
+   * empty.
+   */
   parse(words: readonly [string, string], flags: ValuesOf<F>): O;
   /** What `dkv txn` prints for the result: with `--json`, and without. */
   report(

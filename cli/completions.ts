@@ -17,7 +17,10 @@ export const SHELLS = { bash, zsh, fish };
 
 function bash(commands: readonly Named[]): string {
   const cases = commands.map(([name, { actions = [], flags }]) => {
-    const words = [...actions, ...Object.keys(flags).map((one) => `--${one}`)];
+    const words = [
+      ...actions,
+      ...Object.keys(flags).map((flag) => `--${flag}`),
+    ];
     return `    ${name}) words=${quoted(words.join(" "))} ;;`;
   });
   return `# bash completion for dkv: eval "$(dkv completions bash)"

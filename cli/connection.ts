@@ -44,9 +44,11 @@ export const DATABASE_FLAGS = {
 export interface Connecting {
   /** Default: `--endpoints`, or DKV_ENDPOINTS, or three local nodes. */
   readonly endpoints?: readonly string[];
-  /** Replaces the client's default, but not `--timeout`. */
+  /**
+   * The timeout of requests if `--timeout` isn't given. Default: the timeout of the client library.
+   */
   readonly timeoutMs?: number;
-  /** A signal ends the wait for a connection. */
+  /** If set, Ctrl-C and SIGTERM end the wait for a connection. */
   readonly stop?: StopSignals;
   /** The name of a shard, in place of the database. */
   readonly shard?: string;
@@ -60,7 +62,7 @@ export async function connect(
 ): Promise<Client> {
   const { timeoutMs, stop, shard, endpoints = targetOf(cli).addresses } =
     options;
-  // Imported dynamically: a node and `dkv help` don't need it.
+  // Imported dynamically, so that a node and `dkv help` don't load the client library.
   const library = await import("../client/client.ts");
   const settings = defined({
     ...await identityOf(cli),
@@ -78,7 +80,8 @@ export async function connect(
     cli.clusterId = client.clusterId;
     if (timeoutMs !== undefined) explainWait(client);
     if (cli.shell === undefined) return client;
-    // The shell closes its connections, not the command.
+    // In the shell, a connection is kept for later commands. So the command's `await using` must
+    // not close it; the shell does that.
     client[Symbol.asyncDispose] = () => Promise.resolve();
     cli.shell.clients.set(name, client);
     return client;
@@ -94,8 +97,9 @@ export async function connect(
 }
 
 /**
- * Undefined for commands that concern the whole cluster, even if they have a `--database` of their
- * own.
+ * The database that the command works on: from `--database`, the URL or DKV_DATABASE. Undefined for
+ * `default`, and for commands about the whole cluster, whose own flag `--database` means something
+ * else.
  */
 export function databaseOf(cli: Invocation): string | undefined {
   if (cli.declared["database"] !== DATABASE_FLAGS.database) return undefined;
@@ -122,8 +126,8 @@ export async function mapShards<T>(
   const results: T[] = [];
   for (let at = 0; at < shards; at++) {
     const shard = `${database}#${at}`;
-    await using one = await connect(cli, { ...options, shard });
-    results.push(await run(one, true));
+    await using shardClient = await connect(cli, { ...options, shard });
+    results.push(await run(shardClient, true));
   }
   return results;
 }
@@ -132,8 +136,8 @@ export async function mapShards<T>(
 const SILENT_MS_MAX = 3000;
 
 /**
- * After {@linkcode SILENT_MS_MAX}, prints the reason if the client is still open and its node has
- * no leader.
+ * Tells the user why a command is taking long. After {@linkcode SILENT_MS_MAX}, if the client is
+ * still open and its node has no leader, prints the node's reason.
  */
 function explainWait(client: Client): void {
   const explain = ({ nodeId, leader, notReady }: NodeStatus) => {
@@ -165,7 +169,10 @@ export async function acceptsConnections(address: string): Promise<boolean> {
   }
 }
 
-/** What to do if a node responds, but TLS fails, by a part of the client's error. */
+/**
+ * Advice for the user if a node responds but TLS fails. Each `problem` is a part of the client's
+ * error message.
+ */
 const TLS_ADVICE: readonly (readonly [problem: string, advice: string])[] = [
   ["connections: use TLS", "Pass the folder with your certificate as --certs"],
   [

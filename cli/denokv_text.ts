@@ -55,12 +55,15 @@ export function v8Text(data: Uint8Array): string {
   try {
     return inspect(deserialize(Buffer.from(data)));
   } catch {
-    // Written by a newer V8, or not by V8 at all.
+    // The value was written by a newer V8, or not by V8 at all, so show its bytes.
     return printable(data);
   }
 }
 
-/** Also escapes control characters, which `Deno.inspect` doesn't escape in error messages. */
+/**
+ * Formats a value on one line. It also escapes control characters, which `Deno.inspect` leaves in
+ * the messages of `Error` objects.
+ */
 function inspect(value: unknown): string {
   const text = Deno.inspect(value, {
     depth: INSPECT_DEPTH,

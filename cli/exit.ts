@@ -9,7 +9,7 @@ import { note } from "./terminal.ts";
 /** Exit codes. After a signal it is 128 plus the signal's number, as in a shell. */
 export const EXIT = {
   done: 0,
-  /** Also: a condition did not hold. `dkv node` exits with 1 if the node failed. */
+  /** Also used if a condition did not hold, and by `dkv node` if the node failed. */
   notFound: 1,
   usage: 2,
   unreachable: 3,

@@ -12,13 +12,13 @@ export interface Flag<Value = unknown> {
   /** Stands for the value in help texts, such as `TIME`. Undefined if the flag takes no value. */
   readonly placeholder?: string;
   /**
-   * If it begins with actions of the command, as in `create, quota: …`, other actions refuse the
-   * flag.
+   * The flag's line of help. If it begins with actions of the command, as in `create, quota: …`,
+   * the flag belongs to these actions, and the other actions refuse it.
    */
   readonly about: string;
   /**
-   * @param texts One for each time that the flag was given.
-   * @param name With its dashes, for errors.
+   * @param texts The flag's value for each time that the flag was given.
+   * @param name The flag's name with its dashes, for error messages.
    * @throws {UsageError}
    */
   parse(texts: readonly string[], name: string): Value;
@@ -64,12 +64,12 @@ export function valued<Value>(
   };
 }
 
-/** A text that isn't empty. */
+/** A flag whose value is any text that isn't empty. */
 export function text(placeholder: string, about: string) {
   return valued(placeholder, about, nonEmpty);
 }
 
-/** A whole number. */
+/** A flag whose value is a whole number. */
 export function number(
   about: string,
   { min = 0, max = 999_999_999_999_999 } = {},
@@ -84,25 +84,28 @@ export function number(
   });
 }
 
-/** One of some words. */
+/** A flag whose value is one of `words`. */
 export function choice<const Word extends string>(
   placeholder: string,
   about: string,
   words: readonly Word[],
 ) {
   return valued(placeholder, about, (text, name) => {
-    const word = words.find((one) => one === text);
+    const word = words.find((allowed) => allowed === text);
     if (word !== undefined) return word;
     throw invalid(name, words.join(", "), text);
   });
 }
 
-/** A time such as `5s`, in milliseconds. */
+/** A flag whose value is a duration such as `5s`. It is parsed to milliseconds. */
 export function duration(about: string) {
   return valued("TIME", about, parseDurationMs);
 }
 
-/** A time with its zone, or an age such as `10m`. See {@linkcode unixMsOf}. */
+/**
+ * A flag whose value is a time with its zone, or an age such as `10m`. A time is parsed to Unix
+ * milliseconds, and an age to negative milliseconds. {@linkcode unixMsOf} converts both to a time.
+ */
 export function moment(about: string) {
   return valued("TIME", about, parseMoment);
 }
@@ -150,11 +153,12 @@ const TIME_REGEXP =
   /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/;
 
 /**
- * The Unix time of a {@linkcode moment}. An age is negative, and counts from `nowMs`, which must be
- * the time of the cluster, because the clock of this machine may be wrong.
+ * Converts the value of a {@linkcode moment} to a Unix time. A negative value is an age, and counts
+ * back from `nowMs`. Pass the time of the cluster there, because the clock of this machine may be
+ * wrong.
  */
 export function unixMsOf(momentMs: number, nowMs: number): number {
-  // In the API, 0 means now.
+  // The result is at least 1, because the API takes the time 0 to mean now.
   return momentMs < 0 ? Math.max(1, nowMs + momentMs) : momentMs;
 }
 
@@ -192,7 +196,9 @@ export function variableOf(name: string): string {
 
 /** Leaves out the undefined fields, so that the values of flags can be passed on as options. */
 export function defined<Fields extends object>(fields: Fields) {
-  const given = Object.entries(fields).filter(([, one]) => one !== undefined);
+  const given = Object.entries(fields).filter(([, value]) =>
+    value !== undefined
+  );
   return Object.fromEntries(given) as {
     [Name in keyof Fields]?: Exclude<Fields[Name], undefined>;
   };

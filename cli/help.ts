@@ -8,10 +8,13 @@ import type { Command, Commands } from "./command.ts";
 import type { Flags } from "./flags.ts";
 import { bold, dim } from "./terminal.ts";
 
-/** The words that fit in 80 columns, if more text follows. */
+/**
+ * Matches as many words as fit in 80 columns, and the space after them, if the rest of the text is
+ * longer than that.
+ */
 const LONG_LINE_REGEXP = /(?=.{81})(.{1,80}) /g;
 
-/** Commands by the titles of their tasks. */
+/** The commands, grouped under the titles that the help shows. */
 type Groups = Readonly<Record<string, Commands>>;
 
 /** The text of `dkv help`, which fits a screen of 24 lines and 80 columns. */

@@ -35,7 +35,10 @@ export const IDENTITY_FLAGS = {
   certs: text("DIR", "folder with ca.crt, client.crt and client.key"),
 };
 
-/** Where `dkv certs` writes certificates. `dkv node` looks for its own beside its data. */
+/**
+ * Where `dkv certs` writes certificates. `dkv node` finds them there, because it looks in the
+ * folder `certs` beside its data directory.
+ */
 export const DEFAULT_CERTIFICATES = "data/certs";
 
 /** The certificate of the administrator, which `dkv certs init` creates. */
@@ -63,8 +66,9 @@ export function targetOf(cli: Invocation): ConnectTarget {
 }
 
 /**
- * Options take precedence over a URL, and a URL over DKV_CA, DKV_CERT, DKV_KEY, DKV_USER and
- * DKV_PASSWORD.
+ * How the command identifies itself: its TLS files, user and password, and the id of its cluster.
+ * Flags take precedence over the parts of a URL, and a URL over DKV_CA, DKV_CERT, DKV_KEY, DKV_USER
+ * and DKV_PASSWORD.
  */
 export async function identityOf(
   cli: Invocation,
@@ -76,8 +80,8 @@ export async function identityOf(
   const first = folder === undefined && typeof url.tls === "function"
     ? null
     : tlsOptions(folder);
-  // Each connection reads the files again, so that a command outlives renewed certificates and a
-  // new CA.
+  // Each connection reads the files again, so that a long-running command keeps working after its
+  // certificate or the CA has been renewed.
   const tls = first ? () => tlsOptions(folder) ?? first : url.tls ?? null;
   const clusterId = url.clusterId || readVariable("DKV_CLUSTER_ID") ||
     cli.clusterId;
@@ -96,13 +100,20 @@ export async function identityOf(
   };
 }
 
-/** A command may connect several times, but asks only once for the password of a user. */
+/**
+ * The passwords that were typed, by user. A command may connect several times, but should ask only
+ * once.
+ */
 export const typedPasswords = new Map<string, string>();
 
-/** Asks in the terminal. Anything else on standard input is the input of the command. */
+/**
+ * Asks for a password in the terminal. If standard input isn't a terminal, it holds the command's
+ * own input, and can't be used for the password.
+ */
 async function askPassword(user: string): Promise<string> {
   if (user.includes(":")) {
-    // etcdctl takes NAME:PASSWORD, and the prompt must not show a password.
+    // etcdctl takes `--user NAME:PASSWORD`. Refuse that form, or the prompt below would print the
+    // password.
     throw new UsageError("--user takes only a name. Set DKV_PASSWORD instead");
   }
   const advice = `Set DKV_PASSWORD to the password of ${user}`;
@@ -129,7 +140,10 @@ function tlsOptions(folder: string | undefined): TlsOptions | null {
   throw new UsageError(`There is no certificate in ${folder}`);
 }
 
-/** @param keyPath Names the key in the error if it is missing. */
+/**
+ * Checks the TLS files, and converts them to the client's options. `keyPath` is the name that the
+ * error shows if the key is missing.
+ */
 function checked(
   [ca, cert, key]: readonly (PemFile | null | undefined)[],
   keyPath: string,
@@ -143,9 +157,9 @@ function checked(
   };
 }
 
-// ------------------------------------------------------------------ passwords Passwords come from
-// the terminal, which doesn't show them, or from the first line of standard input. They are never
-// arguments, which other users of the machine could see.
+// ------------------------------------------------------------------ passwords
+// Passwords come from the terminal, which doesn't show them, or from the first line of standard
+// input. They are never arguments, which other users of the machine could see.
 
 const BYTES_MAX = 1024;
 const BACKSPACES: readonly string[] = ["\b", "\x7f"];
@@ -166,13 +180,14 @@ export async function readPassword(
     Deno.stdin.setRaw(true, { cbreak: false });
     typing.defer(() => note(""));
     typing.defer(() => Deno.stdin.setRaw(false));
-    // Only now, so that no fast answer is echoed.
+    // Print the question only after the echo is off, so that even an immediate answer stays hidden.
     await Deno.stderr.write(new TextEncoder().encode(question));
   }
   let line = "";
   for await (const character of characters()) {
     if (character === "\n" || isTyped && character === "\r") break;
-    // Twice the limit, so that a password that is too long is refused, not cut to fit.
+    // Read up to twice the limit. A password that is too long then stays too long and is refused,
+    // instead of being cut to a valid length.
     if (!isTyped && line.length >= 2 * BYTES_MAX) break;
     if (isTyped && character === CTRL_C) {
       throw new UsageError("No password was entered");

@@ -7,9 +7,9 @@
  *                     transaction ┘
  * ```
  *
- * Each batch is imported in one transaction, completely or not at all. Only a sharded database has
- * no transactions for all keys, so each record is written on its own. The input is validated
- * completely before anything is written.
+ * Each batch is imported in one transaction, completely or not at all. A sharded database is the
+ * exception: a transaction can't span shards, so each record is written on its own. The input is
+ * validated completely before anything is written.
  *
  * @module
  */
@@ -45,7 +45,7 @@ const READ_BYTES = 256 * KIB;
 interface Progress extends FileVersion {
   /** All lines up to this line are imported. */
   readonly line: number;
-  /** Where the lines went. */
+  /** The cluster and database into which the lines were imported. */
   readonly target: string | undefined;
 }
 
@@ -61,7 +61,10 @@ export class Source {
   readonly #isUnverified: boolean;
   /** Null for a pipe. */
   readonly #file: FileVersion | null;
-  /** What the first reading of a pipe has delivered. */
+  /**
+   * For a pipe: a temporary copy of its contents. The input is read twice, to validate and to
+   * import it, and a pipe can be read only once.
+   */
   #copy: Deno.FsFile | null = null;
   /** The number of lines at the beginning that are not imported. */
   readonly #skipped: number;
@@ -106,8 +109,10 @@ export class Source {
   }
 
   /**
-   * @throws {CommandError} if the interrupted import went elsewhere: the rest could overwrite other
-   *   data.
+   * Notes where the records go.
+   *
+   * @throws {CommandError} if an import is resumed with another target, where the rest of the file
+   *   could overwrite unrelated data.
    */
   setTarget(target: string): void {
     if ((this.#target ??= target) === target) return;
@@ -170,7 +175,10 @@ export class Source {
     }
   }
 
-  /** Reads a pipe. The copy has no name, so it disappears with the process, however that ends. */
+  /**
+   * Reads a pipe, and copies it to a temporary file. The file is deleted at once and stays open, so
+   * it disappears with the process, however that ends.
+   */
   async *#readAndCopy(): AsyncGenerator<Uint8Array> {
     const path = Deno.makeTempFileSync({ prefix: "dkv-import-" });
     using sink = Deno.openSync(path, { write: true });
@@ -220,7 +228,7 @@ export class Source {
   async removeProgress(): Promise<void> {
     if (this.#file === null) return;
     this.#savesProgress = false;
-    // A short import doesn't save its progress.
+    // The file may not exist, because a short import never saves its progress.
     await Deno.remove(`${this.#path}.progress`).catch(() => {});
   }
 }
@@ -265,17 +273,20 @@ export class BatchWriter implements AsyncDisposable {
   readonly #source: Source;
   readonly #isSharded: boolean;
   /**
-   * The cluster's Unix time when the monotonic clock was 0. The clock of this machine may be wrong.
+   * The cluster's Unix time minus this process's monotonic time. Adding `performance.now()` gives
+   * the time of the cluster, by which keys expire. The clock of this machine may be wrong.
    */
   readonly #originMs: number;
   /**
-   * In line order. Each resolves when its transaction and all earlier transactions have succeeded.
+   * A promise for each transaction in flight, in the order of the lines. It resolves when its
+   * transaction and all earlier transactions have succeeded.
    */
   readonly #inFlight: Promise<void>[] = [];
   #last = Promise.resolve();
   /**
-   * Keys that are collected or in flight. Transactions can be applied in any order, so no two of
-   * them may contain the same key: the last line has to win.
+   * The keys of the current batch and of the transactions in flight. A key that occurs again waits
+   * until it has left this set: transactions can be applied in any order, and the last line must
+   * win.
    */
   readonly #busy = new Set<string>();
   readonly #puts: (PutOperation & { key: Uint8Array })[] = [];
@@ -351,7 +362,8 @@ export class BatchWriter implements AsyncDisposable {
       await this.#source.done(line);
     });
     this.#inFlight.push(this.#last);
-    // A failure is reported when it is awaited, in line order.
+    // Mark both promises as handled. A failure is reported later, when its promise is awaited in
+    // the order of the lines.
     void Promise.allSettled([writes, this.#last]);
   }
 }

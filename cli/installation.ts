@@ -32,7 +32,7 @@ export interface Program {
   readonly modules: readonly string[];
 }
 
-/** @param root The absolute path of a checkout. Default: this installation. */
+/** How to run the dkv at `root`, the absolute path of a checkout. Default: this installation. */
 export function programOf(root = pathOf("").slice(0, -1)): Program {
   const flags = [`--config=${root}/deno.json`];
   if (IS_PACKAGE) return { main: `${root}/lib/main.js`, flags, modules: [] };
@@ -52,7 +52,10 @@ export function mayRunDeno(): boolean {
   return state === "granted" && !Deno.build.standalone;
 }
 
-/** The program that runs dkv: the running program, unless only the `deno` in PATH is permitted. */
+/**
+ * The executable with which to start dkv again. It is the running executable, or else the `deno` in
+ * PATH if this process has permission to run only that.
+ */
 export function executable(): string {
   const { state } = Deno.permissions.querySync({ name: "run" });
   return state === "granted" ? Deno.execPath() : "deno";
@@ -90,8 +93,8 @@ function reasonOf(output: string): string {
 }
 
 /**
- * The modules of the workers: Deno loads them with the node's permissions, unlike the program
- * itself.
+ * The source folders that a node must be allowed to read. Deno loads the main program without any
+ * permission, but loads the modules of workers with the node's permissions.
  */
 const SOURCES: readonly string[] = IS_PACKAGE
   ? ["lib"]
@@ -108,7 +111,10 @@ export function readableFolders(): string[] {
   return [...SOURCES.map(pathOf), packages];
 }
 
-/** The outermost `node_modules`, because package managers link packages to folders below it. */
+/**
+ * The folder with the installed packages: the outermost `node_modules` in this package's path. An
+ * inner folder isn't enough, because package managers link packages from elsewhere below it.
+ */
 function installedPackages(): string {
   const root = pathOf("");
   const [parent = root, ...rest] = root.split("/node_modules/");
@@ -148,7 +154,7 @@ export function isLauncher(command: string): boolean {
 /** What a user types to run a command of dkv: `deno task dkv -- get greeting`. */
 export function typed(command: string, args = ""): string {
   if (Deno.build.standalone) return `dkv ${command} ${args}`.trimEnd();
-  // Without this option, npx offers to download any package with this name.
+  // Without `--no-install`, npx would offer to download whatever package has the name dkv.
   if (IS_PACKAGE) return `npx --no-install dkv ${command} ${args}`.trimEnd();
   if (isLauncher(command)) {
     return `deno task ${command}${args === "" ? "" : ` -- ${args}`}`;
@@ -169,7 +175,8 @@ export function certificatesBeside(dataDir: string, id: string): string | null {
   try {
     return Deno.statSync(folder).isDirectory ? folder : null;
   } catch (error) {
-    // The launcher only grants access to certificates that exist.
+    // A missing permission also means that there is no certificate, because the launcher grants
+    // access to the folder if it exists.
     const isMissing = error instanceof Deno.errors.NotFound ||
       error instanceof Deno.errors.NotCapable;
     if (isMissing) return null;

@@ -35,18 +35,19 @@ export interface Shell {
   readonly flags: GivenFlags;
   /** The open connections, by their settings. */
   readonly clients: Map<string, Client>;
-  /** Ctrl-C aborts it. Undefined at the prompt. */
+  /** Aborts the running command on Ctrl-C. Undefined while the shell shows its prompt. */
   running?: AbortController | undefined;
 }
 
 /**
- * What the action of a command works with. `F` are the flags that the action or its helper reads.
+ * One run of a command: its parsed command line and its output. `F` are the flags that the user of
+ * this object reads, so a helper can ask for fewer flags than its command has.
  */
 export class Invocation<F extends Flags = Record<never, never>> {
   readonly name: string;
   /** The arguments after `--`; null if the command line has no `--`. */
   readonly afterDashes: readonly string[] | null;
-  /** Includes the flags that environment variables have set. */
+  /** The flags that were given, on the command line or by environment variables. */
   readonly given: GivenFlags;
   /** The positional arguments, and the arguments after `--`. */
   readonly words: readonly string[];
@@ -56,7 +57,10 @@ export class Invocation<F extends Flags = Record<never, never>> {
   readonly out: Output;
   /** Undefined outside of the shell. */
   shell: Shell | undefined;
-  /** A command may connect several times, but stays with the cluster of its first connection. */
+  /**
+   * The id of the cluster that the command first connected to. Its later connections must reach the
+   * same cluster.
+   */
   clusterId: string | undefined;
 
   /** @throws {UsageError} if the value of a flag is invalid. */
@@ -78,7 +82,10 @@ export class Invocation<F extends Flags = Record<never, never>> {
     this.shell = shell;
   }
 
-  /** The values of the flags for connecting. The shell's flags are their defaults. */
+  /**
+   * Parses the flags that say how to connect. In the shell, a flag that the command doesn't give
+   * has the value with which the shell was started.
+   */
   connecting<C extends Flags>(flags: C): ValuesOf<C> {
     return parseFlags(
       flags,
@@ -92,7 +99,8 @@ export class Invocation<F extends Flags = Record<never, never>> {
   }
 
   /**
-   * Returns the words. A name in brackets is optional.
+   * Checks the arguments against their names, such as `"KEY", "[VALUE]"`, and returns them. A name
+   * in brackets is optional.
    *
    * @throws {UsageError} unless there is one word for each name, and a required first word isn't
    *   empty.
@@ -134,7 +142,12 @@ export class Invocation<F extends Flags = Record<never, never>> {
     throw new UsageError(`${this.name} takes ${forms.join(", ")}${given}`);
   }
 
-  /** @throws {UsageError} if one of these flags is given, because it would be ignored. */
+  /**
+   * Refuses flags that would have no effect here. `reason` completes the message after the flag's
+   * name.
+   *
+   * @throws {UsageError} if one of the flags is given.
+   */
   refuse(flags: readonly string[], reason: string): void {
     const given = flags.find((name) => this.given.has(name));
     if (given !== undefined) throw new UsageError(`--${given} ${reason}`);
@@ -147,8 +160,8 @@ export class Invocation<F extends Flags = Record<never, never>> {
   }
 
   /**
-   * Prints a result as text, or with `--json` as one object. Lines get newlines, and bytes get
-   * none.
+   * Prints a result: `json` as one line with `--json`, and otherwise `text`. Each line of text gets
+   * a newline; bytes are written as they are.
    */
   async print(
     json: object,

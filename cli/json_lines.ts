@@ -24,7 +24,10 @@ import { bytesField } from "../client/result.ts";
 import { denoKvText } from "./denokv_text.ts";
 import { CommandError } from "./exit.ts";
 
-/** The largest key and value with every byte escaped as `\u0000`, and room for other fields. */
+/**
+ * The longest line: a key and value of the largest size, with every byte escaped as `\u0000`, and
+ * room for the other fields.
+ */
 export const LINE_BYTES_MAX = 6 * LIMITS.commandBytesMax +
   64 * KIB;
 
@@ -39,7 +42,7 @@ const encoder = new TextEncoder();
 export interface KeyValueRecord {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
-  /** Unix time; absent for never. */
+  /** When the key expires, as a Unix time; absent if it never does. */
   readonly expiresAtMs?: number | undefined;
 }
 
@@ -53,10 +56,11 @@ export interface Lines {
 }
 
 /**
- * The CRC-32 of an export, from its first line to its last one. Other JSON lines have no checksum.
+ * Computes and verifies the CRC-32 of an export, which covers the lines from its first line to its
+ * last line. JSON lines from other sources lack these two lines, and aren't checked.
  */
 export class ExportChecksum {
-  /** Null outside of an export. */
+  /** The checksum so far. Null before the first line of an export, and after its last line. */
   #crc: number | null = null;
 
   /** The first line of an export. */
@@ -70,8 +74,9 @@ export class ExportChecksum {
   }
 
   /**
-   * @throws {CommandError} if the line shows that the export has changed. The caller adds the line
-   *   number.
+   * Adds a line to the checksum. If it is the last line of an export, verifies the checksum.
+   *
+   * @throws {CommandError} if the export has been changed. The caller adds the line number.
    */
   add(line: string): void {
     line = line.trim();

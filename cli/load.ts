@@ -36,7 +36,10 @@ export class Histogram {
     return Math.min(this.max, ms);
   }
 
-  /** @param elapsedMs Default: the time since the histogram was created. */
+  /**
+   * The statistics so far. `elapsedMs` is the duration of the measurement; by default, the time
+   * since the histogram was created.
+   */
   sample(elapsedMs = performance.now() - this.#startMs): Sample {
     const { count } = this.#microseconds;
     return {

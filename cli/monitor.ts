@@ -35,8 +35,9 @@ const OUTAGES: readonly ErrorCode[] = [
 ];
 
 /**
- * Polls all nodes once, to name the cause of a failed operation. Its error comes from one node,
- * which only knows that it can't reach a leader. Returns the same error if the cluster seems fine.
+ * Returns a more helpful error for a failed operation, by polling all nodes once. The original
+ * error comes from a single node, which knows only that it can't reach a leader. Returns the
+ * original error if the cluster seems fine.
  */
 export async function withCause(
   error: unknown,
@@ -45,7 +46,7 @@ export async function withCause(
   const isOutage = error instanceof DkvError &&
     !(error instanceof ConnectError) && OUTAGES.includes(error.code);
   if (!isOutage) return error;
-  // Without a leader, the login may fail, too.
+  // Ignore a failed poll: without a leader, even the login may fail.
   const rows = await pollMembers(cli).catch((): Row[] => []);
   const summary = summaryOf(rows);
   const unready = rows.slice(0, targetOf(cli).addresses.length)
@@ -58,7 +59,7 @@ export async function withCause(
   const majority = majorityText(rows);
   if (majority === null && cause === undefined) return error;
   const text = majority ?? `The cluster reports: ${cause}`;
-  // A node has responded.
+  // A node has responded to the poll, so the problem is the missing leader, not the connection.
   if (error.code === "UNREACHABLE") return new DkvError("NO_LEADER", text);
   const isEnough = majority !== null && error.code !== "OUTCOME_UNKNOWN";
   const first = isEnough ? "" : `${error.message}. `;
@@ -101,8 +102,8 @@ export class Monitor implements AsyncDisposable {
   readonly #timeoutMs: number;
   readonly #cli: Invocation;
   /**
-   * Connected to all addresses; the monitor keeps the client only once the client has chosen its
-   * cluster.
+   * The client for all addresses. A client that hasn't learned the id of its cluster is closed
+   * after the poll, so that the next poll connects again.
    */
   #client: Client | null = null;
   #clusterId: string | undefined;
@@ -119,7 +120,8 @@ export class Monitor implements AsyncDisposable {
     const discovered = this.#discover(rows);
     if (discovered.length === 0) return rows;
     this.#addresses.push(...discovered);
-    // The client takes its addresses when it connects.
+    // A client's addresses are fixed when it connects, so close it to connect to the new addresses
+    // too.
     await this[Symbol.asyncDispose]();
     const all = [...given, ...await this.#statuses(discovered)];
     return inOneCluster(all, this.#clusterId);
@@ -140,7 +142,9 @@ export class Monitor implements AsyncDisposable {
     const client = this.#client ??= await this.#connect();
     const timeoutMs = this.#timeoutMs;
     const rows = await Promise.all(
-      addresses.map((one) => rowOf(one, client.status(one, { timeoutMs }))),
+      addresses.map((address) =>
+        rowOf(address, client.status(address, { timeoutMs }))
+      ),
     );
     if (client.clusterId === "") await this[Symbol.asyncDispose]();
     else this.#cli.clusterId = this.#clusterId ??= client.clusterId;
@@ -154,7 +158,8 @@ export class Monitor implements AsyncDisposable {
     const options = { ...identity, timeoutMs: this.#timeoutMs };
     return await connect(this.#addresses, options).catch((error) => {
       if (hasCode(error, ...REFUSALS)) throw error;
-      // This error has the reason of only one node, but the table shows a reason for each node.
+      // The error has the reason of only one node, but the table should show a reason for each
+      // node. So connect lazily, which doesn't fail, and let each status call fail by itself.
       const lazily = { ...identity, lazy: true, timeoutMs: LOGIN_TIMEOUT_MS };
       return connect(this.#addresses, lazily);
     });
@@ -182,8 +187,8 @@ const REFUSALS: readonly ErrorCode[] = [
 ];
 
 /**
- * The row of a node, with or without its status. A node that waits for other nodes gives the
- * reason.
+ * The table row of a node: its status, or why there is none. A node that is still waiting for other
+ * nodes refuses with NO_LEADER, and its message says what it waits for.
  */
 async function rowOf(
   address: string,
@@ -195,7 +200,7 @@ async function rowOf(
     if (!(error instanceof DkvError)) throw error;
     const { code, message } = error;
     if (code === "NO_LEADER") return { address, error: oneLine(message) };
-    // The node responds, but not to this user.
+    // The node responds, but refuses this user. That is an error of the whole command.
     if (REFUSALS.includes(code)) throw error;
     const isStalled = message.endsWith("does not respond") &&
       await acceptsConnections(address);

@@ -1,6 +1,6 @@
 /**
- * `dkv restore`: loads a backup, a moment of a followed directory, a snapshot of etcd or a file of
- * Deno KV into a running cluster.
+ * `dkv restore`: loads data into a running cluster. The source is a backup, a past moment from a
+ * directory of `dkv backup --follow`, a snapshot of etcd, or a database file of Deno KV.
  *
  * @module
  */
@@ -31,9 +31,15 @@ import type { Invocation } from "./invocation.ts";
 import type { RESTORE_FLAGS } from "./selection.ts";
 import { note, ProgressBar } from "./terminal.ts";
 
-/** For one step. Long enough for an election, or for a node that restarts. */
+/**
+ * The timeout for one step of a restore. It is long enough for an election, or for a node to
+ * restart.
+ */
 const PATIENT = { timeoutMs: 60_000 };
-/** Sending blocks again sooner would add to the work of a cluster that is already slow. */
+/**
+ * How long to wait before sending a step again. Repeating it sooner would add to the work of a
+ * cluster that is already slow.
+ */
 const ATTEMPT_MS = 15_000;
 
 type Restoring = Invocation<typeof RESTORE_FLAGS>;
@@ -106,7 +112,9 @@ export async function restore(cli: Restoring): Promise<void> {
 }
 
 /**
- * Runs before the commit, which may turn authentication on. This cluster may lack a node or zone.
+ * Gives each restored database the preferred place for its leaders that it had in the backup. This
+ * must happen before the restore is committed, which may turn authentication on and lock this
+ * client out. A failure is only a warning, because this cluster may lack that node or zone.
  */
 async function placeLeaders(cli: Invocation, backup: Backup): Promise<void> {
   for (const { name, leaderPlace } of backup.databases) {
@@ -153,7 +161,7 @@ function checkSelection(
   }
 }
 
-/** The clock of this machine may be wrong. */
+/** The cluster's Unix time. It is used instead of this machine's clock, which may be wrong. */
 async function clusterMs(cli: Invocation): Promise<number> {
   await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
   return (await client.status()).timeMs;
@@ -166,7 +174,10 @@ function hasRootPassword({ users }: Backup): boolean {
   );
 }
 
-/** Compares the users of the backup with the users of the cluster. */
+/**
+ * Compares the users of the backup with the users of the cluster. Returns whether the restore turns
+ * authentication on, and warnings for the operator.
+ */
 async function planUsers(
   backup: Backup,
   { cli, wasProtected }: { cli: Invocation; wasProtected: boolean },
@@ -174,8 +185,8 @@ async function planUsers(
   await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
   const { isAuthEnabled, users, roles } = await new Users(client).list();
   const existing = new Set([
-    // A new cluster with certificates has a root without a password, who gets the password in the
-    // backup.
+    // A root without a password doesn't count as existing. A new cluster with certificates has such
+    // a root, and the restore gives it the password from the backup.
     ...users.filter(({ name, hasPassword }) =>
       name !== ROOT_USER || hasPassword
     ).map(({ name }) => `user ${name}`),
@@ -183,13 +194,13 @@ async function planUsers(
   ]);
   const kept = backup.users.map(({ kind, name }) =>
     `${kind} ${Buffer.from(name, "latin1")}`
-  ).filter((one) => existing.has(one));
+  ).filter((name) => existing.has(name));
   const warnings = kept.length === 0
     ? []
     : [`These exist, and stay as they are: ${kept.join(", ")}`];
   const isWanted = backup.isAuthEnabled && !isAuthEnabled;
-  // Without a password, root could log in only to a cluster with certificates, which has
-  // authentication.
+  // Turning authentication on would lock everybody out if root has no password. Root could still
+  // log in with a certificate, but a cluster with certificates has authentication on already.
   const canLogIn = hasRootPassword(backup) || existing.has(`user ${ROOT_USER}`);
   if (isWanted && !canLogIn) {
     warnings.push(
@@ -212,7 +223,8 @@ async function connectGroup(
   return {
     async send(step) {
       const request = { step: encode(writeRestoreStep, step) };
-      // Blocks are numbered, so they need no write id.
+      // A `load` step has a number, by which the store recognizes a repetition. The other steps are
+      // sent as writes, whose write ids do that.
       await client.request(KEY_VALUE_METHODS.Restore, request, {
         write: step.type !== "load",
         firstAttemptMs: ATTEMPT_MS,

@@ -56,7 +56,8 @@ export async function runCommandLine(
     await out.flush().catch((flushError) => {
       if (!(flushError instanceof Deno.errors.BrokenPipe)) throw flushError;
     });
-    // The shell closes its connections after Ctrl-C.
+    // After Ctrl-C, the shell closes its connections, so CANCELLED just means that the user
+    // interrupted.
     if (shell?.running?.signal.aborted && hasCode(error, "CANCELLED")) {
       return EXIT.interrupted;
     }
@@ -65,7 +66,10 @@ export async function runCommandLine(
   }
 }
 
-/** `deno task dkv -- --version` and `deno task node -- --id node1` pass on the two dashes. */
+/**
+ * Removes the `--` that `deno task` passes on, as in `deno task dkv -- --version` and
+ * `deno task node -- --id node1`. Also turns a lone `--version` or `--help` into its command.
+ */
 function withoutTaskDashes(args: readonly string[]): readonly string[] {
   const words = args.filter((arg) => arg !== "--");
   if (words.join() === "--version") return ["version"];
@@ -90,7 +94,8 @@ async function run(command: Command, cli: Invocation): Promise<number> {
     if (actions.includes(cli.words[0] ?? "")) continue;
     cli.refuse([name], `requires ${actions.join(" or ")}`);
   }
-  // Before the action imports packages: Deno's own message about a failed download gives no advice.
+  // Download the packages before the command imports them. If the import failed to download them,
+  // Deno's own message would give no advice.
   if (isLauncher(cli.name) && mayRunDeno()) await fetchPackages();
   try {
     return await command.run(cli) ?? EXIT.done;

@@ -49,7 +49,9 @@ export const RESTORE_FLAGS = {
 
 type Selecting = Invocation<typeof KEYS_FLAGS>;
 
-/** A binary key of Deno KV is given as `list` prints it. */
+/**
+ * Converts an argument to a key. A binary key of Deno KV is written the way `dkv list` prints it.
+ */
 export function keyOf(text: string): Key {
   return parseDenoKvText(text) ?? text;
 }
@@ -59,7 +61,10 @@ export function prefixOf(cli: Invocation): Uint8Array {
   return Buffer.from(keyOf(cli.expect("[PREFIX]")[0] ?? ""));
 }
 
-/** The keys with a prefix, or below a key of Deno KV. */
+/**
+ * Selects the keys with a prefix. If the prefix is a key of Deno KV, selects the keys that begin
+ * with its parts.
+ */
 function keysBelow(prefix: string): Keys {
   const parent = parseDenoKvText(prefix);
   if (parent === null) return { prefix };
@@ -98,12 +103,12 @@ export function selectedKeys(cli: Selecting): Target {
     ...words.map((word) => ({ key: keyOf(word) })),
     prefix === undefined ? undefined : keysBelow(nonEmpty(prefix, "--prefix")),
     rangeOf(cli),
-  ].filter((one) => one !== undefined);
+  ].filter((selected) => selected !== undefined);
   if (target !== undefined && others.length === 0) return target;
   throw new UsageError(`${name} takes KEY, --prefix P, or --from KEY --to KEY`);
 }
 
-/** The range of `--from` and `--to`; undefined without both. */
+/** The range of `--from` and `--to`; undefined if neither is given. */
 export function rangeOf({ flags: { from, to } }: Selecting): Keys | undefined {
   if ((from ?? to) === undefined) return undefined;
   return { range: defined({ start: from, end: to }) };

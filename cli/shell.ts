@@ -26,8 +26,8 @@ const KEYS_MAX = 100;
 /** A word: a quoted text, also after `--flag=`, or anything up to the next whitespace. */
 const WORD_REGEXP = /(?:--[\w-]+=)?(?:"(?:[^"\\]|\\.)*"|'[^']*')(?!\S)|\S+/gs;
 /**
- * Lines that may contain a password, if only by mistake: redis-cli and etcdctl take passwords as
- * arguments.
+ * Matches lines that are kept out of the history file because they may contain a password. dkv
+ * takes no passwords as arguments, but users of redis-cli and etcdctl may type them out of habit.
  */
 const LOGIN_REGEXP = /^\s*(dkv\s+)?(user|auth)\s|--(user|password)|_PASSWORD/i;
 
@@ -45,14 +45,15 @@ export async function runShell(
   const lines = openPrompt(cli, commands);
   let isOpen = true;
   lines.on("close", () => isOpen = false);
-  // Pasted lines wait for their turn, and need no prompt.
+  // The lines that have been entered but not run yet. If several were pasted, the prompt appears
+  // only after the last.
   let waitingCount = 0;
   lines.on("line", () => waitingCount++);
   using stop = new StopSignals();
   stop.onSignal((signal) => {
     if (signal === "SIGTERM") lines.close();
-    // A command that catches signals itself still needs its connection, for example to release a
-    // lock.
+    // Ctrl-C interrupts a command by closing its connections. But a command that catches signals
+    // itself still needs its connection, for example to release a lock.
     if (StopSignals.active > 1 || shell.running === undefined) return;
     shell.running.abort(new StoppedError(signal));
     disconnect(shell);
@@ -79,8 +80,8 @@ async function runLine(
   try {
     const words = wordsOf(line);
     const code = words.length && await runCommandLine(words, commands, shell);
-    // The next command connects again, and so finds the current nodes or reports why no node
-    // responds.
+    // After an error, drop the connections. The next command then connects again, and either finds
+    // the current nodes or reports why no node responds.
     if (code >= EXIT.unreachable) disconnect(shell);
   } catch (error) {
     report(error, "");
@@ -105,8 +106,8 @@ function openPrompt(cli: Invocation, commands: Commands) {
     prompt: `${targetOf(cli).addresses[0]}${database ? `/${database}` : ""}> `,
     history: path && readIfExists(path)?.text.match(/.+/g)?.reverse() || [],
     historySize: HISTORY_LINES_MAX,
-    // In Deno 2.9.3, `node:readline/promises` throws when it completes a quoted word: see
-    // findings/.
+    // This uses `node:readline` with a callback. In Deno 2.9.3, `node:readline/promises` throws
+    // when it completes a quoted word: see findings/.
     completer: callbackify((line: string) => complete(line, { cli, commands })),
   });
   lines.on("history", (history: string[]) => {
@@ -152,14 +153,17 @@ async function complete(
     : word.startsWith("-")
     ? Object.keys(flags).map((flag) => `--${flag}`)
     : rest.length === 0 && actions;
-  if (names) return [names.filter((one) => one.startsWith(word)), word];
+  if (names) return [names.filter((name) => name.startsWith(word)), word];
   // Without a cluster, or without permission to list, there is nothing to offer.
   const keys = await keysStarting(cli, word.replace(/^"/, "")).catch(() => []);
-  const needsQuotes = [word, ...keys].some((one) => /^["']|\s/.test(one));
+  const needsQuotes = [word, ...keys].some((text) => /^["']|\s/.test(text));
   return [needsQuotes ? keys.map((key) => JSON.stringify(key)) : keys, word];
 }
 
-/** The first keys with a prefix, and the last key, without which Tab would complete too far. */
+/**
+ * The first keys with a prefix, and also the last key. Tab completes up to the common prefix of the
+ * candidates, which would be too long if only the first keys were offered.
+ */
 async function keysStarting(cli: Invocation, prefix: string) {
   const client = await connect(cli);
   const list = (limit: number, reverse: boolean) =>

@@ -23,8 +23,10 @@ const RATE_MS = 3000;
 const encoder = new TextEncoder();
 
 /**
- * Stands for the escape character of dkv's own colors until the text is printed. Stored data can't
- * guess it.
+ * A random text that stands for the escape character in dkv's own colors until they are printed. So
+ * {@linkcode forTerminal} can neutralize all real escape characters, which may come from stored
+ * data, and still keep the colors. Stored data can't contain this text, because it can't be
+ * guessed.
  */
 const OWN_ESCAPE = randomHex(8);
 
@@ -41,8 +43,9 @@ function ownColor(paint: (text: string) => string): (text: string) => string {
 }
 
 /**
- * All text of commands passes through here. Only newlines, tabs and the colors of this module stay
- * in effect.
+ * Makes a text safe to print: escapes all control characters except newlines, tabs and the colors
+ * of this module. All text of commands passes through here, so that stored data can't control the
+ * terminal.
  */
 export function forTerminal(text: string): string {
   return escaped(text, { lines: true }).replaceAll(OWN_ESCAPE, "\x1b");
@@ -63,7 +66,10 @@ export class Output {
     this.isTerminal = sink.isTerminal();
   }
 
-  /** Writes bytes unchanged. Stored bytes are only for pipes and files. */
+  /**
+   * Writes bytes without escaping them. Write stored bytes only if the output is a pipe or a file,
+   * because they could control a terminal.
+   */
   async write(bytes: Uint8Array): Promise<void> {
     if (this.#end + bytes.length > this.#buffer.length) await this.flush();
     if (bytes.length > this.#buffer.length) {
@@ -236,7 +242,7 @@ export class StoppedError extends Error {
  * cleanup: an uncaught signal ends the process immediately.
  */
 export class StopSignals implements Disposable {
-  /** How many objects catch the signals. */
+  /** How many instances are catching the signals at the moment. */
   static active = 0;
   /** The first signal that was received; null if there was none. */
   received: Deno.Signal | null = null;

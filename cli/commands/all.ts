@@ -114,8 +114,9 @@ const GROUPS: Record<string, Commands> = {
 const ALL: Commands = Object.assign({}, ...Object.values(GROUPS));
 
 /**
- * All commands. This module loads the modules of all commands, so a command uses `import()` for
- * slow modules: the node, the configuration's schema, backups and X.509.
+ * All commands. Every run of `dkv` loads the modules of all commands. To keep the start fast, a
+ * command must load slow modules with `import()`: the node, the configuration's schema, backups and
+ * X.509.
  */
 export const COMMANDS: Commands = {
   ...ALL,

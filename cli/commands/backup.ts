@@ -39,8 +39,8 @@ export const backup = command({
   },
   async run(cli) {
     const { verify, data, follow, retain: retainMs = RETAIN_MS } = cli.flags;
-    const modes = ["verify", "follow", "data"].filter((one) =>
-      cli.given.has(one)
+    const modes = ["verify", "follow", "data"].filter((mode) =>
+      cli.given.has(mode)
     );
     if (modes.length > 1) {
       throw new UsageError(`--${modes.join(" and --")} exclude each other`);
@@ -78,7 +78,8 @@ function checkTarget(path: string, { out }: Invocation): void {
       `Cannot write ${path}: there is no directory ${folder}`,
     );
   }
-  // Renaming would replace a device or a named pipe.
+  // The finished backup is renamed to the path, which would replace a device or a named pipe
+  // instead of writing to it.
   if (statSync(path, { throwIfNoEntry: false })?.isFile() === false) {
     throw new UsageError(
       `${path} is not a regular file: use --follow for a directory, and - for a pipe`,

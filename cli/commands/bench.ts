@@ -22,7 +22,7 @@ const CLIENTS_MAX = 10_000;
 const SECONDS = 3;
 const SECONDS_MAX = 3600;
 const VALUE_BYTES = 100;
-/** Few, so that the gets read keys that the puts have written. */
+/** The number of keys is small, so that the gets find keys that the puts have written. */
 const KEYS_PER_CLIENT = 16;
 
 /** The result for one kind of operation. */

@@ -132,8 +132,8 @@ export function overviewOf(list: DatabaseList): string[] {
 }
 
 /**
- * `no majority for 2 of 8 shards; replicas missing on node4, node5`. Null if all replicas are
- * available.
+ * Describes what is wrong with the replicas of some shards; null if all replicas are available.
+ * Example: `no majority for 2 of 8 shards; replicas missing on node4, node5`.
  */
 function troubleOf(shards: DatabaseInfo["shards"]): string | null {
   const nodes = new Set(shards.flatMap(({ unavailable }) => unavailable));
@@ -159,7 +159,7 @@ export function leaderlessOf({ databases }: DatabaseList): string[] {
 export function shardsOn(nodeId: string, { databases }: DatabaseList) {
   return databases
     .flatMap(({ name, shards }) =>
-      shards.map((one) => ({ ...one, database: name }))
+      shards.map((shard) => ({ ...shard, database: name }))
     )
     .filter(({ nodes, leaving }) => [...nodes, ...leaving].includes(nodeId));
 }
@@ -196,10 +196,13 @@ function shardsText(shards: DatabaseInfo["shards"]): string {
 }
 
 function sum(numbers: readonly number[]): number {
-  return numbers.reduce((total, one) => total + one, 0);
+  return numbers.reduce((total, number) => total + number, 0);
 }
 
-/** `node1, node2`. With the number of shards on each node, unless all nodes have all of them. */
+/**
+ * Lists the nodes with replicas: `node1, node2`. A node that has only some of the shards gets their
+ * number: `node3 (2)`.
+ */
 function nodesText(shards: DatabaseInfo["shards"]): string {
   const all = shards.flatMap(({ nodes }) => nodes).sort();
   return [...Map.groupBy(all, (node) => node)].map(([node, { length }]) =>
@@ -217,7 +220,7 @@ function quotaText({ bytes, keys, requestsPerSecond }: Required<Quota>) {
 }
 
 function find({ databases }: DatabaseList, name: string): DatabaseInfo {
-  const found = databases.find((one) => one.name === name);
+  const found = databases.find((database) => database.name === name);
   if (found !== undefined) return found;
   throw new DkvError("DATABASE_NOT_FOUND", `Database not found: ${name}`);
 }

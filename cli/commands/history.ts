@@ -110,7 +110,9 @@ export const diff = command({
       const request = { ...period, countOnly: false };
       const page = await shard.request(HISTORY_METHODS.Diff, request);
       count += page.differences.length;
-      for (const one of page.differences) await printDifference(cli, one);
+      for (const difference of page.differences) {
+        await printDifference(cli, difference);
+      }
       return page.next;
     });
     if (count === 0) return notFound("Nothing has changed");
@@ -169,8 +171,8 @@ export const revert = command({
 });
 
 /**
- * Calls `take` for each page of the keys and the period that the flags select. It returns the next
- * page's start.
+ * Calls `take` for each page of the keys, with the revisions of the period that the flags select.
+ * `take` returns the key at which the next page starts, which is empty after the last page.
  */
 async function forEachPage(
   cli: Invocation<typeof PERIOD_FLAGS>,
@@ -185,7 +187,8 @@ async function forEachPage(
     throw new UsageError(`${cli.name} takes --at TIME, --revision N or --last`);
   }
   const { start, end } = boundsOf(target);
-  // Ages count from the same moment in all shards.
+  // The cluster's time is read only once, so that an age such as `10m` means the same moment in all
+  // shards.
   let now: Promise<NodeStatus> | undefined;
   const revisionsOf = async (shard: Client) => {
     const { timeMs } = await (now ??= shard.status());
@@ -209,12 +212,14 @@ async function forEachPage(
       const last = await shard.request(HISTORY_METHODS.LastChange, request);
       if (last.revision === 0) return;
       revision = last.revision - 1;
-      // Repeating `--last` would undo the revert itself.
+      // Tell the user the revision. Repeating an interrupted revert with `--last` would undo the
+      // revert itself, which is the last change by then.
       note(`The moment before the last change is --revision ${revision}`);
     }
     return await run(shard);
   }
-  // No shard changes unless all of them have that moment.
+  // First locate the moment in all shards. If the history of any shard lacks it, the command fails
+  // before it has changed anything.
   await mapShards(cli, revisionsOf);
   await mapShards(cli, run);
 }
@@ -238,13 +243,16 @@ export const compact = command({
   },
 });
 
-/** Returns the current revision. */
+/**
+ * Deletes all old versions in a database or shard. Returns the revision up to which it has
+ * compacted.
+ */
 async function compactAll(client: Client): Promise<number> {
-  // Unlike the status of a node, which may be behind, a transaction has the current revision.
+  // Get the current revision from a transaction. The status of a node could be behind.
   const read = { type: "get", key: "any" } as const;
   const { revision } = await client.transact({ then: [read] });
   await client.compact(revision).catch((error) => {
-    // Nothing has changed since the last compaction.
+    // REVISION_COMPACTED is no failure here: nothing has changed since the last compaction.
     if (!hasCode(error, "REVISION_COMPACTED")) throw error;
   });
   return revision;
@@ -269,7 +277,10 @@ async function connectShard(cli: Invocation, target: Target): Promise<Client> {
   return await connect(cli, { shard });
 }
 
-/** Connects to the database; for `--at`, to the shard with the keys. */
+/**
+ * Connects for a read. With `--at`, it connects to the shard that has the keys, because a time
+ * corresponds to a different revision in each shard.
+ */
 export function connectReader(
   cli: Invocation<typeof STATE_FLAGS>,
   target: Target,
@@ -280,8 +291,8 @@ export function connectReader(
 }
 
 /**
- * The options with which the client of {@linkcode connectReader} reads the state that the flags
- * select.
+ * Converts `--at`, `--revision` and `--serializable` to the options of a read. `client` must come
+ * from {@linkcode connectReader}.
  */
 export async function stateOf(
   { flags: { at, revision, serializable } }: Invocation<typeof STATE_FLAGS>,

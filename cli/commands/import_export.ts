@@ -31,9 +31,12 @@ import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
 /** Long enough to outlast an election. */
 const TIMEOUT_MS = 30_000;
 const PATIENT = { timeoutMs: TIMEOUT_MS };
-/** For calls that an export can do without. */
+/** A short timeout, for calls that an export can do without if they fail. */
 const BRIEFLY = { timeoutMs: 3000 };
-/** How many revisions the exported cluster may have made after the export. */
+/**
+ * An import continues this many revisions after the export's revision, because the exported cluster
+ * may have kept running after the export.
+ */
 const LATER_REVISIONS = 1_000_000_000;
 /** How many expiry times an export asks for at once. */
 const TTL_CALLS_MAX = 32;
@@ -67,11 +70,12 @@ export const exporting = command({
     const keys = listedKeys(cli);
     const isAll = "prefix" in keys && keys.prefix === "";
     await using client = await connect(cli, PATIENT);
-    const stores = await mapShards(cli, async (one) => {
-      const status = await one.status();
+    const stores = await mapShards(cli, async (shard) => {
+      const status = await shard.status();
       if (serializable) return status;
-      // The node may be behind, or have no replica.
-      return { ...status, revision: (await one.transact({})).revision };
+      // Take the revision from an empty transaction. The node that has sent the status may be
+      // behind, or have no replica.
+      return { ...status, revision: (await shard.transact({})).revision };
     }, { client, ...PATIENT });
     const current = Math.max(...stores.map(({ revision }) => revision));
     const count = stores.reduce((sum, { keys }) => sum + keys, 0);
@@ -105,7 +109,8 @@ async function* recordsOf(
   client: Client,
   options: ListOptions,
 ): AsyncGenerator<KeyValueRecord> {
-  // The cluster's Unix time when the monotonic clock was 0. The clock of this machine may be wrong.
+  // The cluster's Unix time minus this process's monotonic time. Expiry times are computed from it,
+  // because the clock of this machine may be wrong.
   const originMs = (await client.status()).timeMs - performance.now();
   let hasMajority = true;
   const expiryOf = async ({ keyBytes, lease, expiresAtMs }: Entry) => {
@@ -138,7 +143,8 @@ async function* recordsOf(
 
 async function noteOtherDatabases(client: Client): Promise<void> {
   const own = (await client.status()).database || "default";
-  // Listing them needs a majority and the role root.
+  // Listing the databases needs a majority and the role root. If it fails, the note is less
+  // specific.
   const list = await client.databases.list(BRIEFLY).catch(() => null);
   const names = list?.databases.map(({ name }) => name);
   const others = names?.filter((name) => name !== own).join(", ");
@@ -150,9 +156,9 @@ async function noteOtherDatabases(client: Client): Promise<void> {
 }
 
 /**
- * True for the key of a program that holds a lock, leads, or waits for its turn: such a key ends in
- * the id of its own lease. After an import, nobody would delete it, and `etcdctl lock` would wait
- * for that.
+ * True for the key of a program that holds a lock, leads an election, or waits for either. Such a
+ * key ends in the id of its own lease. An export leaves it out: after an import, nobody would
+ * delete the key, and `etcdctl lock` would wait for that.
  */
 function isCandidate({ key, lease }: Entry): boolean {
   if (lease === 0n) return false;
@@ -246,9 +252,9 @@ export const importing = command({
 });
 
 /**
- * Makes an empty cluster continue after the revisions of the exported cluster. Otherwise they would
- * recur, and with them the fencing tokens of its locks: writes of a former holder could then be
- * accepted.
+ * Makes an empty cluster continue after the revisions of the exported cluster. The fencing tokens
+ * of locks are revisions. If revisions started again from 1, tokens would recur, and writes of a
+ * former holder could be accepted.
  */
 async function continueAfter(
   revision: number,
@@ -257,14 +263,17 @@ async function continueAfter(
   if (revision === 0) return;
   const raise = (shard: Client) => raiseRevision(shard, revision);
   const obstacles = await mapShards(cli, raise, { client, ...PATIENT });
-  const obstacle = obstacles.find((one) => one !== null);
+  const obstacle = obstacles.find((reason) => reason !== null);
   if (obstacle === undefined) return;
   note(
     `dkv: ${obstacle}, so its revisions don't continue after the export's revisions: tokens of locks can recur`,
   );
 }
 
-/** Returns the reason if the revision stays below the revision of the export. */
+/**
+ * Raises the revision of an empty database or shard far above `revision`. Returns null if its
+ * revision has reached `revision` afterwards, and otherwise the reason why it hasn't.
+ */
 async function raiseRevision(
   client: Client,
   revision: number,
@@ -276,7 +285,7 @@ async function raiseRevision(
       return null;
     }
   } catch (error) {
-    // An earlier attempt has raised it.
+    // An earlier attempt of this import has raised the revision already.
     if (hasCode(error, "REVISION_COMPACTED")) return null;
     if (!hasCode(error, "PERMISSION_DENIED")) throw error;
     obstacle = "this user doesn't administer the cluster";

@@ -326,7 +326,7 @@ export const list = command({
       report: ({ entries, more }) => ({
         json: {
           type: "list",
-          entries: entries.map((one) => entryJson(one)),
+          entries: entries.map((entry) => entryJson(entry)),
           more,
         },
         lines: entries.map(({ keyBytes, value }) =>
@@ -384,7 +384,8 @@ export const browse = command({
       serializable: cli.flags.serializable,
     };
     let count = 0;
-    // A folder such as `sess:` has keys in every shard.
+    // Keys are assigned to shards by their part up to the first `/`. So a folder without a `/`,
+    // such as `sess:`, has keys in every shard. Such folders are added up here, and printed last.
     const shared = new Map<string, TreeNode>();
     await mapShards(cli, async (shard, isSharded) => {
       let start: Uint8Array = new Uint8Array(0);
@@ -536,5 +537,8 @@ function reportNewValue(
   };
 }
 
-/** In the order of the help. The npm package runs them on Node 20: see `scripts/pack/bin.ts`. */
+/**
+ * The commands for a single key, in the order of the help. They must also work on Node 20, where
+ * the npm package runs them: see `scripts/pack/bin.ts`.
+ */
 export const KEY_COMMANDS = { put, get, del, incr, ttl, expire, rename };

@@ -35,7 +35,7 @@ import {
 
 /** A command that ignores SIGTERM for this long is killed. */
 const TERMINATE_MS_MAX = 5000;
-/** A command that waits for longer says so. */
+/** After waiting this long for a lock or an election, dkv prints who holds it. */
 const QUIET_MS = 1000;
 /** The exit codes of a shell for a command that doesn't exist or can't be executed. */
 const EXIT_COMMAND_NOT_FOUND = 127;
@@ -89,7 +89,10 @@ export const lease = command({
   },
 });
 
-/** Each shard has its own leases. */
+/**
+ * Where the command's leases are. In a sharded database, each shard has its own leases, and
+ * `--prefix` selects the shard.
+ */
 function leasesOf(client: Client, { flags }: LeaseInvocation): Keyspace {
   return flags.prefix === undefined ? client : client.prefix(flags.prefix);
 }
@@ -248,7 +251,7 @@ export const elect = command({
 });
 
 function printLeader(cli: Invocation, entry: Entry | null): Promise<void> {
-  // Like `dkv get`, `--leader` gives a pipe exactly the value.
+  // Like `dkv get`, `--leader` writes exactly the bytes of the value to a pipe.
   const isRaw = cli.given.has("leader") && !cli.out.isTerminal;
   return cli.printNow(
     { leader: entry && entryJson(entry), token: entry?.createRevision },
@@ -313,13 +316,15 @@ async function noteWait<T>(
   const timer = setTimeout(async () => {
     const holder = await client.election(name).leader({ signal }).catch(
       (error) => {
-        // The call that waits for the lock reports the error.
+        // Ignore a failure: if the cluster has a problem, the call that waits for the lock reports
+        // it.
         if (!signal.aborted && !(error instanceof DkvError)) throw error;
       },
     );
-    // On a slow cluster, this process may hold the lock before it knows.
+    // On a slow cluster, this process may already be the holder, and not have been told yet.
     if (!holder || signal.aborted || holder.text() === value) return;
-    // Unless a program has set a value for its lock, the key names the program, after the lease.
+    // Show the holder's value. If it has none, show the name of its program, which is in the key
+    // after the lease id and a space.
     const who = holder.value.length > 0
       ? holder.value
       : holder.keyBytes.subarray(holder.key.indexOf(" ") + 1);
@@ -341,7 +346,7 @@ function noteUnreleased(error: unknown): void {
 /** A lock or a leadership. Its signal is aborted when it is lost. */
 type Held = Pick<Lock, "name" | "token" | "signal">;
 
-/** Until the result is disposed of: reports the loss of the lock, and then calls `then`. */
+/** If the lock is lost before the result is disposed of, prints that and calls `then`. */
 function onLoss({ name, signal }: Held, then: () => void): Disposable {
   const listener = () => {
     const { reason } = signal;

@@ -49,7 +49,7 @@ interface Context {
   readonly cli: Invocation<typeof FLAGS>;
   readonly client: Client;
   readonly monitor: Monitor;
-  /** When `--wait` ends, as `performance.now()`. */
+  /** The time at which `--wait` runs out, on the clock of `performance.now()`. */
   readonly endMs: number;
 }
 
@@ -82,7 +82,8 @@ export const member = command({
     if (problem) throw new UsageError(problem);
     await using monitor = new Monitor(cli);
     const rows = await monitor.poll();
-    // A node that leaves can't report the end of its own removal.
+    // Connect only to the other nodes, if any are ready: a node that is being removed can't report
+    // that its removal has finished.
     const others = rows.filter(({ status }) =>
       status?.notReady === "" && status.nodeId !== words[0]
     ).map(({ address }) => address);
@@ -98,7 +99,10 @@ export const member = command({
   },
 });
 
-/** Works without a majority, but then doesn't know the replicas. */
+/**
+ * Lists the members. This also works without a majority, but then can't show how many replicas each
+ * node has.
+ */
 async function list({ cli, client, monitor }: Context): Promise<void> {
   const all = await membersIn(monitor);
   const { notReady } = await client.status();
@@ -113,7 +117,9 @@ async function list({ cli, client, monitor }: Context): Promise<void> {
   });
   const lines = table(
     ["NODE", "ADDRESS", "ROLE", "REPLICAS", "STATE"],
-    members.map((one) => Object.values(one).map((cell) => `${cell ?? "?"}`)),
+    members.map((member) =>
+      Object.values(member).map((cell) => `${cell ?? "?"}`)
+    ),
   );
   await cli.printNow({ members }, lines);
 }
@@ -121,13 +127,13 @@ async function list({ cli, client, monitor }: Context): Promise<void> {
 async function add(context: Context, [nodeId, address]: ActionWords) {
   const members = await membersIn(context.monitor);
   const { isSameAddress } = await import("../../base/address.ts");
-  const known = members.find((one) => one.nodeId === nodeId);
+  const known = members.find((member) => member.nodeId === nodeId);
   if (known?.isStarted && isSameAddress(known.address, address)) {
     const text = `${nodeId} is already a member`;
     return await context.cli.printNow({ nodeId, address }, text);
   }
   await introduce(context, { nodeId, add: address });
-  const [first, ...others] = members.filter((one) => one !== known);
+  const [first, ...others] = members.filter((member) => member !== known);
   if (first === undefined || others.length > 0) return;
   note(
     `warning: add ${nodeId} to the nodes that ${first.nodeId} starts with. ` +
@@ -152,7 +158,10 @@ async function drain(context: Context, [nodeId]: ActionWords) {
   await cli.printNow({ nodeId, isDrained }, `${nodeId} ${state}`);
 }
 
-/** Drains a running node first, so that no database loses a replica unless it must. */
+/**
+ * Removes a node. A running node is drained first, so that a database loses a replica only if no
+ * other node can take it.
+ */
 async function remove(context: Context, [nodeId]: ActionWords) {
   const { cli, client, client: { databases }, monitor } = context;
   const { isRunning, isStarted } = await find(monitor, nodeId);
@@ -200,7 +209,8 @@ async function replace(context: Context, [old, id, address]: ActionWords) {
 }
 
 /**
- * Waits for all replicas that can move. Returns the databases with a replica that can't, as text.
+ * Waits until all replicas that can move have left a node. Returns the names of the databases whose
+ * replicas can't move, separated by commas; empty if there are none.
  */
 async function awaitDrain(context: Context, nodeId: string): Promise<string> {
   let stuck = "";
@@ -210,18 +220,18 @@ async function awaitDrain(context: Context, nodeId: string): Promise<string> {
     // some.
     const [hidden] = list.restoring ?? [];
     if (hidden) return `the restore of ${hidden} must finish, or be canceled`;
-    const targets = (await membersIn(context.monitor)).filter((one) =>
-      one.isRunning && !list.drainingNodes.includes(one.nodeId)
+    const targets = (await membersIn(context.monitor)).filter((member) =>
+      member.isRunning && !list.drainingNodes.includes(member.nodeId)
     );
     const left = shardsOn(nodeId, list);
     const canMove = left.some(({ nodes, isMoving, lacksMajority }) =>
       !lacksMajority &&
-      (isMoving || targets.some((one) => !nodes.includes(one.nodeId)))
+      (isMoving || targets.some((member) => !nodes.includes(member.nodeId)))
     );
     stuck = [...new Set(left.map(({ database }) => database))].join(", ");
     if (!canMove) return null;
     const problems = targets.filter(({ problem }) => problem !== "")
-      .map((one) => `; ${one.nodeId} is ${one.problem}`);
+      .map((member) => `; ${member.nodeId} is ${member.problem}`);
     return `replicas left on ${nodeId}: ${left.length}${problems.join("")}`;
   });
   return stuck;
@@ -254,10 +264,11 @@ async function introduce(
   const changed = await changeMembers(client, change);
   const { nodeOptions, httpPort: port, httpHosts } = changed;
   const { host } = splitHostPort(address);
-  // On a machine with other nodes, their HTTP port is taken.
-  const isAlone = (await client.status()).members.every((one) =>
-    one.nodeId === nodeId || one.address === "" ||
-    splitHostPort(one.address).host !== host
+  // Suggest the usual HTTP port only if the new node has its machine to itself. Otherwise, another
+  // node uses that port already.
+  const isAlone = (await client.status()).members.every((member) =>
+    member.nodeId === nodeId || member.address === "" ||
+    splitHostPort(member.address).host !== host
   );
   const options = [`--id=${nodeId}`, ...nodeOptions];
   if (port && isAlone) options.push(`--http=${joinHostPort({ host, port })}`);
@@ -292,14 +303,14 @@ async function membersIn(monitor: Monitor): Promise<MemberCondition[]> {
 /** @throws {DkvError} MEMBERSHIP_REFUSED */
 async function find(monitor: Monitor, nodeId: string) {
   const members = await membersIn(monitor);
-  const found = members.find((one) => one.nodeId === nodeId);
+  const found = members.find((member) => member.nodeId === nodeId);
   if (found !== undefined) return found;
-  const ids = members.map((one) => one.nodeId).join(", ");
+  const ids = members.map((member) => member.nodeId).join(", ");
   const text = `The cluster has no node ${nodeId}, only ${ids}`;
   throw new DkvError("MEMBERSHIP_REFUSED", text);
 }
 
-/** IPv6 addresses and wildcards need quotes in a shell. */
+/** Quotes a word for a shell if necessary, as for IPv6 addresses and wildcards. */
 function shellWord(word: string): string {
   return /^[\w=,:./-]+$/.test(word)
     ? word

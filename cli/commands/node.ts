@@ -25,10 +25,10 @@ const FLAGS = {
 };
 
 /**
- * The permissions of a node depend on its configuration, and a process can't narrow its own
- * permissions to some addresses and folders. So the command starts itself again, with the
- * permissions of `launch/launcher.ts`. The compiled binary can't, because its permissions are built
- * in.
+ * The command that runs a node. A node should have access only to the addresses and folders in its
+ * configuration, but a process can't narrow its own permissions that way. So the command starts
+ * itself again, with the permissions that `launch/launcher.ts` computes. The compiled binary can't
+ * do that, because its permissions are built in.
  */
 export const node = command({
   usage: [
@@ -58,8 +58,8 @@ export const node = command({
       extraArgs: cli.flagWords(["id", "config", "data"]),
     };
     nodeOf(spec.config, id);
-    // No task grants this permission. A user who runs `deno run -A` has chosen the flags of this
-    // process.
+    // The permission `ffi` shows that the user has run `deno run -A`, because no task grants it.
+    // Such a user has chosen the flags of this process, so the node runs in it.
     const isUnrestricted =
       Deno.permissions.querySync({ name: "ffi" }).state === "granted";
     if (!mayRunDeno() || isUnrestricted) return await runInProcess(spec, cli);
@@ -73,6 +73,8 @@ async function runInProcess(
   { flags }: Invocation<typeof FLAGS>,
 ): Promise<number> {
   const { memoryLimitOf } = await import("../../base/memory.ts");
+  // Find out the memory limit now, which may need the permission to run a program. The result is
+  // kept.
   memoryLimitOf(config.settings);
   Deno.permissions.revokeSync({ name: "run" });
   // Created before the node starts: a signal may arrive as soon as the node listens.
@@ -92,12 +94,16 @@ async function runInProcess(
   return await running.ended === undefined ? 0 : 1;
 }
 
-/** Three files, or else a folder, if the flags name any. */
+/**
+ * The certificate that the flags name: three files, or else a folder. Undefined if the flags name
+ * neither.
+ */
 function certificatesOf(
   flags: ValuesOf<typeof FLAGS>,
 ): NodeSpec["certificates"] {
   const { "tls-ca": ca, "tls-cert": cert, "tls-key": key } = flags;
-  // The launcher would pass the text on as an argument, which other users of the machine can see.
+  // Refuse a private key in place of its path. The launcher would pass it on as an argument, which
+  // other users of the machine can see.
   if (key !== undefined && withoutSecrets(key) !== key) {
     throw new UsageError(
       "--tls-key takes the path of a file, not its contents",

@@ -90,7 +90,10 @@ export const queue = command({
   },
 });
 
-/** The prefix of a queue of Deno KV ends with a byte that nobody can type. */
+/**
+ * The queue with a name, below `--prefix`. The queue of Deno KV is a special case: its prefix ends
+ * with a byte that can't be typed, so this function adds that byte.
+ */
 async function queueOf(
   client: Client,
   { name, prefix }: { name: string; prefix: string | undefined },
@@ -105,14 +108,18 @@ async function queueOf(
 async function listQueues(cli: Cli, client: Client) {
   const { prefix: start } = cli.flags;
   const rows: string[][] = [];
-  for await (const one of (start ? client.prefix(start) : client).queues()) {
-    const prefix = fromLatin1(shownQueue(toLatin1(toBytes(one.path))).prefix);
-    const status = await one.status();
-    const json = { name: one.name, ...bytesField("prefix", prefix), ...status };
+  for await (const queue of (start ? client.prefix(start) : client).queues()) {
+    const prefix = fromLatin1(shownQueue(toLatin1(toBytes(queue.path))).prefix);
+    const status = await queue.status();
+    const json = {
+      name: queue.name,
+      ...bytesField("prefix", prefix),
+      ...status,
+    };
     if (cli.isJson) await cli.print(json, "");
     const { ageMs } = status;
     rows.push([
-      one.name,
+      queue.name,
       ...MESSAGE_STATES.map((state) => `${status[state]}`),
       ageMs === 0 ? "-" : formatDuration(ageMs / 1000),
       printable(prefix),
@@ -164,7 +171,7 @@ async function show(
   await cli.print(json, [
     ...facts.filter(([, fact]) => fact !== null)
       .map(([name, fact]) => `${name.padEnd(10)}${fact}`),
-    ...errors.map((one, at) => `${at === 0 ? "\n" : "Caused by: "}${one}`),
+    ...errors.map((text, at) => `${at === 0 ? "\n" : "Caused by: "}${text}`),
   ]);
 }
 
@@ -182,21 +189,24 @@ function change(verb: "cancel" | "retry" | "drop", done: string): Action {
 
 async function listSchedules(cli: Cli, queue: Queue) {
   const schedules = await queue.schedules();
-  for (const one of schedules) {
-    const { name, everyMs, cron, timeZone, nextAtMs } = one;
+  for (const schedule of schedules) {
+    const { name, everyMs, cron, timeZone, nextAtMs } = schedule;
     const rule = cron ? `${cron} ${timeZone || "UTC"}` : `every ${everyMs} ms`;
     const next = nextAtMs ? formatTime(nextAtMs) : "never";
-    await cli.print(one, `${name}\t${rule}\tnext ${next}`);
+    await cli.print(schedule, `${name}\t${rule}\tnext ${next}`);
   }
   if (schedules.length > 0) return;
   return notFound(`The queue ${queue.name} has no schedules`);
 }
 
-/** `errors` has the stack of the last error, and of each of its causes. */
+/**
+ * The object that `--json` prints for a message. Its `errors` has the stack of the last error, and
+ * of each of its causes.
+ */
 function jsonOf({ value, error, attempt, ...fields }: QueueMessage) {
   const errors: string[] = [];
-  for (let one: unknown = error; one instanceof Error; one = one.cause) {
-    errors.push(one.stack || String(one));
+  for (let link: unknown = error; link instanceof Error; link = link.cause) {
+    errors.push(link.stack || String(link));
   }
   const attempts = fields.state === "running" ? attempt : attempt - 1;
   return { ...fields, attempts, errors, ...bytesField("value", value) };

@@ -130,7 +130,11 @@ function exitCodeFor(cli: Invocation, rows: readonly Row[]): number {
   return EXIT.unreachable;
 }
 
-/** @throws {DkvError} AUTH_REQUIRED if the nodes don't tell this client. */
+/**
+ * True if the cluster stays available when another node stops.
+ *
+ * @throws {DkvError} AUTH_REQUIRED if the nodes give that information only after a login.
+ */
 function mayStopNode(rows: readonly Row[]): boolean {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const isReady = statuses.some(({ notReady }) => notReady === "");
@@ -141,7 +145,10 @@ function mayStopNode(rows: readonly Row[]): boolean {
   return summaryOf(rows)?.mayStopNode ?? false;
 }
 
-/** `unreachable`, with the reason if TLS failed. */
+/**
+ * What the table shows for a node without a status: that it is stalled or unreachable, and the
+ * reason if TLS has failed.
+ */
 function failureText({ error = "", cause = "", isStalled }: Row): string {
   if (isStalled) return STALLED;
   const problem = tlsProblemIn(cause);
@@ -196,7 +203,7 @@ export function statusTable(rows: readonly Row[]): string[] {
   const cells = rows.map((row) => {
     const { address, status } = row;
     if (status === undefined) {
-      const member = members.findLast((one) => one.address === address);
+      const member = members.findLast((known) => known.address === address);
       return [member?.nodeId ?? "?", address, failureText(row)];
     }
     const { nodeId, role, appliedIndex, revision, keys, version } = status;
@@ -208,7 +215,7 @@ export function statusTable(rows: readonly Row[]): string[] {
   const majority = majorityText(rows);
   const upgrade = upgradeOf(rows);
   const ownId = rows.some((row) => row.isForeign) &&
-    statuses.find((one) => one.clusterId)?.clusterId;
+    statuses.find((status) => status.clusterId)?.clusterId;
   return [
     ...summaryLine(rows),
     ...table(HEADINGS, cells, paint),
@@ -220,7 +227,9 @@ export function statusTable(rows: readonly Row[]): string[] {
     ),
     ...majority === null ? [] : [majority],
     ...upgrade.isPending ? [yellow(upgrade.summary)] : [],
-    ...statuses.flatMap((one) => one.certificateWarning || []).map(yellow),
+    ...statuses.flatMap((status) => status.certificateWarning || []).map(
+      yellow,
+    ),
   ];
 }
 
@@ -287,9 +296,14 @@ export const transferLeader = command({
   },
 });
 
-/** @throws {DkvError} MEMBERSHIP_REFUSED if the node is unknown or down, with the running nodes. */
+/**
+ * Checks that a node can become the leader.
+ *
+ * @throws {DkvError} MEMBERSHIP_REFUSED if the node is unknown, down or no voter yet. The message
+ *   lists the nodes that can lead.
+ */
 function checkCanLead(nodeId: string, { leader, members }: NodeStatus): void {
-  // The node reports this error itself.
+  // Without a leader, leave the error to the transfer itself, which fails with NO_LEADER.
   if (leader === "") return;
   const running = members.filter(({ suffrage, connected }) =>
     suffrage === "voter" && connected
@@ -307,7 +321,7 @@ function checkCanLead(nodeId: string, { leader, members }: NodeStatus): void {
   );
 }
 
-/** True if the action changes the cluster. */
+/** The actions of `dkv upgrade`. The value is true if the action changes the cluster. */
 const UPGRADE_ACTIONS = { "[status]": false, "finalize": true };
 
 export const upgrade = command({

@@ -35,12 +35,17 @@ import { readLines } from "../json_lines.ts";
 import { KEY_COMMANDS, list } from "./keys.ts";
 import { green, yellow } from "../terminal.ts";
 
-/** Room for the conditions, both lists of operations, and comments. */
+/**
+ * The most lines that `dkv txn` reads: enough for the conditions, both lists of operations, and
+ * comments.
+ */
 const LINES_MAX = 10 * LIMITS.transactionOperationsMax;
 
 const OPERATIONS: Readonly<Record<string, TxnOperation>> = Object.assign(
   {},
-  ...[...Object.values(KEY_COMMANDS), list].map((one) => one.operations),
+  ...[...Object.values(KEY_COMMANDS), list].map((definition) =>
+    definition.operations
+  ),
 );
 
 const OPERATION_FORMS = Object.entries(OPERATIONS)
@@ -185,7 +190,10 @@ const RELATIONS: Readonly<Record<string, Relation>> = {
   ">": "greater",
 };
 
-/** `version(key) = 0`, `exists(key)`, `exists("a key (with parentheses)")`. */
+/**
+ * Matches a condition, such as `version(key) = 0`, `exists(key)` or
+ * `exists("a key (with parentheses)")`.
+ */
 const CONDITION_REGEXP =
   /^(\w+)\s*\(\s*("(?:[^"\\]|\\.)*"|[^")]*?)\s*\)\s*(?:([=!<>]+)\s*(.*))?$/s;
 

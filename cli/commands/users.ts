@@ -30,7 +30,10 @@ type Action<F extends Flags> = (
   cli: Invocation<F>,
 ) => Promise<void>;
 
-/** The part of a command's definition that follows from its flags and actions. */
+/**
+ * The common part of the commands in this module: their forms, their flags, and a `run` that
+ * connects and calls the chosen action.
+ */
 function withUsers<F extends Flags>(flags: F, actions: Actions<Action<F>>) {
   const run = async (cli: Invocation<F>) => {
     const [action, names] = cli.action(actions);
@@ -92,16 +95,18 @@ async function listRoles(users: Users, cli: Invocation): Promise<void> {
   const { roles } = await users.list();
   const json = roles.map(({ name, permissions }) => ({
     name,
-    permissions: permissions.map((one) => ({
-      access: one.access === "readWrite" ? "read-write" : one.access,
-      keys: rangeText(one),
-      database: one.database,
+    permissions: permissions.map((permission) => ({
+      access: permission.access === "readWrite"
+        ? "read-write"
+        : permission.access,
+      keys: rangeText(permission),
+      database: permission.database,
     })),
   }));
   const rows = json.flatMap(({ name, permissions }) =>
     permissions.length === 0
       ? [[name, "nothing", "", ""]]
-      : permissions.map((one) => [name, ...Object.values(one)])
+      : permissions.map((permission) => [name, ...Object.values(permission)])
   );
   await cli.print(json, table(["ROLE", "MAY", "KEYS", "DATABASE"], rows));
 }
@@ -113,12 +118,15 @@ function keysOf(cli: Invocation<typeof ROLE_FLAGS>): Keys {
     key === undefined ? undefined : { range: { start: key, end: `${key}\0` } },
     prefix === undefined ? undefined : { prefix },
     rangeOf(cli),
-  ].filter((one) => one !== undefined);
+  ].filter((selected) => selected !== undefined);
   if (keys !== undefined && others.length === 0) return keys;
   throw new UsageError("role needs --key, --prefix, or --from and --to");
 }
 
-/** `orders/…` for a prefix, `a` for a single key, otherwise the bounds. */
+/**
+ * Describes the keys of a permission: `orders/…` for a prefix, `a` for a single key, otherwise both
+ * bounds.
+ */
 function rangeText({ start, end }: Permission): string {
   const [from, to] = [toLatin1(start), toLatin1(end)];
   if (to === `${from}\0`) return printable(start);
@@ -184,7 +192,7 @@ async function add(
   cli: Invocation<typeof USER_FLAGS>,
 ): Promise<void> {
   await addUser(users, { name, cli });
-  // Only for a hint: the command has succeeded.
+  // This call is only for the hint below. The user has been added, so a failure is ignored.
   const listed = await users.list(name).catch(() => null);
   if (listed?.isAuthEnabled !== false) return;
   note(

@@ -134,7 +134,7 @@ export class DemoCluster {
     return until("the nodes agree on a leader", async () => {
       const statuses = await this.statuses(nodes);
       const leader = nodes.find(({ id }) =>
-        statuses.every((one) => one.leader === id)
+        statuses.every((status) => status.leader === id)
       );
       return leader?.id ?? false;
     });

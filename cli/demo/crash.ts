@@ -50,7 +50,8 @@ export async function crash(cluster: DemoCluster): Promise<void> {
   const killedMs = load.elapsedMs();
   await cluster.launcher.kill(killed.id);
   const leader = await cluster.leader(others);
-  // Acknowledgements that the leader sent before it died may still arrive; they don't end the gap.
+  // The killed leader may have sent acknowledgements just before it died. They say nothing about
+  // the new leader, so wait for a write that is acknowledged from now on.
   const { size } = load.writes;
   await until("writes are acknowledged again", () => load.writes.size > size);
   await delay(LOAD_MS);
@@ -102,7 +103,7 @@ function startLoad(clients: readonly Client[], prefix: string) {
       await delay(PAUSE_MS);
     }
   }, { inFlight: WRITERS, signal: stopped.signal });
-  // `stop` reports errors; until then they are not unhandled.
+  // `stop` reports an error of the loop. Until then, the error must not count as unhandled.
   loop.catch(() => {});
   /** Waits for the last writes, and returns the number of writes whose outcome is unknown. */
   const stop = () => {
@@ -128,7 +129,7 @@ async function hasAll(
 /** Checks that the watch has received every acknowledged write once, in order. */
 async function checkWatch(watch: Watch, writes: Writes): Promise<void> {
   const revisions = writes.values().map(({ revision }) => revision);
-  const last = revisions.reduce((max, one) => Math.max(max, one), 0);
+  const last = revisions.reduce((max, revision) => Math.max(max, revision), 0);
   const seen = new Set<string>();
   let [before, missing, isOrdered] = [0, writes.size, true];
   for await (const { key, revision } of watch) {

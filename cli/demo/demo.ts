@@ -41,9 +41,12 @@ const PRIVATE_NODES = 3;
 const ADDRESSES_VARIABLE = "DKV_DEMO_ADDRESSES";
 
 /**
- * Runs the demo and returns the exit code. The ports of a private cluster aren't known before the
- * start, so the command starts itself again with `flagWords`, and with permission to connect only
- * to its nodes. Without either option, the demo looks for the cluster of the configuration file.
+ * Runs the demo and returns the exit code. Without `endpoints` or `isPrivate`, the demo first looks
+ * for a running cluster of the configuration file.
+ *
+ * The demo should have permission to connect only to its nodes, but the ports of a private cluster
+ * aren't known before the start. So the command chooses the ports, and then starts itself again
+ * with that permission and with `flagWords`.
  */
 export async function runDemo(
   { endpoints, isPrivate }: {
@@ -94,8 +97,8 @@ async function runningNodes({ cluster, nodes }: Config): Promise<string[]> {
 }
 
 /**
- * The addresses for a private cluster, the addresses of a running cluster, and the file that lists
- * them.
+ * Where the demo can run: `own` has free addresses for a private cluster, `running` the addresses
+ * of a running cluster, if any, and `path` the configuration file in which they were found.
  */
 interface Places {
   readonly own: readonly string[];

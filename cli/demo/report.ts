@@ -59,11 +59,13 @@ export function printStates(statuses: readonly NodeStatus[]): boolean {
     stateHash === statuses[0]?.stateHash;
   printTable(
     ["NODE", "ROLE", "TERM", "APPLIED INDEX", "REVISION", "KEYS", "STATE HASH"],
-    statuses.map((one) => [
-      bold(one.nodeId),
-      (one.role === "leader" ? green : dim)(one.role),
-      ...[one.term, one.appliedIndex, one.revision, one.keys].map(String),
-      (isSame(one) ? green : yellow)(one.stateHash),
+    statuses.map((status) => [
+      bold(status.nodeId),
+      (status.role === "leader" ? green : dim)(status.role),
+      ...[status.term, status.appliedIndex, status.revision, status.keys].map(
+        String,
+      ),
+      (isSame(status) ? green : yellow)(status.stateHash),
     ]),
   );
   return statuses.every(isSame);
@@ -91,7 +93,7 @@ export function printBars(
   print(`   ${" ".repeat(columnOf(markMs))}${yellow(`↑ ${mark}`)}\n`);
 }
 
-/** `0.84 s`. */
+/** Formats a duration: `0.84 s`. */
 export function seconds(ms: number): string {
   return `${(ms / 1000).toFixed(2)} s`;
 }

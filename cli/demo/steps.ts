@@ -47,7 +47,7 @@ export async function putAndRead(cluster: DemoCluster): Promise<MadeChange[]> {
     const key = `${prefix}planet/${name}`;
     made.push({ key, value, ...await client.put(key, value) });
   }
-  const latest = [...new Map(made.map((one) => [one.key, one])).values()];
+  const latest = [...new Map(made.map((put) => [put.key, put])).values()];
   const found = await cluster.onAll((client) =>
     Array.fromAsync(client.list({ prefix }))
   );

@@ -47,7 +47,9 @@ export async function runCluster(
   return await run(config, data);
 }
 
-/** Stays open, because the lock on it lasts until the file is closed. */
+/**
+ * The locked data directory. It is kept here so that it stays open: closing it would end the lock.
+ */
 let directory: Deno.FsFile | undefined;
 
 /** Locks the data directory, so that a second cluster in it fails with one clear message. */
@@ -77,7 +79,10 @@ function isFree(port: number): boolean {
   }
 }
 
-/** Nodes with and without TLS can't connect to each other. */
+/**
+ * Refuses to start if only some nodes have a certificate: nodes with and without TLS can't connect
+ * to each other.
+ */
 function checkCertificates({ nodes }: Config, data: string): void {
   const missing = nodes.filter(({ id }) =>
     certificatesBeside(`${data}/${id}`, id) === null
@@ -198,8 +203,8 @@ function hasListened(node: NodeProcess): boolean {
 }
 
 /**
- * The launcher doesn't own a node that an operator has restarted, so it checks whether the node's
- * port is in use.
+ * True if an operator has started a node again after it exited. That process doesn't belong to the
+ * launcher, so the only sign of it is that the node's port is in use.
  */
 function isRestarted(node: NodeProcess): boolean {
   const { port } = node.spec.config.nodes.find(({ id }) => id === node.id)!;

@@ -60,7 +60,10 @@ const STOP_MS_MAX = 10_000;
 /** How long a node may take until it listens. */
 const START_MS_MAX = 60_000;
 
-/** With this variable, dkv stops when this process has exited. */
+/**
+ * The environment for a child process of dkv, which makes the child stop when this process has
+ * exited. See `parent.ts`.
+ */
 const AS_PARENT = { [PARENT_VARIABLE]: String(Deno.pid) };
 
 /** The node to run. */
@@ -78,7 +81,10 @@ export interface NodeSpec {
   readonly program?: string | undefined;
   /** The absolute path of another checkout of dkv, whose code the node runs. */
   readonly checkout?: string | undefined;
-  /** A command that runs the node in its own process, such as `strace -D`. */
+  /**
+   * A command that starts the node, such as `strace -D`. The node must end up with the process id
+   * of that command, so that signals reach it.
+   */
   readonly wrapper?: readonly string[] | undefined;
 }
 
@@ -103,8 +109,8 @@ export function nodeFlags(spec: NodeSpec): string[] {
 }
 
 /**
- * Links stay unresolved, because Kubernetes renews a certificate by pointing them to another
- * directory.
+ * The certificate files or folder that a node must be allowed to read. Their symbolic links aren't
+ * resolved, because Kubernetes renews a certificate by pointing the links to another directory.
  */
 function certificatePathsOf({ certificates, dataDir, id }: NodeSpec): string[] {
   if (typeof certificates === "object") {
@@ -133,10 +139,13 @@ export function nodeArgs(spec: NodeSpec): string[] {
   ];
 }
 
-/** V8 lets the heap grow to this size, whatever the limit of the container. */
+/** The size up to which V8 lets the heap grow by default, whatever the limit of the container. */
 const DEFAULT_HEAP_MIB = 4096;
 
-/** Makes V8 collect garbage sooner as the heap nears the node's memory. */
+/**
+ * The flag that limits V8's heap to the node's memory, so that V8 collects garbage before the
+ * kernel would kill the node. Empty if the default is lower.
+ */
 function heapFlag({ settings }: Config): string {
   const mib = Math.floor(memoryLimitOf(settings) / MIB);
   return mib < DEFAULT_HEAP_MIB ? `,--max-old-space-size=${mib}` : "";
@@ -145,7 +154,7 @@ function heapFlag({ settings }: Config): string {
 /** How a process ended. */
 export type Exit = Pick<Deno.CommandStatus, "code" | "signal">;
 
-/** `exit code 1`, `SIGKILL`. */
+/** Says how a process ended: `exit code 1`, `SIGKILL`. */
 export function exitText(exit: Exit): string {
   return exit.signal ?? `exit code ${exit.code}`;
 }
@@ -275,7 +284,8 @@ export class NodeProcess extends Subprocess {
   readonly spec: NodeSpec;
 
   constructor(spec: NodeSpec) {
-    // Variables such as DKV_LISTEN are meant for one node, and the compiled binary may read them.
+    // Clear variables such as DKV_LISTEN. They are meant for a single node, and with the compiled
+    // binary, every launched node would read them.
     const unset = Object.keys(NODE_FLAGS).map((name) => [variableOf(name), ""]);
     const env = {
       ...Object.fromEntries(unset),
@@ -339,7 +349,7 @@ export class ClusterLauncher {
   async stopAll(timeoutMs?: number): Promise<void> {
     this.#isStopped = true;
     await Promise.all(
-      this.processes.values().map((one) => one.stop(timeoutMs)),
+      this.processes.values().map((node) => node.stop(timeoutMs)),
     );
   }
 }

@@ -41,7 +41,7 @@ export function localConfig(
   const saved = existsSync(path) ? fileOf(readConfig(path)).nodes : [];
   if (count === null && saved.length === 0) return config;
   const file = fileOf(config);
-  const isAdded = ({ id }: Entry) => file.nodes.every((one) => one.id !== id);
+  const isAdded = ({ id }: Entry) => file.nodes.every((node) => node.id !== id);
   const known = [...file.nodes, ...saved.filter(isAdded)];
   const wanted = count ?? saved.length;
   checkCount(wanted, { known, data });
@@ -67,7 +67,10 @@ export function localConfig(
   return readConfig(path);
 }
 
-/** Nodes without their data would be missing in the majority. */
+/**
+ * Checks `--nodes`. It must include all nodes that have run before: they are still members, and the
+ * cluster could lose its majority without them.
+ */
 function checkCount(
   count: number,
   { known, data }: { known: readonly Entry[]; data: string },
@@ -92,7 +95,7 @@ type Entry = {
   [name: string]: string | undefined;
 };
 
-/** The contents of a file that has been checked. */
+/** The JSON of a configuration file. The file has been checked, so its shape is known. */
 function fileOf({ path }: Config) {
   return readConfigJson(path) as { nodes: Entry[] };
 }

@@ -12,7 +12,10 @@ import { isIpAddress, isLoopback } from "../../base/address.ts";
 import { type Config, nodeOf } from "../../base/config.ts";
 import { type HostPort, joinHostPort, PORT_MAX } from "../../base/host_port.ts";
 
-/** For more nodes on a machine that has several. */
+/**
+ * If nodes share a machine, this many ports after each node's port are permitted too, for nodes
+ * that are added there later.
+ */
 const NEXT_PORTS = 8;
 
 /** The addresses of this node, of the other nodes, and of nodes that may be added later. */
@@ -43,7 +46,8 @@ function listenAddresses(address: HostPort): string[] {
 }
 
 /**
- * Where nodes like `node` are usually added: at its port on other machines, or at the next ports.
+ * The addresses at which more nodes like `node` are likely to be added: the same port on other
+ * machines, and if the node shares its machine, the next ports there.
  */
 function neighborsOf(node: HostPort, nodes: readonly HostPort[]): string[] {
   const { host, port } = node;

@@ -17,7 +17,7 @@ const DEFAULT_CLUSTER = "dkv";
 type Fields = Record<string, unknown>;
 
 /**
- * With `--nodes`, a file is read only if `--config` names one.
+ * The configuration of a node. With `--nodes`, no file is read unless `--config` names a file.
  *
  * @throws {DkvError} CONFIG_INVALID, which names the option or the field.
  */
@@ -47,7 +47,11 @@ export function configOf({ given }: Pick<Arguments, "given">): Config {
   }
 }
 
-/** Nodes of `--nodes` keep their other fields in the file, such as the zone. */
+/**
+ * The list of nodes after applying the flags. `--nodes` replaces the list of the file, but a node
+ * that is in both keeps its other fields, such as its zone. Flags such as `--listen` change only
+ * this node.
+ */
 function nodesOf(flags: ValuesOf<typeof NODE_FLAGS>, inFile: unknown): unknown {
   const known = Array.isArray(inFile) ? inFile : undefined;
   const nodes =
@@ -61,7 +65,10 @@ function nodesOf(flags: ValuesOf<typeof NODE_FLAGS>, inFile: unknown): unknown {
   );
 }
 
-/** Adds the option to an error about a field that the option has set. */
+/**
+ * If an error is about a field that a flag has set, adds the names of the flag and its variable.
+ * The user would otherwise look for the mistake in the file.
+ */
 function namingOption(error: DkvError, given: GivenFlags): DkvError {
   const [, field = "", inner = ""] =
     error.message.match(/(?:^|: )([a-zA-Z]+)(?:\[\d+\])?(?:\.(\w+))?: /) ?? [];

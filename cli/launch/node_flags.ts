@@ -1,14 +1,16 @@
 /**
- * The flags and environment variables with which wrappers start a node. The wrapper of the npm
- * package runs on Node, so this module imports nothing.
+ * The flags and environment variables with which a _wrapper_ starts a node. A wrapper is a process
+ * that runs dkv as its child, such as the launcher or the command of the npm package. That command
+ * runs on Node, so this module imports nothing.
  *
  * @module
  */
 
 /**
- * Settings of glibc's allocator for a node: see mallopt(3). With more arenas, it keeps memory that
- * the threads of V8 and SQLite have freed: 50 of 350 MB with a million keys. With the two
- * thresholds, it reuses the buffers of large messages instead of mapping new pages for each.
+ * Settings of glibc's allocator for a node: see mallopt(3). With more than two arenas, the
+ * allocator would keep memory that the threads of V8 and SQLite have freed: 50 of 350 MB with a
+ * million keys. The two thresholds make it reuse the buffers of large messages, instead of mapping
+ * new pages for each message.
  */
 export const NODE_VARIABLES: Readonly<Record<string, string>> = {
   MALLOC_ARENA_MAX: "2",
@@ -17,11 +19,16 @@ export const NODE_VARIABLES: Readonly<Record<string, string>> = {
 };
 
 /**
- * The first two flags limit how far V8 lets the heap grow before it collects garbage: 100 MB less
- * with a million keys, at the same speed. The third keeps V8 from creating objects in the old
- * generation, and the fourth from marking a small heap several times a second while large buffers
- * come and go; docs/decisions.md explains both. The task `compile` and the npm package set the same
- * flags.
+ * The flags of V8 for a node. The task `compile` and the npm package set the same flags, and
+ * docs/decisions.md has the measurements.
+ *
+ * - `heap-growing-percent` and `max-semi-space-size` limit how far the heap grows before V8
+ *   collects garbage. That saves 100 MB with a million keys, at the same speed.
+ * - `no-parallel-scavenge` collects the young generation on the main thread alone. So little
+ *   survives there that waking other threads would cost more than it saves.
+ * - `no-allocation-site-pretenuring` keeps V8 from creating objects directly in the old generation.
+ * - `initial-old-space-size` keeps V8 from marking a small heap several times a second while large
+ *   buffers come and go.
  */
 export const NODE_V8_FLAGS = [
   "--heap-growing-percent=80",

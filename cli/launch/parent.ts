@@ -15,9 +15,11 @@ const INIT_PID = 1;
 export function stopWithParent(): void {
   const wrapper = readVariable(PARENT_VARIABLE);
   if (wrapper === undefined) return;
-  // It doesn't apply to the programs that `dkv lock` runs.
+  // Remove the variable, so that the programs that `dkv lock` runs don't inherit it.
   Deno.env.delete(PARENT_VARIABLE);
-  // The parent isn't always the wrapper: `deno` may be a script that starts the real one.
+  // Watch for a change of the parent, instead of comparing it with the wrapper: `deno` may be a
+  // script between the two. If the parent is init already, the wrapper has exited before this
+  // check.
   const parent = Deno.ppid;
   const wasOrphaned = parent === INIT_PID && Number(wrapper) > INIT_PID;
   const timer = setInterval(() => {
