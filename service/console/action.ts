@@ -11,12 +11,12 @@ import { focus, labeled, reload, tags, useAttempt } from "./view.ts";
 
 const { button, code, dialog, div, form, h2, input, p, select, span } = tags;
 
-/** By the name of the field. */
+/** Returns what the user has entered for a question, by the question's name. */
 export type Answers = (name: string) => string;
 
 export interface Question {
   readonly name: string;
-  /** Default: one line of text. An array has the choices. */
+  /** The kind of field. An array makes a list of these choices. Default: one line of text. */
   readonly kind?: "number" | "password" | "lines" | readonly string[];
   readonly value?: string;
   readonly isOptional?: true;
@@ -31,11 +31,14 @@ export interface Action {
   /** The user must type this to confirm. */
   readonly confirmation?: string;
   readonly questions?: readonly Question[];
-  /** Gets a placeholder such as `NAME` for each missing answer. */
+  /**
+   * The `dkv` command that does the same. For a required question without an answer, `answers`
+   * returns a placeholder such as `NAME`.
+   */
   command(answers: Answers): string;
   /**
-   * The dialog stays open to show a result other than undefined. `signal` is aborted when it
-   * closes.
+   * Makes the change. If it resolves with something to show, the dialog stays open and shows that;
+   * otherwise it closes. `signal` is aborted when the dialog closes.
    */
   run(
     answers: Answers,
@@ -64,7 +67,7 @@ export function commandLine(command: string): VNode {
   );
 }
 
-/** The page has one of these. */
+/** The place where the dialog of any {@linkcode actionButton} appears. Render it once per page. */
 export function Dialog(): ComponentChildren {
   const [action, setAction] = useState<Action | null>(null);
   open = setAction;
@@ -109,7 +112,7 @@ function Questions({ action, signal, onDone }: QuestionsProps): VNode {
     ...confirmation ? [{ name: typed }] : [],
   ];
   const questionOf = (name: string) =>
-    questions.find((one) => one.name === name);
+    questions.find((question) => question.name === name);
   const answer = (name: string) => {
     const { value, kind } = questionOf(name) ?? {};
     return answers[name] ?? value ?? (typeof kind === "object" ? kind[0]! : "");
@@ -128,7 +131,9 @@ function Questions({ action, signal, onDone }: QuestionsProps): VNode {
   return form(
     { onSubmit },
     about && p(null, about),
-    questions.map((one) => field(one, answer(one.name), onText(one.name))),
+    questions.map((question) =>
+      field(question, answer(question.name), onText(question.name))
+    ),
     commandLine(action.command(shown)),
     alert,
     div(

@@ -310,7 +310,7 @@ function userTable(
     return [user, own.join(", ") || "none", [
       roleButton("grant", {
         user,
-        roles: all.filter((one) => !own.includes(one)),
+        roles: all.filter((role) => !own.includes(role)),
       }),
       roleButton("revoke", { user, roles: own }),
       actionButton("Password", password),
@@ -325,7 +325,7 @@ function userTable(
   ];
 }
 
-/** As the command line spells them. */
+/** The kinds of access, as the command line spells them. */
 const ACCESS_WORDS = { read: "read", write: "write", readWrite: "read-write" };
 
 function grantAction(role: string, databases: readonly Database[]): Action {
@@ -382,7 +382,9 @@ function roleTable(
 ): VNode {
   const rows = roles.map(({ name: role, permissions }) => {
     if (role === "root") return [role, "everything", null];
-    const lines = permissions.map((one) => permissionLine(role, one));
+    const lines = permissions.map((permission) =>
+      permissionLine(role, permission)
+    );
     const grant = actionButton("Grant", grantAction(role, databases));
     const actions = [grant, deleteButton("role", role)];
     return [role, lines.length > 0 ? lines : "nothing", actions];
@@ -399,7 +401,8 @@ const BACKUP: Action = {
     "The file has all data and the hashes of all passwords. The browser saves it once it is complete, so use the command for many gigabytes.",
   command: () => "dkv backup all.backup",
   async run(_, { signal, report }) {
-    // A browser can move blobs to its disk.
+    // Keep the chunks as blobs, which a browser can move to disk, so that a large backup needn't
+    // fit in memory.
     const parts: Blob[] = [];
     let bytes = 0;
     const chunks = stream(CLUSTER_METHODS.Backup, { cursors: [] }, { signal });

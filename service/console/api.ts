@@ -1,6 +1,7 @@
 /**
- * Calls the node that served the page, through the client's channel for `fetch`. The whole client
- * would double the download. Messages have their bytes as {@linkcode Bytes}.
+ * Calls the node that served the page, through the client library's channel for `fetch`. It doesn't
+ * use the rest of the library, which would double the size of the download. In messages, fields of
+ * bytes have the type {@linkcode Bytes}.
  *
  * @module
  */
@@ -20,7 +21,7 @@ import {
   type Range,
 } from "../../proto/generated/console.ts";
 
-/** One code unit per byte: see `base/latin1.ts`. */
+/** Bytes as a string with one code unit per byte: see `base/latin1.ts`. */
 export type Bytes = string;
 
 export interface CallOptions {
@@ -47,16 +48,25 @@ export const session = {
   },
 };
 
-/** A proxy may serve the console below a path. */
+/**
+ * The base URL for calls. It is relative to the page, because a proxy may serve the console below a
+ * path.
+ */
 const url = new URL(".", location.href).href.slice(0, -1);
 const token = sessionStorage.getItem("token") ?? "";
 const channel = new FetchChannel(url, { connecting: { tls: null, token } });
 
 const WRITE_REGEXP = /\/(Change\w+|Delete|Transact|Revert|TransferLeadership)$/;
 
-/** The console doesn't retry a write, but browsers and proxies do, when a connection breaks. */
+/**
+ * The state for write ids, by which a node recognizes a write that arrives twice. The console never
+ * retries a write, but browsers and proxies do when a connection breaks.
+ */
 const writes = { client: crypto.getRandomValues(new Uint8Array(16)), last: 0 };
-/** A person never waits for more writes at once. */
+/**
+ * A write counts as finished once this many later writes have begun, so that the node can forget
+ * its result. A person never has that many writes in flight.
+ */
 const PENDING_WRITES_MAX = 100;
 
 function nextWriteId(): string {
@@ -91,8 +101,8 @@ export async function* stream<Request extends object, Response>(
   const writeId = isWrite && { writeId: nextWriteId() };
   const received: (Uint8Array | DkvError | null)[] = [];
   let wake = () => {};
-  const add = (one: Uint8Array | DkvError | null) => {
-    received.push(one);
+  const add = (item: Uint8Array | DkvError | null) => {
+    received.push(item);
     call.pause();
     wake();
   };
@@ -105,10 +115,11 @@ export async function* stream<Request extends object, Response>(
       if (received.length === 0) {
         await new Promise<void>((resolve) => wake = resolve);
       }
-      for (const one of received.splice(0)) {
-        if (one === null) return;
-        if (one instanceof Uint8Array) yield readResponse(responseReader(one));
-        else throw one.code === "UNREACHABLE" ? lost(isWrite, one) : one;
+      for (const item of received.splice(0)) {
+        if (item === null) return;
+        if (item instanceof Uint8Array) {
+          yield readResponse(responseReader(item));
+        } else throw item.code === "UNREACHABLE" ? lost(isWrite, item) : item;
       }
     }
   } finally {
@@ -116,10 +127,16 @@ export async function* stream<Request extends object, Response>(
   }
 }
 
-/** A browser opens only six HTTP/1.1 connections to a server, and the status must get through. */
+/**
+ * Four queues for the calls that go to every shard. A browser opens only six HTTP/1.1 connections
+ * to a server, and without the queues, these calls could take them all and block the status polls.
+ */
 const lanes: Promise<unknown>[] = Array(4).fill(Promise.resolve());
 
-/** Runs a call of one shard, with at most three other such calls. */
+/**
+ * Runs a call to one shard in the next of the {@linkcode lanes}, so that at most four such calls
+ * run at a time.
+ */
 export function inTurn<T>(work: () => Promise<T>): Promise<T> {
   const done = lanes.shift()!.then(work);
   lanes.push(done.catch(() => {}));
@@ -167,8 +184,8 @@ export function keyRange(key: Bytes): Range {
 }
 
 /**
- * What to pass as `database` for the keys of a range: the database, one of its shards, or all of
- * them.
+ * The names to pass as `database` in calls for a range of keys: the database itself if it has no
+ * shards, one shard if the range lies within that shard, and otherwise all shards.
  */
 export function shardsOf(
   { name, isSharded, shards }: Database,

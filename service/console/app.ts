@@ -63,7 +63,10 @@ const TITLES = new Map([
   ["admin", "Administration"],
 ]);
 
-/** The first view doesn't wait for the other pages. */
+/**
+ * Loads the module of a page when it is first shown, so that the overview doesn't wait for the
+ * other pages.
+ */
 async function loadPage(page: string): Promise<FunctionComponent<PageProps>> {
   if (page === "keys") return (await import("./keys.ts")).Keys;
   if (page === "history") return (await import("./history.ts")).History;
@@ -121,7 +124,7 @@ function Content(
   const doubt = doubtOf(status, list);
   const databases = doubt ? listed.map(withoutLeaders) : listed;
   const banner = doubt && p({ class: "banner doubt", role: "alert" }, doubt);
-  const database = databases.find((one) => one.name === name);
+  const database = databases.find((known) => known.name === name);
   const props = {
     parameters,
     databases,
@@ -211,7 +214,7 @@ function SignIn(
         Promise.reject(hasCode(error, "AUTH_DISABLED") ? refusal : error)
       );
     session.begin(user, token);
-    // Nothing of the previous user stays in memory.
+    // Reload the page, so that no data of the previous user stays in memory.
     location.reload();
   });
   const user = { name: "user", required: true, autocomplete: "username" };

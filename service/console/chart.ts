@@ -17,7 +17,10 @@ export interface ChartProps {
   readonly data: uPlot.AlignedData;
   /** Unix times in seconds. */
   readonly marks: readonly number[];
-  /** For positive values with rare peaks, which would flatten all others. */
+  /**
+   * Uses a logarithmic scale. This suits positive values with rare peaks, which would flatten the
+   * rest of a linear chart.
+   */
   readonly isLogarithmic?: true;
   readonly format: (value: number) => string;
 }
@@ -33,14 +36,15 @@ const LOGARITHMIC: uPlot.Scale = {
 };
 const POWERS_OF_TEN: uPlot.Axis = {
   splits: (_chart, _axis, min, max) =>
-    Array.from({ length: 9 }, (_, at) => 10 ** at).filter((one) =>
-      one >= min && one <= max
+    Array.from({ length: 9 }, (_, at) => 10 ** at).filter((power) =>
+      power >= min && power <= max
     ),
   filter: (_chart, all) => all,
 };
 /**
- * uPlot 1.6.32 steps from one minute to five, and then draws a first label even if it is beyond the
- * chart's end.
+ * A time axis with labels at round times. It works around two habits of uPlot 1.6.32: it has no
+ * step between one minute and five, and it draws the first label even if that is beyond the chart's
+ * end.
  */
 const ROUND_TIMES: uPlot.Axis = {
   incrs: [5, 10, 15, 30, 60, 120, 300, 600],
@@ -82,7 +86,10 @@ export function Chart(props: ChartProps): VNode {
   });
 }
 
-/** A canvas can't use the variables of the style sheet, and they change with the color scheme. */
+/**
+ * Returns a function that reads a color from the style sheet. A canvas can't use CSS variables
+ * itself, and the colors must be read at each drawing because they change with the color scheme.
+ */
 function color(name: string): () => string {
   return () => getComputedStyle(document.body).getPropertyValue(`--${name}`);
 }
@@ -132,7 +139,10 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
   };
 }
 
-/** The indexes of the values between two gaps, which no line would show. */
+/**
+ * The indexes of the values that have a gap on both sides. They are drawn as points, because a line
+ * can't show a single value.
+ */
 function loneValues({ data }: uPlot, series: number): number[] {
   const has = (at: number) => typeof data[series]![at] === "number";
   return [...data[0].keys()].filter((at) =>

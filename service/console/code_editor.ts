@@ -44,7 +44,10 @@ const THEME = EditorView.theme({
   },
 });
 
-/** Only `text` may change while the editor is shown. */
+/**
+ * The editor. Of its properties, only `text` may change while it is shown; the others are read
+ * once.
+ */
 export function CodeEditor(
   { label, text, isJson, onText }: CodeEditorProps,
 ): VNode {
@@ -53,8 +56,8 @@ export function CodeEditor(
   useLayoutEffect(() => {
     const view = editor.current = new EditorView({
       doc: text,
-      // Outside a shadow root, CodeMirror adds a <style>, which the content security policy
-      // forbids.
+      // The editor lives in a shadow root. Anywhere else, CodeMirror would add a <style> element,
+      // which the content security policy forbids.
       parent: host.current!.attachShadow({ mode: "open" }),
       extensions: [
         isJson ? [json(), bracketMatching(), syntaxHighlighting(COLORS)] : [],

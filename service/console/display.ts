@@ -50,7 +50,9 @@ export function wholeCharacters(bytes: Bytes, bytesMax: number): Bytes {
     : bytes.slice(0, bytesMax).replace(/[\xc2-\xf4][\x80-\xbf]{0,3}$/, "");
 }
 
-/** A key as the command line prints it, or its part after a folder. */
+/**
+ * A key as the command line prints it. With `folder`, only the part of the key after that prefix.
+ */
 export function keyText(key: Bytes, folder: Bytes = ""): string {
   const parts = denoKvParts(key, folder.length);
   const head = key.slice(
@@ -69,8 +71,8 @@ export function keyView(key: Bytes, href?: string): VNode {
 }
 
 /**
- * A field for the key or prefix in a parameter of the URL. By default, Enter drops the other
- * parameters.
+ * A text field for the key or prefix in a parameter of the URL. Enter navigates to the new value,
+ * and drops the URL's other parameters unless `keepsOthers` is set.
  */
 export function keyField(
   name: string,
@@ -83,7 +85,8 @@ export function keyField(
     event.preventDefault();
     const { value } = (event.target as Element).querySelector("input")!;
     const entered = { [parameter]: keyOf(value) };
-    // The text of a binary key isn't that key.
+    // Ignore Enter if the text is unchanged. A binary key is shown with escapes, and reading that
+    // text back would give another key.
     if (value === shown) return;
     location.assign(keepsOthers ? hrefWith(entered) : href(page, entered));
   };
@@ -131,7 +134,7 @@ export function preview(entry: Pick<Entry, "key" | "value">): string {
     : lineOf(entry.value, PREVIEW_CHARACTERS_MAX);
 }
 
-/** `TTL 45 s`, `lease`, or empty for a key that doesn't expire. */
+/** Says how a key expires: `TTL 45 s`, `lease`, or nothing if it doesn't expire. */
 export function expiryText(lease: bigint): string {
   if (isDeadline(lease)) {
     return `TTL ${durationText(deadlineOf(lease) - Date.now())}`;
@@ -139,7 +142,7 @@ export function expiryText(lease: bigint): string {
   return lease === 0n ? "" : "lease";
 }
 
-/** Words for a shell. */
+/** Joins words to a command line, and quotes them for a shell where necessary. */
 export function quoted(words: readonly string[]): string {
   return words.map((word) =>
     /^[\w./:@=,+-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
@@ -147,8 +150,9 @@ export function quoted(words: readonly string[]): string {
 }
 
 /**
- * A `dkv` command. An option that is false is left out, and an option that is true has no value.
- * The option `database` may name a shard. Pass it even for `default`: a user may have another home.
+ * Formats a `dkv` command. An option that is false is left out, and an option that is true has no
+ * value. The option `database` may name a shard, and is printed as its database. Pass it even for
+ * `default`, because the user who runs the command may have another default database.
  */
 export function commandText(
   name: string,
@@ -160,7 +164,7 @@ export function commandText(
     const value = name === "database" ? databaseOf(given) : given;
     return /^[^-]/.test(value) ? [`--${name}`, value] : `--${name}=${value}`;
   });
-  const isAmbiguous = operands.some((one) => one.startsWith("-"));
+  const isAmbiguous = operands.some((operand) => operand.startsWith("-"));
   const words = isAmbiguous ? [flags, "--", operands] : [operands, flags];
   return `dkv ${name} ${quoted(words.flat())}`;
 }

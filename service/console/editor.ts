@@ -18,7 +18,8 @@ export interface Editable {
 const ROW_BYTES = 16;
 
 /**
- * `value` has one code unit per byte. Text that a text field would change is edited as hexadecimal.
+ * Chooses the form in which a value is edited. `value` has one code unit per byte. It is edited as
+ * text if a text field would leave its bytes intact, and otherwise as hexadecimal.
  */
 export function editable(value: string): Editable {
   const text = decodeUtf8(fromLatin1(value));
@@ -82,8 +83,8 @@ export function jsonProblem(text: string): string | null {
 }
 
 /**
- * Indents an object or array; null for any other text. Numbers keep their digits, unlike with
- * `JSON.stringify`.
+ * Indents a JSON object or array; null for any other text. It works on the text itself, because
+ * parsing and printing it would round large numbers.
  */
 export function indentedJson(text: string): string | null {
   if (!/^\s*[[{]/.test(text) || jsonProblem(text) !== null) return null;
@@ -103,12 +104,15 @@ export function indentedJson(text: string): string | null {
 export type DiffLine = readonly [mark: " " | "-" | "+", text: string];
 
 /**
- * Above this product of the numbers of lines, all lines between the first and last change count as
- * changed.
+ * The largest table for the longest common subsequence, which has a cell for each pair of lines.
+ * For longer texts, all lines between the first and the last difference are shown as changed.
  */
 const DIFF_CELLS_MAX = 250_000;
 
-/** The lines of both texts, by their longest common subsequence. A missing text has no lines. */
+/**
+ * Compares two texts line by line, by their longest common subsequence. Returns all lines, marked
+ * as kept, removed or added. A missing text has no lines.
+ */
 export function diffLines(before?: string, after?: string): DiffLine[] {
   const [a, b] = [before?.split("\n") ?? [], after?.split("\n") ?? []];
   const head: DiffLine[] = [];

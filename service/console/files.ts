@@ -63,8 +63,8 @@ export function fileOf(path: string): ConsoleFile | null {
 }
 
 /**
- * Comments and indentation would be a third of the download. Line breaks stay, for the lines in
- * stack traces.
+ * Prepares a module for the browser. It removes comments and indentation, which would be a third of
+ * the download. Line breaks stay, so that stack traces have the right line numbers.
  */
 function scriptOf(module: string): string {
   return linked(module)
@@ -72,7 +72,10 @@ function scriptOf(module: string): string {
     .replace(/^ +(\/\/.*)?| +$/gm, "");
 }
 
-/** Replaces the names of packages with paths. An import map would have to be an inline script. */
+/**
+ * Replaces the names of packages in imports with their paths on the node. An import map could do
+ * that, but would be an inline script, which the content security policy forbids.
+ */
 function linked(script: string): string {
   return script
     .replace(

@@ -72,13 +72,13 @@ interface Selection {
   readonly range: Range;
   readonly shards: readonly string[];
   readonly atMs: number;
-  /** Replaces `atMs` unless it is 0. */
+  /** The revision of the first state; 0 if `atMs` selects that state instead. */
   readonly revision: number;
-  /** 0 for now. */
+  /** The time of the second state; 0 for now. */
   readonly untilMs: number;
 }
 
-/** Two states of some keys. */
+/** A selection whose two moments have been resolved to revisions. */
 interface Span extends Selection {
   /** For each shard, its revisions at both moments. */
   readonly revisions: readonly {
@@ -86,7 +86,7 @@ interface Span extends Selection {
     fromRevision: number;
     toRevision: number;
   }[];
-  /** The time of the second state, also if that is now. */
+  /** The time of the second state. Unlike in a selection, it is never 0. */
   readonly untilMs: number;
 }
 
@@ -98,7 +98,7 @@ export function History(
   const shards = shardsOf(database, range);
   const bounds = useLoad(async (signal): Promise<Ends> => {
     const all = await callShards(Locate, { timeMs: 0 }, { shards, signal });
-    return [Math.max(...all.map((one) => one.oldestMs)), all[0]!.nowMs];
+    return [Math.max(...all.map((shard) => shard.oldestMs)), all[0]!.nowMs];
   }, [range]);
   const [, nowMs = 0] = bounds.data ?? [];
   const hasMoment = !!(parameters["at"] ?? parameters["revision"]);
@@ -244,7 +244,7 @@ function Changes({ span }: { span: Span }): VNode {
     inputs,
   );
   const total = counts ? counts.created + counts.changed + counts.deleted : 0;
-  if (span.revisions.some((one) => one.fromRevision > one.toRevision)) {
+  if (span.revisions.some((shard) => shard.fromRevision > shard.toRevision)) {
     return card("Changes", null, empty("From must not be later than Until."));
   }
   const tools = [
@@ -261,9 +261,9 @@ function Changes({ span }: { span: Span }): VNode {
       .map(([name, count]) => `${formatCount(count)} ${name}`);
     return [
       span.key === undefined && note(sums.join(", ")),
-      all.map((one, at) => {
-        const { key } = (one.from ?? one.to)!;
-        return h(DifferenceRow, { ...one, key, isOpen: at === 0 });
+      all.map((difference, at) => {
+        const { key } = (difference.from ?? difference.to)!;
+        return h(DifferenceRow, { ...difference, key, isOpen: at === 0 });
       }),
       total > all.length &&
       quietButton("Show more", () => setLimit(all.length + PAGE_KEYS)),
@@ -340,7 +340,10 @@ function RevertPreview({ span }: { span: Span }): ComponentChildren {
   return `For ${keys} in ${databaseOf(shards[0]!)}: ${text}`;
 }
 
-/** Reverts all pages, or only tries that. Returns the outcome in words. */
+/**
+ * Reverts the changes page by page, or with `dryRun` only counts them. Returns the outcome in
+ * words.
+ */
 async function revert(
   paging: Paging,
   report: (progress: string) => void,

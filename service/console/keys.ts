@@ -102,11 +102,13 @@ async function browse(
       return page;
     }),
   );
-  // A folder such as `sess:` has keys in every shard.
+  // Merge the folders that several shards have listed. A folder without a `/`, such as `sess:`, has
+  // keys in every shard.
   const parts = Map.groupBy(pages.flatMap(({ nodes }) => nodes), idOf);
   const nodes = Array.from(parts.values(), (all) => all.reduce(joinFolders))
     .sort((a, b) => a.key < b.key ? -1 : 1);
-  // Beyond the end of any shard's page, keys may be missing.
+  // The merged page ends where the first of the shards' pages ends, or after `PAGE_NODES` nodes.
+  // Beyond that point, the keys of some shard may be missing.
   const [next = ""] = [
     ...pages.map(({ next }) => next),
     nodes[PAGE_NODES]?.key ?? "",
@@ -115,8 +117,8 @@ async function browse(
 }
 
 /**
- * The folders and keys that the user's roles allow reading. They replace a top level that is
- * forbidden.
+ * The folders and keys that the user's roles allow reading. The tree shows them as its top level if
+ * the user may not browse the whole database.
  */
 async function permitted(
   { name }: Database,
@@ -233,8 +235,8 @@ function Branch(
 }
 
 /**
- * Follows a key; null while it doesn't exist. A value may have megabytes, so it is loaded only
- * after a change.
+ * Polls a key; the data is null while the key doesn't exist. A value may have megabytes, so each
+ * poll fetches only the key's revision, and the value only if it has changed.
  */
 function useEntry(
   key: Bytes,
@@ -259,7 +261,10 @@ function useEntry(
 function KeyPanel(
   { database, isStale, selected: key }: PageProps & { selected: Bytes },
 ): VNode {
-  /** Null until the first edit, and false after an edit. */
+  /**
+   * The entry that is being edited. Null before the first edit; false after an edit, which returns
+   * the focus to the button "Edit".
+   */
   const [edited, edit] = useState<Entry | false | null>(null);
   const [shard = ""] = shardsOf(database, keyRange(key));
   const loaded = useEntry(key, { database: shard, serializable: isStale });

@@ -36,12 +36,13 @@ const { button, code, div } = tags;
 
 const CHANGES_MAX = 100;
 /**
- * After more bytes from one shard in one round, the page skips changes: reading all would slow down
- * the node.
+ * The most bytes of changes that the page reads from one shard in one poll. If there are more, it
+ * skips ahead to the present, because reading them all would slow down the node.
  */
 const ROUND_BYTES_MAX = 64 * 1024;
+/** What a change counts for in `ROUND_BYTES_MAX`, besides its value. */
 const CHANGE_BYTES = 200;
-/** Between two rounds. With many shards, the pause grows with their number. */
+/** The pause between two polls. With many shards, it is `SHARD_PAUSE_MS` for each shard instead. */
 const PAUSE_MS_MIN = 1000;
 const SHARD_PAUSE_MS = 50;
 
@@ -68,9 +69,9 @@ interface Feed {
 }
 
 /**
- * Adds the new changes of one shard to the feed. The watch ends once a majority has confirmed it:
- * an open watch would hold one of the browser's few connections, and look merely quiet when the
- * majority is lost.
+ * Adds the new changes of one shard to the feed. It opens a watch, and ends it as soon as a
+ * majority has confirmed that the watch is up to date. A watch that stayed open would hold one of
+ * the browser's few connections, and would just look quiet if the cluster lost its majority.
  */
 async function catchUp(
   feed: Feed,
@@ -110,7 +111,8 @@ async function catchUp(
     }
     if (response?.type !== "events") continue;
     const { events, throughRevision } = response;
-    // The changes of a large revision come in parts.
+    // The changes of a large revision come in several responses. Count the changes received so far,
+    // so that the next watch can skip them.
     cursor.skipEvents = throughRevision < cursor.fromRevision
       ? cursor.skipEvents + events.length
       : 0;
@@ -147,7 +149,8 @@ function Changes({ database, prefix }: Props): VNode {
     const rounds = shards.map((database) =>
       inTurn(() => catchUp(feed, { range, database, signal }))
     );
-    // A shard that fails must not end the round of the others.
+    // Wait for all shards before throwing the first error, so that a failing shard doesn't end the
+    // poll of the others.
     await Promise.allSettled(rounds);
     await Promise.all(rounds);
     return "Waiting for changes.";

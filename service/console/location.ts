@@ -7,7 +7,10 @@
 
 import type { Bytes } from "./api.ts";
 
-/** Values are bytes, so that every key has a URL. An undefined value is left out. */
+/**
+ * The parameters of a URL. Their values are bytes, so that even a binary key has a URL. An
+ * undefined value is left out.
+ */
 export type Parameters = Readonly<Record<string, Bytes | undefined>>;
 
 export interface Place {

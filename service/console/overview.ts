@@ -58,12 +58,15 @@ const { div, h1, li, ol, p, span, strong, time } = tags;
 /** The recent activity of one node. */
 type Activity = Omit<ActivityResponse, "header">;
 
-/** As in `dkv status`. */
+/** How long to wait for a node's response, as in `dkv status`. */
 const TIMEOUT_MS = 2000;
 export const POLL = { everyMs: 2000 };
 const WINDOW_S = 300;
 const EVENTS_MAX = 200;
-/** A sample is older only if its node was down or stalled. */
+/**
+ * A node takes a sample every second. An older sample than this means that the node was down or
+ * stalled, and is left out of the charts.
+ */
 const SAMPLE_AGE_MS_MAX = 2500;
 
 function soon(signal: AbortSignal): AbortSignal {
@@ -104,7 +107,9 @@ export function leaderOf(rows: readonly Row[]): string | undefined {
 }
 
 function downOf(rows: readonly Row[]): string[] {
-  return membersOf(rows).flatMap((one) => one.isRunning ? [] : one.nodeId);
+  return membersOf(rows).flatMap((member) =>
+    member.isRunning ? [] : member.nodeId
+  );
 }
 
 export function Overview({ databases }: PageProps): ComponentChildren {
@@ -153,7 +158,8 @@ async function addActivity(
       events: [...events.filter(isOlder), ...added.events].slice(-EVENTS_MAX),
     });
   };
-  // The table of nodes shows all other failures.
+  // Only a missing permission is reported here. If a node fails in another way, the table of nodes
+  // shows that.
   const ifForbidden = (error: unknown) => {
     if (hasCode(error, "PERMISSION_DENIED")) throw error;
   };
@@ -182,16 +188,17 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
   }
   const upgrade = upgradeOf(rows);
   const down = downOf(rows);
-  // One node can't tell whether the others are down, or it is cut off.
+  // A node that is alone can't tell whether the other nodes are down or it is cut off from them, so
+  // the advice covers both.
   const advice = acceptsWrites
     ? `Start ${listed(down)}. ` +
       `If a machine is lost, run: dkv member replace ${down[0]}`
     : `This node can't reach ${down.join(" or ")}. ` +
       "If they are running, the network has failed: look at their consoles. " +
       "Otherwise start them. If their disks are lost, see docs/operations.md.";
-  const warnings = statuses.flatMap((one) =>
-    [one.diskWarning, one.clockWarning, one.certificateWarning]
-      .flatMap((text) => text ? `${one.nodeId}: ${text}` : [])
+  const warnings = statuses.flatMap((status) =>
+    [status.diskWarning, status.clockWarning, status.certificateWarning]
+      .flatMap((text) => text ? `${status.nodeId}: ${text}` : [])
   );
   const notes = [
     ...down.length > 0 ? [advice] : [],
@@ -200,7 +207,7 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
   ];
   const isHealthy = text.startsWith("survives") && notes.length === 0 &&
     membersOf(rows).every(({ problem }) => problem === "");
-  // A text that begins with the id of a node keeps its spelling.
+  // Capitalize only known first words, because the text may begin with the id of a node.
   const sentence = `${text.replace(/^(survives|cannot|no) /, capitalized)}.`;
   if (isHealthy) return verdict("good", `Healthy. ${sentence}`, []);
   if (!acceptsWrites && notes.length === 0) {
@@ -211,7 +218,7 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
   return verdict(acceptsWrites ? "warn" : "bad", sentence, notes);
 }
 
-/** With `actionsOf`, it has a column for buttons. */
+/** The table of all members. With `actionsOf`, it has a column for buttons. */
 export function nodeTable(
   rows: readonly Row[],
   actionsOf?: (member: MemberCondition) => ComponentChildren,
@@ -254,8 +261,8 @@ function legend(): ComponentChildren {
 }
 
 /**
- * A square for each replica, by database and node. Without a leader that has a majority, its role
- * is unknown.
+ * A table of databases and nodes, with a colored square for each replica. A replica's role is shown
+ * as unknown unless its group has a running leader and a running majority.
  */
 function replicaMap(
   rows: readonly Row[],
@@ -263,14 +270,14 @@ function replicaMap(
 ): VNode {
   const nodes = membersOf(rows).map(({ nodeId }) => nodeId);
   const down = downOf(rows);
-  const replicas = membersOf(rows).flatMap((one) =>
-    one.isVoter ? one.nodeId : []
+  const replicas = membersOf(rows).flatMap((member) =>
+    member.isVoter ? member.nodeId : []
   );
   const main = { replicas, unavailable: down, leader: leaderOf(rows) ?? "" };
   type Group = Pick<Shard, keyof typeof main>;
   const kindOf = ({ replicas, unavailable, leader }: Group, node: string) => {
     const missing = [...down, ...unavailable];
-    const up = replicas.filter((one) => !missing.includes(one));
+    const up = replicas.filter((replica) => !missing.includes(replica));
     if (!up.includes(node)) return "missing";
     if (!up.includes(leader) || 2 * up.length <= replicas.length) {
       return "unknown";
@@ -301,7 +308,7 @@ function replicaMap(
 
 type NodeEvent = ActivityEvent & { readonly nodeId: string };
 
-/** The newest first. */
+/** The events of all nodes, the newest first. */
 function eventsOf(known: ReadonlyMap<string, Activity>): NodeEvent[] {
   return [...known].flatMap(([nodeId, { events }]) =>
     events.map((event) => ({ nodeId, ...event }))
@@ -368,8 +375,9 @@ export function eventList(events: readonly NodeEvent[]): VNode {
 }
 
 /**
- * For each second: the sum of the nodes' rates, the weighted mean of their medians, and their worst
- * percentile.
+ * Combines the samples of all nodes into the curves of the charts. For each second, they have the
+ * sum of the request rates, the mean of the median latencies weighted by these rates, and the worst
+ * 99th percentile.
  */
 function curvesOf(nodes: readonly Activity[]) {
   const allS = nodes.flatMap(({ samples }) =>
@@ -387,12 +395,13 @@ function curvesOf(nodes: readonly Activity[]) {
     const all = nodes.flatMap(({ samples }) =>
       samples.findLast(({ timeMs }) => timeMs <= 1000 * timeS) ?? []
     ).filter(({ timeMs }) => 1000 * timeS - timeMs <= SAMPLE_AGE_MS_MAX);
-    const sum = (part: (one: ActivitySample) => number) =>
-      all.reduce((sum, one) => sum + part(one), 0);
-    const rate = sum((one) => one.requestsPerSecond);
+    const sum = (part: (sample: ActivitySample) => number) =>
+      all.reduce((sum, sample) => sum + part(sample), 0);
+    const rate = sum((sample) => sample.requestsPerSecond);
     if (all.length > 0) rates[at] = rate;
     if (rate === 0) continue;
-    medians[at] = sum((one) => one.medianUs * one.requestsPerSecond) / rate;
+    medians[at] = sum((sample) => sample.medianUs * sample.requestsPerSecond) /
+      rate;
     slow[at] = Math.max(...all.map(({ slowUs }) => slowUs));
   }
   return { times, rates, medians, slow };

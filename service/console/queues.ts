@@ -102,7 +102,7 @@ export function Queues(props: Props) {
 
 export function Messages(props: PageProps & { queue: Bytes }) {
   const { queue, parameters: { state: given, start = "", id } } = props;
-  const state = MESSAGE_STATES.find((one) => one === given) ?? "dead";
+  const state = MESSAGE_STATES.find((known) => known === given) ?? "dead";
   const [database = ""] = shardsOf(props.database, folderRange(queue));
   const place = { queue, database };
   const page = { start, limit: PAGE_MESSAGES, valueBytesMax: PREVIEW_BYTES };
@@ -168,7 +168,8 @@ function changeButton(verb: Verb, { queue, database }: Place, id = ""): VNode {
   const text = capitalized(verb) + (id ? "" : " all");
   return actionButton(text, {
     title: `${text} ${id ? "this message" : `${kind} messages`}`,
-    // The dialog has a button "Cancel" already.
+    // The confirming button can't be called "Cancel", because that is the button that closes the
+    // dialog.
     verb: verb === "cancel" ? "Remove" : capitalized(verb),
     about: `This ${effect} ${target}.`,
     ...verb !== "retry" && { isDestructive: true },

@@ -18,7 +18,10 @@ import {
   textResponse,
 } from "../server/http_routes.ts";
 
-/** Nothing from other servers, no inline code, no markup from strings, and no framing. */
+/**
+ * The content security policy of the console. It allows nothing from other servers, no inline code,
+ * no markup made from strings, and no embedding in a frame.
+ */
 const POLICY = [
   "default-src 'none'",
   "script-src 'self'",
@@ -64,10 +67,11 @@ async function fileResponse(
 ): Promise<HttpResponse> {
   let file;
   try {
-    // Most nodes never need them.
+    // The files are imported on first use, because most nodes never serve the console.
     file = (await import("./files.ts")).fileOf(path);
   } catch (error) {
-    // Anybody can ask for a file, so a runtime that can't remove types must not stop the node.
+    // Loading fails in a runtime that can't strip types. Anybody can ask for a file, so that error
+    // must not stop the node.
     return textResponse(500, `The console is unavailable: ${error}`);
   }
   if (file === null) return textResponse(404, "Not found");

@@ -32,7 +32,10 @@ interface TimelineProps {
   readonly revision: number;
 }
 
-/** A pointer this close to an end moves the end. */
+/**
+ * Pressing the pointer this close to an end of the picked span drags that end, instead of starting
+ * a new span.
+ */
 const GRIP_PX = 12;
 
 export function Timeline(props: TimelineProps): ComponentChildren {
@@ -51,11 +54,11 @@ export function Timeline(props: TimelineProps): ComponentChildren {
   const xOf = (ms: number) =>
     Math.min(100, Math.max(0, 100 * (ms - fromMs) / (untilMs - fromMs)));
   const inset = `0 ${100 - xOf(ends[1])}% 0 ${xOf(ends[0])}%`;
-  const marks = events.filter(({ timeMs }) => timeMs >= fromMs).map((one) =>
+  const marks = events.filter(({ timeMs }) => timeMs >= fromMs).map((event) =>
     span({
       class: "mark",
-      title: one.text,
-      style: { left: `${xOf(one.timeMs)}%` },
+      title: event.text,
+      style: { left: `${xOf(event.timeMs)}%` },
     })
   );
   const within = events.filter(({ timeMs }) =>
@@ -89,7 +92,10 @@ export function Timeline(props: TimelineProps): ComponentChildren {
   ];
 }
 
-/** The sums of the shards. The square root keeps a single change visible beside thousands. */
+/**
+ * The bars of the timeline: the changed keys of all shards in each interval. The height follows the
+ * square root of the number, so that a single change stays visible beside thousands.
+ */
 function bars(shards: readonly (readonly number[])[]): ComponentChildren {
   const sums = shards.reduce((a, b) => a.map((keys, at) => keys + b[at]!));
   return sums.map((keys) => {
@@ -132,7 +138,10 @@ function follow(
     track.onpointermove = track.onpointerup = null;
 }
 
-/** Puts the ends into the URL. An unchanged first end keeps its revision. */
+/**
+ * Puts the picked span into the URL. If its start hasn't moved, the URL keeps the exact revision
+ * that it may have for the start.
+ */
 function pick(ends: Ends, { whole, picked }: TimelineProps): void {
   const [atMs, untilMs] = inOrder(ends);
   location.replace(hrefWith({

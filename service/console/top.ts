@@ -21,7 +21,9 @@ const { a, code } = tags;
 const NONE = { none: "No requests in the last 20 seconds." };
 
 /**
- * The decoders of Deno KV would be a tenth of the first view, so they are loaded only for its keys.
+ * Loads the busiest keys and slowest requests, with a function that formats their keys. The module
+ * that decodes Deno KV keys is loaded only if such keys occur, because it would add a tenth to the
+ * download of the first page.
  */
 async function loadTop(signal: AbortSignal) {
   const top = await call(CLUSTER_METHODS.Top, {}, { signal });

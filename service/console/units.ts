@@ -4,7 +4,7 @@
  * @module
  */
 
-/** `512 B`, `1.5 MiB`. */
+/** Formats a size: `512 B`, `1.5 MiB`. */
 export function sizeText(bytes: number): string {
   const power = Math.floor(Math.log2(Math.max(1, bytes)) / 10);
   const number = bytes / 1024 ** power;
@@ -13,7 +13,7 @@ export function sizeText(bytes: number): string {
   return `${number.toFixed(digits)} ${unit}`;
 }
 
-/** `45 s`, `12 min`, `3 h`, `2 d`. */
+/** Formats a duration in a single unit: `45 s`, `12 min`, `3 h`, `2 d`. */
 export function durationText(ms: number): string {
   const units = [[86_400_000, "d"], [3_600_000, "h"], [60_000, "min"]] as const;
   const [unitMs, name] = units.find(([unitMs]) => ms >= 2 * unitMs) ??
@@ -35,7 +35,7 @@ export function timeText(timeMs: number): string {
     : `${date.toLocaleDateString()} ${time}`;
 }
 
-/** `0.25 ms`, `1.5 s`. */
+/** Formats a latency that is given in microseconds: `0.25 ms`, `1.5 s`. */
 export function latencyText(us: number): string {
   const [unitUs, unit] = us < 1e6 ? [1e3, "ms"] : [1e6, "s"];
   return `${Number((us / unitUs).toPrecision(3))} ${unit}`;

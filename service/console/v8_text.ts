@@ -1,7 +1,8 @@
 /**
- * Shows a value in V8's serialization format, in which Deno KV stores most values. Browsers can't
- * read that format, and nodes must not spend their time on it. The format is defined by
- * `src/objects/value-serializer.cc` in V8, versions 13 to 15.
+ * Shows a value in V8's serialization format, in which Deno KV stores most values. Browsers have no
+ * function that reads this format, and nodes shouldn't spend their time on it, so the console
+ * parses it itself. The format is defined by `src/objects/value-serializer.cc` in V8, versions 13
+ * to 15.
  *
  * The text is at most a few times as long as the data: a second reference to an object isn't
  * expanded.
@@ -48,10 +49,15 @@ const VIEWS: Readonly<
   q: BigInt64Array,
   Q: BigUint64Array,
 };
-/** By bit, from the lowest. */
+/**
+ * The letter of each flag of a regular expression, by its bit in V8's format, from the lowest bit.
+ */
 const REGEXP_FLAGS = "gimyusldv";
 
-/** Null if the data is malformed, too deep, or has a type that this module doesn't know. */
+/**
+ * Formats a serialized value. Null if the data is malformed, is nested too deeply, or has a type
+ * that this module doesn't know.
+ */
 export function v8Text(data: Uint8Array): string | null {
   try {
     return new V8Reader(data).whole();
@@ -68,7 +74,8 @@ class V8Reader {
   #depth = 0;
 
   constructor(data: Uint8Array) {
-    // The `slice` of a Buffer would not be a copy.
+    // Make a plain array. The data may be a Buffer, whose `slice` returns a view where this class
+    // needs a copy.
     this.#data = new Uint8Array(data);
   }
 
@@ -185,7 +192,10 @@ class V8Reader {
     return this.#until(end, counts, () => `${name()}: ${this.#value()}`);
   }
 
-  /** Reads items up to a tag, and skips the numbers after it. */
+  /**
+   * Reads items up to the tag `end`. Then skips the `counts` numbers that follow the tag, such as
+   * the number of items.
+   */
   #until(end: string, counts: number, item: () => string): string[] {
     const items: string[] = [];
     while (!this.#skips(end)) items.push(item());
@@ -193,7 +203,10 @@ class V8Reader {
     return items;
   }
 
-  /** A view follows its buffer. */
+  /**
+   * Formats an ArrayBuffer. A typed array is stored as its buffer followed by a view with the tag
+   * `V`, and is formatted as that view.
+   */
   #buffer(bytes: Uint8Array): string {
     let name = "ArrayBuffer";
     let items: ArrayLike<number | bigint> = bytes;
@@ -206,7 +219,7 @@ class V8Reader {
     }
     const texts = Array.from(
       items,
-      (one) => typeof one === "bigint" ? `${one}n` : one,
+      (item) => typeof item === "bigint" ? `${item}n` : item,
     );
     return `${name}(${items.length}) [ ${texts.join(", ")} ]`;
   }
@@ -222,7 +235,7 @@ class V8Reader {
     return `[${name}${message}${cause}]`;
   }
 
-  /** Zeros before a tag are padding. */
+  /** Reads the next tag, the character that says what follows. Zeros before it are padding. */
   #tag(): string {
     while (this.#data[this.#at] === 0) this.#at++;
     return String.fromCharCode(this.#bytes(1)[0]!);

@@ -46,14 +46,17 @@ const { button, div, form, p, pre, span, strong } = tags;
 
 type Value = Pick<Entry, "key" | "value">;
 
-/** More would make the page slow. */
+/** Only this much of a value is shown, because more would make the page slow. */
 const SHOWN_BYTES_MAX = 64 * 1024;
 export const EDITED_BYTES_MAX = 256 * 1024;
 const CONTEXT_LINES = 3;
 const DIFF_LINES_MAX = 400;
 const STYLES = { " ": "", "-": "removed", "+": "added" };
 
-/** The forms that suit a value, the best first. */
+/**
+ * The forms in which a value can be shown, such as JSON or text, by name. The most readable form
+ * comes first.
+ */
 function formsOf(
   { key, value }: Value,
   bytesMax = SHOWN_BYTES_MAX,
@@ -99,13 +102,15 @@ export function ValueView({ entry }: { entry: Value }): VNode {
 }
 
 /**
- * The changed lines, in the best form that suits both values and shows a difference. Null is a
- * missing key.
+ * Shows the lines that differ between two values, in the most readable form that suits both and
+ * shows a difference. Null stands for a key that doesn't exist.
  */
 export function ValueDiff(
   { from, to }: { from: Value | null; to: Value | null },
 ): VNode {
-  const [a, b] = [from, to].map((one) => one && formsOf(one, EDITED_BYTES_MAX));
+  const [a, b] = [from, to].map((value) =>
+    value && formsOf(value, EDITED_BYTES_MAX)
+  );
   const name = [...(a ?? b)?.keys() ?? []].find((name) =>
     !a || !b || b.has(name) && a.get(name) !== b.get(name)
   );
@@ -154,7 +159,7 @@ async function save(
 ): Promise<Conflict | null> {
   const { key, value } = mine;
   const compares = [{ key, modRevision: seen?.modRevision ?? 0 }];
-  // Unlike a put, this keeps the lease or the TTL.
+  // For an existing key, `modify` keeps its lease or TTL, which a put would remove.
   const write = seen
     ? { type: "modify", key, function: "set", operand: value } as const
     : { type: "put", key, value } as const;
@@ -237,7 +242,8 @@ function saveCommand(
 ): string {
   const word = (text: string) =>
     /^[\w./:-]+$/.test(text) ? text : JSON.stringify(text);
-  // Unlike other commands, txn doesn't know the keys of Deno KV.
+  // Unlike other commands, `dkv txn` can't parse the text form of a Deno KV key, so such a key gets
+  // a placeholder.
   const name = bytesOf(keyText(key)) === key ? word(keyText(key)) : "KEY";
   const lease = seen?.lease ? ` --lease ${seen.lease}` : "";
   return commandText("txn", [], {

@@ -42,8 +42,8 @@ export interface PageProps {
   /** The selected database. */
   readonly database: Database;
   /**
-   * The last list that the node has sent. Its shards have no `leader` while the list may be
-   * outdated.
+   * The last list of databases that the node has sent. While the list may be outdated, the `leader`
+   * of each shard is empty.
    */
   readonly databases: readonly Database[];
   readonly drainingNodes: readonly string[];
@@ -52,8 +52,8 @@ export interface PageProps {
 }
 
 /**
- * Both are undefined while the first attempt runs. After an error, `data` is the result of the last
- * success.
+ * The state of something that is loaded. `data` and `error` are both undefined while the first
+ * attempt runs. After an error, `data` is still the result of the last success.
  */
 export interface Loaded<T> {
   readonly data?: T | undefined;
@@ -64,7 +64,10 @@ export interface Loaded<T> {
 
 const RETRY_MS = 3000;
 
-/** True for the errors of an outage. A TypeError means that a module could not be fetched. */
+/**
+ * True for errors that may go away by themselves, so that a retry makes sense: the errors of an
+ * outage, and the TypeError with which a module fails to download.
+ */
 export function isPassing(error: unknown): boolean {
   return error instanceof TypeError ||
     hasCode(error, "NO_LEADER", "UNREACHABLE", "DEADLINE_EXCEEDED");
@@ -128,11 +131,11 @@ export function useCall<Request extends object, Response>(
 }
 
 /**
- * For forms and buttons: `handler` makes the handler of their event from the work that the event
- * starts.
+ * The state of a form or button that starts some work. `handler(work)` creates its event handler.
+ * `isBusy` is true while the work runs, and `alert` shows its error afterwards.
  */
 export function useAttempt(firstProblem = "") {
-  /** Null during the work. */
+  /** The message of the last error; empty if there was none, and null while the work runs. */
   const [problem, setProblem] = useState<string | null>(firstProblem);
   const handler = (work: (event: Event) => unknown) => (event: Event) => {
     event.preventDefault();
@@ -213,9 +216,9 @@ export function cardOf<T>(
 }
 
 /**
- * A heading that begins with `#` is for numbers, and a heading that begins with `_` only for screen
- * readers. Where the table is too narrow for columns, each cell shows its heading. Without rows, it
- * shows `none`.
+ * A table. A heading that begins with `#` makes a column of numbers, and a heading that begins with
+ * `_` is shown only to screen readers. If the window is too narrow for columns, each cell shows its
+ * heading. Without rows, the text `none` is shown instead.
  */
 export function grid(
   headings: readonly string[],
@@ -228,7 +231,9 @@ export function grid(
     class: { "#": "number", _: "actions" }[text[0]!],
     "data-heading": text.replace(/^[#_]/, ""),
   }));
-  const head = columns.map((one) => th(one, span(null, one["data-heading"])));
+  const head = columns.map((column) =>
+    th(column, span(null, column["data-heading"]))
+  );
   const body = rows.map((row) =>
     tr(null, row.map((cell, at) => td(columns[at]!, cell)))
   );
