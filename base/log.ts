@@ -1,8 +1,12 @@
 /**
- * Writes a node's log, one line for each event:
+ * Writes a node's log, one line for each event, as text:
  *
- *     2026-11-22T21:45:28.123Z info  node1 became leader term=3 lastIndex=17
- *     {"time":"2026-11-22T21:45:28.123Z","level":"info","node":"node1","message":"became leader","term":3}
+ *     2026-11-22T21:45:28.123Z info  node1 became leader term=3
+ *
+ * or as JSON, which is shown on two lines here:
+ *
+ *     {"time":"2026-11-22T21:45:28.123Z","level":"info","node":"node1",
+ *      "message":"became leader","term":3}
  *
  * @module
  */

@@ -1,6 +1,7 @@
 /**
  * Decides when the client of a connection may send the rest of a request, and stops the client
- * until then. `uploads.ts` explains why large requests wait, and keeps their reservations of memory.
+ * until then. `uploads.ts` explains why large requests wait, and keeps their reservations of
+ * memory.
  *
  * With HTTP/2, each stream begins paused with a small window, and the gate resumes the stream. With
  * HTTP/1.1, which has no flow control, the gate pauses the whole socket.

@@ -81,8 +81,8 @@ Deno.test("http1: accepts requests, in one piece and byte by byte", () => {
     const events = described(
       [...bytes(text)].flatMap((byte) => http.receive(Uint8Array.of(byte))),
     );
-    const data = events.filter((one) => one.startsWith("data "))
-      .map((one) => one.slice(5)).join("");
+    const data = events.filter((event) => event.startsWith("data "))
+      .map((event) => event.slice(5)).join("");
     const whole = [
       events[0]!,
       ...data === "" ? [] : [`data ${data}`],
@@ -269,7 +269,7 @@ Deno.test("http1: damaged requests have the same result, however they are split"
         at = end;
       }
       const withoutData = (all: readonly string[]) =>
-        all.filter((one) => !one.startsWith("data "));
+        all.filter((event) => !event.startsWith("data "));
       assertEquals(withoutData(pieces), withoutData(events));
       assertEquals(sent(split), sent(whole));
     },

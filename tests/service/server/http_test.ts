@@ -119,7 +119,7 @@ test("requests that are sent without waiting get their responses in order", asyn
     `POST /echo HTTP/1.1\r\n${HOST}${more}Content-Length: 1\r\n\r\n${body}`;
   const last = post("c", "Connection: close\r\n");
   const text = await exchange(address, post("a") + post("b") + last);
-  const bodies = text.split("\r\n\r\n").slice(1).map((one) => one[0]);
+  const bodies = text.split("\r\n\r\n").slice(1).map((body) => body[0]);
   assertEquals(bodies, ["a", "b", "c"]);
 });
 

@@ -114,7 +114,7 @@ Deno.test("json splitter: finds the texts in a body, however its bytes are divid
     for (let at = 0; at < body.length; at += size) {
       found.push(...splitter.read(body.subarray(at, at + size)));
     }
-    assertEquals(found.map((one) => new TextDecoder().decode(one)), texts);
+    assertEquals(found.map((bytes) => new TextDecoder().decode(bytes)), texts);
     assertEquals(splitter.takeRest().length, 0);
   }));
 });

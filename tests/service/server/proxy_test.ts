@@ -100,11 +100,11 @@ needs(
       assertEquals(sawHeader, ["follower"]);
       // More calls than fit on one connection.
       using other = await RawClient.connect(follower.address);
-      for (const one of [raw, other]) {
+      for (const connection of [raw, other]) {
         for (let count = 0; count < LIMITS.concurrentStreamsMax - 1; count++) {
-          one.call(SERVICE.Get.path, null, { isEnd: false });
+          connection.call(SERVICE.Get.path, null, { isEnd: false });
         }
-        await one.flush();
+        await connection.flush();
       }
       assertEquals(await call("Get"), "leader");
       // Clients without permissions get only a few places.
