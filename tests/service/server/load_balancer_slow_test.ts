@@ -161,8 +161,8 @@ clusterTest(
       denoKvClient({ address: http.address, stack }),
       streams(kinds[0]!, front),
       ...[...kinds, remote].flatMap((
-        one,
-      ) => [dkvClient(one, front), etcdClient(one, front)]),
+        kind,
+      ) => [dkvClient(kind, front), etcdClient(kind, front)]),
     ]);
     checks.push(...await staleReaders(kinds[0]!, front));
     cluster.isolate(victim);
