@@ -21,7 +21,7 @@ import {
 import { readUser, writeRestoreStep } from "../proto/generated/entry.ts";
 import { KEY_VALUE_METHODS } from "../proto/generated/kvstore_client.ts";
 import { DEFAULT } from "../store/catalogue.ts";
-import { decodeRow } from "../store/records.ts";
+import { decodeRow } from "../store/decode_row.ts";
 import { ROOT_USER } from "../store/users.ts";
 import { scratchDirectory, seekable } from "./backup.ts";
 import { connect } from "./connection.ts";

@@ -26,7 +26,7 @@
  */
 
 import { encode, type Mutable, NO_BYTES } from "../base/protobuf.ts";
-import { decodeRow } from "./records.ts";
+import { decodeRow } from "./decode_row.ts";
 import {
   type CatalogueChange,
   type Database as DatabaseRow,

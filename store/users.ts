@@ -25,7 +25,7 @@ import {
   writeRole,
   writeUser,
 } from "../proto/generated/entry.ts";
-import { decodeRow } from "./records.ts";
+import { decodeRow } from "./decode_row.ts";
 import type { Digest } from "./digest.ts";
 import type { StoreLimits } from "./limits.ts";
 import type { Rows, StoreState } from "./rows.ts";

@@ -16,7 +16,7 @@ import { formatTime } from "../../base/text.ts";
 import { ORIGIN, type SettingRow } from "../disk/timeline_block.ts";
 import type { Store } from "../../store.ts";
 import { DEFAULT, type GroupId, UNLIMITED } from "../../store/catalogue.ts";
-import { decodeRow } from "../../store/records.ts";
+import { decodeRow } from "../../store/decode_row.ts";
 import {
   describe,
   encodeBackup,

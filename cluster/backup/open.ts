@@ -16,7 +16,7 @@ import type { SettingRow } from "../disk/timeline_block.ts";
 import type { Block } from "../disk/version_block.ts";
 import { type Database, DEFAULT } from "../../store/catalogue.ts";
 import { readDatabase, type UserRow } from "../../proto/generated/entry.ts";
-import { decodeRow } from "../../store/records.ts";
+import { decodeRow } from "../../store/decode_row.ts";
 import type { VersionRow } from "../../store/rows.ts";
 import { Archive } from "./archive.ts";
 import {

@@ -11,7 +11,7 @@ import { randomHex } from "../../base/random.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { pathOf } from "../../proto/formats/bookkeeping.ts";
 import { swapDatabases } from "../../proto/formats/denokv_keys.ts";
-import { decodeRow } from "../../store/records.ts";
+import { decodeRow } from "../../store/decode_row.ts";
 import { encodeBlocks } from "../../store/restore_block.ts";
 import { readUser, type RestoreStep } from "../../proto/generated/entry.ts";
 import type { StepOf } from "../../store/restore.ts";

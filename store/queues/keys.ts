@@ -34,7 +34,7 @@ import type { KeyRecord } from "../index/key_index.ts";
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { KeyRange } from "../range.ts";
-import { decodeRow } from "../records.ts";
+import { decodeRow } from "../decode_row.ts";
 
 /** The letter of each kind of key. */
 export const KIND = {

@@ -40,7 +40,7 @@ import {
 } from "./keys.ts";
 import { type Messages, readMessage } from "./messages.ts";
 import type { Key } from "../range.ts";
-import { decodeRow } from "../records.ts";
+import { decodeRow } from "../decode_row.ts";
 
 /** An occurrence that finds no room is tried again after this time. */
 const FULL_RETRY_MS = 10_000;

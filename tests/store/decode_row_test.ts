@@ -2,7 +2,7 @@ import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { encode, type Reader, type Writer } from "../../base/protobuf.ts";
 import * as entry from "../../proto/generated/entry.ts";
-import { decodeRow } from "../../store/records.ts";
+import { decodeRow } from "../../store/decode_row.ts";
 
 Deno.test("records: the rows in backups of 0.2.0 keep their bytes", () => {
   const check = <Row>(
