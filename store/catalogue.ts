@@ -276,7 +276,7 @@ export class Catalogue {
           `at most ${groupsMax}`,
       );
     }
-    const groups = hosts.map((one) => this.#addGroup(name, one));
+    const groups = hosts.map((shard) => this.#addGroup(name, shard));
     this.#putDatabase({ name, groups, isSharded, replicas, quota, ...restore });
     return this.#changed();
   }
@@ -341,17 +341,21 @@ export class Catalogue {
     const known = [...group.replicas, ...group.former];
     const epoch = this.epoch + 1;
     const replicas = change.hosts.map((host) =>
-      known.find((one) => one.host === host) ?? newReplica(host, epoch)
+      known.find((replica) => replica.host === host) ?? newReplica(host, epoch)
     );
     const isSame = replicas.length === group.replicas.length &&
-      replicas.every((one, at) => one === group.replicas[at]);
+      replicas.every((replica, at) => replica === group.replicas[at]);
     if (isSame) return DONE;
-    const added = replicas.filter((one) => !group.replicas.includes(one));
-    const dropped = group.replicas.filter((one) => !replicas.includes(one));
+    const added = replicas.filter((replica) =>
+      !group.replicas.includes(replica)
+    );
+    const dropped = group.replicas.filter((replica) =>
+      !replicas.includes(replica)
+    );
     const refusal = checkMove(group, { added, dropped }) ??
       this.#checkMembers(added.map(({ host }) => host));
     if (refusal !== null) return refusal;
-    const former = known.filter((one) => !replicas.includes(one));
+    const former = known.filter((replica) => !replicas.includes(replica));
     const formerMax = 2 * this.#store.limits.replicasMax;
     if (former.length > formerMax) {
       return refused(

@@ -113,7 +113,9 @@ export class Compactor {
     const dropped = this.#dropped;
     const positions = dropped.first(rowsMax);
     const count = this.#rows.removeVersions(positions);
-    for (const one of positions.slice(0, count)) this.#renewals.remove(one);
+    for (const position of positions.slice(0, count)) {
+      this.#renewals.remove(position);
+    }
     dropped.removeFirst(count);
     state.physicalPosition = dropped.size === 0 ? 0 : positions[count - 1]! + 1;
     return dropped.size > 0 || target < wanted;

@@ -213,7 +213,7 @@ export class EventHistory {
         position,
         count,
       });
-      for (const one of positions) yield this.#rows.readVersion(one);
+      for (const found of positions) yield this.#rows.readVersion(found);
       if (positions.length < count) return;
       position = positions.at(-1)! + 1;
     }

@@ -238,7 +238,9 @@ function addWrites(footprint: Footprint, before: Writes): Key | null {
 }
 
 function addKey(key: Key, { keys, deletes }: Writes): Key | null {
-  if (keys.has(key) || deletes.some((one) => isWithin(one, key))) return key;
+  if (keys.has(key) || deletes.some((range) => isWithin(range, key))) {
+    return key;
+  }
   keys.add(key);
   return null;
 }

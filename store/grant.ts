@@ -41,12 +41,12 @@ export class Grant {
     this.#options = options;
     this.#database = database;
     this.#databases = new Set(
-      options.permissions?.map((one) => one.database ?? DEFAULT),
+      options.permissions?.map((permission) => permission.database ?? DEFAULT),
     );
     this.#isOnlyInDefault = options.home === undefined &&
       this.#databases.values().every((name) => name === DEFAULT);
-    const own = options.permissions?.filter((one) =>
-      (one.database ?? DEFAULT) === database
+    const own = options.permissions?.filter((permission) =>
+      (permission.database ?? DEFAULT) === database
     );
     this.#ranges = own === undefined ? null : {
       read: merge(own.filter(({ access }) => access !== "write")),

@@ -90,7 +90,7 @@ export interface ScanPart {
   readonly rest: KeyRange | null;
 }
 
-export interface Change {
+export interface KeyChange {
   readonly type: "put" | "delete";
   readonly key: Key;
   /**
@@ -272,7 +272,7 @@ export class Mvcc {
   }
 
   /** Changes a key. A key may change only once per revision. */
-  change(change: Change): WatchEvent {
+  change(change: KeyChange): WatchEvent {
     const { type, key, value, revision } = change;
     assert(
       revision === this.#state.revision ||
@@ -426,7 +426,7 @@ export class Mvcc {
     };
     const onlyLive = revision === this.#state.revision;
     this.#index.order.visit(range, visit, { onlyLive, reverse });
-    const values = this.#rows.readValues(unread.map((one) => one.position));
+    const values = this.#rows.readValues(unread.map((entry) => entry.position));
     unread.forEach(({ at }, i) =>
       entries[at] = entryWith(entries[at]!, values[i]!)
     );

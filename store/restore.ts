@@ -274,7 +274,9 @@ export class Restore {
     const state = blocks === undefined ? null : this.state;
     const databases = step.databases.map((name) => catalogue.database(name));
     if (state !== null && state?.id !== id) return SUPERSEDED;
-    if (databases.some((one) => one?.restoreId !== id)) return SUPERSEDED;
+    if (databases.some((database) => database?.restoreId !== id)) {
+      return SUPERSEDED;
+    }
     if (!(state?.isLoading ?? databases[0]?.isRestoring)) return DONE;
     if (state !== null && state.blocks !== blocks) {
       return malformed(`${state.blocks} of ${blocks} blocks were loaded`);

@@ -90,7 +90,7 @@ export function resultBytes(result: Result | OperationResult): number {
   // Nearly all results are such puts.
   if (result.type === "put" && result.previous === null) return 0;
   return Object.values(result).reduce<number>(
-    (sum, one) => sum + bytesOf(one),
+    (sum, field) => sum + bytesOf(field),
     0,
   );
 }
@@ -99,7 +99,7 @@ function bytesOf(part: unknown): number {
   if (typeof part !== "object" || part === null) return 0;
   if (part instanceof Uint8Array) return part.length;
   if (Array.isArray(part)) {
-    return part.reduce((sum, one) => sum + bytesOf(one), 0);
+    return part.reduce((sum, item) => sum + bytesOf(item), 0);
   }
   if (isEntry(part)) return entryBytes(part);
   return "type" in part
@@ -136,13 +136,13 @@ export function copyResult<Part>(
   if (typeof part !== "object" || part === null) return part;
   if (part instanceof Uint8Array) return new Uint8Array(part) as Part;
   if (Array.isArray(part)) {
-    return part.map((one) => copyResult(one, convert)) as Part;
+    return part.map((item) => copyResult(item, convert)) as Part;
   }
   const fields = isEntry(part) ? convert(part) as Part : part;
   const copy: Partial<Part> = {};
   for (const name in fields) {
-    const one = fields[name];
-    if (one !== undefined) copy[name] = copyResult(one, convert);
+    const field = fields[name];
+    if (field !== undefined) copy[name] = copyResult(field, convert);
   }
   return copy as Part;
 }

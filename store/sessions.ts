@@ -144,8 +144,8 @@ export class Sessions {
       );
     }
     const after = writeId.after &&
-      [writeId.after, ...writeId.alsoAfter?.all ?? []].find((one) =>
-        one >= floor && session?.results.get(one) === undefined
+      [writeId.after, ...writeId.alsoAfter?.all ?? []].find((earlier) =>
+        earlier >= floor && session?.results.get(earlier) === undefined
       );
     if (after) {
       return errorResult(

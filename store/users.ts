@@ -71,7 +71,7 @@ const ADD_ERRORS = {
   User: { empty: "USER_NAME_EMPTY", exists: "USER_EXISTS" },
   Role: { empty: "ROLE_NAME_EMPTY", exists: "ROLE_EXISTS" },
 } as const;
-const UNLIMITED = new Grant("", { roles: [], permissions: null });
+const ALL_ALLOWED = new Grant("", { roles: [], permissions: null });
 /** Marks changes of users and roles in the digest. `store.ts` uses the lower numbers. */
 const DIGEST_KIND = { user: 6, role: 7, secret: 8 } as const;
 
@@ -162,7 +162,7 @@ export class Users {
 
   /** What a caller may do, or the error if it must log in first. */
   grantOf(caller: Caller): Grant | ErrorResult {
-    if (!this.isEnabled || caller.type === "trusted") return UNLIMITED;
+    if (!this.isEnabled || caller.type === "trusted") return ALL_ALLOWED;
     if (caller.type === "anonymous") {
       return errorResult(
         "AUTH_REQUIRED",
@@ -233,7 +233,9 @@ export class Users {
     }
     for (const role of this.roleNames()) {
       const permissions = this.#roles.get(role)!;
-      const others = permissions.filter((one) => one.database !== database);
+      const others = permissions.filter((permission) =>
+        permission.database !== database
+      );
       if (others.length < permissions.length) this.#putRole(role, others);
     }
     this.#grants.clear();
@@ -498,14 +500,14 @@ export class Users {
       }
       case "grantPermission": {
         const { permission } = change;
-        const at = permissions.findIndex((one) => isSame(one, permission));
+        const at = permissions.findIndex((other) => isSame(other, permission));
         const granted = at >= 0
           ? permissions.with(at, permission)
           : [...permissions, permission].sort(compareRanges);
         return this.#putRole(role, granted);
       }
       case "revokePermission": {
-        const others = permissions.filter((one) => !isSame(one, change));
+        const others = permissions.filter((other) => !isSame(other, change));
         if (others.length === permissions.length) {
           return errorResult(
             "PERMISSION_NOT_GRANTED",
@@ -584,7 +586,7 @@ function unknownRole(role: string): ErrorResult {
 }
 
 function without(user: User, role: string): User {
-  return { ...user, roles: user.roles.filter((one) => one !== role) };
+  return { ...user, roles: user.roles.filter((other) => other !== role) };
 }
 
 type Range = Omit<Permission, "access">;

@@ -171,7 +171,7 @@ interface Watcher {
  * Changes of one command that were too many to keep: the bounds of their keys, and where they
  * begin.
  */
-interface Dropped {
+interface UnkeptChanges {
   first: Key;
   last: Key;
   readonly revision: number;
@@ -186,7 +186,7 @@ export class Watchers {
   #published: number;
   /** The changes of a paused command, which the store still hides. */
   #held: WatchEvent[] = [];
-  #dropped: Dropped | null = null;
+  #unkept: UnkeptChanges | null = null;
   readonly #live = new RangeIndex<Watcher>();
   /** In the order in which they get their next pages. */
   readonly #late = new Set<Watcher>();
@@ -249,7 +249,7 @@ export class Watchers {
       isInRevision: false,
     };
     this.#budget.charge(weightOf(options));
-    this.#place(watcher);
+    this.#enlist(watcher);
     return {
       fromRevision: nextRevision,
       stop: () => this.#remove(watcher),
@@ -265,23 +265,25 @@ export class Watchers {
    */
   publish(changes: readonly WatchEvent[], heldMax = Infinity): void {
     const { revision } = this.#store;
-    if (this.#dropped !== null && this.#dropped.revision <= revision) {
-      this.#sendToHistory(this.#dropped);
-      this.#dropped = null;
+    if (this.#unkept !== null && this.#unkept.revision <= revision) {
+      this.#sendToHistory(this.#unkept);
+      this.#unkept = null;
     }
     let events = changes;
     if (this.#held.length > 0) events = this.#held.splice(0).concat(changes);
     if ((events.at(-1)?.modRevision ?? 0) > revision) {
-      const end = events.findIndex((one) => one.modRevision > revision);
+      const end = events.findIndex((event) => event.modRevision > revision);
       this.#held = events.slice(end);
       events = events.slice(0, end);
-      if (this.#dropped !== null || this.#held.length > heldMax) this.#drop();
+      if (this.#unkept !== null || this.#held.length > heldMax) {
+        this.#discardHeld();
+      }
     }
     if (events.length > 0 && this.#live.size > 0) this.#publish(events);
     if (this.#store.isRestoring) {
       // Restored keys have no events, so clients must read them.
-      for (const one of this.#all()) {
-        this.#cancelCompacted(one, this.#store.revision);
+      for (const watcher of this.#all()) {
+        this.#cancelCompacted(watcher, this.#store.revision);
       }
     }
     this.#published = this.#store.revision;
@@ -296,23 +298,23 @@ export class Watchers {
     }
   }
 
-  #drop(): void {
+  #discardHeld(): void {
     const { key, modRevision: revision } = this.#held[0]!;
     const position = this.#store.state.position + 1;
-    const dropped = this.#dropped ??= {
+    const unkept = this.#unkept ??= {
       first: key,
       last: key,
       revision,
       position,
     };
     for (const { key } of this.#held.splice(0)) {
-      if (key < dropped.first) dropped.first = key;
-      if (key > dropped.last) dropped.last = key;
+      if (key < unkept.first) unkept.first = key;
+      if (key > unkept.last) unkept.last = key;
     }
   }
 
   /** Makes the watchers late that may need dropped changes. */
-  #sendToHistory({ first, last, revision, position }: Dropped): void {
+  #sendToHistory({ first, last, revision, position }: UnkeptChanges): void {
     for (const watcher of [...this.#live.values()]) {
       const { range } = watcher.options;
       const end = endOf(range);
@@ -377,9 +379,9 @@ export class Watchers {
   /** The watcher gets the changes from this revision on from history, unless it has ended. */
   #makeLate(watcher: Watcher, revision: number): void {
     if (watcher.state !== "live") return;
-    this.#unplace(watcher);
+    this.#delist(watcher);
     advance(watcher, revision);
-    this.#place(watcher);
+    this.#enlist(watcher);
   }
 
   /**
@@ -435,7 +437,7 @@ export class Watchers {
     const { events, throughRevision, rows } = page;
     const endsParts = watcher.isInRevision &&
       throughRevision >= watcher.nextRevision;
-    this.#unplace(watcher);
+    this.#delist(watcher);
     const isTaken = events.length === 0 && !endsParts ||
       options.deliver(events, throughRevision);
     if (isTaken) {
@@ -446,7 +448,7 @@ export class Watchers {
       watcher.nextPosition = page.nextPosition;
       watcher.skip = page.skip;
     }
-    if (watcher.state !== "ended") this.#place(watcher);
+    if (watcher.state !== "ended") this.#enlist(watcher);
     if (watcher.state === "live") options.caughtUp?.();
     return { isTaken, rows };
   }
@@ -478,13 +480,13 @@ export class Watchers {
     for (const watcher of all) {
       // A late watcher keeps its position, which is the same on all replicas.
       if (watcher.state === "live") advance(watcher, this.#published + 1);
-      this.#unplace(watcher);
+      this.#delist(watcher);
     }
     this.#store = store;
     this.#held = [];
-    this.#dropped = null;
+    this.#unkept = null;
     this.#published = store.revision;
-    for (const watcher of all) this.#place(watcher);
+    for (const watcher of all) this.#enlist(watcher);
     this.checkPermissions();
   }
 
@@ -498,8 +500,10 @@ export class Watchers {
     if (overdue !== 0 && overdue !== Math.ceil(PATIENCE_MS / tickMs)) return;
     const text = "Node has no leader and does not receive changes";
     const error = new DkvError("NO_LEADER", text);
-    for (const one of this.#all()) {
-      if (overdue > 0 || !one.options.isPatient) this.#cancel(one, error);
+    for (const watcher of this.#all()) {
+      if (overdue > 0 || !watcher.options.isPatient) {
+        this.#cancel(watcher, error);
+      }
     }
   }
 
@@ -560,12 +564,12 @@ export class Watchers {
     if (watcher.state !== "ended") {
       this.#budget.release(weightOf(watcher.options));
     }
-    this.#unplace(watcher);
+    this.#delist(watcher);
     watcher.state = "ended";
   }
 
   /** Adds a watcher to the late ones or to the live ones, depending on its next revision. */
-  #place(watcher: Watcher): void {
+  #enlist(watcher: Watcher): void {
     if (watcher.nextRevision <= this.#store.revision) {
       watcher.state = "late";
       this.#late.add(watcher);
@@ -575,7 +579,7 @@ export class Watchers {
     this.#live.add(watcher.options.range, watcher);
   }
 
-  #unplace(watcher: Watcher): void {
+  #delist(watcher: Watcher): void {
     if (watcher.state === "late") this.#late.delete(watcher);
     if (watcher.state !== "live") return;
     this.#live.delete(watcher.options.range, watcher);

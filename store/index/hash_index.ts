@@ -22,9 +22,9 @@ import { assert } from "../../base/errors.ts";
 import { type KeyArena, KeyView } from "./key_arena.ts";
 
 /** The highest bits of the hash select a part. */
-const PART_BITS = 6;
-const PARTS = 1 << PART_BITS;
-const PART_SLOTS_MIN = 8;
+const SEGMENT_BITS = 6;
+const SEGMENTS = 1 << SEGMENT_BITS;
+const SEGMENT_SLOTS_MIN = 8;
 
 /**
  * The maximum distance of a key from its home slot. With evenly distributed hashes, one key in
@@ -44,15 +44,15 @@ const SLOT_NUMBERS = 1 << SLOT_BITS;
  * Each part doubles its slots separately, so that no single write has to wait long: up to 20 ns per
  * key of the part, or 0.3 ms with a million keys in the whole index.
  */
-class Part {
-  slots = new Int32Array(PART_SLOTS_MIN * SLOT_NUMBERS);
+class Segment {
+  slots = new Int32Array(SEGMENT_SLOTS_MIN * SLOT_NUMBERS);
   /** The number of taken slots. */
   size = 0;
 }
 
 export class HashIndex {
   readonly #keys: KeyArena;
-  readonly #parts = Array.from({ length: PARTS }, () => new Part());
+  readonly #segments = Array.from({ length: SEGMENTS }, () => new Segment());
   #overflow = 0;
 
   /** `keys` must have the key of each id that was added. */
@@ -62,7 +62,7 @@ export class HashIndex {
 
   /** The number of keys, including overflow. For tests: it visits every part. */
   get size(): number {
-    return this.#parts.reduce((sum, { size }) => sum + size, this.#overflow);
+    return this.#segments.reduce((sum, { size }) => sum + size, this.#overflow);
   }
 
   /** The number of keys that didn't fit and can't be found here. */
@@ -73,15 +73,15 @@ export class HashIndex {
   /** Returns the id of a key, or 0 if it doesn't exist or didn't fit. */
   find(key: KeyView, hash = hashOf(key)): number {
     const at = this.#find(key, hash);
-    return at < 0 ? 0 : partOf(this.#parts, hash).slots[at + ID]!;
+    return at < 0 ? 0 : segmentOf(this.#segments, hash).slots[at + ID]!;
   }
 
   /** Adds a key that must not exist yet. Its id must be positive. */
   add(key: KeyView, id: number, hash = hashOf(key)): void {
-    const part = partOf(this.#parts, hash);
-    const slots = part.slots.length / SLOT_NUMBERS;
-    if (part.size >= slots * 3 / 4) this.#grow(part);
-    this.#place(part, hash, id);
+    const segment = segmentOf(this.#segments, hash);
+    const slots = segment.slots.length / SLOT_NUMBERS;
+    if (segment.size >= slots * 3 / 4) this.#grow(segment);
+    this.#insert(segment, hash, id);
   }
 
   /** Deletes a key, which must exist. */
@@ -93,8 +93,8 @@ export class HashIndex {
       this.#overflow--;
       return;
     }
-    const part = partOf(this.#parts, hash);
-    const { slots } = part;
+    const segment = segmentOf(this.#segments, hash);
+    const { slots } = segment;
     const last = slots.length - SLOT_NUMBERS;
     // Moves the following keys one slot back, so that no tombstone is needed.
     for (;;) {
@@ -105,12 +105,12 @@ export class HashIndex {
       at = next;
     }
     slots[at + HASH] = slots[at + ID] = 0;
-    part.size--;
+    segment.size--;
   }
 
   /** Returns the offset of a key's slot in its part, or -1. */
   #find(key: KeyView, hash: number): number {
-    const { slots } = partOf(this.#parts, hash);
+    const { slots } = segmentOf(this.#segments, hash);
     const last = slots.length - SLOT_NUMBERS;
     let at = hash << SLOT_BITS & last;
     for (let distance = 0; distance <= DISTANCE_MAX; distance++) {
@@ -124,8 +124,8 @@ export class HashIndex {
     return -1;
   }
 
-  #place(part: Part, hash: number, id: number): void {
-    const { slots } = part;
+  #insert(segment: Segment, hash: number, id: number): void {
+    const { slots } = segment;
     const last = slots.length - SLOT_NUMBERS;
     let at = hash << SLOT_BITS & last;
     for (let distance = 0; distance <= DISTANCE_MAX; distance++) {
@@ -133,7 +133,7 @@ export class HashIndex {
       if (otherId === 0) {
         slots[at + HASH] = hash;
         slots[at + ID] = id;
-        part.size++;
+        segment.size++;
         return;
       }
       const otherDistance = distanceOf(slots, at);
@@ -150,19 +150,19 @@ export class HashIndex {
     this.#overflow++;
   }
 
-  #grow(part: Part): void {
-    const old = part.slots;
-    part.slots = new Int32Array(2 * old.length);
-    part.size = 0;
+  #grow(segment: Segment): void {
+    const old = segment.slots;
+    segment.slots = new Int32Array(2 * old.length);
+    segment.size = 0;
     for (let at = 0; at < old.length; at += SLOT_NUMBERS) {
       const id = old[at + ID]!;
-      if (id !== 0) this.#place(part, old[at + HASH]!, id);
+      if (id !== 0) this.#insert(segment, old[at + HASH]!, id);
     }
   }
 
   /** Throws if an invariant is violated. For tests: it checks every slot. */
   assertInvariants(): void {
-    for (const [index, { slots, size }] of this.#parts.entries()) {
+    for (const [index, { slots, size }] of this.#segments.entries()) {
       let taken = 0;
       for (let at = 0; at < slots.length; at += SLOT_NUMBERS) {
         const id = slots[at + ID]!;
@@ -174,7 +174,10 @@ export class HashIndex {
           hashOf(key) === hash,
           `Slot of ${key} has another hash: ${hash}`,
         );
-        assert(hash >>> 32 - PART_BITS === index, `${key} in part ${index}`);
+        assert(
+          hash >>> 32 - SEGMENT_BITS === index,
+          `${key} in segment ${index}`,
+        );
         assert(this.#find(key, hash) === at, `Cannot be found: ${key}`);
       }
       assert(taken === size, `${size} slots counted, ${taken} taken`);
@@ -182,8 +185,8 @@ export class HashIndex {
   }
 }
 
-function partOf(parts: readonly Part[], hash: number): Part {
-  return parts[hash >>> 32 - PART_BITS]!;
+function segmentOf(segments: readonly Segment[], hash: number): Segment {
+  return segments[hash >>> 32 - SEGMENT_BITS]!;
 }
 
 /** The distance of the key in a slot from its home slot. */

@@ -136,7 +136,7 @@ class Records {
     if (this.#isGone(id)) this.#keyBytes += this.#bytesOfKey(id);
     const link = this.#older.push(this.#link(id), {
       revision,
-      place: this.#place(id),
+      signedPosition: this.#signedPosition(id),
       replacedAt: row.revision,
       deletedId: row.version === 0 ? id : 0,
     });
@@ -151,11 +151,11 @@ class Records {
   dropReplaced(revision: number): number {
     const dropped = this.#older.shift(revision);
     if (dropped === null) return 0;
-    const { link, place, deletedId: id } = dropped;
+    const { link, signedPosition, deletedId: id } = dropped;
     if (id !== 0 && this.#link(id) === link) {
       this.#keyBytes -= this.#bytesOfKey(id);
     }
-    return place;
+    return signedPosition;
   }
 
   /** Forgets the next delete before a revision. */
@@ -219,9 +219,9 @@ class Records {
   }
 
   /** Negative for a delete, and 0 if the key had no version yet. */
-  positionAt(id: number, revision: number): number {
-    if (this.revision(id) <= revision) return this.#place(id);
-    return this.#older.place(this.#older.at(this.#link(id), revision));
+  signedPositionAt(id: number, revision: number): number {
+    if (this.revision(id) <= revision) return this.#signedPosition(id);
+    return this.#older.signedPosition(this.#older.at(this.#link(id), revision));
   }
 
   /** The revision of the version, put or delete, that was current at `revision`; 0 if none was. */
@@ -284,7 +284,7 @@ class Records {
   }
 
   /** The position of the newest version; negative for a delete. */
-  #place(id: number): number {
+  #signedPosition(id: number): number {
     return this.version(id) === 0 ? -this.position(id) : this.position(id);
   }
 
@@ -502,13 +502,13 @@ export class KeyIndex {
 
   /** The position of the version that was current at `revision`; 0 if the key did not exist. */
   positionAt(id: number, revision: number): number {
-    return Math.max(0, this.#records.positionAt(id, revision));
+    return Math.max(0, this.#records.signedPositionAt(id, revision));
   }
 
   /** Like {@linkcode KeyIndex.positionAt}, for a state that may be inside a transaction. */
   positionIn(id: number, { revision, position }: ReadPoint): number {
     if (position !== undefined) {
-      const next = this.#records.positionAt(id, revision + 1);
+      const next = this.#records.signedPositionAt(id, revision + 1);
       if (Math.abs(next) <= position) return Math.max(0, next);
     }
     return this.positionAt(id, revision);
@@ -539,10 +539,10 @@ export class KeyIndex {
   ): boolean {
     const records = this.#records;
     for (let count = 0; count < countMax; count++) {
-      const place = records.dropReplaced(revision);
+      const signedPosition = records.dropReplaced(revision);
       // The row of a delete goes with its tombstone, whether or not it was replaced.
-      if (place > 0) onDropped(place);
-      if (place !== 0) continue;
+      if (signedPosition > 0) onDropped(signedPosition);
+      if (signedPosition !== 0) continue;
       const tombstone = records.dropTombstone(revision);
       if (tombstone === null) return false;
       const { position, id } = tombstone;

@@ -42,7 +42,7 @@ class Leaf {
 }
 
 /** A place between two ids: before `leaves[leaf].ids[at]`. */
-interface Place {
+interface Cursor {
   readonly leaf: number;
   readonly at: number;
 }
@@ -93,7 +93,7 @@ export class KeyOrder {
     const key = this.#options.keys.view(id, sought);
     // Restores and imports often add keys in ascending order, which needs no search.
     const guess = this.#afterAdded;
-    let { leaf: index, at } = this.#isPlaceOf(key, guess)
+    let { leaf: index, at } = this.#belongsAt(key, guess)
       ? guess
       : this.#find(key);
     let leaf = this.#leaves[index]!;
@@ -149,7 +149,7 @@ export class KeyOrder {
 
   /** An upper bound for the ids that {@linkcode visit} passes with `changedFrom`. */
   countChanged(range: KeyRange, changedFrom: number): number {
-    const { first, end } = this.#places(range);
+    const { first, end } = this.#cursorsOf(range);
     let count = 0;
     for (let { leaf } = first; leaf <= end.leaf; leaf++) {
       const { size, revision } = this.#leaves[leaf]!;
@@ -171,7 +171,7 @@ export class KeyOrder {
     visit: VisitId,
     { onlyLive = false, changedFrom = 0, reverse = false }: VisitOptions = {},
   ): void {
-    const { first, end } = this.#places(range);
+    const { first, end } = this.#cursorsOf(range);
     for (let step = first.leaf; step <= end.leaf; step++) {
       const leaf = reverse ? first.leaf + end.leaf - step : step;
       const { ids, size, live, revision } = this.#leaves[leaf]!;
@@ -186,7 +186,7 @@ export class KeyOrder {
 
   /** Counts the keys of a range that exist now. */
   count(range: KeyRange): number {
-    const { first, end } = this.#places(range);
+    const { first, end } = this.#cursorsOf(range);
     if (first.leaf > end.leaf) return 0;
     let count = this.#countBefore(end) - this.#countBefore(first);
     for (let leaf = first.leaf; leaf < end.leaf; leaf++) {
@@ -196,14 +196,14 @@ export class KeyOrder {
   }
 
   /** Counts the existing keys of a leaf before a place in it. */
-  #countBefore({ leaf, at }: Place): number {
+  #countBefore({ leaf, at }: Cursor): number {
     const { ids } = this.#leaves[leaf]!;
     let count = 0;
     for (let i = 0; i < at; i++) if (this.#options.isLive(ids[i]!)) count++;
     return count;
   }
 
-  #places(range: KeyRange): { first: Place; end: Place } {
+  #cursorsOf(range: KeyRange): { first: Cursor; end: Cursor } {
     const end = endOf(range);
     const last = this.#leaves.length - 1;
     const after = end === null
@@ -213,7 +213,7 @@ export class KeyOrder {
   }
 
   /** True if a new key belongs at a place that follows an id of its leaf. */
-  #isPlaceOf(key: KeyView, { leaf, at }: Place): boolean {
+  #belongsAt(key: KeyView, { leaf, at }: Cursor): boolean {
     const { keys } = this.#options;
     const own = this.#leaves[leaf];
     if (own === undefined || at === 0 || at > own.size) return false;
@@ -223,7 +223,7 @@ export class KeyOrder {
   }
 
   /** Finds the place before the first key that is `key` or a later one. */
-  #find(key: KeyView): Place {
+  #find(key: KeyView): Cursor {
     const { keys } = this.#options;
     const leaves = this.#leaves;
     // The last leaf that begins before the key, or the first one.

@@ -32,7 +32,7 @@ const ITEM_NUMBERS = 4;
 const ITEM_CHARACTERS = (ITEM_NUMBERS - 1) * WORD_CHARACTERS;
 
 /** Items whose keys have the same first `depth` characters. */
-interface Part {
+interface Slice {
   readonly start: number;
   readonly end: number;
   readonly depth: number;
@@ -48,16 +48,17 @@ export function* sortByKey(
   const { length } = ids;
   const items = new Items(length, keys);
   yield* inSteps(0, length, (start, end) => items.setIds(ids, start, end));
-  const parts = [{ start: 0, end: length, depth: 0, used: ITEM_CHARACTERS }];
+  const slices = [{ start: 0, end: length, depth: 0, used: ITEM_CHARACTERS }];
   let work = 0;
-  for (let part; (part = parts.pop()) !== undefined;) {
-    if ((work += part.end - part.start) >= STEP_IDS) {
+  for (let slice; (slice = slices.pop()) !== undefined;) {
+    if ((work += slice.end - slice.start) >= STEP_IDS) {
       work = 0;
       yield;
     }
-    if (part.end - part.start <= INSERTION_IDS_MAX) items.sortFew(part);
-    else if (part.used === ITEM_CHARACTERS) parts.push(yield* items.fill(part));
-    else yield* items.divide(part, parts);
+    if (slice.end - slice.start <= INSERTION_IDS_MAX) items.sortFew(slice);
+    else if (slice.used === ITEM_CHARACTERS) {
+      slices.push(yield* items.fill(slice));
+    } else yield* items.divide(slice, slices);
   }
   yield* inSteps(0, length, (start, end) => items.getIds(ids, start, end));
 }
@@ -100,8 +101,8 @@ class Items {
   }
 
   /** Skips what the keys have in common, and copies their next characters to the items. */
-  *fill(part: Part): Steps<Part> {
-    const { start, end, depth } = part;
+  *fill(slice: Slice): Steps<Slice> {
+    const { start, end, depth } = slice;
     const first = this.#key(start, new KeyView());
     let shared = Math.min(first.length, depth + SKIP_CHARACTERS_MAX);
     yield* inSteps(start, end, (from, to) => {
@@ -116,7 +117,7 @@ class Items {
       }
     });
     if (shared === depth + SKIP_CHARACTERS_MAX) {
-      return { ...part, depth: shared };
+      return { ...slice, depth: shared };
     }
     yield* inSteps(start, end, (from, to) => {
       for (let at = from; at < to; at++) this.#copyCharacters(at, shared);
@@ -125,25 +126,25 @@ class Items {
   }
 
   /** Orders the items by their next character, and adds the parts in which it is the same. */
-  *divide(part: Part, parts: Part[]): Steps<void> {
+  *divide(slice: Slice, slices: Slice[]): Steps<void> {
     const ends = this.#ends.fill(0);
-    yield* inSteps(part.start, part.end, (from, to) => {
-      for (let at = from; at < to; at++) ends[this.#digit(at, part.used)]!++;
+    yield* inSteps(slice.start, slice.end, (from, to) => {
+      for (let at = from; at < to; at++) ends[this.#digit(at, slice.used)]!++;
     });
-    this.#placeBuckets(part, parts);
-    while (this.#moveSome(part.used)) yield;
+    this.#placeBuckets(slice, slices);
+    while (this.#moveSome(slice.used)) yield;
   }
 
   /**
    * Turns the sizes of the buckets into their bounds, and adds the buckets with several items to
    * `parts`.
    */
-  #placeBuckets({ start, depth, used }: Part, parts: Part[]): void {
+  #placeBuckets({ start, depth, used }: Slice, slices: Slice[]): void {
     const ends = this.#ends;
     for (let digit = 0, from = start; digit < BUCKETS; digit++) {
       const to = from + ends[digit]!;
       if (to - from > 1) {
-        parts.push({ start: from, end: to, depth: depth + 1, used: used + 1 });
+        slices.push({ start: from, end: to, depth: depth + 1, used: used + 1 });
       }
       this.#next[digit] = from;
       ends[digit] = from = to;
@@ -165,7 +166,7 @@ class Items {
   }
 
   /** An insertion sort. */
-  sortFew({ start, end }: Part): void {
+  sortFew({ start, end }: Slice): void {
     for (let next = start + 1; next < end; next++) {
       for (let at = next; at > start && this.#isBefore(at, at - 1); at--) {
         this.#swap(at, at - 1);
@@ -173,14 +174,14 @@ class Items {
     }
   }
 
-  #isBefore(one: number, other: number): boolean {
+  #isBefore(item: number, other: number): boolean {
     const numbers = this.#numbers;
     for (let word = 1; word < ITEM_NUMBERS; word++) {
-      const difference = numbers[one * ITEM_NUMBERS + word]! -
+      const difference = numbers[item * ITEM_NUMBERS + word]! -
         numbers[other * ITEM_NUMBERS + word]!;
       if (difference !== 0) return difference < 0;
     }
-    return this.#keys.compare(numbers[one * ITEM_NUMBERS]!, this.#key(other)) <
+    return this.#keys.compare(numbers[item * ITEM_NUMBERS]!, this.#key(other)) <
       0;
   }
 
@@ -202,11 +203,11 @@ class Items {
     return this.#numbers[at * ITEM_NUMBERS + word]! >> shift & mask;
   }
 
-  #swap(one: number, other: number): void {
+  #swap(item: number, other: number): void {
     const numbers = this.#numbers;
     for (let word = 0; word < ITEM_NUMBERS; word++) {
-      const kept = numbers[one * ITEM_NUMBERS + word]!;
-      numbers[one * ITEM_NUMBERS + word] =
+      const kept = numbers[item * ITEM_NUMBERS + word]!;
+      numbers[item * ITEM_NUMBERS + word] =
         numbers[other * ITEM_NUMBERS + word]!;
       numbers[other * ITEM_NUMBERS + word] = kept;
     }

@@ -31,7 +31,7 @@ export type Link = number;
 export interface OlderVersion {
   readonly revision: number;
   /** The position of its row; negative for a delete. */
-  readonly place: number;
+  readonly signedPosition: number;
   readonly replacedAt: number;
   /** The id of the key if a delete has replaced the version; otherwise 0. */
   readonly deletedId: number;
@@ -40,7 +40,7 @@ export interface OlderVersion {
 /** The first three columns grow along a chain. */
 const REVISION = 0;
 /** Twice the position, plus 1 for a delete. */
-const PLACE = 1;
+const SIGNED_POSITION = 1;
 const DEPTH = 2;
 const PREVIOUS = 3;
 const JUMP = 4;
@@ -67,10 +67,14 @@ export class OlderVersions {
     for (let rest = depth; rest % 2 === 0 && this.has(jump); rest /= 2) {
       jump = table.get(jump, JUMP);
     }
-    const { place } = version;
+    const { signedPosition } = version;
     const link = table.push();
     table.set(link, REVISION, version.revision);
-    table.set(link, PLACE, place > 0 ? 2 * place : 1 - 2 * place);
+    table.set(
+      link,
+      SIGNED_POSITION,
+      signedPosition > 0 ? 2 * signedPosition : 1 - 2 * signedPosition,
+    );
     table.set(link, DEPTH, depth);
     table.set(link, PREVIOUS, previous);
     table.set(link, JUMP, jump);
@@ -85,16 +89,16 @@ export class OlderVersions {
    */
   shift(
     revision: number,
-  ): { link: Link; place: number; deletedId: number } | null {
+  ): { link: Link; signedPosition: number; deletedId: number } | null {
     const table = this.#table;
     const link = table.first;
     if (link === table.end || table.get(link, REPLACED_AT) > revision) {
       return null;
     }
-    const place = this.place(link);
+    const signedPosition = this.signedPosition(link);
     const deletedId = table.get(link, DELETED_ID);
     table.shift();
-    return { link, place, deletedId };
+    return { link, signedPosition, deletedId };
   }
 
   /** Counts from 1 at the start of a chain. Returns 0 if the queue doesn't have the link. */
@@ -108,9 +112,13 @@ export class OlderVersions {
   }
 
   /** See {@linkcode OlderVersion.place}. Returns 0 if the queue doesn't have the link. */
-  place(link: Link): number {
-    const place = this.has(link) ? this.#table.get(link, PLACE) : 0;
-    return place % 2 === 0 ? place / 2 : (1 - place) / 2;
+  signedPosition(link: Link): number {
+    const signedPosition = this.has(link)
+      ? this.#table.get(link, SIGNED_POSITION)
+      : 0;
+    return signedPosition % 2 === 0
+      ? signedPosition / 2
+      : (1 - signedPosition) / 2;
   }
 
   /** The link in a chain whose version was current at a revision. */
@@ -130,13 +138,21 @@ export class OlderVersions {
     const table = this.#table;
     const byRevision = this.#oldestAbove(newest, REVISION, bounds.revision - 1);
     if (byRevision === 0) return;
-    const byPosition = this.#oldestAbove(newest, PLACE, 2 * bounds.from - 1);
+    const byPosition = this.#oldestAbove(
+      newest,
+      SIGNED_POSITION,
+      2 * bounds.from - 1,
+    );
     if (byPosition === 0) return;
     const oldest = Math.max(byRevision, byPosition);
-    let link = this.#newestUpTo(newest, PLACE, 2 * bounds.through + 1);
+    let link = this.#newestUpTo(
+      newest,
+      SIGNED_POSITION,
+      2 * bounds.through + 1,
+    );
     link = this.#newestUpTo(link, DEPTH, this.depth(oldest) + bounds.count - 1);
     for (; link >= oldest; link = table.get(link, PREVIOUS)) {
-      visit(Math.abs(this.place(link)));
+      visit(Math.abs(this.signedPosition(link)));
     }
   }
 

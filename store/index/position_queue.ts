@@ -23,7 +23,7 @@ export class PositionQueue {
   add(position: number): void {
     // Only a restore adds positions after the first ones were taken.
     if (position < (this.#sorted.at(-1) ?? 0)) {
-      for (const one of this.#sorted.splice(0)) this.#addToBucket(one);
+      for (const sorted of this.#sorted.splice(0)) this.#addToBucket(sorted);
     }
     this.#addToBucket(position);
     this.#size++;

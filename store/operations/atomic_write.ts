@@ -36,7 +36,7 @@ import { ENQUEUE } from "./queue.ts";
 import { checkCount, checkKey, printable } from "./validate.ts";
 
 /** A key of Deno KV after the mutations so far. */
-interface Slot {
+interface PendingValue {
   /** Null if the key is deleted. */
   readonly value: DenoKvValue | null;
   /** Unix time; 0 for never. */
@@ -47,7 +47,7 @@ interface Slot {
  * By the key of the store, in the order in which the write first mentions them. Null for an
  * unchanged key.
  */
-type Overlay = Map<Key, Slot | null>;
+type Overlay = Map<Key, PendingValue | null>;
 
 /** A longer bigint takes every node too long to decode, add and encode. */
 const SUM_BYTES_MAX = 1024;
@@ -58,7 +58,7 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
   result: "atomicWrite",
 
   check({ database, checks, mutations, enqueues = [] }, limits) {
-    for (const one of enqueues) ENQUEUE.check(one, limits);
+    for (const message of enqueues) ENQUEUE.check(message, limits);
     const refuse = (text: string) => new DkvError("MALFORMED", text);
     if (!/^[^/]{1,255}$/.test(database)) {
       throw refuse(
@@ -87,7 +87,7 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
     type: "all",
     parts: [
       { type: "useDenoKv", database },
-      ...mutations.map((one) => accessOf(one, database)),
+      ...mutations.map((mutation) => accessOf(mutation, database)),
       ...enqueues.map(ENQUEUE.footprint),
     ],
   }),
@@ -167,16 +167,16 @@ function commit(
 ): void {
   const { keys, mvcc, queues } = store;
   const revision = mvcc.revision + 1;
-  for (const [key, slot] of overlay) {
-    if (slot === null) continue;
-    const { value, expireAtMs } = slot;
+  for (const [key, pending] of overlay) {
+    if (pending === null) continue;
+    const { value, expireAtMs } = pending;
     const lease = expireAtMs === 0 ? 0n : leaseOfDeadline(expireAtMs);
     if (value === null) keys.delete(key, revision);
     else keys.put({ key, value: encodeStoredValue(value), lease }, revision);
   }
   // Enqueues only create keys, so they stay in this revision.
   queues.writer.begin(revision);
-  for (const one of enqueues) queues.messages.enqueue(one);
+  for (const message of enqueues) queues.messages.enqueue(message);
   if (mvcc.revision === revision) return;
   keys.put({ key: commitKey(database), value: NO_BYTES, lease: 0n }, revision);
 }

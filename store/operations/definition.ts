@@ -31,7 +31,7 @@ interface Definition<Request> {
 }
 
 /** Makes the change of an operation, and cannot fail. */
-export type Change = () => Work<OperationResult>;
+export type PreparedChange = () => Work<OperationResult>;
 
 /** An operation on keys, which can be part of a transaction. */
 export interface OperationDefinition<Request> extends Definition<Request> {
@@ -42,7 +42,7 @@ export interface OperationDefinition<Request> extends Definition<Request> {
   apply(
     request: Request,
     execution: Execution,
-  ): Work<ErrorResult | Change>;
+  ): Work<ErrorResult | PreparedChange>;
   /**
    * Runs the operation in steps and without a log entry. Only operations that never write have it.
    */

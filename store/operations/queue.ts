@@ -131,8 +131,8 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
       LIMITS.messageErrorsMax,
     ]);
     const characters = errors.flatMap((
-      one,
-    ) => [one.name, one.message, one.stack])
+      error,
+    ) => [error.name, error.message, error.stack])
       .reduce((sum, text) => sum + text.length, 0);
     checkBetween("characters of errors", characters, [
       0,
@@ -281,8 +281,8 @@ export const PLAN_SCHEDULES: CommandDefinition<entry.PlanSchedules, "done"> = {
 
   apply({ occurrences }, { store: { queues, restore } }) {
     queues.writer.begin();
-    for (const one of restore.isLoading ? [] : occurrences) {
-      queues.schedules.plan(one);
+    for (const occurrence of restore.isLoading ? [] : occurrences) {
+      queues.schedules.plan(occurrence);
     }
     return { type: "done" };
   },

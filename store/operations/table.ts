@@ -26,9 +26,9 @@ import { CHANGE_CATALOGUE } from "./change_catalogue.ts";
 import { CHANGE_USERS } from "./change_users.ts";
 import { COMPACT } from "./compact.ts";
 import type {
-  Change,
   CommandDefinition,
   OperationDefinition,
+  PreparedChange,
   RequestLimits,
 } from "./definition.ts";
 import { DELETE } from "./delete.ts";
@@ -50,7 +50,7 @@ import { printable } from "./validate.ts";
 
 /** What a transaction can do. */
 const OPERATIONS: {
-  readonly [One in Operation as One["type"]]: OperationDefinition<One>;
+  readonly [Kind in Operation as Kind["type"]]: OperationDefinition<Kind>;
 } = {
   changeMessages: queue.CHANGE_MESSAGES,
   delete: DELETE,
@@ -86,7 +86,7 @@ const COMMANDS = {
   revoke: REVOKE,
   transact: asCommand("transact"),
 } satisfies {
-  [One in Request as One["type"]]: CommandDefinition<One, Result["type"]>;
+  [Kind in Request as Kind["type"]]: CommandDefinition<Kind, Result["type"]>;
 };
 
 /** The result of a request that succeeds. */
@@ -189,14 +189,14 @@ function* prepareTransaction(
   request: Operation,
   execution: Execution,
   footprint: Footprint,
-): Steps<ErrorResult | Change> {
+): Steps<ErrorResult | PreparedChange> {
   const work = (yield* execution.checkTransaction(footprint)) ??
     operationOf(request).apply(request, execution);
   return isSteps(work) ? yield* work : work;
 }
 
 function makeChange(
-  change: ErrorResult | Change,
+  change: ErrorResult | PreparedChange,
   execution: Execution,
 ): Work<Result> {
   if (typeof change !== "function") return change;

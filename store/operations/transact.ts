@@ -23,7 +23,7 @@ import type { Footprint } from "../footprint.ts";
 import type { Mvcc } from "../mvcc.ts";
 import { isSteps } from "../pace.ts";
 import type { OperationResult } from "../result.ts";
-import type { Change, OperationDefinition } from "./definition.ts";
+import type { OperationDefinition, PreparedChange } from "./definition.ts";
 import { refuseWriteId } from "./validate.ts";
 
 /**
@@ -43,7 +43,9 @@ export function defineTransact(
 ): OperationDefinition<TransactRequest> {
   const footprintOf = (operations: readonly Operation[]): Footprint => ({
     type: "all",
-    parts: operations.map((one) => definitionOf(one).footprint(one)),
+    parts: operations.map((operation) =>
+      definitionOf(operation).footprint(operation)
+    ),
   });
   return {
     check(request, { transactionOperationsMax: max }) {
@@ -68,14 +70,14 @@ export function defineTransact(
     *apply(request, execution) {
       const { mvcc } = execution;
       let succeeded = true;
-      for (const one of request.compares) {
-        succeeded &&= one.end === undefined
-          ? isTrue(one, mvcc, mvcc.find(one.key))
-          : yield* isTrueForAll(one, mvcc, execution.keys.pace);
+      for (const compare of request.compares) {
+        succeeded &&= compare.end === undefined
+          ? isTrue(compare, mvcc, mvcc.find(compare.key))
+          : yield* isTrueForAll(compare, mvcc, execution.keys.pace);
       }
-      const changes: Change[] = [];
-      for (const one of succeeded ? request.then : request.else) {
-        const work = definitionOf(one).apply(one, execution);
+      const changes: PreparedChange[] = [];
+      for (const operation of succeeded ? request.then : request.else) {
+        const work = definitionOf(operation).apply(operation, execution);
         const change = isSteps(work) ? yield* work : work;
         if (typeof change !== "function") return change;
         changes.push(change);
@@ -85,12 +87,12 @@ export function defineTransact(
 
     *query(request, query) {
       let succeeded = true;
-      for (const one of request.compares) {
-        succeeded &&= yield* query.isTrue(one);
+      for (const compare of request.compares) {
+        succeeded &&= yield* query.isTrue(compare);
       }
       const results: OperationResult[] = [];
-      for (const one of succeeded ? request.then : request.else) {
-        results.push(yield* definitionOf(one).query!(one, query));
+      for (const operation of succeeded ? request.then : request.else) {
+        results.push(yield* definitionOf(operation).query!(operation, query));
       }
       return { type: "transact", revision: query.revision, succeeded, results };
     },
@@ -102,7 +104,7 @@ export function defineTransact(
  * generator, which slows every caller down.
  */
 function* makeAll(
-  changes: readonly Change[],
+  changes: readonly PreparedChange[],
   { mvcc, succeeded }: { mvcc: Mvcc; succeeded: boolean },
 ): Steps<OperationResult> {
   const made: OperationResult[] = [];
@@ -111,7 +113,7 @@ function* makeAll(
     made.push(isSteps(work) ? yield* work : work);
   }
   const { revision } = mvcc;
-  const results = made.map((one) => atRevision(one, revision));
+  const results = made.map((inner) => atRevision(inner, revision));
   return { type: "transact", revision, succeeded, results };
 }
 
@@ -124,7 +126,7 @@ export function atRevision(
   revision: number,
 ): OperationResult {
   if (result.type === "transact") {
-    const results = result.results.map((one) => atRevision(one, revision));
+    const results = result.results.map((inner) => atRevision(inner, revision));
     return { ...result, revision, results };
   }
   const isOlder = "revision" in result && result.revision !== revision;
@@ -152,19 +154,24 @@ function checkBranches(
   let total = compares.length + then.length + otherwise.length;
   // Checking a cron expression can take a millisecond, and a transaction is checked in one step.
   let cronsLeft = depth === 1 ? 1 : 0;
-  for (const one of [...then, ...otherwise]) {
-    if (one.type === "schedule" && one.cron !== "" && cronsLeft-- === 0) {
+  for (const operation of [...then, ...otherwise]) {
+    if (
+      operation.type === "schedule" && operation.cron !== "" &&
+      cronsLeft-- === 0
+    ) {
       const text =
         "A transaction may have one cron expression, and a nested transaction none";
       throw new DkvError("TOO_MANY_OPERATIONS", text);
     }
-    if (one.type === "transact") {
-      total += checkBranches(one, {
+    if (operation.type === "transact") {
+      total += checkBranches(operation, {
         definitionOf,
         max: left,
         depth: depth + 1,
       });
-    } else definitionOf(one).check(one, { transactionOperationsMax: left });
+    } else {definitionOf(operation).check(operation, {
+        transactionOperationsMax: left,
+      });}
   }
   return total;
 }

@@ -45,7 +45,7 @@ import type { Key } from "../range.ts";
 const BATCHES_PER_ENTRY = 2;
 
 /** What the keys of a listener say. */
-interface Load {
+interface Occupancy {
   /** See {@linkcode listenerOf}. */
   readonly name: string;
   readonly concurrency: number;
@@ -55,7 +55,7 @@ interface Load {
 
 /** A cache for a queue with listeners. No decision depends on whether a replica has it. */
 interface Cached {
-  readonly loads: Map<string, Load>;
+  readonly listeners: Map<string, Occupancy>;
   /** Before this key, no message but suspects is ready. Searches skip the deleted keys there. */
   readyFrom: Key;
 }
@@ -114,7 +114,11 @@ export class Listeners {
     // An earlier stream may have sent the messages from before this stream.
     const { modRevision: begun } = mvcc.find(base + KIND.listener + name)!;
     const sent = Math.max(begun, sentThrough);
-    this.#release(base, name, (one) => one.modRevision > sent && "unstarted");
+    this.#release(
+      base,
+      name,
+      (record) => record.modRevision > sent && "unstarted",
+    );
     this.#put(base, lease, { ...stored, concurrency: 0 });
   }
 
@@ -164,10 +168,12 @@ export class Listeners {
     if (request.errors.length === 0) this.#messages.complete(base, running);
     else this.#messages.fail(base, running, request.errors);
     this.#changed.add(base);
-    const load = this.#cache.get(base)?.loads.get(listenerOf(request.lease));
-    if (load !== undefined) {
-      load.running--;
-      load.hasSuspect = false;
+    const listener = this.#cache.get(base)?.listeners.get(
+      listenerOf(request.lease),
+    );
+    if (listener !== undefined) {
+      listener.running--;
+      listener.hasSuspect = false;
     }
     return true;
   }
@@ -179,10 +185,12 @@ export class Listeners {
     reasonOf: (running: KeyRecord) => Release | false,
   ): number {
     let count = 0;
-    for (const one of firstKeys(this.#writer.mvcc, runningRange(base, name))) {
-      const reason = reasonOf(one);
+    for (
+      const record of firstKeys(this.#writer.mvcc, runningRange(base, name))
+    ) {
+      const reason = reasonOf(record);
       if (!reason) continue;
-      this.#messages.release(base, one, reason);
+      this.#messages.release(base, record, reason);
       count++;
     }
     return count;
@@ -193,18 +201,18 @@ export class Listeners {
     const value = encode(writeStoredListener, stored);
     this.#writer.put(base + KIND.listener + name, value, lease);
     this.#changed.add(base);
-    this.#cache.get(base)?.loads.set(name, this.#readLoad(base, name));
+    this.#cache.get(base)?.listeners.set(name, this.#readOccupancy(base, name));
   }
 
   #remove(base: Key, name: string): void {
     this.#writer.delete(base + KIND.listener + name);
     this.#changed.add(base);
-    const loads = this.#cache.get(base)?.loads;
-    loads?.delete(name);
-    if (loads?.size === 0) this.#cache.delete(base);
+    const listeners = this.#cache.get(base)?.listeners;
+    listeners?.delete(name);
+    if (listeners?.size === 0) this.#cache.delete(base);
   }
 
-  #readLoad(base: Key, name: string): Load {
+  #readOccupancy(base: Key, name: string): Occupancy {
     const { mvcc } = this.#writer;
     const { concurrency } = readListener(mvcc, base, name)!;
     const held = firstKeys(mvcc, runningRange(base, name));
@@ -221,31 +229,31 @@ export class Listeners {
     if (this.#changed.size === 0) return;
     this.#writer.begin();
     for (const base of isRestoring ? [] : this.#changed) {
-      const cached = this.#cache.get(base) ?? this.#load(base);
+      const cached = this.#cache.get(base) ?? this.#fillCache(base);
       if (cached !== undefined) this.#handOutIn(base, cached);
     }
     this.#changed.clear();
   }
 
-  #load(base: Key): Cached | undefined {
-    const loads = new Map(
+  #fillCache(base: Key): Cached | undefined {
+    const listeners = new Map(
       listenersOf(this.#writer.mvcc, base)
-        .map((name) => [name, this.#readLoad(base, name)]),
+        .map((name) => [name, this.#readOccupancy(base, name)]),
     );
-    if (loads.size > 0) this.#cache.set(base, { loads, readyFrom: "" });
+    if (listeners.size > 0) this.#cache.set(base, { listeners, readyFrom: "" });
     return this.#cache.get(base);
   }
 
   #handOutIn(base: Key, cached: Cached): void {
     const { mvcc } = this.#writer;
-    const loads = [...cached.loads.values()];
-    const free = inTurn(loads.filter(hasRoom), mvcc.revision);
+    const listeners = [...cached.listeners.values()];
+    const free = inTurn(listeners.filter(hasRoom), mvcc.revision);
     if (free.length === 0) return;
     const suspects = rangeWith(base + SUSPECTS);
     for (const suspect of firstKeys(mvcc, suspects, free.length)) {
       if (free[0]!.running > 0) {
         // The least busy listener gets nothing more until it is empty. The others go on.
-        if (!loads.some((one) => one.hasSuspect)) free.shift();
+        if (!listeners.some((listener) => listener.hasSuspect)) free.shift();
         break;
       }
       free[0]!.hasSuspect = true;
@@ -253,21 +261,23 @@ export class Listeners {
     }
     const { end } = rangeWith(base + KIND.ready);
     if (cached.readyFrom < suspects.end) cached.readyFrom = suspects.end;
-    const room = free.reduce((sum, one) => sum + roomOf(one), 0);
+    const room = free.reduce((sum, listener) => sum + roomOf(listener), 0);
     const ready = firstKeys(mvcc, { start: cached.readyFrom, end }, room);
     const share = Math.ceil(ready.length / BATCHES_PER_ENTRY);
     for (let at = 0, turn = 0; at < ready.length; turn++) {
-      const load = free[turn % free.length]!;
-      const stop = Math.min(at + share, at + roomOf(load), ready.length);
-      while (at < stop) this.#assign(base, ready[at++]!, load);
+      const listener = free[turn % free.length]!;
+      const stop = Math.min(at + share, at + roomOf(listener), ready.length);
+      while (at < stop) this.#assign(base, ready[at++]!, listener);
     }
     cached.readyFrom = ready.at(-1)?.key ?? cached.readyFrom;
   }
 
-  #assign(base: Key, ready: KeyRecord, load: Load): void {
+  #assign(base: Key, ready: KeyRecord, listener: Occupancy): void {
     this.#writer.deleteRecord(ready);
-    this.#writer.put(base + KIND.running + load.name + idOf(base, ready.key));
-    load.running++;
+    this.#writer.put(
+      base + KIND.running + listener.name + idOf(base, ready.key),
+    );
+    listener.running++;
   }
 }
 
@@ -279,20 +289,20 @@ export function runningRange(
   return rangeWith(base + KIND.running + name);
 }
 
-function roomOf({ concurrency, running, hasSuspect }: Load): number {
+function roomOf({ concurrency, running, hasSuspect }: Occupancy): number {
   return hasSuspect ? 0 : concurrency - running;
 }
 
-function hasRoom(load: Load): boolean {
-  return roomOf(load) > 0;
+function hasRoom(listener: Occupancy): boolean {
+  return roomOf(listener) > 0;
 }
 
 /**
  * The least busy listener first. Among equals, the revision decides, so that all get their share.
  */
-function inTurn(loads: Load[], revision: number): Load[] {
-  loads.sort((a, b) => a.name < b.name ? -1 : 1);
-  const first = (Math.imul(revision, 0x9e3779b1) >>> 16) % loads.length;
-  return [...loads.slice(first), ...loads.slice(0, first)]
+function inTurn(listeners: Occupancy[], revision: number): Occupancy[] {
+  listeners.sort((a, b) => a.name < b.name ? -1 : 1);
+  const first = (Math.imul(revision, 0x9e3779b1) >>> 16) % listeners.length;
+  return [...listeners.slice(first), ...listeners.slice(0, first)]
     .sort((a, b) => a.running - b.running);
 }

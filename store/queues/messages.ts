@@ -308,11 +308,11 @@ export class Messages {
     for (const kind of action === "cancel" ? waiting : [KIND.dead]) {
       const range = rangeWith(base + kind);
       if (start > kind) range.start = base + start;
-      for (const one of firstKeys(mvcc, range, left + 1)) {
-        if (left-- === 0) return { count, next: one.key.slice(base.length) };
-        const id = idOf(base, one.key);
+      for (const record of firstKeys(mvcc, range, left + 1)) {
+        if (left-- === 0) return { count, next: record.key.slice(base.length) };
+        const id = idOf(base, record.key);
         const since = kind === KIND.dead
-          ? one
+          ? record
           : mvcc.find(base + KIND.message + id)!;
         if (since.modRevision > allThroughRevision) continue;
         count += Number(this.#changeOne(base, id, action));

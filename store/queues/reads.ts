@@ -82,7 +82,7 @@ export function messageAt(
 ): api.QueueMessage {
   const message = readMessage(mvcc, base, idOf(base, key))!;
   const value = readValue(mvcc, message);
-  const state = MESSAGE_STATES.find((one) => KIND[one] === key[base.length])!;
+  const state = MESSAGE_STATES.find((name) => KIND[name] === key[base.length])!;
   return {
     id: message.id,
     value,
@@ -103,7 +103,8 @@ export function messageAt(
 /** About the size of a message in a response. */
 export function messageBytes({ valueBytes, errors }: api.QueueMessage): number {
   return errors.reduce(
-    (sum, one) => sum + one.name.length + one.message.length + one.stack.length,
+    (sum, error) =>
+      sum + error.name.length + error.message.length + error.stack.length,
     valueBytes + 256,
   );
 }
@@ -142,11 +143,13 @@ export function listMessages(
   const count = Math.min(limit || Infinity, PAGE_ITEMS_MAX);
   const messages: api.QueueMessage[] = [];
   let bytes = 0;
-  for (const one of firstKeys(mvcc, { start: first + start, end }, count + 1)) {
+  for (
+    const record of firstKeys(mvcc, { start: first + start, end }, count + 1)
+  ) {
     if (messages.length === count || bytes >= PAGE_BYTES) {
-      return { messages, next: one.key.slice(first.length) };
+      return { messages, next: record.key.slice(first.length) };
     }
-    const message = withHolder(mvcc, base, one);
+    const message = withHolder(mvcc, base, record);
     bytes += messageBytes(message);
     const value = message.value.subarray(0, valueBytesMax);
     messages.push({ ...message, value });

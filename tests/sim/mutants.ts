@@ -173,7 +173,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/index/hash_index_test.ts",
     what: "the hash index counts deleted keys, and so grows for ever",
     file: "store/index/hash_index.ts",
-    find: "part.size--;",
+    find: "segment.size--;",
     replace: "",
   },
   {

@@ -4,7 +4,7 @@ import { encode, type Reader, type Writer } from "../../base/protobuf.ts";
 import * as entry from "../../proto/generated/entry.ts";
 import { decodeRow } from "../../store/decode_row.ts";
 
-Deno.test("records: the rows in backups of 0.2.0 keep their bytes", () => {
+Deno.test("decode_row: the rows in backups of 0.2.0 keep their bytes", () => {
   const check = <Row>(
     [read, write]: [
       (reader: Reader) => Row,
@@ -68,7 +68,7 @@ Deno.test("records: the rows in backups of 0.2.0 keep their bytes", () => {
   );
 });
 
-Deno.test("records: unknown fields and values are rejected at any depth", () => {
+Deno.test("decode_row: unknown fields and values are rejected at any depth", () => {
   const roles = {
     "an unknown field": "7801",
     "an unknown field of a permission": "0a027801",
