@@ -1,14 +1,12 @@
 /**
- * The permissions that each access needs. All APIs and all replicas decide with
- * {@linkcode refusalOf}:
+ * Decides whether a user has the permissions for a request, from the request's footprint
+ * (`footprint.ts`). All APIs and all replicas decide with {@linkcode refusalOf}. A write is checked
+ * twice: by the client's node, so that a forbidden write costs no log entry, and by every replica
+ * that applies it, because the permissions may have changed in between. A read is checked once,
+ * after the node's state is up to date.
  *
- * ```text
- *   write ──▶ service/key_value_service.ts ── is it worth a log entry? ──▶ log ──▶ store.ts, on every replica
- *   read  ──▶ service/key_value_service.ts ── after the state is up to date
- * ```
- *
- * A transaction needs the permissions for both of its branches, and returning a previous value is a
- * read.
+ * A transaction needs the permissions for both of its branches. A write that returns the previous
+ * value also needs the permission to read.
  *
  * @module
  */
@@ -27,6 +25,7 @@ import { rangeWith } from "./queues/keys.ts";
 import { type Key, rangeOf } from "./range.ts";
 import type { ErrorResult } from "./result.ts";
 
+/** The accesses that touch no keys, leases or history, and so are allowed during a restore. */
 const WITHOUT_DATA: ReadonlySet<Access["type"]> = new Set([
   "administer",
   "inspect",
@@ -40,13 +39,17 @@ export function usesData(footprint: Footprint): boolean {
   return someOf(footprint, ({ type }) => !WITHOUT_DATA.has(type));
 }
 
+/**
+ * What the check of a request looks at: the user's permissions, and the current keys and leases.
+ */
 export interface Rules {
   readonly grant: Grant;
   readonly leases: Pick<Leases, "isWithin">;
   readonly keys: { find(key: Key): { readonly lease: bigint } | undefined };
   /**
-   * True if a replica applies the request. As in etcd 3.5.30, it then checks less for leases than
-   * the node that proposed the request: only that a revocation deletes no forbidden key.
+   * True if a replica is applying the request from the log, and false before the request is
+   * proposed. As in etcd 3.5.30, a replica skips the permission checks for granting and renewing
+   * leases. It still checks that a revocation deletes no key that the user may not write.
    */
   readonly isApplying: boolean;
 }
@@ -108,7 +111,8 @@ function refusalOfStore(
   rules: Rules,
 ): ErrorResult | null {
   const { grant, keys } = rules;
-  // A value that moves takes its lease along, which attaches another key to that lease.
+  // A rename gives the new key the lease of the old key. So the user needs the same permission as
+  // for attaching a key to that lease.
   const moved = from === undefined || from === key
     ? undefined
     : keys.find(from);
@@ -119,14 +123,20 @@ function refusalOfStore(
     (attached === 0n ? null : refusalOfLease(attached, rules));
 }
 
-/** The checks and sums of an atomic write also read. */
+/**
+ * An atomic write needs the permission to read and to write the whole Deno KV database, because its
+ * checks and sums reveal stored values.
+ */
 function refusalOfDenoKv(database: string, grant: Grant): ErrorResult | null {
   const range = entryRange(database);
   const refusal = grant.refusal("read", range) ?? grant.refusal("write", range);
   return refusal && grant.denied(`write to the Deno KV database ${database}`);
 }
 
-/** The error names neither the forbidden key nor its lease. */
+/**
+ * Refuses unless the user may read all these keys of a lease. The error names neither the forbidden
+ * key nor the lease, since that would reveal what the user may not read.
+ */
 function refusalOfLeased(
   keys: readonly Key[],
   grant: Grant,
@@ -146,8 +156,9 @@ function refusalOfLeases({ grant, isApplying }: Rules): ErrorResult | null {
 }
 
 /**
- * A user who attaches a key to a lease, or revokes the lease, can delete all keys of the lease. The
- * error doesn't name these keys.
+ * Refuses unless the user may write all keys of a lease. Revoking a lease deletes all its keys, and
+ * renewing it keeps them alive; as in etcd, attaching a key needs the same permission. The error
+ * doesn't name the keys, which the user may not know.
  */
 function refusalOfLease(
   lease: bigint,

@@ -1,6 +1,7 @@
 /**
- * The encoding of a block of versions, without their values. Files, backups and restores all use
- * it.
+ * The disk stores consecutive versions of keys together, in blocks. This module encodes a block's
+ * "meta": everything about its versions but their values. Files, backups and restores all use this
+ * encoding.
  *
  * It begins with the position of the last version. For each version follow its position, revision,
  * version number, create revision, length of the value, lease and key. Positions count from the
@@ -13,21 +14,31 @@ import { Reader, Writer } from "../base/protobuf.ts";
 import { KeyView } from "./index/key_arena.ts";
 import type { VersionRow, VersionView } from "./rows.ts";
 
-/** Four rows of this size fill a page of 8192 bytes. A larger version gets its own block. */
+/**
+ * The size up to which a block takes further versions. Four such blocks fill one of SQLite's pages
+ * of 8192 bytes. A larger version gets a block of its own.
+ */
 export const BLOCK_BYTES = 2000;
-/** The usual maximum size of a version, besides its key and value. */
+/** How many bytes the numbers of a version usually take at most, besides its key and its value. */
 export const VERSION_OVERHEAD_BYTES = 20;
-/** The most versions in a block. Versions at this distance or more are in different blocks. */
+/**
+ * The most versions in a block. Two versions whose positions differ by this number or more are
+ * never in the same block.
+ */
 export const BLOCK_VERSIONS_MAX = BLOCK_BYTES / VERSION_OVERHEAD_BYTES;
 
-// Tagged fields, which follow a version's untagged numbers.
+// The protobuf field numbers of a version's lease and key. They follow its numbers, which have no
+// tags.
 const LEASE = 1;
 const LEASE_TAG = LEASE << 3 | 1;
 const KEY = 2;
 
 const writer = new Writer();
 
-/** Encodes the versions of the block at a position. */
+/**
+ * Encodes everything but the values of a block's versions. `position` is the row position of the
+ * block.
+ */
 export function encodeMeta(
   position: number,
   versions: readonly VersionRow[],
@@ -49,8 +60,9 @@ export function encodeMeta(
 }
 
 /**
- * Moves through the versions of a block. It throws `DkvError` MALFORMED only for a block that
- * nobody has verified.
+ * Decodes the versions of a block one by one, into its own fields, so that a scan allocates no
+ * object per version. It throws `DkvError` MALFORMED if the block is invalid, which only happens
+ * with a block that hasn't been verified yet.
  */
 export class VersionCursor implements VersionView {
   position = 0;

@@ -12,19 +12,26 @@ export type { Caller };
 export const ANONYMOUS: Caller = { type: "anonymous" };
 export const TRUSTED: Caller = { type: "trusted" };
 
-/** While authentication is enabled, it allows everything. */
+/**
+ * True if the caller has shown a client certificate for the user root; credential 0 stands for a
+ * certificate. While authentication is enabled, such a caller may do everything.
+ */
 export function isRootCertificate(caller: Caller): boolean {
   return caller.type === "user" && caller.name === "root" &&
     caller.credential === 0;
 }
 
-/** The revision of the users never gets this high, so no password has this credential. */
+/**
+ * The credential of a caller whose token is invalid. A real credential is the revision of the users
+ * at which a password was set, and never gets this high, so this credential matches no user.
+ */
 const NO_CREDENTIAL = 2 ** 48;
 
 /**
- * A client whose token could not be verified. It may do no more than an anonymous one, but gets the
- * error after which clients log in again. With the name, its retried writes are recognized after
- * that login.
+ * The caller for a client whose token could not be verified. It may do no more than an anonymous
+ * caller, but gets the error AUTH_TOKEN_INVALID, after which clients log in again. It keeps the
+ * name that the token claims, so that a write that the client retries after the login counts as the
+ * same write.
  */
 export function unverified(name: string): Caller {
   return { type: "user", name, credential: NO_CREDENTIAL };

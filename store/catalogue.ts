@@ -11,9 +11,10 @@
  *              g3        …
  * ```
  *
- * A host is a member of `default`: a node with a certain disk. A replica's id consists of the node
- * and the epoch in which it was placed there. So a replica that has lost its disk, or was removed
- * and deleted, never returns under the same id, and can't vote twice.
+ * A host is a member of the group `default`: a node with a certain disk. The epoch counts the
+ * changes of the catalogue. A replica's id consists of the node and the epoch in which the replica
+ * was placed there. So a replica that has lost its disk, or was removed and deleted, never returns
+ * under the same id, and can't vote twice.
  *
  * Two rules let every node count a group's majority from the catalogue
  * (`cluster/placement/redundancy.ts`):
@@ -79,18 +80,21 @@ export const DEFAULT = "default";
 export const UNLIMITED: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
 
 const DONE: Result = { type: "done" };
-/** Marks changes of the catalogue in the digest. `store/users.ts` uses the lower numbers. */
+/** Numbers that tell the kinds of changes apart in the digest (`digest.ts`). */
 const DIGEST_KIND = {
   database: 9,
   group: 10,
   drainingNode: 11,
   alarm: 20,
 } as const;
-/** The part of a placement that says that the group isn't moving. */
+/**
+ * The fields of a group that isn't moving: no replica is leaving (`former`) or joining
+ * (`incoming`).
+ */
 const SETTLED = { former: [], incoming: "" } as const;
-/** etcd's clients raise one per member. */
+/** The maximum number of raised alarms. etcd's clients raise one alarm per member. */
 const ALARMS_MAX = 1000;
-/** What errors call the rows that have only a name. */
+/** The words in error messages for alarms and draining nodes, whose rows consist of a name only. */
 const MARKS = {
   alarm: { name: "name of the alarm", many: "alarms" },
   drainingNode: { name: "id of the node", many: "nodes are draining" },
@@ -117,11 +121,11 @@ export interface CatalogueNeeds {
 export class Catalogue {
   readonly #store: CatalogueNeeds;
   readonly #databases = new Map<string, Database>();
-  /** In the order of their creation. */
+  /** All groups but `default`, in the order of their creation. */
   readonly #groups = new Map<GroupId, GroupPlacement>();
   /**
-   * With 10,000 groups, searching them all would take a node 10 ms after each change of the
-   * catalogue.
+   * The groups that have a replica on each host. Without this index, a node would search all groups
+   * after each change of the catalogue, which takes 10 ms with 10,000 groups.
    */
   readonly #groupsByHost = new Map<HostId, Set<GroupId>>();
   readonly #drainingNodes = new Set<string>();
@@ -149,17 +153,17 @@ export class Catalogue {
     for (const group of groups) this.#setGroup(group);
   }
 
-  /** Counts the changes. */
+  /** The number of changes to the catalogue so far. */
   get epoch(): number {
     return this.#store.state.catalogueEpoch;
   }
 
-  /** Null if it doesn't exist. `default` always does. */
+  /** The database with this name; null if it doesn't exist. `default` always exists. */
   database(name: string): Database | null {
     return this.#databases.get(name) ?? null;
   }
 
-  /** Sorted by name. */
+  /** All databases, sorted by name. */
   databases(): Database[] {
     return [...this.#databases.values()]
       .sort((a, b) => a.name < b.name ? -1 : 1);
@@ -171,7 +175,10 @@ export class Catalogue {
       .map(({ name }) => name).toArray().sort();
   }
 
-  /** Null if it doesn't exist, and for `default`, which every node belongs to. */
+  /**
+   * Where a group has its replicas. Null if the group doesn't exist, and for `default`, which has a
+   * replica on every node.
+   */
   group(id: GroupId): GroupPlacement | null {
     return this.#groups.get(id) ?? null;
   }
@@ -181,13 +188,16 @@ export class Catalogue {
     return [...this.#groups.values()];
   }
 
-  /** The groups whose data a host must keep, because of a replica or a former one. */
+  /**
+   * The groups whose data a host must keep: it has a replica of them, or a replica that is still
+   * leaving.
+   */
   groupsOf(host: HostId): GroupPlacement[] {
     const ids = this.#groupsByHost.get(host) ?? [];
     return [...ids].sort(compareGroups).map((id) => this.#groups.get(id)!);
   }
 
-  /** True if the node should lose all of its replicas. */
+  /** True if an administrator has asked to move all replicas away from this node. */
   isDraining(node: string): boolean {
     return this.#drainingNodes.has(node);
   }
@@ -228,7 +238,7 @@ export class Catalogue {
     return this.#create(database, { restoreId, isRestoring: true });
   }
 
-  /** Completes the restore of a database, which must exist. */
+  /** Lets clients use a database that a restore has created hidden. The database must exist. */
   show(name: string): void {
     this.#putDatabase({ ...this.#databases.get(name)!, isRestoring: false });
     this.#changed();
@@ -333,6 +343,10 @@ export class Catalogue {
     return this.#changed();
   }
 
+  /**
+   * Begins to move a group: records the hosts that should have its replicas. Replicas that are no
+   * longer wanted stay listed as `former` until the move is complete.
+   */
   #place(change: PlaceGroup): Result {
     const group = this.#unchanged(change);
     if ("type" in group) return group;
@@ -376,6 +390,10 @@ export class Catalogue {
     return this.#changed();
   }
 
+  /**
+   * Completes the move of a group, if its leader reports that its members are exactly the wanted
+   * replicas.
+   */
   #settle(change: SettleGroup): Result {
     const group = this.#unchanged(change);
     if ("type" in group) return group;
@@ -390,7 +408,10 @@ export class Catalogue {
     return this.#changed();
   }
 
-  /** The group, or an error if it has changed since the epoch that a decision was based on. */
+  /**
+   * Returns the group that a change is about. Returns an error if the group was placed anew after
+   * `change.epoch`, because the sender then decided on outdated information.
+   */
   #unchanged(
     change: { readonly group: GroupId; readonly epoch: number },
   ): GroupPlacement | ErrorResult {
@@ -402,7 +423,9 @@ export class Catalogue {
     );
   }
 
-  /** Adds or removes a row that has only a name. */
+  /**
+   * Raises or clears an alarm, or marks a node as draining or not. Both are rows with only a name.
+   */
   #mark(kind: keyof typeof MARKS, name: string, isSet: boolean): Result {
     const names = kind === "alarm" ? this.#alarms : this.#drainingNodes;
     const { drainingNodesMax } = this.#store.limits;
@@ -422,7 +445,10 @@ export class Catalogue {
     return this.#changed();
   }
 
-  /** Each shard needs a few hosts, which must be different nodes. */
+  /**
+   * Checks that each shard has between 1 and `replicasMax` hosts, with valid ids and on different
+   * nodes.
+   */
   #checkHosts(shards: readonly (readonly HostId[])[]): ErrorResult | null {
     const { replicasMax } = this.#store.limits;
     for (const hosts of shards) {
@@ -504,13 +530,18 @@ export class Catalogue {
 }
 
 /**
- * True until the group's leader reports that the wanted replicas vote, and are the only members.
+ * True while a group changes its replicas: until its leader reports that the wanted replicas vote,
+ * and are the only members.
  */
 export function isMoving({ former, incoming }: GroupPlacement): boolean {
   return former.length > 0 || incoming !== "";
 }
 
-/** Refuses the changes of a group's replicas that the balancer never makes. */
+/**
+ * Allows a group to add one replica and drop one replica at a time. While that move is unfinished,
+ * only its incoming replica may be dropped or replaced. With other changes, nodes couldn't tell
+ * from the catalogue how many voters the group has.
+ */
 function checkMove(
   group: GroupPlacement,
   { added, dropped }: Record<"added" | "dropped", readonly PlacedReplica[]>,
@@ -527,8 +558,9 @@ function checkMove(
       `Group ${id} is still moving: only the target of that move can change`,
     );
   }
-  // With a former replica, the addition would look like a move, and the group like it had one more
-  // voter.
+  // The group is adding a replica without replacing any. If the new replica were exchanged in one
+  // change, it would be listed as `former`. Nodes would take it for a voter that is being replaced,
+  // and count one voter too many.
   if (former.length === 0 && added.length > 0) {
     return refused(
       `Group ${id} must drop its new replica before it gets another one`,
@@ -547,7 +579,7 @@ export function epochOf({ id }: PlacedReplica): number {
   return Number(id.slice(id.indexOf("/") + 1));
 }
 
-/** Compares the numbers, which are in the order of the groups' creation. */
+/** Orders group ids by their numbers, which is the order in which the groups were created. */
 function compareGroups(a: GroupId, b: GroupId): number {
   return Number(a.slice(1)) - Number(b.slice(1));
 }
@@ -569,7 +601,10 @@ function isSameQuota(a: Quota, b: Quota): boolean {
     a.requestsPerSecond === b.requestsPerSecond;
 }
 
-/** The message is short and in ASCII, whatever the client sent. */
+/**
+ * The error for a database that doesn't exist. It repeats the name only if the name is valid, so
+ * that the message is short and in ASCII whatever the client sent.
+ */
 export function unknownDatabase(name: string): ErrorResult {
   return errorResult(
     "DATABASE_NOT_FOUND",

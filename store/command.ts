@@ -26,18 +26,18 @@ export type AtomicWriteRequest = Extract<Request, { type: "atomicWrite" }>;
 /** The position of a command in the log. */
 export interface LogPosition {
   readonly index: number;
-  /** The index of the command in its entry. */
+  /** The index of the command within its log entry. */
   readonly offset: number;
   readonly timeMs: number;
 }
 
-/** The fields that a leader adds to its entries. */
+/** The fields that a leader adds to each log entry besides its commands and its log time. */
 export type BatchStamp = Pick<
   CommandBatch,
   "clusterVersion" | "wallTimeMs" | "clockStepMs" | "isFull"
 >;
 
-/** The tag and the length of a command in a batch, at most. */
+/** The most bytes that the protobuf tag and length before a command take in a batch. */
 const FIELD_BYTES = 5;
 
 const writer = new Writer();
@@ -47,8 +47,8 @@ export function encodeCommand(command: Command): Uint8Array {
 }
 
 /**
- * Values are views of `data`. Unknown fields are invalid: a replica that skipped them would apply a
- * different change than a newer replica.
+ * Decodes a command. Its values are views of `data`, not copies. Unknown fields are invalid: a
+ * replica that skipped them would apply a different change than a newer replica.
  *
  * @throws {DkvError} MALFORMED
  */
@@ -57,8 +57,8 @@ export function decodeCommand(data: Uint8Array): Command {
 }
 
 /**
- * Encodes message CommandBatch. Its commands are already encoded, because other nodes forward many
- * of them.
+ * Encodes the data of a log entry: the message CommandBatch. It takes the commands in encoded form,
+ * because many arrive that way from other nodes, and needn't be encoded again.
  */
 export function encodeCommandBatch(
   timeMs: number,

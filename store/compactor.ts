@@ -1,7 +1,7 @@
 /**
- * Discards old versions in two stages. A command in the log raises the compact revision, which makes
- * the older revisions unreadable on all replicas at once. Each replica then removes the versions
- * from its index and its disk in small steps, whenever it has time.
+ * Discards old versions in two stages. A command in the log raises the compact revision, which
+ * makes the older revisions unreadable on all replicas at once. Each replica then removes the
+ * versions from its index and its disk in small steps, whenever it has time.
  *
  * @module
  */
@@ -14,9 +14,11 @@ import { type DeletedSpan, spanOf, summarize } from "./removed_deletes.ts";
 import type { Renewals } from "./renewals.ts";
 import type { Rows, StoreState } from "./rows.ts";
 
-/** Removing a row takes about as long as dropping this many versions from the index. */
+/**
+ * Removing a row from the disk takes about as long as dropping this many versions from the index.
+ */
 const DROPS_PER_ROW = 8;
-/** The memory of a position that waits for the removal of its row. */
+/** The bytes of memory for each row that is waiting to be removed from the disk. */
 const DROPPED_BYTES = 8;
 
 /** What {@linkcode Compactor} needs from the store. */
@@ -42,7 +44,10 @@ export class Compactor {
   readonly #rows: CompactorNeeds["rows"];
   readonly #state: CompactorNeeds["state"];
   readonly #renewals: CompactorNeeds["renewals"];
-  /** The rows that the index has dropped, and the disk still has. */
+  /**
+   * The positions of the rows whose versions the index has dropped, but which are still on the
+   * disk.
+   */
   #dropped = new PositionQueue();
 
   constructor(store: CompactorNeeds) {
@@ -65,8 +70,10 @@ export class Compactor {
   }
 
   /**
-   * Makes older revisions unreadable. `removeCompacted` removes their rows later. If the store
-   * hasn't reached the revision, it continues from there.
+   * Makes the revisions before `revision` unreadable. `removeCompacted` removes their rows later.
+   * If the store hasn't reached `revision`, it jumps there. After an automatic compaction, a watch
+   * of keys that haven't changed may still start at an older revision; after a manual compaction,
+   * no watch may.
    */
   compact(revision: number, { isAutomatic = false } = {}): void {
     assert(
@@ -82,8 +89,8 @@ export class Compactor {
   }
 
   /**
-   * Removes rows that can't be read anymore: versions that were not current at the compact
-   * revision, and deletes that were. A delete at the compact revision itself is kept until the next
+   * Removes rows that can't be read anymore: versions that had been replaced by the compact
+   * revision, and deletes before it. A delete at the compact revision itself is kept until the next
    * compaction, because a watch may start there. Each call removes up to `rowsMax` rows, and
    * returns true if there is more to do. Replicas do this independently of each other.
    *
@@ -94,11 +101,12 @@ export class Compactor {
    * ```
    *
    * The index first drops all of these versions. Their rows are then removed in the order of their
-   * positions, for two reasons. The disk stores consecutive
-   * rows in blocks and must rewrite a block to remove some of its rows. And older versions of a key
-   * must never outlive the delete that hides them.
+   * positions, for two reasons. The disk stores consecutive rows in blocks, and must rewrite a
+   * block to remove some of its rows. And if a delete were removed before the older versions of its
+   * key, a restart in between would bring the key back.
    *
-   * The rows that reads from `pinnedRevision` on need are kept.
+   * `pinnedRevision` is the oldest revision that an unfinished read uses. The rows that it needs
+   * are kept.
    */
   removeCompacted(rowsMax: number, pinnedRevision = Infinity): boolean {
     const state = this.#state;
@@ -122,8 +130,9 @@ export class Compactor {
   }
 
   /**
-   * Drops compacted versions from the index, and notes the deletes among them. True if more are
-   * left.
+   * Drops up to `countMax` versions from the index that a compaction to `target` has made
+   * unreadable. It adds the deletes among them to the summary in `removed_deletes.ts`. Returns true
+   * if more versions may be left.
    */
   #dropVersions(target: number, countMax: number): boolean {
     const spans: DeletedSpan[] = [];

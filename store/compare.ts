@@ -17,7 +17,10 @@ import { checkKey } from "./operations/validate.ts";
 import type { Pace } from "./pace.ts";
 import { keyAfter, type KeyRange, type StoredEntry } from "./range.ts";
 
-/** Reading this much of a value takes as long as the work on one key. */
+/**
+ * Reading this many bytes of a value takes about as long as comparing one key. So large values end
+ * a step sooner.
+ */
 const VALUE_BYTES_PER_KEY = 1024;
 
 /** An existing key, without its value, which is read only if it is compared. */
@@ -53,7 +56,10 @@ export function isTrue(
   return isTrueFor(compare, record, () => mvcc.read(record!.position).value);
 }
 
-/** Compares the current versions of a range. */
+/**
+ * True if a comparison holds for every key that exists in its range, or for the number of these
+ * keys. It pauses whenever `pace` says that the step is over.
+ */
 export function* isTrueForAll(
   compare: Compare,
   mvcc: Mvcc,
@@ -103,7 +109,10 @@ function hasRelation({ relation }: Compare, order: number): boolean {
   }
 }
 
-/** Negative if the key is less than the target of the comparison, and positive if it is greater. */
+/**
+ * Compares the key's lease, version or revision with the number in the comparison: negative if the
+ * key's number is less, 0 if they are equal, otherwise positive.
+ */
 function orderOf(compare: Compare, record?: Compared): number {
   const { version, createRevision, modRevision = 0, lease } = compare;
   if (lease !== undefined) return Number((record?.lease ?? 0n) - lease);

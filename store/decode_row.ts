@@ -1,12 +1,16 @@
 /**
- * Decodes the rows that `proto/entry.proto` defines.
+ * Decodes the stored rows and values whose messages `proto/entry.proto` defines.
  *
  * @module
  */
 
 import { Reader } from "../base/protobuf.ts";
 
-/** Decodes a row of a user, a role, a database or a group. @throws {DkvError} DATA_CORRUPT */
+/**
+ * Decodes stored data, such as the row of a user or a database. Unknown fields are an error.
+ *
+ * @throws {DkvError} DATA_CORRUPT
+ */
 export function decodeRow<Row>(
   read: (reader: Reader) => Row,
   data: Uint8Array,

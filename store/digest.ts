@@ -26,7 +26,11 @@ export class Digest {
     this.#high = Math.floor(sealed / TWO_32);
   }
 
-  /** Returns the digest as a safe integer, and continues as if constructed from it. */
+  /**
+   * Returns the digest as a safe integer, which the store commits with its state. It also forgets
+   * the bits that don't fit into that integer, so that a replica that restarts from the integer
+   * computes the same digests as a replica that keeps running.
+   */
   seal(): number {
     this.#high &= HIGH_MASK;
     return this.#high * TWO_32 + (this.#low >>> 0);

@@ -1,36 +1,46 @@
 /**
- * The time of day in the log. It follows the clocks of the nodes, also back: otherwise, clocks that
- * were once years ahead would stop it for years. So the state counts and sums the steps of the
- * clocks, and the time without these steps keeps rising.
+ * The time of day (Unix time) in the log. It follows the clocks of the nodes even when they are set
+ * back. Otherwise, clocks that were once years ahead would freeze it for years.
+ *
+ * A "clock step" is a jump of the clocks, forward or back, and an "era" is the time between two
+ * clock steps. The state counts the clock steps and sums them up. The time of day minus that sum
+ * never jumps, so moments of different eras can be ordered.
  *
  * @module
  */
 
 import type { CommandBatch } from "../proto/generated/entry.ts";
 
-/** Clocks agree if they differ by no more than this, and a smaller change of a clock is no step. */
+/**
+ * Two clocks count as agreeing if they differ by no more than this. A jump of a clock by no more
+ * than this doesn't count as a clock step.
+ */
 export const CLOCK_ERROR_MS_MAX = 2000;
-/** Log time may run faster than the time of day by this share. */
+/**
+ * Log time comes from monotonic clocks, which may run faster than the time of day by this fraction.
+ * Such drift must not be mistaken for clocks that were set back.
+ */
 const DRIFT_MAX = 0.001;
 
 export interface TimeOfDay {
-  /** The wall-clock time of the last entry that has one, as Unix time in milliseconds. */
+  /** The time of day of the last log entry that has one, as Unix time in milliseconds. */
   readonly wallTimeMs: number;
-  /** The number of steps of the clocks so far. */
+  /** How often the clocks have jumped, forward or back, since the log began. */
   readonly era: number;
-  /** The sum of these steps. A step back is negative. */
+  /** The sum of all jumps of the clocks. A jump back is negative. */
   readonly shiftMs: number;
 }
 
-/** The time by clocks that were never set. */
+/** The time of day that the clocks would show if they had never jumped. */
 export function steadyMs({ wallTimeMs, shiftMs }: TimeOfDay): number {
   return wallTimeMs - shiftMs;
 }
 
 /**
- * The step of the clocks before an entry; 0 if there was none. A leader reports the steps that it
- * sees. A step back also shows across a restart, because at least `elapsedMs` of log time have
- * passed.
+ * By how many milliseconds the clocks jumped before a log entry; 0 if they didn't. The leader
+ * reports the jumps that it sees in `clockStepMs`, but it can't see a jump during a restart. A jump
+ * back still shows: the entry's time is then well below the previous entry's time (`lastMs`) plus
+ * the log time that has passed since (`elapsedMs`).
  */
 export function stepBefore(
   { wallTimeMs = 0, clockStepMs = 0 }: CommandBatch,

@@ -19,11 +19,17 @@ import {
   type VersionMeta,
 } from "./rows.ts";
 
-/** How many rows of history to read at a time. Most pages are short. */
+/**
+ * The most rows that a scan reads from the disk at a time. Most pages are short, so more would be
+ * wasted.
+ */
 const HISTORY_SCAN_ROWS = 256;
-/** Scanning a row takes about as long as visiting this many keys of the index. */
+/** Scanning one row on the disk takes about as long as visiting this many keys in the index. */
 const KEYS_PER_ROW = 64;
-/** A range with more recently changed keys counts as changed before the compaction, too. */
+/**
+ * How many keys `hasChangesFrom` examines at most. If more keys of the range may have changed, it
+ * gives up and answers false, so that the search can't stall the node.
+ */
 const QUIET_KEYS_SEARCHED_MAX = 10_000;
 
 export interface HistoryOptions {
@@ -31,7 +37,10 @@ export interface HistoryOptions {
   readonly fromRevision: number;
   /** `nextPosition` of the previous page, which avoids a search; 0 if unknown. */
   readonly fromPosition: number;
-  /** Leave out this many matching changes of `fromRevision`. Default: 0. */
+  /**
+   * Leave out this many matching changes of `fromRevision`, which the watcher has received already.
+   * Default: 0.
+   */
   readonly skip?: number;
   /** End the page before the changes of later revisions. Default: false. */
   readonly isOneRevision?: boolean;
@@ -92,10 +101,12 @@ export class EventHistory {
   }
 
   /**
-   * True if the history still has every change of a range from a revision on. After automatic
-   * compactions, that holds for a range that didn't change between the revision and the compact
-   * revision. A put at the revision itself is kept then, too: etcd's client for Go resumes a watch
-   * without events from there.
+   * True if a watch of this range can start at `fromRevision` without missing a change.
+   *
+   * That is always so from the compact revision on. After automatic compactions, it also holds for
+   * an older revision if the range didn't change between that revision and the compact revision. A
+   * put at `fromRevision` itself is no obstacle, because the compaction has then kept it. That
+   * matters because etcd's client for Go resumes a watch that has had no events from there.
    */
   hasChangesFrom(range: KeyRange, fromRevision: number): boolean {
     if (fromRevision >= this.#state.compactRevision) return true;
@@ -106,8 +117,9 @@ export class EventHistory {
       keysMax: QUIET_KEYS_SEARCHED_MAX,
     });
     if (revision > fromRevision || rest !== null) return false;
-    // A key that still had its old version at the compaction wasn't deleted, whatever its neighbors
-    // were.
+    // The summary of removed deletes is approximate, and may blame a key for the delete of its
+    // neighbor. For a single key, the index is exact: if the key existed at the compact revision
+    // and hadn't changed since `fromRevision`, it wasn't deleted in between.
     const only = isOneKey(range) ? this.#index.get(range.start) : undefined;
     if (
       only && this.#index.positionAt(only.id, this.#state.compactRevision) > 0
@@ -117,7 +129,11 @@ export class EventHistory {
     return !mayHaveDelete(this.#state.removedDeletes, { range, fromRevision });
   }
 
-  /** Reads changes from the history, for watchers that are behind. */
+  /**
+   * Reads one page of past changes, for a watcher that is behind.
+   *
+   * @throws {DkvError} REVISION_COMPACTED
+   */
   page(options: HistoryOptions): HistoryPage {
     const { fromRevision, eventsMax, bytesMax, rowsMax } = options;
     const atEnd = {
@@ -136,7 +152,10 @@ export class EventHistory {
     let bytes = 0;
     let rows = 0;
     let rowsInRange = 0;
-    /** The revision that is being read, and where it starts. */
+    /**
+     * The revision that is being read. `start` has its first row and the number of events before
+     * it.
+     */
     let revision = 0;
     let start = { position: 0, events: 0 };
     for (const row of this.#rowsFrom(options)) {
@@ -180,12 +199,14 @@ export class EventHistory {
   }
 
   /**
-   * The rows of a range from a revision or position on, and some others.
+   * Yields the rows of a range's keys in order, from a revision or a position on. It may also yield
+   * rows of other keys, which the caller must skip.
    *
-   * The index finds the first page. For further ones, a scan is faster if most changes are in the
-   * range, which isn't known in advance. So they scan until the rows of other keys have cost as
-   * much as the index would, and then use the index. That takes about twice as long as the better
-   * way at worst.
+   * There are two ways to find the rows: scan all rows, or ask the index for the positions. A scan
+   * is faster if most changes are in the range, which isn't known in advance. The first page has no
+   * position to scan from, and uses the index. Later pages scan until the rows of other keys have
+   * cost as much as the index would, and then use the index. At worst, that takes about twice as
+   * long as the better way.
    */
   *#rowsFrom(
     { range, fromRevision: revision, fromPosition: position, eventsMax }:
@@ -205,7 +226,8 @@ export class EventHistory {
       }
       position = rows.at(-1)!.position + 1;
     }
-    // A page ends at the row after its last event.
+    // Asks for one row more than a page has events, because `page` must see the next row to know
+    // whether the last revision is complete.
     const count = eventsMax + 1;
     while (true) {
       const positions = this.#index.positionsFrom(range, {
@@ -223,8 +245,8 @@ export class EventHistory {
     const put = row.type === "put";
     const { key, createRevision, revision: modRevision, version, lease } = row;
     const value = put ? this.#rows.readVersion(row.position).value : NO_BYTES;
-    // Follows the rule for reads at the previous revision: the result must not depend on which of
-    // the compacted rows this replica has already removed.
+    // The previous entry counts as gone if its revision is compacted, even if its row is still
+    // there. Otherwise the event would depend on how far this replica has got with removing rows.
     const record = this.#index.get(key);
     const previousPosition =
       record === undefined || modRevision - 1 < this.#state.compactRevision
@@ -248,7 +270,7 @@ export class EventHistory {
   }
 }
 
-/** The size of a change for size limits, in bytes. */
+/** The size of an event and its previous entry, in bytes, as size limits count it. */
 export function eventBytes(event: WatchEvent): number {
   const { previous } = event;
   return entryBytes(event) + (previous === null ? 0 : entryBytes(previous));

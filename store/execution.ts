@@ -1,11 +1,13 @@
 /**
- * Runs one operation, or a transaction with all its operations, in one revision. Everything that
- * can fail comes before the first change:
+ * Runs one operation, or a transaction with all its operations, in one revision. The store can't
+ * roll changes back, so everything that can fail comes before the first change. In that first
+ * phase, the operations only "announce" what they will write and return:
  *
  * ```text
- *   footprint ──▶ `apply` of each operation ──▶ size of the result ──▶ changes and reads, in order
- *   duplicate keys,    comparisons, unknown         invalid revisions
- *   compared ranges    leases, invalid values
+ *   1. the footprint               duplicate keys, ranges that are too large to compare
+ *   2. `apply` of each operation   comparisons, unknown leases, invalid values
+ *   3. the announced reads         invalid revisions, a result that is too large
+ *   4. the changes and the reads, in order, which can't fail
  * ```
  *
  * So writes are checked before reads, as in etcd, and a transaction with several errors gets the
@@ -50,20 +52,29 @@ import {
   sumBytes,
 } from "./result.ts";
 
-/** The entries of a {@linkcode Selection}. */
+/** The entries that were read for a {@linkcode Selection}. */
 export interface Selected {
   readonly entries: readonly StoredEntry[];
-  /** The number of keys in the range, before filters and limit. Scans leave it 0. */
+  /**
+   * The number of keys in the range, before filters and limit. Only a `range` operation counts; it
+   * is 0 for other reads.
+   */
   readonly count: number;
   /** True if entries were left out. */
   readonly more: boolean;
   /** The revision of the store at the time of the read. */
   readonly revision: number;
-  /** With `deferReads`: the read that replaces `entries`, `count` and `more`. */
+  /**
+   * Set if the command defers its reads. `entries`, `count` and `more` are then empty, and the
+   * client's node gets them by running this query.
+   */
   readonly deferred?: RangeQuery | undefined;
 }
 
-/** Counting a key of a past revision takes as long as reading an entry of this size. */
+/**
+ * Counting the keys of a past revision must visit them. Each key takes as long as reading an entry
+ * of this size, and counts that much against the size limit of the result.
+ */
 const COUNTED_KEY_BYTES = 16;
 
 const NOTHING: Selected = { entries: [], count: 0, more: false, revision: 0 };
@@ -88,7 +99,11 @@ export class Execution {
   readonly revision: number;
   readonly #deferReads: boolean;
   readonly #selections: Selection[] = [];
-  /** The changes that a transaction has announced so far. Null if no read can follow them. */
+  /**
+   * The puts and deletes that the transaction's operations have announced so far. They change the
+   * size of later reads. Null if that doesn't matter: outside of a transaction, or if reads are
+   * deferred.
+   */
   #announced: {
     readonly writes: KeyWrite[];
     readonly deletes: { range: KeyRange; count: number }[];
@@ -106,7 +121,10 @@ export class Execution {
     this.#bytesLeft = store.limits.responseBytesMax;
   }
 
-  /** The error if a transaction with this footprint must not begin, otherwise null. */
+  /**
+   * Returns an error if a transaction writes a key twice, or compares too many keys, values or
+   * bytes. Otherwise returns null.
+   */
   *checkTransaction(footprint: Footprint): Steps<ErrorResult | null> {
     if (!this.#deferReads) this.#announced = { writes: [], deletes: [] };
     const duplicate = findDuplicateWrite(footprint);
@@ -152,14 +170,17 @@ export class Execution {
   }
 
   /**
-   * Announces a write. Returns the error if {@linkcode Keys.put} must not be called with it,
-   * otherwise null.
+   * Notes that an operation will put a key, and checks the key and its lease. Returns the error if
+   * {@linkcode Keys.put} must not be called with this write, otherwise null.
    */
   announcePut(write: KeyWrite): ErrorResult | null {
     this.#announced?.writes.push(write);
     return this.keys.checkPut(write);
   }
 
+  /**
+   * Notes that an operation will delete a range, which may let later reads reach further entries.
+   */
   announceDelete(range: KeyRange): void {
     this.#announced?.deletes.push({
       range,
@@ -168,8 +189,9 @@ export class Execution {
   }
 
   /**
-   * Announces entries that an operation returns. Call the result to read them while the changes are
-   * made: it sees the changes of earlier operations.
+   * Notes that an operation will return these entries, so that their size is checked before the
+   * first change. Returns a function that reads them. Call that function in the second phase, when
+   * it sees the changes of the transaction's earlier operations.
    */
   select(selection: Selection): () => Selected {
     this.#selections.push(this.#afterChanges(selection));
@@ -177,10 +199,11 @@ export class Execution {
   }
 
   /**
-   * Sizes are measured before the first change, but thousands of reads can each return a large
-   * value that the transaction has just written. So this counts the announced writes that a read
-   * sees, and returns the selection to measure: each deleted key lets a read with a limit reach one
-   * more entry.
+   * Accounts for the effect of the transaction's own changes on the size of a read. Sizes are
+   * measured before the first change, yet thousands of reads could each return a large value that
+   * the transaction has just written. So this method subtracts the announced puts in the read's
+   * range from the bytes that are left. It returns the selection to measure, with a higher limit if
+   * keys will be deleted: each deleted key lets the read reach one more entry.
    */
   #afterChanges(selection: Selection): Selection {
     const isRange = "countOnly" in selection;
@@ -204,8 +227,8 @@ export class Execution {
   }
 
   /**
-   * Like {@linkcode Execution.select}, for the entries that a write replaces, if the request asks
-   * for them.
+   * Like {@linkcode Execution.select}, for the entries that a write replaces or deletes. `range` is
+   * false if the request doesn't ask for them.
    */
   selectPrevious(range: KeyRange | false): () => Selected {
     if (!range) return selectNothing;
@@ -215,9 +238,9 @@ export class Execution {
   }
 
   /**
-   * Announces a change of queues. It can change a key that the transaction has changed before,
-   * which takes a further revision. So it waits for {@linkcode Execution.finishQueues}, and only
-   * then fills in `result`.
+   * Postpones a change of queues until {@linkcode Execution.finishQueues}, which copies what
+   * `change` returns into `result`. Such a change may write a key that the transaction has written
+   * before, and must then begin another revision. So it has to come after all other changes.
    */
   changeQueues<Result extends OperationResult>(
     result: Result,
@@ -229,7 +252,10 @@ export class Execution {
     return () => result;
   }
 
-  /** Call after all other changes. False if the transaction has no operations of queues. */
+  /**
+   * Makes the postponed changes of queues. Call it after all other changes. Returns false if the
+   * transaction has no operations on queues.
+   */
   finishQueues(): boolean {
     if (this.#queueChanges === undefined) return false;
     this.queues.writer.begin(this.revision);
@@ -238,8 +264,9 @@ export class Execution {
   }
 
   /**
-   * Counts bytes of the result that an operation has computed. They can be many more than the
-   * command has.
+   * Counts bytes that an operation reads or computes against the size limit of the result, and
+   * returns an error beyond that limit. Without it, a small command could make every replica handle
+   * huge values.
    */
   spend(bytes: number): ErrorResult | null {
     this.#bytesLeft -= bytes;
@@ -274,8 +301,9 @@ export class Execution {
   }
 
   /**
-   * A range can read much more than it returns: to sort, filter or count past entries. All replicas
-   * and releases must agree on this number.
+   * The bytes that a `range` operation counts against the size limit. They include what it reads
+   * without returning it: to sort, to filter, or to count the keys of a past revision. This number
+   * decides whether the command fails, so all replicas and releases must compute it alike.
    */
   #rangeCost(operation: RangeOperation): number {
     const { range, revision, limit, keysOnly, countOnly } = operation;
@@ -306,7 +334,7 @@ export class Execution {
       return { ...NOTHING, revision, deferred: this.#queryOf(selection) };
     }
     if ("countOnly" in selection) {
-      // No limit is needed: `checkSelections` has counted all entries.
+      // This read needs no size limit: `checkSelections` has already checked that its entries fit.
       const steps = new RangeReader(() => mvcc).select(
         this.#queryOf(selection),
       );
@@ -320,7 +348,10 @@ export class Execution {
     return { entries, count: 0, more, revision };
   }
 
-  /** Fixes the state that a read sees, which includes the earlier changes of its transaction. */
+  /**
+   * Describes a read so that it can run later with the same result. It sees the current state,
+   * including the changes that its transaction has made so far, unless it names a revision.
+   */
   #queryOf(selection: Selection): RangeQuery {
     const operation = "countOnly" in selection
       ? selection

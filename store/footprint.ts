@@ -26,7 +26,7 @@ export type Footprint =
   /** Only one of the parts runs, and the state decides which. */
   | { readonly type: "either"; readonly parts: readonly Footprint[] };
 
-/** One part of a footprint. */
+/** One thing that a request does, such as writing a key or reading a range. */
 export type Access =
   | StoreAccess
   | { readonly type: "delete"; readonly range: KeyRange }
@@ -43,10 +43,10 @@ export type Access =
   /** Read and write any entries of a Deno KV database. */
   | { readonly type: "useDenoKv"; readonly database: string }
   | {
-    /** Change a queue, which takes the permission to write all keys that begin with it. */
+    /** Change a queue. That needs the permission to write all keys that begin with its name. */
     readonly type: "useQueue";
     readonly queue: Key;
-    /** The size of a message that it adds; 0 if it adds none. */
+    /** The size of the message that the request adds; 0 if it adds none. */
     readonly addedBytes: number;
   }
   | { readonly type: "grantLease" }
@@ -54,9 +54,9 @@ export type Access =
   | { readonly type: "revokeLease"; readonly lease: bigint }
   /** Learn that these keys are attached to a lease, or that their lease exists. */
   | { readonly type: "readLeased"; readonly keys: readonly Key[] }
-  /** Learn something about the data of a database but its keys, such as when a lease expires. */
+  /** Learn something about a database's data other than its keys, such as when a lease expires. */
   | { readonly type: "inspectData" }
-  /** Learn something about a database but its data, such as its revision. */
+  /** Learn something about a database other than its data, such as its revision. */
   | { readonly type: "inspect" }
   /** Read the roles of a user or the permissions of a role. */
   | { readonly type: "readUser"; readonly user: string }
@@ -66,13 +66,13 @@ export type Access =
   | {
     /** Everything else, which only root may do. */
     readonly type: "administer";
-    /** Completes "has no permission to". */
+    /** The action in words, for the error message "User … has no permission to …". */
     readonly action: string;
     /** True if the action adds to the state, so that a full disk refuses it. */
     readonly grows?: boolean;
   };
 
-/** Gives a key a new version. */
+/** A write that gives a key a new version, such as a put. */
 export interface StoreAccess {
   readonly type: "store";
   readonly key: Key;
@@ -81,13 +81,13 @@ export interface StoreAccess {
   /** The lease that the request attaches the key to; 0n for none. */
   readonly lease: bigint;
   /**
-   * The new value also has the current value of this key. If that is another key, the request
-   * deletes it.
+   * The key whose current value becomes part of the new value: the key itself for an append, or the
+   * old key for a rename. If it is another key, the request deletes that key.
    */
   readonly from?: Key;
 }
 
-/** Entries in key order. */
+/** A plain read of a range's entries in key order, without etcd's filters, sorting and count. */
 export interface Scan {
   readonly range: KeyRange;
   /** The maximum number of entries; 0 for no limit. */
@@ -97,11 +97,12 @@ export interface Scan {
 }
 
 /**
- * Entries to return. A range operation can do more than a scan, but has to count its whole range.
+ * The entries that an operation returns. A `range` operation has more options than a scan, but
+ * costs more, because it counts all keys of its range.
  */
 export type Selection = Scan | RangeOperation;
 
-/** All entries of a range. */
+/** A scan that reads all entries of a range, with their values. */
 export function scanOf(range: KeyRange): Scan {
   return { range, limit: 0, keysOnly: false, reverse: false };
 }
@@ -110,7 +111,10 @@ export function all(...parts: Footprint[]): Footprint {
   return { type: "all", parts };
 }
 
-/** Adds the entries that a write replaces or deletes, if the request asks for them. */
+/**
+ * Extends a write's footprint by a read of the entries that it replaces or deletes. `range` is
+ * false if the request doesn't ask for them.
+ */
 export function withPrevious(
   write: Footprint,
   range: KeyRange | false,
@@ -121,8 +125,8 @@ export function withPrevious(
 }
 
 /**
- * Visits the accesses of all branches in order, until `visit` returns something. Null if it never
- * does.
+ * Visits the accesses of all branches in order, and returns the first result of `visit` that isn't
+ * null. Returns null if there is no such result.
  */
 export function findIn<Found>(
   footprint: Footprint,
@@ -153,7 +157,10 @@ export function accessesOf(footprint: Footprint): Access[] {
   return accesses;
 }
 
-/** The highest sum of `weigh` over the accesses that can run together. */
+/**
+ * Sums `weigh` over the accesses of a request, in the worst case: of the branches of a transaction,
+ * only one runs, so only the heaviest branch counts.
+ */
 export function largestSum(
   footprint: Footprint,
   weigh: (access: Access) => number,
@@ -176,7 +183,8 @@ export function rangeOfAccess(access: Access): KeyRange | null {
 }
 
 /**
- * True if a request needs room: a full disk refuses it. Other requests free space or need little.
+ * True if a request adds to the state, so that a node with a full disk refuses it. Other requests
+ * free space, or need very little.
  */
 export function growsStore(footprint: Footprint): boolean {
   return someOf(
@@ -246,7 +254,9 @@ function addKey(key: Key, { keys, deletes }: Writes): Key | null {
 }
 
 /**
- * Collects the writes of each branch separately, so that branches don't conflict with each other.
+ * Like {@linkcode addWrites}, for the branches of a transaction. Each branch is checked against the
+ * earlier writes, but not against the other branch, because only one branch runs. Afterwards,
+ * `before` has the writes of all branches.
  */
 function addBranches(
   branches: readonly Footprint[],

@@ -10,13 +10,13 @@ import { type Key, type KeyRange, pathsOf } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Permission } from "../proto/generated/entry.ts";
 
-/** The `rangeEnd` of a permission without an upper bound. */
+/** The `rangeEnd` of a permission that has no upper bound, as in etcd. */
 const NO_UPPER_BOUND = "\0";
 
 /** What a {@linkcode Grant} allows. */
 export interface GrantOptions {
   readonly roles: readonly string[];
-  /** For all databases. Null if everything is allowed. */
+  /** The user's permissions in all databases. Null if everything is allowed. */
   readonly permissions: readonly Permission[] | null;
   /** The database for calls of the user that don't name one. Absent for `default`. */
   readonly home?: string | undefined;
@@ -27,13 +27,19 @@ export class Grant {
   readonly user: string;
   readonly #options: GrantOptions;
   readonly #database: string;
-  /** The same for other databases. */
+  /** What this user may do in other databases, by their names. A cache for {@linkcode in}. */
   readonly #others = new Map<string, Grant>();
-  /** Null if the user has the role `root`, which may do everything. */
+  /**
+   * The sorted ranges that the user may read and write. Null if the user may do everything, as with
+   * the role `root`.
+   */
   readonly #ranges: Record<"read" | "write", readonly KeyRange[]> | null;
   /** The databases for which the user has any permission. */
   readonly #databases: ReadonlySet<string>;
-  /** True if the user has no tie to another database than `default`, like every user of etcd. */
+  /**
+   * True if the user has neither a permission nor a home in another database than `default`. All
+   * users that come from etcd are like that.
+   */
   readonly #isOnlyInDefault: boolean;
 
   constructor(user: string, options: GrantOptions, database = DEFAULT) {
@@ -74,21 +80,26 @@ export class Grant {
   }
 
   /**
-   * Whether the user has any permission for a database, which need not exist. As in etcd, `default`
-   * needs none, except from users of other databases.
+   * True if the user has any permission for a database, which need not exist. As in etcd, a user
+   * without permissions may still use `default`, unless the user belongs to another database.
    */
   mayUse(database = this.#database): boolean {
     return this.isRoot || this.#databases.has(database) ||
       database === DEFAULT && this.#isOnlyInDefault;
   }
 
-  /** Leases need a permission to write some keys, with the same exception as {@linkcode mayUse}. */
+  /**
+   * True if the user may use leases, which needs the permission to write at least one key. As in
+   * etcd, a user who belongs only to `default` may always use the leases of `default`.
+   */
   get mayUseLeases(): boolean {
     return this.writable?.length !== 0 ||
       this.#database === DEFAULT && this.#isOnlyInDefault;
   }
 
-  /** Sorted and without overlaps; null if everything is allowed. */
+  /**
+   * The ranges that the user may write, sorted and without overlaps; null if everything is allowed.
+   */
   get writable(): readonly KeyRange[] | null {
     return this.#ranges?.write ?? null;
   }
@@ -110,7 +121,7 @@ export class Grant {
   }
 }
 
-/** Sorted ranges without overlaps. */
+/** The ranges of some permissions, sorted. Ranges that overlap or touch are merged. */
 function merge(permissions: readonly Permission[]): KeyRange[] {
   const ranges = permissions.map(({ key, rangeEnd }) => ({
     start: key,
@@ -132,13 +143,17 @@ function merge(permissions: readonly Permission[]): KeyRange[] {
   return merged;
 }
 
-/** Compares the ends of ranges; null is after everything. */
+/**
+ * True if the range end `end` is before `other`. Null means no upper bound, and is after every key.
+ */
 function isBefore(end: Key | null, other: Key | null): boolean {
   return end !== null && (other === null || end < other);
 }
 
 /**
- * The one of the sorted `ranges` that contains `range`, if any. For bookkeeping, its paths count.
+ * Finds the range among the sorted `ranges` that contains all of `range`; undefined if none does.
+ * The reserved keys of queues and locks are compared without their reserved prefix, so the
+ * permission for a name also covers the queue or the lock with that name.
  */
 export function covering(
   ranges: readonly KeyRange[],

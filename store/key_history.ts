@@ -12,7 +12,10 @@ import { type Key, type KeyRange, rangeOf, type StoredEntry } from "./range.ts";
 import type { Renewals } from "./renewals.ts";
 import type { Rows } from "./rows.ts";
 
-/** How many later versions are searched for a renewal of an old version's deadline. */
+/**
+ * How many later versions `lastDeadlineMs` follows at most. Each of them takes a read from the
+ * disk.
+ */
 const LATER_VERSIONS_MAX = 16;
 
 /** What {@linkcode KeyHistory} needs from the store. */
@@ -39,15 +42,20 @@ export class KeyHistory {
     this.#mvcc = store.mvcc;
   }
 
-  /** See {@linkcode Records.revisionAt}. */
+  /**
+   * The revision of a key's last put or delete up to `revision`; 0 if the index has no such
+   * version.
+   */
   revisionAt(key: Key, revision: number): number {
     const record = this.#index.get(key);
     return record ? this.#index.records.revisionAt(record.id, revision) : 0;
   }
 
   /**
-   * Visits the first `keysMax` keys of a range that may have changed after a revision, and returns
-   * the rest of the range. `visit` gets the {@linkcode revisionAt} of each key.
+   * Visits at most `keysMax` keys of a range that may have changed after the revision `after`. The
+   * index skips unchanged keys only in groups, so some visited keys haven't changed. `visit` gets a
+   * {@linkcode revisionAt} function for the key, and its id. Returns the part of the range that is
+   * still to be visited, or null.
    */
   visitChanged(
     range: KeyRange,
@@ -67,8 +75,9 @@ export class KeyHistory {
   }
 
   /**
-   * Of the first `keysMax` candidates in a range, the last change up to `through`; at least
-   * `after`.
+   * Finds the revision of a range's last change after `after` and up to `through`; it is `after` if
+   * there was none. One call examines at most `keysMax` keys, and `rest` is the part of the range
+   * that it hasn't examined, or null.
    */
   lastChange(
     range: KeyRange,
@@ -82,8 +91,8 @@ export class KeyHistory {
   }
 
   /**
-   * Of the first `keysMax` candidates in a range, the keys that have different versions at two
-   * revisions.
+   * Finds the keys of a range that have different versions at two revisions. One call examines at
+   * most `keysMax` keys, and `rest` is the part of the range that it hasn't examined, or null.
    */
   changedKeys(
     range: KeyRange,
@@ -101,8 +110,10 @@ export class KeyHistory {
   }
 
   /**
-   * The Unix time until which an entry with a TTL would have lived, had it stayed. That includes
-   * its renewals, and the renewals of later versions that took over its deadline, as a rename does.
+   * The Unix time at which an old entry with a TTL would have expired if it hadn't been replaced. A
+   * revert needs it, so that it doesn't bring back a key whose time is over. The result includes
+   * the renewals of the entry, and the renewals of later versions that kept its deadline, as after
+   * a rename.
    */
   lastDeadlineMs({ key, modRevision }: StoredEntry): number {
     const position = this.#index.positionAt(
@@ -122,7 +133,8 @@ export class KeyHistory {
       const after = { revision: row.revision + 1, position: 0, count: 1 };
       const [next] = this.#index.positionsFrom(rangeOf(row.key), after);
       const [own, other] = next ? this.#rows.scanVersions(next, 2) : [];
-      // A rename writes the new key right after the delete.
+      // If the next version is a delete, it may be half of a rename, which writes the new key in
+      // the following row. The search then continues with the new key.
       row = own?.type === "delete" && other?.revision === own.revision
         ? other
         : own;

@@ -32,7 +32,7 @@ export interface KeyWrite {
   readonly value: Uint8Array;
   /** The lease or the deadline of the key; 0n for none. */
   readonly lease: bigint;
-  /** The key expires after this time. It replaces `lease`. */
+  /** If set, the key expires this many milliseconds after the write, and `lease` is ignored. */
   readonly ttlMs?: number | undefined;
 }
 
@@ -124,7 +124,10 @@ export class Keys {
     return this.#leases.checkPut(write, this.#state.timeMs);
   }
 
-  /** Returns the new version number of the key. */
+  /**
+   * Writes a new version of a key at `revision`, and moves the key to its new lease. Returns the
+   * key's new version number.
+   */
   put(write: KeyWrite, revision: number): number {
     const { key, value } = write;
     const record = this.#mvcc.record(key);
@@ -147,8 +150,8 @@ export class Keys {
   }
 
   /**
-   * Gives a key that has a deadline the deadline of `write`, without a new version. Returns its
-   * version number.
+   * Gives a key with a TTL the deadline of `write`, without writing a new version. Returns the
+   * key's unchanged version number.
    */
   renew(write: KeyWrite): number {
     const record = this.#mvcc.record(write.key)!;
@@ -158,14 +161,14 @@ export class Keys {
     return record.version;
   }
 
-  /** False if the key doesn't exist. */
+  /** Deletes a key at `revision`. Returns false if the key doesn't exist. */
   delete(key: Key, revision: number): boolean {
     const record = this.#mvcc.find(key);
     if (record !== undefined) this.deleteRecord(record, revision);
     return record !== undefined;
   }
 
-  /** Returns the number of deleted keys. */
+  /** Deletes all keys of a range at `revision`, in steps. Returns the number of deleted keys. */
   *deleteRange(range: KeyRange, revision: number): Steps<number> {
     let deleted = 0;
     yield* this.#mvcc.visitInSteps(range, this.pace, (record) => {
@@ -176,7 +179,10 @@ export class Keys {
     return deleted;
   }
 
-  /** Deletes a key that exists, without a search. */
+  /**
+   * Deletes a key that exists. The caller has its record already, which saves a search in the
+   * index.
+   */
   deleteRecord(record: KeyRecord, revision: number): void {
     this.#detach(record);
     this.#deleteDetached(record, { revision, isExpired: false });
@@ -225,11 +231,14 @@ export class Keys {
       : leaseOfDeadline(this.wallTimeMs + ttlMs);
   }
 
-  /** Separates the newest version of a key from its lease. */
+  /** Removes a key from the list of its lease's keys, if it has a lease. */
   #detach({ key, lease }: KeyRecord): void {
     if (isLease(lease)) this.#leases.detach(key, lease);
   }
 
+  /**
+   * Deletes a key without updating its lease: it has none, it has left it, or the lease is ending.
+   */
   #deleteDetached(
     record: KeyRecord,
     { revision, isExpired }: { revision: number; isExpired: boolean },
@@ -245,7 +254,10 @@ export class Keys {
     }));
   }
 
-  /** Adds a change to the digest and to the entry's events. Every change must go through it. */
+  /**
+   * Adds a change to the digest and to the events of the log entry. Every change must go through
+   * this method, or watchers would miss it, and replicas couldn't detect that they differ.
+   */
   #recordEvent(event: WatchEvent): void {
     const digest = this.#digest;
     digest.number(event.modRevision);

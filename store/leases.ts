@@ -1,6 +1,7 @@
 /**
- * Leases: keys that expire unless kept alive. This module keeps the deadlines, in log time, and the
- * keys attached to each lease; `store.ts` deletes the keys when a lease ends.
+ * Leases. A lease ends unless its client keeps it alive, and the keys that are attached to it are
+ * then deleted. This module keeps the deadlines, in log time, and the keys of each lease; `keys.ts`
+ * deletes the keys.
  *
  * A key with a TTL has no lease, but a deadline (`proto/formats/deadline.ts`).
  *
@@ -19,7 +20,9 @@ import type { LeaseRow, Rows } from "./rows.ts";
 import type { Digest } from "./digest.ts";
 import type { StoreLimits } from "./limits.ts";
 
-/** The package is CommonJS, so its default export is nested in another one. */
+/**
+ * The package is a CommonJS module, so the class is the property `default` of its default export.
+ */
 const BTree = sortedBtree.default;
 
 const compareKeys = (a: Key, b: Key) => a < b ? -1 : a > b ? 1 : 0;
@@ -39,10 +42,12 @@ function compareDeadlines(a: Lease, b: Lease): number {
     (a.lease < b.lease ? -1 : a.lease > b.lease ? 1 : 0);
 }
 
-/** Marks changes of leases in the digest. */
+/** Numbers that tell the kinds of changes apart in the digest (`digest.ts`). */
 const DIGEST_KIND = { grant: 1, renew: 2, end: 3 } as const;
 const MASK_63 = (1n << 63n) - 1n;
-/** Spreads numbers that follow each other over all ids. */
+/**
+ * Multiplying by this odd number turns consecutive log positions into lease ids that are far apart.
+ */
 const MULTIPLIER = 0x9e3779b97f4a7c15n;
 
 export function unknownLease(lease: bigint): ErrorResult {
@@ -57,7 +62,10 @@ export class LeaseIndex {
     undefined,
     compareDeadlines,
   );
-  /** The keys of each lease that a restore has yet to load. A single key takes no set. */
+  /**
+   * The "orphans": keys whose lease doesn't exist yet, by the id of that lease. A restore loads all
+   * keys before their leases. A lease's only key is stored without a set, to save memory.
+   */
   readonly orphans = new Map<bigint, Set<Key> | Key>();
 
   addOrphan(key: Key, lease: bigint): void {
@@ -110,8 +118,9 @@ export class Leases {
   }
 
   /**
-   * True if these sorted ranges contain all attached keys. It skips the keys that share a range, so
-   * its time depends on the number of ranges, and not on the number of keys.
+   * True if all keys of a lease are within these sorted ranges, which a user may write. After each
+   * key it jumps to the end of that key's range. So its time depends on the number of ranges, and
+   * not on the number of keys.
    */
   isWithin(lease: bigint, ranges: readonly KeyRange[]): boolean {
     const keys = this.#index.byId.get(lease)?.keys;
@@ -120,7 +129,8 @@ export class Leases {
       if (key === undefined) break;
       const range = covering(ranges, rangeOf(key));
       if (range === undefined) return false;
-      // The range has the paths of bookkeeping, which follow the head of its kind.
+      // Continues after the end of the range. For a reserved key, such as a lock, the range covers
+      // the name without the reserved prefix (`head`), so that prefix must be added to the end.
       const head = key.slice(0, key.length - pathOf(key).length);
       from = endOf({ start: key, end: range.end && head + range.end });
     }
@@ -142,7 +152,7 @@ export class Leases {
     return this.#index.byDeadline.keysArray().map(({ lease }) => lease);
   }
 
-  /** The attached keys, sorted. */
+  /** The keys that are attached to a lease, sorted. Empty if the lease doesn't exist. */
   keys(lease: bigint): KeySet {
     return this.#index.byId.get(lease)?.keys ?? newKeySet();
   }
@@ -180,7 +190,11 @@ export class Leases {
     return this.#index.orphans.size;
   }
 
-  /** Moves a restored key between two leases that aren't loaded yet; 0n stands for no lease. */
+  /**
+   * Notes that a restore has loaded a version of a key with the lease `to`, or replaced a version
+   * with the lease `from`. The key is attached when the lease itself is loaded. 0n stands for no
+   * lease.
+   */
   moveOrphan(key: Key, { from, to }: { from: bigint; to: bigint }): void {
     if (isLease(from)) this.#index.removeOrphan(key, from);
     if (isLease(to)) this.#index.addOrphan(key, to);
@@ -224,7 +238,7 @@ export class Leases {
     return { type: "lease", lease, ttlMs };
   }
 
-  /** Removes a lease. The caller must have deleted its keys. */
+  /** Removes a lease. The caller must have deleted its keys, but needn't have detached them. */
   end(lease: bigint): void {
     const old = this.#index.byId.get(lease);
     assert(old !== undefined, `Unknown lease ended: ${lease}`);
@@ -252,7 +266,8 @@ export class Leases {
   #choose({ index, offset }: LogPosition): bigint {
     const seed = BigInt(index) << 20n | BigInt(offset);
     let lease = (seed * MULTIPLIER) & MASK_63;
-    // Clients may choose any id, so ids that follow each other can all be taken.
+    // A client may have chosen this id for its own lease. The next attempt is far away, because a
+    // client could also have taken any number of consecutive ids.
     while (lease === 0n || this.#index.byId.has(lease)) {
       lease = (lease * MULTIPLIER + 1n) & MASK_63;
     }

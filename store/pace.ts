@@ -1,6 +1,7 @@
 /**
- * Divides the work of a log entry into steps. Where a step ends must have no effect on the result,
- * because each replica has its own pace.
+ * Divides the work of a log entry into steps, so that a delete of a million keys doesn't stall the
+ * node. Replicas end their steps at different points, so these points must have no effect on the
+ * result.
  *
  * @module
  */
@@ -10,17 +11,20 @@ import type { Steps } from "../base/scheduler.ts";
 export interface StepLimits {
   /** How many keys a step deletes or compares. */
   readonly keysPerStep: number;
-  /** Beyond this many changes of one command, its watchers read them from history. */
+  /**
+   * How many changes of an unfinished command are kept in memory for watchers. If the command makes
+   * more, the watchers read them from the history afterwards.
+   */
   readonly eventsKeptMax: number;
 }
 
-/** A step takes about a millisecond. */
+/** The limits that nodes use. With them, a step takes about a millisecond. */
 export const STEP_LIMITS: StepLimits = {
   keysPerStep: 500,
   eventsKeptMax: 10_000,
 };
 
-/** What the current step may still do. */
+/** Counts how many more keys the current step may delete or compare before it must pause. */
 export class Pace {
   #keysLeft = Infinity;
 
@@ -40,14 +44,20 @@ export class Pace {
   }
 }
 
-/** A result, or the steps that make it. Small requests need no generator. */
+/**
+ * A result, or a generator that computes it in steps. Small requests return their result directly,
+ * which saves the cost of a generator.
+ */
 export type Work<T extends object> = T | Steps<T>;
 
 export function isSteps<T extends object>(work: Work<T>): work is Steps<T> {
   return Symbol.iterator in work;
 }
 
-/** Passes the result of `work` to `next`. With `context`, `next` needn't be a closure. */
+/**
+ * Calls `next` with the result of `work`: at once if there is a result, otherwise after the last
+ * step. `context` is passed on to `next`, so that the caller needn't allocate a closure.
+ */
 export function andThen<T extends object, U extends object, Context>(
   work: Work<T>,
   next: (result: T, context: Context) => Work<U>,

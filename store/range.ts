@@ -26,7 +26,7 @@ export type { Key };
 /** The keys from `start` to `end` (exclusive; null for no upper bound). */
 export type KeyRange = Range;
 
-/** What a delete or a watch selects. A valid request has one of the two. */
+/** The key or the range that a delete or a watch applies to. A valid request has one of the two. */
 export interface Target {
   readonly key?: Key | undefined;
   readonly range?: KeyRange | undefined;
@@ -47,8 +47,10 @@ export function isOneKey({ start, end }: KeyRange): boolean {
 }
 
 /**
- * Where a range really ends: a range that starts among data has only data, and a range that starts
- * in one kind of bookkeeping has only that kind. Null for no upper bound.
+ * The effective end of a range; null for no upper bound. The store keeps queues and locks in
+ * reserved "bookkeeping" keys after all other keys (`proto/formats/bookkeeping.ts`). A range of
+ * ordinary keys is cut off before them, so that listing or deleting "all keys" doesn't touch them.
+ * Likewise, a range that starts among the keys of queues or of locks ends with that kind of keys.
  */
 export function endOf({ start, end }: KeyRange): Key | null {
   const bound = isBookkeeping(start)
@@ -57,7 +59,10 @@ export function endOf({ start, end }: KeyRange): Key | null {
   return bound !== "" && (end === null || end > bound) ? bound : end;
 }
 
-/** The paths of a range of bookkeeping. A range of data stays as it is. */
+/**
+ * Removes the reserved prefix from both ends of a range of bookkeeping keys (queues and locks).
+ * What remains are the names that permissions apply to. A range of ordinary keys stays as it is.
+ */
 export function pathsOf(range: KeyRange): KeyRange {
   const { start, end } = range;
   if (!isBookkeeping(start)) return range;
@@ -80,7 +85,9 @@ export function targetOf({ key = "", range }: Target): KeyRange {
   return range ?? rangeOf(key);
 }
 
-/** What is left of a range after a page, which must have an entry. */
+/**
+ * The part of a range that is still to be read after a page. The page must have at least one entry.
+ */
 export function rangeAfter(
   range: KeyRange,
   { entries, reverse }: { entries: readonly StoredEntry[]; reverse: boolean },
@@ -117,14 +124,14 @@ export function readOf(
   };
 }
 
-/** An entry whose value is still on disk. */
+/** An entry without its value, and where on the disk to find that value. */
 export interface EntryMeta extends Omit<StoredEntry, "value"> {
-  /** The row that has the value. */
+  /** The position of the row that has the value. */
   readonly position: number;
   readonly valueBytes: number;
 }
 
-/** An entry with these properties and a value; without one for reads of only the keys. */
+/** Makes an entry from its metadata and its value. A read of only the keys passes no value. */
 export function entryWith(
   meta: Omit<StoredEntry, "value">,
   value: Uint8Array = NO_BYTES,
@@ -133,14 +140,22 @@ export function entryWith(
   return { key, value, createRevision, modRevision, version, lease };
 }
 
-/** A state of the store. It means the same on all replicas. */
+/**
+ * A point in the store's history at which a read sees the keys. It means the same on all replicas.
+ */
 export interface ReadPoint {
   readonly revision: number;
-  /** Inside a transaction: the rows of the next revision up to this position are visible, too. */
+  /**
+   * Set for a read in the middle of a transaction. The read also sees the transaction's earlier
+   * changes: the rows of the next revision up to this position.
+   */
   readonly position?: number;
 }
 
-/** A read with a fixed state, which replaces the `revision` of the operation. It can run later. */
+/**
+ * A range read that is tied to a point in the history, so that it has the same result whenever it
+ * runs. `at` replaces the `revision` of the operation.
+ */
 export interface RangeQuery {
   readonly operation: RangeOperation;
   readonly at: ReadPoint;
@@ -161,7 +176,7 @@ export function needsValues({ sortTarget }: RangeOperation): boolean {
   return sortTarget === "value";
 }
 
-/** True if an entry is within the bounds of the operation. */
+/** True if an entry passes the operation's filters for its create revision and its mod revision. */
 export function passes(entry: EntryMeta, operation: RangeOperation): boolean {
   const { modRevision, createRevision } = entry;
   const { modRevisionMin, modRevisionMax } = operation;

@@ -17,9 +17,10 @@ interface Bounds {
 }
 
 interface Node<T> extends Bounds {
-  /** Not empty. */
+  /** The values that have this range. A node is removed when it has none left. */
   readonly values: Set<T>;
   height: number;
+  /** The highest `end` in this subtree. A search for a key at or after it skips the subtree. */
   endMax: Key;
   left: Tree<T>;
   right: Tree<T>;
@@ -50,7 +51,11 @@ export class RangeIndex<T> {
     this.#change(range, (values) => values.delete(value));
   }
 
-  /** The values of each range that contains the key. A range keeps its set until that is empty. */
+  /**
+   * Returns one set of values for each range that contains the key. The sets aren't copies: a range
+   * has the same set object for as long as it has any values, so callers can use the set as a map
+   * key.
+   */
   at(key: Key): ReadonlySet<T>[] {
     const found: Set<T>[] = [];
     collect(this.#root, key, found);

@@ -1,9 +1,10 @@
 /**
- * A summary of the deletes whose rows a compaction has removed. A deleted key leaves no other
- * trace, so only this summary can show that a range has had no delete since a compacted revision.
+ * A summary of the deletes whose rows a compaction has removed. A watch may start at a compacted
+ * revision if its range hasn't changed since. But a deleted key leaves no trace after a compaction,
+ * so only this summary can show that the range has had no delete.
  *
- * The summary has a fixed size: it joins neighbors with a long common prefix into one span. So it
- * may report a delete for a range that had none, but it never misses one.
+ * The summary has a bounded size: it joins neighboring keys with a long common prefix into one
+ * span. So it may report a delete for a range that had none, but it never misses a delete.
  *
  * @module
  */
@@ -18,9 +19,15 @@ export interface DeletedSpan {
   readonly revision: number;
 }
 
-/** Each commit of a replica writes the whole summary. */
+/**
+ * The maximum number of spans. It is small because each commit of a replica writes the whole
+ * summary.
+ */
 const SPANS_MAX = 256;
-/** Keys are cut to this length, which keeps their order. */
+/**
+ * Longer keys are cut to this length to keep the summary small. Cutting doesn't reverse their
+ * order.
+ */
 const KEY_BYTES_MAX = 96;
 
 /** The span of a single delete. */
@@ -29,7 +36,10 @@ export function spanOf(key: Key, revision: number): DeletedSpan {
   return { first, last: first, revision };
 }
 
-/** Joins spans until at most `SPANS_MAX` are left. */
+/**
+ * Sorts spans, and joins the neighbors with the longest common prefixes until at most `SPANS_MAX`
+ * spans are left.
+ */
 export function summarize(spans: readonly DeletedSpan[]): DeletedSpan[] {
   const sorted = spans.toSorted((a, b) =>
     a.first < b.first ? -1 : Number(a.first > b.first)
@@ -52,7 +62,10 @@ export function summarize(spans: readonly DeletedSpan[]): DeletedSpan[] {
   return summary;
 }
 
-/** False if no delete in the summary was in the range, at `fromRevision` or later. */
+/**
+ * False if the summary proves that no key of the range was deleted at `fromRevision` or later. True
+ * may be a false alarm, because a span also covers keys that weren't deleted.
+ */
 export function mayHaveDelete(
   summary: readonly DeletedSpan[],
   { range, fromRevision }: { range: KeyRange; fromRevision: number },

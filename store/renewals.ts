@@ -1,8 +1,11 @@
 /**
  * Renewals of TTLs. A version of a key has the deadline with which it was written
- * (`proto/formats/deadline.ts`). A renewal writes no version, so that it neither stores the value
- * again nor fails the checks of other clients. Instead, it writes a small row to the table of
- * leases, which lasts as long as the row of the version, so that a revert knows the deadline.
+ * (`proto/formats/deadline.ts`). A renewal writes no new version: that would store the value again,
+ * and would fail the transactions of other clients that compare the key's revision.
+ *
+ * Instead, a renewal writes a small row with the new deadline to the table of leases. That row
+ * stays until a compaction removes the version, because a revert to the version needs its last
+ * deadline.
  *
  * @module
  */
@@ -13,7 +16,9 @@ import type { KeyRecord } from "./index/key_index.ts";
 import type { LeaseRow, Rows } from "./rows.ts";
 import type { Digest } from "./digest.ts";
 
-/** The package is CommonJS, so its default export is nested in another one. */
+/**
+ * The package is a CommonJS module, so the class is the property `default` of its default export.
+ */
 const BTree = sortedBtree.default;
 
 /** Marks renewals in the digest. */
@@ -56,7 +61,10 @@ export class Renewals {
     return this.#index.get(position);
   }
 
-  /** Call when the row of a version is removed. */
+  /**
+   * Forgets the renewal of the version at a position, if it has one. Call it when a compaction
+   * removes the version's row.
+   */
   remove(position: number): void {
     if (this.#index.delete(position)) {
       this.#store.rows.removeLease(renewalId(position));
@@ -68,7 +76,10 @@ export class Renewals {
     this.#index.clear();
   }
 
-  /** Later changes don't affect the result: the tree is copied on write. */
+  /**
+   * All renewals, as rows of the table of leases. Later changes don't affect the result: the tree
+   * is copied on write.
+   */
   rows(): IteratorObject<LeaseRow> {
     return Iterator.from(this.#index.clone().entries()).map(rowOf);
   }

@@ -1,15 +1,18 @@
 /**
- * Installs the prepared blocks of a backup (`restore_block.ts`), which the log delivers. Clients
- * can't use a database from `begin` until `commit`, so they see all of it or nothing.
+ * Restores a backup into a group. `dkv restore` sends the backup through the log as "restore
+ * steps": `begin`, many `load` steps with blocks of versions (`restore_block.ts`), and `commit`.
+ * Clients can't use a database from `begin` until `commit`, so they see all of it or nothing.
  *
  * ```text
  *   default        begin ─────────── load … load ─────────── commit
- *                    │ creates the databases, hidden           ▲ shows all databases, adds the users
+ *                    │ creates the databases, hidden           ▲ shows all databases,
+ *                    │                                         │ and adds the users
  *   other groups     └──▶ begin ──▶ load … load ──▶ commit ────┘
  * ```
  *
- * A dead command looks like a slow one. So `begin` discards any unfinished restore of the same
- * databases, whose later steps fail because of their id.
+ * The store can't tell whether a `dkv restore` has died or is only slow. So `begin` discards any
+ * unfinished restore of the same databases. Each restore has its own id, so further steps of the
+ * discarded restore fail.
  *
  * @module
  */
@@ -55,12 +58,12 @@ export interface RestoreNeeds {
 }
 
 /**
- * Some encodings double revisions, so the store can't go beyond 2^52. This leaves half for later
- * changes.
+ * The highest revision at which a restored group may continue. Some encodings double revisions, so
+ * the store can't go beyond 2^52, and half of that is left for later changes.
  */
 const REVISION_MAX = 2 ** 51;
 const ID_BYTES_MAX = 32;
-/** Marks steps in the digest. */
+/** Numbers that tell the restore steps apart in the digest (`digest.ts`). */
 const DIGEST_KIND = { clear: 20, load: 21, finish: 22 } as const;
 const DONE: Result = { type: "done" };
 
@@ -70,7 +73,7 @@ export const SUPERSEDED: ErrorResult = errorResult(
   "This restore has ended: another one took over, it was canceled, or its database was deleted",
 );
 
-/** The error for the clients of a database from `begin` until `commit`. */
+/** The error that clients get from a database while it is being restored. */
 export function restoringError(database: string): ErrorResult {
   return errorResult(
     "DATABASE_RESTORING",
@@ -101,7 +104,10 @@ export class Restore {
     return this.state?.isLoading ?? false;
   }
 
-  /** Runs a step at a log time. A step that fails changes no data that clients can see. */
+  /**
+   * Applies one step of a restore; `timeMs` is the log time. A step that fails changes no data that
+   * clients can see.
+   */
   apply(step: RestoreStep, timeMs: number): Result {
     if ("id" in step && (step.id === "" || step.id.length > ID_BYTES_MAX)) {
       return malformed(
@@ -155,8 +161,9 @@ export class Restore {
   }
 
   /**
-   * Deletes the data of the unfinished restores whose id matches. Roles keep their permissions for
-   * `repeated` databases.
+   * Deletes the data of the unfinished restores whose id matches. `repeated` names the databases
+   * that a new restore is about to create again. Roles keep their permissions for these databases,
+   * and lose them for the other deleted databases.
    */
   #discard(
     matches: (id: string | undefined) => boolean,
@@ -173,7 +180,10 @@ export class Restore {
     }
   }
 
-  /** Starts over without versions and leases: the backup's versions and leases must come first. */
+  /**
+   * Removes all versions and leases of the group, and marks it as being loaded by the restore `id`.
+   * The group's revision jumps to at least `revisionMin`, above all revisions in the backup.
+   */
   #clear(id: string, revisionMin: number): RestoreState {
     const { rows, mvcc, compactor, leases, renewals, digest } = this.#store;
     const revision = Math.max(revisionMin, mvcc.revision + 1);
@@ -220,7 +230,9 @@ export class Restore {
   }
 
   /**
-   * Indexes and appends the blocks of a step. Any invalid version ends the restore of this group.
+   * Verifies the blocks of a `load` step, adds their versions to the index, and appends the blocks
+   * to the disk. If a version is invalid, it discards everything that the group has loaded, and
+   * returns the error.
    */
   #install(data: Uint8Array, state: RestoreState): ErrorResult | null {
     const { rows, mvcc, compactor, leases } = this.#store;
@@ -249,12 +261,14 @@ export class Restore {
       blocks = placeBlocks(data, { position: mvcc.nextPosition, visit });
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
-      // The index has versions that the rows don't have.
+      // The index already has the versions before the invalid version, but the disk doesn't. Single
+      // versions can't be taken out of the index, so the group discards all loaded keys.
       this.#clear("", 0);
       return errorResult(error.code, error.message);
     }
     rows.appendBlocks(blocks);
-    // A long history of few keys must not fill the memory and the disk.
+    // Compacts once replaced versions outnumber the existing keys. Otherwise a backup with a long
+    // history of few keys could fill the memory and the disk.
     if (obsoleteRows > mvcc.size && lastRevision > mvcc.compactRevision) {
       compactor.compact(lastRevision);
       obsoleteRows = 0;
@@ -297,7 +311,11 @@ export class Restore {
     return DONE;
   }
 
-  /** Compacts the history, because clients may have seen other changes at the old revisions. */
+  /**
+   * Ends the loading, and makes the restored history unreadable. Clients of the old cluster may
+   * have seen other changes at the same revisions, so their reads and watches at these revisions
+   * must fail.
+   */
   #finish(state: RestoreState): void {
     this.#store.compactor.compact(state.revision);
     this.#store.digest.number(DIGEST_KIND.finish);

@@ -1,6 +1,7 @@
 /**
- * The versions in a step of a restore. They arrive in the blocks in which replicas store them, so a
- * replica only verifies and indexes each version, and copies whole blocks to its disk.
+ * Encodes and verifies the versions in a `load` step of a restore. They arrive in the same blocks
+ * in which replicas store them (`block_meta.ts`), so a replica only verifies and indexes each
+ * version, and copies whole blocks to its disk.
  *
  * @module
  */
@@ -17,7 +18,7 @@ import {
 
 const META = 1;
 const VALUES = 2;
-/** The tags and lengths of both fields. */
+/** The most bytes that the protobuf tags and lengths of a block's two fields take. */
 const FIELD_BYTES_MAX = 12;
 
 const writer = new Writer();
@@ -35,8 +36,9 @@ export function encodeBlocks(blocks: readonly VersionBlock[]): Uint8Array {
 }
 
 /**
- * Places the blocks one after the other from `position` on, and verifies them. `visit` gets each
- * version that is valid by itself. The blocks are views of `data`.
+ * Decodes and verifies the blocks in `data`, and gives them consecutive row positions from
+ * `position` on. `visit` gets each version after its own fields were checked; the caller must check
+ * the order of the revisions. The blocks are views of `data`.
  *
  * @throws {DkvError} MALFORMED
  */
@@ -59,7 +61,10 @@ export function placeBlocks(
   return blocks;
 }
 
-/** Returns the position of the last version. */
+/**
+ * Checks the versions of a block and passes each to `visit`. Returns the position of the last
+ * version.
+ */
 function verifyBlock(
   { position, meta, values }: PlacedBlock,
   visit: (row: VersionView) => void,
@@ -90,7 +95,7 @@ function isValid(row: VersionView): boolean {
     return valueBytes === 0 && row.lease === 0n &&
       (createRevision === 0 || createRevision === EXPIRED);
   }
-  // Each put of a key takes a revision.
+  // Each put of a key needs a revision of its own, so the version number can't exceed the revision.
   return createRevision >= 1 && createRevision <= revision &&
     version <= revision;
 }

@@ -13,7 +13,10 @@ import type { RangeQuery, StoredEntry } from "./range.ts";
 export type OperationResult =
   & (Exclude<api.OperationResult, { type: "transact" }> | TransactResult)
   & {
-    /** With `deferReads`: the read that replaces `previous`, or `entries`, `count` and `more`. */
+    /**
+     * Set if the command defers its reads. `previous`, or `entries`, `count` and `more`, are then
+     * empty, and the client's node gets them by running this query.
+     */
     readonly deferred?: RangeQuery | undefined;
   };
 
@@ -22,7 +25,7 @@ interface TransactResult extends api.TransactResponse {
   readonly results: readonly OperationResult[];
 }
 
-/** The result of a command that has changed nothing. */
+/** The result of a command that has failed. Such a command has changed nothing. */
 export interface ErrorResult {
   readonly type: "error";
   readonly code: ErrorCode;
@@ -61,7 +64,10 @@ export function expectResult<Type extends AnyResult["type"]>(
   );
 }
 
-/** Adds the read that completes a result later, if there is such a read. */
+/**
+ * Attaches a deferred read to a result: the query with which the client's node later fetches the
+ * result's entries. Returns the result unchanged if there is no such query.
+ */
 export function withDeferred(
   result: OperationResult,
   deferred: RangeQuery | undefined,
@@ -69,7 +75,7 @@ export function withDeferred(
   return deferred === undefined ? result : { ...result, deferred };
 }
 
-/** True if a part of the result has still to be read. */
+/** True if a result, or a result nested in it, has a deferred read that is still to be run. */
 export function hasDeferred(result: OperationResult): boolean {
   return result.deferred !== undefined ||
     result.type === "transact" && result.results.some(hasDeferred);
@@ -79,15 +85,19 @@ export function errorResult(code: ErrorCode, message: string): ErrorResult {
   return { type: "error", code, message };
 }
 
-/** For the numbers in the result of an operation of a transaction. */
+/**
+ * The bytes that size limits count for each operation's result in a transaction, besides its
+ * entries.
+ */
 const OPERATION_OVERHEAD_BYTES = 16;
 
 /**
- * The size of a result for size limits, in bytes. Only entries and values count. It looks at all
- * properties, so that it knows the result of a new operation, too.
+ * The size of a result in bytes, as size limits count it: its entries and values, and a fixed
+ * amount for each nested result. It walks all properties instead of naming them, so that it also
+ * covers the results of operations that are added later.
  */
 export function resultBytes(result: Result | OperationResult): number {
-  // Nearly all results are such puts.
+  // A shortcut for the most common result, a put without a previous entry.
   if (result.type === "put" && result.previous === null) return 0;
   return Object.values(result).reduce<number>(
     (sum, field) => sum + bytesOf(field),
@@ -121,13 +131,16 @@ export function entryBytes(entry: StoredEntry): number {
   return entry.key.length + entry.value.length + ENTRY_OVERHEAD_BYTES;
 }
 
-/** For the numbers in an entry. */
+/**
+ * The bytes that size limits count for an entry's revisions, version and lease, besides its key and
+ * value.
+ */
 export const ENTRY_OVERHEAD_BYTES = 64;
 
 /**
- * Copies a result, so that its values are not views of a log entry or a row, which they would keep
- * in memory. The copy lacks the undefined properties that decoding adds, such as `header`.
- * `convert` replaces each entry.
+ * Copies a result deeply. The values of the original are views of a whole log entry or block of
+ * rows, which they would keep in memory. The copy lacks the undefined properties that decoding
+ * adds, such as `header`. Each entry is passed through `convert` before it is copied.
  */
 export function copyResult<Part>(
   part: Part,

@@ -10,7 +10,10 @@ import type { KeyView } from "./index/key_arena.ts";
 import type { TimeOfDay } from "./eras.ts";
 import type { DeletedSpan } from "./removed_deletes.ts";
 
-/** The `createRevision` of a delete because a TTL or a lease ran out. In other deletes, it is 0. */
+/**
+ * Marks a delete that happened because a TTL or a lease ran out. The row of such a delete has this
+ * number as its `createRevision`; the rows of other deletes have 0.
+ */
 export const EXPIRED = 1;
 
 /** A version of a key without its value. In a delete, `version` and `lease` are 0. */
@@ -31,30 +34,35 @@ export interface VersionRow extends VersionMeta {
   readonly value: Uint8Array;
 }
 
-/** A version as a scan finds it. */
+/**
+ * A version as a scan of the rows returns it: with the size of its value, but without the value.
+ */
 export interface ScannedVersion extends VersionMeta {
   readonly valueBytes: number;
 }
 
-/** A version during a scan, which reuses the object and its key for the next one. */
+/**
+ * A version that is only valid during one call of a scan's callback. The scan reuses the object and
+ * its key for the next version, so that it allocates nothing.
+ */
 export interface VersionView extends Omit<ScannedVersion, "key" | "type"> {
   readonly key: KeyView;
 }
 
 /** Several versions, in the form in which the disk keeps them. */
 export interface VersionBlock {
-  /** See `block_meta.ts`. */
+  /** Everything about the versions but their values, as `block_meta.ts` encodes it. */
   readonly meta: Uint8Array;
   /** The values of all versions, concatenated. */
   readonly values: Uint8Array;
 }
 
 export interface PlacedBlock extends VersionBlock {
-  /** The position from which the positions in `meta` count. */
+  /** The row position of the block. The positions in `meta` are relative to it. */
   readonly position: number;
 }
 
-/** A lease on disk. The attached keys are recorded in their own rows. */
+/** A lease on disk. It doesn't list its keys: the row of each key's version names the lease. */
 export interface LeaseRow {
   readonly lease: bigint;
   readonly ttlMs: number;
@@ -96,8 +104,8 @@ export interface Rows {
   /** The values of several rows, in the same order. Throws like `readVersion`. */
   readValues(positions: readonly number[]): Uint8Array[];
   /**
-   * Removes rows in ascending order, and returns how many: fewer than all if they are large, but at
-   * least one.
+   * Removes the rows at these ascending positions, and returns how many it removed. If the rows are
+   * large, it stops early so that the call stays short, but it removes at least one.
    */
   removeVersions(positions: readonly number[]): number;
   /** Reads up to `limit` rows from position `from` on, in ascending order, without values. */
@@ -111,15 +119,22 @@ export interface Rows {
   /** Removes all versions and leases. */
   clearKeys(): void;
 
-  /** Inserts or replaces, like the other methods whose names begin with `put`. */
+  /**
+   * Inserts the row of a lease or replaces it. The other methods whose names begin with `put` do
+   * the same.
+   */
   putLease(row: LeaseRow): void;
   removeLease(lease: bigint): void;
   /**
-   * Up to `limit` leases after the given one, or from the first, in an order that the rows choose.
+   * Reads a page of up to `limit` leases. `after` is the last lease of the previous page, or null
+   * for the first page. The implementation chooses the order.
    */
   leases(after: bigint | null, limit: number): LeaseRow[];
 
-  /** `data` is only called when the row is written, with the next commit. */
+  /**
+   * Stores a client's session. `data` encodes it, and is only called at the next commit, because a
+   * busy session changes many times between two commits.
+   */
   putSession(client: string, data: () => Uint8Array): void;
   removeSession(client: string): void;
   sessions(): SessionRow[];
@@ -138,11 +153,17 @@ export interface StoreState extends TimeOfDay {
   readonly revision: number;
   /** The position of the last row that was written. */
   readonly position: number;
-  /** Older revisions can't be read anymore, and watched only as `EventHistory.hasChangesFrom` says. */
+  /**
+   * The revision of the last compaction. Older revisions can't be read anymore. A watch can start
+   * before it only if `EventHistory.hasChangesFrom` allows that.
+   */
   readonly compactRevision: number;
   /** The revision of the last compaction that wasn't automatic. No watch can start before it. */
   readonly watchableRevision: number;
-  /** The removed deletes since `watchableRevision`. Differs between replicas. */
+  /**
+   * A summary of the deletes since `watchableRevision` whose rows have been removed
+   * (`removed_deletes.ts`). Differs between replicas.
+   */
   readonly removedDeletes: readonly DeletedSpan[];
   /**
    * The compact revision up to which rows have been removed, or are being removed. Differs between
@@ -150,11 +171,15 @@ export interface StoreState extends TimeOfDay {
    */
   readonly physicalRevision: number;
   /**
-   * The position after the last removed row; 0 if the removal has reached `physicalRevision`.
-   * Differs between replicas. A backup uses it to detect a removal.
+   * While a compaction's rows are being removed: the position after the last removed row. 0 once
+   * all rows up to `physicalRevision` are gone. Differs between replicas. A backup uses it to
+   * notice that rows were removed while it read them.
    */
   readonly physicalPosition: number;
-  /** Log time, in milliseconds. */
+  /**
+   * The log time in milliseconds: a clock that leaders advance with their log entries, and that
+   * never goes back. Leases and sessions expire by it.
+   */
   readonly timeMs: number;
   /** The highest cluster version in the applied entries; see `base/version.ts`. */
   readonly clusterVersion: number;
@@ -170,7 +195,10 @@ export interface StoreState extends TimeOfDay {
   readonly catalogueEpoch: number;
   /** The number in the newest group id; 0 if there was never a group. */
   readonly lastGroup: number;
-  /** The members of `default` that aren't leaving; null until the members first change. */
+  /**
+   * The hosts that may get replicas: the members of the group `default` that aren't leaving. Null
+   * until the members first change.
+   */
   readonly hosts: readonly string[] | null;
   /** Absent unless a restore has loaded keys into this group. */
   readonly restore?: RestoreState;
@@ -178,8 +206,11 @@ export interface StoreState extends TimeOfDay {
 
 /** The last restore that loaded keys into a group. */
 export interface RestoreState {
-  /** Empty after it was discarded. */
+  /**
+   * The id that `dkv restore` has chosen for this restore. Empty after the restore was discarded.
+   */
   readonly id: string;
+  /** True from the restore's `begin` until its `commit`. Clients can't use the keys meanwhile. */
   readonly isLoading: boolean;
   /**
    * The revision from which the group continues. The revisions of the loaded versions are lower.
@@ -190,7 +221,10 @@ export interface RestoreState {
   /** The revision and the position of the last loaded version. */
   readonly lastRevision: number;
   readonly lastPosition: number;
-  /** Rows that the next compaction makes removable. */
+  /**
+   * How many of the rows loaded since the last compaction are deletes or have been replaced. When
+   * they outnumber the existing keys, the restore compacts.
+   */
   readonly obsoleteRows: number;
 }
 

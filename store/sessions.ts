@@ -31,16 +31,25 @@ import type { LogPosition } from "./command.ts";
 import type { Rows, SessionRow } from "./rows.ts";
 import type { StoreLimits } from "./limits.ts";
 
-/** About how much memory a result takes. It must be the same on all replicas. */
+/**
+ * About how much memory a result takes. Writes are refused by the sum of these estimates, so all
+ * replicas must compute the same number.
+ */
 function memoryBytes(result: Result): number {
   return 64 + 2 * resultBytes(result);
 }
 
 /** The highest sequence number of a write. */
 export const SEQUENCE_MAX = 2 ** 52 - 1;
-/** Larger results are kept without the values of their entries. */
+/**
+ * A session keeps a larger result without the values of its entries. A retry reads them from the
+ * history.
+ */
 const REMEMBERED_BYTES_MAX = 1024;
-/** The version of an entry that is kept without its value. No real entry has it. */
+/**
+ * The `version` that marks an entry whose value was left out of a kept result. No real entry has
+ * version 0.
+ */
 const IN_HISTORY = 0;
 const RESULT_GONE = errorResult(
   "SEQUENCE_STALE",
@@ -51,12 +60,16 @@ const EXPIRIES_PER_ENTRY_MAX = 100;
 
 interface Session {
   readonly client: string;
-  /** Represents the client in the digest. */
+  /**
+   * A hash of the client's id. It goes into the digest with each write, which is cheaper than the
+   * id.
+   */
   readonly clientHash: number;
+  /** The client has confirmed the results of all writes with lower sequence numbers. */
   doneBelow: number;
-  /** The client's last write. */
+  /** Where in the log, and when, the client last wrote. */
   active: LogPosition;
-  /** By sequence number, all at or above `doneBelow`. */
+  /** The results that the client hasn't confirmed, by their sequence numbers. */
   readonly results: SlidingMap<Result>;
 }
 
@@ -77,11 +90,14 @@ export interface SessionsNeeds {
 
 export class Sessions {
   readonly #store: SessionsNeeds;
-  /** In the order of their last writes. */
+  /**
+   * The sessions by client id, in the order of their last writes: the longest-idle session comes
+   * first.
+   */
   readonly #sessions = new Map<string, Session>();
   /** Sessions whose rows must be written. */
   readonly #dirty = new Set<Session>();
-  /** The last one in `#sessions`. */
+  /** The last session in `#sessions`. Further writes of its client needn't move it to the end. */
   #latest: Session | null = null;
   /** The estimated memory of all results. */
   #bytes = 0;
@@ -103,7 +119,10 @@ export class Sessions {
     return this.#sessions.size;
   }
 
-  /** True if a write has its result, or its client has given it up. */
+  /**
+   * True if a write can't take effect anymore: it has been applied, or its client has confirmed its
+   * sequence number and so no longer waits for it.
+   */
   isOver({ client, sequence }: WriteId): boolean {
     const session = this.#sessions.get(client);
     if (session === undefined) return false;
@@ -117,7 +136,11 @@ export class Sessions {
     return known === undefined ? null : this.#withValues(known);
   }
 
-  /** Returns null if a write must be applied, otherwise its earlier result or an error. */
+  /**
+   * Decides whether a write may be applied, and returns null if so. For a retry, returns the result
+   * of the first attempt. Returns an error if the write id is invalid or stale, if the write has
+   * overtaken a write that it must follow, or if there is no room for its result.
+   */
   admit(writeId: WriteId, at: LogPosition): Result | null {
     const { client, sequence, doneBelow } = writeId;
     const isValid = client !== "" && sequence >= 1 && doneBelow >= 0 &&
@@ -154,7 +177,8 @@ export class Sessions {
       );
     }
     const { sessionBytesMax } = this.#store.limits;
-    // The oldest write of a client is never refused: only then can it confirm the later ones.
+    // Frees memory, or refuses the write. A client's oldest unconfirmed write is never refused: the
+    // client can only confirm later results after that write, so their memory would never be freed.
     while (this.#bytes >= sessionBytesMax && sequence > floor) {
       if (this.#removeIdle(at)) continue;
       return errorResult(
@@ -176,7 +200,8 @@ export class Sessions {
   }
 
   /**
-   * Removes the longest-idle session if there are too many. Returns an error if it is too young.
+   * Makes room for a new session: if there are too many, removes the longest-idle session. Returns
+   * an error if even that session was used so recently that its client may still retry a write.
    */
   #makeRoom(at: LogPosition): Result | null {
     const { sessionsMax, sessionIdleMsMin } = this.#store.limits;
@@ -187,7 +212,10 @@ export class Sessions {
     );
   }
 
-  /** Removes the longest-idle session. False if its client may still retry a write. */
+  /**
+   * Removes the longest-idle session, unless its client may still retry a write. Returns true if it
+   * removed the session.
+   */
   #removeIdle({ timeMs }: LogPosition): boolean {
     const [oldest] = this.#sessions.values();
     const isIdle = oldest !== undefined &&
@@ -203,8 +231,10 @@ export class Sessions {
   ): void {
     const { client, sequence, doneBelow } = writeId;
     const { result, at } = options;
-    // A node that has placed replicas on a former member places them again, under the same write
-    // id.
+    // Two kinds of results aren't kept, because another command with the same write id will follow.
+    // One is a step of a write that consists of several commands. The other is a refused placement
+    // of replicas, such as on a node that has just left: the client's node then chooses other
+    // hosts.
     const isReplanned = result.type === "error" &&
       result.code === "MEMBERSHIP_REFUSED";
     if (writeId.isStep || isReplanned) return;
@@ -231,8 +261,10 @@ export class Sessions {
   }
 
   /**
-   * Large results leave half of the memory to small ones, so that they never slow other clients
-   * down.
+   * The form in which a session keeps a result: a copy if it is small, otherwise a copy without
+   * values. If even that is large, it may only use half of the sessions' memory, so that large
+   * results never get the small writes of other clients refused. Beyond that, a retry gets an
+   * error.
    */
   #toKeep(result: Result): Result {
     const bytes = resultBytes(result);
@@ -245,17 +277,22 @@ export class Sessions {
     return fits ? kept : RESULT_GONE;
   }
 
-  /** Completes a result of `#toKeep` from the history. */
+  /**
+   * Reads the values that `#toKeep` has left out of a result from the history. Returns an error
+   * result if a compaction has removed one of them.
+   */
   #withValues(kept: Result): Result {
     const history = this.#store.mvcc;
     let isComplete = true;
     const result = copyResult(kept, (entry) => {
       if (entry.version !== IN_HISTORY) return entry;
-      // A compaction keeps the versions that were current at its revision.
+      // If the entry's own revision is compacted, reads at the compact revision instead. That still
+      // finds the version, unless it had been replaced by then.
       const at = Math.max(entry.modRevision, history.compactRevision);
       const found = at > history.revision ? null : history.get(entry.key, at);
       isComplete &&= found?.modRevision === entry.modRevision;
-      // The history doesn't have the renewals of deadlines.
+      // Takes `lease` from the kept entry. For a key with a TTL it holds the deadline at the time
+      // of the write, and the history may return another deadline because of renewals.
       return { ...found ?? entry, lease: entry.lease };
     });
     return isComplete ? result : RESULT_GONE;

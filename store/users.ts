@@ -42,25 +42,37 @@ export type UserDirectory = Omit<
 
 export interface Password {
   readonly hash: string;
-  /** Changes with the password. See {@linkcode Caller}. */
+  /**
+   * A number that changes with the password. A login's token carries it, so a new password makes
+   * older tokens invalid.
+   */
   readonly credential: number;
 }
 
-/** What is stored of an access token, and what it is for. */
+/**
+ * What the store keeps of an access token for Deno KV: the database that it opens, and its
+ * credential.
+ */
 export interface AccessToken extends DatabaseAccess {
-  /** Changes with the token. See {@linkcode Caller}. */
+  /**
+   * A number that the token carries. It tells the token from the tokens of deleted users with the
+   * same name.
+   */
   readonly credential: number;
 }
 
-/** Who may use a database. Only `default` has users of its own. */
+/**
+ * A database's name, and the users to check its requests against. Only the group `default` stores
+ * users, so other groups get them from there.
+ */
 export interface DatabaseUsers {
   readonly users: Pick<UserDirectory, "grantOf">;
   readonly database: string;
 }
 
-/** Has all permissions. As in etcd, it can be granted without having been added. */
+/** The role that has all permissions. As in etcd, it can be granted without having been added. */
 const ROOT_ROLE = "root";
-/** While authentication is enabled, this user exists and has that role. */
+/** While authentication is enabled, this user exists and has the role `root`. */
 export const ROOT_USER = "root";
 const DONE: Result = { type: "done" };
 const LIMITED_ROOT = errorResult(
@@ -72,7 +84,7 @@ const ADD_ERRORS = {
   Role: { empty: "ROLE_NAME_EMPTY", exists: "ROLE_EXISTS" },
 } as const;
 const ALL_ALLOWED = new Grant("", { roles: [], permissions: null });
-/** Marks changes of users and roles in the digest. `store.ts` uses the lower numbers. */
+/** Numbers that tell the kinds of changes apart in the digest (`digest.ts`). */
 const DIGEST_KIND = { user: 6, role: 7, secret: 8 } as const;
 
 /** What {@linkcode Users} needs from the store. */
@@ -90,7 +102,7 @@ export class Users {
   readonly #store: UsersNeeds;
   readonly #users = new Map<string, User>();
   readonly #roles = new Map<string, readonly Permission[]>();
-  /** By user, since the last change. */
+  /** A cache of what each user may do. Every change of a user or a role empties it. */
   readonly #grants = new Map<string, Grant>();
 
   constructor(store: UsersNeeds) {
@@ -101,12 +113,12 @@ export class Users {
     }
   }
 
-  /** See {@linkcode StoreState.userRevision}. */
+  /** Counts the changes of users and roles. As in etcd, 1 before the first change. */
   get revision(): number {
     return this.#store.state.userRevision;
   }
 
-  /** See {@linkcode StoreState.tokenSecret}. */
+  /** The secret that signs the tokens of users. Empty while authentication is disabled. */
   get tokenSecret(): string {
     return this.#store.state.tokenSecret;
   }
@@ -116,7 +128,8 @@ export class Users {
   }
 
   /**
-   * Sorted, because a replica that has restarted has them in another order, but not another digest.
+   * The names of all users, sorted. The order of the map differs on a replica that has restarted,
+   * so changing users in that order would give the replicas different digests.
    */
   userNames(): string[] {
     return [...this.#users.keys()].sort();
@@ -141,10 +154,13 @@ export class Users {
     return { hash: user.password, credential: user.credential };
   }
 
-  /** False for users who were added without a password. True if there is no such user. */
+  /**
+   * False if a user was added without a password, and so can't get one later. True if there is no
+   * such user.
+   */
   mayGetPassword(name: string): boolean {
-    // As in etcd, except for root: a cluster that starts with certificates adds it without a
-    // password.
+    // etcd has the same rule. Root is exempt here, because a cluster that starts with certificates
+    // adds root without a password.
     return name === ROOT_USER || this.#users.get(name)?.password !== "";
   }
 
@@ -207,7 +223,10 @@ export class Users {
     return grant;
   }
 
-  /** Null if the user may do everything. */
+  /**
+   * The permissions of a user's access token, or else of all the user's roles. Null if the user may
+   * do everything.
+   */
   #permissionsOf(
     { roles, databaseAccess }: User,
   ): readonly Permission[] | null {
@@ -222,8 +241,8 @@ export class Users {
   }
 
   /**
-   * Revokes all permissions for a deleted database, and deletes the users who could use nothing
-   * else: a new database with its name is not the same.
+   * Revokes all permissions for a deleted database, and deletes the users whose access token was
+   * only for that database. Otherwise they would get access to a new database with the same name.
    */
   databaseDeleted(database: string): void {
     for (const name of this.userNames()) {
@@ -243,8 +262,8 @@ export class Users {
 
   /**
    * Adds the users and roles of a backup, or returns an error and adds none. Users and roles that
-   * exist stay as they are. Only root gets its password if it has none, as in a new cluster with
-   * certificates.
+   * exist stay as they are, with one exception: if root has no password, as in a new cluster with
+   * certificates, it gets the password from the backup.
    */
   restore(rows: readonly UserRow[]): ErrorResult | null {
     const error = this.#checkRestored(rows);
@@ -257,7 +276,8 @@ export class Users {
       }
       const user = decodeRow(readUser, data);
       const known = this.#users.get(name);
-      // Credentials are revisions of this cluster's users.
+      // A credential is the revision of the users at which a secret was set. The backup's
+      // credentials are revisions of another cluster, so the user gets a new credential.
       const hasSecret = user.password !== "" ||
         user.databaseAccess !== undefined;
       const credential = hasSecret ? this.revision + 1 : 0;
@@ -561,7 +581,11 @@ export class Users {
   }
 }
 
-/** What a change would do to the user or the role root, without which nobody could administer. */
+/**
+ * If a change would delete the user root or the role root, or take that role from that user,
+ * returns the text of its refusal; otherwise null. Without root, nobody could administer the
+ * cluster.
+ */
 function protection(change: UserChange): string | null {
   switch (change.type) {
     case "deleteUser":
@@ -596,7 +620,10 @@ function isSame(a: Range, b: Range): boolean {
     a.database === b.database;
 }
 
-/** Sorting is stable, so permissions with the same first key stay in the order of their grants. */
+/**
+ * Orders permissions by their database, and then by their first key. Sorting is stable, so
+ * permissions with the same first key stay in the order in which they were granted.
+ */
 function compareRanges(a: Range, b: Range): number {
   const [left = "", right = ""] = [a.database, b.database];
   if (left !== right) return left < right ? -1 : 1;

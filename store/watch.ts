@@ -1,5 +1,7 @@
 /**
- * Delivers changes of keys to watchers.
+ * Delivers changes of keys to watchers. A "live" watcher gets each change when it is applied. A
+ * "late" watcher is behind, and reads pages of past changes from the history until it has caught
+ * up.
  *
  * ```text
  *              add, from now on or later
@@ -46,11 +48,14 @@ export interface WatchOptions {
   readonly fromRevision: number;
   /** How many matching changes of `fromRevision` an earlier watch has delivered. Default: 0. */
   readonly skip?: number;
-  /** Set `previous` of the events. */
+  /** If true, each event has the entry before the change in `previous`. */
   readonly withPrevious: boolean;
   readonly noPuts: boolean;
   readonly noDeletes: boolean;
-  /** The watch outlasts short outages, because its client may not resume it. Default: false. */
+  /**
+   * If true, the watch stays open `PATIENCE_MS` longer while the node has no leader. It is for
+   * clients that may not resume a watch that has ended. Default: false.
+   */
   readonly isPatient?: boolean;
   /** False if `deliver` would return false. Called before history is read for this watcher. */
   hasRoom(): boolean;
@@ -58,17 +63,20 @@ export interface WatchOptions {
    * Accepts all matching changes up to and including `throughRevision` that have not been delivered
    * yet. Returns false if the consumer has no room; the same events are then delivered again later.
    *
-   * Or accepts a part of the next revision: see {@linkcode isPart}. The last part has no changes of
-   * later revisions, and may be empty.
+   * A revision that is too large for one delivery arrives in parts: see {@linkcode isPart}. The
+   * last part has no changes of later revisions, and may be empty.
    */
   deliver(events: readonly WatchEvent[], throughRevision: number): boolean;
   /**
-   * Called from time to time with the revision up to which all changes have been delivered. A
-   * client that resumes after it needs no history that has been compacted, even if its keys never
-   * change.
+   * Called from time to time with the revision up to which all changes have been delivered. The
+   * client can resume from there. Without these reports, a watch of keys that never change would
+   * have to resume from its first revision, which may be compacted by then.
    */
   progressed?(throughRevision: number): void;
-  /** Like `progressed`, but after a compaction beyond the last report. */
+  /**
+   * Like `progressed`, but called as soon as a compaction passes the last reported revision, from
+   * which the client could then no longer resume.
+   */
   checkpoint?(throughRevision: number): void;
   /** Called when the last page of history has been delivered. */
   caughtUp?(): void;
@@ -91,7 +99,11 @@ export interface Watch {
    * that reported progress can't get ahead of events.
    */
   readonly progress: () => number | null;
-  /** Call while refusing a part of a revision: the next delivery starts that revision over. */
+  /**
+   * Makes the next delivery start at the beginning of the current revision again. A consumer calls
+   * it while it refuses a part of a large revision. It can thus measure all parts first, and send
+   * them in a second pass.
+   */
   readonly repeatRevision: () => void;
 }
 
@@ -118,14 +130,15 @@ export type WatchLimits =
   >;
 
 /**
- * `publish` delivers at most this many events to all watchers together. Beyond it, they read the
- * entry from history, which costs a little more per event, but runs in time slices.
+ * For one log entry, `publish` delivers at most this many events to all watchers together. Further
+ * watchers read the changes from the history. That costs a little more per event, but runs in time
+ * slices, and so doesn't stall the node.
  */
 const DELIVERIES_PER_ENTRY_MAX = 1_000_000;
 
 /**
- * Beyond this, a watcher gets the changes of a log entry from history, in pages. By default,
- * clients of gRPC accept messages of 4 MiB.
+ * The most bytes in one delivery to a live watcher. If a log entry has more, the watcher reads them
+ * from the history, in pages. By default, clients of gRPC refuse messages above 4 MiB.
  */
 const DELIVERY_BYTES_MAX = 3 * 1024 * 1024;
 
@@ -143,12 +156,15 @@ const ROWS_PER_CALL_MAX = 1000;
  * them on another node.
  */
 const LEADERLESS_TIMEOUTS_MAX = 3;
-/** How much longer it keeps patient watches. */
+/** How much longer a node without a leader keeps the watches that have `isPatient`. */
 const PATIENCE_MS = 15_000;
 
-/** Progress is reported when this fraction of the history is new. */
+/**
+ * Watchers are told their progress each time a tenth of the retained history has been replaced, by
+ * time or by revisions. So a client resumes from a revision that is far from being compacted.
+ */
 const PROGRESS_PARTS = 10;
-/** Reports per tick, so that many watchers don't delay the tick. */
+/** At most this many watchers are told their progress in one tick, so that the tick stays short. */
 const REPORTS_PER_TICK_MAX = 500;
 
 interface Watcher {
@@ -161,15 +177,19 @@ interface Watcher {
   /** The row at which the next page of a late watcher starts; 0 if unknown. */
   nextPosition: number;
   state: "live" | "late" | "ended";
-  /** See {@linkcode HistoryOptions.skip}. */
+  /**
+   * How many matching changes of `nextRevision` to leave out, because an earlier watch has
+   * delivered them.
+   */
   skip: number;
   /** True if a part of `nextRevision` has been delivered. */
   isInRevision: boolean;
 }
 
 /**
- * Changes of one command that were too many to keep: the bounds of their keys, and where they
- * begin.
+ * Describes the changes of one large command that were too many to keep in memory: their lowest and
+ * highest key, their revision, and the position of their first row. Watchers of these keys must
+ * read the changes from the history.
  */
 interface UnkeptChanges {
   first: Key;
@@ -184,11 +204,14 @@ export class Watchers {
   readonly #budget: Budget;
   /** All changes up to this revision have been published. */
   #published: number;
-  /** The changes of a paused command, which the store still hides. */
+  /**
+   * The changes that an unfinished command has made so far. Reads don't see them yet, so watchers
+   * must not get them until the command is complete.
+   */
   #held: WatchEvent[] = [];
   #unkept: UnkeptChanges | null = null;
   readonly #live = new RangeIndex<Watcher>();
-  /** In the order in which they get their next pages. */
+  /** The watchers that are behind, in the order in which they get their next pages of history. */
   readonly #late = new Set<Watcher>();
   #isClosed = false;
   /** How long this node has had no leader. */
@@ -198,10 +221,12 @@ export class Watchers {
   /** The revision at the last report, and the time since. */
   #reported: { revision: number; ticks: number };
   /**
-   * The removed deletes at the last report. With further ones, a watch may need a report to resume.
+   * The store's summary of compacted deletes at the last report of progress. When that summary
+   * changes, a watch may no longer be able to resume from an old revision. So a report is then due
+   * even if there is no new revision.
    */
   #reportedDeletes: StoreState["removedDeletes"];
-  /** The revision at the last checkpoint of all watchers. */
+  /** The revision with which `checkpoint` was last called on all live watchers. */
   #checkpointed = 0;
 
   constructor(store: WatchedStore, limits: WatchLimits, budget: Budget) {
@@ -259,9 +284,10 @@ export class Watchers {
   }
 
   /**
-   * Delivers the changes of an applied log entry, or of one of its steps. Must be called for each,
-   * before the store is changed again. It holds up to `heldMax` changes back while the store hides
-   * them.
+   * Delivers the changes of an applied log entry, or of one of its steps, to the live watchers.
+   * Call it after each entry and each step, before the store changes again. The changes of an
+   * unfinished command are held back until it is complete. If there are more than `heldMax`, they
+   * are discarded, and the watchers read them from the history later.
    */
   publish(changes: readonly WatchEvent[], heldMax = Infinity): void {
     const { revision } = this.#store;
@@ -281,7 +307,8 @@ export class Watchers {
     }
     if (events.length > 0 && this.#live.size > 0) this.#publish(events);
     if (this.#store.isRestoring) {
-      // Restored keys have no events, so clients must read them.
+      // A restore loads keys without events, so watchers would miss them. The watches end as if
+      // their history were compacted, which makes clients read the keys again.
       for (const watcher of this.#all()) {
         this.#cancelCompacted(watcher, this.#store.revision);
       }
@@ -298,6 +325,7 @@ export class Watchers {
     }
   }
 
+  /** Frees the changes that are being held back, and notes only which keys and rows they span. */
   #discardHeld(): void {
     const { key, modRevision: revision } = this.#held[0]!;
     const position = this.#store.state.position + 1;
@@ -313,7 +341,9 @@ export class Watchers {
     }
   }
 
-  /** Makes the watchers late that may need dropped changes. */
+  /**
+   * Makes each live watcher whose range overlaps the discarded changes read them from the history.
+   */
   #sendToHistory({ first, last, revision, position }: UnkeptChanges): void {
     for (const watcher of [...this.#live.values()]) {
       const { range } = watcher.options;
@@ -328,7 +358,11 @@ export class Watchers {
     const through = this.#store.revision;
     const completed = new Map<WatchEvent, WatchEvent>();
     let completedBytes = 0;
-    /** Null if that takes too long: a small entry can delete any amount of data. */
+    /**
+     * Returns the events with their previous entries, reading each entry only once for all
+     * watchers. Returns null once too many bytes have been read, because a small log entry can
+     * delete any amount of data. The watcher then reads from the history.
+     */
     const withPrevious = (some: readonly WatchEvent[]) => {
       for (const event of some) {
         if (completed.has(event)) continue;
@@ -346,7 +380,8 @@ export class Watchers {
         if (matching.length === 0) continue;
         const { options } = watcher;
         const own = options.withPrevious ? withPrevious(matching) : matching;
-        // Only history can leave out the changes that an earlier watch has delivered.
+        // A watcher with `skip` must read from the history, because only that path can leave out
+        // the changes that an earlier watch has delivered.
         const isWhole = watcher.skip === 0 && own !== null && fits(own);
         if (isWhole && options.deliver(own, through)) continue;
         this.#makeLate(watcher, matching[0]!.modRevision);
@@ -354,7 +389,11 @@ export class Watchers {
     }
   }
 
-  /** The events of each watched range. Makes the watchers late for which there are too many. */
+  /**
+   * Groups events by the watched ranges that contain their keys. Each range is represented by its
+   * set of watchers. Beyond `DELIVERIES_PER_ENTRY_MAX`, watchers are switched to reading from the
+   * history instead.
+   */
   #candidatesIn(
     events: readonly WatchEvent[],
   ): Map<ReadonlySet<Watcher>, WatchEvent[]> {
@@ -376,7 +415,10 @@ export class Watchers {
     return ofRanges;
   }
 
-  /** The watcher gets the changes from this revision on from history, unless it has ended. */
+  /**
+   * Switches a live watcher to reading from the history, starting at `revision`. Does nothing if
+   * the watcher is already late or has ended.
+   */
   #makeLate(watcher: Watcher, revision: number): void {
     if (watcher.state !== "live") return;
     this.#delist(watcher);
@@ -391,7 +433,8 @@ export class Watchers {
   deliverHistory(): boolean {
     let pages = 0;
     let rows = 0;
-    // A watcher that stays late moves to the end of the set.
+    // A watcher that stays late moves to the end of the set, where this loop would meet it again.
+    // Counting the turns gives each watcher at most one page per call.
     let turns = this.#late.size;
     let moved = false;
     for (const watcher of this.#late) {
@@ -455,7 +498,8 @@ export class Watchers {
 
   /**
    * Ends the watches whose callers have lost their permissions. Must be called after users have
-   * changed, before the changes of the same log entry are published. `of` says where the users are.
+   * changed, before the changes of the same log entry are published. Groups other than `default`
+   * store no users, and pass the users of `default` in `of`.
    */
   checkPermissions(of?: DatabaseUsers): void {
     for (const watcher of this.#all()) {
@@ -478,7 +522,8 @@ export class Watchers {
     );
     const all = this.#all();
     for (const watcher of all) {
-      // A late watcher keeps its position, which is the same on all replicas.
+      // Only live watchers need a new start. A late watcher keeps its row position, which means the
+      // same row in the new store, because positions are equal on all replicas.
       if (watcher.state === "live") advance(watcher, this.#published + 1);
       this.#delist(watcher);
     }
@@ -542,7 +587,10 @@ export class Watchers {
     for (const watcher of this.#all()) this.#cancel(watcher, error);
   }
 
-  /** The callback of another watcher may have ended this watcher already. */
+  /**
+   * Ends a watch with an error. Does nothing if it has ended already, which the callback of another
+   * watcher may have caused.
+   */
   #cancel(
     watcher: Watcher,
     error: DkvError,
@@ -568,7 +616,10 @@ export class Watchers {
     watcher.state = "ended";
   }
 
-  /** Adds a watcher to the late ones or to the live ones, depending on its next revision. */
+  /**
+   * Adds a watcher to the late watchers if it needs past changes, and otherwise to the live
+   * watchers.
+   */
   #enlist(watcher: Watcher): void {
     if (watcher.nextRevision <= this.#store.revision) {
       watcher.state = "late";
@@ -608,7 +659,10 @@ function fits(events: readonly WatchEvent[]): boolean {
   return bytes <= DELIVERY_BYTES_MAX;
 }
 
-/** For an event in the watcher's range. */
+/**
+ * True if a watcher wants an event, going by its revision and its type. The caller has checked that
+ * the key is in the watcher's range.
+ */
 function matches(
   { options, nextRevision }: Watcher,
   event: WatchEvent,
@@ -617,7 +671,10 @@ function matches(
     !(event.type === "put" ? options.noPuts : options.noDeletes);
 }
 
-/** A watch keeps its bounds in memory, so it counts once more for each 512 bytes of them. */
+/**
+ * How many watches this watch counts as, for the limit on watches. It keeps the two keys of its
+ * range in memory, so it counts once more for each 512 bytes of them.
+ */
 function weightOf({ range: { start, end } }: WatchOptions): number {
   return 1 + (start.length + (end?.length ?? 0) >> 9);
 }

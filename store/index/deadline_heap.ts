@@ -1,6 +1,7 @@
 /**
- * The keys with a TTL, the next one to expire first: a binary heap of the ids of the key index. It
- * takes 16 bytes per key, in typed arrays, which the garbage collector doesn't visit.
+ * Sorts the keys that have a TTL by their deadlines, so that the store finds the next key to expire
+ * without a search. It is a binary heap of the ids that the key index (`key_index.ts`) gives its
+ * keys. It takes 16 bytes per key, in typed arrays, which the garbage collector doesn't visit.
  *
  * @module
  */
@@ -12,17 +13,19 @@ const CAPACITY_MIN = 64;
 export class DeadlineHeap {
   readonly #positionOf: (id: number) => number;
   /**
-   * By slot. The root is in slot 1, and the children of a slot are in `2 * slot` and the next one.
+   * The deadline of the key in each slot of the heap; `#ids` has the id of that key. The root is in
+   * slot 1, and the children of a slot are in `2 * slot` and `2 * slot + 1`.
    */
   #deadlines: Float64Array = new Float64Array(CAPACITY_MIN);
   #ids: Int32Array = new Int32Array(CAPACITY_MIN);
-  /** By id; 0 for a key without a deadline. */
+  /** The slot of each key, by the key's id; 0 for a key without a deadline. */
   #slots: Int32Array = new Int32Array(0);
   #size = 0;
 
   /**
-   * Ids differ between replicas. So keys with equal deadlines are ordered by the position of their
-   * newest version, and must be `set` again when that changes.
+   * `positionOf` returns the row position of a key's newest version, which orders keys with equal
+   * deadlines. Ids can't do that: they differ between replicas, so the replicas would delete
+   * expired keys in different orders. Call `set` again whenever a key gets a new version.
    */
   constructor(positionOf: (id: number) => number) {
     this.#positionOf = positionOf;
@@ -71,7 +74,10 @@ export class DeadlineHeap {
     this.#settle(slot, id, deadlineMs);
   }
 
-  /** The ids of the keys whose deadline is up to a time, but at most `countMax`, in any order. */
+  /**
+   * The ids of at most `countMax` keys whose deadline is `timeMs` or earlier, in no particular
+   * order.
+   */
   due(timeMs: number, countMax: number): number[] {
     const ids: number[] = [];
     const visit = (slot: number): void => {
@@ -97,7 +103,11 @@ export class DeadlineHeap {
     }
   }
 
-  /** Moves a free slot up or down until the key fits there. */
+  /**
+   * Puts a key into the heap, starting at a slot whose content may be overwritten. Parents move
+   * down, or children move up, until the key's deadline is in order with its parent and its
+   * children.
+   */
   #settle(slot: number, id: number, deadlineMs: number): void {
     const deadlines = this.#deadlines;
     const ids = this.#ids;
@@ -115,7 +125,7 @@ export class DeadlineHeap {
     this.#write(slot, id, deadlineMs);
   }
 
-  /** True if the key in a slot expires before another one. */
+  /** True if the key in `slot` expires before the key with this id and this deadline. */
   #isBefore(slot: number, id: number, deadlineMs: number): boolean {
     const ownMs = this.#deadlines[slot]!;
     if (ownMs !== deadlineMs) return ownMs < deadlineMs;

@@ -3,11 +3,11 @@
  * This is a hash table with open addressing and Robin Hood hashing.
  *
  * ```text
- *   hash of "b"   101101…0110                slots of the part   hash   id   distance
- *                 └─ part ──┘ └ home slot 6                  5   …0101  7    0
- *                                                            6   …0101  9    1
- *                                                            7   …0110  4    1   ◄── "b" has id 4
- *                                                            0   0      0    empty
+ *   hash of "b"   101101 … 0110          slot   hash    id   distance from its home slot
+ *                 segment  home slot 6   5      …0101   7    0
+ *                                        6      …0101   9    1
+ *                                        7      …0110   4    1   ◄── "b" has id 4
+ *                                        8      0       0    empty
  * ```
  *
  * A key is stored in its home slot or in one of the next slots. On a collision the key that is
@@ -21,16 +21,18 @@
 import { assert } from "../../base/errors.ts";
 import { type KeyArena, KeyView } from "./key_arena.ts";
 
-/** The highest bits of the hash select a part. */
+/**
+ * The table consists of separate segments. This many of the hash's highest bits select a segment.
+ */
 const SEGMENT_BITS = 6;
 const SEGMENTS = 1 << SEGMENT_BITS;
 const SEGMENT_SLOTS_MIN = 8;
 
 /**
- * The maximum distance of a key from its home slot. With evenly distributed hashes, one key in
- * 10^15 would be farther away. But clients could choose keys with colliding hashes. Keys that don't
- * fit are only counted here, and the key index finds them in key order. This bounds the time of a
- * search.
+ * The maximum distance of a key from its home slot, which bounds the time of a search. With evenly
+ * distributed hashes, one key in 10^15 would be farther away, but clients could choose keys with
+ * colliding hashes. The table leaves such keys out and only counts them. The key index then finds
+ * them with a binary search in its sorted list of keys.
  */
 const DISTANCE_MAX = 64;
 
@@ -41,8 +43,9 @@ const SLOT_BITS = 1;
 const SLOT_NUMBERS = 1 << SLOT_BITS;
 
 /**
- * Each part doubles its slots separately, so that no single write has to wait long: up to 20 ns per
- * key of the part, or 0.3 ms with a million keys in the whole index.
+ * One of the independent hash tables that make up the index. Each segment doubles its slots
+ * separately, which takes up to 20 ns per key of the segment, or 0.3 ms with a million keys in the
+ * whole index. Doubling a single large table would make a write wait much longer.
  */
 class Segment {
   slots = new Int32Array(SEGMENT_SLOTS_MIN * SLOT_NUMBERS);
@@ -60,12 +63,15 @@ export class HashIndex {
     this.#keys = keys;
   }
 
-  /** The number of keys, including overflow. For tests: it visits every part. */
+  /** The number of keys, including the keys that didn't fit. For tests: it visits every segment. */
   get size(): number {
     return this.#segments.reduce((sum, { size }) => sum + size, this.#overflow);
   }
 
-  /** The number of keys that didn't fit and can't be found here. */
+  /**
+   * The number of keys that the table has left out because too many hashes collided. `find` doesn't
+   * find these keys, so while the number isn't 0, a miss doesn't prove that a key is absent.
+   */
   get overflow(): number {
     return this.#overflow;
   }
@@ -96,7 +102,8 @@ export class HashIndex {
     const segment = segmentOf(this.#segments, hash);
     const { slots } = segment;
     const last = slots.length - SLOT_NUMBERS;
-    // Moves the following keys one slot back, so that no tombstone is needed.
+    // Moves the following keys one slot back. A search ends at the first empty slot, so it would
+    // miss the keys behind a gap.
     for (;;) {
       const next = at + SLOT_NUMBERS & last;
       if (slots[next + ID] === 0 || distanceOf(slots, next) === 0) break;
@@ -108,7 +115,7 @@ export class HashIndex {
     segment.size--;
   }
 
-  /** Returns the offset of a key's slot in its part, or -1. */
+  /** Returns the offset of a key's slot in the array of its segment, or -1. */
   #find(key: KeyView, hash: number): number {
     const { slots } = segmentOf(this.#segments, hash);
     const last = slots.length - SLOT_NUMBERS;
@@ -124,6 +131,10 @@ export class HashIndex {
     return -1;
   }
 
+  /**
+   * Stores an id at or after its home slot. Counts an overflow if some key would end up too far
+   * away.
+   */
   #insert(segment: Segment, hash: number, id: number): void {
     const { slots } = segment;
     const last = slots.length - SLOT_NUMBERS;

@@ -1,6 +1,7 @@
 /**
- * The bytes of all keys of the key index (`key_index.ts`), packed into arrays. A string for each
- * key would take 26 bytes more, and the garbage collector would have to visit each.
+ * The bytes of all keys of the key index (`key_index.ts`), packed into arrays. A JavaScript string
+ * for each key would take 26 bytes more, and the garbage collector would have to visit every
+ * string.
  *
  * ```text
  *   id       1      2        3     4
@@ -15,26 +16,35 @@ import { latin1At } from "../../base/latin1.ts";
 import type { Key } from "../range.ts";
 
 /**
- * The arena holds at most this many bytes of a key: its head. A key of this length or more also
- * stays a string, so that listing it copies nothing, and comparing it doesn't run in JavaScript.
+ * The arena copies at most this many bytes of a key, called the key's head. For a key of this
+ * length or more, it also keeps the whole string. So listing a long key copies nothing, and the
+ * engine's fast comparison of strings compares it.
  */
 const HEAD_BYTES_MAX = 255;
 const LENGTH_BITS = 8;
 const CHUNK_BITS = 10;
 const CHUNK_KEYS = 1 << CHUNK_BITS;
-/** The room for new keys in a chunk, which bounds how often it is copied. */
+/** A chunk allocates this share of spare bytes, so that it isn't copied for each new key. */
 const SPARE_PART = 1 / 8;
-/** A node may have thousands of groups with few keys. */
+/**
+ * A chunk grows by at most this factor at once. A node may have thousands of groups with few keys,
+ * and room for a full chunk in each group would waste memory.
+ */
 const GROWTH_MAX = 8;
 const NO_BYTES = new Uint8Array(0);
 
-/** Points to a key without allocating anything. Each `of…` method replaces the key. */
+/**
+ * A reusable pointer to the bytes of a key, so that searches allocate no strings. `ofString` and
+ * `ofBytes` make the view point to another key.
+ */
 export class KeyView {
-  /** Holds the head of the key from `start` on. */
+  /**
+   * Holds the head of the key (its first 255 bytes at most) from `start` on, in `headBytes` bytes.
+   */
   bytes: Uint8Array = NO_BYTES;
   start = 0;
   headBytes = 0;
-  /** The whole key if it is long; otherwise null. */
+  /** The whole key if it has `HEAD_BYTES_MAX` bytes or more; otherwise null. */
   long: Key | null = null;
   #copy = NO_BYTES;
 
@@ -48,7 +58,7 @@ export class KeyView {
     return this;
   }
 
-  /** The view is valid for as long as the bytes don't change. */
+  /** Points to a key in `bytes` without copying it. The view is valid until these bytes change. */
   ofBytes(bytes: Uint8Array, start: number, length: number): this {
     this.bytes = bytes;
     this.start = start;
@@ -61,7 +71,7 @@ export class KeyView {
     return this.long === null ? this.headBytes : this.long.length;
   }
 
-  /** -1 after the end of the key. */
+  /** The byte of the key at an offset; -1 after the end of the key. */
   byteAt(at: number): number {
     if (at < this.headBytes) return this.bytes[this.start + at]!;
     return at < this.length ? this.long!.charCodeAt(at) : -1;
@@ -72,11 +82,15 @@ export class KeyView {
   }
 }
 
+/** The keys of `CHUNK_KEYS` consecutive ids. */
 class Chunk {
   bytes: Uint8Array;
-  /** Where the next key goes. */
+  /** The offset in `bytes` at which the next key will be stored. */
   end = 0;
-  /** The start and the length of each head; 0 for an id without a key. */
+  /**
+   * For each id, the offset and the length of its bytes, packed into one number; 0 for an id
+   * without a key.
+   */
   readonly spans = new Int32Array(CHUNK_KEYS);
   long: Map<number, Key> | null = null;
 
@@ -85,8 +99,8 @@ class Chunk {
   }
 
   /**
-   * Drops the bytes of deleted keys, and makes room for more keys of this size, up to one for each
-   * id.
+   * Copies the keys to a new array, without the bytes of deleted keys. The new array has room for a
+   * key of `moreBytes`, and for the keys that the chunk's unused ids will probably get.
    */
   repack(moreBytes: number): void {
     const { bytes: old, spans } = this;
@@ -113,15 +127,16 @@ class Chunk {
 }
 
 /**
- * Keys by id. Ids are small positive integers, and a new one is at most one above the highest so
- * far.
+ * Stores keys by their ids. Ids are small positive integers, and a new id is at most one above the
+ * highest id so far.
  */
 export class KeyArena {
   readonly #chunks: Chunk[] = [];
 
-  /** The id must not have a key. */
+  /** Stores a copy of a key under an id, which must not have a key yet. */
   add(id: number, key: KeyView): void {
-    // The next keys are probably as long as the last ones, which saves growing in steps.
+    // A new chunk starts with the size of the previous chunk, because its keys are probably as
+    // long. Otherwise it would be copied several times while it grows.
     const chunk = this.#chunks[id >>> CHUNK_BITS] ??= new Chunk(
       this.#chunks.at(-1)?.end ?? 0,
     );
@@ -155,7 +170,7 @@ export class KeyArena {
     return this.view(id, stored).toString();
   }
 
-  /** The approximate memory of a key. */
+  /** About how many bytes of memory the key of an id takes. */
   bytesOf(id: number): number {
     const { headBytes, long } = this.view(id, stored);
     return headBytes + (long === null ? 0 : long.length);

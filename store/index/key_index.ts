@@ -1,10 +1,10 @@
 /**
  * The index of all keys, in memory: for each key the revisions and row positions of its versions.
- * Values stay on disk. A key's record has its newest version, and a link to the others
+ * Values stay on disk. A key's record describes its newest version, and links to its older versions
  * (`older_versions.ts`).
  *
  * Each key has an id, a small integer, under which its record is stored. A hash index finds the id
- * of a single key, and a sorted list contains the ids of a range.
+ * of a single key, and a sorted list finds the ids of a range.
  *
  * ```text
  *   get("b")     ──hash index──▶ 4 ┐   id   key   revision   position   …
@@ -31,25 +31,31 @@ import type { VersionRow, VersionView } from "../rows.ts";
 /** What the index keeps of a version besides its key. */
 type Version = Omit<VersionView, "key">;
 
-/** The first `count` versions from a revision and a position on. */
+/**
+ * Selects the first `count` versions whose revision and row position are at least these numbers.
+ */
 type FirstVersions = Record<"revision" | "position" | "count", number>;
 
 /**
- * A copy of a version of a key, usually the newest. After a delete, `createRevision`, `version` and
- * `lease` are 0. `lease` may be the current deadline: see `proto/formats/deadline.ts`.
+ * What the index knows of one version of a key, usually the newest: everything but the value. It is
+ * a copy, which later changes don't affect. For a delete, `createRevision`, `version` and `lease`
+ * are 0. For a key with a TTL, `lease` encodes its deadline (`proto/formats/deadline.ts`).
  */
 export interface KeyRecord extends EntryMeta {
   /** The id of the key in this index. It is reused after the key is removed. */
   readonly id: number;
 }
 
-/** Leases are allocated for `CHUNK_RECORDS` records at a time, once one of them has a lease. */
+/**
+ * The memory for lease ids is allocated for `CHUNK_RECORDS` records at a time, when the first of
+ * these records gets a lease. So keys without leases and TTLs need no such memory.
+ */
 const CHUNK_BITS = 10;
 const CHUNK_RECORDS = 1 << CHUNK_BITS;
 /** Ids are positive 32-bit integers. Memory runs out long before. */
 const RECORDS_MAX = 2 ** 31 - 1;
 
-/** The columns of a record. */
+/** The columns of the table of records. `OLDER` is the link to the key's previous version. */
 const REVISION = 0;
 const POSITION = 1;
 const CREATE_REVISION = 2;
@@ -57,27 +63,29 @@ const VERSION = 3;
 const VALUE_BYTES = 4;
 const OLDER = 5;
 const RECORD_COLUMNS = 6;
-/** The columns of a delete. */
+/** The columns of the table of tombstones. A tombstone is a version that deletes its key. */
 const TOMBSTONE = { revision: 0, position: 1, id: 2, columns: 3 } as const;
 
-/** Approximate memory of a key besides its characters, and of its deadline. */
+/** About how much memory a key takes besides its characters, and how much a deadline adds. */
 const KEY_BYTES = 60;
 const DEADLINE_BYTES = 24;
 
+/** All searches reuse this view of their key, so that they allocate nothing. */
 const sought = new KeyView();
 
+/** The leases of `CHUNK_RECORDS` consecutive ids. */
 interface LeaseChunk {
-  /** Holds deadlines as well as the ids of leases. */
+  /** For each record, the id of its lease, or its encoded deadline, or 0. */
   readonly leases: BigInt64Array;
-  /** False if no key has had a lease. */
+  /** False if the chunk has only ever held deadlines, so that a search for leases can skip it. */
   hasLeases: boolean;
 }
 
 /**
  * The versions of all keys, by their ids.
  *
- * Ids start at 1. The records of removed keys form a free list, in which `revision` holds the next
- * free id, and are reused; their table never shrinks.
+ * Ids start at 1. The records of removed keys form a free list, in which the column `REVISION`
+ * holds the next free id. New keys reuse these records; the table never shrinks.
  */
 class Records {
   readonly keys = new KeyArena();
@@ -90,9 +98,10 @@ class Records {
   #free = 0;
   #size = 0;
   /**
-   * A key whose only version is a delete is about to be removed, and doesn't count. A compaction
-   * keeps the deletes of its own revision, and must still make room: a full node has no later
-   * revisions.
+   * The estimated memory of all keys, except for keys whose only remaining version is a delete. A
+   * compaction keeps the deletes of its own revision. If their keys counted, a node that has run
+   * out of memory couldn't recover by deleting and compacting, because it accepts no write that
+   * would give it a later revision to compact to.
    */
   #keyBytes = 0;
 
@@ -145,8 +154,8 @@ class Records {
   }
 
   /**
-   * Forgets the next version that was replaced up to a revision. Returns its place, or 0 if there
-   * is none.
+   * Forgets the version that was replaced first, if it was replaced at `revision` or earlier.
+   * Returns its row position, negated for a delete, or 0 if there is no such version.
    */
   dropReplaced(revision: number): number {
     const dropped = this.#older.shift(revision);
@@ -158,7 +167,10 @@ class Records {
     return signedPosition;
   }
 
-  /** Forgets the next delete before a revision. */
+  /**
+   * Forgets the oldest delete and returns it, if its revision is below `before`. Otherwise returns
+   * null.
+   */
   dropTombstone(
     before: number,
   ): Record<"position" | "id" | "revision", number> | null {
@@ -218,7 +230,10 @@ class Records {
     chunk.hasLeases ||= isLease(lease);
   }
 
-  /** Negative for a delete, and 0 if the key had no version yet. */
+  /**
+   * The row position of the version that was current at `revision`, negated if that version is a
+   * delete; 0 if the key had no version yet.
+   */
   signedPositionAt(id: number, revision: number): number {
     if (this.revision(id) <= revision) return this.#signedPosition(id);
     return this.#older.signedPosition(this.#older.at(this.#link(id), revision));
@@ -231,7 +246,10 @@ class Records {
     return this.#older.revision(this.#older.at(this.#link(id), revision));
   }
 
-  /** Offers the positions of a key's versions that may be among the lowest. */
+  /**
+   * Passes the row positions of a key's versions to `lowest`, except for positions that it can't
+   * want.
+   */
   offerPositions(id: number, lowest: LowestPositions): void {
     if (this.revision(id) < lowest.revision) return;
     this.#older.visitPositions(this.#link(id), lowest, lowest.offer);
@@ -275,6 +293,7 @@ class Records {
     return this.#leases[id >>> CHUNK_BITS]?.leases[id % CHUNK_RECORDS] ?? 0n;
   }
 
+  /** True if a key's only remaining version is a delete. */
   #isGone(id: number): boolean {
     return this.version(id) === 0 && !this.#older.has(this.#link(id));
   }
@@ -283,7 +302,7 @@ class Records {
     return KEY_BYTES + this.keys.bytesOf(id);
   }
 
-  /** The position of the newest version; negative for a delete. */
+  /** The row position of the key's newest version, negated for a delete. */
   #signedPosition(id: number): number {
     return this.version(id) === 0 ? -this.position(id) : this.position(id);
   }
@@ -306,14 +325,17 @@ class Records {
 }
 
 /**
- * Selects the `count` lowest positions from a revision and a position on, in memory for twice as
- * many.
+ * Collects the `count` lowest row positions among all positions that it is offered, ignoring
+ * positions below `from`. It cuts its list back whenever that reaches twice `count`, so it needs
+ * little memory even if it is offered millions of positions.
  */
 class LowestPositions {
   readonly revision: number;
   readonly from: number;
   readonly count: number;
-  /** Enough positions up to this position have been found. */
+  /**
+   * Higher positions are ignored, because `count` positions up to this position have been found.
+   */
   through = Infinity;
   #found: number[] = [];
 
@@ -339,17 +361,23 @@ export class KeyIndex {
   #records = new Records();
   #hashIndex = new HashIndex(this.#records.keys);
   /**
-   * The key order is only used for ranges, because finding one of 100,000 keys takes seventeen
-   * comparisons, each with a cache miss.
+   * The ids, sorted by their keys. Reads of single keys use the hash index instead, because a
+   * binary search among 100,000 keys takes seventeen comparisons, each with a cache miss.
    */
   #order = this.#newOrder();
   #deadlines = this.#newDeadlines();
   /** The number of keys whose newest version is a put. */
   #live = 0;
-  /** While it is false, `#order` is empty. */
+  /**
+   * False while keys are being loaded and {@linkcode sort} hasn't run. `#order` is empty until
+   * then.
+   */
   #isSorted: boolean;
 
-  /** With `isLoading`, only `load` may be called until {@linkcode sort} has run. */
+  /**
+   * With `isLoading`, the index doesn't keep its keys in order, which makes loading faster. Only
+   * `load` may then add versions until {@linkcode sort} has run.
+   */
   constructor({ isLoading = false } = {}) {
     this.#isSorted = !isLoading;
   }
@@ -374,12 +402,15 @@ export class KeyIndex {
     this.#live = 0;
   }
 
-  /** For reads by id. */
+  /** Reads the records of keys by their ids. */
   get records(): Pick<Records, "get" | "keys" | "revisionAt" | "visitLeased"> {
     return this.#records;
   }
 
-  /** For reads of ranges. Visits include deleted keys; with `onlyLive`, only some of them. */
+  /**
+   * Visits and counts the keys of ranges. A visit includes deleted keys that still have versions;
+   * the option `onlyLive` skips many of them, but not all.
+   */
   get order(): Pick<KeyOrder, "visit" | "count" | "countChanged"> {
     return this.#order;
   }
@@ -392,12 +423,15 @@ export class KeyIndex {
     return this.#deadlines;
   }
 
-  /** True if `load` needs the order already, because the hash index had no room for a key. */
+  /**
+   * True if {@linkcode sort} must run before the next `load`. The hash index has had no room for a
+   * key, so only a search in the sorted keys can find that key again.
+   */
   get mustSort(): boolean {
     return !this.#isSorted && this.#hashIndex.overflow > 0;
   }
 
-  /** Orders the keys that were loaded, which is faster than adding each to the order. */
+  /** Sorts all keys that were loaded so far. That is faster than inserting each key in order. */
   *sort(): Steps<void> {
     if (this.#isSorted) return;
     const records = this.#records;
@@ -410,7 +444,7 @@ export class KeyIndex {
     yield* inSteps(0, ids.length, (start, end) => {
       for (let at = start; at < end; at++) this.#order.push(ids[at]!);
     });
-    // In the order of ids, the records are read without cache misses.
+    // This pass goes by id and not by key, because it then reads the records without cache misses.
     yield* inSteps(1, ids.length + 1, (start, end) => {
       for (let id = start; id < end; id++) {
         this.#order.markChanged(id, records.revision(id));
@@ -442,7 +476,10 @@ export class KeyIndex {
     return this.#records.version(id) > 0;
   }
 
-  /** Adds the next version of a key; `found` must be the result of `get` for the key. */
+  /**
+   * Adds the next version of a key. `found` must be the result of `get` for the key; passing it
+   * saves a second search.
+   */
   append(row: VersionRow, found: KeyRecord | undefined): void {
     const { position, revision, createRevision, version, lease } = row;
     const valueBytes = row.value.length;
@@ -459,8 +496,9 @@ export class KeyIndex {
   }
 
   /**
-   * Like {@linkcode append}, for a version in a block. Returns the id of its key. Check
-   * {@linkcode mustSort} first. If the key has a version already, `beforeReplace` gets its record.
+   * Like {@linkcode append}, for a version that is read from the disk or from a backup. Returns the
+   * id of its key. Check {@linkcode mustSort} first. If the key has a version already,
+   * `beforeReplace` is called with the record of that version.
    */
   load(row: VersionView, beforeReplace?: (record: KeyRecord) => void): number {
     const hash = hashOf(row.key);
@@ -500,12 +538,15 @@ export class KeyIndex {
     this.#deadlines.set(id, deadlineOf(lease));
   }
 
-  /** The position of the version that was current at `revision`; 0 if the key did not exist. */
+  /** The row position of the version that was current at `revision`; 0 if the key didn't exist. */
   positionAt(id: number, revision: number): number {
     return Math.max(0, this.#records.signedPositionAt(id, revision));
   }
 
-  /** Like {@linkcode KeyIndex.positionAt}, for a state that may be inside a transaction. */
+  /**
+   * Like {@linkcode KeyIndex.positionAt}, but also for a read in the middle of a transaction. Such
+   * a read has a `position`, and also sees the changes of the next revision up to that row.
+   */
   positionIn(id: number, { revision, position }: ReadPoint): number {
     if (position !== undefined) {
       const next = this.#records.signedPositionAt(id, revision + 1);
@@ -514,7 +555,7 @@ export class KeyIndex {
     return this.positionAt(id, revision);
   }
 
-  /** The positions of the first versions in a range. */
+  /** The row positions of the earliest versions of the keys in a range, in ascending order. */
   positionsFrom(range: KeyRange, first: FirstVersions): Float64Array {
     const lowest = new LowestPositions(first);
     this.#order.visit(range, (id) => {
@@ -525,9 +566,9 @@ export class KeyIndex {
   }
 
   /**
-   * Forgets up to `countMax` versions that no read or watch from `revision` on needs, and passes
-   * the positions of their rows to `onDropped`, for a delete with its key's id and its revision.
-   * Returns false if none is left.
+   * Forgets up to `countMax` versions that no read or watch from `revision` on needs. `onDropped`
+   * gets the row position of each version, and for a delete also the id of the key and the
+   * revision. Returns false if no such version is left.
    */
   dropCompacted(
     revision: number,
@@ -540,7 +581,8 @@ export class KeyIndex {
     const records = this.#records;
     for (let count = 0; count < countMax; count++) {
       const signedPosition = records.dropReplaced(revision);
-      // The row of a delete goes with its tombstone, whether or not it was replaced.
+      // Reports only replaced puts. Every delete is also in the list of tombstones, and is reported
+      // below, so it would otherwise be reported twice.
       if (signedPosition > 0) onDropped(signedPosition);
       if (signedPosition !== 0) continue;
       const tombstone = records.dropTombstone(revision);

@@ -1,6 +1,7 @@
 /**
- * Builds the indexes of keys and of their leases from the rows. A million keys take seconds, so a
- * node does this in steps, and serves its other databases in between.
+ * Builds the indexes of keys, leases and renewals from the rows on disk when a replica starts. A
+ * million keys take seconds, so a node does this in steps, and serves its other databases in
+ * between.
  *
  * @module
  */
@@ -14,7 +15,7 @@ import { LeaseIndex } from "../leases.ts";
 import { newRenewalIndex } from "../renewals.ts";
 import type { Rows } from "../rows.ts";
 
-/** The versions of one step, which takes about a millisecond. */
+/** How many versions one step loads. That takes about a millisecond. */
 const STEP_VERSIONS = 2048;
 const STEP_LEASES = 512;
 
@@ -26,13 +27,14 @@ export class KeyLoader {
   #rows!: Pick<Rows, "visitVersions" | "leases">;
   #position = 0;
 
-  /** The position of the last row in the index. */
+  /** The position of the last row that has been loaded into the index. */
   get position(): number {
     return this.#position;
   }
 
   /**
-   * Adds the next rows; false after the last ones. All steps must get rows with the same content.
+   * Does the next step of the work, and returns false when the indexes are complete. The rows must
+   * not change between two steps.
    */
   step(rows: Pick<Rows, "visitVersions" | "leases">): boolean {
     this.#rows = rows;
@@ -52,7 +54,7 @@ export class KeyLoader {
     );
   }
 
-  /** Returns false if no row was left. */
+  /** Loads the versions of one step into the index. Returns false if no row was left. */
   #loadVersions(): boolean {
     const before = this.#position;
     this.#rows.visitVersions(before + 1, STEP_VERSIONS, (row) => {

@@ -1,7 +1,10 @@
 /**
- * The ids of all keys in key order: the ordered half of the key index (`key_index.ts`). Each leaf
- * knows how many of its keys exist now, so that the keys of a range are counted without visiting
- * them, and when one of them last changed, so that watches skip quiet keys.
+ * The ids of all keys in key order: the ordered half of the key index (`key_index.ts`). It is a
+ * B-tree with two levels: a list of leaves, each with up to 512 ids. A deleted key stays until a
+ * compaction removes its versions; a key that exists now is "live".
+ *
+ * Each leaf counts its live keys, so that a range is counted without visiting all its keys. It also
+ * knows the revision of its last change, so that a search for changes skips unchanged leaves.
  *
  * ```text
  *   leaves   ids     7 4 9      2 5      1 8 3 6
@@ -20,10 +23,11 @@ import { type KeyArena, KeyView } from "./key_arena.ts";
 
 /** A full leaf is divided into two halves. */
 const LEAF_IDS_MAX = 512;
-const PUSHED_IDS_MAX = 3 / 4 * LEAF_IDS_MAX;
 /**
- * The references from ids to leaves are allocated in chunks, so that they never have to be copied.
+ * `push` fills a leaf only this far. Otherwise, the next key in any leaf would divide that leaf.
  */
+const PUSHED_IDS_MAX = 3 / 4 * LEAF_IDS_MAX;
+/** The table that gives the leaf of each id grows in chunks, so that it never has to be copied. */
 const CHUNK_BITS = 13;
 const CHUNK_IDS = 1 << CHUNK_BITS;
 
@@ -31,9 +35,11 @@ class Leaf {
   readonly ids = new Int32Array(LEAF_IDS_MAX);
   size = 0;
   live = 0;
-  /** None of its keys has changed after this revision. */
+  /** No key of this leaf has changed after this revision. */
   revision = 0;
-  /** Its place among all leaves that have been made, which never changes. */
+  /**
+   * The index of this leaf in `#allLeaves`. Unlike its index in the sorted list, it never changes.
+   */
   readonly number: number;
 
   constructor(number: number) {
@@ -41,7 +47,7 @@ class Leaf {
   }
 }
 
-/** A place between two ids: before `leaves[leaf].ids[at]`. */
+/** A point between two ids in the key order: just before `leaves[leaf].ids[at]`. */
 interface Cursor {
   readonly leaf: number;
   readonly at: number;
@@ -53,7 +59,7 @@ export interface KeyOrderOptions {
   readonly isLive: (id: number) => boolean;
 }
 
-/** Visits an id. Returns false to end. It must not add or delete ids. */
+/** Is called with each id, and returns false to end the visit. It must not add or delete ids. */
 export type VisitId = (id: number) => boolean;
 
 export interface VisitOptions {
@@ -61,7 +67,7 @@ export interface VisitOptions {
   readonly onlyLive?: boolean;
   /** Skip leaves in which no key has changed at this revision or later. */
   readonly changedFrom?: number;
-  /** In descending order. */
+  /** Visit the keys in descending order. */
   readonly reverse?: boolean;
 }
 
@@ -69,21 +75,24 @@ const sought = new KeyView();
 
 export class KeyOrder {
   readonly #options: KeyOrderOptions;
-  /** Sorted by key. A leaf is empty only if there are no keys at all. */
+  /** The leaves in use, sorted by their keys. A leaf is empty only if there are no keys at all. */
   readonly #leaves = [new Leaf(0)];
   /** All leaves by number, including unused leaves. */
   readonly #allLeaves = [...this.#leaves];
   readonly #unusedLeaves: Leaf[] = [];
   /** The number of the leaf of each id. */
   readonly #leafOf: Int32Array[] = [];
-  /** The place after the id that was added last. Other changes may have made it invalid. */
+  /**
+   * The point after the id that was added last, where the next key often belongs. Other changes may
+   * have moved the ids since, so `add` checks it before use.
+   */
   readonly #afterAdded = { leaf: 0, at: 0 };
 
   constructor(options: KeyOrderOptions) {
     this.#options = options;
   }
 
-  /** The number of ids, including deleted keys. For tests: it visits every leaf. */
+  /** The number of ids, including the ids of deleted keys. For tests: it visits every leaf. */
   get size(): number {
     return this.#leaves.reduce((sum, { size }) => sum + size, 0);
   }
@@ -115,8 +124,8 @@ export class KeyOrder {
   }
 
   /**
-   * Like {@linkcode add}, for a key after all others. It leaves room in each leaf for later ones.
-   * Call {@linkcode addLive} if the key exists now.
+   * Like {@linkcode add}, for a key that sorts after all other keys, and without a search. It
+   * doesn't count the key as live: call {@linkcode addLive} if the key exists now.
    */
   push(id: number): void {
     let leaf = this.#leaves.at(-1)!;
@@ -125,7 +134,7 @@ export class KeyOrder {
     this.#setLeaf(id, leaf);
   }
 
-  /** Deletes an id, whose key must not be live. */
+  /** Removes an id. Its key must have been deleted, since the count of live keys doesn't change. */
   delete(id: number): void {
     const leaf = this.#leaf(id);
     const at = leaf.ids.indexOf(id);
@@ -136,18 +145,26 @@ export class KeyOrder {
     this.#unusedLeaves.push(leaf);
   }
 
-  /** Call when a key begins to exist again (1) or ends (-1). */
+  /**
+   * Updates the count of live keys. Call it with 1 when a deleted key is put again, and with -1
+   * when a key is deleted.
+   */
   addLive(id: number, change: 1 | -1): void {
     this.#leaf(id).live += change;
   }
 
-  /** Call for each version of a key. */
+  /**
+   * Records that a key has changed at a revision. Call it for each version, or visits with
+   * `changedFrom` would miss the key.
+   */
   markChanged(id: number, revision: number): void {
     const leaf = this.#leaf(id);
     if (revision > leaf.revision) leaf.revision = revision;
   }
 
-  /** An upper bound for the ids that {@linkcode visit} passes with `changedFrom`. */
+  /**
+   * An upper bound for the number of ids that {@linkcode visit} passes on with this `changedFrom`.
+   */
   countChanged(range: KeyRange, changedFrom: number): number {
     const { first, end } = this.#cursorsOf(range);
     let count = 0;
@@ -158,7 +175,9 @@ export class KeyOrder {
     return count;
   }
 
-  /** Returns the first id whose key is `key` or a later one, or 0. */
+  /**
+   * Returns the id of the first key that is equal to `key` or sorts after it; 0 if there is none.
+   */
   firstFrom(key: KeyView): number {
     const { leaf, at } = this.#find(key);
     const { ids, size } = this.#leaves[leaf]!;
@@ -195,7 +214,7 @@ export class KeyOrder {
     return Math.max(0, count);
   }
 
-  /** Counts the existing keys of a leaf before a place in it. */
+  /** Counts the keys that exist now from the start of the cursor's leaf up to the cursor. */
   #countBefore({ leaf, at }: Cursor): number {
     const { ids } = this.#leaves[leaf]!;
     let count = 0;
@@ -212,7 +231,10 @@ export class KeyOrder {
     return { first: this.#find(sought.ofString(range.start)), end: after };
   }
 
-  /** True if a new key belongs at a place that follows an id of its leaf. */
+  /**
+   * True if a new key belongs at the cursor: after the key before it, and before the key behind it.
+   * Always false at the start of a leaf.
+   */
   #belongsAt(key: KeyView, { leaf, at }: Cursor): boolean {
     const { keys } = this.#options;
     const own = this.#leaves[leaf];
@@ -222,11 +244,11 @@ export class KeyOrder {
     return next === undefined || keys.compare(next, key) > 0;
   }
 
-  /** Finds the place before the first key that is `key` or a later one. */
+  /** Finds the point just before the first key that is equal to `key` or sorts after it. */
   #find(key: KeyView): Cursor {
     const { keys } = this.#options;
     const leaves = this.#leaves;
-    // The last leaf that begins before the key, or the first one.
+    // Finds the last leaf whose first key is before `key`, or else the first leaf.
     let leaf = 0;
     for (let high = leaves.length; high - leaf > 1;) {
       const middle = leaf + high >>> 1;

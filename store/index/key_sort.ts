@@ -1,8 +1,8 @@
 /**
  * Sorts the ids of millions of keys in short steps, with an in-place radix sort (McIlroy, Bostic
- * and McIlroy, "Engineering Radix Sort", 1993). Reading a key takes several cache misses, so the
- * next characters of each key move along with its id (Kärkkäinen and Rantala, "Engineering Radix
- * Sort for Strings", 2008).
+ * and McIlroy, "Engineering Radix Sort", 1993). Reading a key takes several cache misses. So the
+ * sort moves items, each of which holds an id and a copy of the next nine characters of its key
+ * (Kärkkäinen and Rantala, "Engineering Radix Sort for Strings", 2008).
  *
  * ```text
  *   item   id   word    word    word    a word has three characters of nine bits each:
@@ -15,28 +15,35 @@
 import type { Steps } from "../../base/scheduler.ts";
 import { type KeyArena, KeyView } from "./key_arena.ts";
 
-/** The ids of one step, which takes about a millisecond. */
+/** How many ids one step handles. That takes about a millisecond. */
 const STEP_IDS = 8192;
-/** Up to this many ids, comparing is faster than counting. */
+/** Up to this many ids, an insertion sort is faster than another pass of the radix sort. */
 const INSERTION_IDS_MAX = 16;
 /**
- * A pass skips at most this many characters of a common prefix. Without a limit, it could compare
- * long keys again and again.
+ * One pass skips at most this many characters of the prefix that all its keys share. Without a
+ * limit, passes could compare the same long prefixes again and again.
  */
 const SKIP_CHARACTERS_MAX = 64;
-/** One for each byte, after one for the key that has ended. */
+/**
+ * A pass has one bucket for the keys that have ended, and then one bucket for each value of a byte.
+ */
 const BUCKETS = 257;
 const CHARACTER_BITS = 9;
 const WORD_CHARACTERS = 3;
 const ITEM_NUMBERS = 4;
 const ITEM_CHARACTERS = (ITEM_NUMBERS - 1) * WORD_CHARACTERS;
 
-/** Items whose keys have the same first `depth` characters. */
+/**
+ * The items from `start` to `end`, which are still unsorted. Their keys have the same first `depth`
+ * characters.
+ */
 interface Slice {
   readonly start: number;
   readonly end: number;
   readonly depth: number;
-  /** How many of the characters that the items hold come before `depth`. */
+  /**
+   * How many of the characters that are copied into each item have been used for sorting already.
+   */
   readonly used: number;
 }
 
@@ -63,7 +70,10 @@ export function* sortByKey(
   yield* inSteps(0, length, (start, end) => items.getIds(ids, start, end));
 }
 
-/** Loops in a generator are slow, so `run` gets a whole step. */
+/**
+ * Calls `run` for consecutive pieces of the indexes from `start` to `end`, and pauses in between.
+ * `run` loops over a piece itself, because V8 runs loops inside a generator slowly.
+ */
 export function* inSteps(
   start: number,
   end: number,
@@ -75,11 +85,14 @@ export function* inSteps(
   run(start, end);
 }
 
+/** The array that is being sorted. Each item is an id, followed by some characters of its key. */
 class Items {
   readonly #numbers: Int32Array;
   readonly #keys: KeyArena;
   readonly #view = new KeyView();
-  /** For each bucket: its first item that may belong elsewhere, and its end. */
+  /**
+   * For each bucket of the current pass: its first item that hasn't been checked yet, and its end.
+   */
   readonly #next = new Int32Array(BUCKETS);
   readonly #ends = new Int32Array(BUCKETS);
 
@@ -100,7 +113,10 @@ class Items {
     }
   }
 
-  /** Skips what the keys have in common, and copies their next characters to the items. */
+  /**
+   * Skips the prefix that all keys of a slice share, and copies the characters after it into the
+   * items. Returns the slice with its new depth.
+   */
   *fill(slice: Slice): Steps<Slice> {
     const { start, end, depth } = slice;
     const first = this.#key(start, new KeyView());
@@ -125,7 +141,10 @@ class Items {
     return { start, end, depth: shared, used: 0 };
   }
 
-  /** Orders the items by their next character, and adds the parts in which it is the same. */
+  /**
+   * Orders the items of a slice by their next character. Each run of items with the same character
+   * is added to `slices`, to be sorted further.
+   */
   *divide(slice: Slice, slices: Slice[]): Steps<void> {
     const ends = this.#ends.fill(0);
     yield* inSteps(slice.start, slice.end, (from, to) => {
@@ -136,8 +155,8 @@ class Items {
   }
 
   /**
-   * Turns the sizes of the buckets into their bounds, and adds the buckets with several items to
-   * `parts`.
+   * Turns the sizes of the buckets in `#ends` into their bounds, and adds each bucket with more
+   * than one item to `slices`.
    */
   #placeBuckets({ start, depth, used }: Slice, slices: Slice[]): void {
     const ends = this.#ends;
@@ -151,7 +170,10 @@ class Items {
     }
   }
 
-  /** Moves a step's worth of items to their buckets. False if all are there. */
+  /**
+   * Moves up to `STEP_IDS` items to their buckets. Returns false when all items are in their
+   * buckets.
+   */
   #moveSome(used: number): boolean {
     const next = this.#next;
     let left = STEP_IDS;
@@ -165,7 +187,7 @@ class Items {
     return false;
   }
 
-  /** An insertion sort. */
+  /** Sorts a short slice completely, with an insertion sort. */
   sortFew({ start, end }: Slice): void {
     for (let next = start + 1; next < end; next++) {
       for (let at = next; at > start && this.#isBefore(at, at - 1); at--) {

@@ -19,7 +19,8 @@ export class NumberTable {
    */
   readonly #low: Uint32Array[] = [];
   /**
-   * The higher bits, for the chunks that need them. Null if no chunk ever has, as in most stores.
+   * The bits above the lower 32, only for the chunks that have such large numbers. Null if no chunk
+   * has ever had one, as in most stores.
    */
   #high: (Uint32Array | undefined)[] | null = null;
   /** The number of the row with which the first chunk begins. */

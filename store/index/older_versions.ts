@@ -1,7 +1,8 @@
 /**
- * The versions that newer ones have replaced, for all keys of the key index (`key_index.ts`). They
- * form one queue, in the order in which they were replaced. So a write only appends, and a
- * compaction removes from the front, without looking up any key.
+ * The versions that newer versions have replaced, for all keys of the key index (`key_index.ts`).
+ * They form one queue, in the order in which they were replaced. So a write only appends, and a
+ * compaction removes from the front, without looking up any key. The number of a version in this
+ * queue is its "link".
  *
  * ```text
  *   link         1      2      3      4           each key's record has its newest link
@@ -10,10 +11,10 @@
  *   previous     -      -      1      3
  * ```
  *
- * The links of a key form a chain from the newest to the oldest. A key may have millions, so each
- * link also has a jump, which skips as many links as the lowest bit of its depth says (Fenwick, "A
- * New Data Structure for Cumulative Frequency Tables", 1994). A search among n links takes O(log²
- * n) steps.
+ * The links of a key form a chain from the newest to the oldest. A key may have millions of
+ * versions, too many to search one by one. So each link also has a jump, which skips as many links
+ * as the lowest set bit of its depth says (Fenwick, "A New Data Structure for Cumulative Frequency
+ * Tables", 1994). A search among n links takes O(log² n) steps.
  *
  * @module
  */
@@ -22,24 +23,27 @@ import { assert } from "../../base/errors.ts";
 import { NumberTable } from "./number_table.ts";
 
 /**
- * Identifies a version in the queue. A link that is 0, or whose version was removed, ends its
- * chain.
+ * The number of a version in the queue. A key's chain of versions ends at a link that is 0, or
+ * whose version has been removed.
  */
 export type Link = number;
 
 /** A version that has been replaced. */
 export interface OlderVersion {
   readonly revision: number;
-  /** The position of its row; negative for a delete. */
+  /** The position of the version's row, negated if the version is a delete. */
   readonly signedPosition: number;
   readonly replacedAt: number;
   /** The id of the key if a delete has replaced the version; otherwise 0. */
   readonly deletedId: number;
 }
 
-/** The first three columns grow along a chain. */
+/**
+ * The columns of a version. The first three rise from each version of a key to the next, so a chain
+ * can be searched by any of them.
+ */
 const REVISION = 0;
-/** Twice the position, plus 1 for a delete. */
+/** Twice the row position, plus 1 for a delete, because the table can't hold negative numbers. */
 const SIGNED_POSITION = 1;
 const DEPTH = 2;
 const PREVIOUS = 3;
@@ -55,6 +59,7 @@ export class OlderVersions {
     return this.#table.bytes;
   }
 
+  /** True if a link isn't 0, and its version hasn't been removed. */
   has(link: Link): boolean {
     return link >= this.#table.first;
   }
@@ -84,8 +89,8 @@ export class OlderVersions {
   }
 
   /**
-   * Removes the first version if it was replaced at `revision` or earlier. Returns null if it
-   * wasn't.
+   * Removes and returns the first version of the queue, if it was replaced at `revision` or
+   * earlier. Otherwise returns null.
    */
   shift(
     revision: number,
@@ -101,17 +106,20 @@ export class OlderVersions {
     return { link, signedPosition, deletedId };
   }
 
-  /** Counts from 1 at the start of a chain. Returns 0 if the queue doesn't have the link. */
+  /**
+   * The number of a version in its key's chain, from 1 for the oldest; 0 if the queue doesn't have
+   * the link.
+   */
   depth(link: Link): number {
     return this.has(link) ? this.#table.get(link, DEPTH) : 0;
   }
 
-  /** Returns 0 if the queue doesn't have the link. */
+  /** The revision at which a version was written; 0 if the queue doesn't have the link. */
   revision(link: Link): number {
     return this.has(link) ? this.#table.get(link, REVISION) : 0;
   }
 
-  /** See {@linkcode OlderVersion.place}. Returns 0 if the queue doesn't have the link. */
+  /** The row position of a version, negated for a delete; 0 if the queue doesn't have the link. */
   signedPosition(link: Link): number {
     const signedPosition = this.has(link)
       ? this.#table.get(link, SIGNED_POSITION)
@@ -121,14 +129,15 @@ export class OlderVersions {
       : (1 - signedPosition) / 2;
   }
 
-  /** The link in a chain whose version was current at a revision. */
+  /** Searches the chain that ends with `newest` for the version that was current at `revision`. */
   at(newest: Link, revision: number): Link {
     return this.#newestUpTo(newest, REVISION, revision);
   }
 
   /**
-   * Visits the positions of the oldest `count` versions of a chain within these bounds, in no
-   * particular order.
+   * Visits the row positions of at most `count` versions of a chain, in no particular order: the
+   * oldest versions whose revision is at least `revision`, and whose position is between `from` and
+   * `through`.
    */
   visitPositions(
     newest: Link,
@@ -156,7 +165,10 @@ export class OlderVersions {
     }
   }
 
-  /** Throws unless each version of a chain precedes the one that replaced it. For tests. */
+  /**
+   * Throws unless each version of a chain was replaced by the next, at a later revision. `revision`
+   * belongs to the version that replaced `newest`. For tests.
+   */
   assertInvariants(newest: Link, revision: number): void {
     for (let link = newest; this.has(link);) {
       const replacedAt = this.#table.get(link, REPLACED_AT);
@@ -169,6 +181,7 @@ export class OlderVersions {
     }
   }
 
+  /** The newest link of a chain whose number in a column is at most `max`. */
   #newestUpTo(newest: Link, column: number, max: number): Link {
     const above = this.#oldestAbove(newest, column, max);
     return above === 0 ? newest : this.#table.get(above, PREVIOUS);

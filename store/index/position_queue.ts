@@ -1,6 +1,7 @@
 /**
- * Takes row positions in any order, and returns them in ascending order. It sorts millions of them
- * one bucket at a time, so that no step takes long.
+ * Takes row positions in any order, and returns them in ascending order, in which a compaction
+ * removes rows. Sorting millions of positions at once would stall the node. So the queue puts
+ * neighboring positions into buckets, and sorts a bucket only when its turn comes.
  *
  * @module
  */
@@ -8,11 +9,14 @@
 const BUCKET_POSITIONS = 4096;
 
 export class PositionQueue {
-  /** For each bucket by its number, the distances of its positions from its start. */
+  /** The buckets by their numbers. A bucket holds its positions as distances from its own start. */
   readonly #buckets = new Map<number, number[]>();
-  /** The numbers of the buckets in descending order; null after a new one was added. */
+  /**
+   * The numbers of the buckets in descending order; null if a bucket was added since they were
+   * sorted.
+   */
   #order: number[] | null = null;
-  /** The lowest positions, which have left their buckets. */
+  /** The lowest positions in ascending order. They are no longer in their buckets. */
   readonly #sorted: number[] = [];
   #size = 0;
 
@@ -21,7 +25,8 @@ export class PositionQueue {
   }
 
   add(position: number): void {
-    // Only a restore adds positions after the first ones were taken.
+    // The new position belongs among the sorted positions, so these go back into buckets. That is
+    // rare: only a restore adds positions after `first` has been called.
     if (position < (this.#sorted.at(-1) ?? 0)) {
       for (const sorted of this.#sorted.splice(0)) this.#addToBucket(sorted);
     }

@@ -6,8 +6,8 @@
  *     └─ one fails: no change                     └─ one fails: no change
  * ```
  *
- * The overlay is necessary because one write may mutate a key several times, while a key of the
- * store changes at most once per revision.
+ * The overlay is a map in memory that collects the new values. One write may mutate a key several
+ * times, but a key of the store may change only once per revision.
  *
  * @module
  */
@@ -35,7 +35,7 @@ import type { CommandDefinition } from "./definition.ts";
 import { ENQUEUE } from "./queue.ts";
 import { checkCount, checkKey, printable } from "./validate.ts";
 
-/** A key of Deno KV after the mutations so far. */
+/** The value and the expiry that a key of Deno KV has after the mutations so far. */
 interface PendingValue {
   /** Null if the key is deleted. */
   readonly value: DenoKvValue | null;
@@ -44,14 +44,20 @@ interface PendingValue {
 }
 
 /**
- * By the key of the store, in the order in which the write first mentions them. Null for an
- * unchanged key.
+ * The pending value of each key, in the order in which the write first mentions the keys. Null for
+ * a key that the write has only checked.
  */
 type Overlay = Map<Key, PendingValue | null>;
 
-/** A longer bigint takes every node too long to decode, add and encode. */
+/**
+ * The maximum size of the numbers in a sum. Every replica would take too long to decode, add and
+ * encode a longer bigint.
+ */
 const SUM_BYTES_MAX = 1024;
-/** A placeholder in a key: the store knows the versionstamp only when it applies the write. */
+/**
+ * Stands in the footprint for the versionstamp that `setSuffixed` appends to its key, and has the
+ * same length. The real versionstamp isn't known until the write is applied.
+ */
 const NEW_SUFFIX = "\xff".repeat(22);
 
 export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
@@ -136,8 +142,8 @@ function mutate(
   } else if (mutation.type === "set" || mutation.type === "setSuffixed") {
     overlay.set(key, mutation);
   } else {
-    // Only arithmetic reads a stored value, and it fails at the first large value. So a write reads
-    // few bytes.
+    // The bytes that are read here need no limit of their own. Only sum, min and max read a stored
+    // value, and the write fails at the first value that is too large to be a number.
     const entry = overlay.get(key) ? null : mvcc.get(key, 0);
     const current = overlay.get(key)?.value ??
       (entry && decodeStoredValue(entry.value));
@@ -157,7 +163,11 @@ function mutate(
   return null;
 }
 
-/** Makes the changes in the store. A write that changes no entry gets its own revision, too. */
+/**
+ * Writes the overlay and the enqueued messages to the store, in one revision. If that changes no
+ * key, it puts a placeholder key instead, because each commit of Deno KV must get a new
+ * versionstamp.
+ */
 function commit(
   { database, enqueues = [] }: AtomicWrite,
   { overlay, store }: {
@@ -174,7 +184,8 @@ function commit(
     if (value === null) keys.delete(key, revision);
     else keys.put({ key, value: encodeStoredValue(value), lease }, revision);
   }
-  // Enqueues only create keys, so they stay in this revision.
+  // The messages get the same revision as the mutations. That is possible because enqueueing only
+  // creates keys, and so changes no key twice.
   queues.writer.begin(revision);
   for (const message of enqueues) queues.messages.enqueue(message);
   if (mvcc.revision === revision) return;
@@ -192,12 +203,15 @@ function versionSuffix(revision: number): string {
 
 // ------------------------------------------------------------------ arithmetic
 
-/** The messages are the same as in Deno's own store: programs and tests compare them. */
+/**
+ * The error for a mutation that can't be computed. Callers use the same texts as Deno's own
+ * implementation of Deno KV, because programs and tests compare them.
+ */
 function invalid(message: string): ErrorResult {
   return errorResult("VALUE_INVALID", message);
 }
 
-/** What Deno's messages call the types. */
+/** The names of the number types in Deno's error messages. */
 const TYPE_NAMES = {
   number: "Number",
   bigint: "BigInt",
@@ -265,7 +279,9 @@ function sum(
     : invalid("The result of a Sum operation would exceed its range limit");
 }
 
-/** Decodes a limit: undefined if there is none, null if it is invalid. */
+/**
+ * Decodes the minimum or the maximum of a sum: undefined if there is none, null if it is invalid.
+ */
 function toLimit(data: Uint8Array): DenoKvNumber | null | undefined {
   return data.length === 0 ? undefined : readV8Number(data);
 }

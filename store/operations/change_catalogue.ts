@@ -15,13 +15,15 @@ export const CHANGE_CATALOGUE: CommandDefinition<ChangeCatalogue, "done"> = {
   footprint: ({ change }) => ({
     type: "administer",
     action: "change databases",
-    // The other changes move groups away from full disks, among other things.
+    // A full disk refuses only new databases. Other changes must still work, because some of them
+    // move groups away from full disks.
     grows: change.type === "createDatabase",
   }),
 
   apply({ change }, { store: { catalogue, users } }) {
     const result = catalogue.apply(change);
-    // Permissions end with their database.
+    // Removes the permissions for a deleted database, or they would apply to a new database with
+    // its name.
     if (change.type === "deleteDatabase" && result.type === "done") {
       users.databaseDeleted(change.name);
     }

@@ -1,7 +1,7 @@
 /**
  * `compact` discards the history before a revision: reads at older revisions fail from then on.
- * With `raise`, the store continues from that revision, so that the revisions of imported data
- * don't recur.
+ * With `raise`, the revision may be in the future, and the store jumps to it. An import uses that,
+ * so that the store doesn't repeat revisions that clients have seen in the old cluster.
  *
  * @module
  */
@@ -17,8 +17,8 @@ import { checkRevision } from "./validate.ts";
 const DIGEST_KIND = 4;
 
 /**
- * Leaves enough revisions for later changes. Some encodings double revisions, so the store can't go
- * beyond 2^52.
+ * The highest revision to which `raise` may jump. Some encodings double revisions, so the store
+ * can't go beyond 2^52, and it needs room for all later changes.
  */
 const RAISED_REVISION_MAX = 2 ** 50;
 

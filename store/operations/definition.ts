@@ -1,5 +1,6 @@
 /**
- * What a module in this folder defines. `table.ts` lists all of them.
+ * The interfaces that each operation and each command in this folder implements. `table.ts` lists
+ * all operations and commands.
  *
  * @module
  */
@@ -13,9 +14,11 @@ import type { StoreParts } from "../parts.ts";
 import type { ErrorResult, OperationResult, Result } from "../result.ts";
 import type { LogPosition } from "../command.ts";
 
-/** The settings that checks depend on. */
+/** The settings of a node that the `check` functions depend on. */
 export interface RequestLimits {
-  /** The comparisons of a transaction, and the operations of each of its branches. */
+  /**
+   * The maximum number of comparisons in a transaction, and of operations in each of its branches.
+   */
   readonly transactionOperationsMax: number;
 }
 
@@ -30,14 +33,19 @@ interface Definition<Request> {
   footprint(request: Request): Footprint;
 }
 
-/** Makes the change of an operation, and cannot fail. */
+/**
+ * The second phase of an operation: changes the keys and returns the result. It must not fail,
+ * because earlier operations of its transaction have made their changes already.
+ */
 export type PreparedChange = () => Work<OperationResult>;
 
 /** An operation on keys, which can be part of a transaction. */
 export interface OperationDefinition<Request> extends Definition<Request> {
   /**
-   * Looks at the state before the transaction and changes nothing. Returns an error or the change.
-   * So a transaction takes effect completely or not at all.
+   * The first phase of an operation: checks it against the state before the transaction, and
+   * changes nothing. Returns an error, or a function that makes the change. These functions are
+   * only called if no operation has returned an error, so a transaction takes effect completely or
+   * not at all.
    */
   apply(
     request: Request,
@@ -49,7 +57,10 @@ export interface OperationDefinition<Request> extends Definition<Request> {
   query?(request: Request, query: Query): Steps<OperationResult>;
 }
 
-/** Reads at one revision, and pauses after each step. */
+/**
+ * What a transaction without writes reads through. All reads see the same revision, and pause after
+ * each step, so that a large read doesn't stall the node.
+ */
 export interface Query {
   readonly revision: number;
   isTrue(compare: Compare): Steps<boolean>;
@@ -73,11 +84,17 @@ export interface CommandContext {
   readonly store: StoreParts;
   readonly at: LogPosition;
   readonly footprint: Footprint;
-  /** See `defer_reads` in `proto/entry.proto`. */
+  /**
+   * If true, the result has no entries, and only says where to read them. The client's node then
+   * reads them alone, in any size. See `defer_reads` in `proto/entry.proto`.
+   */
   readonly deferReads: boolean;
 }
 
-/** Defines an operation that only returns entries. */
+/**
+ * Defines an operation that only reads. `select` says which entries it reads, and `respond` turns
+ * them into its result.
+ */
 export function defineRead<Request>(read: {
   check(request: Request): void;
   select(request: Request): Selection;

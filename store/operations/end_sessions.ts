@@ -1,5 +1,6 @@
 /**
- * `endSessions` ends the sessions of clients that don't write again. Only nodes send it.
+ * `endSessions` frees the sessions (`store/sessions.ts`) of clients that have closed, and so will
+ * never retry a write. Only nodes send it.
  *
  * @module
  */

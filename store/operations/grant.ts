@@ -30,7 +30,9 @@ export const GRANT: CommandDefinition<GrantRequest, "lease"> = {
   footprint: () => ({ type: "grantLease" }),
 
   apply(request, { store: { leases, restore }, at }) {
-    // A restored group has a new log. The ids of the old group's leases must not recur.
+    // A new lease's id is computed from the log index. A restored group starts a new log, so the
+    // revision of the restore is added. Otherwise a new lease could get the id of a lease that
+    // clients of the old cluster still hold.
     const index = at.index + (restore.state?.revision ?? 0);
     return leases.grant(request, { ...at, index });
   },

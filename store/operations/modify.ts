@@ -68,7 +68,8 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
       valueBytes: operand.length,
       lease,
     } as const;
-    // The result has the new value, which reveals the current value.
+    // `set` and `touch` reveal nothing of the current value. The results of the other functions do,
+    // so these need the permission to read the key, which `from` also demands.
     const write = name === "set" || name === "touch"
       ? store
       : name === "append"
@@ -125,7 +126,10 @@ function keepsValue({ function: name }: ModifyRequest): boolean {
   return name === "keep" || name === "touch";
 }
 
-/** True if a request changes nothing but the deadline of its key, which needs no new version. */
+/**
+ * True if a request only gives its key a new deadline. If the key already has a deadline, that
+ * needs no new version (`store/renewals.ts`).
+ */
 function onlyRenews(request: ModifyRequest, write: KeyWrite): boolean {
   return keepsValue(request) && request.lease !== undefined &&
     !request.returnPrevious &&
@@ -146,8 +150,9 @@ export function checkOperand(operation: ModifyRequest): ErrorResult | null {
 }
 
 /**
- * Computes the new value. `current` is null if the key does not exist; then the new value is the
- * operand, except for `keep` and `set`. All replicas must get the same bytes or the same error.
+ * Computes the new value. `current` is null if the key doesn't exist; then the new value is the
+ * operand, except for `keep`, `touch` and `set`, which fail. All replicas must get the same bytes
+ * or the same error.
  */
 export function modifiedValue(
   operation: ModifyRequest,

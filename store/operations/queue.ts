@@ -33,7 +33,8 @@ export function checkQueue(queue: Key): void {
     0,
     LIMITS.queueBytesMax,
   ]);
-  // In the keys of the store, these two bytes end the queue.
+  // In the store's keys, a slash and a zero byte mark the end of the queue's name. A name that
+  // contained them would reach into the keys of another queue.
   if (queuePartsOf(queue) !== null && !queue.includes("/\0")) return;
   throw malformed(
     `A queue must end in queue:NAME/ and have no zero byte after a slash, unlike ${
@@ -56,14 +57,17 @@ function malformed(text: string): DkvError {
 }
 
 /**
- * Changes of a queue that add no message need no room, so listeners can empty a queue on a full
- * disk.
+ * The footprint of a change to a queue. `addedBytes` is the size of a new message. Without it,
+ * neither a quota nor a full disk refuses the change, so that listeners can still empty the queue.
  */
 function use(queue: Key, addedBytes = 0): Footprint {
   return { type: "useQueue", queue, addedBytes };
 }
 
-/** What it takes to read the messages of a queue. */
+/**
+ * The footprint of reading a queue's messages: the caller must be allowed to read all keys that
+ * begin with the queue's name.
+ */
 export function readQueue(queue: Key): Footprint {
   return { type: "read", range: rangeWith(queue) };
 }
@@ -241,7 +245,8 @@ export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
     checkBetween("length of a holder", holder.length, NAME_BYTES);
   },
 
-  // Unlike `grantLease`, `renewLease` needs no room.
+  // Listening may create a lease, but the footprint says `renewLease`. A full disk refuses
+  // `grantLease`, and then no listener could start to empty the queue.
   footprint: ({ request: { queue, lease } }) =>
     all(use(queue), readQueue(queue), { type: "renewLease", lease }),
 
@@ -260,7 +265,10 @@ export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
   },
 };
 
-/** Only nodes send it. */
+/**
+ * Takes back the messages that a listener's closed stream hasn't sent. Only the node that had the
+ * stream sends this command.
+ */
 export const PAUSE_LISTENER: CommandDefinition<entry.PauseListener, "done"> = {
   result: "done",
   check: ({ queue }) => checkQueue(queue),
@@ -273,7 +281,10 @@ export const PAUSE_LISTENER: CommandDefinition<entry.PauseListener, "done"> = {
   },
 };
 
-/** Only leaders send it. */
+/**
+ * Sets the timers of cron schedules to the occurrences that the leader has computed. Only leaders
+ * send this command.
+ */
 export const PLAN_SCHEDULES: CommandDefinition<entry.PlanSchedules, "done"> = {
   result: "done",
   check() {},

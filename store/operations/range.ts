@@ -14,7 +14,10 @@ export const RANGE: OperationDefinition<RangeOperation> = defineRead({
   respond: (selected) => ({ type: "range", ...selected }),
 });
 
-/** As in etcd, a negative revision is valid, and counts as compacted. */
+/**
+ * Checks the numbers of a range read. As in etcd, a negative revision passes this check, and the
+ * read then fails as if that revision were compacted.
+ */
 export function checkRangeOperation(operation: RangeOperation): void {
   checkRevision(Math.abs(operation.revision));
   checkCount("limit", operation.limit);

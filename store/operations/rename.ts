@@ -33,8 +33,8 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     }
     const { value } = mvcc.read(record.position);
     const write = { key: to, value, lease: record.lease };
-    // Without `spend`, one small transaction could make every replica copy hundreds of large
-    // values.
+    // `spend` counts the copied value against the transaction's limit of bytes. Without it, one
+    // small transaction could make every replica copy hundreds of large values.
     const error = execution.announcePut(write) ?? execution.spend(value.length);
     if (error !== null) return error;
     execution.announceDelete(rangeOf(from));

@@ -18,7 +18,8 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
 
   *apply({ lease, writable }, { store: { leases, keys, mvcc } }) {
     if (leases.get(lease) === undefined) return unknownLease(lease);
-    // Only `default` has the users, so other groups get the permissions with the request.
+    // Only the group `default` stores users and roles. For other groups, the client's node puts the
+    // ranges that the user may write into the request.
     if (writable && !leases.isWithin(lease, writable.ranges)) {
       const text =
         `The user has no permission to write all keys of lease ${lease}`;

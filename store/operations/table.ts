@@ -48,7 +48,7 @@ import { REVOKE } from "./revoke.ts";
 import { atRevision, defineTransact } from "./transact.ts";
 import { printable } from "./validate.ts";
 
-/** What a transaction can do. */
+/** The operations that a transaction can contain. */
 const OPERATIONS: {
   readonly [Kind in Operation as Kind["type"]]: OperationDefinition<Kind>;
 } = {
@@ -67,7 +67,7 @@ const OPERATIONS: {
   transact: defineTransact(operationOf),
 };
 
-/** What a log entry can do. */
+/** The commands that a log entry can contain. */
 const COMMANDS = {
   atomicWrite: ATOMIC_WRITE,
   changeCatalogue: CHANGE_CATALOGUE,
@@ -129,8 +129,9 @@ export function checkRequest(
 }
 
 /**
- * Checks a command of `bytes` that another node has forwarded, and returns its footprint. That node
- * may have other settings, so the highest settings count.
+ * Checks a command that another node has forwarded, and returns its footprint. `bytes` is its
+ * encoded size. The other node may have higher limits in its settings than this node, so the check
+ * uses the highest limits that can be configured.
  *
  * @throws {DkvError} if the command is invalid
  */
@@ -166,7 +167,9 @@ export function onlyReads(operation: Operation): boolean {
     : operationOf(operation).query !== undefined;
 }
 
-/** Lets an operation be a command of its own. */
+/**
+ * Wraps an operation so that it can be a command in the log by itself, outside of a transaction.
+ */
 function asCommand<Type extends Operation["type"] & Result["type"]>(
   type: Type,
 ): CommandDefinition<Operation, Type> {

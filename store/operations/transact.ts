@@ -33,8 +33,9 @@ import { refuseWriteId } from "./validate.ts";
 type DefinitionOf = (operation: Operation) => OperationDefinition<Operation>;
 
 /**
- * Deeper transactions would exceed the levels of a log entry. A request of a client has fewer
- * levels.
+ * The maximum depth of nested transactions. Without it, a log entry could have more levels of
+ * nested messages than replicas can decode. Requests of clients reach the lower limit of their own
+ * decoder first.
  */
 const DEPTH_MAX = 64;
 
@@ -50,7 +51,8 @@ export function defineTransact(
   return {
     check(request, { transactionOperationsMax: max }) {
       const total = checkBranches(request, { definitionOf, max, depth: 1 });
-      // Comparisons and both branches of a transaction without nested transactions always fit.
+      // `3 * max` lets every transaction without nested transactions pass: it can have `max`
+      // comparisons, and `max` operations in each branch.
       const totalMax = Math.max(LIMITS.nestedOperationsMax, 3 * max);
       if (total > totalMax) {
         throw tooMany("operations in nested transactions", total, totalMax);
@@ -62,7 +64,8 @@ export function defineTransact(
       parts: [
         ...compares.map(compareAccess),
         { type: "either", parts: [footprintOf(then), footprintOf(otherwise)] },
-        // Even an empty transaction returns the revision.
+        // Even an empty transaction reveals the revision, so its caller needs access to the
+        // database.
         { type: "inspectData" },
       ],
     }),
@@ -100,8 +103,9 @@ export function defineTransact(
 }
 
 /**
- * This function is at the top level because V8 makes a new prototype for each closure of a
- * generator, which slows every caller down.
+ * Makes the changes of a transaction's operations in order, and collects their results. It isn't a
+ * closure inside `apply`, because V8 makes a new prototype for each closure of a generator, which
+ * slows every caller down.
  */
 function* makeAll(
   changes: readonly PreparedChange[],
@@ -118,8 +122,9 @@ function* makeAll(
 }
 
 /**
- * Gives a result the revision of its transaction, which a later operation may have begun. As in
- * etcd, a range keeps the revision that it has read.
+ * Sets the revision of an operation's result to the revision of the whole transaction. An operation
+ * that ran before the transaction's first change has reported the previous revision. As in etcd, a
+ * range keeps the revision that it has read.
  */
 export function atRevision(
   result: OperationResult,
@@ -134,8 +139,9 @@ export function atRevision(
 }
 
 /**
- * Returns the number of comparisons and operations, nested ones included. As in etcd, a nested
- * transaction can use the part of `max` that the outer transaction doesn't use.
+ * Checks the comparisons and both branches of a transaction, and returns the number of comparisons
+ * and operations, nested ones included. As in etcd, a nested transaction can use the part of `max`
+ * that the outer transaction doesn't use.
  */
 function checkBranches(
   request: TransactRequest,
@@ -152,7 +158,8 @@ function checkBranches(
   compares.forEach(checkCompare);
   const left = max - Math.max(compares.length, then.length, otherwise.length);
   let total = compares.length + then.length + otherwise.length;
-  // Checking a cron expression can take a millisecond, and a transaction is checked in one step.
+  // Allows only one cron expression. Checking one can take a millisecond, and the node can't pause
+  // while it checks a transaction.
   let cronsLeft = depth === 1 ? 1 : 0;
   for (const operation of [...then, ...otherwise]) {
     if (

@@ -23,8 +23,9 @@ export function checkTarget({ key, range }: Target): void {
 }
 
 /**
- * Checks the keys and values of a write. As in etcd, each may be as large as a request. The keys of
- * queues are only for the operations of queues.
+ * Checks the sizes of a write's keys and values. As in etcd, each may be as large as a whole
+ * request. Also refuses writes to the reserved keys of queues, which only the operations of queues
+ * may change.
  */
 export function checkWrite(footprint: Footprint, bytesMax: number): void {
   const check = (what: "key" | "value", bytes: number) => {
@@ -36,7 +37,8 @@ export function checkWrite(footprint: Footprint, bytesMax: number): void {
   };
   findIn(footprint, (access) => {
     const range = rangeOfAccess(access);
-    // The bound after a key is one byte longer than the key.
+    // Subtracts 1 because the range of a single key ends at that key plus a zero byte. The longest
+    // valid key would otherwise be refused.
     if (range) {
       check("key", Math.max(range.start.length, range.end?.length ?? 0) - 1);
     }
@@ -52,7 +54,10 @@ export function checkWrite(footprint: Footprint, bytesMax: number): void {
   });
 }
 
-/** No index depends on the keys of locks, so ordinary writes can't break an invariant there. */
+/**
+ * Refuses a write to the reserved part of the key space, where it could corrupt a queue. The keys
+ * of locks are allowed: they are ordinary keys to the store, and nothing else depends on them.
+ */
 function checkWritable(key: Key): void {
   if (!isBookkeeping(key) || isLockKey(key)) return;
   throw new DkvError(
@@ -88,7 +93,10 @@ export function checkLease(lease: bigint): void {
   throw new DkvError("LEASE_INVALID", "A lease id must not be 0");
 }
 
-/** The same limits as for leases, but a key may live shorter than an election takes. */
+/**
+ * Checks the TTL of a key, and that the key doesn't get a lease as well. The maximum is the same as
+ * for leases. The minimum is 1 ms, whereas a lease must outlast an election.
+ */
 export function checkTtl(
   { ttlMs, lease }: { ttlMs?: number | undefined; lease?: bigint | undefined },
 ): void {
@@ -110,8 +118,9 @@ export function checkTtl(
 }
 
 /**
- * The write id of a call moves to its command before the checks. Any other write id would be
- * ignored.
+ * Refuses a write id inside a request. A node moves the write id of a call to its command before
+ * this check, so a write id that is still here belongs to a nested operation. The store would
+ * ignore it, and the client would wrongly believe that its retries are safe.
  */
 export function refuseWriteId(
   { writeId }: { writeId?: WriteId | undefined },
@@ -124,7 +133,8 @@ export function refuseWriteId(
 }
 
 /**
- * A read inside a transaction sees the state of the transaction, so these options would be ignored.
+ * Refuses `revision` and `serializable` on a read inside a transaction. Such a read always sees the
+ * state of its transaction, so the options would be silently ignored.
  */
 export function refuseReadOptions(
   { revision, serializable }: { revision: number; serializable: boolean },

@@ -1,15 +1,17 @@
 /**
- * The keys of a queue. They are bookkeeping (`proto/formats/bookkeeping.ts`) whose path is the
- * queue, a zero byte, and one of these:
+ * The keys in which the store keeps a queue. They are bookkeeping keys, in the reserved part of the
+ * key space (`proto/formats/bookkeeping.ts`). All keys of a queue begin with its "base", which ends
+ * with the queue's name and a zero byte. One of these follows:
  *
  * ```text
- *   m ID                      StoredMessage with the value. Written once
- *   s ID                      StoredMessage without the value. If it exists, it is the current one
+ *   m ID                      the message: a StoredMessage with the value. Written once
+ *   s ID                      its progress: a StoredMessage without the value. If this key
+ *                             exists, it has the current state
  *
  *   r RANK SEQUENCE ID        ready        ┐
- *   b ORDER_KEY SEQUENCE ID   blocked      │ Each message has exactly one of these keys, without a value.
- *   d DUE SEQUENCE ID         delayed      │ So the key index sorts and counts the messages of each state,
- *   x LEASE ID                running      │ and handing a message out reads nothing from the disk
+ *   b ORDER_KEY SEQUENCE ID   blocked      │
+ *   d DUE SEQUENCE ID         delayed      ├ the state keys
+ *   x LEASE ID                running      │
  *   z SEQUENCE ID             dead         ┘
  *
  *   k ORDER_KEY               a message with this order key is ready, delayed or running
@@ -19,9 +21,12 @@
  *   t NAME                    ScheduleTimer, whose deadline is the next occurrence
  * ```
  *
- * A delayed message has a deadline, like a key with a TTL. When the store deletes such a key, or
- * the key of a listener, `queues.ts` reacts. So queues have no timers of their own. Numbers have a
- * fixed width, in base 36.
+ * Each message has exactly one of the five state keys, which have no value. So the key index sorts
+ * and counts the messages of each state, and handing out a message reads nothing from the disk.
+ *
+ * The key of a delayed message has a deadline, like a key with a TTL. When the store deletes such a
+ * key, or the key of a listener, `queues.ts` reacts. So queues have no timers of their own. Numbers
+ * have a fixed width, in base 36, so that they sort correctly.
  *
  * @module
  */
@@ -36,7 +41,7 @@ import type { Mvcc } from "../mvcc.ts";
 import type { KeyRange } from "../range.ts";
 import { decodeRow } from "../decode_row.ts";
 
-/** The letter of each kind of key. */
+/** The letter that follows the queue's base in each kind of key. */
 export const KIND = {
   message: "m",
   progress: "s",
@@ -53,18 +58,24 @@ export const KIND = {
 } as const;
 
 const QUEUE_KEYS = bookkeepingKey("queue", "");
-/** The keys and the record of a message, besides its queue and its value. */
+/**
+ * About how many bytes the keys and the record of a message take, besides the name of its queue and
+ * its value. Quotas count it.
+ */
 export const MESSAGE_OVERHEAD_BYTES = 200;
 const DIGITS = { rank: 5, time: 9, revision: 11, count: 5, lease: 13 } as const;
 export const SEQUENCE_DIGITS: number = DIGITS.revision + DIGITS.count;
-/** The ready messages that a lost listener has held come before all priorities. */
+/**
+ * Follows the queue's base in the keys of suspects: ready messages whose last listener crashed or
+ * was cut off. Their rank is 0, so they sort before the ready messages of all priorities.
+ */
 export const SUSPECTS: string = KIND.ready + digits(0, DIGITS.rank);
 
 function digits(number: number | bigint, width: number): string {
   return number.toString(36).padStart(width, "0");
 }
 
-/** What all keys of a queue begin with. */
+/** The base of a queue: the prefix that all its keys in the store begin with. */
 export function baseOf(queue: Key): Key {
   return bookkeepingKey("queue", `${queue}\0`);
 }
@@ -73,32 +84,38 @@ export function isQueueKey(key: Key): boolean {
   return key.startsWith(QUEUE_KEYS);
 }
 
-/** The base of the queue that has this key. */
+/** The base (the common prefix of the keys) of the queue to which this key belongs. */
 export function baseOfKey(key: Key): Key {
   return key.slice(0, key.indexOf("/\0") + 2);
 }
 
-/** Reverses {@linkcode baseOf}. */
+/** The name of the queue whose keys begin with `base`. Reverses {@linkcode baseOf}. */
 export function queueOf(base: Key): Key {
   return pathOf(base).slice(0, -1);
 }
 
+/** The range of all keys that begin with a prefix. */
 export function rangeWith(prefix: Key): { start: Key; end: Key } {
   return { start: prefix, end: prefixEnd(prefix) };
 }
 
-/** Sorts like the two numbers. */
+/**
+ * Encodes a revision and a counter within that revision as text that sorts in the same order. In a
+ * message's key, this sequence keeps the messages in the order of their arrival.
+ */
 export function sequenceOf(revision: number, count: number): string {
   return digits(revision, DIGITS.revision) + digits(count, DIGITS.count);
 }
 
-/** How keys name the listener with this lease. */
+/** The name of a listener in the keys of its queue: the id of its lease, in base 36. */
 export function listenerOf(lease: bigint): string {
   return digits(BigInt.asUintN(64, lease), DIGITS.lease);
 }
 
 /**
- * A place is the part of a message's key between the base and the id. These lack their sequence.
+ * A message's place is the part of its state key between the queue's base and the message's id. It
+ * says which state the message is in, and sorts it there. These functions return the start of a
+ * place; the caller appends a sequence.
  */
 export const PLACE = {
   ready: (priority: number): string =>
@@ -108,7 +125,7 @@ export const PLACE = {
   delayed: (dueMs: number): string => KIND.delayed + digits(dueMs, DIGITS.time),
 } as const;
 
-/** The id in the key of a message's state. */
+/** Extracts the id of a message from its state key (ready, blocked, delayed, running or dead). */
 export function idOf(base: Key, key: Key): string {
   const kind = key[base.length];
   const start = base.length + 1;
@@ -123,7 +140,7 @@ export function idOf(base: Key, key: Key): string {
   return key.slice(start + skipped + SEQUENCE_DIGITS);
 }
 
-/** The first existing keys of a range. */
+/** The records of the first `limit` keys of a range that exist now. */
 export function firstKeys(
   mvcc: Pick<Mvcc, "visit">,
   range: KeyRange,
@@ -145,8 +162,8 @@ export function readStored<Stored>(
 }
 
 /**
- * The bases of the queues that begin with `prefix`, from the queue `start` on. The store may change
- * meanwhile.
+ * Yields the base of each queue whose name begins with `prefix`, from the queue `start` on. Each
+ * queue takes a new search, so the store may change or be replaced between two queues.
  */
 export function* basesIn(
   mvcc: () => Pick<Mvcc, "visit">,
@@ -163,18 +180,21 @@ export function* basesIn(
   }
 }
 
-/** The base of keys that concern all queues. */
+/**
+ * A base that no queue can have. Below it, `schedules.ts` lists the timers of all queues that wait
+ * for the leader, so that the leader finds them without visiting every queue.
+ */
 export const NO_QUEUE: Key = baseOf("/");
 
 /**
- * Changes the keys of queues. A key changes once per revision, so a second change begins the next
- * revision.
+ * Puts and deletes the keys of queues, and chooses the revision of each change. A key may change
+ * only once per revision, so the second change of a key begins the next revision.
  */
 export class QueueWriter {
   readonly mvcc: Mvcc;
   readonly #keys: Keys;
   #revision = 0;
-  /** The sequences that the revision has used. */
+  /** How many sequences {@linkcode nextSequence} has returned in the current revision. */
   #count = 0;
 
   constructor({ mvcc, keys }: { mvcc: Mvcc; keys: Keys }) {
@@ -182,20 +202,25 @@ export class QueueWriter {
     this.#keys = keys;
   }
 
-  /** The Unix time of the log entry. */
+  /** The Unix time of the log entry that is being applied. */
   get nowMs(): number {
     return this.#keys.wallTimeMs;
   }
 
   /**
-   * Call before each group of changes: with the revision of their transaction, if they have one.
+   * Chooses the revision of the following changes. Call it before each group of changes. Changes
+   * that belong to a transaction pass its revision; other changes get a new revision.
    */
   begin(revision: number = this.mvcc.revision + 1): void {
     if (revision !== this.#revision) this.#count = 0;
     this.#revision = revision;
   }
 
-  /** Higher than all earlier sequences, also after a restore. The caller must change a key. */
+  /**
+   * Returns a sequence that sorts after all earlier sequences, even after a restore. The caller
+   * must then change a key. Otherwise the revision would stay unused, and its sequences could be
+   * repeated.
+   */
   nextSequence(): string {
     return sequenceOf(this.#revision, this.#count++);
   }
@@ -205,7 +230,7 @@ export class QueueWriter {
     this.#keys.put({ key, value, lease }, this.#revision);
   }
 
-  /** False if the key doesn't exist. */
+  /** Deletes a key. Returns false if the key doesn't exist. */
   delete(key: Key): boolean {
     const record = this.mvcc.find(key);
     if (record !== undefined) this.deleteRecord(record);

@@ -3,8 +3,9 @@
  * store hands the first ready messages to the listeners with room. So the commit that enqueues a
  * message, or completes the previous one, also claims it, and listeners neither poll nor compete.
  *
- * The messages of a lost listener are suspects: one of them may have crashed its program. A suspect
- * runs on a listener that holds nothing else, so the next loss has only one possible cause.
+ * A listener is lost when its lease ends. Its messages are then "suspects": one of them may have
+ * crashed its program. A suspect runs on a listener that holds no other message, so if that
+ * listener is lost too, the store knows which message to blame.
  *
  * @module
  */
@@ -38,29 +39,35 @@ import { type Messages, readMessage, type Release } from "./messages.ts";
 import type { Key } from "../range.ts";
 
 /**
- * The messages of a log entry go to this many listeners, if these have room. A listener's batch
- * costs a response, a request and another response, which together take as long as several
- * messages.
+ * The messages that one log entry hands out are divided among this many listeners, and among more
+ * only if these lack room. Spreading them over all listeners would be slower: each listener's batch
+ * costs a response, a request and another response, which take as long as several messages.
  */
 const BATCHES_PER_ENTRY = 2;
 
-/** What the keys of a listener say. */
+/** How busy a listener is. All of it can be computed from the keys of the listener's queue. */
 interface Occupancy {
-  /** See {@linkcode listenerOf}. */
+  /** The listener's name in the keys of its queue: see {@linkcode listenerOf}. */
   readonly name: string;
   readonly concurrency: number;
   running: number;
   hasSuspect: boolean;
 }
 
-/** A cache for a queue with listeners. No decision depends on whether a replica has it. */
+/**
+ * What is kept in memory for a queue with listeners, to save searches in its keys. A replica that
+ * has restarted rebuilds it from the keys, and must then make the same decisions as the others.
+ */
 interface Cached {
   readonly listeners: Map<string, Occupancy>;
-  /** Before this key, no message but suspects is ready. Searches skip the deleted keys there. */
+  /**
+   * The search for ready messages starts at this key; only suspects are ready before it. Otherwise
+   * each search would have to skip the deleted keys of all messages that were handed out.
+   */
   readyFrom: Key;
 }
 
-/** Null if the listener doesn't exist. */
+/** Reads the record of a listener of a queue. Null if the listener doesn't exist. */
 export function readListener(
   mvcc: Pick<Mvcc, "find" | "read">,
   base: Key,
@@ -69,7 +76,7 @@ export function readListener(
   return readStored(mvcc, base + KIND.listener + name, readStoredListener);
 }
 
-/** The names of the first listeners of a queue. */
+/** The names of a queue's listeners, at most `limit` of them. */
 export function listenersOf(
   mvcc: Pick<Mvcc, "visit">,
   base: Key,
@@ -82,9 +89,14 @@ export function listenersOf(
 export class Listeners {
   readonly #writer: QueueWriter;
   readonly #messages: Messages;
-  /** By base. */
+  /**
+   * The cached state of each queue with listeners, by the queue's base (the prefix of its keys).
+   */
   readonly #cache = new Map<Key, Cached>();
-  /** The bases of the queues in which the current log entry may have made a delivery possible. */
+  /**
+   * The queues, by their bases, in which the current log entry has made a message ready or changed
+   * a listener. {@linkcode handOut} looks only at these queues.
+   */
   readonly #changed = new Set<Key>();
 
   constructor(writer: QueueWriter, messages: Messages) {
@@ -92,7 +104,10 @@ export class Listeners {
     this.#messages = messages;
   }
 
-  /** Call with the key of each message that becomes ready. */
+  /**
+   * Call with the key of each message that becomes ready, or {@linkcode handOut} would miss the
+   * message.
+   */
   onReady(base: Key, key: Key): void {
     this.#changed.add(base);
     const cached = this.#cache.get(base);
@@ -105,13 +120,18 @@ export class Listeners {
     this.#put(baseOf(queue), lease, { concurrency, holder, stream });
   }
 
-  /** Takes back what a closed stream hasn't sent, unless the listener has a newer stream. */
+  /**
+   * Handles the end of a listener's stream: the messages that the stream hasn't sent become ready
+   * again, and the listener gets no new messages. Does nothing if the listener already has a newer
+   * stream.
+   */
   pause({ queue, lease, stream, sentThrough }: PauseListener): void {
     const { mvcc } = this.#writer;
     const [base, name] = [baseOf(queue), listenerOf(lease)];
     const stored = readListener(mvcc, base, name);
     if (stored?.stream !== stream) return;
-    // An earlier stream may have sent the messages from before this stream.
+    // Messages that were handed out before this stream began stay with the listener, because an
+    // earlier stream may have sent them.
     const { modRevision: begun } = mvcc.find(base + KIND.listener + name)!;
     const sent = Math.max(begun, sentThrough);
     this.#release(
@@ -122,7 +142,11 @@ export class Listeners {
     this.#put(base, lease, { ...stored, concurrency: 0 });
   }
 
-  /** Returns the number of messages that have become ready again. */
+  /**
+   * Hands no more messages to a listener, and takes back the messages that it hasn't started. With
+   * `leave`, also takes back the started messages and removes the listener. Returns how many
+   * messages have become ready again.
+   */
   stop({ queue, lease, started, leave }: StopListeningRequest): number {
     const [base, name] = [baseOf(queue), listenerOf(lease)];
     const stored = readListener(this.#writer.mvcc, base, name);
@@ -138,14 +162,20 @@ export class Listeners {
     return count;
   }
 
-  /** Call when the lease of a listener has ended. */
+  /**
+   * Removes a listener whose lease has ended. Its messages become ready again as suspects of a
+   * crash. If it held only one message, the crash counts against that message.
+   */
   lose(base: Key, name: string): void {
     const running = this.#writer.mvcc.count(runningRange(base, name), 0);
     this.#release(base, name, () => running === 1 ? "guilty" : "suspect");
     this.#remove(base, name);
   }
 
-  /** Removes all listeners of a queue, without blame for their messages. */
+  /**
+   * Removes all listeners of a queue. Their messages become ready again, and aren't suspected of a
+   * crash.
+   */
   removeAll(base: Key): void {
     for (const name of listenersOf(this.#writer.mvcc, base)) {
       this.#release(base, name, () => "stopped");
@@ -153,7 +183,11 @@ export class Listeners {
     }
   }
 
-  /** The key of a delivery; undefined if the listener doesn't hold it. */
+  /**
+   * The state key of the running message that a request wants to finish. Undefined if the listener
+   * no longer holds the message, or has received it again since: a delivery is identified by the
+   * revision that wrote this key.
+   */
   held({ queue, lease, id, delivery }: FinishRequest): KeyRecord | undefined {
     const key = baseOf(queue) + KIND.running + listenerOf(lease) + id;
     const record = this.#writer.mvcc.find(key);
@@ -178,7 +212,10 @@ export class Listeners {
     return true;
   }
 
-  /** Gives back the messages for which `reasonOf` has a reason. Returns their number. */
+  /**
+   * Takes back each running message of a listener for which `reasonOf` returns a reason, and
+   * returns how many it took back.
+   */
   #release(
     base: Key,
     name: string,
@@ -223,7 +260,8 @@ export class Listeners {
   }
 
   /**
-   * Hands out messages, at the end of a log entry. A restore's keys are incomplete until its end.
+   * Hands ready messages to listeners with room. The store calls it at the end of each log entry.
+   * During a restore it hands out nothing, because some keys of a queue may not be loaded yet.
    */
   handOut({ isRestoring }: { isRestoring: boolean }): void {
     if (this.#changed.size === 0) return;
@@ -252,7 +290,9 @@ export class Listeners {
     const suspects = rangeWith(base + SUSPECTS);
     for (const suspect of firstKeys(mvcc, suspects, free.length)) {
       if (free[0]!.running > 0) {
-        // The least busy listener gets nothing more until it is empty. The others go on.
+        // A suspect needs an empty listener, and there is none. So the least busy listener gets no
+        // more messages until it is empty, unless another suspect is running, whose listener will
+        // be empty afterwards. The other listeners still get messages.
         if (!listeners.some((listener) => listener.hasSuspect)) free.shift();
         break;
       }
@@ -289,6 +329,7 @@ export function runningRange(
   return rangeWith(base + KIND.running + name);
 }
 
+/** How many more messages a listener may get. A listener that runs a suspect gets none. */
 function roomOf({ concurrency, running, hasSuspect }: Occupancy): number {
   return hasSuspect ? 0 : concurrency - running;
 }
@@ -298,7 +339,8 @@ function hasRoom(listener: Occupancy): boolean {
 }
 
 /**
- * The least busy listener first. Among equals, the revision decides, so that all get their share.
+ * Sorts listeners by their number of running messages, the least busy first. Ties are broken by a
+ * rotation that depends on the revision, so that the same listener doesn't always win.
  */
 function inTurn(listeners: Occupancy[], revision: number): Occupancy[] {
   listeners.sort((a, b) => a.name < b.name ? -1 : 1);

@@ -1,6 +1,6 @@
 /**
- * The life of a message in a queue. `queue_keys.ts` shows its keys, and `queue_listeners.ts` hands
- * it out.
+ * Moves the messages of queues from state to state. `keys.ts` shows the keys of a message, and
+ * `listeners.ts` hands ready messages to listeners.
  *
  * ```text
  *   enqueue ──▶ blocked ──▶ delayed ──▶ ready ──▶ running ──▶ completed: removed
@@ -10,7 +10,7 @@
  *      └──────────retry────────── dead ◀─────────────┘ it fails or crashes once too often
  * ```
  *
- * Of the messages with one order key, all but the first are blocked.
+ * Messages with the same order key run one after the other: all but the first are blocked.
  *
  * @module
  */
@@ -49,16 +49,23 @@ import {
 } from "./keys.ts";
 import type { Key } from "../range.ts";
 
-/** As in Deno KV. */
+/** The default pauses before the retries of a failed message, as in Deno KV. */
 const BACKOFF_MS: readonly number[] = [100, 1000, 5000, 30_000, 60_000];
+/**
+ * For this long after a message with a chosen id has completed, the same id counts as a duplicate.
+ */
 const KEEP_ID_MS = 3_600_000;
-/** A message that crashes its programs must not do so forever. */
+/**
+ * A message is dead after it has crashed this many listeners. Otherwise it could crash them
+ * forever.
+ */
 const CRASHES_MAX = 10;
 /**
- * A message with a larger value always has a second record, so that its steps never read the value.
+ * A message with a larger value gets a progress record (a copy without the value) from the start.
+ * Changes of its state read that record, and so don't read the large value.
  */
 const SMALL_VALUE_BYTES_MAX = 2048;
-/** Bounds the work of one operation. */
+/** One operation cancels, drops or retries at most this many messages, so that it ends soon. */
 const PAGE_MESSAGES = 256;
 const LOST: Failure = {
   name: "Error",
@@ -66,19 +73,27 @@ const LOST: Failure = {
   stack: "",
 };
 
-/** A message of the queue with this base. Its value may be left out. */
+/**
+ * A stored message with its id, and the base (the key prefix) of its queue. `value` is empty if the
+ * message was read from its progress record; {@linkcode readValue} gets the value then.
+ */
 export interface Message extends StoredMessage {
   readonly base: Key;
   readonly id: string;
 }
 
 /**
- * Why a listener gives a message back. A message is guilty if its listener was lost with no other
- * message.
+ * Why a running message becomes ready again: the listener never started it (`unstarted`), the
+ * listener stopped in good order (`stopped`), or the listener was lost. If a lost listener held
+ * several messages, each is a `suspect`. If it held only one, that message is `guilty` of the
+ * crash.
  */
 export type Release = "unstarted" | "stopped" | "suspect" | "guilty";
 
-/** The current record of a message; null if it doesn't exist. */
+/**
+ * Reads the current state of a message: its progress record, or else the record from its enqueue.
+ * Null if the message doesn't exist.
+ */
 export function readMessage(
   mvcc: Pick<Mvcc, "find" | "read">,
   base: Key,
@@ -90,7 +105,7 @@ export function readMessage(
   return stored && Object.assign(stored, { base, id });
 }
 
-/** The value of a message that exists. */
+/** The value of a message that exists. Progress records lack it, so it may take another read. */
 export function readValue(
   mvcc: Pick<Mvcc, "find" | "read">,
   { base, id, value }: Message,
@@ -118,7 +133,8 @@ export class Messages {
     let { id } = request;
     if (isChosen && this.#isTaken(base, id)) return { id, isNew: false };
     const sequence = writer.nextSequence();
-    // With the time, ids also differ between shards and clusters.
+    // The sequence alone is only unique within this group. With the time, generated ids also differ
+    // between shards and clusters.
     if (!isChosen) id = nowMs.toString(36) + sequence;
     while (mvcc.find(base + KIND.message + id) !== undefined) id += "0";
     const message = {
@@ -142,7 +158,8 @@ export class Messages {
     };
     message.place = this.#enter(message);
     writer.put(base + KIND.message + id, encode(writeStoredMessage, message));
-    // Completion reads only the second record, and so reads nothing for most messages.
+    // `complete` reads only the progress record, and simply deletes a message that has none. So a
+    // message needs that record now if `complete` must pass on its order key or keep its id.
     const needsSecond = orderKey !== "" || message.keepIdMs > 0 ||
       value.length > SMALL_VALUE_BYTES_MAX;
     if (needsSecond) this.#save(message);
@@ -156,7 +173,11 @@ export class Messages {
       mvcc.find(base + KIND.keptId + id) !== undefined;
   }
 
-  /** The first place of a message. It takes its order key, unless another message has it. */
+  /**
+   * Chooses the place (the state and the order) of a new or retried message. The message is blocked
+   * if another message holds its order key. Otherwise it takes the order key, and is delayed or
+   * ready.
+   */
   #enter(message: Message): string {
     const { base, orderKey, sequence } = message;
     if (orderKey !== "") {
@@ -176,8 +197,8 @@ export class Messages {
   }
 
   /**
-   * Writes the record of a message that has no place at the moment, and puts the message into its
-   * place.
+   * Writes the progress record of a message, and the state key for its `place`. The message's
+   * previous state key must have been deleted.
    */
   #save(message: Message): void {
     this.#writer.put(
@@ -194,14 +215,14 @@ export class Messages {
     if (place[0] === KIND.ready) this.#onReady(base, key);
   }
 
-  /** The message that the key of a state stands for. */
+  /** Reads the message to which a state key (ready, blocked, delayed, running or dead) belongs. */
   #at(base: Key, key: Key): Message {
     return readMessage(this.#writer.mvcc, base, idOf(base, key))!;
   }
 
   /**
-   * Call when the key of a delayed message has expired. It comes after the messages that were due
-   * before.
+   * Makes a delayed message ready, after its key has expired. It gets a new sequence, so it runs
+   * after the messages of its priority that are ready already.
    */
   becomeDue(base: Key, key: Key): void {
     const message = this.#at(base, key);
@@ -209,7 +230,10 @@ export class Messages {
     this.#save({ ...message, place });
   }
 
-  /** Removes a running message. */
+  /**
+   * Removes a running message that its listener has completed. `running` is the message's state
+   * key.
+   */
   complete(base: Key, running: KeyRecord): void {
     const writer = this.#writer;
     const id = idOf(base, running.key);
@@ -225,7 +249,9 @@ export class Messages {
     writer.put(base + KIND.keptId + id, NO_BYTES, deadline);
   }
 
-  /** Schedules the retry of a running message, if it has one left. */
+  /**
+   * Schedules the retry of a running message that has failed. If it has no retry left, it is dead.
+   */
   fail(base: Key, running: KeyRecord, errors: readonly Failure[]): void {
     const old = this.#at(base, running.key);
     this.#writer.deleteRecord(running);
@@ -256,6 +282,10 @@ export class Messages {
     else this.#die(message);
   }
 
+  /**
+   * Gives up on a message. It stays in the queue as dead, unless it is a message of Deno KV with
+   * `keysIfUndelivered`: then its value is written to these keys, and the message is removed.
+   */
   #die(message: Message): void {
     const writer = this.#writer;
     const database = denoKvDatabaseOf(queueOf(message.base));
@@ -266,7 +296,8 @@ export class Messages {
       const data = readValue(writer.mvcc, message);
       const value = encodeStoredValue({ encoding: "v8", data });
       this.#remove(message);
-      // As in Deno KV, all keys get the same versionstamp, and a new one.
+      // Begins a new revision, so that all these keys get the same, new versionstamp, as in Deno
+      // KV.
       writer.begin();
       for (const key of new Set(message.keysIfUndelivered)) {
         writer.put(entryKey(database, key), value);
@@ -285,7 +316,8 @@ export class Messages {
     if (orderKey === "") return;
     const writer = this.#writer;
     const { start, end } = rangeWith(base + PLACE.blocked(orderKey));
-    // The search starts after the deleted keys of the earlier messages.
+    // Starts the search at this message's sequence. The deleted keys of earlier messages stay in
+    // the index until a compaction, and a search from the start would have to skip them all.
     const [first] = firstKeys(writer.mvcc, { start: start + sequence, end }, 1);
     if (first === undefined) {
       return void writer.delete(base + KIND.orderKey + orderKey);
@@ -302,8 +334,8 @@ export class Messages {
     if (id !== "") return { count: Number(this.#changeOne(base, id, action)) };
     const { mvcc } = this.#writer;
     let [count, left] = [0, PAGE_MESSAGES];
-    // In the order of their keys. Waiting messages only move forward in it, so no page misses a
-    // message.
+    // The states are listed in the order of their keys. A waiting message only moves to a later
+    // state in this list, so a message that moves between two pages isn't missed.
     const waiting = [KIND.blocked, KIND.delayed, KIND.ready];
     for (const kind of action === "cancel" ? waiting : [KIND.dead]) {
       const range = rangeWith(base + kind);
@@ -321,6 +353,9 @@ export class Messages {
     return { count };
   }
 
+  /**
+   * Cancels a waiting message, or drops or retries a dead message. False if it is in another state.
+   */
   #changeOne(
     base: Key,
     id: string,
@@ -331,7 +366,7 @@ export class Messages {
     if (old === null) return false;
     const [kind] = old.place;
     if ((kind === KIND.dead) === (action === "cancel")) return false;
-    // A running message is not in its place.
+    // A running message has no key at its recorded place, and can't be changed.
     if (!writer.delete(base + old.place + id)) return false;
     if (action === "retry") {
       const counts = { attempts: 0, failures: 0, crashes: 0 };
@@ -342,7 +377,8 @@ export class Messages {
     }
     this.#remove(old);
     if (kind === KIND.ready || kind === KIND.delayed) this.#passOrderKey(old);
-    // A listener may have been kept free for this message.
+    // A listener may be getting no messages so that it can run this suspect alone. `onReady` makes
+    // the store hand out messages again, or that listener would stay idle.
     if (old.place.startsWith(SUSPECTS)) this.#onReady(base, base + old.place);
     return true;
   }

@@ -1,7 +1,7 @@
 /**
- * The queues of a store. All their state is in keys (`queue_keys.ts`), so snapshots, backups, the
- * digest and quotas cover them. This module joins their parts, and tells them of expired keys and
- * ended leases.
+ * The queues of a store. All their state is in keys (`keys.ts`), so snapshots, backups, the digest
+ * and quotas cover them. This module connects messages, listeners and schedules, and tells them
+ * when their keys have expired or lost their lease.
  *
  * @module
  */
@@ -33,7 +33,11 @@ export class Queues {
     this.schedules = new Schedules(writer, this.messages);
   }
 
-  /** Call after keys have expired or a lease has ended, before the next command sees the queues. */
+  /**
+   * Reacts to the keys of queues that have expired or lost their lease: a delayed message becomes
+   * ready, a lost listener gives back its messages, and a schedule enqueues its message. Call it
+   * before the next command, which would otherwise find messages that are in no state.
+   */
   *followExpiries(): Steps<void> {
     if (!this.#keys.hasEndedBookkeeping) return;
     this.writer.begin();
@@ -53,8 +57,9 @@ export class Queues {
   }
 
   /**
-   * Call at the end of a restore. The listeners belonged to another cluster, so their messages run
-   * again.
+   * Removes all listeners and makes their messages ready again. Call it at the end of a restore:
+   * the restored listeners were connected to the old cluster, and would never finish their
+   * messages.
    */
   restored(): void {
     this.writer.begin();

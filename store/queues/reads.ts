@@ -18,12 +18,18 @@ import type { Key } from "../range.ts";
 
 export type QueueSource = Pick<Mvcc, "count" | "find" | "read" | "visit">;
 
-/** The age of a queue is the age of the first message of one of this many priorities. */
+/**
+ * A queue's age is the longest wait among the first ready messages of its priorities. Only this
+ * many of the highest priorities are searched, because each takes a read from the disk.
+ */
 const AGED_PRIORITIES_MAX = 16;
 const PAGE_ITEMS_MAX = 1000;
 const PAGE_BYTES = 4 * 1024 * 1024;
 
-/** `nowMs` is the current Unix time. */
+/**
+ * Counts the messages of a queue in each state, and computes how long ready messages have waited.
+ * `nowMs` is the current Unix time.
+ */
 export function queueStatus(
   mvcc: QueueSource,
   base: Key,
@@ -74,7 +80,10 @@ export function queueSchedules(
   });
 }
 
-/** The message that the key of a state stands for, without its holder. */
+/**
+ * Reads the message to which a state key (ready, blocked, delayed, running or dead) belongs, in the
+ * form of the API. `holder`, which describes the listener of a running message, stays empty.
+ */
 export function messageAt(
   mvcc: QueueSource,
   base: Key,
@@ -120,7 +129,10 @@ function withHolder(
   return { ...message, holder: readListener(mvcc, base, name)!.holder };
 }
 
-/** Null if the queue has no message with this id. */
+/**
+ * Reads a message by its id, in whatever state it is. Null if the queue has no message with this
+ * id.
+ */
 export function findMessage(
   mvcc: QueueSource,
   base: Key,

@@ -1,11 +1,11 @@
 /**
- * Recurring messages. The deadline of a schedule's timer is its next occurrence. When the timer
- * expires, the store enqueues that occurrence, and sets the timer to the first occurrence after the
- * present. So any number of missed occurrences becomes one message.
+ * Recurring messages. Each schedule has a timer: a key whose deadline is the next occurrence. When
+ * the timer expires, the store enqueues that occurrence, and sets the timer to the first occurrence
+ * after the present. So any number of missed occurrences becomes one message.
  *
- * Replicas may have different data of time zones. So the timer of a cron expression is unplanned at
- * first: it has no deadline until the leader has computed one, and proposed it with
- * `planSchedules`.
+ * Replicas may have different time zone data, and would diverge if each evaluated cron expressions.
+ * So the timer of a cron expression is "unplanned" at first: it has no deadline until the leader
+ * has computed the next occurrence, and proposed it with `planSchedules`.
  *
  * @module
  */
@@ -42,17 +42,22 @@ import { type Messages, readMessage } from "./messages.ts";
 import type { Key } from "../range.ts";
 import { decodeRow } from "../decode_row.ts";
 
-/** An occurrence that finds no room is tried again after this time. */
+/**
+ * If the quota or a disk is full when a schedule is due, its message is enqueued after this pause.
+ */
 const FULL_RETRY_MS = 10_000;
 
-/** A timer that waits for the leader. */
+/**
+ * The timer of a cron schedule that has no deadline yet. The leader must compute the first
+ * occurrence after `afterMs`, and propose it together with `timer` and `revision`.
+ */
 export interface Unplanned extends CronTiming {
   readonly timer: Key;
   readonly revision: number;
   readonly afterMs: number;
 }
 
-/** Null if the schedule doesn't exist. */
+/** Reads the definition of a schedule. Null if the schedule doesn't exist. */
 export function readSchedule(
   mvcc: Pick<Mvcc, "find" | "read">,
   base: Key,
@@ -79,7 +84,10 @@ export class Schedules {
     this.#isFull = isFull;
   }
 
-  /** Declares or removes a schedule. False if that changes nothing. */
+  /**
+   * Adds or replaces a schedule, or removes it if the request has neither an interval nor a cron
+   * expression. Returns false if that changes nothing.
+   */
   declare(request: ScheduleRequest): boolean {
     const writer = this.#writer;
     const { name, everyMs, cron, timeZone } = request;
@@ -105,7 +113,11 @@ export class Schedules {
     return true;
   }
 
-  /** Call when a timer has expired: with its row, and its deadline. */
+  /**
+   * Enqueues the message of a schedule whose timer has expired, and sets the timer again. It skips
+   * the message if the previous occurrence hasn't started yet, unless the schedule has `pileUp`.
+   * `expired` has the row position and the deadline of the timer, whose key is already deleted.
+   */
   occur(timer: Key, expired: { position: number; atMs: number }): void {
     const { mvcc } = this.#writer;
     const base = baseOfKey(timer);
@@ -120,12 +132,14 @@ export class Schedules {
     const last = readMessage(mvcc, base, `${name}@${lastMs}`);
     const isWaiting = last?.attempts === 0 &&
       mvcc.find(base + last.place + last.id) !== undefined;
-    // A database may have no quota, so a pile needs a limit of its own.
+    // Limits the size of the schedule's unfinished messages. Without listeners and without a quota,
+    // a schedule with `pileUp` would otherwise fill the disk.
     const pileBytes = (message.value.length + MESSAGE_OVERHEAD_BYTES) *
       mvcc.count(rangeWith(`${base}${KIND.message}${name}@`), 0);
     if (!isWaiting || pileUp && pileBytes < LIMITS.pileBytesMax) {
       lastMs = expired.atMs;
-      // A restore may have given the queue another prefix.
+      // Takes the queue's name from the timer's key and not from the stored request, because a
+      // restore may have moved the queue to another prefix.
       const [queue, id] = [queueOf(base), `${name}@${lastMs}`];
       this.#messages.enqueue({ ...message, queue, id, keepIdMs: 0 });
     }
@@ -133,8 +147,9 @@ export class Schedules {
   }
 
   /**
-   * Sets a timer to the first occurrence after the present. If the clock has gone back, none is
-   * repeated.
+   * Sets a timer to the first occurrence after the present, and after the last occurrence
+   * (`lastMs`), so that none is repeated if the clock has gone back. The timer of a cron expression
+   * gets no deadline yet, and is listed for the leader instead.
    */
   #wind(
     timer: Key,
@@ -152,7 +167,7 @@ export class Schedules {
     writer.delete(NO_QUEUE + timer);
   }
 
-  /** The first timers that wait for the leader. */
+  /** At most `limit` of the timers whose next occurrence the leader must compute. */
   unplanned(limit: number): Unplanned[] {
     const { mvcc } = this.#writer;
     return firstKeys(mvcc, rangeWith(NO_QUEUE), limit).map((marker) => {
@@ -166,7 +181,9 @@ export class Schedules {
   }
 
   /**
-   * Gives a timer its deadline, unless it has been planned or set again since the leader saw it.
+   * Gives a timer the deadline that the leader has computed. Does nothing if the timer has got a
+   * deadline or has been set again since the leader read it, because the deadline may then be
+   * wrong.
    */
   plan({ timer, revision, atMs }: PlannedOccurrence): void {
     const writer = this.#writer;
