@@ -22,7 +22,7 @@ import { KeyLoader } from "./store/index/key_loader.ts";
 import { KeyHistory } from "./store/key_history.ts";
 import { Keys } from "./store/keys.ts";
 import { Leases } from "./store/leases.ts";
-import { Mvcc, type MvccReader, type WatchEvent } from "./store/mvcc.ts";
+import { Mvcc, type WatchEvent } from "./store/mvcc.ts";
 import { commandOf } from "./store/operations/table.ts";
 import { isSteps, type Work } from "./store/pace.ts";
 import type { StoreParts } from "./store/parts.ts";
@@ -47,6 +47,7 @@ import {
   type UserDirectory,
   Users,
 } from "./store/users.ts";
+import { type KeyReader, VisibleKeys } from "./store/reads/visible_keys.ts";
 
 export type { StoreLimits, WatchEvent };
 export type { HistoryOptions } from "./store/event_history.ts";
@@ -105,6 +106,7 @@ export class Store {
   readonly #parts: StoreParts;
   readonly #index: KeyIndex;
   readonly #mvcc: Mvcc;
+  readonly #visible: VisibleKeys;
   readonly #leases: Leases;
   readonly #renewals: Renewals;
   readonly #state: StoreParts["state"];
@@ -137,9 +139,11 @@ export class Store {
     const index = this.#index = loader.keys;
     const versions = { rows, state, index, renewals };
     const mvcc = this.#mvcc = new Mvcc(versions);
+    const visible = this.#visible = new VisibleKeys(mvcc, renewals);
+    const forReaders = { ...versions, mvcc: visible };
     const compactor = new Compactor(versions);
-    const keyHistory = this.keyHistory = new KeyHistory({ ...versions, mvcc });
-    this.eventHistory = new EventHistory({ ...versions, mvcc, keyHistory });
+    const keyHistory = this.keyHistory = new KeyHistory(forReaders);
+    this.eventHistory = new EventHistory({ ...forReaders, keyHistory });
     const users = new Users(base);
     const catalogue = new Catalogue(base);
     const parts = {
@@ -173,8 +177,8 @@ export class Store {
   get state(): StoreState {
     // A spread with further properties would cost as much as a put.
     const state = { ...this.#state };
-    state.revision = this.#mvcc.revision;
-    state.position = this.#mvcc.nextPosition - 1;
+    state.revision = this.#visible.revision;
+    state.position = this.#visible.nextPosition - 1;
     return state;
   }
 
@@ -200,7 +204,7 @@ export class Store {
   }
 
   get revision(): number {
-    return this.#mvcc.revision;
+    return this.#visible.revision;
   }
 
   get compactRevision(): number {
@@ -248,7 +252,7 @@ export class Store {
 
   get metrics(): StoreMetrics {
     return {
-      keys: this.#mvcc.size,
+      keys: this.#visible.size,
       sessions: this.#parts.sessions.size,
       leases: this.#leases.size,
     };
@@ -263,7 +267,7 @@ export class Store {
    * True between two steps of an entry. Reads then see the state after its last complete command.
    */
   get isPaused(): boolean {
-    return this.#mvcc.isPaused;
+    return this.#visible.isPaused;
   }
 
   /** Like {@linkcode applyInSteps}, but at once. */
@@ -289,9 +293,9 @@ export class Store {
     const steps = this.#entrySteps(entry);
     for (let step = steps.next();; step = steps.next()) {
       if (step.done) return step.value;
-      this.#mvcc.isPaused = true;
+      this.#visible.pause();
       yield;
-      this.#mvcc.isPaused = false;
+      this.#visible.resume();
     }
   }
 
@@ -330,7 +334,7 @@ export class Store {
     for (const command of batch?.commands ?? []) {
       // No command may see an expired key.
       if (this.#isExpiryDue) yield* this.#expire(keys.expire());
-      this.#mvcc.markComplete();
+      this.#visible.markComplete();
       const { origin, id, writeId } = command;
       const at = { index, offset: results.length, timeMs: this.#state.timeMs };
       // A retry with a write id gets the result of the first attempt.
@@ -380,7 +384,7 @@ export class Store {
    * queues.
    */
   *#expire(steps: Steps<unknown>): Steps<void> {
-    this.#mvcc.markComplete();
+    this.#visible.markComplete();
     yield* steps;
     yield* this.#parts.queues.followExpiries();
     this.#parts.keys.finishExpiry();
@@ -402,7 +406,7 @@ export class Store {
     const rules = {
       grant: grant.in(database),
       leases: this.#leases,
-      keys: this.#mvcc,
+      keys: this.#visible,
       isApplying,
     };
     return refusalOf(footprint, rules) ??
@@ -431,29 +435,29 @@ export class Store {
    * REVISION_FUTURE or REVISION_COMPACTED, and DATA_CORRUPT if the row is damaged.
    */
   get(key: Key, revision: number): StoredEntry | null {
-    return this.#mvcc.get(key, revision);
+    return this.#visible.get(key, revision);
   }
 
   /** Whether a key exists now. Doesn't read the disk. */
   has(key: Key): boolean {
-    return (this.#mvcc.record(key)?.version ?? 0) > 0;
+    return this.#visible.find(key) !== undefined;
   }
 
   /** The size of a key's current value; 0 if the key doesn't exist. Doesn't read the disk. */
   valueBytesOf(key: Key): number {
-    return this.#mvcc.valueBytesOf(key);
+    return this.#visible.find(key)?.valueBytes ?? 0;
   }
 
   /** For all other reads of keys. */
-  get ranges(): MvccReader {
-    return this.#mvcc;
+  get ranges(): KeyReader {
+    return this.#visible;
   }
 
   /** The entry that a change replaced or deleted. Valid until the next `removeCompacted`. */
   previousOf(event: WatchEvent): StoredEntry | null {
     return event.previousPosition === 0
       ? null
-      : this.#mvcc.read(event.previousPosition);
+      : this.#visible.read(event.previousPosition);
   }
 
   /** `timeMs` is the current log time, if it is known to be later than in the last entry. */
@@ -467,7 +471,7 @@ export class Store {
 
   /** The lease or the deadline of a key, 0n for none; null if the key doesn't exist. */
   leaseOfKey(key: Key): bigint | null {
-    return this.#mvcc.find(key)?.lease ?? null;
+    return this.#visible.find(key)?.lease ?? null;
   }
 
   /** The current rows of leases and renewals. Later changes don't affect the result. */
@@ -480,7 +484,7 @@ export class Store {
   unplannedSchedules(limit: number): Unplanned[] {
     return this.isRestoring
       ? []
-      : this.#parts.queues.schedules.unplanned(limit);
+      : this.#parts.queues.schedules.unplanned(this.#visible, limit);
   }
 
   /** The Unix time at which the next key expires; Infinity if none does. */

@@ -7,7 +7,7 @@
 import { Buffer } from "node:buffer";
 import type { MetricsText, Series } from "../base/metrics.ts";
 import { MESSAGE_STATES, queuePartsOf } from "../proto/formats/queue_path.ts";
-import type { MvccReader } from "../store/mvcc.ts";
+import type { KeyReader } from "../store/reads/visible_keys.ts";
 import { basesIn } from "../store/queues/keys.ts";
 import { queueStatus } from "../store/queues/reads.ts";
 
@@ -17,7 +17,7 @@ const QUEUES_MAX = 200;
 /** The keys of a group that this node leads. Queues are stored among them. */
 export interface LedKeys {
   readonly database: string;
-  readonly ranges: MvccReader;
+  readonly ranges: KeyReader;
   /** The Unix time by which the group decides which messages are due. */
   readonly wallMs: number;
 }

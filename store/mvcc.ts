@@ -3,15 +3,15 @@
  * stay readable until they are compacted. This module keeps the rows on disk and the key index in
  * memory consistent.
  *
- * Between two steps of a long command, reads see the state before that command: see
- * {@linkcode Mvcc.isPaused}.
+ * Its reads include the changes of the command that is being applied, as that command needs them.
+ * All other readers use `store/reads/visible_keys.ts`, which hides an unfinished command.
  *
  * @module
  */
 import { assert, DkvError } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
-import { isDeadline, leaseOfDeadline } from "../proto/formats/deadline.ts";
+import { isDeadline } from "../proto/formats/deadline.ts";
 import type { DeadlineHeap } from "./index/deadline_heap.ts";
 import type { KeyIndex, KeyRecord } from "./index/key_index.ts";
 import type { Pace } from "./pace.ts";
@@ -26,7 +26,6 @@ import {
   type ReadPoint,
   type StoredEntry,
 } from "./range.ts";
-import type { Renewals } from "./renewals.ts";
 import { entryBytes } from "./result.ts";
 import {
   EXPIRED,
@@ -107,17 +106,6 @@ export interface KeyChange {
   readonly isExpired?: boolean;
 }
 
-/** The methods that change nothing. */
-export type MvccReader = Omit<
-  Mvcc,
-  | "change"
-  | "renew"
-  | "load"
-  | "clear"
-  | "markComplete"
-  | "isPaused"
->;
-
 /** What {@linkcode Mvcc} needs from the store. */
 export interface MvccNeeds {
   readonly rows: Pick<
@@ -127,40 +115,24 @@ export interface MvccNeeds {
   readonly state:
     & Mutable<Pick<StoreState, "revision" | "position">>
     & Pick<StoreState, "compactRevision" | "physicalRevision" | "restore">;
-  readonly renewals: Pick<Renewals, "deadlineMsOf">;
   /** Must contain every version that `rows` has. */
   readonly index: KeyIndex;
 }
 
 export class Mvcc {
-  /**
-   * While it is true, nothing changes, and reads don't see the changes since
-   * {@linkcode markComplete}.
-   */
-  isPaused = false;
-  readonly #complete = { revision: 0, position: 0, size: 0 };
   readonly #rows: MvccNeeds["rows"];
   readonly #state: MvccNeeds["state"];
-  readonly #renewals: MvccNeeds["renewals"];
   readonly #index: KeyIndex;
 
-  constructor({ rows, state, renewals, index }: MvccNeeds) {
+  constructor({ rows, state, index }: MvccNeeds) {
     this.#rows = rows;
     this.#state = state;
-    this.#renewals = renewals;
     this.#index = index;
   }
 
   /** The revision of the last change. */
   get revision(): number {
-    return this.isPaused ? this.#complete.revision : this.#state.revision;
-  }
-
-  /** Call when all changes so far may be seen. */
-  markComplete(): void {
-    this.#complete.revision = this.#state.revision;
-    this.#complete.position = this.#state.position;
-    this.#complete.size = this.#index.live;
+    return this.#state.revision;
   }
 
   get compactRevision(): number {
@@ -169,31 +141,34 @@ export class Mvcc {
 
   /** The position of the row that the next change will append. */
   get nextPosition(): number {
-    return (this.isPaused ? this.#complete.position : this.#state.position) + 1;
+    return this.#state.position + 1;
   }
 
   /** The number of keys that exist now. */
   get size(): number {
-    return this.isPaused ? this.#complete.size : this.#index.live;
+    return this.#index.live;
   }
 
   /** Returns the record of a key that has any version. `version` is 0 if the key was deleted. */
   record(key: Key): KeyRecord | undefined {
-    const record = this.#index.get(key);
-    return this.isPaused && record ? this.#completeOf(record) : record;
-  }
-
-  /** The record of a key before the changes that a pause hides; undefined if it didn't exist. */
-  #completeOf(newest: KeyRecord): KeyRecord | undefined {
-    if (newest.modRevision <= this.revision) return newest;
-    const position = this.#index.positionAt(newest.id, this.revision);
-    return position === 0 ? undefined : this.#metaOf(newest.id, position);
+    return this.#index.get(key);
   }
 
   /** Returns the record of a key that exists now. */
   find(key: Key): KeyRecord | undefined {
     const record = this.record(key);
     return record?.version === 0 ? undefined : record;
+  }
+
+  /** Like {@linkcode find}, at a revision that isn't compacted. */
+  findAt(key: Key, revision: number): KeyRecord | undefined {
+    const newest = this.#index.get(key);
+    return newest && this.#recordAt(newest.id, revision);
+  }
+
+  #recordAt(id: number, revision: number): KeyRecord | undefined {
+    const position = this.#index.positionAt(id, revision);
+    return position === 0 ? undefined : this.#metaOf(id, position);
   }
 
   /** The size of a key's current value; 0 if the key doesn't exist. */
@@ -240,13 +215,24 @@ export class Mvcc {
    * the key, but must not change others.
    */
   visit(range: KeyRange, visit: (record: KeyRecord) => boolean): void {
-    const { isPaused } = this;
+    const index = this.#index;
+    index.order.visit(
+      range,
+      (id) => !index.isLive(id) || visit(index.records.get(id)),
+      { onlyLive: true },
+    );
+  }
+
+  /** Like {@linkcode visit}, for the keys at a revision that isn't compacted. */
+  visitAt(
+    range: KeyRange,
+    revision: number,
+    visit: (record: KeyRecord) => boolean,
+  ): void {
     this.#index.order.visit(range, (id) => {
-      if (!isPaused && !this.#index.isLive(id)) return true;
-      const newest = this.#index.records.get(id);
-      const record = isPaused ? this.#completeOf(newest) : newest;
-      return !record?.version || visit(record);
-    }, { onlyLive: !isPaused });
+      const record = this.#recordAt(id, revision);
+      return record === undefined || visit(record);
+    }, { onlyLive: false });
   }
 
   /** Like {@linkcode visit}, for any number of keys. */
@@ -343,12 +329,7 @@ export class Mvcc {
         `Revision is not a positive integer: ${revision}`,
       );
     }
-    if (revision > this.revision) {
-      throw new DkvError(
-        "REVISION_FUTURE",
-        `Cannot read at revision ${revision}: the store is at revision ${this.revision}`,
-      );
-    }
+    if (revision > this.revision) throw futureError(revision, this.revision);
     if (revision < this.compactRevision) {
       throw compactedError(revision, this.compactRevision);
     }
@@ -514,13 +495,7 @@ export class Mvcc {
     const [row] = this.#rows.scanVersions(position, 1);
     assert(row?.position === position, () => `Row ${position} is missing`);
     const { createRevision, revision: modRevision, version, valueBytes } = row;
-    // A version that a pause still shows as the newest keeps its renewed deadline.
-    const isShown = this.isPaused &&
-      position === this.#index.positionAt(id, this.revision);
-    const renewedMs = isShown
-      ? this.#renewals.deadlineMsOf(position)
-      : undefined;
-    const lease = renewedMs ? leaseOfDeadline(renewedMs) : row.lease;
+    const { lease } = row;
     const older = { createRevision, modRevision, version, valueBytes };
     return { ...newest, ...older, lease, position };
   }
@@ -534,6 +509,14 @@ export function compactedError(
   return new DkvError(
     "REVISION_COMPACTED",
     `Cannot read at revision ${revision}: compacted up to revision ${compactRevision}`,
+  );
+}
+
+/** The error for a read at a revision that the store hasn't reached. */
+export function futureError(revision: number, newest: number): DkvError {
+  return new DkvError(
+    "REVISION_FUTURE",
+    `Cannot read at revision ${revision}: the store is at revision ${newest}`,
   );
 }
 

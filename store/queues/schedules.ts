@@ -167,9 +167,14 @@ export class Schedules {
     writer.delete(NO_QUEUE + timer);
   }
 
-  /** At most `limit` of the timers whose next occurrence the leader must compute. */
-  unplanned(limit: number): Unplanned[] {
-    const { mvcc } = this.#writer;
+  /**
+   * At most `limit` of the timers whose next occurrence the leader must compute. The leader asks
+   * outside a command, so it passes the keys that readers may see.
+   */
+  unplanned(
+    mvcc: Pick<Mvcc, "find" | "read" | "visit">,
+    limit: number,
+  ): Unplanned[] {
     return firstKeys(mvcc, rangeWith(NO_QUEUE), limit).map((marker) => {
       const timer = marker.key.slice(NO_QUEUE.length);
       const base = baseOfKey(timer);

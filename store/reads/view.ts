@@ -8,10 +8,16 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { KeyHistory } from "../key_history.ts";
-import type { ListOptions, ListPage, Mvcc } from "../mvcc.ts";
+import {
+  futureError,
+  type ListOptions,
+  type ListPage,
+  type Mvcc,
+  type ScanOptions,
+  type ScanPart,
+} from "../mvcc.ts";
 import {
   type EntryMeta,
   entryWith,
@@ -185,18 +191,14 @@ export class View implements RangeSource {
    */
   pointOf(revision: number): ReadPoint {
     if (revision === 0) return this.point;
-    if (revision <= this.revision) {
-      return this.#source().ranges.pointOf(revision);
-    }
-    const text =
-      `Cannot read at revision ${revision}: the store is at revision ${this.revision}`;
-    throw new DkvError("REVISION_FUTURE", text);
+    if (revision > this.revision) throw futureError(revision, this.revision);
+    return this.#source().ranges.pointOf(revision);
   }
 
   scan(
     range: KeyRange,
-    options: Parameters<RangeSource["scan"]>[1],
-  ): ReturnType<RangeSource["scan"]> {
+    options: ScanOptions,
+  ): ScanPart {
     const { ranges } = this.#source();
     if (!this.#hidesKeysAt(options.at)) return ranges.scan(range, options);
     const part = ranges.scan(range, { ...options, countOnly: false });

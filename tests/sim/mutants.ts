@@ -46,9 +46,19 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "steps-visible",
     what: "reads see a part of a revision between two steps",
-    file: "store/mvcc.ts",
-    find: "this.isPaused ? this.#complete.revision : this.#state.revision",
-    replace: "this.#state.revision",
+    file: "store/reads/visible_keys.ts",
+    find: "this.#isPaused ? this.#complete.revision : this.#mvcc.revision",
+    replace: "this.#mvcc.revision",
+  },
+  {
+    name: "leader-skips-read-index",
+    options: "--groups 1 --only partition,suspend",
+    what: "a leader serves a linearizable read without asking a majority",
+    file: "cluster/group/read_gate.ts",
+    find: "this.#replica.read(onCurrent, timeoutMs);",
+    replace:
+      "if (this.#options.confirmingStatements().length > 0) onCurrent(null);\n" +
+      "else this.#replica.read(onCurrent, timeoutMs);",
   },
   {
     name: "commit-between-steps",
