@@ -64,12 +64,6 @@ export class CompactionPolicy {
     this.#timeline = timeline;
   }
 
-  /** Call when the role changes: the last command may be lost. */
-  reset(): void {
-    this.#oldest = null;
-    this.#last = { revision: 0, timeMs: -Infinity };
-  }
-
   /** The revision to compact to now, or null. */
   next(
     now: { timeMs: number; revision: number; compactRevision: number },

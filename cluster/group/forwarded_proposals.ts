@@ -105,7 +105,7 @@ export class ForwardedProposals {
    * and one more command.
    */
   nextWith(
-    proposals: Proposals,
+    proposals: Pick<Proposals, "next">,
   ): { own: Proposal[]; forwarded: ForwardedCommand[] } {
     const { batchBytesMax: bytesMax } = LIMITS;
     this.#isOwnFirst = !this.#isOwnFirst;
@@ -123,10 +123,9 @@ export class ForwardedProposals {
     this.#bytes.release(bytesOf(proposals));
   }
 
-  /** Call when the role or the term changes: the senders submit their proposals again. */
-  clear(): void {
+  /** Call when the leadership ends. Drops the queued proposals, and returns their bytes. */
+  close(): void {
     this.remove(this.#queue);
-    this.#seen.clear();
   }
 }
 

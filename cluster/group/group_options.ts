@@ -11,7 +11,8 @@ import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Moment, RequestTimes } from "./request_timer.ts";
 import type { ChangeRefusal } from "./join.ts";
-import type { Input, ReplicaOptions } from "../../replicate/effect.ts";
+import type { ClockReadings } from "./wall_clock.ts";
+import type { ReplicaOptions } from "../../replicate/effect.ts";
 import type {
   Configuration,
   MemberId,
@@ -22,34 +23,34 @@ import type {
 import type { KeyLoader } from "../../store/index/key_loader.ts";
 import type { StepLimits } from "../../store/pace.ts";
 
-/** How a group reaches the network, timers and files. */
+/** How a group reaches the network, the clocks and the rest of its node. */
 export interface GroupOutputs {
   /** Sends a message, which may get lost. */
   send(message: Message): void;
   /** Schedules a Ready cycle. */
   wake(): void;
   /**
-   * Runs long work with `Scheduler.run`, and returns true if it is done already. Absent in tests
-   * without a clock, where all steps run at once.
+   * Calls `step` until it returns false, in the time slices of the node's scheduler. Returns true
+   * if the work has ended before this call returns.
    */
-  runJob?(step: Step, priority: Priority): boolean;
-  /** Whole milliseconds since the last tick. Absent in tests without a clock. */
-  sinceTickMs?(): number;
-  /** See `ClockReadings` in `wall_clock.ts`. Absent in tests without a clock. */
-  wallMsOf?(member: MemberId, isAlone?: boolean): number | null;
-  /** The members of `default`. Absent in tests with one group. */
-  clusterConfiguration?(): Configuration;
-  /** Absent in tests without a clock. */
-  now?(): Moment;
-  /** Called with the times of some requests, among them the slowest. */
-  timed?(request: string, times: RequestTimes): void;
-  /** The cluster version that the node knows. Default: the newest. */
-  clusterVersion?(): number;
+  runJob(step: Step, priority: Priority): boolean;
+  /** Whole milliseconds since the node last gave the group a tick. */
+  sinceTickMs(): number;
+  /** The Unix time by the clock of a member's node; see `ClockReadings` in `wall_clock.ts`. */
+  readonly wallMsOf: ClockReadings["wallMsOf"];
+  /** The configuration of the group `default`, to which every node of the cluster belongs. */
+  clusterConfiguration(): Configuration;
+  /** The node's monotonic clock, and the time that the node has spent waiting for its disk. */
+  now(): Moment;
   /**
-   * Calls `run` after a delay. A group has one such timer at a time. Absent in tests without a
-   * clock.
+   * Reports where a request has spent its time. Of requests that were queued together, only the
+   * first is reported, because it takes the longest.
    */
-  after?(delayMs: number, run: () => void): void;
+  timed(request: string, times: RequestTimes): void;
+  /** The cluster version that the node knows (see `base/version.ts`). */
+  clusterVersion(): number;
+  /** Calls `run` after a delay. A group has at most one such timer at a time. */
+  after(delayMs: number, run: () => void): void;
   /** Makes a snapshot, sends it with `snapshotMessage`, and then calls `snapshotSent`. */
   sendSnapshot(to: MemberId, term: Term): void;
   /**
@@ -60,7 +61,7 @@ export interface GroupOutputs {
   /** Whether the node of a member is up. Absent for a group that never quiesces. */
   isReachable?(member: MemberId): boolean;
   /** Called when users or roles may have changed. Only `default` has any. */
-  usersChanged?(): void;
+  usersChanged(): void;
   /** Called for a message that no correct replica sends. It has no effect. */
   refused(message: Message, reason: string): void;
   /** The reason if the disk is full and the leader must refuse writes, otherwise null. */
@@ -68,9 +69,9 @@ export interface GroupOutputs {
   /** True if the disk is so full that this replica cannot even accept entries from a leader. */
   diskExhausted(): boolean;
   /** True if another replica should lead, because the disk is slow or the node is stopping. */
-  isUnfit?(): boolean;
+  isUnfit(): boolean;
   /** Why the leader must not remove these members; null if it may. Only for `default`. */
-  refusalToRemove?(members: readonly MemberId[]): ChangeRefusal | null;
+  refusalToRemove(members: readonly MemberId[]): ChangeRefusal | null;
   log(
     level: "debug" | "info" | "warn",
     text: string,
@@ -134,14 +135,3 @@ export function replicaOptions(
     ...raft,
   };
 }
-
-/** An input of the next Ready cycle: for the core, or a message with forwarded proposals. */
-export type GroupInput =
-  | Exclude<Input, { type: "configure" }>
-  | Extract<Input, { type: "configure" }> & {
-    readonly refused: (refusal: ChangeRefusal) => void;
-  }
-  | {
-    readonly type: "forward";
-    readonly message: Message & { type: "forward" };
-  };

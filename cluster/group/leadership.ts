@@ -13,8 +13,10 @@
 import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
 import { hasQuorum, isVoter } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
-import type { Group } from "./group.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
+import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
+import type { StateCheck } from "./state_check.ts";
 
 /** The pause between two transfers, each of which holds up writes. */
 const PAUSE_TICKS_MIN = 40;
@@ -27,9 +29,21 @@ const PAUSE_TICKS_MAX = 6000;
 /** The pause between the attempts of a node that stops. */
 const RESIGN_TICKS = 10;
 
+export interface LeadershipOptions {
+  readonly core: Pick<
+    ReplicaStatus,
+    "configuration" | "lastIndex" | "progress"
+  >;
+  readonly clock: Pick<GroupClock, "givenTicks">;
+  readonly stateCheck: Pick<StateCheck, "isDiverged" | "isOutvoted">;
+  readonly outputs: Pick<GroupOutputs, "writeRefusal" | "isUnfit">;
+  /** Queues a transfer of leadership for the next Ready cycle. */
+  readonly enqueue: (input: { type: "transfer"; target: MemberId }) => void;
+}
+
+/** Tracks which replicas are fit to lead, and starts transfers of leadership. */
 export class Leadership {
-  readonly #group: Group;
-  readonly #out: GroupOutputs;
+  readonly #options: LeadershipOptions;
   /** The voters that have told this leader that they could lead. */
   readonly #fit = new Set<MemberId>();
   /** The voters that have reported a full disk to this leader. */
@@ -39,14 +53,17 @@ export class Leadership {
   /** The last transfer, and the pause before the next one to the same replica. */
   #last = { target: "", tick: -Infinity, pauseTicks: 0 };
 
-  constructor(group: Group, out: GroupOutputs) {
-    this.#group = group;
-    this.#out = out;
+  constructor(options: LeadershipOptions) {
+    this.#options = options;
+  }
+
+  get #ticks(): number {
+    return this.#options.clock.givenTicks;
   }
 
   #isUnfit(): boolean {
-    return this.#out.writeRefusal() !== null ||
-      this.#group.stateCheck.isDiverged || this.#out.isUnfit?.() === true;
+    return this.#options.outputs.writeRefusal() !== null ||
+      this.#options.stateCheck.isDiverged || this.#options.outputs.isUnfit();
   }
 
   /**
@@ -55,14 +72,14 @@ export class Leadership {
    */
   get lacksSpace(): boolean {
     const full = this.#full;
-    return this.#out.writeRefusal() !== null || full.size > 0 &&
-        !hasQuorum(this.#group.core.configuration, (id) => !full.has(id));
+    return this.#options.outputs.writeRefusal() !== null || full.size > 0 &&
+        !hasQuorum(this.#options.core.configuration, (id) => !full.has(id));
   }
 
   /** Call for every message to another member: adds this replica's fitness if it belongs there. */
   report(message: Message): Message {
     if (message.type !== "heartbeatReply" || !this.#isUnfit()) return message;
-    const isFull = this.#out.writeRefusal() !== null;
+    const isFull = this.#options.outputs.writeRefusal() !== null;
     return { ...message, ...isFull && { diskFull: true }, unfit: true };
   }
 
@@ -70,11 +87,11 @@ export class Leadership {
   received(message: Message): void {
     if (message.type !== "heartbeatReply") return;
     const { from, unfit, diskFull } = message;
-    const { configuration } = this.#group.core;
+    const { configuration } = this.#options.core;
     if (diskFull && isVoter(configuration, from)) this.#full.add(from);
     else this.#full.delete(from);
     // A follower that has just restarted may not know yet that its data is wrong.
-    const isWrong = this.#group.stateCheck.isOutvoted(from);
+    const isWrong = this.#options.stateCheck.isOutvoted(from);
     if (unfit || diskFull || isWrong) this.#fit.delete(from);
     else if (configuration.voters.includes(from)) this.#fit.add(from);
   }
@@ -82,13 +99,13 @@ export class Leadership {
   roleChanged(): void {
     this.#fit.clear();
     this.#full.clear();
-    this.#sinceTick = this.#group.ticks;
+    this.#sinceTick = this.#ticks;
   }
 
   /** Call regularly on the leader. If all followers are unfit, too, the leader stays. */
   stepDownIfUnfit(): void {
     if (!this.#isUnfit()) return;
-    if (this.#group.ticks - this.#last.tick < PAUSE_TICKS_MIN) return;
+    if (this.#ticks - this.#last.tick < PAUSE_TICKS_MIN) return;
     const target = [...this.#fit].find((id) => this.#mayTransferTo(id));
     if (target !== undefined) this.#transfer(target);
   }
@@ -96,7 +113,7 @@ export class Leadership {
   /** Call regularly on the leader, with the replica that should lead. */
   prefer(target: MemberId): void {
     // Right after an election, the reason for it may persist.
-    if (this.#group.ticks - this.#sinceTick < PAUSE_TICKS_MIN) return;
+    if (this.#ticks - this.#sinceTick < PAUSE_TICKS_MIN) return;
     if (this.#mayTransferTo(target)) this.#transfer(target);
   }
 
@@ -105,27 +122,27 @@ export class Leadership {
    * then the longest log. False if no voter can take over.
    */
   resign(isConnected: (member: MemberId) => boolean): boolean {
-    const { core, stateCheck, ticks } = this.#group;
+    const { core, stateCheck } = this.#options;
     const fitness = (id: MemberId) => Number(this.#fit.has(id));
     const [best] = [...core.progress()]
       .filter(([id, { isActive }]) =>
         isActive && core.configuration.voters.includes(id) &&
         isConnected(id) && !stateCheck.isOutvoted(id)
       )
-      .sort(([a, one], [b, other]) =>
-        fitness(b) - fitness(a) || other.match - one.match
+      .sort(([a, progressOfA], [b, progressOfB]) =>
+        fitness(b) - fitness(a) || progressOfB.match - progressOfA.match
       );
     if (best === undefined) return false;
     // A second target would compete with the first.
-    if (ticks - this.#last.tick >= RESIGN_TICKS) this.#transfer(best[0]);
+    if (this.#ticks - this.#last.tick >= RESIGN_TICKS) this.#transfer(best[0]);
     return true;
   }
 
   #mayTransferTo(target: MemberId): boolean {
-    const { core, ticks } = this.#group;
+    const { core } = this.#options;
     const last = this.#last;
     if (!this.#fit.has(target)) return false;
-    if (target === last.target && ticks - last.tick < last.pauseTicks) {
+    if (target === last.target && this.#ticks - last.tick < last.pauseTicks) {
       return false;
     }
     const follower = core.progress().get(target);
@@ -134,7 +151,7 @@ export class Leadership {
   }
 
   #transfer(target: MemberId): void {
-    const { ticks: tick } = this.#group;
+    const tick = this.#ticks;
     const last = this.#last;
     const isRepeated = target === last.target &&
       tick - last.tick < BACKOFF_FACTOR * last.pauseTicks;
@@ -143,6 +160,6 @@ export class Leadership {
       : PAUSE_TICKS_MIN;
     this.#last = { target, tick, pauseTicks };
     this.#sinceTick = tick;
-    this.#group.transferLeadership(target);
+    this.#options.enqueue({ type: "transfer", target });
   }
 }

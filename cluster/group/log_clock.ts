@@ -32,8 +32,8 @@ export interface LogClockOptions {
   /** The time to continue from; see {@linkcode newestTimeMs}. */
   readonly timeMs: number;
   readonly tickMs: number;
-  /** Whole milliseconds since the last tick; null in tests without a clock. */
-  readonly sinceTickMs: (() => number) | null;
+  /** Whole milliseconds since the last tick. */
+  readonly sinceTickMs: () => number;
 }
 
 /** Log time on one replica, in milliseconds. */
@@ -92,7 +92,10 @@ export class LogClock {
 
   /** The time for the next entry; exact between ticks, so that leases do not end too early. */
   get nextEntryMs(): number {
-    return Math.max(this.#writtenMs, this.#timeMs + this.#sinceTickMs(0));
+    return Math.max(
+      this.#writtenMs,
+      this.#timeMs + this.#options.sinceTickMs(),
+    );
   }
 
   /** Call when the leader has appended an entry with this time. */
@@ -102,14 +105,10 @@ export class LogClock {
 
   /**
    * Log time at the last tick, given that it is `timeMs` now. Using `timeMs` itself would gain up
-   * to a tick with each leader change. Without a clock, the next tick may be due immediately.
+   * to a tick with each leader change.
    */
   #atLastTick(timeMs: number): number {
-    return timeMs - this.#sinceTickMs(this.#options.tickMs);
-  }
-
-  #sinceTickMs(otherwise: number): number {
-    return this.#options.sinceTickMs?.() ?? otherwise;
+    return timeMs - this.#options.sinceTickMs();
   }
 }
 

@@ -50,8 +50,8 @@ export interface PacingOptions {
     "role" | "commit" | "readRound" | "isWithholding"
   >;
   readonly outputs: Pick<GroupOutputs, "after" | "now" | "wake">;
-  /** See {@linkcode GroupOptions.announcesCommits}. */
-  readonly announcesCommits: boolean;
+  /** See `GroupOptions.announcesCommits`. Default: true. */
+  readonly announcesCommits?: boolean;
   /** Gives an input to the core, and performs its effects. */
   readonly step: (input: Input) => readonly Effect[];
 }
@@ -102,7 +102,7 @@ export class Pacing {
 
   /** Sends the messages that are due. */
   flush(): void {
-    const { core, outputs, announcesCommits, step } = this.#options;
+    const { core, outputs, announcesCommits = true, step } = this.#options;
     const { commit, readRound } = core;
     const mayWait = this.#clientsWaitTicks === 0 && core.role === "leader";
     if (!mayWait) this.#dueCommit = commit;
@@ -111,9 +111,9 @@ export class Pacing {
       announceCommit: this.#dueCommit,
       isThrifty: mayWait && this.#isThrifty,
     });
-    if (!mayWait || outputs.after === undefined) return;
+    if (!mayWait) return;
     if (core.readRound > readRound || effects.some(sendsEntries)) {
-      const nowMs = outputs.now?.().nowMs ?? 0;
+      const { nowMs } = outputs.now();
       this.#isThrifty ||= nowMs - this.#lastRequestMs < PAUSE_MS;
       this.#lastRequestMs = nowMs;
     }
@@ -136,7 +136,8 @@ export class Pacing {
   }
 }
 
-function sendsEntries(effect: Effect): boolean {
+/** True for the effect that sends entries to a follower. */
+export function sendsEntries(effect: Effect): boolean {
   return effect.type === "send" && effect.message.type === "append" &&
     effect.message.entries.length > 0;
 }

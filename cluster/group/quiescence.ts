@@ -15,8 +15,9 @@
 
 import { hasQuorum, isJoint, membersOf } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
-import type { Group } from "./group.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { GroupOutputs } from "./group_options.ts";
+import type { StateCheck } from "./state_check.ts";
 
 /** How long a group must be idle. */
 const IDLE_TICKS = 60;
@@ -32,29 +33,42 @@ const ROUTINE: ReadonlySet<Message["type"]> = new Set([
   "stateHash",
 ]);
 
-/** The replica that may quiesce. */
-type QuiescingReplica = Pick<
-  Group,
-  "member" | "core" | "pending" | "stateCheck" | "store"
->;
+export interface QuiescenceOptions {
+  readonly member: MemberId;
+  readonly core: Pick<
+    ReplicaStatus,
+    | "role"
+    | "term"
+    | "leader"
+    | "configuration"
+    | "commit"
+    | "applied"
+    | "lastIndex"
+    | "progress"
+  >;
+  readonly store: () => { readonly nextLeaseDeadlineMs: number | null };
+  /** The writes of this node's clients that have no result yet. */
+  readonly proposals: { readonly size: number };
+  /** The reads of this node's clients that have no result yet. */
+  readonly reads: { readonly size: number };
+  readonly stateCheck: Pick<StateCheck, "hasCompared">;
+  readonly outputs: Pick<GroupOutputs, "isReachable" | "send">;
+}
 
+/** Decides when one replica stops and resumes its ticks. */
 export class Quiescence {
-  readonly #group: QuiescingReplica;
-  readonly #out: Pick<GroupOutputs, "isReachable" | "send">;
+  readonly #options: QuiescenceOptions;
   #isQuiescent = false;
+  /** Ticks since the last request, or the last message that an idle group wouldn't send. */
   #idleTicks = 0;
 
-  constructor(
-    group: QuiescingReplica,
-    out: Pick<GroupOutputs, "isReachable" | "send">,
-  ) {
-    this.#group = group;
-    this.#out = out;
+  constructor(options: QuiescenceOptions) {
+    this.#options = options;
   }
 
   /** Call on each tick. Returns true if the group skips it. */
   tick(): boolean {
-    const { role } = this.#group.core;
+    const { role } = this.#options.core;
     this.#idleTicks++;
     if (this.#isQuiescent) {
       const isDue = this.#idleTicks % LEADER_CHECK_TICKS === 0;
@@ -68,9 +82,9 @@ export class Quiescence {
    * changes.
    */
   #isConnected(): boolean {
-    const { member, core: { leader, configuration } } = this.#group;
+    const { member, core: { leader, configuration } } = this.#options;
     const reaches = (id: MemberId) =>
-      id === member || this.#out.isReachable?.(id) === true;
+      id === member || this.#options.outputs.isReachable?.(id) === true;
     if (leader === member) return hasQuorum(configuration, reaches);
     return leader !== null && reaches(leader);
   }
@@ -99,38 +113,43 @@ export class Quiescence {
 
   /** The leader quiesces. If this replica can't, it soon campaigns, which wakes the leader. */
   requested({ from, term, index }: Message & { type: "sleep" }): void {
-    const { core } = this.#group;
+    const { core } = this.#options;
     this.#isQuiescent = from === core.leader && term === core.term &&
       index === core.lastIndex && this.#hasNothingPending;
   }
 
   /** True if the leader has nothing left to do, and every running follower has the whole log. */
   #mayBegin(): boolean {
-    if (this.#idleTicks < IDLE_TICKS || !this.#out.isReachable) return false;
-    const { core, store, member, stateCheck } = this.#group;
+    if (this.#idleTicks < IDLE_TICKS || !this.#options.outputs.isReachable) {
+      return false;
+    }
+    const { core, store, member, stateCheck } = this.#options;
     const { configuration, lastIndex } = core;
     // A quiescent group compares no hashes, but still serves reads.
     const isCompared = (id: MemberId) =>
       id === member || !configuration.voters.includes(id) ||
       stateCheck.hasCompared(id, lastIndex);
     return !isJoint(configuration) && this.#hasNothingPending &&
-      store.nextLeaseDeadlineMs === null &&
+      store().nextLeaseDeadlineMs === null &&
       [...core.progress()].every(([id, { isActive, match }]) =>
         !isActive || match === lastIndex && isCompared(id)
       );
   }
 
   get #hasNothingPending(): boolean {
-    const { core: { commit, applied, lastIndex }, pending } = this.#group;
+    const { core: { commit, applied, lastIndex }, proposals, reads } =
+      this.#options;
     return commit === lastIndex && applied === lastIndex &&
-      pending.proposals + pending.reads === 0;
+      proposals.size + reads.size === 0;
   }
 
   #begin(): void {
     const { core: { term, lastIndex: index, configuration }, member: from } =
-      this.#group;
+      this.#options;
     for (const to of membersOf(configuration)) {
-      if (to !== from) this.#out.send({ type: "sleep", from, to, term, index });
+      if (to !== from) {
+        this.#options.outputs.send({ type: "sleep", from, to, term, index });
+      }
     }
     this.#isQuiescent = true;
   }

@@ -9,7 +9,6 @@ import { assert } from "@std/assert";
 import { ReadQueue } from "../../service/read_queue.ts";
 import { GroupBudgets, NodeResources } from "../../base/resources.ts";
 import { defaultSettings } from "../harness/settings.ts";
-import { KeyLoader } from "../../store/index/key_loader.ts";
 import { Group } from "../../cluster/group/group.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { KeyValueService } from "../../service/key_value_service.ts";
@@ -20,6 +19,7 @@ import {
 } from "../../service/admin_service.ts";
 import { Audit } from "../../service/audit.ts";
 import { runCycle } from "../cluster/group/cycle.ts";
+import { TestClock, testOutputs } from "../cluster/group/outputs.ts";
 
 /** The services for a replica of `default` on the node n1. */
 export function servicesOf(
@@ -93,15 +93,9 @@ export function newReplica(
     clusterId: "c",
     tokenSecret: "",
     outputs: {
-      send: () => {},
+      ...testOutputs(new TestClock(), simpleConfiguration(voters)),
       wake,
       ...wallMsOf && { wallMsOf },
-      sendSnapshot: () => {},
-      installSnapshot: () => new KeyLoader(),
-      refused: () => {},
-      writeRefusal: () => null,
-      diskExhausted: () => false,
-      log: () => {},
     },
   });
 }

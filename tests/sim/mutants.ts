@@ -63,9 +63,9 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "commit-between-steps",
     what: "a part of an entry becomes durable",
-    file: "cluster/group/group.ts",
-    find: "this.#disk.isInEntry = !done;",
-    replace: "if (!done) this.#disk.commit();",
+    file: "cluster/group/applier.ts",
+    find: "disk.isInEntry = !done;",
+    replace: "if (!done) disk.commit();",
   },
   {
     name: "witness-of-any-term",
@@ -105,10 +105,10 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only partition,crash,transfer",
     seed: 32,
     what: "entries become durable before their term",
-    file: "cluster/group/group.ts",
-    find: "this.#disk.appendEntries(effect.entries, effect.truncateFrom);",
+    file: "cluster/group/syncs.ts",
+    find: "disk.appendEntries(effect.entries, effect.truncateFrom);",
     replace:
-      "this.#disk.appendEntries(effect.entries, effect.truncateFrom); this.#disk.sync();",
+      "disk.appendEntries(effect.entries, effect.truncateFrom); (disk as ReplicaStorage).sync();",
   },
   {
     name: "read-round-reused",
@@ -191,14 +191,14 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only crashInWrite",
     seed: 4,
     what: "a failed sync is ignored",
-    file: "cluster/group/group.ts",
+    file: "cluster/group/syncs.ts",
     find: "if (error !== null) throw error;",
     replace: "void error;",
   },
   {
     name: "sync-not-awaited",
     what: "a sync counts as finished when it has begun",
-    file: "cluster/group/group.ts",
+    file: "cluster/group/syncs.ts",
     find: "while (this.#syncs[0]?.isDone) {",
     replace: "while (this.#syncs.length > 0) {",
   },
@@ -216,18 +216,18 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only crashInWrite",
     seed: 4,
     what: "the state and its applied index are committed separately",
-    file: "cluster/group/group.ts",
+    file: "cluster/group/applier.ts",
     find: "this.#committed.splice(0, count);",
-    replace: "this.#committed.splice(0, count); this.#disk.commit();",
+    replace: "this.#committed.splice(0, count); disk.commit();",
   },
   {
     name: "leader-counts-itself-early",
     seed: 3,
     what: "a leader counts its own copy before it is durable",
     file: "cluster/group/group.ts",
-    find: "this.#submit();\n    this.#startReadRound();",
+    find: "this.#submit();\n    this.#requests.startReadRound();",
     replace:
-      'this.#submit();\n    this.#step({ type: "persisted", ...this.#written });\n    this.#startReadRound();',
+      'this.#submit();\n    const index = this.#disk.lastIndex;\n    this.#step({ type: "persisted", index, term: this.#disk.term(index) });\n    this.#requests.startReadRound();',
   },
   {
     name: "vote-for-shorter-log",
@@ -414,8 +414,7 @@ export const MUTANTS: readonly Mutant[] = [
     what:
       "a leader sends a snapshot in a later term than the one that requested it",
     file: "cluster/group/group.ts",
-    find:
-      'if (this.#core.role !== "leader" || this.#core.term !== term) return null;',
+    find: "if (!this.#leadsIn(term)) return null;",
     replace: "term = this.#core.term;",
   },
   {

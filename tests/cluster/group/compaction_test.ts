@@ -26,7 +26,7 @@ const BY_AGE = { historyMs: 6400, historyRevisionsMax: 1e6 };
 
 Deno.test("compaction policy: compacts what is older than historyMs, however little it is", () => {
   const timeline = timelineOf([[0, 1], [100, 2], [110, 3], [150, 4], [900, 5]]);
-  const policy = new CompactionPolicy(BY_AGE, timeline);
+  let policy = new CompactionPolicy(BY_AGE, timeline);
   const next = (timeMs: number, compactRevision = 0) =>
     policy.next({ timeMs, revision: 5, compactRevision });
   assertEquals(next(6499), null);
@@ -34,7 +34,7 @@ Deno.test("compaction policy: compacts what is older than historyMs, however lit
   assertEquals(next(6600), null, "too soon after the last compaction");
   assertEquals(next(6700, 3), 4);
   assertEquals(next(7000, 3), null, "4 was returned before");
-  policy.reset();
+  policy = new CompactionPolicy(BY_AGE, timeline); // The next term of leadership.
   assertEquals(next(7000, 3), 4, "the command may be lost");
   assertEquals(next(7300, 4), 5);
   assertEquals(next(99_000, 5), null);

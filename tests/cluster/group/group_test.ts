@@ -14,7 +14,6 @@ import type { WriteId } from "../../../proto/generated/kvstore.ts";
 import type { Settings } from "../../../base/config.ts";
 import { defaultSettings } from "../../harness/settings.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { KeyLoader } from "../../../store/index/key_loader.ts";
 import type { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { Group } from "../../../cluster/group/group.ts";
@@ -28,6 +27,7 @@ import { summaryOf } from "../../../cluster/replica_summary.ts";
 import { memberStatus } from "../../../cluster/status.ts";
 import { del, grant, transact } from "../../store/requests.ts";
 import { runCycle } from "./cycle.ts";
+import { TestClock, testOutputs } from "./outputs.ts";
 
 const MEMBERS = ["n1", "n2", "n3"] as const;
 const TICKS_MAX = 400;
@@ -49,6 +49,7 @@ interface CallOptions {
 class World {
   readonly groups: ReadonlyMap<MemberId, Group>;
   readonly disks: ReadonlyMap<MemberId, ReplicaStorage>;
+  readonly clock = new TestClock();
   readonly full = new Set<MemberId>();
   /** Members that do not run. */
   readonly dead = new Set<MemberId>();
@@ -58,7 +59,7 @@ class World {
   jobs: (() => boolean)[] | null = null;
   lost: (message: Message) => boolean = () => false;
   readonly #woken = new Set<MemberId>();
-  readonly #delayed: (() => void)[] = [];
+  readonly #tickMs: number;
   #inFlight: Message[] = [];
 
   /** The requested snapshots. */
@@ -75,6 +76,7 @@ class World {
       disks = MEMBERS.map((_, at) => diskWith(first[at])),
     } = {},
   ) {
+    this.#tickMs = settings.tickMs ?? defaultSettings().tickMs;
     this.disks = new Map(MEMBERS.map((member, at) => [member, disks[at]!]));
     this.groups = new Map(MEMBERS.map((member, at) => [
       member,
@@ -88,6 +90,7 @@ class World {
         clusterId: "c",
         tokenSecret: "",
         outputs: {
+          ...testOutputs(this.clock, simpleConfiguration([...MEMBERS])),
           send: (message) => this.#send(message),
           wake: () => this.#woken.add(member),
           runJob: (step) => {
@@ -98,13 +101,9 @@ class World {
           ...mayQuiesce && {
             isReachable: (other: MemberId) => !this.dead.has(other),
           },
-          after: (_delayMs, run) => this.#delayed.push(run),
           sendSnapshot: (to) => this.snapshots.push({ from: member, to }),
-          installSnapshot: () => new KeyLoader(),
           refused: (_, reason) => this.refusals.push(reason),
           writeRefusal: () => this.full.has(member) ? "no space" : null,
-          diskExhausted: () => false,
-          log: () => {},
         },
       }),
     ]));
@@ -148,11 +147,12 @@ class World {
   }
 
   endPauses(): void {
-    for (const run of this.#delayed.splice(0)) run();
+    this.clock.finishTimers();
   }
 
   tick(count = 1): void {
     for (let i = 0; i < count; i++) {
+      this.clock.tick(this.#tickMs);
       for (const [member, group] of this.groups) {
         if (!this.dead.has(member)) group.tick();
       }
@@ -247,8 +247,8 @@ class World {
   }
 
   #isBusy(announce: boolean): boolean {
-    const delays = announce ? this.#delayed.length : 0;
-    return this.#woken.size + delays + this.#inFlight.length > 0;
+    return this.#woken.size + this.#inFlight.length > 0 ||
+      announce && this.clock.hasTimers;
   }
 
   #leader(): Group | undefined {
@@ -740,10 +740,14 @@ Deno.test("group: followers learn at once that a large entry is committed", () =
   assertEquals([100, 50_000, 100].map(lagAfter), [1, 0, 1]);
 });
 
-/** A leader whose followers have no waiting clients, after a write that has begun a pause. */
-function pausing() {
+/** A leader whose followers have no waiting clients. Time passes only with `wait`. */
+function paced() {
   const { world, leader, follower: prompt, other } = elected();
   world.tick(10);
+  const wait = (ms: number) => {
+    world.clock.advance(ms);
+    world.run({ announce: false });
+  };
   const put = (key: string) => {
     const { commit } = leader.core;
     world.write(leader, key, { announce: false });
@@ -755,13 +759,56 @@ function pausing() {
     world.run({ announce: false });
     return outcomes;
   };
-  assert(put("first"));
-  assertEquals(other.core.lastIndex, leader.core.lastIndex);
-  world.sent.length = 0;
   const sentTo = ({ member }: Group) =>
     world.sent.filter(({ to }) => to === member);
-  return { world, leader, prompt, other, put, read, sentTo };
+  return { world, leader, prompt, other, put, read, wait, sentTo };
 }
+
+/** Like {@linkcode paced}, after two writes in quick succession have made the leader thrifty. */
+function pausing() {
+  const group = paced();
+  const { world, leader, other, put } = group;
+  assert(put("first") && put("second"));
+  assertEquals(other.core.lastIndex, leader.core.lastIndex);
+  world.sent.length = 0;
+  return group;
+}
+
+Deno.test("group: a commit index waits 5 ms for the next entry", () => {
+  const { leader, prompt, other, put, wait } = paced();
+  const lags = () =>
+    [prompt, other].map(({ core }) => leader.core.commit - core.commit);
+  put("a");
+  wait(4);
+  assertEquals(lags(), [1, 1]);
+  wait(1);
+  assertEquals(lags(), [0, 0]);
+});
+
+Deno.test("group: only writes less than 5 ms apart make the leader leave out a follower", () => {
+  const isLeftOut = (gapMs: number) => {
+    const { leader, other, put, wait } = paced();
+    return ["a", "b", "c", "d"].some((key) => {
+      wait(gapMs);
+      assert(put(key));
+      return other.core.lastIndex < leader.core.lastIndex;
+    });
+  };
+  assertEquals([1, 4, 5, 20].map(isLeftOut), [true, true, false, false]);
+});
+
+Deno.test("group: under a steady load, the follower that is left out gets entries every 25 ms", () => {
+  const { other, put, wait } = pausing();
+  const receivedAtMs: number[] = [];
+  for (let ms = 1; ms <= 90; ms++) {
+    const { lastIndex } = other.core;
+    put("a");
+    wait(1);
+    if (other.core.lastIndex > lastIndex) receivedAtMs.push(ms);
+  }
+  // The first pause is shorter: it began for the commit index of the first write.
+  assertEquals(receivedAtMs, [5, 30, 55, 80]);
+});
 
 Deno.test("group: during a pause, requests go to a majority, and the other follower then gets one message", () => {
   const { world, leader, other, put, read, sentTo } = pausing();

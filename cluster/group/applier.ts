@@ -1,0 +1,251 @@
+/**
+ * Applies committed log entries to the store, gives this node's clients their results, and passes
+ * the changes to the watchers.
+ *
+ * An entry that deletes or compares many keys takes several steps, and is _paused_ between them.
+ * The rows then have only a part of the entry, so they must not be committed or copied into a
+ * snapshot: after a crash, the entry would be applied on top of its own first part.
+ *
+ * @module
+ */
+
+import type { Settings } from "../../base/config.ts";
+import { assert } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { GroupBudgets } from "../../base/resources.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import type { Input } from "../../replicate/effect.ts";
+import type { Entry, SnapshotMeta, Term } from "../../replicate/message.ts";
+import { type AppliedResult, Store } from "../../store.ts";
+import type { KeyLoader } from "../../store/index/key_loader.ts";
+import { STEP_LIMITS, type StepLimits } from "../../store/pace.ts";
+import { Watchers } from "../../store/watch.ts";
+import { toAppliedEntry } from "../disk/applied_entry.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
+import type { GroupOutputs } from "./group_options.ts";
+import type { Job, Jobs } from "./jobs.ts";
+import type { LogClock } from "./log_clock.ts";
+import type { Pacing } from "./pacing.ts";
+import type { Proposals } from "./proposals.ts";
+
+/** A step applies entries until their size reaches this, unless an entry pauses before. */
+const APPLY_STEP_BYTES = 64 * 1024;
+
+export interface ApplierOptions {
+  /** Identifies this process. A command with this origin came from one of `proposals`. */
+  readonly origin: number;
+  readonly settings: Settings;
+  readonly stepLimits?: StepLimits | undefined;
+  readonly budgets: Pick<GroupBudgets, "watches">;
+  readonly disk: Pick<
+    ReplicaStorage,
+    | "rows"
+    | "storeState"
+    | "isInEntry"
+    | "isCommitDue"
+    | "commit"
+    | "saveStoreState"
+    | "saveConfiguration"
+  >;
+  readonly outputs: Pick<
+    GroupOutputs,
+    "wake" | "log" | "installSnapshot" | "usersChanged"
+  >;
+  readonly jobs: Pick<Jobs, "run" | "isScheduled">;
+  readonly logClock: Pick<LogClock, "set">;
+  readonly pacing: Pick<Pacing, "flush">;
+  readonly proposals: Pick<
+    Proposals,
+    "settle" | "requeueBefore" | "settleSubmittedUnknown"
+  >;
+  /** Gives an input to the Raft core, and performs its effects. */
+  readonly step: (input: Input) => void;
+}
+
+/** Owns the store of a replica, and brings the store up to the commit index. */
+export class Applier {
+  readonly watchers: Watchers;
+  readonly #options: ApplierOptions;
+  readonly #stepLimits: StepLimits;
+  #store: Store;
+  /** The committed entries that the store hasn't applied completely, in the order of the log. */
+  #committed: Entry[] = [];
+  /** The remaining steps of the first committed entry, if that entry is paused; otherwise null. */
+  #paused: Steps<AppliedResult[]> | null = null;
+  /** The callbacks of {@linkcode betweenEntries} that wait for the end of the paused entry. */
+  #postponed: (() => void)[] = [];
+  #appliedTerm: Term;
+  #commandsApplied = 0;
+
+  /**
+   * `loader` has the keys on the disk if they were read already. It is not among the options, which
+   * would keep those keys in memory after a snapshot has replaced them.
+   */
+  constructor(options: ApplierOptions, loader: KeyLoader | undefined) {
+    const { disk: { rows, storeState: state }, settings, budgets } = options;
+    this.#options = options;
+    this.#stepLimits = options.stepLimits ?? STEP_LIMITS;
+    this.#store = new Store(rows, { state, limits: LIMITS, loader });
+    this.#appliedTerm = state.appliedTerm;
+    const limits = { ...LIMITS, ...settings };
+    this.watchers = new Watchers(this.#store, limits, budgets.watches);
+  }
+
+  /** The replicated state. Don't keep a reference: a snapshot replaces the object. */
+  get store(): Store {
+    return this.#store;
+  }
+
+  /** The entries that are committed, but not applied completely. */
+  get committed(): readonly Entry[] {
+    return this.#committed;
+  }
+
+  /** The term of the last entry that the store has begun to apply. */
+  get appliedTerm(): Term {
+    return this.#appliedTerm;
+  }
+
+  /** The number of commands that this object has applied. */
+  get commandsApplied(): number {
+    return this.#commandsApplied;
+  }
+
+  /** True while the store has applied only a part of an entry. */
+  get isPaused(): boolean {
+    return this.#paused !== null;
+  }
+
+  /** True if committed entries are waiting, and no job will apply them before the next cycle. */
+  get needsCycle(): boolean {
+    return this.#committed.length > 0 &&
+      !this.#options.jobs.isScheduled(this.#job);
+  }
+
+  /** Queues entries that the Raft core has reported as committed. */
+  add(entries: readonly Entry[]): void {
+    this.#committed = [...this.#committed, ...entries];
+  }
+
+  /** Applies the queued entries: at once if the time slice allows it, and the rest in a job. */
+  apply(): void {
+    if (this.#committed.length === 0) return;
+    const job = this.#job;
+    this.#options.jobs.run(job, () => this.#applyStep(job));
+  }
+
+  /** Sends earlier changes to the watchers that are behind the store. */
+  deliverHistory(): void {
+    if (this.watchers.metrics.late === 0) return;
+    this.#options.jobs.run(
+      "deliverHistory",
+      () => this.watchers.deliverHistory(),
+    );
+  }
+
+  /**
+   * Calls `run` when no entry is paused: now, or at the end of the paused entry. `run` is never
+   * called if a snapshot replaces the paused entry.
+   */
+  betweenEntries(run: () => void): void {
+    if (this.#paused === null) run();
+    else this.#postponed.push(run);
+  }
+
+  /** Replaces the whole state with a snapshot from the leader, and drops the queued entries. */
+  install(meta: SnapshotMeta): void {
+    const { disk, outputs, logClock, proposals } = this.#options;
+    const { index, term } = meta;
+    outputs.log("info", "installing a snapshot", { index, term });
+    const loader = outputs.installSnapshot(meta);
+    const { rows, storeState: state } = disk;
+    this.#store = new Store(rows, { state, limits: LIMITS, loader });
+    const { appliedIndex } = state;
+    assert(appliedIndex === index, `Snapshot at ${appliedIndex}, not ${index}`);
+    this.#committed = [];
+    this.#paused = null;
+    this.#postponed = [];
+    disk.isInEntry = false;
+    this.#appliedTerm = term;
+    logClock.set(this.#store.state.timeMs);
+    this.watchers.replaceStore(this.#store);
+    outputs.usersChanged();
+    proposals.settleSubmittedUnknown();
+  }
+
+  /**
+   * The job that applies the next entry. A paused entry has a job of its own with shorter time
+   * slices, so that it doesn't delay the other groups of the node.
+   */
+  get #job(): Job {
+    return this.#paused === null ? "apply" : "resume";
+  }
+
+  /** One step of a job. Returns true if the same job has more to do. */
+  #applyStep(job: Job): boolean {
+    const { disk, jobs, outputs, pacing, step } = this.#options;
+    // A step that the scheduler runs is outside any Ready cycle. Request a cycle, which serves the
+    // reads that have waited for these entries, and starts the next job.
+    if (jobs.isScheduled(job)) outputs.wake();
+    if (job !== this.#job) return false; // A snapshot has replaced the paused entry.
+    this.#store.beginStep(this.#stepLimits.keysPerStep);
+    let count = 0;
+    let bytes = 0;
+    for (const entry of this.#committed) {
+      if (!this.#applyEntry(entry)) break;
+      count++;
+      if (entry.type === "batch") bytes += entry.data.length;
+      if (bytes >= APPLY_STEP_BYTES || job === "resume") break;
+    }
+    if (count > 0) {
+      this.#committed.splice(0, count);
+      disk.saveStoreState(this.#store.state);
+      step({ type: "applied", index: this.#store.appliedIndex });
+      pacing.flush();
+      if (job === "resume") this.#afterPause();
+    }
+    return this.#committed.length > 0 && job === this.#job;
+  }
+
+  /**
+   * Commits the rows and makes the snapshots that have waited for the paused entry. That must
+   * happen now: the next entry may pause, too, and they would then wait again.
+   */
+  #afterPause(): void {
+    const { disk } = this.#options;
+    if (disk.isCommitDue) disk.commit({ inBackground: true });
+    for (const run of this.#postponed.splice(0)) run();
+  }
+
+  /** Begins an entry, or continues it if it is paused. Returns false if it is paused afterwards. */
+  #applyEntry(entry: Entry): boolean {
+    const { disk, outputs, proposals, origin: ownOrigin } = this.#options;
+    const { index, term } = entry;
+    const store = this.#store;
+    if (term > this.#appliedTerm) {
+      this.#appliedTerm = term;
+      proposals.requeueBefore(term);
+    }
+    const { revision } = store.users;
+    const steps = this.#paused ?? store.applyInSteps(toAppliedEntry(entry));
+    const { done, value: results } = steps.next();
+    this.#paused = done ? null : steps;
+    disk.isInEntry = !done;
+    if (done && entry.type === "configuration") {
+      disk.saveConfiguration(entry.configuration, index);
+    }
+    if (done) disk.rows.endEntry(store.state);
+    // A watcher that has lost its permission in this step must not get the events of the step.
+    if (store.users.revision !== revision) {
+      this.watchers.checkPermissions();
+      outputs.usersChanged();
+    }
+    this.watchers.publish(store.takeEvents(), this.#stepLimits.eventsKeptMax);
+    if (!done) return false;
+    this.#commandsApplied += results.length;
+    for (const { origin, id, result } of results) {
+      if (origin === ownOrigin) proposals.settle(id, result);
+    }
+    return true;
+  }
+}

@@ -1,0 +1,156 @@
+/**
+ * Makes a leader's log entries. An entry is a _batch_: the proposals that have arrived since the
+ * previous entry, from this node and from followers, and a stamp with the leader's times. Every
+ * replica applies the commands under that stamp, so no replica's own clock affects the state.
+ *
+ * @module
+ */
+
+import type { GroupBudgets } from "../../base/resources.ts";
+import { offsetText } from "../../base/text.ts";
+import type { Effect, Input } from "../../replicate/effect.ts";
+import type { MemberId, Message } from "../../replicate/message.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
+import type { Store } from "../../store.ts";
+import { DEFAULT } from "../../store/catalogue.ts";
+import { encodeCommandBatch } from "../../store/command.ts";
+import { ForwardedProposals, refusalError } from "./forwarded_proposals.ts";
+import type { GroupClock } from "./group_clock.ts";
+import type { GroupOutputs } from "./group_options.ts";
+import type { Leadership } from "./leadership.ts";
+import type { Proposals } from "./proposals.ts";
+import type { Syncs } from "./syncs.ts";
+
+export interface BatcherOptions {
+  /** The id of the group. */
+  readonly id: string;
+  readonly member: MemberId;
+  readonly budgets: Pick<GroupBudgets, "forwardedBytes">;
+  readonly core: Pick<ReplicaStatus, "term" | "canPropose">;
+  readonly store: () => Pick<Store, "nextKeyDeadlineMs" | "clusterVersion">;
+  readonly clock: Pick<
+    GroupClock,
+    "ticks" | "majorityWallMs" | "entryTimes" | "wrote"
+  >;
+  readonly proposals: Pick<
+    Proposals,
+    "queued" | "next" | "submitted" | "settle"
+  >;
+  readonly syncs: Pick<Syncs, "isBrieflyBusy">;
+  readonly leadership: Pick<Leadership, "lacksSpace">;
+  readonly outputs: Pick<GroupOutputs, "send" | "log">;
+  /** The cluster version for the next entry. */
+  readonly clusterVersion: () => number;
+  /** True if the database's quota has no room for another message in a queue. */
+  readonly isQuotaUsedUp: () => boolean;
+  /** Gives an input to the Raft core, performs its effects, and returns them. */
+  readonly step: (input: Input) => readonly Effect[];
+}
+
+/** Appends batches to the log, for one term of leadership. */
+export class Batcher {
+  readonly #options: BatcherOptions;
+  readonly #forwarded: ForwardedProposals;
+  /** The cluster version in this leader's last entry; 0 before its first batch. */
+  #writtenVersion = 0;
+
+  constructor(options: BatcherOptions) {
+    this.#options = options;
+    this.#forwarded = new ForwardedProposals(options.budgets.forwardedBytes);
+  }
+
+  /** True if proposals of this node or of followers wait for the next entry. */
+  get hasProposals(): boolean {
+    return this.#options.proposals.queued + this.#forwarded.size > 0;
+  }
+
+  /** True if the cluster version has risen, and no entry in the log has the new version yet. */
+  get isVersionOutdated(): boolean {
+    const { store, clusterVersion } = this.#options;
+    const written = Math.max(this.#writtenVersion, store().clusterVersion);
+    return written < clusterVersion();
+  }
+
+  /**
+   * Queues the proposals that a follower has forwarded, and tells the follower which are refused.
+   * Ignores a message for another term: the follower may have submitted those proposals again, so
+   * they could be applied twice.
+   */
+  accept(message: Message & { type: "forward" }): void {
+    const { member, core: { term, canPropose }, leadership, outputs } =
+      this.#options;
+    if (message.term !== term || !canPropose) return;
+    const isFull = leadership.lacksSpace;
+    const { from: to, origin } = message;
+    const head = { type: "forwardRefused", from: member, to } as const;
+    for (const refusal of this.#forwarded.accept(message, { isFull })) {
+      outputs.send({ ...head, term, origin, ...refusal });
+    }
+  }
+
+  /**
+   * Appends the waiting proposals to the log. Any that can't be appended wait for a later cycle.
+   */
+  appendProposals(): void {
+    const { core, clock, proposals, syncs } = this.#options;
+    // While an fsync runs, let proposals gather: fewer, larger entries cost less. But wait only
+    // until the next tick. If this disk hangs, the followers can commit entries without it.
+    if (!core.canPropose || syncs.isBrieflyBusy) return;
+    this.#refuseGrowth();
+    if (!this.hasProposals) return;
+    // Wait until the time of day is known. With a wrong time, a write could see an expired key, or
+    // give a key a wrong deadline.
+    const wallMs = clock.majorityWallMs;
+    if (wallMs === null) return;
+    while (this.hasProposals) {
+      const { own, forwarded } = this.#forwarded.nextWith(proposals);
+      const commands = [...own, ...forwarded].map(({ data }) => data);
+      if (!this.#append(commands, wallMs)) return;
+      proposals.submitted(own, { term: core.term, tick: clock.ticks });
+      this.#forwarded.remove(forwarded);
+    }
+  }
+
+  /** Appends an entry without commands, which only tells the replicas the time and the version. */
+  appendStamp(): void {
+    this.#append([], this.#options.clock.majorityWallMs ?? 0);
+  }
+
+  /** Drops the forwarded proposals. Their senders submit them again to the next leader. */
+  close(): void {
+    this.#forwarded.close();
+  }
+
+  /** False if the core refuses the entry: too much is uncommitted, or a transfer is in progress. */
+  #append(commands: readonly Uint8Array[], wallTimeMs: number): boolean {
+    const { id, clock, leadership, outputs, step, store } = this.#options;
+    const times = clock.entryTimes(wallTimeMs);
+    const { timeMs, clockStepMs } = times;
+    const clusterVersion = this.#options.clusterVersion();
+    // `isFull` keeps schedules from adding messages to their queues. A schedule fires only in an
+    // entry in which a deadline passes, so other entries needn't ask for the quota.
+    const isFull = store().nextKeyDeadlineMs <= wallTimeMs &&
+      (leadership.lacksSpace || this.#options.isQuotaUsedUp());
+    const stamp = { clusterVersion, wallTimeMs, clockStepMs, isFull };
+    const data = encodeCommandBatch(timeMs, commands, stamp);
+    const effects = step({ type: "propose", data });
+    if (effects.some(({ type }) => type === "refused")) return false;
+    clock.wrote(times);
+    this.#writtenVersion = clusterVersion;
+    // Every group sees the same jump, and one line in the log is enough.
+    if (clockStepMs !== 0 && id === DEFAULT) {
+      const offset = offsetText(clockStepMs);
+      outputs.log("warn", `the clocks have jumped, and are ${offset} now`);
+    }
+    return true;
+  }
+
+  /** If the disks are full, refuses this node's proposals that need space. Deletes still pass. */
+  #refuseGrowth(): void {
+    const { leadership, proposals } = this.#options;
+    if (!leadership.lacksSpace) return;
+    for (const { id, grows } of proposals.next(Infinity)) {
+      if (grows) proposals.settle(id, refusalError("diskFull"));
+    }
+  }
+}

@@ -1,0 +1,137 @@
+/**
+ * Creates the parts of a group and connects them. The options of each part declare what the part
+ * needs, so the types show who may use what, although most parts are handed the same object.
+ *
+ * | Part                    | Job                                                               |
+ * | ----------------------- | ----------------------------------------------------------------- |
+ * | `requests.ts`           | forwards, repeats and times out the writes and reads of clients   |
+ * | `batcher.ts`            | on the leader, puts proposals into log entries                    |
+ * | `pacing.ts`             | on the leader, delays the messages that no client waits for       |
+ * | `syncs.ts`              | writes entries, and holds back messages until they are durable    |
+ * | `applier.ts`            | applies committed entries and snapshots to the store              |
+ * | `leader_duties.ts`      | proposes what no client asks for, such as expiry and compaction   |
+ * | `membership_changes.ts` | brings changes of the members to the leader                       |
+ * | `leadership.ts`         | hands leadership to another replica                               |
+ * | `housekeeping.ts`       | drops old log entries and compacted rows                          |
+ * | `state_check.ts`        | compares the data of the replicas                                 |
+ * | `quiescence.ts`         | stops the ticks of an idle group                                  |
+ * | `group_clock.ts`        | knows the ticks, the log time and the time of day                 |
+ *
+ * @module
+ */
+
+import { GroupBudgets } from "../../base/resources.ts";
+import type { Effect, Input } from "../../replicate/effect.ts";
+import type { Message } from "../../replicate/message.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
+import type { Store } from "../../store.ts";
+import { Applier } from "./applier.ts";
+import { Batcher } from "./batcher.ts";
+import { GroupClock } from "./group_clock.ts";
+import type { GroupOptions } from "./group_options.ts";
+import { Housekeeping } from "./housekeeping.ts";
+import { Jobs } from "./jobs.ts";
+import { LeaderDuties } from "./leader_duties.ts";
+import { Leadership } from "./leadership.ts";
+import { LogClock, newestTimeMs } from "./log_clock.ts";
+import { type ChangeInput, MembershipChanges } from "./membership_changes.ts";
+import { Pacing } from "./pacing.ts";
+import { PendingReads } from "./pending_reads.ts";
+import { Proposals } from "./proposals.ts";
+import { Quiescence } from "./quiescence.ts";
+import { Requests } from "./requests.ts";
+import { StateCheck } from "./state_check.ts";
+import { Syncs } from "./syncs.ts";
+
+/** What waits in the inbox: an input of the core, a membership change, or forwarded proposals. */
+export type GroupInput =
+  | Exclude<Input, { type: "configure" }>
+  | ChangeInput
+  | {
+    readonly type: "forward";
+    readonly message: Message & { type: "forward" };
+  };
+
+/** What the parts get from the Ready cycle in `group.ts`. */
+export interface CycleHooks {
+  readonly core: ReplicaStatus;
+  /** Gives an input to the Raft core, performs its effects, and returns them. */
+  readonly step: (input: Input) => readonly Effect[];
+  /** Puts an input into the inbox of the next cycle. */
+  readonly enqueue: (input: GroupInput) => void;
+  /** Sends a message that has waited for the disk. */
+  readonly send: (message: Message) => void;
+  /** Throws a `DkvError` if the replica takes no requests. */
+  readonly admit: () => void;
+  /** Called when the state check has a new result. */
+  readonly onVerdict: () => void;
+  readonly clusterVersion: () => number;
+  readonly isQuotaUsedUp: () => boolean;
+}
+
+/** The parts that exist for one term of leadership. */
+export interface LeaderParts {
+  readonly batcher: Batcher;
+  readonly duties: LeaderDuties;
+}
+
+/** The parts that exist as long as their group. */
+export type GroupParts = Readonly<ReturnType<typeof createParts>>;
+
+/** Creates the parts of a replica that continues from the state on its disk. */
+export function createParts(
+  { loader, ...options }: GroupOptions,
+  hooks: CycleHooks,
+) {
+  const { disk, settings, origin, outputs, budgets = new GroupBudgets() } =
+    options;
+  // Each process numbers its read rounds and membership changes from another start. Otherwise, a
+  // late response to the process before a restart could confirm a read or refuse a change.
+  const firstId = (origin % 2 ** 20) * 2 ** 32;
+  const commandBytesMax = settings.requestBytesMax;
+  const basics = {
+    budgets,
+    jobs: new Jobs(outputs),
+    proposals: new Proposals({ origin, budgets, commandBytesMax }),
+    reads: new PendingReads({ budget: budgets.reads, firstId }),
+    stateCheck: new StateCheck(hooks.onVerdict, disk),
+    logClock: new LogClock({
+      tickMs: settings.tickMs,
+      sinceTickMs: () => outputs.sinceTickMs(),
+      timeMs: newestTimeMs(disk, disk.storeState),
+    }),
+  };
+  // A function, because a snapshot replaces the store.
+  const store = (): Store => applier.store;
+  const given = { ...options, ...hooks, ...basics, store };
+  const clock = new GroupClock(given);
+  const pacing = new Pacing(given);
+  const shared = { ...given, clock, pacing };
+  const applier = new Applier(shared, loader);
+  const requests = new Requests(shared);
+  const syncs = new Syncs(shared);
+  const leadership = new Leadership(shared);
+  return {
+    ...basics,
+    clock,
+    pacing,
+    applier,
+    requests,
+    syncs,
+    leadership,
+    changes: new MembershipChanges({ ...shared, applier, firstId }),
+    housekeeping: new Housekeeping(shared),
+    quiescence: new Quiescence(shared),
+    /** Call when the replica has become the leader. */
+    createLeaderParts(): LeaderParts {
+      const batcher = new Batcher({ ...shared, syncs, leadership });
+      const duties = new LeaderDuties({
+        ...shared,
+        batcher,
+        timeline: (isReached) => disk.rows.searchTimeline(isReached),
+        propose: (request) => requests.proposeOwn(request),
+      });
+      return { batcher, duties };
+    },
+  };
+}

@@ -1,0 +1,93 @@
+/**
+ * Frees the disk space of one replica: drops applied entries from the log, and deletes the rows of
+ * compacted versions. Each replica does that by itself, since no client can see the difference.
+ *
+ * @module
+ */
+
+import type { Settings } from "../../base/config.ts";
+import type { Input } from "../../replicate/effect.ts";
+import type { MemberId } from "../../replicate/message.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
+import { type CompactableStore, RowRemoval } from "./compaction.ts";
+import type { GroupClock } from "./group_clock.ts";
+import type { GroupOutputs } from "./group_options.ts";
+import type { Jobs } from "./jobs.ts";
+import type { LogClock } from "./log_clock.ts";
+import { LogRetention } from "./log_retention.ts";
+
+export interface HousekeepingOptions {
+  readonly settings: Pick<Settings, "historyMs" | "catchUpEntries">;
+  readonly core: Pick<ReplicaStatus, "firstIndex" | "stableIndex" | "progress">;
+  readonly store: () => CompactableStore;
+  readonly disk: ReplicaStorage;
+  readonly clock: Pick<GroupClock, "ticks">;
+  readonly logClock: Pick<LogClock, "timeMs">;
+  readonly jobs: Pick<Jobs, "run">;
+  readonly outputs: Pick<GroupOutputs, "writeRefusal">;
+  /** Gives an input to the Raft core, and performs its effects. */
+  readonly step: (input: Input) => void;
+}
+
+/** Removes what a replica no longer needs from its disk. */
+export class Housekeeping {
+  readonly rowRemoval: RowRemoval;
+  readonly #options: HousekeepingOptions;
+  readonly #logRetention = new LogRetention();
+
+  constructor(options: HousekeepingOptions) {
+    this.#options = options;
+    this.rowRemoval = new RowRemoval(options.settings.historyMs);
+  }
+
+  /** Call when a snapshot is made for a member. Keeps the entries that follow the snapshot. */
+  keepLogFor(member: MemberId): void {
+    const { disk, clock } = this.#options;
+    const index = disk.storeState.appliedIndex;
+    this.#logRetention.hold(member, { index, tick: clock.ticks });
+  }
+
+  /** Call when the role changes. Only a leader keeps entries for other members. */
+  roleChanged(): void {
+    this.#logRetention.clear();
+  }
+
+  /** Drops applied entries from the log, but keeps some for followers that are behind. */
+  dropLog(): void {
+    const { core, clock, disk, outputs, settings, step, store } = this.#options;
+    disk.saveStoreState(store().state);
+    disk.commitSoon();
+    const unneeded = this.#logRetention.target(disk, {
+      progress: core.progress(),
+      entriesMax: settings.catchUpEntries,
+      isFull: outputs.writeRefusal() !== null,
+      tick: clock.ticks,
+    });
+    const target = Math.min(unneeded, core.stableIndex);
+    if (target < core.firstIndex) return;
+    disk.dropEntries(target);
+    step({ type: "compacted", index: target });
+  }
+
+  /** Shortens the timeline, and deletes one tick's share of the compacted rows if they are due. */
+  removeRows(): void {
+    const { disk, jobs, logClock, outputs, settings, store } = this.#options;
+    const { rowRemoval } = this;
+    disk.rows.pruneTimeline({
+      revision: store().state.physicalRevision,
+      timeMs: logClock.timeMs - settings.historyMs,
+    });
+    rowRemoval.timeMs = logClock.timeMs;
+    if (!rowRemoval.isDue(store())) return;
+    let stepsLeft = rowRemoval.stepsInTick(store());
+    jobs.run("removeRows", () => {
+      // Too many changes of the rows are uncommitted. A later tick continues after the commit.
+      if (disk.rows.isCommitOverdue) return false;
+      const isDiskFull = outputs.writeRefusal() !== null;
+      const hasMore = rowRemoval.step(store(), { isDiskFull });
+      disk.saveStoreState(store().state);
+      return hasMore && (--stepsLeft > 0 || isDiskFull);
+    });
+  }
+}

@@ -1,0 +1,54 @@
+/**
+ * Runs the work of a group that may take longer than a time slice. The node's scheduler
+ * (`base/scheduler.ts`) runs such a job step by step, and lets Raft go on in between. Without that,
+ * a large delete would hold up heartbeats until the followers elect another leader.
+ *
+ * @module
+ */
+
+import type { Step } from "../../base/scheduler.ts";
+import type { GroupOutputs } from "./group_options.ts";
+
+export type Job =
+  /** Applies committed entries. */
+  | "apply"
+  /** Continues an entry that is too large for one step. */
+  | "resume"
+  /** Sends earlier changes to the watchers that are behind. */
+  | "deliverHistory"
+  /** Deletes the rows of compacted versions. */
+  | "removeRows";
+
+/** The jobs of one group. At most one job of each kind runs at a time. */
+export class Jobs {
+  readonly #outputs: Pick<GroupOutputs, "runJob">;
+  /** The jobs that didn't finish at once, and that the scheduler continues in later time slices. */
+  readonly #scheduled = new Set<Job>();
+  #isClosed = false;
+
+  constructor(outputs: Pick<GroupOutputs, "runJob">) {
+    this.#outputs = outputs;
+  }
+
+  /** True if the scheduler is continuing this job, outside the Ready cycle that began it. */
+  isScheduled(job: Job): boolean {
+    return this.#scheduled.has(job);
+  }
+
+  /** Calls `step` until it returns false. Does nothing if a job of this kind is running already. */
+  run(job: Job, step: Step): void {
+    if (this.#scheduled.has(job)) return;
+    const next = () => {
+      const hasMore = !this.#isClosed && step();
+      if (!hasMore) this.#scheduled.delete(job);
+      return hasMore;
+    };
+    const priority = job === "apply" ? "apply" : "bulk";
+    if (!this.#outputs.runJob(next, priority)) this.#scheduled.add(job);
+  }
+
+  /** Ends every job before its next step. */
+  close(): void {
+    this.#isClosed = true;
+  }
+}

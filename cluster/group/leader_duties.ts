@@ -1,0 +1,171 @@
+/**
+ * What a leader proposes without being asked by a client: the id of a new cluster, the passing of
+ * time, the next runs of schedules, a new cluster version, and compactions.
+ *
+ * Only log entries change the state. So a lease or a key doesn't expire when its time has come, but
+ * when an entry with a later time is applied. If no client writes, the leader appends that entry.
+ *
+ * @module
+ */
+
+import { nextOccurrence } from "../../base/cron.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
+import type { Store } from "../../store.ts";
+import type { Request } from "../../store/command.ts";
+import type { Batcher } from "./batcher.ts";
+import {
+  CompactionPolicy,
+  hasHistory,
+  type HistorySettings,
+  type Timeline,
+} from "./compaction.ts";
+import type { GroupClock } from "./group_clock.ts";
+import type { GroupOutputs } from "./group_options.ts";
+import type { LogClock } from "./log_clock.ts";
+import type { Proposals } from "./proposals.ts";
+
+/**
+ * The most schedules whose next run the leader computes in one tick. With a time zone, each takes
+ * up to a millisecond.
+ */
+const PLANS_PER_TICK_MAX = 20;
+
+export interface LeaderDutiesOptions {
+  /** The id that the cluster gets if it has none yet. */
+  readonly clusterId: string;
+  /** The secret with which a new cluster enables authentication; empty to leave it disabled. */
+  readonly tokenSecret: string;
+  readonly settings: HistorySettings;
+  readonly core: Pick<
+    ReplicaStatus,
+    "canPropose" | "hasCommittedInTerm" | "applied" | "lastIndex"
+  >;
+  readonly store: () => Pick<
+    Store,
+    | "state"
+    | "revision"
+    | "compactRevision"
+    | "isRestoring"
+    | "nextLeaseDeadlineMs"
+    | "unplannedSchedules"
+  >;
+  readonly timeline: Timeline;
+  readonly clock: Pick<
+    GroupClock,
+    "majorityWallMs" | "hasExpired" | "detectStep"
+  >;
+  readonly logClock: Pick<
+    LogClock,
+    "timeMs" | "isEntryDue" | "isEntryDueForHistory"
+  >;
+  readonly batcher: Pick<Batcher, "appendStamp" | "isVersionOutdated">;
+  readonly proposals: Pick<Proposals, "queued">;
+  readonly outputs: Pick<GroupOutputs, "log">;
+  /** Proposes a command in the name of this node, and logs a failure. */
+  readonly propose: (request: Request) => void;
+}
+
+/**
+ * The duties of one term of leadership. Each term gets a new object, because a command of an
+ * earlier term may have been lost, and must then be proposed again.
+ */
+export class LeaderDuties {
+  readonly #options: LeaderDutiesOptions;
+  readonly #compaction: CompactionPolicy;
+  /** True once this leader has proposed the id of the cluster. */
+  #hasIdentified = false;
+
+  constructor(options: LeaderDutiesOptions) {
+    this.#options = options;
+    this.#compaction = new CompactionPolicy(options.settings, options.timeline);
+  }
+
+  /** True if the passing of time calls for an entry, so that a quiescent group must wake up. */
+  get isEntryDue(): boolean {
+    return this.#options.clock.hasExpired() || this.#isLogTimeDue;
+  }
+
+  /** Call on each tick. Proposes what is due, except for compactions. */
+  tick(): void {
+    const { core, clock, batcher, proposals } = this.#options;
+    // Until this leader has committed an entry, its store may lack entries of earlier leaders.
+    if (!core.canPropose || !core.hasCommittedInTerm) return;
+    this.#identifyCluster();
+    if (this.#isLogTimeDue || clock.detectStep()) batcher.appendStamp();
+    if (clock.hasExpired()) this.#expireKeys();
+    this.#planSchedules();
+    // If a proposal is waiting, its entry will have the new version anyway.
+    if (batcher.isVersionOutdated && proposals.queued === 0) {
+      batcher.appendStamp();
+    }
+  }
+
+  /**
+   * Proposes a compaction if old versions are due. It goes through the log, so that all replicas
+   * drop the same versions.
+   */
+  compactHistory(): void {
+    const { logClock: { timeMs }, propose } = this.#options;
+    const store = this.#options.store();
+    if (store.isRestoring) return;
+    const { revision, compactRevision } = store.state;
+    const next = this.#compaction.next({ timeMs, revision, compactRevision });
+    if (next === null) return;
+    propose({
+      type: "compact",
+      revision: next,
+      raise: false,
+      isAutomatic: true,
+    });
+  }
+
+  /** True if leases or the history need an entry with the current log time; see `log_clock.ts`. */
+  get #isLogTimeDue(): boolean {
+    const { logClock, settings: { historyMs } } = this.#options;
+    const store = this.#options.store();
+    return logClock.isEntryDue(store.nextLeaseDeadlineMs) ||
+      logClock.isEntryDueForHistory(historyMs) && hasHistory(store);
+  }
+
+  /** Gives a new cluster its id. A cluster with TLS also begins with authentication enabled. */
+  #identifyCluster(): void {
+    const { clusterId, tokenSecret: secret, propose, store } = this.#options;
+    if (this.#hasIdentified || store().state.clusterId !== "") return;
+    this.#hasIdentified = true;
+    propose({ type: "identify", clusterId });
+    const change = { type: "enableAuth", secret, addRoot: true } as const;
+    if (secret !== "") propose({ type: "changeUsers", change });
+  }
+
+  /**
+   * Appends an entry with the time of day, which makes the store delete the expired keys. Waits
+   * while the log has entries that aren't applied: they may delete the keys, and otherwise each
+   * tick would add another entry.
+   */
+  #expireKeys(): void {
+    const { core, clock, batcher } = this.#options;
+    if (core.applied === core.lastIndex && clock.majorityWallMs) {
+      batcher.appendStamp();
+    }
+  }
+
+  /**
+   * Computes when cron schedules run next, and proposes these times; 0 ends a schedule. Only the
+   * leader computes them, because nodes may have different rules for a time zone. Proposing the
+   * same time again has no effect.
+   */
+  #planSchedules(): void {
+    const { outputs, propose, store } = this.#options;
+    const occurrences = store().unplannedSchedules(PLANS_PER_TICK_MAX)
+      .map((schedule) => {
+        try {
+          const atMs = nextOccurrence(schedule, schedule.afterMs) ?? 0;
+          return { ...schedule, atMs };
+        } catch (error) {
+          outputs.log("warn", "a schedule has ended", { reason: `${error}` });
+          return { ...schedule, atMs: 0 };
+        }
+      });
+    if (occurrences.length > 0) propose({ type: "planSchedules", occurrences });
+  }
+}

@@ -1,0 +1,223 @@
+/**
+ * Looks after the writes and the linearizable reads of this node's clients until they have a
+ * result: sends them to the leader, sends them again if no response comes, times them, and ends
+ * them at their deadlines. They wait in `proposals.ts` and `pending_reads.ts`.
+ *
+ * @module
+ */
+
+import type { Settings } from "../../base/config.ts";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { Input } from "../../replicate/effect.ts";
+import type { MemberId } from "../../replicate/message.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
+import { TRUSTED } from "../../store/caller.ts";
+import type { Request } from "../../store/command.ts";
+import type { Result } from "../../store/result.ts";
+import { EndedSessions } from "./ended_sessions.ts";
+import type { GroupClock } from "./group_clock.ts";
+import type { GroupOutputs } from "./group_options.ts";
+import type { PendingReads, ReadCallback } from "./pending_reads.ts";
+import type { Proposal, Proposals, WriteWaiter } from "./proposals.ts";
+import { RequestTimer } from "./request_timer.ts";
+
+/** Read rounds and forwarded proposals are sent again after this many ticks without a response. */
+const RETRY_TICKS = 8;
+
+export interface RequestsOptions {
+  readonly member: MemberId;
+  /** Identifies this process in its proposals. */
+  readonly origin: number;
+  readonly settings: Pick<
+    Settings,
+    "tickMs" | "requestTimeoutMs" | "electionTicksMin"
+  >;
+  readonly core: Pick<ReplicaStatus, "role" | "term" | "leader">;
+  readonly clock: Pick<GroupClock, "ticks" | "deadlineTick">;
+  readonly proposals: Proposals;
+  readonly reads: PendingReads;
+  readonly outputs: Pick<
+    GroupOutputs,
+    "send" | "wake" | "now" | "timed" | "log"
+  >;
+  /** Called before each new request. Throws a `DkvError` if the replica takes no requests. */
+  readonly admit: () => void;
+  /** Gives an input to the Raft core, and performs its effects. */
+  readonly step: (input: Input) => void;
+}
+
+/** The requests of one replica that have no result yet. */
+export class Requests {
+  readonly #options: RequestsOptions;
+  readonly #writeTimer: RequestTimer;
+  readonly #readTimer: RequestTimer;
+  readonly #endedSessions = new EndedSessions();
+  /** The time without a leader since the last leader, or since all requests were last ended. */
+  #leaderlessMs = 0;
+  /** Until this tick, having no leader is normal; see {@linkcode lacksLeader}. */
+  #leaderDueTick: number;
+
+  constructor(options: RequestsOptions) {
+    const { settings, outputs } = options;
+    this.#options = options;
+    this.#writeTimer = new RequestTimer(() => outputs.now());
+    this.#readTimer = new RequestTimer(() => outputs.now());
+    this.#leaderDueTick = settings.requestTimeoutMs / settings.tickMs;
+  }
+
+  /**
+   * True if this replica has had no leader for the longest election timeout, or has had none for
+   * `requestTimeoutMs` since its start. Requests that demand a leader fail only from then on.
+   *
+   * etcd's client for Go gives up a watch at the error "no leader", so an ordinary election must
+   * not cause that error. In etcd, it doesn't: a member notices a dead leader only by the timeout,
+   * and accepts no connections before it knows its first leader.
+   */
+  get lacksLeader(): boolean {
+    const { core, clock } = this.#options;
+    return core.leader === null && clock.ticks > this.#leaderDueTick;
+  }
+
+  /** See `Group.propose`. */
+  propose(request: Request, waiter: WriteWaiter): void {
+    const { admit, clock, outputs, proposals, settings } = this.#options;
+    admit();
+    const timeoutMs = waiter.timeoutMs ?? settings.requestTimeoutMs;
+    const deadlineTick = clock.deadlineTick(timeoutMs);
+    const proposal = proposals.add(request, { waiter, deadlineTick });
+    const stop = this.#writeTimer.start();
+    const { type } = request;
+    if (stop !== null) proposal.onEnd = () => outputs.timed(type, stop());
+    outputs.wake();
+  }
+
+  /** See `Group.proposeOwn`. */
+  proposeOwn(
+    request: Request,
+    settle = (outcome: Result | Error): void => {
+      if (!(outcome instanceof Error) && outcome.type !== "error") return;
+      const reason = outcome.message;
+      this.#options.outputs.log("warn", `${request.type} failed`, { reason });
+    },
+  ): void {
+    try {
+      const options = { caller: TRUSTED, writeId: null, timeoutMs: null };
+      this.propose(request, { ...options, settle });
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      settle(error);
+    }
+  }
+
+  /** See `Group.read`. */
+  read(done: ReadCallback, timeoutMs: number, isProbe: boolean): void {
+    const { admit, clock, outputs, reads } = this.#options;
+    admit();
+    const read = reads.add(done, clock.deadlineTick(timeoutMs));
+    const stop = isProbe ? null : this.#readTimer.start();
+    if (stop !== null) read.onEnd = () => outputs.timed("read", stop());
+    outputs.wake();
+  }
+
+  /** See `Group.deleteExpired`. */
+  deleteExpired(done: ReadCallback, timeoutMs: number): void {
+    const settle = (outcome: Result | Error) => {
+      if (!(outcome instanceof DkvError)) return done(null);
+      const text =
+        "The read has waited in vain for the deletion of expired keys";
+      done(new DkvError("NO_LEADER", text, { cause: outcome }));
+    };
+    // The store deletes expired keys before any command, so propose a command that has no effect of
+    // its own.
+    const options = { caller: TRUSTED, writeId: null, timeoutMs, settle };
+    this.propose({ type: "endSessions", clients: [] }, options);
+  }
+
+  /** See `Group.endSession`. */
+  endSession(client: string): void {
+    this.#endedSessions.add(client, this.#options.clock.ticks);
+  }
+
+  /**
+   * Proposes to end the sessions of closed clients, if other writes are about to be submitted
+   * (`hasWrites`), or if the sessions have waited long enough.
+   */
+  proposeEndedSessions(hasWrites: boolean): void {
+    const tick = this.#options.clock.ticks;
+    const clients = this.#endedSessions.take({ tick, hasWrites });
+    if (clients.length > 0) this.proposeOwn({ type: "endSessions", clients });
+  }
+
+  /** Sends the queued proposals to the leader, which must be another replica. */
+  forwardProposals(leader: MemberId): void {
+    const { core: { term }, clock, proposals } = this.#options;
+    while (proposals.queued > 0) {
+      const next = proposals.next(LIMITS.batchBytesMax);
+      proposals.submitted(next, { term, tick: clock.ticks });
+      this.#forward(leader, next);
+    }
+  }
+
+  /** Requests one read index for all waiting reads. Without a leader, they keep waiting. */
+  startReadRound(): void {
+    const { core, clock, reads, step } = this.#options;
+    if (reads.waiting === 0 || core.leader === null) return;
+    this.#readTimer.submitted();
+    step({ type: "read", id: reads.start(clock.ticks) });
+  }
+
+  /** Call when a cycle has submitted what it could, to record when the writes left the queue. */
+  submitted(): void {
+    if (this.#options.proposals.queued === 0) this.#writeTimer.submitted();
+  }
+
+  /** Call on each tick. Ends the requests that are out of time, and repeats unanswered requests. */
+  tick(): void {
+    const { core, clock: { ticks }, settings } = this.#options;
+    const hasLeader = core.leader !== null;
+    if (hasLeader) this.#leaderDueTick = ticks + 2 * settings.electionTicksMin;
+    this.#expire(hasLeader);
+    if (ticks % RETRY_TICKS === 0) this.#retry();
+  }
+
+  /**
+   * Ends the requests whose deadline has passed. After each `requestTimeoutMs` without a leader, it
+   * ends all other requests, too: their clients can then try a node that has a leader.
+   */
+  #expire(hasLeader: boolean): void {
+    const { clock, proposals, reads, settings } = this.#options;
+    this.#leaderlessMs = hasLeader ? 0 : this.#leaderlessMs + settings.tickMs;
+    const endsAll = this.#leaderlessMs > settings.requestTimeoutMs;
+    if (endsAll) this.#leaderlessMs = 0;
+    proposals.expire(endsAll ? Infinity : clock.ticks);
+    reads.expire(endsAll ? Infinity : clock.ticks);
+  }
+
+  /** Repeats the read rounds and forwarded proposals whose message or response may be lost. */
+  #retry(): void {
+    const { core, clock: { ticks }, proposals, reads } = this.#options;
+    const before = ticks - RETRY_TICKS + 1;
+    reads.loseBefore(before);
+    const { role, leader, term } = core;
+    if (role === "leader" || leader === null) return;
+    const bytesMax = LIMITS.batchBytesMax;
+    const again = proposals.overdue(term, { before, bytesMax });
+    if (again.length === 0) return;
+    for (const proposal of again) proposal.sentTick = ticks;
+    this.#forward(leader, again);
+  }
+
+  #forward(leader: MemberId, commands: readonly Proposal[]): void {
+    const { member, origin, core, outputs, proposals } = this.#options;
+    outputs.send({
+      type: "forward",
+      from: member,
+      to: leader,
+      term: core.term,
+      origin,
+      settledBelow: proposals.settledBelow,
+      commands,
+    });
+  }
+}
