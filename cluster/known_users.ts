@@ -15,7 +15,7 @@
 import { LIMITS } from "../base/limits.ts";
 import { type Caller, isRootCertificate } from "../store/caller.ts";
 import { DEFAULT } from "../store/catalogue.ts";
-import type { Grant } from "../store/grant.ts";
+import type { Grant } from "../store/privileges.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { UserDirectory } from "../store/users.ts";
 import type { ReadCallback } from "./group/pending_reads.ts";

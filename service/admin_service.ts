@@ -46,7 +46,7 @@ import type { GroupHealth } from "../cluster/placement/redundancy.ts";
 import { printable } from "../store/operations/validate.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
 import type { KeyRange } from "../store/range.ts";
-import type { Grant } from "../store/grant.ts";
+import type { Grant } from "../store/privileges.ts";
 import type { Request } from "../store/command.ts";
 import type { Access, Footprint } from "../store/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";

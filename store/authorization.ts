@@ -19,7 +19,7 @@ import {
   someOf,
   type StoreAccess,
 } from "./footprint.ts";
-import type { Grant } from "./grant.ts";
+import type { Grant } from "./privileges.ts";
 import type { Leases } from "./leases.ts";
 import { rangeWith } from "./queues/keys.ts";
 import { type Key, rangeOf } from "./range.ts";

@@ -12,7 +12,7 @@ import { pathOf } from "../proto/formats/bookkeeping.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import { assert } from "../base/errors.ts";
 import { endOf, type Key, type KeyRange, rangeOf } from "./range.ts";
-import { covering } from "./grant.ts";
+import { covering } from "./privileges.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { RestoredLease } from "../proto/generated/entry.ts";
 import type { LogPosition } from "./command.ts";

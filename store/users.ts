@@ -12,7 +12,7 @@ import { type Caller, isUnverified } from "./caller.ts";
 
 import { entryRange } from "../proto/formats/denokv_keys.ts";
 import { DkvError, unreachable } from "../base/errors.ts";
-import { Grant } from "./grant.ts";
+import { Grant } from "./privileges.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import {
   type DatabaseAccess,

@@ -7,7 +7,7 @@ import type { Request } from "../../store/command.ts";
 import type { Permission } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import type { KeyRange } from "../../store/range.ts";
-import { Grant } from "../../store/grant.ts";
+import { Grant } from "../../store/privileges.ts";
 import {
   deletions,
   puts,

@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import { Grant } from "../../store/grant.ts";
+import { Grant } from "../../store/privileges.ts";
 
 Deno.test("grant: a refusal names the keys in the words of the user", () => {
   const grant = new Grant("ann", { roles: [], permissions: [] });
