@@ -401,10 +401,10 @@ export class Store {
       isApplying?: boolean;
     } = { users: this.users, database: DEFAULT },
   ): ErrorResult | null {
-    const grant = users.grantOf(caller);
-    if ("type" in grant) return grant;
+    const privileges = users.privilegesOf(caller);
+    if ("type" in privileges) return privileges;
     const rules = {
-      grant: grant.in(database),
+      privileges: privileges.in(database),
       leases: this.#leases,
       keys: this.#visible,
       isApplying,

@@ -15,7 +15,7 @@
 import { LIMITS } from "../base/limits.ts";
 import { type Caller, isRootCertificate } from "../store/caller.ts";
 import { DEFAULT } from "../store/catalogue.ts";
-import type { Grant } from "../store/privileges.ts";
+import type { Privileges } from "../store/privileges.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { UserDirectory } from "../store/users.ts";
 import type { ReadCallback } from "./group/pending_reads.ts";
@@ -48,13 +48,13 @@ export class KnownUsers {
   }
 
   /**
-   * Like `UserDirectory.grantOf`, but returns an error if a user's permissions may have been
+   * Like `UserDirectory.privilegesOf`, but returns an error if a user's permissions may have been
    * outdated for too long.
    */
-  grantOf(caller: Caller): Grant | ErrorResult {
+  privilegesOf(caller: Caller): Privileges | ErrorResult {
     // The certificate of root is always valid, so that an administrator can still save data.
     const isExempt = caller.type !== "user" || isRootCertificate(caller);
-    if (isExempt || this.#isCurrent) return this.directory.grantOf(caller);
+    if (isExempt || this.#isCurrent) return this.directory.privilegesOf(caller);
     return errorResult(
       "NO_LEADER",
       "This node can't check permissions: it has had no contact with the leader of the database " +

@@ -46,7 +46,7 @@ import type { GroupHealth } from "../cluster/placement/redundancy.ts";
 import { printable } from "../store/operations/validate.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
 import type { KeyRange } from "../store/range.ts";
-import type { Grant } from "../store/privileges.ts";
+import type { Privileges } from "../store/privileges.ts";
 import type { Request } from "../store/command.ts";
 import type { Access, Footprint } from "../store/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";
@@ -202,19 +202,19 @@ export class AdminService {
     caller: Caller | null,
     { database, range }: { database: string; range: KeyRange },
   ): boolean {
-    const grant = this.#grantOf(caller)?.in(database);
+    const privileges = this.#privilegesOf(caller)?.in(database);
     // A permission for all keys begins at the first possible key.
     const start = range.start || "\0";
-    return grant?.refusal("read", { start, end: range.end }) === null;
+    return privileges?.refusal("read", { start, end: range.end }) === null;
   }
 
   /** Null if the caller may do nothing on this node. */
-  #grantOf(caller: Caller | null): Grant | null {
+  #privilegesOf(caller: Caller | null): Privileges | null {
     if (caller === null || !this.admission.isAllowed(LIST, caller)) {
       return null;
     }
-    const grant = this.#group.store.users.grantOf(caller);
-    return "type" in grant ? null : grant;
+    const privileges = this.#group.store.users.privilegesOf(caller);
+    return "type" in privileges ? null : privileges;
   }
 
   /**
@@ -396,8 +396,9 @@ export class AdminService {
   async listDatabases(options: CallOptions): Promise<ListDatabasesResponse> {
     await this.admit(LIST, options);
     const { catalogue } = this.#group.store;
-    const grant = this.#grantOf(options.caller);
-    const mayKnow = (name: string) => name === DEFAULT || grant?.mayUse(name);
+    const privileges = this.#privilegesOf(options.caller);
+    const mayKnow = (name: string) =>
+      name === DEFAULT || privileges?.mayUse(name);
     const restoring = this.#group.store.restoring.filter(mayKnow);
     const loads = new Map(
       this.#options.state().groups.map((group) => [group.id, group]),

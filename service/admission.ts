@@ -151,9 +151,11 @@ export class Admission implements ReadAdmission {
   withPermissions(write: Request, caller: Caller): Request {
     const { users, database } = this.#options;
     if (write.type !== "revoke" || users === null) return write;
-    const grant = users.grantOf(caller);
-    if ("type" in grant) throw new DkvError(grant.code, grant.message);
-    const { writable } = grant.in(database);
+    const privileges = users.privilegesOf(caller);
+    if ("type" in privileges) {
+      throw new DkvError(privileges.code, privileges.message);
+    }
+    const { writable } = privileges.in(database);
     return writable === null
       ? write
       : { ...write, writable: { ranges: writable } };

@@ -173,16 +173,18 @@ export class Authentication {
     if (caller.type !== "user" || caller.credential === 0) return;
     const users = this.#options.users();
     if (caller.credential > users.revision) return;
-    const grant = users.grantOf(caller);
-    if ("type" in grant) throw new DkvError(grant.code, grant.message);
+    const privileges = users.privilegesOf(caller);
+    if ("type" in privileges) {
+      throw new DkvError(privileges.code, privileges.message);
+    }
   }
 
   /** False if the client may do nothing in a database or shard, as far as this node knows. */
   mayUse(credentials: Credentials, name: string): boolean {
     const caller = this.validCallerOf(credentials);
     if (caller === null) return false;
-    const grant = this.#options.users().grantOf(caller);
-    return !("type" in grant) && grant.mayUse(name.split("#", 1)[0]!);
+    const privileges = this.#options.users().privilegesOf(caller);
+    return !("type" in privileges) && privileges.mayUse(name.split("#", 1)[0]!);
   }
 
   /**

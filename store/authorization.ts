@@ -19,7 +19,7 @@ import {
   someOf,
   type StoreAccess,
 } from "./footprint.ts";
-import type { Grant } from "./privileges.ts";
+import type { Privileges } from "./privileges.ts";
 import type { Leases } from "./leases.ts";
 import { rangeWith } from "./queues/keys.ts";
 import { type Key, rangeOf } from "./range.ts";
@@ -43,7 +43,7 @@ export function usesData(footprint: Footprint): boolean {
  * What the check of a request looks at: the user's permissions, and the current keys and leases.
  */
 export interface Rules {
-  readonly grant: Grant;
+  readonly privileges: Privileges;
   readonly leases: Pick<Leases, "isWithin">;
   readonly keys: { find(key: Key): { readonly lease: bigint } | undefined };
   /**
@@ -59,26 +59,26 @@ export function refusalOf(
   footprint: Footprint,
   rules: Rules,
 ): ErrorResult | null {
-  if (rules.grant.isRoot) return null;
+  if (rules.privileges.isRoot) return null;
   return findIn(footprint, (access) => refusalOfAccess(access, rules));
 }
 
 function refusalOfAccess(access: Access, rules: Rules): ErrorResult | null {
-  const { grant, isApplying } = rules;
+  const { privileges, isApplying } = rules;
   switch (access.type) {
     case "store":
       return refusalOfStore(access, rules);
     case "delete":
-      return grant.refusal("write", access.range);
+      return privileges.refusal("write", access.range);
     case "read":
     case "compare":
-      return grant.refusal("read", access.range);
+      return privileges.refusal("read", access.range);
     case "return":
-      return grant.refusal("read", access.selection.range);
+      return privileges.refusal("read", access.selection.range);
     case "useDenoKv":
-      return refusalOfDenoKv(access.database, grant);
+      return refusalOfDenoKv(access.database, privileges);
     case "useQueue":
-      return grant.refusal("write", rangeWith(access.queue));
+      return privileges.refusal("write", rangeWith(access.queue));
     case "grantLease":
       return refusalOfLeases(rules);
     case "renewLease":
@@ -87,22 +87,22 @@ function refusalOfAccess(access: Access, rules: Rules): ErrorResult | null {
     case "revokeLease":
       return refusalOfLeases(rules) ?? refusalOfLease(access.lease, rules);
     case "readLeased":
-      return refusalOfLeased(access.keys, grant);
+      return refusalOfLeased(access.keys, privileges);
     case "readUser":
-      return access.user === grant.user
+      return access.user === privileges.user
         ? null
-        : grant.denied("read other users");
+        : privileges.denied("read other users");
     case "readRole":
-      return grant.roles.includes(access.role)
+      return privileges.roles.includes(access.role)
         ? null
-        : grant.denied("read roles of others");
+        : privileges.denied("read roles of others");
     case "inspect":
     case "inspectData":
-      return refusalOfDatabase(grant);
+      return refusalOfDatabase(privileges);
     case "look":
       return null;
     case "administer":
-      return grant.denied(access.action);
+      return privileges.denied(access.action);
   }
 }
 
@@ -110,16 +110,16 @@ function refusalOfStore(
   { key, lease, from }: StoreAccess,
   rules: Rules,
 ): ErrorResult | null {
-  const { grant, keys } = rules;
+  const { privileges, keys } = rules;
   // A rename gives the new key the lease of the old key. So the user needs the same permission as
   // for attaching a key to that lease.
   const moved = from === undefined || from === key
     ? undefined
     : keys.find(from);
   const attached = moved?.lease ?? lease;
-  return grant.refusal("write", rangeOf(key)) ??
-    (from === undefined ? null : grant.refusal("read", rangeOf(from)) ??
-      grant.refusal("write", rangeOf(from))) ??
+  return privileges.refusal("write", rangeOf(key)) ??
+    (from === undefined ? null : privileges.refusal("read", rangeOf(from)) ??
+      privileges.refusal("write", rangeOf(from))) ??
     (attached === 0n ? null : refusalOfLease(attached, rules));
 }
 
@@ -127,10 +127,15 @@ function refusalOfStore(
  * An atomic write needs the permission to read and to write the whole Deno KV database, because its
  * checks and sums reveal stored values.
  */
-function refusalOfDenoKv(database: string, grant: Grant): ErrorResult | null {
+function refusalOfDenoKv(
+  database: string,
+  privileges: Privileges,
+): ErrorResult | null {
   const range = entryRange(database);
-  const refusal = grant.refusal("read", range) ?? grant.refusal("write", range);
-  return refusal && grant.denied(`write to the Deno KV database ${database}`);
+  const refusal = privileges.refusal("read", range) ??
+    privileges.refusal("write", range);
+  return refusal &&
+    privileges.denied(`write to the Deno KV database ${database}`);
 }
 
 /**
@@ -139,20 +144,25 @@ function refusalOfDenoKv(database: string, grant: Grant): ErrorResult | null {
  */
 function refusalOfLeased(
   keys: readonly Key[],
-  grant: Grant,
+  privileges: Privileges,
 ): ErrorResult | null {
-  const isReadable = (key: Key) => grant.refusal("read", rangeOf(key)) === null;
+  const isReadable = (key: Key) =>
+    privileges.refusal("read", rangeOf(key)) === null;
   return keys.every(isReadable)
     ? null
-    : grant.denied("read all keys of a lease");
+    : privileges.denied("read all keys of a lease");
 }
 
-function refusalOfDatabase(grant: Grant): ErrorResult | null {
-  return grant.mayUse() ? null : grant.denied("do anything");
+function refusalOfDatabase(privileges: Privileges): ErrorResult | null {
+  return privileges.mayUse() ? null : privileges.denied("do anything");
 }
 
-function refusalOfLeases({ grant, isApplying }: Rules): ErrorResult | null {
-  return isApplying || grant.mayUseLeases ? null : grant.denied("use leases");
+function refusalOfLeases(
+  { privileges, isApplying }: Rules,
+): ErrorResult | null {
+  return isApplying || privileges.mayUseLeases
+    ? null
+    : privileges.denied("use leases");
 }
 
 /**
@@ -162,9 +172,10 @@ function refusalOfLeases({ grant, isApplying }: Rules): ErrorResult | null {
  */
 function refusalOfLease(
   lease: bigint,
-  { grant, leases }: Rules,
+  { privileges, leases }: Rules,
 ): ErrorResult | null {
-  return grant.writable === null || leases.isWithin(lease, grant.writable)
+  return privileges.writable === null ||
+      leases.isWithin(lease, privileges.writable)
     ? null
-    : grant.denied(`write all keys of lease ${lease}`);
+    : privileges.denied(`write all keys of lease ${lease}`);
 }

@@ -13,8 +13,8 @@ import type { Permission } from "../proto/generated/entry.ts";
 /** The `rangeEnd` of a permission that has no upper bound, as in etcd. */
 const NO_UPPER_BOUND = "\0";
 
-/** What a {@linkcode Grant} allows. */
-export interface GrantOptions {
+/** The roles and permissions from which {@linkcode Privileges} are computed. */
+export interface PrivilegesOptions {
   readonly roles: readonly string[];
   /** The user's permissions in all databases. Null if everything is allowed. */
   readonly permissions: readonly Permission[] | null;
@@ -23,12 +23,12 @@ export interface GrantOptions {
 }
 
 /** What a user may do in one database. */
-export class Grant {
+export class Privileges {
   readonly user: string;
-  readonly #options: GrantOptions;
+  readonly #options: PrivilegesOptions;
   readonly #database: string;
   /** What this user may do in other databases, by their names. A cache for {@linkcode in}. */
-  readonly #others = new Map<string, Grant>();
+  readonly #others = new Map<string, Privileges>();
   /**
    * The sorted ranges that the user may read and write. Null if the user may do everything, as with
    * the role `root`.
@@ -42,7 +42,7 @@ export class Grant {
    */
   readonly #isOnlyInDefault: boolean;
 
-  constructor(user: string, options: GrantOptions, database = DEFAULT) {
+  constructor(user: string, options: PrivilegesOptions, database = DEFAULT) {
     this.user = user;
     this.#options = options;
     this.#database = database;
@@ -61,14 +61,14 @@ export class Grant {
   }
 
   /** What the user may do in another database, which must exist. */
-  in(database: string): Grant {
+  in(database: string): Privileges {
     if (this.isRoot || database === this.#database) return this;
-    let grant = this.#others.get(database);
-    if (grant === undefined) {
-      grant = new Grant(this.user, this.#options, database);
-      this.#others.set(database, grant);
+    let privileges = this.#others.get(database);
+    if (privileges === undefined) {
+      privileges = new Privileges(this.user, this.#options, database);
+      this.#others.set(database, privileges);
     }
-    return grant;
+    return privileges;
   }
 
   get roles(): readonly string[] {

@@ -12,7 +12,7 @@ import { type Caller, isUnverified } from "./caller.ts";
 
 import { entryRange } from "../proto/formats/denokv_keys.ts";
 import { DkvError, unreachable } from "../base/errors.ts";
-import { Grant } from "./privileges.ts";
+import { Privileges } from "./privileges.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import {
   type DatabaseAccess,
@@ -66,7 +66,7 @@ export interface AccessToken extends DatabaseAccess {
  * users, so other groups get them from there.
  */
 export interface DatabaseUsers {
-  readonly users: Pick<UserDirectory, "grantOf">;
+  readonly users: Pick<UserDirectory, "privilegesOf">;
   readonly database: string;
 }
 
@@ -83,7 +83,7 @@ const ADD_ERRORS = {
   User: { empty: "USER_NAME_EMPTY", exists: "USER_EXISTS" },
   Role: { empty: "ROLE_NAME_EMPTY", exists: "ROLE_EXISTS" },
 } as const;
-const ALL_ALLOWED = new Grant("", { roles: [], permissions: null });
+const ALL_ALLOWED = new Privileges("", { roles: [], permissions: null });
 /** Numbers that tell the kinds of changes apart in the digest (`digest.ts`). */
 const DIGEST_KIND = { user: 6, role: 7, secret: 8 } as const;
 
@@ -103,7 +103,7 @@ export class Users {
   readonly #users = new Map<string, User>();
   readonly #roles = new Map<string, readonly Permission[]>();
   /** A cache of what each user may do. Every change of a user or a role empties it. */
-  readonly #grants = new Map<string, Grant>();
+  readonly #privileges = new Map<string, Privileges>();
 
   constructor(store: UsersNeeds) {
     this.#store = store;
@@ -177,7 +177,7 @@ export class Users {
   }
 
   /** What a caller may do, or the error if it must log in first. */
-  grantOf(caller: Caller): Grant | ErrorResult {
+  privilegesOf(caller: Caller): Privileges | ErrorResult {
     if (!this.isEnabled || caller.type === "trusted") return ALL_ALLOWED;
     if (caller.type === "anonymous") {
       return errorResult(
@@ -213,14 +213,14 @@ export class Users {
           `the Deno KV database ${database}`,
       );
     }
-    let grant = this.#grants.get(name);
-    if (grant === undefined) {
+    let privileges = this.#privileges.get(name);
+    if (privileges === undefined) {
       const permissions = this.#permissionsOf(user);
       const { roles, database: home } = user;
-      grant = new Grant(name, { roles, permissions, home });
-      this.#grants.set(name, grant);
+      privileges = new Privileges(name, { roles, permissions, home });
+      this.#privileges.set(name, privileges);
     }
-    return grant;
+    return privileges;
   }
 
   /**
@@ -257,7 +257,7 @@ export class Users {
       );
       if (others.length < permissions.length) this.#putRole(role, others);
     }
-    this.#grants.clear();
+    this.#privileges.clear();
   }
 
   /**
@@ -286,7 +286,7 @@ export class Users {
         this.#putUser(name, { ...known, password: user.password, credential });
       }
     }
-    this.#grants.clear();
+    this.#privileges.clear();
     return null;
   }
 
@@ -323,7 +323,7 @@ export class Users {
   apply(change: UserChange): Result {
     const before = this.revision;
     const result = this.#apply(change);
-    if (this.revision !== before) this.#grants.clear();
+    if (this.revision !== before) this.#privileges.clear();
     return result;
   }
 

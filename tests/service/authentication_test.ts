@@ -79,8 +79,8 @@ Deno.test("authentication: a name that was claimed while authentication was disa
   users.apply({ type: "disableAuth" });
   const caller = authentication.callerOf({ ...NOBODY, token: btoa("root") });
   users.apply({ type: "enableAuth", secret: "new", addRoot: true });
-  const grant = users.grantOf(caller);
-  assertEquals("code" in grant && grant.code, "AUTH_TOKEN_INVALID");
+  const privileges = users.privilegesOf(caller);
+  assertEquals("code" in privileges && privileges.code, "AUTH_TOKEN_INVALID");
 });
 
 Deno.test("authentication: a name that no user can have isn't remembered", async () => {

@@ -7,7 +7,7 @@ import type { Request } from "../../store/command.ts";
 import type { Permission } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import type { KeyRange } from "../../store/range.ts";
-import { Grant } from "../../store/privileges.ts";
+import { Privileges } from "../../store/privileges.ts";
 import {
   deletions,
   puts,
@@ -62,7 +62,7 @@ const permission = (bound: fc.Arbitrary<string>): fc.Arbitrary<Permission> =>
     database: fc.constant("orders"),
   }, { requiredKeys: ["access", "key", "rangeEnd"] });
 
-Deno.test("grant: covers a range exactly if each of its keys is granted", () => {
+Deno.test("privileges: cover a range exactly if each of its keys is granted", () => {
   fc.assert(
     fc.property(
       fc.array(permission(bound), { maxLength: 5 }),
@@ -75,10 +75,10 @@ Deno.test("grant: covers a range exactly if each of its keys is granted", () => 
         const keys = UNIVERSE.filter((key) =>
           key >= start && (end === null || key < end)
         );
-        const grant = new Grant("ann", { roles: [], permissions })
+        const privileges = new Privileges("ann", { roles: [], permissions })
           .in(database ?? "default");
         assertEquals(
-          grant.refusal(access, range) === null,
+          privileges.refusal(access, range) === null,
           keys.every((key) => isGranted(permissions, access, key, database)),
         );
       },
@@ -227,10 +227,10 @@ Deno.test("authorization: permissions for a database end with it", () => {
   } as const;
   const permit = { type: "grantPermission", role: "r", permission } as const;
   const isAllowed = () => {
-    const grant = world.store.users.grantOf(ANN);
+    const privileges = world.store.users.privilegesOf(ANN);
     const range = { start: "a", end: "a\0" };
-    return !("type" in grant) &&
-      grant.in("orders").refusal("read", range) === null;
+    return !("type" in privileges) &&
+      privileges.in("orders").refusal("read", range) === null;
   };
   world.secure([]);
   const web = {
@@ -251,7 +251,11 @@ Deno.test("authorization: permissions for a database end with it", () => {
   assert(isAllowed());
   world.do(changeUsers(web));
   const credential = world.store.users.revision;
-  const owned = world.store.users.grantOf({ ...ANN, name: "web", credential });
+  const owned = world.store.users.privilegesOf({
+    ...ANN,
+    name: "web",
+    credential,
+  });
   const range = { start: "denokv/orders/k", end: "denokv/orders/k\0" };
   assert(!("type" in owned));
   assertEquals(owned.in("orders").refusal("write", range), null);

@@ -1,10 +1,10 @@
 import { assertEquals } from "@std/assert";
-import { Grant } from "../../store/privileges.ts";
+import { Privileges } from "../../store/privileges.ts";
 
-Deno.test("grant: a refusal names the keys in the words of the user", () => {
-  const grant = new Grant("ann", { roles: [], permissions: [] });
+Deno.test("privileges: a refusal names the keys in the words of the user", () => {
+  const privileges = new Privileges("ann", { roles: [], permissions: [] });
   const refused = (start: string, end: string | null) => {
-    const refusal = grant.refusal("read", { start, end });
+    const refusal = privileges.refusal("read", { start, end });
     return refusal?.message.replace("User ann has no permission to read ", "");
   };
   assertEquals(refused("a", "a\0"), '"a"');

@@ -191,10 +191,10 @@ Deno.test("users: a user with an access token has no password and no roles, and 
   assertEquals([users.passwordOf("web"), users.rolesOf("web")], [null, []]);
 
   const mayOf = (name: string, credential: number) => {
-    const grant = users.grantOf({ type: "user", name, credential });
-    if ("type" in grant) return grant.code;
+    const privileges = users.privilegesOf({ type: "user", name, credential });
+    if ("type" in privileges) return privileges.code;
     const may = (access: "read" | "write", key: string) =>
-      grant.refusal(access, { start: key, end: `${key}\0` }) === null;
+      privileges.refusal(access, { start: key, end: `${key}\0` }) === null;
     return ["denokv/main/k", "denokv/main2/k", "denokv/mai/k", "k"].map((key) =>
       `${may("read", key) ? "r" : "-"}${may("write", key) ? "w" : "-"}`
     ).join(" ");
