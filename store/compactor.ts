@@ -57,7 +57,7 @@ export class Compactor {
     this.#renewals = store.renewals;
   }
 
-  /** About how much memory the list of rows takes that are still to be removed. */
+  /** About how many bytes of memory the list of rows that await their removal takes. */
   get bytes(): number {
     return DROPPED_BYTES * this.#dropped.size;
   }

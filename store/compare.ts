@@ -23,7 +23,10 @@ import { keyAfter, type KeyRange, type StoredEntry } from "./range.ts";
  */
 const VALUE_BYTES_PER_KEY = 1024;
 
-/** An existing key, without its value, which is read only if it is compared. */
+/**
+ * What a comparison knows of an existing key. The value is missing, because it is only read from
+ * the disk if the comparison is about the value.
+ */
 type Compared = Omit<StoredEntry, "value">;
 
 /** @throws {DkvError} KEY_EMPTY, MALFORMED */

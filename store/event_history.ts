@@ -35,7 +35,10 @@ const QUIET_KEYS_SEARCHED_MAX = 10_000;
 export interface HistoryOptions {
   /** The first revision to read, from 1. */
   readonly fromRevision: number;
-  /** `nextPosition` of the previous page, which avoids a search; 0 if unknown. */
+  /**
+   * The row position at which to continue: `nextPosition` of the previous page. It saves a search.
+   * 0 if unknown.
+   */
   readonly fromPosition: number;
   /**
    * Leave out this many matching changes of `fromRevision`, which the watcher has received already.

@@ -95,7 +95,7 @@ export class Execution {
   readonly keys: Keys;
   readonly queues: Queues;
   readonly limits: StoreLimits;
-  /** The revision of the changes. */
+  /** The revision that the changes will get: one above the store's revision before the command. */
   readonly revision: number;
   readonly #deferReads: boolean;
   readonly #selections: Selection[] = [];

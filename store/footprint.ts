@@ -23,7 +23,7 @@ import {
 export type Footprint =
   | Access
   | { readonly type: "all"; readonly parts: readonly Footprint[] }
-  /** Only one of the parts runs, and the state decides which. */
+  /** The branches of a transaction: only one of the parts runs, and the state decides which. */
   | { readonly type: "either"; readonly parts: readonly Footprint[] };
 
 /** One thing that a request does, such as writing a key or reading a range. */

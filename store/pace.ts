@@ -38,7 +38,10 @@ export class Pace {
     this.#keysLeft -= keys;
   }
 
-  /** Call before the work on a key. If it returns false, yield, and call it again. */
+  /**
+   * Counts the work on one key; call it before that work. If it returns false, the step is used up:
+   * the caller must yield, and then call it again.
+   */
   take(): boolean {
     return this.#keysLeft-- > 0;
   }

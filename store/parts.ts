@@ -18,14 +18,14 @@ import type { Sessions } from "./sessions.ts";
 import type { Users } from "./users.ts";
 import type { StoreLimits } from "./limits.ts";
 
-/** What all parts of a store share. */
+/** What the store provides to its parts. Each part declares the subset that it needs. */
 export interface StoreBase {
   readonly rows: Rows;
   readonly limits: StoreLimits;
   readonly digest: Digest;
   /**
-   * Each part changes its own fields. Between two steps of an entry, it includes the hidden
-   * changes.
+   * The state that is committed with the rows. Each part changes only its own fields. While a
+   * command is unfinished, this object includes its changes, which reads don't see yet.
    */
   readonly state: Mutable<StoreState>;
 }

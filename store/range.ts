@@ -102,7 +102,7 @@ export type StoredEntry = Entry;
 /** Reads a range. A range whose `end` is at or before its `start` is empty. */
 export type RangeOperation = { readonly type: "range" } & RangeRequest;
 
-/** Reads all entries of a range in key order, unless `options` say otherwise. */
+/** Makes a range operation that reads all entries in key order, unless `options` say otherwise. */
 export function readOf(
   range: KeyRange,
   options?: Partial<RangeOperation>,

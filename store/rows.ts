@@ -99,7 +99,7 @@ export interface Rows {
   appendVersion(row: VersionRow): void;
   /** Appends valid blocks without decoding them. */
   appendBlocks(blocks: readonly PlacedBlock[]): void;
-  /** Throws `DkvError` DATA_CORRUPT if the checksum is wrong. */
+  /** Reads the row at a position. Throws `DkvError` DATA_CORRUPT if its checksum is wrong. */
   readVersion(position: number): VersionRow;
   /** The values of several rows, in the same order. Throws like `readVersion`. */
   readValues(positions: readonly number[]): Uint8Array[];
@@ -185,7 +185,7 @@ export interface StoreState extends TimeOfDay {
   readonly clusterVersion: number;
   /** The digest of all changes. Equal on all replicas with the same `appliedIndex`. */
   readonly hash: number;
-  /** Empty until the `identify` command of a new cluster is applied. */
+  /** The id of the cluster. Empty until the `identify` command of a new cluster is applied. */
   readonly clusterId: string;
   /** Counts the changes of users and roles. As in etcd, 1 before the first one. */
   readonly userRevision: number;

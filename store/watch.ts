@@ -218,7 +218,10 @@ export class Watchers {
   #leaderlessTicks = 0;
   /** Watchers that are told their progress in the next ticks. */
   #toReport: Watcher[] = [];
-  /** The revision at the last report, and the time since. */
+  /**
+   * The revision at the last report of progress to the watchers, and the ticks that have passed
+   * since.
+   */
   #reported: { revision: number; ticks: number };
   /**
    * The store's summary of compacted deletes at the last report of progress. When that summary

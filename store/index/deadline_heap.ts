@@ -40,7 +40,7 @@ export class DeadlineHeap {
     return this.#ids[1]!;
   }
 
-  /** Infinity if the heap is empty. */
+  /** The earliest deadline of all keys; Infinity if the heap is empty. */
   get firstDeadlineMs(): number {
     return this.#size === 0 ? Infinity : this.#deadlines[1]!;
   }

@@ -109,7 +109,7 @@ class Records {
     return this.#size;
   }
 
-  /** See {@linkcode KeyIndex.bytes}. */
+  /** About how much memory the keys and their older versions take. */
   get bytes(): number {
     return this.#keyBytes + this.#older.bytes;
   }
