@@ -56,8 +56,14 @@ export type { OperationResult, Result } from "./store/result.ts";
 export { EMPTY_STATE } from "./store/rows.ts";
 export type { Rows, StoreState } from "./store/rows.ts";
 
-/** How many leases can expire with one log entry; the others expire with the next entries. */
+/**
+ * How many leases can expire with one log entry, which bounds the time to apply it. Further leases
+ * expire with the next entries.
+ */
 const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
+/**
+ * How many expired keys `hasExpired` examines at most, so that it stays cheap during a mass expiry.
+ */
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
@@ -65,7 +71,7 @@ export interface AppliedEntry {
   readonly index: number;
   readonly term: number;
   readonly batch: CommandBatch | null;
-  /** For a configuration entry: the members that aren't leaving. */
+  /** Set for an entry that changes the members of the group: the members that aren't leaving. */
   readonly members?: readonly string[];
 }
 
@@ -78,9 +84,9 @@ export interface AppliedResult {
 
 /** The effects of one log entry. */
 export interface Applied {
-  /** One per command, in order. */
+  /** The result of each command, in order. */
   readonly results: readonly AppliedResult[];
-  /** All changes, in order. */
+  /** All changes of keys, in order. */
   readonly events: readonly WatchEvent[];
 }
 
@@ -92,7 +98,7 @@ export interface LeaseInfo {
 }
 
 export interface StoreMetrics {
-  /** Without deleted keys. */
+  /** The number of keys that exist now. */
   readonly keys: number;
   readonly sessions: number;
   readonly leases: number;
@@ -173,9 +179,14 @@ export class Store {
     });
   }
 
-  /** Must be committed together with the rows, after each `apply` and each `removeCompacted`. */
+  /**
+   * The state that the disk must commit together with the rows, after each `apply` and each
+   * `removeCompacted`. Between two steps of a log entry, its revision and position leave out the
+   * unfinished command.
+   */
   get state(): StoreState {
-    // A spread with further properties would cost as much as a put.
+    // Copies first and assigns afterwards. In V8, a spread with further properties in the same
+    // literal takes as long as a whole put.
     const state = { ...this.#state };
     state.revision = this.#visible.revision;
     state.position = this.#visible.nextPosition - 1;
@@ -211,17 +222,23 @@ export class Store {
     return this.#mvcc.compactRevision;
   }
 
-  /** See {@linkcode StoreState.clusterVersion}. During `apply`, it includes the current entry. */
+  /**
+   * The highest cluster version (`base/version.ts`) in the applied log entries. During `apply`, it
+   * includes the current entry.
+   */
   get clusterVersion(): number {
     return this.#state.clusterVersion;
   }
 
-  /** See {@linkcode StoreState.wallTimeMs}. During `apply`, it includes the current entry. */
+  /**
+   * The Unix time of the last applied log entry that has one. During `apply`, it includes the
+   * current entry.
+   */
   get wallTimeMs(): number {
     return this.#state.wallTimeMs;
   }
 
-  /** See {@linkcode StoreState.timeMs}. */
+  /** The log time of the last applied log entry. Leases and sessions expire by this clock. */
   get timeMs(): number {
     return this.#state.timeMs;
   }
@@ -231,8 +248,8 @@ export class Store {
   }
 
   /**
-   * The {@linkcode StoreState.hash} after an entry; null if it isn't one of the last that this
-   * store has applied.
+   * The {@linkcode StoreState.hash} after the log entry at `index`, for comparing replicas. Null if
+   * this store hasn't applied that entry yet, or no longer remembers its hash.
    */
   hashAt(index: number): number | null {
     return this.#recentHashes.after(index);
@@ -264,20 +281,27 @@ export class Store {
   }
 
   /**
-   * True between two steps of an entry. Reads then see the state after its last complete command.
+   * True between two steps of a long log entry. Reads then see the state after its last complete
+   * command.
    */
   get isPaused(): boolean {
     return this.#visible.isPaused;
   }
 
-  /** Like {@linkcode applyInSteps}, but at once. */
+  /**
+   * Like {@linkcode applyInSteps}, but applies the whole log entry without pausing, and also
+   * returns its events.
+   */
   apply(entry: AppliedEntry): Applied {
     this.beginStep(Infinity);
     const results = allSteps(this.#entrySteps(entry));
     return { results, events: this.takeEvents() };
   }
 
-  /** Lets the next calls of {@linkcode applyInSteps} together delete or compare this many keys. */
+  /**
+   * Begins a step: from now on, {@linkcode applyInSteps} may delete or compare this many keys
+   * before it pauses. The allowance is shared by all log entries until the next call.
+   */
   beginStep(keys: number): void {
     this.#parts.keys.pace.beginStep(keys);
   }
@@ -300,8 +324,8 @@ export class Store {
   }
 
   /**
-   * The changes since the last call, in order, also the hidden ones. For `Watchers.publish` after
-   * each step.
+   * Returns the changes of keys since the last call, in order, including the changes of an
+   * unfinished command. Pass them to `Watchers.publish` after each step.
    */
   takeEvents(): WatchEvent[] {
     return this.#parts.keys.takeEvents();
@@ -332,7 +356,7 @@ export class Store {
     }
     const results: AppliedResult[] = [];
     for (const command of batch?.commands ?? []) {
-      // No command may see an expired key.
+      // Deletes expired keys before each command, so that no command sees an expired key.
       if (this.#isExpiryDue) yield* this.#expire(keys.expire());
       this.#visible.markComplete();
       const { origin, id, writeId } = command;
@@ -356,7 +380,10 @@ export class Store {
     return results;
   }
 
-  /** Follows the clocks and the cluster version of an entry. */
+  /**
+   * Advances the log time, the time of day and the cluster version to the values in a log entry,
+   * and records a jump of the clocks if the entry shows one.
+   */
   #advance(batch: CommandBatch): void {
     const { timeMs, clusterVersion = 0, wallTimeMs = 0 } = batch;
     const elapsedMs = Math.max(0, timeMs - this.#state.timeMs);
@@ -380,8 +407,8 @@ export class Store {
   }
 
   /**
-   * Runs the end of a lease or the expiry of keys. Reads see it together with its effects on
-   * queues.
+   * Runs the steps that end a lease or delete expired keys, and then lets the queues react to the
+   * deleted keys. Reads see both at once. Otherwise they could find a message that is in no state.
    */
   *#expire(steps: Steps<unknown>): Steps<void> {
     this.#visible.markComplete();
@@ -391,8 +418,10 @@ export class Store {
   }
 
   /**
-   * The error if the caller may not do this, otherwise null. For a read, call it right before, in
-   * the same step. `default` has the users of all databases. Only the store sets `isApplying`.
+   * Returns the error if a caller may not make a request with this footprint, or if a restore hides
+   * the data; otherwise null. For a read, call it right before reading, with no pause in between,
+   * since permissions may change. A group other than `default` stores no users, and must pass the
+   * users of `default`. Only the store itself sets `isApplying`.
    */
   refusalOf(
     footprint: Footprint,
@@ -448,19 +477,26 @@ export class Store {
     return this.#visible.find(key)?.valueBytes ?? 0;
   }
 
-  /** For all other reads of keys. */
+  /** Reads ranges, counts, and keys without their values. */
   get ranges(): KeyReader {
     return this.#visible;
   }
 
-  /** The entry that a change replaced or deleted. Valid until the next `removeCompacted`. */
+  /**
+   * Reads the entry that a change has replaced or deleted; null if there was none. Call it before
+   * the next `removeCompacted`, which may remove the entry's row.
+   */
   previousOf(event: WatchEvent): StoredEntry | null {
     return event.previousPosition === 0
       ? null
       : this.#visible.read(event.previousPosition);
   }
 
-  /** `timeMs` is the current log time, if it is known to be later than in the last entry. */
+  /**
+   * The TTL and the remaining time of a lease; null if the lease doesn't exist. Pass the current
+   * log time as `timeMs` if it is known. Otherwise, the time counts from the last applied log
+   * entry.
+   */
   leaseInfo(lease: bigint, timeMs = 0): LeaseInfo | null {
     const row = this.#leases.get(lease);
     if (row === undefined) return null;
@@ -480,7 +516,7 @@ export class Store {
       .flatMap((rows) => rows);
   }
 
-  /** The first schedules whose next occurrence the leader must compute. */
+  /** At most `limit` of the cron schedules whose next occurrence the leader must compute. */
   unplannedSchedules(limit: number): Unplanned[] {
     return this.isRestoring
       ? []
@@ -504,8 +540,9 @@ export class Store {
   }
 
   /**
-   * True if one of these keys has expired at a Unix time, and isn't deleted yet. For ranges, it is
-   * also true if too many other keys have.
+   * True if one of these keys, or a key in one of these ranges, has expired by the Unix time
+   * `wallMs` and isn't deleted yet. If very many keys have expired, it returns true for any range
+   * without searching them all.
    */
   hasExpired(targets: readonly (Key | KeyRange)[], wallMs: number): boolean {
     let due: Key[] | undefined;
@@ -524,7 +561,10 @@ export class Store {
     return this.#leases.ids();
   }
 
-  /** The keys attached to a lease, sorted. They include the changes of a paused command. */
+  /**
+   * The keys attached to a lease, sorted. Unlike other reads, this method also sees the changes of
+   * an unfinished command.
+   */
   leaseKeys(lease: bigint): Key[] {
     return this.#leases.keys(lease).keysArray();
   }

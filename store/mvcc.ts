@@ -40,25 +40,30 @@ import {
  */
 export interface WatchEvent extends StoredEntry {
   readonly type: "put" | "delete";
-  /** Only in a delete because the TTL or the lease of the key ran out. */
+  /** Set if the key was deleted because its TTL or its lease ran out. */
   readonly isExpired?: true;
-  /** The row of the entry before the change; 0 if there was none or it has been compacted. */
+  /**
+   * The row position of the entry before the change; 0 if there was none or it has been compacted.
+   */
   readonly previousPosition: number;
   /** The entry before the change, if requested. Null in the events that `Store.apply` returns. */
   readonly previous: StoredEntry | null;
 }
 
 export interface ListOptions {
-  /** 0 for the current revision. */
+  /** The revision at which to read; 0 for the current revision. */
   readonly revision: number;
   /** The maximum number of entries; 0 for no limit. */
   readonly limit: number;
   readonly keysOnly: boolean;
-  /** In descending key order. */
+  /** List the keys in descending order. */
   readonly reverse: boolean;
   /** The maximum size of a page. The first entry is returned even if it is larger. */
   readonly bytesMax: number;
-  /** True for a later page of a list. It may read a compacted state, as `scan` does. */
+  /**
+   * True for a later page of a list. It may read a revision that has been compacted since the first
+   * page, as long as the rows haven't been removed.
+   */
   readonly isPinned?: boolean;
 }
 
@@ -73,19 +78,28 @@ export interface ListPage {
 
 export interface ScanOptions {
   readonly at: ReadPoint;
-  /** The scan ends after this many keys, existing or not. */
+  /**
+   * The scan ends after it has visited this many keys of the index, including keys that don't exist
+   * at `at`.
+   */
   readonly keysMax: number;
   readonly reverse?: boolean;
   readonly countOnly?: boolean;
 }
 
-/** The first keys of a range. */
+/**
+ * What one call of {@linkcode Mvcc.scan} has found: the first keys of a range, without their
+ * values.
+ */
 export interface ScanPart {
   readonly metas: readonly EntryMeta[];
-  /** The number of existing keys, and the number with deleted and future ones. */
+  /**
+   * How many keys the scan has found. `visited` also counts the keys that it has skipped, because
+   * they were deleted or not yet created.
+   */
   readonly count: number;
   readonly visited: number;
-  /** Null at the end of the range. */
+  /** The part of the range that is still to be scanned; null if the scan is complete. */
   readonly rest: KeyRange | null;
 }
 
@@ -100,9 +114,12 @@ export interface KeyChange {
   /** Empty for a delete. */
   readonly value: Uint8Array;
   readonly lease: bigint;
-  /** The current revision, to which the change is added, or the next one. */
+  /**
+   * The revision of the change: the next revision, or the current revision if the change is a
+   * further part of it, as in a transaction.
+   */
   readonly revision: number;
-  /** See {@linkcode WatchEvent.isExpired}. */
+  /** True if the key is deleted because its TTL or its lease ran out. */
   readonly isExpired?: boolean;
 }
 
@@ -182,7 +199,8 @@ export class Mvcc {
     assert(row.type === "put", `Row ${position} is not a put`);
     const entry = toEntry(row);
     if (!isDeadline(row.lease)) return entry;
-    // Only the index knows whether the deadline has been renewed.
+    // A row has the deadline with which the key was written. If it is the newest version, the index
+    // has the current deadline, which a renewal may have changed.
     const newest = this.record(row.key);
     return newest?.position === position
       ? { ...entry, lease: newest.lease }
@@ -194,7 +212,7 @@ export class Mvcc {
     return this.#index.deadlines;
   }
 
-  /** At most `countMax` of the keys whose deadline is up to a Unix time. */
+  /** At most `countMax` of the keys whose deadline is the Unix time `wallMs` or earlier. */
   keysDue(wallMs: number, countMax: number): Key[] {
     const ids = this.#index.deadlines.due(wallMs, countMax);
     return ids.map((id) => this.#index.records.get(id).key);
@@ -211,8 +229,8 @@ export class Mvcc {
   }
 
   /**
-   * Visits the keys of a range that exist now, in order, until `visit` returns false. It may delete
-   * the key, but must not change others.
+   * Visits the keys of a range that exist now, in order, until `visit` returns false. `visit` may
+   * delete the key that it is given, but must not change other keys.
    */
   visit(range: KeyRange, visit: (record: KeyRecord) => boolean): void {
     const index = this.#index;
@@ -235,7 +253,10 @@ export class Mvcc {
     }, { onlyLive: false });
   }
 
-  /** Like {@linkcode visit}, for any number of keys. */
+  /**
+   * Like {@linkcode visit}, but pauses whenever `pace` says that the step is used up, so that a
+   * large range doesn't stall the node.
+   */
   *visitInSteps(
     range: KeyRange,
     pace: Pace,
@@ -252,12 +273,17 @@ export class Mvcc {
       });
       if (next !== undefined) yield;
       else if (!isWanted || endOf(rest) === end) return;
-      // The rest of a range with several kinds of bookkeeping has only one kind.
+      // Continues at the key before which the step ended. Without such a key, `endOf` has cut
+      // `rest` short at the end of one kind of reserved keys, and the visit continues with the next
+      // kind.
       rest = { start: next ?? endOf(rest)!, end };
     }
   }
 
-  /** Changes a key. A key may change only once per revision. */
+  /**
+   * Appends a new version of a key, a put or a delete, to the rows and to the index. A key may
+   * change only once per revision.
+   */
   change(change: KeyChange): WatchEvent {
     const { type, key, value, revision } = change;
     assert(
@@ -304,7 +330,8 @@ export class Mvcc {
   }
 
   /**
-   * Forgets all versions, whose rows must have been removed, and continues from a higher revision.
+   * Forgets all versions, and continues from a higher revision. A restore calls it after it has
+   * removed all rows.
    */
   clear(revision: number): void {
     this.#index.clear();
@@ -337,8 +364,8 @@ export class Mvcc {
   }
 
   /**
-   * The state of a readable revision, 0 for the current one. As in transactions of etcd, negative
-   * revisions count as compacted.
+   * Checks that a revision can be read, and returns it as a point to read at; 0 stands for the
+   * current revision. As in transactions of etcd, a negative revision counts as compacted.
    */
   pointOf(revision: number): ReadPoint {
     if (revision < 0) throw compactedError(revision, this.compactRevision);
@@ -353,7 +380,7 @@ export class Mvcc {
     const position = this.#index.positionAt(record.id, at);
     if (position === 0) return null;
     if (position !== record.position) return this.read(position);
-    // The index knows all but the value of the newest version.
+    // For the newest version, the index has everything but the value, so only the value is read.
     return entryWith(record, this.#rows.readValues([position])[0]!);
   }
 
@@ -384,7 +411,10 @@ export class Mvcc {
       : this.#readable(options.revision);
     if (options.isPinned) this.#checkKept({ revision });
     const entries: StoredEntry[] = [];
-    /** The index knows all but the values of these entries, which are read together. */
+    /**
+     * The entries that still lack their values. One call reads all these values at the end, which
+     * is faster than reading each row.
+     */
     const unread: { at: number; position: number }[] = [];
     let bytes = 0;
     let more = false;
@@ -393,7 +423,8 @@ export class Mvcc {
       if (position === 0) return true;
       more = limit > 0 && entries.length >= limit || bytes >= bytesMax;
       if (more) return false;
-      // The index has no sizes of older versions, so their rows are read one by one.
+      // The size of the page must be known now, but the index has no sizes for older versions. So
+      // their rows are read at once, one by one.
       const isOlder = position !== this.#index.positionAt(id, Infinity);
       const meta = isOlder && !keysOnly ? null : this.#metaOf(id, position);
       const entry = meta === null ? this.read(position) : entryWith(meta);
@@ -414,7 +445,10 @@ export class Mvcc {
     return { entries, more, revision };
   }
 
-  /** Counts the keys of a range without visiting each; null if the state is a past one. */
+  /**
+   * Counts the keys of a range without visiting each. Returns null if `at` is in the past, because
+   * the index has counts only for the current state.
+   */
   countIfCurrent(range: KeyRange, at: ReadPoint): number | null {
     if (!this.#isCurrent(at)) return null;
     return isOneKey(range)
@@ -422,7 +456,11 @@ export class Mvcc {
       : this.#index.order.count(range);
   }
 
-  /** Finds the first keys of a range. Like `metaAt` and `values`, it may read a compacted state. */
+  /**
+   * Finds the first keys of a range, without reading values. Like `metaAt` and `values`, it can
+   * read a revision that has been compacted since the read began, as long as the rows haven't been
+   * removed.
+   */
   scan(range: KeyRange, options: ScanOptions): ScanPart {
     const { at, keysMax, reverse = false, countOnly = false } = options;
     this.#checkKept(at);
@@ -453,19 +491,19 @@ export class Mvcc {
     return { metas, count, visited, rest };
   }
 
-  /** See {@linkcode Records.visitLeased}. */
+  /** Visits all keys that are attached to a lease, in steps and in no particular order. */
   visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
     return this.#index.records.visitLeased(visit);
   }
 
-  /** Finds a key that exists in this state. */
+  /** Returns everything but the value of a key, which must exist at `at`. */
   metaAt(key: Key, at: ReadPoint): EntryMeta {
     this.#checkKept(at);
     const { id } = this.#index.get(key)!;
     return this.#metaOf(id, this.#index.positionIn(id, at));
   }
 
-  /** Reads the values of entries of this state. */
+  /** Reads the values of entries that a scan at `at` has found. */
   values(metas: readonly EntryMeta[], at: ReadPoint): Uint8Array[] {
     this.#checkKept(at);
     return this.#rows.readValues(metas.map(({ position }) => position));
@@ -477,7 +515,9 @@ export class Mvcc {
   }
 
   /**
-   * The client's request was valid when it began, so the error is one after which clients retry.
+   * Throws if the rows of a revision have been removed while a long read was using them. The
+   * request was valid when it began, so the error is UNREACHABLE, after which clients retry, and
+   * not REVISION_COMPACTED.
    */
   #checkKept({ revision }: ReadPoint): void {
     const { physicalRevision, restore } = this.#state;
