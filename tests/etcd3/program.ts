@@ -1,7 +1,7 @@
 /**
  * A program for etcd that uses the npm package etcd3: keys, transactions, leases, watches, locks
- * and elections. `tests/service/etcd/etcd3_interop_test.ts` runs it on etcd and on dkv, where it must
- * print the same lines.
+ * and elections. `tests/service/etcd/etcd3_interop_test.ts` runs it on etcd and on dkv, where it
+ * must print the same lines.
  *
  *     deno run -A --config tests/etcd3/deno.json tests/etcd3/program.ts HOST:PORT,… [failover]
  *

@@ -1,7 +1,7 @@
 /**
  * The test program for the npm package: `node npm_smoke.js HOST:PORT,…`.
- * `tests/pack/pack_interop_test.ts` compiles it against the installed package and runs it with Node.
- * Here it imports the source, so that `deno check` covers it.
+ * `tests/pack/pack_interop_test.ts` compiles it against the installed package and runs it with
+ * Node. Here it imports the source, so that `deno check` covers it.
  *
  * @module
  */

@@ -4,8 +4,9 @@
  * second phase, enough machines work again and the cluster must make progress in bounded time.
  *
  * ```text
- *   0 ───────── safety ─────────▶ heal ── progress ──▶ clients stop ── replicas placed and equal ──▶ end
- *   faults, clients, checkers      no faults             watches complete
+ *   0 ───────── safety ─────────▶ heal ── progress ──▶ clients stop ──▶ end
+ *   faults, clients, checkers      no faults           replicas become placed and equal,
+ *                                                      and watches complete
  * ```
  *
  * @module

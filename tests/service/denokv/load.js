@@ -3,7 +3,7 @@
  *
  *     load.js set SECONDS LOOPS URL         measures the rate of `kv.set`
  *     load.js add CLIENTS PAUSE_MS URL…     increments the key `add` with `sum`
- *     load.js check CLIENTS PAUSE_MS URL…   increments the key `check` with `get`, `check` and `set`
+ *     load.js check CLIENTS PAUSE_MS URL…   increments the key `check` with a conditional `set`
  *
  * The last two run until their input is closed, and print `begun` when the first increment is
  * acknowledged. The clients are distributed over the URLs, and pause between their increments.

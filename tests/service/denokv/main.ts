@@ -4,8 +4,8 @@
  *
  *     diff     runs random sequences of 40 operations on the cluster and on `:memory:`; all results
  *              must be equal
- *     torture  measures how many values a client can set per second, and lets 16 clients increment a
- *              key while the leader is killed repeatedly
+ *     torture  measures how many values a client can set per second, and lets 16 clients increment
+ *              a key while the leader is killed repeatedly
  *
  * If its connection breaks, a client sends a write again without telling the program. If the write
  * has a check, the second one fails. Sums without a check go through a balancer that counts the
