@@ -133,7 +133,7 @@ export class NodeHost<N extends Network = Network> {
       clock,
       flush: () => this.peers.flush(),
       maintenance: this.maintenance,
-      onFailure: (error) => this.fail(error),
+      onFailure: (error) => this.#fail(error),
     });
     this.#slowDisk = new SlowDisk({
       syncs: options.metrics.diskTimes.sync,
@@ -317,7 +317,7 @@ export class NodeHost<N extends Network = Network> {
   }
 
   /** Stops the node: nothing more is written or sent. */
-  fail(error: unknown): void {
+  #fail(error: unknown): void {
     this.#failure ??= { error };
     this.#halt();
     this.#options.onFailure(error);
@@ -329,7 +329,7 @@ export class NodeHost<N extends Network = Network> {
     try {
       part();
     } catch (error) {
-      this.fail(error);
+      this.#fail(error);
     }
   }
 
@@ -368,7 +368,7 @@ export class NodeHost<N extends Network = Network> {
     this.#checkClock();
     this.health.tick();
     if (!this.users.tick()) this.replicas.checkPermissions(this.users);
-    if (this.#removal.tick(main)) this.fail(removed(main.member));
+    if (this.#removal.tick(main)) this.#fail(removed(main.member));
   }
 
   #checkClock(): void {
@@ -448,7 +448,7 @@ export class NodeHost<N extends Network = Network> {
       },
       start: (options) => new HostedReplica(options, links),
       mayLeave: (group) => this.redundancy.mayLeave(group),
-      onFailure: (error) => this.fail(error),
+      onFailure: (error) => this.#fail(error),
       logger,
     });
   }

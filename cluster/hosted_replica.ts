@@ -180,14 +180,18 @@ export class HostedReplica {
     return this.group.core.term;
   }
 
+  get isLeader(): boolean {
+    return this.group.core.role === "leader";
+  }
+
   get summary(): ReplicaSummary {
     return summaryOf(this.group);
   }
 
   /** The keys of the group; null unless this replica leads, and while a restore loads the keys. */
   get ledKeys(): LedKeys | null {
-    const { core, store } = this.group;
-    if (core.role !== "leader" || store.isRestoring) return null;
+    const { store } = this.group;
+    if (!this.isLeader || store.isRestoring) return null;
     return {
       database: this.database,
       ranges: store.ranges,
@@ -222,6 +226,17 @@ export class HostedReplica {
     const hasMore = rowRemoval.step(store);
     this.disk.saveStoreState(store.state);
     return hasMore;
+  }
+
+  /**
+   * If this replica leads, offers the leadership to another connected voter. Returns false if it
+   * doesn't lead, or if no voter can take over.
+   */
+  resign(isConnected: (member: MemberId) => boolean): boolean {
+    const { leadership, quiescence } = this.group;
+    if (!this.isLeader || !leadership.resign(isConnected)) return false;
+    quiescence.disturb();
+    return true;
   }
 
   halt(): void {

@@ -6,7 +6,6 @@
 
 import { DkvError } from "../base/errors.ts";
 import type { CatalogueChange } from "../proto/generated/entry.ts";
-import type { Replica } from "../replicate.ts";
 import { membersOf } from "../replicate/members.ts";
 import type {
   Configuration,
@@ -14,6 +13,7 @@ import type {
   MemberId,
   Term,
 } from "../replicate/message.ts";
+import type { ReplicaStatus } from "../replicate/status.ts";
 import {
   type CatalogueReader,
   type GroupId,
@@ -46,7 +46,7 @@ export interface MovedGroup extends Readable {
   readonly ticks: number;
   /** The state of Raft. Its configuration may not be committed yet. */
   readonly core: Pick<
-    Replica,
+    ReplicaStatus,
     "role" | "term" | "configuration" | "lastIndex" | "progress"
   >;
   /** The newest configuration that is committed and applied. */

@@ -251,7 +251,7 @@ export class Replicas {
       const { group, disk } = replica;
       return [replica, {
         group: group.id,
-        isLeader: group.core.role === "leader",
+        isLeader: replica.isLeader,
         writes: group.commandsApplied,
         reads: this.#observer?.readsOf(group) ?? 0,
         bytes: () => disk.rows.usedBytes,
@@ -285,11 +285,8 @@ export class Replicas {
    */
   resign(isConnected: (member: MemberId) => boolean): boolean {
     let isWaiting = false;
-    for (const { group } of this.all) {
-      if (group.core.role !== "leader") continue;
-      if (!group.leadership.resign(isConnected)) continue;
-      group.quiescence.disturb();
-      isWaiting = true;
+    for (const replica of this.all) {
+      if (replica.resign(isConnected)) isWaiting = true;
     }
     return isWaiting;
   }
