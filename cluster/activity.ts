@@ -1,6 +1,6 @@
 /**
  * What a node remembers of its recent past, for people without a monitoring system: the rate and
- * duration of requests in each second, and the lines of its log that explain them. A restart
+ * duration of requests in each second, and the latest lines of its log. A restart
  * forgets both.
  *
  * @module
@@ -19,19 +19,22 @@ export interface Sample {
   readonly slowUs: number;
 }
 
-/** Five minutes. */
+/** With one sample per second, these samples cover five minutes. */
 const SAMPLES_MAX = 300;
 const EVENTS_MAX = 200;
 /**
- * Lines that would displace all others: audit lines, and lines that each replica of each shard
- * repeats.
+ * Log lines that are not kept, because they are so frequent that they would push out all other
+ * lines: audit lines, and the lines about leaders and members that every shard repeats.
  */
 const NOISE_REGEXP = /^audit: |^(follows|configuration in effect) .* group=/;
 
 export class Activity {
   readonly #samples: Sample[] = [];
   readonly #events: LogEvent[] = [];
-  /** The cumulative buckets at the previous sample. */
+  /**
+   * The time of the previous sample, and the cumulative number of requests in each bucket of
+   * durations at that time. A new sample is the difference from these counts.
+   */
   #last: { timeMs: number; counts: readonly number[] } | null = null;
 
   addEvent(event: LogEvent): void {
@@ -41,10 +44,10 @@ export class Activity {
 
   /** Call about once per second, with all histograms of request durations. */
   addSample(timeMs: number, durations: readonly Histogram[]): void {
-    const all = durations.map((one) => one.cumulative());
+    const all = durations.map((histogram) => histogram.cumulative());
     const counts = Array.from(
       { length: REQUEST_BOUNDS_S.length + 1 },
-      (_, at) => all.reduce((sum, one) => sum + one[at]!, 0),
+      (_, at) => all.reduce((sum, buckets) => sum + buckets[at]!, 0),
     );
     const last = this.#last;
     this.#last = { timeMs, counts };
@@ -63,7 +66,7 @@ export class Activity {
 
   /** What happened at or after a Unix time, the oldest first. */
   since(timeMs: number): { samples: Sample[]; events: LogEvent[] } {
-    const isNew = (one: { timeMs: number }) => one.timeMs >= timeMs;
+    const isNew = (item: { timeMs: number }) => item.timeMs >= timeMs;
     return {
       samples: this.#samples.filter(isNew),
       events: this.#events.filter(isNew),
@@ -71,7 +74,10 @@ export class Activity {
   }
 }
 
-/** Interpolates within a bucket, like `histogram_quantile` of Prometheus. */
+/**
+ * Estimates a quantile, in microseconds, from the cumulative counts of a histogram. It interpolates
+ * within a bucket, like `histogram_quantile` of Prometheus.
+ */
 function quantileUs(cumulative: readonly number[], quantile: number): number {
   const rank = quantile * cumulative.at(-1)!;
   if (rank === 0) return 0;

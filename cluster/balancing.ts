@@ -1,10 +1,11 @@
 /**
- * Gives the balancer what it needs to know, and carries out what it decides.
+ * Runs the balancer, which decides which nodes have the replicas of each group. This module tells
+ * it the state of the cluster, and writes its decisions into the catalogue.
  *
  * ```text
- *   every node            load of its groups ──▶ leader of `default` (`load_reports.ts`)
- *   leader of `default`   all reports, catalogue ──▶ balancer ──▶ changes of the catalogue
- *   leader of a group     catalogue ──▶ changes of its members (`moves.ts`)
+ *   every node            reports its load to the leader of `default` (`load_reports.ts`)
+ *   leader of `default`   reports and catalogue ──▶ balancer ──▶ changes of the catalogue
+ *   leader of a group     catalogue ──▶ changes of the group's members (`moves.ts`)
  * ```
  *
  * @module
@@ -40,11 +41,17 @@ import { futureMembersOf } from "../replicate/members.ts";
 
 /** How often the balancer decides. */
 const DECIDE_TICKS = REPORT_TICKS;
-/** A report that is older than this doesn't count: the group has another leader, or none. */
+/**
+ * An older report about a group is ignored. Its sender has stopped reporting, so the group has
+ * another leader by now, or none.
+ */
 const REPORT_TICKS_MAX = 3 * REPORT_TICKS;
-/** Measured with small values: what a write costs the nodes of the leader and of each follower. */
+/**
+ * The CPU time that one write costs the node of the leader, and the node of each follower. It was
+ * measured with small values.
+ */
 const WRITE_COST = { leaderUs: 30, followerUs: 15 } as const;
-/** What a read costs the node of the leader. */
+/** The CPU time that one read costs the node of the leader. */
 const READ_US = 15;
 /** The load of a group is averaged over about this many reports. */
 const REPORTS_AVERAGED = 5;
@@ -93,10 +100,10 @@ export class Balancing {
   #ticks = 0;
   /** Null while this node doesn't lead `default`. */
   #balancer: Balancer | null = null;
-  /** The last report about each group. */
+  /** The last report about each group, by the id of the group. */
   readonly #reports = new Map<string, Report>();
   readonly #fullDisks = new Set<HostId>();
-  /** Nodes that are down, and since when. */
+  /** The members that are down, each with the log time at which this leader first noticed that. */
   #downSinceMs = new Map<HostId, number>();
 
   constructor(options: BalancingOptions) {
@@ -119,7 +126,11 @@ export class Balancing {
     this.#placeOwnLeader();
   }
 
-  /** `default` has a replica on every node, and no placement in the catalogue. */
+  /**
+   * Hands the leadership of `default` to another node, if the operator wants its leader elsewhere.
+   * The balancer does that for the other groups. It doesn't manage `default`, which has a replica
+   * on every node.
+   */
   #placeOwnLeader(): void {
     const { catalogue, member } = this.#main;
     const place = catalogue.database(DEFAULT)!.leaderPlace;
@@ -161,14 +172,14 @@ export class Balancing {
     return this.#downSinceMs.get(host) ?? this.#main.logTimeMs;
   }
 
-  /** All members of `default`, even if they are down. */
+  /** The machine and the zone of every member of `default`, including the members that are down. */
   get #locations(): NodeLocation[] {
     const { addresses, ownAddress } = this.#options;
     const members = futureMembersOf(this.#main.appliedConfiguration);
     return members.filter((host) => !isInvited(host)).map((host) => {
       const nodeId = nodeOfMember(host);
-      // The list includes members whose address is unknown: the balancer drops the replicas of a
-      // missing node.
+      // A member whose address is unknown must be listed, too, so its id stands in for the address.
+      // If the member were missing, the balancer would take it for removed, and drop its replicas.
       const address = nodeId === nodeOfMember(this.#main.member)
         ? ownAddress
         : addresses.of(nodeId) ?? nodeId;
@@ -229,8 +240,9 @@ export class Balancing {
   }
 
   /**
-   * The group with the leader that it will soon have. Transfers take seconds to be reported, and
-   * the balancer would meanwhile correct the same imbalance again.
+   * Returns the group as it will be once its leadership has gone to its first host, as the
+   * catalogue demands. It takes seconds until a report shows a transfer. If the balancer saw the
+   * old leader meanwhile, it would correct the same imbalance a second time.
    */
   #afterTransfer(group: BalancerGroup): BalancerGroup {
     const { hosts: [first = ""], leader } = group;
@@ -239,6 +251,7 @@ export class Balancing {
     return willLead ? { ...group, leader: first } : group;
   }
 
+  /** Describes a group to the balancer. Its loads are in CPU seconds per second. */
   #groupAt(placement: GroupPlacement): BalancerGroup {
     const { id, database, replicas, former, incoming, vacated } = placement;
     const { catalogue } = this.#main;
@@ -247,8 +260,9 @@ export class Balancing {
       this.#main.ticks - report.tick <= REPORT_TICKS_MAX;
     const { writes, reads } = isCurrent ? report : { writes: 0, reads: 0 };
     const hosts = replicas.map(({ host }) => host);
-    // A new replica gets the data before it votes, and its node may have died since. If the group
-    // has no leader now, the report of its last leader is the best source.
+    // Not every replica in the catalogue votes: a new replica first copies the data, and its node
+    // may die before that. So the voters come from the last report of a leader, however old it is.
+    // Without any report, all replicas count but the incoming replica.
     const voters = [...replicas, ...former].filter(({ id }) =>
       report?.voters.includes(id) ?? id !== incoming
     );
@@ -268,7 +282,7 @@ export class Balancing {
   }
 }
 
-/** The first host is the one that should lead. */
+/** The hosts that a group should have after a decision. The first host should lead. */
 function hostsAfter(
   decision: Decision,
   { replicas }: GroupPlacement,
@@ -278,7 +292,8 @@ function hostsAfter(
     const { target } = decision;
     return [target, ...before.filter((host) => host !== target)];
   }
-  // The new host is the last one. The balancer expects it to lead if it replaces the leader.
+  // The balancer lists a new host last. But if the new host replaces the leader, the balancer
+  // expects it to lead, so it goes first.
   const { hosts, reason } = decision;
   const replacesLeader = reason === "leader" ||
     reason === "balance" && hosts[0] !== before[0];

@@ -1,6 +1,7 @@
 /**
- * Finds out how this node starts: asks the other nodes, and answers them.
- * {@linkcode decideStart} decides.
+ * Finds out how this node starts. It asks the other nodes what they know about the cluster, until
+ * {@linkcode decideStart} can decide from their answers. For as long as the node runs, it also
+ * answers the same question for other nodes that start.
  *
  * @module
  */
@@ -35,19 +36,26 @@ const ANSWER_MS_MIN = 1000;
 const ANSWER_MS_MAX = 8000;
 /** The share of its waiting time so far that a node adds to the time for an answer. */
 const PATIENCE = 0.25;
-/** Reasons to wait are logged after this time: the nodes of a cluster rarely start at once. */
+/**
+ * A node logs why it waits only after this time. The nodes of a cluster rarely start at the same
+ * moment, so a short wait is normal.
+ */
 const QUIET_MS = 2000;
-/** How often the others are asked. A node asks again at once when another one has news. */
+/**
+ * The pause between two rounds of questions. It ends early if another node starts and asks this
+ * node, because the answers have then changed.
+ */
 const RETRY_MS = 500;
 /**
- * How often nodes without data are asked again, for each node in the file. So the number of
- * questions per second grows with the number of nodes, not with its square.
+ * A node that has answered "no data" is asked again only after this time, multiplied by the number
+ * of other nodes. Otherwise, while a large cluster starts, the questions per second would grow with
+ * the square of its size.
  */
 const REFRESH_MS_PER_NODE = 500;
 
 /** What a node with data knows about its cluster at one moment, and what it can find out. */
 export interface MemberData extends HelloData {
-  /** The newest configuration of `default` that the node has applied, and the index of its entry. */
+  /** The newest applied configuration of `default`, and the index of its log entry. */
   readonly configuration: Configuration;
   readonly configurationIndex: Index;
   readonly hasLeader: boolean;
@@ -62,7 +70,10 @@ export interface MemberData extends HelloData {
 export interface BootstrapOptions {
   readonly config: Config;
   readonly identity: () => Identity;
-  /** Nodes that the operator has declared to be without data. */
+  /**
+   * Nodes that are down, and that the operator has declared to have no data. A new cluster starts
+   * without them.
+   */
   readonly absent: readonly string[];
   readonly known: KnownMembers;
   /** Returns null while the data directory is empty. */
@@ -73,7 +84,7 @@ export interface BootstrapOptions {
   readonly onData: () => void;
   /** Called whenever the node has to wait for others. */
   readonly onWaiting: (reason: string) => void;
-  /** Called with each new reason, unless the node waits only shortly. */
+  /** Logs why the node waits. Called once for each new reason, and not in the first seconds. */
   readonly log: (reason: string) => void;
 }
 
@@ -87,9 +98,12 @@ interface Outcome {
 
 export class Bootstrap {
   readonly #options: BootstrapOptions;
-  /** The last hello of each node that has asked this node, and has confirmed the hello. */
+  /**
+   * The last hello of each node that has asked this node. A hello is only stored once the node at
+   * the sender's address has confirmed it.
+   */
   readonly #seen = new Map<string, Hello>();
-  /** Nodes whose hello has changed since they were asked. */
+  /** Nodes whose hello has changed since this node last asked them. The next round asks them. */
   readonly #news = new Set<string>();
   /** The callbacks that wait for each node to confirm its hello. */
   readonly #checks = new Map<string, Question["respond"][]>();
@@ -115,6 +129,7 @@ export class Bootstrap {
     this.#askAll(outcome);
   }
 
+  /** Runs one round of questions, and decides when all of them have an answer or have failed. */
   #askAll(outcome: Outcome): void {
     const addresses = this.#addresses();
     const nowMs = this.#options.clock.nowMs();
@@ -154,6 +169,7 @@ export class Bootstrap {
     }
   }
 
+  /** Reports why the node must wait, and starts the next round of questions after a pause. */
   #wait(reason: string, outcome: Outcome): void {
     const { clock, identity, log, onData, onWaiting } = this.#options;
     if (!identity().hasSeenData && hasData(this.#answers)) onData();
@@ -177,12 +193,16 @@ export class Bootstrap {
     return initialClusterVersion(this.#answers);
   }
 
-  /** Describes a problem that only an operator can solve; null if there is none. */
+  /**
+   * Says so if too many voters have lost their data for the cluster to elect a leader again, which
+   * only an operator can solve. Otherwise returns null.
+   */
   problem(): string | null {
     const data = this.#options.data();
     if (data === null || data.hasLeader) return null;
     const { founders } = this.#options.known;
-    // An initial member that doesn't know yet that the cluster is bootstrapped has lost nothing.
+    // These nodes have lost their data. An initial member that still has its first data directory
+    // doesn't count: it is only empty because it hasn't heard of the new cluster yet.
     const empty = [...this.#seen.values()]
       .filter(({ memberId, nodeId, incarnation }) =>
         memberId === "" && founders.get(nodeId) !== incarnation
@@ -192,7 +212,8 @@ export class Bootstrap {
   }
 
   /**
-   * Tells the other nodes that this node has bootstrapped the cluster, so that they needn't wait.
+   * Tells the other nodes that this node has become a member. Nodes that wait for a new cluster
+   * then ask again at once, instead of after their pause.
    */
   announce(): void {
     for (const [nodeId, address] of this.#addresses()) {
@@ -231,7 +252,7 @@ export class Bootstrap {
   }
 
   /**
-   * The addresses of the other members. If this node has no data: of the other nodes in the
+   * The addresses of the nodes to ask, by node id. A node without data knows only the nodes in its
    * configuration file.
    */
   #addresses(): ReadonlyMap<string, string> {
@@ -278,6 +299,8 @@ export class Bootstrap {
     });
     if (waiting.length > 1) return;
     this.#options.ask({ nodeId, address }, {
+      // The hello has no node id. Otherwise, the other node would check this question in turn, and
+      // the checks would never end.
       hello: { ...this.#hello(), nodeId: "" },
       timeoutMs,
       respond: (response) => {
@@ -310,15 +333,19 @@ export class Bootstrap {
     const report = () => this.#report(question);
     if (!config.nodes.some(({ id }) => id === nodeId)) report();
     else if (data() === null) {
-      // Record the asking node before we answer "no data", because it may bootstrap a cluster on
-      // that answer.
+      // The asking node may bootstrap a cluster because this node answers "no data". So this node
+      // records the asking node's data directory first. It can then ignore a late "no data" from an
+      // earlier directory of that node, and doesn't bootstrap a second cluster because of it.
       this.#remember(question, (error) => error ? respond(error) : report());
     } else {
-      this.#remember(question, () => {}); // The node may have moved.
+      // This answer needn't wait for the check. The check fails if the asking node has moved to
+      // another address, and such a node must still get an answer.
+      this.#remember(question, () => {});
       report();
     }
   }
 
+  /** Responds with what this node knows about the cluster, and whether the asking node can join. */
   #report({ hello: asking, timeoutMs, respond }: Question): void {
     const { known } = this.#options;
     const { nodeId, incarnation } = asking;
@@ -327,8 +354,9 @@ export class Bootstrap {
     const members = data === null
       ? [...known.founders.keys()]
       : membersOf(data.configuration);
-    // An initial member doesn't join: it only needs the list of initial members. It must not wait
-    // for a leader, because without it there may be none.
+    // Only an empty node that wants to join needs to know whether there is a leader. An initial
+    // member doesn't join: it only needs the list of initial members. It must not wait for a
+    // leader, because the cluster may need its vote to elect one.
     const mayJoin = nodeId !== "" && asking.memberId === "" &&
       !(isInitialMember && members.includes(nodeId));
     const finish = (isLed: boolean) => {
@@ -353,7 +381,8 @@ export class Bootstrap {
     };
     if (data === null || !mayJoin) return finish(false);
     try {
-      // A majority must confirm the leader, which may just have lost it.
+      // This node may still believe in a leader that has just lost its majority. A linearizable
+      // read succeeds only if a majority confirms the leader.
       data.read((error) => finish(error === null), timeoutMs);
     } catch {
       finish(false); // The node is overloaded or stopping.
@@ -366,6 +395,7 @@ function isEmpty(answer: Answer | undefined): boolean {
   return typeof answer === "object" && answer.memberId === "";
 }
 
+/** Converts a response for {@linkcode decideStart}. An unusable response becomes the reason why. */
 function answerOf(
   response: Report | DkvError,
   { nodeId, address }: { nodeId: string; address: string },

@@ -1,11 +1,15 @@
 /**
  * The cluster version as this node knows it; `base/version.ts` lists the versions.
  *
- * It spreads like Raft's term: every frame to another node carries it, and a node saves a higher
- * one before it handles the messages in the frame. Therefore a data directory is marked before it
- * holds anything that the previous release can't read, and a leader is never behind a command that
- * was forwarded to it. Leaders write the version into their log entries, and the stores follow only
- * these entries.
+ * The version spreads like Raft's term: every frame to another node carries it, and a node saves a
+ * higher version before it handles the messages in that frame. This has two effects:
+ *
+ * - A data directory has the new version before it holds anything that the previous release can't
+ *   read. So the previous release refuses the directory, instead of misreading it.
+ * - A leader that gets a forwarded command knows at least the version that the sender knew.
+ *
+ * Leaders write the version into their log entries. A store changes its version only when it
+ * applies such an entry, so all replicas change it at the same point of the log.
  *
  * @module
  */
@@ -70,8 +74,8 @@ export class ClusterVersion {
   }
 
   /**
-   * Raises the version to the newest one of this release. Call it with an up-to-date list of
-   * members.
+   * Raises the version to the newest version that this release supports. Make a linearizable read
+   * first, or this node may overlook a new member that runs an older release.
    *
    * @throws {DkvError} UPGRADE_REQUIRED if a node is older, or is down and might be.
    */
@@ -87,7 +91,7 @@ export class ClusterVersion {
   }
 }
 
-/** Describes each node that doesn't support the newest cluster version, or is down and might not. */
+/** Names each node that is too old for the newest cluster version, or is down and might be. */
 function obstaclesToUpgrade(hellos: Hellos): string[] {
   return [...hellos].flatMap(([nodeId, hello]) => {
     if (hello === null) return `${nodeId} is unreachable`;

@@ -2,8 +2,9 @@
  * The disk work of a node that no client waits for: commits of the SQLite files, releasing the
  * journal, and noticing when the disk becomes full or has space again.
  *
- * Shards with equal load are all due at once, and their commits together would block the node for
- * so long that its groups elect other leaders. So commits are background jobs of the scheduler.
+ * Each commit is a background job of the scheduler. The commits of shards with equal load are all
+ * due at once. Run in a row, they would block the node for so long that its groups would elect
+ * other leaders.
  *
  * @module
  */
@@ -16,15 +17,27 @@ import { translateErrors } from "./disk/errors.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import { journalBytesMax } from "./group/log_retention.ts";
 
-/** How often groups are made to release old parts of the journal. */
+/**
+ * How often the groups that keep old parts of the journal from being deleted are asked to give them
+ * up.
+ */
 const RELEASE_TICKS = 100;
-/** How often an idle node checks its free space, and a full one tries to make some. */
+/**
+ * How often an idle node checks its free space, and how often a node with a full disk tries to make
+ * space.
+ */
 const SPACE_RETRY_TICKS = 10;
 /**
- * A disk that fills up makes space again and again by dropping the log, each time for some seconds.
+ * For this long after its disk was full, a node counts as about to be full again, and avoids
+ * leading. A nearly full disk recovers for some seconds whenever the node drops old log entries.
+ * Without this time, leadership would move back and forth.
  */
 const FILLING_TICKS = 600;
-/** Room for the writes in flight. A full disk needs twice as much, so that it does not flap. */
+/**
+ * The disk counts as full below this much free space, which is left for the writes in flight. To
+ * count as having space again, it needs twice as much, so that the state doesn't change with every
+ * write.
+ */
 const SPARE_BYTES_MIN = 4 * 1024 * 1024;
 
 /** A running replica, as far as the upkeep of its file goes. */
@@ -47,14 +60,14 @@ export interface DiskMaintenanceOptions {
   readonly replicas: () => readonly MaintainedReplica[];
   /** True while a replica can't be opened for lack of space. */
   readonly isReplicaWaiting: () => boolean;
-  /** Asks these groups to give up their old records, so that the journal can delete its old files. */
+  /** Asks these groups to give up their old records, so that the journal can shrink. */
   readonly releaseJournal: (holders: Iterable<GroupId>) => void;
   readonly logger: Pick<Logger, "info" | "warn">;
 }
 
 export class DiskMaintenance {
   readonly #options: DiskMaintenanceOptions;
-  /** The replicas that have a job in the scheduler. */
+  /** The replicas whose commit is waiting in the scheduler. */
   readonly #scheduled = new WeakSet<MaintainedReplica>();
   #ticks = 0;
   #isFull = false;
@@ -86,7 +99,8 @@ export class DiskMaintenance {
       this.#checkSpace(all);
     }
     if (this.#ticks % RELEASE_TICKS === 0) {
-      // Idle groups must not keep the log entries of all others on the disk.
+      // All groups share the journal, so one old record of an idle group would keep a whole
+      // segment, with the entries of all other groups, on the disk.
       const { journal } = this.#options.files;
       this.#options.releaseJournal(
         journal.holders(journalBytesMax(this.#isFull)),
@@ -98,16 +112,22 @@ export class DiskMaintenance {
     }
   }
 
+  /** True if {@linkcode onIdle} has anything to do. */
   hasIdleWork(replicas: readonly MaintainedReplica[]): boolean {
     return this.#options.files.journal.lacksReserve ||
       replicas.some(({ disk }) => disk.rows.needsMaintenance);
   }
 
-  /** Call while no client is waiting, with the replicas that have just worked. */
+  /**
+   * Allocates space for the journal in advance, and writes the buffered rows of the replicas of the
+   * last cycle. Call it while no client is waiting, so that no later write has to wait for this
+   * work.
+   */
   onIdle(replicas: readonly MaintainedReplica[]): void {
     const { journal } = this.#options.files;
     const { directory } = this.#options;
-    // On a full disk, only `makeSpace` retries this, because it costs more than a sync.
+    // A failed allocation costs more time than a sync. So on a full disk, it isn't tried after
+    // every cycle, but only now and then, by `makeSpace`.
     if (!journal.full) translateErrors(directory, () => journal.reserve());
     for (const replica of replicas) {
       replica.guard(() => replica.disk.rows.maintain());
@@ -139,9 +159,9 @@ export class DiskMaintenance {
 
   #checkSpace(all: readonly MaintainedReplica[]): void {
     const { files, isReplicaWaiting, logger } = this.#options;
-    // With many groups, the pending commits exceed the reserve, so they need free space, too.
-    // Without these commits, the journal could release nothing, and deleting keys would free no
-    // space.
+    // The commits that are still to come need free space, too: with many groups, they need more
+    // than the disk reserve. If they failed, the journal could drop nothing, and deleting keys
+    // would free no space.
     const pendingBytes = all.reduce(
       (sum, { disk }) => sum + disk.rows.pendingBytes,
       0,
@@ -163,7 +183,8 @@ function* defragment(replica: MaintainedReplica): Steps<void> {
   const { disk } = replica;
   yield* repeat(replica, () => {
     if (disk.rows.isCommitOverdue) disk.makeSpace();
-    // On a full disk, the open transaction must not grow.
+    // The commit has failed, because the disk is full. More deletions would only add to the open
+    // transaction, which SQLite can't write.
     if (disk.rows.isCommitOverdue) return false;
     return replica.removeCompactedRows();
   });
@@ -174,7 +195,10 @@ function* defragment(replica: MaintainedReplica): Steps<void> {
   });
 }
 
-/** Runs steps until one returns false, or the replica stops. */
+/**
+ * Runs `step` until it returns false, or the replica stops. It waits while the replica is in the
+ * middle of a log entry, because no commit is possible then.
+ */
 function* repeat(replica: MaintainedReplica, step: () => boolean): Steps<void> {
   for (let hasMore = true; hasMore; yield) {
     if (replica.disk.isInEntry && !replica.isHalted) continue;

@@ -1,6 +1,7 @@
 /**
  * Everything outside of a node's logic: time, random numbers, files and the network. This module
- * has the interface and the implementation for a real process; the simulator has the other one.
+ * has the interface and the implementation for a real process; the simulator has a second
+ * implementation.
  *
  * @module
  */
@@ -21,25 +22,27 @@ import { Snapshots } from "./snapshots.ts";
 import { Peers, type PeersOptions } from "./peer/peers.ts";
 import type { ReplicaEnvironment } from "./hosted_replica.ts";
 
-/** The connections to the other nodes. */
+/**
+ * The connections to the other nodes: the members of `Peers` that the simulator implements, too.
+ */
 export type Network = Omit<Peers, "addTo" | "outbound" | "sendSnapshot">;
 
 /** What a node gets from the process that it runs in, beyond what each replica gets. */
 export interface Environment<N extends Network = Network>
   extends ReplicaEnvironment {
   readonly files: ReplicaFiles;
-  /** Default: no limits. */
+  /** The memory of the process. Without it, only the setting `indexBytesMax` limits memory. */
   readonly memory?: ProcessMemory;
   /** Whether the process is permitted to connect to an address. */
   readonly mayReach: (address: string) => boolean;
-  /** Called once. */
+  /** Creates the connections to the other nodes. A node calls it once. */
   connect(options: PeersOptions): N;
 }
 
 /**
- * Opens a data directory.
+ * Opens a data directory, and returns the environment of a node in a real process.
  *
- * @throws {DkvError} as {@linkcode DataDirectory}
+ * @throws {DkvError} as the constructor of {@linkcode DataDirectory} does
  */
 export function processEnvironment(
   directory: string,
@@ -87,7 +90,8 @@ function processMemory(bytesMax = Infinity): ProcessMemory {
     heapBytesMax: getHeapStatistics().heap_size_limit,
     usage: () => Deno.memoryUsage(),
     collectGarbage() {
-      // Of V8's flags for the heap, a running process can only change this flag, for new contexts.
+      // The process may have been started without `--expose-gc`. Setting the flag now only affects
+      // new contexts, so the function `gc` comes from a new context.
       if (collect === undefined) setFlagsFromString("--expose-gc");
       (collect ??= runInNewContext("gc") as () => void)();
     },

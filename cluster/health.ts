@@ -1,11 +1,12 @@
 /**
- * Decides whether a node is ready: it could serve a linearizable read now, accepts writes and isn't
- * far behind. To find out, it regularly makes such a read. Health checks, metrics and `dkv status`
- * all report the same result, because an operator may wait for any of them before stopping the next
- * node.
+ * Finds out whether a node is ready: it could serve a linearizable read now, accepts writes and
+ * isn't far behind. The node regularly makes such a read, and `readiness.ts` decides. Health
+ * checks, metrics and `dkv status` all report the same result, because an operator may wait for any
+ * of them before stopping the next node.
  *
- * For that reason, a node first becomes ready when all its replicas vote. From then on, only
- * `default` counts: trouble in one database must not take all nodes out of a load balancer.
+ * Stopping the next node is only safe when all replicas of this node vote. So after its start, a
+ * node isn't ready until they do. From then on, only `default` counts: trouble in one database must
+ * not take all nodes out of a load balancer.
  *
  * @module
  */
@@ -31,15 +32,16 @@ import {
 } from "./readiness.ts";
 
 /**
- * A successful read counts for at least this time, and for several election timeouts: a node must
- * not become unready whenever the leader changes.
+ * After a successful read, the node stays ready for this time or for `ELECTIONS` election timeouts,
+ * whichever is longer. With less time, every change of the leader would make the node unready.
  */
 const READ_VALID_MS_MIN = 2000;
 const ELECTIONS = 4;
+/** A reason for not being ready is logged once it has lasted this long. */
 const LOG_AFTER_MS = 2000;
 /**
- * A ready node makes this many reads while one read counts. A node that isn't ready tries all the
- * time.
+ * A ready node makes this many reads within the time for which one read keeps it ready. A node that
+ * isn't ready starts the next read as soon as the last read has ended.
  */
 const READS = 4;
 
@@ -101,29 +103,40 @@ export class NodeHealth {
    * What keeps the node out of its cluster, such as the loss of a majority; null if nothing does.
    */
   obstacle: string | null = null;
-  /** How messages of other nodes have contradicted this node's log since the last read. */
+  /**
+   * Why a message of another node was impossible, given this node's log; null if no such message
+   * has arrived since the last successful read. If reads fail, this is the likely cause.
+   */
   conflict: string | null = null;
   #isStopping = false;
   /** When the last successful read began. */
   #readMs = -Infinity;
   #isReading = false;
-  /** True once all replicas of the node have voted. */
+  /** True once all replicas of the node have become voters. It never becomes false again. */
   #isComplete = false;
-  /** The databases and shards whose replicas the node has waited for since its start; or null. */
+  /**
+   * The names of the databases and shards whose replicas the node is still waiting for after its
+   * start; null if there are none.
+   */
   #awaited: string | null = "default";
   /**
-   * A fault of a database that leaves the node ready. Finding it visits all groups, so only reads
-   * do that.
+   * Describes a fault of a database, which leaves the node ready; empty if there is none. Finding
+   * it means visiting all groups, so it is updated only after each successful read.
    */
   #warning = "";
   /** True if a restore was unfinished at the last successful read. */
   #wasRestoring = false;
   /** The last time at which no write was waiting, or a write was committed. */
   #progressMs: number;
+  /** The commit index at that time. */
   #commit = 0;
+  /** The readiness that was last reported. */
   #last: Readiness = { isReady: false, reason: "" };
   readonly #readValidMs: number;
-  /** For the log: the current state, since when it lasts, and the last one that was logged. */
+  /**
+   * For the log: the current readiness as text, since when it has lasted, and the text that was
+   * last logged.
+   */
   #text = "";
   #textMs = 0;
   #logged = "";
@@ -209,7 +222,7 @@ export class NodeHealth {
     this.#report();
   }
 
-  /** True unless the node votes in `default`, or stays a learner. */
+  /** True if the node doesn't vote in `default` yet, but is going to. */
   get #awaitsVote(): boolean {
     const { main: { member, appliedConfiguration, isVoting }, peers } =
       this.#options;
@@ -220,14 +233,18 @@ export class NodeHealth {
     });
   }
 
-  /** Call after a linearizable read: an older catalogue may lack groups. */
+  /**
+   * Updates what is known about the other databases. Call it after a linearizable read, because an
+   * outdated catalogue may lack groups that the node should wait for.
+   */
   #checkReplicas(): void {
     const { main, redundancy, replicas } = this.#options;
     this.#warning = this.#findWarning();
     this.#wasRestoring = main.restoring.length > 0;
     if (this.#isComplete) return;
     const { unavailable: { opening = [] }, stateChecks } = replicas;
-    // Only an operator repairs wrong data, and needs the warning to do so.
+    // The node doesn't wait for a replica with wrong data. Only an operator can repair that
+    // replica, and the warning that says how is only shown once the node is ready.
     const groups = [...new Set([...opening, ...redundancy.awaitedGroups()])]
       .filter((id) => !stateChecks.get(id)?.isDiverged);
     this.#awaited = groups.length === 0 ? null : redundancy.namesOf(groups);
@@ -269,7 +286,10 @@ export class NodeHealth {
     this.#log(readiness);
   }
 
-  /** Logs changes, but not what every start goes through within a second or two. */
+  /**
+   * Logs the readiness when it has changed. A reason for not being ready must last for a while
+   * first, because every start passes through several such reasons.
+   */
   #log({ isReady, reason }: Readiness): void {
     const state = isReady ? "ready" : "not ready";
     const text = reason === "" ? state : `${state}: ${reason}`;

@@ -54,17 +54,22 @@ import { Ticker } from "./ticker.ts";
 
 /** How often the leader lets connected nodes join, and every node looks for problems. */
 const CHECK_TICKS = 10;
-/** How often new positions of the other members' journals are saved. */
+/**
+ * How often the node saves the journal positions that the other members have reported. With them,
+ * it recognizes a member that restarts with an older copy of its data directory.
+ */
 const SAVE_TICKS = 200;
 /** How long a stopping node waits for a new leader. */
 const TRANSFER_MS_MAX = 2000;
 
 export interface NodeHostOptions {
   readonly config: Config;
+  /** The path of the data directory. */
   readonly directory: string;
   readonly identity: MemberIdentity;
   /** Replaces the identity in the data directory, durably. */
   readonly saveIdentity: (identity: MemberIdentity) => void;
+  /** What this node remembers about the data directories of the other members. */
   readonly known: KnownMembers;
   readonly logger: Logger;
   readonly metrics: NodeMetrics;
@@ -76,7 +81,7 @@ export interface NodeHostOptions {
   readonly balancer?: Partial<BalancerOptions>;
   /** Called when the node becomes ready or unready. */
   readonly onReady: (isReady: boolean) => void;
-  /** Called when nothing more may be written or sent: after a failed assertion, a failed disk. */
+  /** Called after a failed assertion or a failed disk. Nothing more may be written or sent. */
   readonly onFailure: (error: unknown) => void;
 }
 
@@ -109,7 +114,7 @@ export class NodeHost<N extends Network = Network> {
   #isStopping = false;
   /** True once no more cycles may run. */
   #isHalted = false;
-  /** Why nothing more may be written. */
+  /** The first error that has stopped the node; null if there was none. */
   #failure: { readonly error: unknown } | null = null;
 
   /** @throws {DkvError} DATA_CORRUPT, IDENTITY_MISMATCH */
@@ -142,7 +147,7 @@ export class NodeHost<N extends Network = Network> {
       logger,
     });
     // The replicas need the parts above, and the parts below need the replica of `default`. A part
-    // reaches a later part only through a callback, which no constructor may call.
+    // reaches a later part only through a callback, and must not call it from its constructor.
     this.replicas = this.#makeReplicas();
     const main = this.defaultGroup;
     this.addresses = this.#makeAddresses();
@@ -183,8 +188,8 @@ export class NodeHost<N extends Network = Network> {
   }
 
   /**
-   * How far the journal has come: it increases with every sync. A copy of the data directory that
-   * was made earlier has a lower position.
+   * The position of the journal, which increases with every sync. So an older copy of the data
+   * directory has a lower position.
    */
   get position(): number {
     return this.#environment.files.journal.frame;
@@ -274,8 +279,8 @@ export class NodeHost<N extends Network = Network> {
   }
 
   /**
-   * Offers each group that this node leads to a connected voter. False if there is nothing to wait
-   * for.
+   * Offers each group that this node leads to a connected voter. Returns true while a group is
+   * waiting for its new leader.
    */
   #resign(): boolean {
     const isConnected = (id: MemberId) =>
@@ -325,6 +330,7 @@ export class NodeHost<N extends Network = Network> {
 
   // ---------------------------------------------------------------- time
 
+  /** Runs a function, and stops the node if it throws. */
   #try(part: () => void): void {
     try {
       part();
@@ -345,7 +351,8 @@ export class NodeHost<N extends Network = Network> {
   #onTick(): void {
     const main = this.defaultGroup;
     this.maintenance.tick();
-    // After a restart, the store is ahead if the disk was too full to save the version.
+    // After a restart, the log may have a higher version than the data directory, if the disk was
+    // too full to save the version there.
     this.version.observe(main.appliedClusterVersion);
     this.addresses.update();
     this.replicas.tick();
@@ -367,6 +374,7 @@ export class NodeHost<N extends Network = Network> {
     this.#slowDisk.tick();
     this.#checkClock();
     this.health.tick();
+    // If the permissions may be outdated, the watches that rely on them must end.
     if (!this.users.tick()) this.replicas.checkPermissions(this.users);
     if (this.#removal.tick(main)) this.#fail(removed(main.member));
   }
@@ -389,11 +397,11 @@ export class NodeHost<N extends Network = Network> {
     this.#try(() =>
       this.version.observe(clusterVersion ?? clusterVersionsOf(sender).current)
     );
-    // The position needs no check, because a false position harms only its sender: if a node reports
-    // more than its journal has reached, it is refused when it restarts.
+    // The position needs no check, because a false position harms only its sender: if a node
+    // reports more than its journal has reached, it is refused when it restarts.
     this.#options.known.advance(memberId, position);
-    // Both branches drop messages that name another sender. Otherwise, a program that listens at the
-    // address of a stopped node could speak for any member.
+    // Both branches drop messages that name another sender. Otherwise, a program that listens at
+    // the address of a stopped node could speak for any member.
     for (const { group, message } of envelopes) {
       if (message.type !== "load") {
         this.replicas.receive(group, memberId, message);

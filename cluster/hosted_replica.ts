@@ -33,26 +33,32 @@ import type { GroupId } from "../store/catalogue.ts";
 import type { KeyLoader } from "../store/index/key_loader.ts";
 import type { StepLimits } from "../store/pace.ts";
 
-/** Trades the speed of one group for the cost of many. No guarantee depends on it. */
+/**
+ * How much memory, disk work and traffic a replica may use. More makes one group faster, and less
+ * lets a node hold many groups. Correctness doesn't depend on these values.
+ */
 export interface Tuning
   extends Pick<GroupOptions, "raft" | "announcesCommits"> {
   readonly storage: Pick<
     ReplicaStorageOptions,
     "cacheBytes" | "walBytes" | "commitBytes" | "commitCalls"
   >;
-  /** See {@linkcode GroupOutputs.isReachable}. */
+  /** True if the group may quiesce: while it is idle, it stops sending heartbeats. */
   readonly quiesces: boolean;
 }
 
-/** For `default`, of which a node has only one replica. */
+/** The tuning of `default`. A node has only one such replica, so it may use large caches. */
 export const FAST: Tuning = {
   storage: { walBytes: 16 * MIB },
   quiesces: false,
 };
 
 /**
- * For groups of which a node can have hundreds. Each commit costs syncs of its own, so a quiet
- * group commits after half a minute: it calls `commitSoon` twice a second.
+ * The tuning of all other groups, of which a node can have hundreds. `groups` is their number on
+ * this node: the more there are, the smaller are the messages of each.
+ *
+ * Each commit of a SQLite file costs its own syncs. So a group with few writes commits only every
+ * half minute: it asks for a commit twice a second, and every 60th request counts.
  */
 export const frugal = (groups: number): Tuning => ({
   storage: {
@@ -80,7 +86,9 @@ export interface HostedReplicaOptions
   readonly bootstrap: Configuration;
   readonly tuning: Tuning;
   readonly logger: Logger;
-  /** Must stop this replica, or the whole node. */
+  /**
+   * Called with any error of the group or its disk. It must stop this replica, or the whole node.
+   */
   readonly onFailure: (error: unknown) => void;
 }
 
@@ -90,12 +98,13 @@ export interface SnapshotTransfers {
    * Makes a snapshot, sends it with `Group.snapshotMessage`, and then calls `Group.snapshotSent`.
    */
   send(to: MemberId, term: Term): void;
+  /** Opens the destination for a snapshot that the leader is sending. */
   receive(meta: SnapshotMeta): IncomingSnapshot;
   /** Replaces the state on disk with the snapshot that was received for `meta`. */
   install(meta: SnapshotMeta): KeyLoader;
   /**
-   * Removes the received snapshots that Raft will never install: the replica has their entries, or
-   * has halted.
+   * Removes the received snapshots that Raft will never install, because the replica has already
+   * applied their entries, or has halted.
    */
   discardObsolete(): void;
 }
@@ -209,7 +218,10 @@ export class HostedReplica {
     this.group.rowRemoval.rowsPerKeyMin = rowsPerKey;
   }
 
-  /** Call when messages to a node may be lost, or its connection to this node has ended. */
+  /**
+   * Tells the group about a broken connection: "unreachable" if messages to the node may have been
+   * lost, "disconnected" if the node's connection to this node has ended.
+   */
   lost(nodeId: string, how: "unreachable" | "disconnected"): void {
     for (const member of membersOf(this.group.core.configuration)) {
       if (nodeOfMember(member) === nodeId) this.group[how](member);
@@ -239,13 +251,17 @@ export class HostedReplica {
     return true;
   }
 
+  /** From now on, the replica writes and sends nothing. */
   halt(): void {
     this.isHalted = true;
     this.#cancelTimer();
     this.snapshots.discardObsolete();
   }
 
-  /** Runs a function that uses the group or its disk, unless the replica has halted. */
+  /**
+   * Runs a function that uses the group or its disk, unless the replica has halted. An error goes
+   * to {@linkcode fail}, so that one damaged replica needn't stop the node.
+   */
   guard(run: () => void): void {
     try {
       if (!this.isHalted) run();

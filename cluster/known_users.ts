@@ -5,8 +5,9 @@
  * soon stops to serve users if there is no answer:
  *
  * ```text
- *   read of `default`   begins ──▶ ends: this node knows all changes from before it began
- *                       │◀─ at most LIMITS.permissionAgeMsMax ─▶│ other databases serve users
+ *   a read of `default` begins ──▶ it ends: the node knows all changes from before its beginning
+ *   │◀────────────── LIMITS.permissionAgeMsMax ──────────────▶│
+ *                other databases serve users until here, unless a later read succeeds
  * ```
  *
  * @module
@@ -20,7 +21,7 @@ import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { UserDirectory } from "../store/users.ts";
 import type { ReadCallback } from "./group/pending_reads.ts";
 
-/** How often the leader is asked. */
+/** How often the node makes a linearizable read of `default`, while authentication is enabled. */
 const RENEW_MS = 1000;
 
 /** The group `default`, which holds the users. */
@@ -48,8 +49,8 @@ export class KnownUsers {
   }
 
   /**
-   * Like `UserDirectory.privilegesOf`, but returns an error if a user's permissions may have been
-   * outdated for too long.
+   * Returns the permissions of a caller, like `UserDirectory.privilegesOf`. Returns an error
+   * instead if this node hasn't confirmed its list of users with the leader for too long.
    */
   privilegesOf(caller: Caller): Privileges | ErrorResult {
     // The certificate of root is always valid, so that an administrator can still save data.
@@ -62,6 +63,7 @@ export class KnownUsers {
     );
   }
 
+  /** True if the permissions are recent enough, or if authentication is disabled. */
   get #isCurrent(): boolean {
     return this.directory.tokenSecret === "" ||
       this.#nowMs() - this.#knownMs < LIMITS.permissionAgeMsMax;
@@ -80,11 +82,15 @@ export class KnownUsers {
     this.#knownMs = Math.max(this.#knownMs, sinceMs);
   }
 
-  /** Call on every tick. Returns false if the permissions may be outdated for too long. */
+  /**
+   * Call on every tick. Returns false if the node has had no contact with the leader for so long
+   * that it must not serve users.
+   */
   tick(): boolean {
     const isDue = this.#nowMs() - this.#askedMs >= RENEW_MS;
     if (this.directory.tokenSecret !== "" && isDue) {
-      this.ready(LIMITS.permissionAgeMsMax).catch(() => {}); // If it fails, a later tick asks again.
+      // If the read fails, a later tick starts another read.
+      this.ready(LIMITS.permissionAgeMsMax).catch(() => {});
     }
     return this.#isCurrent;
   }

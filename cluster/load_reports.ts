@@ -87,8 +87,8 @@ export class LoadReports {
     if (!hasNewPeer && this.#ticks % NEWS_TICKS !== 0) return;
     const own = redundancy.ownReport;
     const isNews = redundancy.receive(main.member, own);
-    // A report is due even if nothing has changed: followers send each other no other messages, and
-    // each message carries a reading of the sender's clock (`peer_clocks.ts`).
+    // A report is due even if nothing has changed, because followers also learn each other's clocks
+    // from the reports (`peer_clocks.ts`).
     const isDue = this.#ticks % REPORT_TICKS === 0;
     if (!isDue && !isNews && !hasNewPeer) return;
     const groups = isDue ? this.#measure() : [];

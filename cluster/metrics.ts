@@ -80,7 +80,10 @@ export class NodeMetrics {
     this.#tickMs = tickMs;
   }
 
-  /** Call from a timer, every `tickMs`. */
+  /**
+   * Measures how late the tick is, and counts changes of the leader of `default`. Call it every
+   * `tickMs`.
+   */
   tick({ leader }: { leader: string | null }): void {
     const nowMs = performance.now();
     if (this.#lastTickMs > 0) {
@@ -105,7 +108,7 @@ export class NodeMetrics {
     });
   }
 
-  /** For a node that waits until it can take part in the cluster. */
+  /** Writes the few metrics of a node that has no data yet, and is waiting for the other nodes. */
   writeWaiting(text: MetricsText): void {
     text.add({
       dkv_ready: [READY_HELP, 0],
@@ -114,8 +117,9 @@ export class NodeMetrics {
   }
 
   /**
-   * `connections` counts the open connections of clients and other nodes. Metrics about the
-   * contents of a database are left out unless the reader `mayCount` its keys.
+   * Writes the metrics of a node that has data. `connections` is the number of open connections of
+   * clients and other nodes. Metrics about the contents of a database are left out unless
+   * `mayCount` says that the reader of the metrics may count its keys.
    */
   write(
     text: MetricsText,

@@ -1,5 +1,6 @@
 /**
- * Moves the groups that this node leads to the replicas that the catalogue wants.
+ * Moves groups between nodes. The catalogue says which replicas each group should have. For the
+ * groups that this node leads, this module changes the members, step by step, until they match.
  *
  * @module
  */
@@ -24,7 +25,8 @@ import type { ReadCallback } from "./group/pending_reads.ts";
 import { placementChange } from "./placement/placement.ts";
 
 /**
- * How often a leader continues a move. Reads on a replica that has left wait until the move ends.
+ * How often a leader takes the next step of a move. The steps follow quickly, because reads on a
+ * replica that has left its group must wait until the move ends.
  */
 const MOVE_TICKS = 4;
 const READ_TIMEOUT_MS = 2000;
@@ -59,11 +61,15 @@ export interface MovedGroup extends Readable {
 
 export class Moves {
   readonly #main: CatalogueGroup;
-  /** The term of a group in which this node has brought its catalogue up to date. */
+  /**
+   * For each group: the term in which this node, as the group's leader, has last brought its
+   * catalogue up to date with a linearizable read.
+   */
   readonly #informedTerm = new WeakMap<MovedGroup, Term>();
 
   /**
-   * Groups whose last read or report has no result yet. More of them would use up the budgets of
+   * Groups whose last read, or last change of the catalogue, has no result yet. They start no
+   * further request: with many groups, such requests would pile up and use up the limits of
    * `default`.
    */
   readonly #waiting = new WeakSet<MovedGroup>();
@@ -79,7 +85,10 @@ export class Moves {
     if (group.ticks % MOVE_TICKS === 0) this.#move(group);
   }
 
-  /** Continues to move a group that this node leads, and reports when it has arrived. */
+  /**
+   * Takes the next step to move a group that this node leads. Once the group has the wanted
+   * members, it records in the catalogue that the move is complete.
+   */
   #move(group: MovedGroup): void {
     const placement = this.#main.catalogue.group(group.id);
     if (placement === null) return;
@@ -90,12 +99,15 @@ export class Moves {
     if (change !== null) return this.#configure(group, change);
     group.leadership.prefer(placement.replicas[0]!.id);
     if (!isMoving(placement)) return;
-    group.quiescence.disturb(); // Until the report has been accepted.
+    // A quiescent group would take no more steps, so it stays awake until the move is complete.
+    group.quiescence.disturb();
     if (!hasArrived(group.configuration, placement)) return;
     const members = membersOf(group.configuration);
     const { epoch } = this.#main.catalogue;
     const { term } = group.core;
-    // Nodes delete their data after this report, so it must not come from a deposed leader.
+    // Once the catalogue says that the move is complete, the former hosts delete their replicas. A
+    // deposed leader may have outdated members, so a linearizable read first confirms that this
+    // node still leads.
     this.#afterRead({ group, from: group }, () => {
       if (group.core.role !== "leader" || group.core.term !== term) return;
       this.#waiting.add(group);
@@ -109,8 +121,9 @@ export class Moves {
   }
 
   /**
-   * Changes the members, once this node knows the catalogue at least as well as earlier leaders
-   * did. Otherwise, it could move the group back to replicas that are about to be deleted.
+   * Changes the members of a group. In each new term, it first brings this node's catalogue up to
+   * date instead. With an older catalogue than the previous leader had, this node could move the
+   * group back to replicas that are about to be deleted.
    */
   #configure(group: MovedGroup, change: ConfigurationChange): void {
     const { term } = group.core;
@@ -122,8 +135,9 @@ export class Moves {
   }
 
   /**
-   * Calls `done` if a linearizable read for `group` succeeds. Otherwise, the next attempt follows
-   * soon.
+   * Makes a linearizable read of `from` on behalf of `group`, and calls `done` if it succeeds. Does
+   * nothing while `group` is waiting for an earlier request. After a failure, a later tick tries
+   * again.
    */
   #afterRead(
     { group, from }: { group: MovedGroup; from: Readable },

@@ -10,35 +10,41 @@ import type { Settings } from "../base/config.ts";
 import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
 
-/** Long keys are in the heap, and may be nearly all of an index. */
+/**
+ * The key indexes may take this share of V8's heap limit. An index keeps long keys on the heap, so
+ * with such keys, nearly all of its memory counts toward that limit.
+ */
 const HEAP_PART = 3 / 4;
 /**
- * Above this share of the limit, compacted versions are removed sooner, so that they cause no
- * refusals.
+ * Once the indexes take this share of their limit, replicas remove compacted versions sooner: as
+ * soon as they have `TIGHT_ROWS_PER_KEY` of them for each key. Otherwise, versions that nobody can
+ * read any more could make the node refuse writes.
  */
 const TIGHT_PART = 3 / 4;
 const TIGHT_ROWS_PER_KEY = 1 / 8;
-/** About what a busy node without keys takes. */
+/** About how much memory a busy node takes without any keys. */
 const RUNTIME_BYTES = 192 * MIB;
 /** Shares of the memory of the process. */
 const PROCESS_PARTS = {
   /**
-   * For the indexes, of what the runtime leaves. The rest is for buffers, garbage, and tables while
-   * they grow.
+   * The share for the key indexes, after `RUNTIME_BYTES` is subtracted. The rest is for buffers,
+   * garbage, and the copies that hash tables need while they grow.
    */
   index: 1 / 4,
   /**
-   * Above it, the node collects garbage itself: V8 sizes its heap by the machine, not by the
-   * container.
+   * Above this share, the node starts garbage collections itself. V8 would start them too late,
+   * because it sizes its heap by the memory of the machine, not by the limit of the container.
    */
   collect: 3 / 4,
   /** How much the heap may grow between two such collections. */
   garbage: 1 / 16,
-  /** Above it, the node refuses writes, unless it uses less than `used`. */
+  /**
+   * Above this share, the node refuses writes, unless its data takes less than the share `used`.
+   */
   refuse: 7 / 8,
   /**
-   * If the heap and the caches take less, the C library keeps much freed memory, which writes can
-   * reuse.
+   * If the heap and the caches take less than this share, the process only looks large: the C
+   * library is keeping memory that was freed. New writes reuse that memory, so they are accepted.
    */
   used: 1 / 3,
 } as const;
@@ -78,10 +84,11 @@ export class NodeMemory {
   /** Why the node refuses to add keys or versions; null if it has memory for them. */
   refusal: string | null = null;
   readonly #options: NodeMemoryOptions;
-  /** How to raise `indexBytesMax`. */
+  /** Tells an operator how to raise `indexBytesMax`. That depends on which limit is the lowest. */
   readonly #remedy: string;
   /**
-   * The smallest heap, with its buffers, since this node's last collection, and the ticks since.
+   * The smallest size of the heap and its buffers since this node last started a collection, which
+   * estimates the live data. Also the number of ticks with short memory since then.
    */
   #collected = { bytes: 0, ticks: 0 };
 
@@ -118,7 +125,10 @@ export class NodeMemory {
     this.#collected = { bytes: Infinity, ticks: 0 };
   }
 
-  /** Call about twice a second. */
+  /**
+   * Measures the indexes, decides whether the node refuses writes, and tells the replicas how soon
+   * to remove compacted versions. Call it about twice a second.
+   */
   measure(replicas: readonly IndexedReplica[]): void {
     const wasFull = this.refusal !== null;
     this.indexBytes = 0;
@@ -142,7 +152,10 @@ export class NodeMemory {
       `${this.indexBytesMax}. Delete keys and compact the history, or ${this.#remedy}`;
   }
 
-  /** Leases, sessions, watches and the caches of replicas take memory, too. */
+  /**
+   * Why the process as a whole has no memory for writes; null if it has. The limit of the indexes
+   * isn't enough, because leases, sessions, watches and the caches of replicas take memory, too.
+   */
   #processRefusal(replicas: number): string | null {
     const { process } = this.#options;
     if (process === undefined) return null;

@@ -76,14 +76,20 @@ export class PeerAddresses {
   readonly #hellos = new Map<NodeId, Hello>();
   /** The zone that each node has reported. It stays known while the node is down. */
   readonly #zones = new Map<NodeId, string>();
-  /** Nodes that connected from an invited address, by the placeholder member of the invitation. */
+  /**
+   * An operator can add a node by its address alone, which puts a placeholder member into the
+   * configuration. This maps each placeholder to the node that has connected from that address.
+   */
   readonly #invited = new Map<MemberId, NodeId>();
   /**
    * Connected nodes that are in neither the configuration nor the file, with the address in their
    * hello.
    */
   readonly #unlisted = new Map<NodeId, string>();
-  /** What {@linkcode #current} was computed from; empty if it must be computed again. */
+  /**
+   * The applied and the latest configuration from which the addresses were last computed. Emptying
+   * the list makes the next tick compute the addresses again.
+   */
   #configurations: readonly Configuration[] = [];
   /** The last result of {@linkcode current}. */
   #current: ReadonlyMap<NodeId, string> = new Map();
@@ -96,8 +102,8 @@ export class PeerAddresses {
   }
 
   /**
-   * Checks that the address of every member is known. Only for initial members: a node that joined
-   * later may have to learn the addresses from the cluster.
+   * Checks at the start that the address of every member is known. A node that joined the cluster
+   * later skips the check, because it may have to learn addresses from the cluster first.
    *
    * @throws {DkvError} IDENTITY_MISMATCH
    */
@@ -118,8 +124,8 @@ export class PeerAddresses {
   }
 
   /**
-   * The address of every other node. A node that has moved to an address that this process may not
-   * connect to keeps its previous address, where it may still be running.
+   * Computes the address of every other node. If a node has moved to an address that this process
+   * isn't permitted to connect to, its previous address is kept: the node may still run there.
    */
   current(): Map<NodeId, string> {
     const { main, mayReach, config, logger } = this.#options;
@@ -142,12 +148,12 @@ export class PeerAddresses {
     return current;
   }
 
-  /** Where this node connects to another one; undefined if the address is unknown. */
+  /** The address of another node, as last computed; undefined if it is unknown. */
   of(nodeId: NodeId): string | undefined {
     return this.#current.get(nodeId);
   }
 
-  /** The zone that a node has reported, or else the one in the configuration file. */
+  /** The zone that a node has reported, or else its zone in the configuration file. */
   zoneOf(nodeId: NodeId): string | null {
     return this.#zones.get(nodeId) ??
       this.#options.config.nodes.find(({ id }) => id === nodeId)?.zone ??
@@ -188,7 +194,7 @@ export class PeerAddresses {
     return hellos;
   }
 
-  /** Updates the connections after a change; call it on every tick. */
+  /** Reports the addresses again if the members have changed. Call it on every tick. */
   update(): void {
     const { main, onAddresses } = this.#options;
     const [applied, latest] = this.#configurations;
@@ -244,8 +250,9 @@ export class PeerAddresses {
   }
 
   /**
-   * True if the cluster may have added the node without this node knowing. By now, the node may
-   * even be the leader, and the only one that can send this node the current configuration.
+   * True if the cluster may have added the connecting node while this node was out of touch. Such a
+   * node must be let in: it may be the leader by now, and then no other node can send this node the
+   * current configuration.
    */
   #mayBeMember({ clusterId }: Hello): boolean {
     const { main, identity } = this.#options;
@@ -258,7 +265,8 @@ export class PeerAddresses {
   }
 
   /**
-   * Checks a node that connects. Returns null if it may, otherwise the reason. Remembers its hello.
+   * Checks a node that connects, and returns the reason to refuse it. If there is none, it
+   * remembers the node's hello and returns null.
    */
   admit(hello: Hello): string | null {
     const { main, identity, known, isConnected } = this.#options;
@@ -272,11 +280,14 @@ export class PeerAddresses {
       return `${memberId} is no longer a member: it was replaced. Start it with its newer data directory, and keep this one`;
     }
     const last = this.#hellos.get(nodeId);
-    // While a node is connected, messages may have overtaken its hello.
+    // A hello with a lower journal position than the node has reported before reveals an old copy
+    // of its data directory. But if the node is still connected with the same directory, newer
+    // messages may just have overtaken this hello, so its position isn't checked.
     const isSame = last?.incarnation === hello.incarnation;
     const position = isSame ? Infinity : hello.position;
     const refusal = known.refusalOf(memberId, { ...hello, position });
     if (refusal !== null) return refusal;
+    // A node with an empty data directory must not replace a member that is still running.
     const running = last?.memberId ?? "";
     if (!isMember && members.includes(running) && isConnected(nodeId)) {
       return `${running} is still running, so ${memberId} cannot replace it`;
@@ -290,7 +301,10 @@ export class PeerAddresses {
     return null;
   }
 
-  /** Remembers an address that isn't in the configuration yet. Returns false if it is known. */
+  /**
+   * Remembers the address in a hello, if the configuration doesn't tell where that node is. Returns
+   * true if this has changed the known addresses.
+   */
   #learnAddress({ nodeId, memberId, address }: Hello): boolean {
     const configuration = this.#options.main.latestConfiguration;
     const invitation = isRejoined(memberId)
@@ -320,10 +334,12 @@ export class PeerAddresses {
   }
 
   /**
-   * On the leader: lets connected nodes that had no data join, each in the place of its former
-   * member or its invitation, or because the configuration file lists it.
+   * On the leader: adds the connected nodes that started without data to the cluster. A node may
+   * join in place of its former member, in place of an invitation, or because the configuration
+   * file lists it.
    *
-   * A node that was removed is draining for good, so it can't return by itself.
+   * The file doesn't count for a node that is marked as draining. A removed node keeps that mark,
+   * so it can't return unless an operator invites it.
    */
   joinConnected(): void {
     const { main, isConnected } = this.#options;
@@ -355,9 +371,9 @@ export class PeerAddresses {
   }
 
   /**
-   * The address of every other node. Later configurations take precedence. The earlier
-   * configuration still includes the members that are being removed: they need the entry that
-   * commits their removal.
+   * The address of every other node, from all sources. Later configurations take precedence. The
+   * earlier configuration is included for the members that are being removed: they still need the
+   * entry that commits their removal.
    */
   #resolve(configurations: readonly Configuration[]): Map<NodeId, string> {
     const found = new Map<NodeId, string>();

@@ -1,7 +1,10 @@
 /**
- * What the clocks of the other nodes show. Every frame from another node has a reading, and
- * `cluster/group/wall_clock.ts` combines them. Nobody outvotes a node that is alone, so that node
- * checks its time of day against its monotonic clock.
+ * What the clocks of the other nodes show. Every frame from another node carries the sender's time
+ * of day, and `cluster/group/wall_clock.ts` computes the time of a majority from these readings.
+ *
+ * A node that is alone has no majority that could correct its clock. So each node also compares its
+ * time of day with its monotonic clock, and ignores a sudden jump for a while. Otherwise, a clock
+ * that is set forward by mistake would expire keys at once.
  *
  * @module
  */
@@ -12,8 +15,9 @@ import type { MemberId } from "../replicate/message.ts";
 import { CLOCK_ERROR_MS_MAX } from "../store/eras.ts";
 
 /**
- * Longer than the pause between two reports of `balancing.ts`. An older reading would depend too
- * much on this node's own measure of the time since then.
+ * A reading of another node's clock is dropped after this time, which is longer than the pause
+ * between two reports of `load_reports.ts`. This node adds the elapsed time to each reading, so an
+ * older reading would depend too much on this node's own clock.
  */
 const READING_TICKS_MAX = 60;
 
@@ -21,10 +25,13 @@ export class PeerClocks {
   readonly #clock: Pick<Clock, "nowMs" | "wallMs">;
   readonly #nodeId: string;
   readonly #ageMsMax: number;
-  /** By the id of the node. */
+  /** The last time of day of each other node, and the monotonic time at which it arrived. */
   readonly #readings = new Map<string, { wallMs: number; atMs: number }>();
   readonly #holdMs: number;
-  /** The last time of day that this node has believed, and its monotonic time. */
+  /**
+   * The last time of day that this node has accepted as right, and the monotonic time at that
+   * moment.
+   */
   #believedMs: number;
   #believedAtMs: number;
   /** The monotonic time at which this node noticed a jump that it still ignores; otherwise null. */
@@ -46,6 +53,10 @@ export class PeerClocks {
     this.#believedAtMs = clock.nowMs();
   }
 
+  /**
+   * Takes the time of day of another node. If it agrees with a jump of this node's clock, the jump
+   * counts from now on.
+   */
   received(nodeId: string, wallMs: number): void {
     this.#readings.set(nodeId, { wallMs, atMs: this.#clock.nowMs() });
     if (this.#jumpedAtMs === null) return;
@@ -54,14 +65,17 @@ export class PeerClocks {
   }
 
   /**
-   * Unix time in whole milliseconds by this node's clock, without a jump that is younger than
-   * `clockHoldMs` and that no other node has confirmed. Call it at least once in each tick.
+   * The Unix time by this node's clock, in whole milliseconds. After a jump of the clock, it
+   * continues from the time before the jump, until another node confirms the new time or
+   * `clockHoldMs` has passed. Call it at least once in each tick.
    */
   heldWallMs(): number {
     const wallMs = this.#clock.wallMs();
     const nowMs = this.#clock.nowMs();
     const heldMs = this.#believedMs + Math.floor(nowMs - this.#believedAtMs);
-    // If only the monotonic clock has leapt, the time of day is right.
+    // The monotonic clock can leap forward, too. The time of day then seems to fall behind,
+    // although it is right. So a jump backward only begins if the time of day is below its own last
+    // value.
     const lowMs = this.#jumpedAtMs === null ? this.#believedMs : heldMs;
     const hasJumped = wallMs < lowMs - CLOCK_ERROR_MS_MAX ||
       wallMs > heldMs + CLOCK_ERROR_MS_MAX;
@@ -78,7 +92,10 @@ export class PeerClocks {
     this.#jumpedAtMs = null;
   }
 
-  /** See `ClockReadings` in `cluster/group/wall_clock.ts`. */
+  /**
+   * The Unix time that the clock of a member shows now; null if there is no recent reading. For
+   * this node, `isAlone` selects {@linkcode heldWallMs}, which ignores a jump.
+   */
   wallMsOf(member: MemberId, isAlone = false): number | null {
     const nodeId = nodeOfMember(member);
     if (nodeId === this.#nodeId) {

@@ -51,10 +51,14 @@ export function writeQueueMetrics(
   });
 }
 
-/** The name of a queue. Below a prefix, the name alone could be the name of another queue. */
+/**
+ * The value of the label `queue`. It is the name of the queue, or its whole path if the queue is
+ * below a prefix, because queues below different prefixes can have the same name.
+ */
 function labelOf(queue: string): string {
   const { prefix, name } = queuePartsOf(queue)!;
   const text = Buffer.from(prefix === "" ? name : queue, "latin1").toString();
-  // Other bytes than UTF-8 must not give two queues one label.
+  // Decoding turns all invalid UTF-8 into the same character, so two queues could get one label.
+  // Such a path is used without decoding.
   return text.includes("\ufffd") ? queue : text;
 }

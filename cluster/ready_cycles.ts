@@ -3,12 +3,15 @@
  * journal:
  *
  * ```text
- *   begin   every group with input: leaders send new entries, followers acknowledge synced ones
- *   end     the first group starts the sync for all; each applies entries and responds to its clients
+ *   begin   each group with input handles it: leaders send new entries, and followers
+ *           acknowledge the entries that are synced
+ *   end     the first group starts the sync for all groups; each group applies its committed
+ *           entries and responds to its clients
  * ```
  *
- * If other nodes wait for the first part, each part has its own callback of the event loop. In
- * between, the messages are written to the sockets.
+ * If the first part has sent messages that other nodes wait for, the second part runs in the next
+ * iteration of the event loop. The messages reach the sockets in between, so the other nodes work
+ * while this node syncs.
  *
  * @module
  */
@@ -51,20 +54,20 @@ export class ReadyCycles<Replica extends CycledReplica> {
   /** True from when a cycle is scheduled until its last part has run. */
   #isInCycle = false;
   #isHalted = false;
-  /** The groups of the next cycle. */
+  /** The replicas that take part in the next cycle. */
   #woken = new Set<Replica>();
 
   constructor(options: ReadyCyclesOptions<Replica>) {
     this.#options = options;
   }
 
-  /** Includes a group in the next cycle. */
+  /** Includes a replica in the next cycle, and schedules that cycle if necessary. */
   wake(replica: Replica): void {
     this.#woken.add(replica);
     if (!this.#isInCycle) this.#start();
   }
 
-  /** No more cycles run. */
+  /** Cancels the current cycle, and prevents all further cycles. */
   halt(): void {
     this.#isHalted = true;
     this.#cancelPart();
@@ -98,9 +101,11 @@ export class ReadyCycles<Replica extends CycledReplica> {
     this.#options.flush();
     this.#isInCycle = false;
     if (this.#woken.size > 0) return this.#start();
-    // Skipping the idle work saves two iterations of the event loop.
+    // Scheduling the idle work costs two iterations of the event loop, so first check if there is
+    // any.
     if (!this.#options.maintenance.hasIdleWork(replicas)) return;
-    // Wait for two callbacks, because the next callback sends responses.
+    // The responses of this cycle are sent in the next iteration of the event loop. The idle work
+    // waits for the iteration after that, so that it doesn't delay them.
     this.#cancelIdleWork();
     this.#cancelIdleWork = this.#schedule(() => {
       this.#cancelIdleWork = this.#schedule(() =>

@@ -5,13 +5,14 @@
  * ```text
  *   opening ── keys loaded in steps ──▶ running ── left its group ──▶ deleted
  *      └────────────▶ damaged ◀────────────┘
- *                        └── left its group ──▶ set aside; the balancer places a new replica
+ *                        └── left its group ──▶ file set aside; the balancer places a new replica
  * ```
  *
- * Invariant: a replica that may have lost a vote or an entry never runs again under its id. So the
- * node remembers on disk which replicas it has created, and a damaged one stays silent, like one
- * that has crashed, until a majority has removed it from its group. Until then, its file may be the
- * last copy.
+ * Invariant: a replica that may have lost a vote or an entry never runs again under its id, or it
+ * could vote twice in one term. To notice a lost file, the node keeps a list on disk of the
+ * replicas that it has created. A damaged replica stays silent, as if it had crashed, until a
+ * majority has removed it from its group. Its file is kept until then, because it may be the last
+ * copy of some writes.
  *
  * @module
  */
@@ -57,7 +58,7 @@ import { Moves } from "./moves.ts";
 /** How often a damaged replica asks to leave its group. */
 const LEAVE_TICKS = 10;
 
-/** Gets notified of the replicas that run on this node. */
+/** Is told whenever a replica starts or stops running on this node. */
 export interface ReplicaObserver {
   opened(replica: HostedReplica): void;
   closed(group: Group): void;
@@ -82,18 +83,21 @@ export interface ReplicasOptions {
   readonly logger: Logger;
 }
 
+/** What is known about a replica before its file is opened. */
 type ReplicaSpec =
   & Omit<HostedReplicaOptions, "disk" | "onFailure">
   & Required<Pick<ReplicaStorageOptions, "ifEmpty">>;
 
-/** A replica from when the node begins to open it until it deletes it. */
+/** The state of one replica, from when the node begins to open it until the node deletes it. */
 interface Slot {
   readonly spec: ReplicaSpec;
   /** Null until the file is open, and after damage. */
   disk: ReplicaStorage | null;
   /** Null until the keys are loaded, and after damage. */
   replica: HostedReplica | null;
+  /** True once the whole file has been read, and no damage was found. */
   isVerified: boolean;
+  /** The error that showed the file to be damaged; null if there was none. */
   damage: Error | null;
 }
 
@@ -107,16 +111,23 @@ export class Replicas {
   readonly #hostId: MemberId;
   readonly #files: ReplicaFiles;
   readonly #slots = new Map<GroupId, Slot>();
-  /** The replicas that have been created for the catalogue, by group. */
+  /**
+   * The member id of each replica that this node has created, by group, except `default`. The same
+   * list is on disk, in `groups.json`.
+   */
   readonly #created: Map<GroupId, MemberId>;
+  /** The limits that all databases but `default` share. */
   readonly #nodeBudgets = new GroupBudgets();
-  /** By the name of the database. */
+  /** The limits that the shards of one database share, by the name of the database. */
   readonly #budgets = new Map<string, GroupBudgets>();
   /** Groups whose files could not be opened, because the disk was full. */
   readonly #withoutSpace = new Set<GroupId>();
   #observer: ReplicaObserver | null = null;
   readonly #moves: Moves;
-  /** The epoch of the catalogue that the replicas correspond to; -1 at first. */
+  /**
+   * The epoch of the catalogue for which all replicas have been opened or deleted; -1 at first. The
+   * epoch rises when the catalogue changes.
+   */
   #epoch = -1;
   #isReconciling = false;
   #state: "starting" | "running" | "halted" = "starting";
@@ -155,7 +166,7 @@ export class Replicas {
     this.#state = "running";
   }
 
-  /** Also reports the replicas that already run. */
+  /** Sets the observer, and tells it at once about the replicas that are already running. */
   observe(observer: ReplicaObserver): void {
     this.#observer = observer;
     for (const replica of this.all) observer.opened(replica);
@@ -176,8 +187,8 @@ export class Replicas {
   }
 
   /**
-   * The groups whose replica belongs here, but can't be counted on. `opening` includes the
-   * verification of its file.
+   * The groups whose replica belongs on this node, but can't be counted on. A replica counts as
+   * opening until its file has been verified, even if it is already running.
    */
   get unavailable(): { opening?: GroupId[]; damaged?: GroupId[] } {
     const ids = [DEFAULT, ...this.#placements.map(({ id }) => id)];
@@ -205,7 +216,8 @@ export class Replicas {
 
   /** Takes a message from a node, whose member id in `default` is `host`. */
   receive(id: GroupId, host: MemberId, message: Message): void {
-    // A node speaks only for its own replicas.
+    // A node may only send messages in the name of replicas that the catalogue places on it.
+    // Otherwise, one node could cast the votes of all others.
     const isSender = ({ id, host: own }: PlacedReplica) =>
       id === message.from && own === host;
     const placement = this.#catalogue.group(id);
@@ -229,7 +241,9 @@ export class Replicas {
     if (isCurrent || this.#isReconciling) return;
     // New replicas need the id of the cluster, which the first leader of `default` writes soon.
     if (this.defaultGroup.clusterId === "") return;
-    // If the file of `default` has lost commits, the catalogue first catches up from the log.
+    // If the file of `default` has lost its last commits, the catalogue is older than some replicas
+    // on this node. Following it would delete those replicas, so wait until the log has been
+    // replayed.
     const isNewer = (id: MemberId) =>
       epochOf({ id, host: "" }) > this.#catalogue.epoch;
     if (this.#created.values().some(isNewer)) return;
@@ -239,7 +253,8 @@ export class Replicas {
 
   #tick({ group, disk, snapshots }: HostedReplica): void {
     const fault = disk.rows.damage ?? disk.rows.failure;
-    if (fault !== null) throw fault; // A client's read may have found the fault.
+    // A client's read that finds a fault only fails itself. The replica stops here.
+    if (fault !== null) throw fault;
     group.tick();
     snapshots.discardObsolete();
     this.#moves.tick(group);
@@ -263,7 +278,7 @@ export class Replicas {
   /** Ends the watches of users that have lost their permissions. Call when users have changed. */
   checkPermissions(users: KnownUsers): void {
     for (const { group, database } of this.all) {
-      // The group that holds the users checks its watches as it applies each change.
+      // `default` holds the users, and checks its own watches when it applies a change of them.
       if (group.id !== DEFAULT) {
         group.watchers.checkPermissions({ users, database });
       }
@@ -296,15 +311,20 @@ export class Replicas {
     for (const { group } of this.all) group.quiescence.disturb();
   }
 
-  /** Lets the journal release its old records of these groups. */
+  /**
+   * Makes these groups give up their old records in the journal. A running replica commits, so that
+   * it no longer needs them. A damaged replica can't commit, and loses its records.
+   */
   releaseJournal(holders: Iterable<GroupId>): void {
     for (const id of holders) {
       const replica = this.get(id);
-      replica?.group.quiescence.disturb(); // An awake group drops its old entries.
+      // A quiescent group never drops its old entries.
+      replica?.group.quiescence.disturb();
       replica?.disk.releaseJournal();
       const slot = this.#slots.get(id);
       if (!slot?.damage) continue;
-      // Without its records, the file must never be opened again.
+      // Without its records, the replica would lack votes and entries, so its file must never be
+      // opened again.
       this.#files.setAside(id);
       this.#files.journal.giveUp(id);
       slot.spec.logger.warn(
@@ -379,8 +399,8 @@ export class Replicas {
   }
 
   /**
-   * A replica needn't wait for the verification of a large file, because every read checks its
-   * rows.
+   * Loads the keys of a replica in steps, and then starts it. The file is verified meanwhile. The
+   * replica needn't wait for that, because every read checks the rows that it returns.
    */
   *#start(slot: Slot): Generator<void> {
     const disk = slot.disk!;
@@ -392,7 +412,8 @@ export class Replicas {
     });
     const loader = new KeyLoader();
     do yield; while (loader.step(disk.rows));
-    // Full databases must leave room for the users and the catalogue, which all others need.
+    // `default` has its own limits, apart from the limits that the other databases share. So
+    // overloaded databases can't block the users and the catalogue, which every database needs.
     const parent = database === DEFAULT
       ? new GroupBudgets()
       : this.#nodeBudgets;
@@ -432,14 +453,20 @@ export class Replicas {
 
   // ---------------------------------------------------------------- damage
 
-  /** True if an error is the damage of one replica's file. The next tick deals with it. */
+  /**
+   * True if an error reports the damaged file of a replica. The caller needn't stop the node then:
+   * the next tick deals with that replica.
+   */
   isDamage(error: unknown): boolean {
     return this.#slots.values().some(({ disk, damage }) =>
       error === (damage ?? disk?.rows.damage)
     );
   }
 
-  /** Stops a damaged replica. Any other error stops the node. */
+  /**
+   * Handles an error of a replica. If only its own file is damaged, only this replica stops. Damage
+   * to `default` or to shared files, and any other error, stop the node.
+   */
   #fail(slot: Slot, error: unknown): void {
     const { id, logger } = slot.spec;
     if (this.#state === "starting") throw error;
@@ -457,9 +484,9 @@ export class Replicas {
   }
 
   /**
-   * Asks the group of a damaged replica to remove it. The group needs a majority without it, so a
-   * file that may have the only copy of a write stays where it is, and counts again if an operator
-   * restores it.
+   * Proposes to take this node's damaged replica out of its group, but only if the group has a
+   * majority without it. Otherwise, the file may have the only copy of a write. It then stays where
+   * it is, and the replica counts again if an operator restores the file.
    */
   #leave(id: GroupId): void {
     const placement = this.#catalogue.group(id);
@@ -482,8 +509,11 @@ export class Replicas {
   // ---------------------------------------------------------------- following the catalogue
 
   /**
-   * The list exists before the first replica does. So if it is missing later, the replicas have
-   * lost the memory of their votes.
+   * Creates the empty list of replicas. A node creates the list before its first replica. So if the
+   * catalogue already places replicas here, the list was lost, and the node can't tell whether
+   * those replicas have voted before.
+   *
+   * @throws {DkvError} DATA_CORRUPT in that case; DISK_FULL
    */
   #createList(): Map<GroupId, MemberId> {
     const path = `${this.#options.directory}/groups.json`;
@@ -493,9 +523,9 @@ export class Replicas {
   }
 
   /**
-   * Deletes or opens one replica per step. The catalogue may change between steps. Both need a
-   * commit of the catalogue, so they are tried again later if `default` is in the middle of an
-   * entry.
+   * Deletes and opens replicas until they match the catalogue, one replica per step. The catalogue
+   * may change between steps. Both actions need a commit of `default`, which is impossible while
+   * `default` is in the middle of a log entry. A later tick then starts over.
    */
   *#reconcile(): Generator<void> {
     const { epoch } = this.#catalogue;
@@ -530,17 +560,22 @@ export class Replicas {
     }
   }
 
+  /** The replica of a group that the catalogue places on this node, even if it is moving away. */
   #ownReplica(id: GroupId): PlacedReplica | undefined {
     const { replicas = [], former = [] } = this.#catalogue.group(id) ?? {};
     return [...replicas, ...former].find(({ host }) => host === this.#hostId);
   }
 
-  /** False if the disk is full. The other replicas of the group serve it until there is space. */
+  /**
+   * Opens or creates this node's replica of a group. Returns false if the disk is full. The other
+   * replicas then serve the group until there is space.
+   */
   #open({ id, database, founders }: GroupPlacement, member: MemberId): boolean {
     const isNew = !this.#created.has(id);
     if ((isNew || this.#withoutSpace.has(id)) && !this.#hasSpace) return false;
     if (isNew && !this.#storeCatalogue()) return false;
-    // An unlisted file is blank, unless the list is an older copy. Then it has votes and entries.
+    // Remove what a crash may have left of an empty file. A file with data stays although it isn't
+    // in the list: the list may be an older copy, and the file then has votes and entries.
     if (isNew && !this.#files.exists(id)) this.#files.remove(id);
     const slot = this.#addSlot({
       id,
@@ -559,8 +594,9 @@ export class Replicas {
     } catch (error) {
       if (!hasCode(error, "DISK_FULL")) this.#fail(slot, error);
     }
-    // The list changes after the file exists, so that a crash in between doesn't look like its
-    // loss, and before the replica can vote.
+    // A new replica is added to the list after its file exists. In the other order, a crash in
+    // between would look like the loss of the file. And it is added before it starts, so that every
+    // replica that has voted is in the list.
     const isListed = (slot.disk ?? slot.damage) !== null &&
       (!isNew || this.#files.saveList(new Map(this.#created).set(id, member)));
     if (!isListed) {
@@ -574,8 +610,8 @@ export class Replicas {
   }
 
   /**
-   * True if the disk has room for another replica. The running replicas must still be able to copy
-   * their write-ahead logs.
+   * True if the disk has room for another replica, and would still leave the running replicas
+   * enough space to copy their write-ahead logs into their files.
    */
   get #hasSpace(): boolean {
     return !this.main.disk.full &&
@@ -583,8 +619,10 @@ export class Replicas {
   }
 
   /**
-   * After a crash, the catalogue must not be older than the list. Otherwise, this node would open
-   * no replica until it has caught up, or create deleted ones again. False if the disk is full.
+   * Commits the file of `default`, with the catalogue. Returns false if the disk is full.
+   *
+   * Call it before the list of replicas changes. If a crash left the catalogue older than the list,
+   * this node would open no replica until it has caught up, or would create deleted replicas again.
    */
   #storeCatalogue(): boolean {
     this.main.disk.commit();
@@ -592,8 +630,8 @@ export class Replicas {
   }
 
   /**
-   * Deletes a replica that is no longer a member of its group. False if it must stay in the list
-   * for now.
+   * Deletes a replica that is no longer a member of its group. Returns false if the disk is too
+   * full to commit the catalogue. The replica then stays in the list until a later attempt.
    */
   #remove(id: GroupId): boolean {
     const isStored = this.#storeCatalogue();
@@ -619,7 +657,10 @@ export class Replicas {
   }
 }
 
-/** The configuration to start with: the initial members. A joining node isn't one of the voters. */
+/**
+ * The configuration that `default` has before its first log entry: the initial members. A node that
+ * joins later leaves itself out, because it doesn't vote until the leader has added it.
+ */
 function bootstrapOf({ founders, memberId }: MemberIdentity): Configuration {
   if (!isRejoined(memberId)) return simpleConfiguration(founders, []);
   const others = founders.filter((id) => id !== nodeOfMember(memberId));

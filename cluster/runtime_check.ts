@@ -2,9 +2,8 @@
  * Refuses runtimes with bugs that break dkv: SQLite before 3.51.3 can corrupt its write-ahead log
  * (https://sqlite.org/wal.html#walresetbug).
  *
- * No runtime is refused because of TLS: nodes pass its soak test, `deno task torture tls`, on all
- * supported versions. Versions before 2.9.5 can panic in their TLS code, which the server works
- * around.
+ * Deno before 2.9.5 can also panic in its TLS code. Those versions are accepted, because the server
+ * works around the panic: nodes pass `deno task torture tls` on all supported versions.
  *
  * @module
  */
@@ -14,7 +13,7 @@ import { DkvError } from "../base/errors.ts";
 
 const SQLITE_MIN = "3.51.3";
 
-/** @throws {DkvError} RUNTIME_UNSUPPORTED */
+/** @throws {DkvError} RUNTIME_UNSUPPORTED if the version of SQLite is too old. */
 export function checkRuntime(sqlite = sqliteVersion()): void {
   const numberOf = (version: string) =>
     version.split(".").reduce((sum, part) => 1000 * sum + Number(part), 0);

@@ -1,6 +1,7 @@
 /**
  * Notices a disk that is too slow for a leader. A node does nothing else while SQLite commits, so
- * its heartbeats are late, and its followers start elections.
+ * its heartbeats are late, and its followers start elections. A node with a slow disk therefore
+ * hands its groups to other leaders.
  *
  * @module
  */
@@ -15,8 +16,8 @@ const SLOW_SHARE = 0.25;
  */
 const SLOW_TICKS = 4;
 /**
- * Syncs that block the node for this many election timeouts are a stall: the other nodes consider
- * it dead.
+ * If the syncs between two ticks took this many election timeouts, the disk has stalled: the other
+ * nodes will have taken this node for dead.
  */
 const STALL_ELECTIONS = 4;
 /** The disk has recovered after this many ticks without a slow sync. */
@@ -35,7 +36,7 @@ export interface SlowDiskOptions {
 export class SlowDisk {
   readonly #options: SlowDiskOptions;
   #isSlow = false;
-  /** The totals of the histogram at the last tick. */
+  /** The number of syncs and their total duration in seconds, as of the last tick. */
   #before = { count: 0, sum: 0 };
   #slowTicks = 0;
   #ticksSinceSlow = 0;

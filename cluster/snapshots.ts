@@ -34,11 +34,18 @@ import type { SnapshotTransfers } from "./hosted_replica.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import type { Peers } from "./peer/peers.ts";
 
-/** The pause after a snapshot that had no space. */
+/** The pause before the next attempt, if either node had no disk space for a snapshot. */
 const SPACE_RETRY_MS = 5000;
-/** The sender waits for a minute. The keys that are left after this time are loaded in one step. */
+/**
+ * For at most this time, the keys of a received snapshot are loaded in the background, because the
+ * sender waits only a minute for the response. Any remaining keys are loaded in one step when the
+ * snapshot is installed.
+ */
 const LOAD_MS_MAX = 30_000;
-/** These errors of a receiver say nothing about the snapshot. */
+/**
+ * These errors are problems of the receiving node, not of the snapshot. Any other error while a
+ * snapshot is checked is reported to the sender as an unusable snapshot.
+ */
 const OWN_FAILURES: readonly ErrorCode[] = ["DISK_FULL", "SHUTTING_DOWN"];
 
 /** The replica whose snapshots are sent and received. */
@@ -70,10 +77,14 @@ export interface SnapshotsOptions {
   readonly logger: Pick<Logger, "info" | "warn">;
 }
 
+/** A snapshot file that has been received and verified. */
 interface Arrived {
   readonly path: string;
   readonly index: Index;
-  /** Only the file that arrived last keeps its keys in memory. */
+  /**
+   * The keys that have been loaded from the file. To save memory, only the newest file keeps them;
+   * for older files, this is null.
+   */
   loader: KeyLoader | null;
 }
 
@@ -99,7 +110,8 @@ export class Snapshots implements SnapshotTransfers {
       const index = await this.#send(to, term)
         .finally(() => slot.release(1))
         .catch((error) => this.#report(to, error));
-      // First, because the core may request the next snapshot immediately.
+      // This must come before `snapshotSent`, after which Raft may request the next snapshot for
+      // the same member. That request would otherwise be ignored.
       this.#sending.delete(to);
       this.#replica.group.snapshotSent(to, {
         ok: index !== null,
@@ -108,7 +120,10 @@ export class Snapshots implements SnapshotTransfers {
     });
   }
 
-  /** Returns the index of the snapshot; null if this node no longer leads in `term`. */
+  /**
+   * Copies the replica's file and sends the copy. Returns the index of the snapshot; null if this
+   * node no longer leads in `term`.
+   */
   async #send(to: MemberId, term: Term): Promise<Index | null> {
     const { sendSnapshot, logger, bootstrap, files: { workers } } =
       this.#options;
@@ -123,9 +138,10 @@ export class Snapshots implements SnapshotTransfers {
       const snapshot = { group: group.id, message, bytes, source };
       await sendSnapshot(nodeOfMember(to), snapshot)
         .catch(async (cause) => {
-          // The receiver has refused the copy, so its source may be damaged.
+          // The receiver has found the copy unusable, so check whether the original is damaged.
           if (hasCode(cause, "MALFORMED")) await workers.verify(disk.path);
-          // Whatever its code, the receiver's error says nothing about this node's disk.
+          // Drop the code of the receiver's error. Otherwise, a DATA_CORRUPT from the receiver
+          // would stop this node's healthy replica.
           throw new Error(cause.message, { cause });
         });
       return meta.index;
@@ -135,7 +151,8 @@ export class Snapshots implements SnapshotTransfers {
   }
 
   async #report(to: MemberId, error: Error): Promise<null> {
-    if (this.#replica.isHalted) return null; // Its file may have been deleted during the copy.
+    // The error is expected: the file of a halted replica may have been deleted during the copy.
+    if (this.#replica.isHalted) return null;
     const { message: reason, cause } = error;
     this.#options.logger.warn("cannot send a snapshot", { to, reason });
     if (hasCode(error, "DATA_CORRUPT")) this.#replica.fail(error);
@@ -151,7 +168,8 @@ export class Snapshots implements SnapshotTransfers {
     return {
       write: (bytes) => writeAll(file, bytes),
       finish: async () => {
-        // Closing the file earlier would release SQLite's locks on it.
+        // The file stays open until it has been verified. Closing any descriptor of a file releases
+        // all locks of the process on that file, including SQLite's locks.
         const [synced, loaded] = await Promise.allSettled([
           file.sync(),
           this.#verifyAndLoad(path, meta),
@@ -165,7 +183,7 @@ export class Snapshots implements SnapshotTransfers {
           const text = `The snapshot is unusable: ${reason.message}`;
           throw new DkvError("MALFORMED", text);
         }
-        for (const one of this.#arrived.values()) one.loader = null;
+        for (const older of this.#arrived.values()) older.loader = null;
         const before = this.#arrived.get(nameOf(meta));
         const arrived = { path, index: meta.index, loader: loaded.value };
         this.#arrived.set(nameOf(meta), arrived);
@@ -179,7 +197,10 @@ export class Snapshots implements SnapshotTransfers {
     };
   }
 
-  /** A file from another node must not make this node stop when it is installed. */
+  /**
+   * Checks a received file, and loads its keys. A bad file must be refused now: during its
+   * installation, an error would stop this replica, or the whole node.
+   */
   async #verifyAndLoad(path: string, meta: SnapshotMeta): Promise<KeyLoader> {
     const { bootstrap, files: { workers }, scheduler } = this.#options;
     const rows = new SqliteRows({ path });

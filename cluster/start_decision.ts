@@ -3,25 +3,26 @@
  * node, whether it is new, restarted, or has lost its disk.
  *
  * ```text
- *   data directory   another node reports                          the node
+ *   data directory   the other nodes report                        the node
  *   with data        nothing against it                            continues
  *                    that it was removed, or that its data is old  stops
- *   empty            data of this cluster, and it has a leader     joins as a new member
+ *   empty            data of this cluster, and a leader            joins as a new member
  *                    data, but no leader                           waits
  *                    that a group needs the node's former data     waits
- *                    nothing, and not all nodes have responded     waits
- *                    like all other nodes: no data                 bootstraps the cluster with them, or
- *                                                                  waits for it if it isn't an initial member
+ *                    no data, but not all nodes have responded     waits
+ *                    no data, and all nodes have responded         bootstraps the cluster, or
+ *                                                                  waits for a node that does
  * ```
  *
  * An empty node can't know whether there was a cluster. Two nodes that have lost their disks are a
  * majority of three, and would bootstrap a second, empty cluster. So a cluster is bootstrapped only
- * when all nodes of the configuration file are running and none has data. The first seven of them
- * are its initial members. One of these decides which data directories belong to the cluster, and
- * saves their incarnations. The others learn them from it, or from each other. An initial member
- * that finds its incarnation in the list is a member from then on; one that finds another
- * incarnation in its place has lost its disk. The nodes that aren't initial members join the
- * cluster.
+ * when all nodes of the configuration file are running and none has data.
+ *
+ * The first seven nodes of the file are the initial members, or founders. One founder records the
+ * incarnation of each founder, which is the random id of its data directory. The other founders
+ * learn this list from any node that has it. A founder that finds its own incarnation in the list
+ * is a member from then on. A founder that finds another incarnation in its place has lost its
+ * disk, and joins as a new member, as do all nodes that aren't founders.
  *
  * @module
  */
@@ -34,8 +35,8 @@ import { isInvited, nodeOfMember } from "./peer/identity.ts";
 import type { Index, MemberId } from "../replicate/message.ts";
 
 /**
- * The incarnations of the initial members' data directories, by node id. Here, only their digests
- * are used.
+ * The incarnation of each node's data directory, by node id. An incarnation is the random id of a
+ * directory. This module sees only digests of incarnations.
  */
 export type Incarnations = ReadonlyMap<string, string>;
 
@@ -59,13 +60,17 @@ export interface StartingNode {
   readonly fingerprint: string;
   /** The nodes that bootstrap a new cluster. They need not include this node. */
   readonly founders: readonly string[];
-  /** Nodes that the operator has declared to be without data. */
+  /**
+   * Nodes that are down, and that the operator has declared to have no data. A new cluster starts
+   * without them.
+   */
   readonly absent: readonly string[];
   /** Null if the data directory is empty. */
   readonly member: StartingMember | null;
   /**
-   * True if another node has had data since this directory was created. Then the node never
-   * bootstraps a cluster, even if that data has gone: only an operator can give it up.
+   * True if another node has reported data of the cluster since this directory was created. This
+   * node then never bootstraps a cluster, even if that other node is gone: only an operator may
+   * decide to give up the data.
    */
   readonly hasSeenData: boolean;
   /** The newest incarnation of each node that has asked this node since this node started. */
@@ -92,11 +97,11 @@ export type StartDecision =
   | { readonly type: "wait"; readonly reason: string }
   | { readonly type: "stop"; readonly error: DkvError };
 
-/** What a node has asked the others, by node id. */
+/** The questions that a starting node has sent, and the answers so far. The keys are node ids. */
 export interface Inquiry {
-  /** The addresses at which it has asked. */
+  /** The address at which each node was asked. */
   readonly asked: ReadonlyMap<string, string>;
-  /** Without the nodes that have not answered yet. */
+  /** Has no entry for a node whose answer is still outstanding. */
   readonly answers: ReadonlyMap<string, Answer>;
 }
 
@@ -106,7 +111,10 @@ export function decideStart(
   inquiry: Inquiry,
 ): StartDecision {
   const { asked, answers } = inquiry;
-  const reports = reportsIn(answers).filter((one) => isCurrent(one, self));
+  const reports = reportsIn(answers).filter((report) =>
+    isCurrent(report, self)
+  );
+  // If another node has seen a later position of this node's journal, the directory is an old copy.
   const position = Math.max(0, ...reports.map((report) => report.position));
   if (position > (self.member?.position ?? 0)) {
     return { type: "stop", error: outdated(self) };
@@ -126,14 +134,18 @@ export function decideStart(
 }
 
 /**
- * False for a late answer of a process whose data directory has been replaced. Its successor may
- * have asked this node, and then relies on the response that this node is empty.
+ * False if a report comes from an earlier data directory of its node: the node has since asked this
+ * node with another directory. The report must be ignored. The node may be bootstrapping a cluster
+ * with its new directory, because this node has told it that it has no data.
  */
 function isCurrent({ nodeId, incarnation }: NodeReport, self: StartingNode) {
   return (self.seen.get(nodeId) ?? incarnation) === incarnation;
 }
 
-/** True if the member was removed after the last configuration that it knows. */
+/**
+ * True if a report shows that the member was removed: the report has a newer configuration than the
+ * member knows, and that configuration lacks the member.
+ */
 function excludes(report: NodeReport, member: StartingMember): boolean {
   return member.members.includes(member.memberId) &&
     report.configurationIndex > member.configurationIndex &&
@@ -161,19 +173,21 @@ export function hasData(answers: Inquiry["answers"]): boolean {
  * that is too low, the first message of another member corrects it.
  */
 export function initialClusterVersion(answers: Inquiry["answers"]): number {
-  const versions = reportsIn(answers).flatMap((one) =>
-    one.clusterVersion ?? []
+  const versions = reportsIn(answers).flatMap((report) =>
+    report.clusterVersion ?? []
   );
   const lowest = Math.min(CLUSTER_VERSION_MAX, ...versions);
   return Math.max(CLUSTER_VERSION_MIN, lowest);
 }
 
+/** Decides how a node with an empty data directory starts. */
 function bootstrapOrJoin(
   self: StartingNode,
   reports: readonly NodeReport[],
   inquiry: Inquiry,
 ): StartDecision {
   const withData = reports.filter(({ memberId }) => memberId !== "");
+  // Another node has already bootstrapped the cluster, with this data directory as a founder.
   const ally = withData.find(({ founders, members }) =>
     founders.get(self.nodeId) === self.incarnation &&
     members.includes(self.nodeId)
@@ -247,6 +261,8 @@ function bootstrapTogether(
         "lists other nodes than the one of this node. Correct one of them",
     };
   }
+  // The founder with the lowest id bootstraps the cluster, so that there is only one list of
+  // founders. If the operator has declared nodes absent on this node, this node does it instead.
   const present = self.founders
     .filter((nodeId) => !self.absent.includes(nodeId)).sort();
   const [first] = present;
@@ -265,9 +281,10 @@ function bootstrapTogether(
 }
 
 /**
- * Why the voters can have no leader any more; null if they can.
+ * Returns a message for the operator if the voters that still have their data are no majority, so
+ * that they can never elect a leader. Otherwise returns null.
  *
- * @param empty Nodes that have lost their data.
+ * @param empty The ids of the nodes that have lost their data.
  */
 export function lostMajority(
   voters: readonly MemberId[],

@@ -1,13 +1,16 @@
 /**
- * Produces the ticks of a node. Waking a process costs more than a tick, so an idle node runs
- * several at once: a leader when its heartbeats are due, and a follower when they arrive.
+ * Produces the ticks of a node. Waking a process costs more CPU time than a tick does. So an idle
+ * node sleeps longer, and then runs several ticks at once: a leader when its heartbeats are due,
+ * and a follower when they arrive.
  *
  * ```text
  *   tick            1    2    3    4    5    6    7    8    9
  *   busy node       ●    ●    ●    ●    ●    ●    ●    ●    ●
  *   idle leader          ●●        ●●        ✕
- *   idle follower         ●●        ●●                 ●●●● ●     ticks one by one without a leader
+ *   idle follower         ●●        ●●                 ●●●● ●
  * ```
+ *
+ * At ✕, the leader dies. The follower's own timer wakes it, and it then runs each tick on time.
  *
  * @module
  */
@@ -18,7 +21,8 @@ import type { Settings } from "../base/config.ts";
 /** An idle leader runs at most this many ticks each time it wakes. */
 const IDLE_TICKS_MAX = 2;
 /**
- * An idle follower sleeps this much longer, so that the heartbeat arrives before its timer fires.
+ * An idle follower sets its timer this many ticks later than an idle leader. The leader's heartbeat
+ * then wakes the follower first, so the follower wakes once instead of twice.
  */
 const HEARTBEAT_SLACK_TICKS = 2;
 
@@ -45,7 +49,10 @@ export class Ticker {
     this.#lastTickMs = options.clock.nowMs();
   }
 
-  /** Whole milliseconds since the last tick, limited in the same way as ticks after a pause. */
+  /**
+   * Whole milliseconds since the last tick. After a pause of the process, the result is limited to
+   * the time of the ticks that the node will catch up on.
+   */
   get sinceTickMs(): number {
     const { clock, settings: { tickMs } } = this.#options;
     const sinceMs = Math.floor(clock.nowMs() - this.#lastTickMs);
@@ -62,7 +69,10 @@ export class Ticker {
     this.#cancelTimer();
   }
 
-  /** Call before messages of another node are handled. */
+  /**
+   * Call before messages of another node are handled. An idle node then runs its overdue ticks
+   * first, so that it handles the messages at the right time.
+   */
   onMessages({ isFromLeader }: { isFromLeader: boolean }): void {
     this.#hasHeardLeader ||= isFromLeader;
     if (this.#sleepTicks === 1 || this.#dueTicks === 0) return;
@@ -71,7 +81,9 @@ export class Ticker {
   }
 
   /**
-   * Ticks to catch up on after a pause; with more, the node would assume that its leader is dead.
+   * The most ticks that run at once. If the process was paused for longer, the other ticks are
+   * dropped. Running them all would use up the election timeout before the node has read the
+   * waiting heartbeats, and it would take its leader for dead.
    */
   get #ticksMax(): number {
     return this.#sleepTicks + (this.#sleepTicks > IDLE_TICKS_MAX ? 0 : 1);
@@ -83,8 +95,9 @@ export class Ticker {
   }
 
   /**
-   * After a stall, the node reads the heartbeats that wait in its sockets before it counts the
-   * ticks.
+   * Sets the timer for a number of ticks after the last tick. If the timer fires late, the process
+   * was stalled. The node then first reads the heartbeats that wait in its sockets, and runs the
+   * ticks afterwards.
    */
   #sleep(ticks: number): void {
     if (this.#isStopped) return;
@@ -108,7 +121,8 @@ export class Ticker {
     // A timer may fire a little early.
     if (due === 0) return this.#sleep(1);
     const count = Math.min(due, this.#ticksMax);
-    // Time that `sinceTickMs` has left out must never count, or a lease from that time would end
+    // After a pause, the time beyond the most ticks is dropped for good. `sinceTickMs` hasn't
+    // counted that time, so if later ticks counted it, a lease that was granted meanwhile would end
     // early.
     if (count === this.#ticksMax) {
       this.#lastTickMs = this.#options.clock.nowMs();

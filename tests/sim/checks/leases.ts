@@ -10,7 +10,7 @@ import { must } from "../violation.ts";
 
 /** One tick can be late, so that two follow each other closely. */
 const SLACK_TICKS = 1;
-/** As in `cluster/host.ts`. */
+/** As in `cluster/ticker.ts`. */
 const CATCH_UP_TICKS_MAX = 2;
 
 /**
