@@ -66,7 +66,8 @@ import { DEFAULT } from "./store/catalogue.ts";
 import { AdminService } from "./service/admin_service.ts";
 import { Audit } from "./service/audit.ts";
 
-// For `mod.ts`, which loads everything that needs a package through this module.
+// `mod.ts` imports these functions from here, and only when a program starts a node. So a program
+// that uses only the client never loads the packages that they need.
 export { nodeOf, parseConfig, readConfig } from "./base/config.ts";
 
 const UNPROTECTED =
@@ -74,11 +75,14 @@ const UNPROTECTED =
 const LIST_DATABASES = "/kvstore.v1.Databases/ListDatabases";
 /** How long a stopping node waits for open requests. */
 const STOP_GRACE_MS = 5000;
-/** How long the clients of the remaining requests have to read their errors. */
+/** After that, the remaining requests fail. Their clients have this long to read the errors. */
 const CLOSE_GRACE_MS = 1000;
 const LISTEN_RETRY_MS = 500;
 const CERTIFICATE_CHECK_MS = 5000;
-/** With these errors, a data directory can't be used again. */
+/**
+ * After an error with such a code, the data directory is marked as unusable, so that the node
+ * doesn't run with it again.
+ */
 const FINAL_CODES: readonly string[] = ["DATA_CORRUPT", "MEMBERSHIP_REFUSED"];
 
 /** Options of {@linkcode Node.start}. */
@@ -127,7 +131,10 @@ export class Node {
   readonly #startedMs = performance.now();
   readonly #ended = Promise.withResolvers<unknown>();
   #identity: Identity;
-  /** Every call needs it, and it never changes once it is known. */
+  /**
+   * The id of the cluster; empty until it is known. It is cached here because every call needs it,
+   * and it never changes.
+   */
   #clusterId = "";
   /** Null while the data directory is empty. */
   #host: NodeHost<Peers> | null = null;
@@ -243,7 +250,8 @@ export class Node {
     await this.#server.drain(STOP_GRACE_MS);
     await this.#host?.disconnect();
     if (wasRunning) {
-      // The last responses are sent in the next iterations of the event loop. Then close the rest.
+      // The last responses are sent in the next iterations of the event loop. Wait for them before
+      // the connections are closed.
       const { tickMs } = this.#options.config.settings;
       await new Promise((resolve) => setTimeout(resolve, tickMs));
     }
@@ -291,22 +299,24 @@ export class Node {
     ]);
   }
 
-  /** The node that must serve a call; null for this node. */
+  /** The node to which a call must be passed on; null if this node handles the call itself. */
   #proxyTo(
     { path, credentials, database = DEFAULT, hop, nodeId }: ProxiedCall,
   ): ProxyTarget | null {
     if (this.#services === null) return null;
     const { admin, router } = this.#services;
-    // Unauthenticated clients don't learn which nodes exist.
+    // A call for a certain node is not passed on without a login. Otherwise, the errors would tell
+    // anyone which nodes exist.
     if (nodeId && admin.isUnauthenticated(credentials)) return null;
-    // Only the leader of `default` knows how busy the databases are.
+    // A list of the databases goes to the leader of `default`, because only that node knows how
+    // busy the databases are.
     const target = nodeId
       ? router.proxyToNode(nodeId)
       : path === LIST_DATABASES
       ? hop === null ? router.proxyToLeader(DEFAULT) : null
       : router.proxyTo(database, hop);
-    // This node refuses unauthenticated clients itself, so that they can't take the place of other
-    // clients.
+    // This node refuses a call without a login itself. Passed on, such calls would use up the
+    // limited room for proxied calls, which other clients need.
     if (target === null || admin.isUnauthenticated(credentials)) return null;
     const isUnverified = !admin.authentication.mayUse(credentials, database);
     const renewToken = () => admin.authentication.renew(credentials);
@@ -316,8 +326,8 @@ export class Node {
   // ---------------------------------------------------------------- start
 
   /**
-   * Waits while a name doesn't resolve to this machine: DNS often lags behind the start of a
-   * container.
+   * Opens the node's ports. While its host name doesn't resolve to this machine, it calls
+   * `onWaiting` and tries again, because DNS often lags behind the start of a container.
    */
   async #listen(onWaiting: () => void): Promise<void> {
     const { config, id, logger } = this.#options;
@@ -360,7 +370,8 @@ export class Node {
         this.#server.renewCertificate();
         logger.info("using a new certificate");
       }
-      // The first warning changes every day, since it names the remaining days.
+      // Each warning is logged once. The warning about the expiry names the remaining days, so it
+      // is logged again every day.
       const warnings = [certificate.warning, certificate.trustWarning];
       for (const text of warnings) {
         if (text !== "" && !logged.includes(text)) logger.warn(text);
@@ -377,7 +388,8 @@ export class Node {
     const readiness = () =>
       this.#host?.health.readiness ??
         { isReady: false, reason: this.#server.notReady ?? "" };
-    // Clients try again after 503, but not after 404.
+    // Until the services exist, their routes respond with 503. Clients try again after that status,
+    // but would give up after 404.
     const whenServing =
       (routeOf: (services: Services) => Route): Route => (request) =>
         this.#services === null
@@ -406,8 +418,9 @@ export class Node {
   }
 
   /**
-   * True if a proxy lets other machines use this node without a login. The node then serves data
-   * only over gRPC, with which its operator can enable authentication.
+   * True if an HTTP proxy lets other machines reach this node, and authentication is disabled. The
+   * node then refuses calls over HTTP. It still serves gRPC, so that its operator can enable
+   * authentication.
    */
   get #isHttpUnprotected(): boolean {
     const { config, id } = this.#options;
@@ -416,7 +429,10 @@ export class Node {
       !this.#services?.admin.authentication.isEnabled;
   }
 
-  /** Takes part in the cluster as soon as that is possible. */
+  /**
+   * Waits until the bootstrap has decided how this node starts, and then starts the services. An
+   * empty data directory first gets its member id.
+   */
   async #enter(): Promise<void> {
     if (this.#state !== "starting") return;
     const decided = Promise.withResolvers<FinalDecision | null>();
@@ -426,7 +442,8 @@ export class Node {
     const { directory } = this.#options;
     if (this.#host === null) {
       const isInitialMember = decision.type === "bootstrap";
-      // Saved before the first vote: so an initial member that loses its disk is recognized.
+      // The data directories of the initial members are saved before this node's first vote. So the
+      // node recognizes an initial member that comes back with another disk, and could vote twice.
       if (isInitialMember) this.#known.bootstrap(decision.founders);
       const identity = asMember(this.#identity, {
         isInitialMember,
@@ -455,6 +472,7 @@ export class Node {
     } else logger.info("joining the cluster as a new member");
   }
 
+  /** Opens the replicas in the data directory. They don't run until the host is started. */
   #open(identity: MemberIdentity): NodeHost<Peers> {
     const { config, directory, logger } = this.#options;
     const environment = processEnvironment(directory, {
@@ -478,6 +496,7 @@ export class Node {
     }, environment);
   }
 
+  /** Starts the host, and begins to serve other nodes and clients. */
   #serve(host: NodeHost<Peers>): void {
     const { config, id, logger } = this.#options;
     const { address, listen, listenHttp: http } = nodeOf(config, id);
@@ -633,6 +652,7 @@ export class Node {
     this.#options.logger.error(`node stops: ${text}`);
   }
 
+  /** Marks the data directory as unusable, if the error means that it is. */
   #retireAfter(error: unknown): void {
     if (!(error instanceof DkvError && FINAL_CODES.includes(error.code))) {
       return;
@@ -683,7 +703,11 @@ function checkSecurity(config: Config, id: string): void {
   );
 }
 
-/** @throws {DkvError} CONFIG_INVALID */
+/**
+ * Checks the nodes without which the operator wants to bootstrap a cluster.
+ *
+ * @throws {DkvError} CONFIG_INVALID if a node is unknown, or the others are no majority.
+ */
 function checkAbsent(config: Config, absent: readonly string[]): void {
   const { nodes } = config;
   const unknown = absent.find((id) => !nodes.some((node) => node.id === id));
@@ -701,7 +725,7 @@ function checkAbsent(config: Config, absent: readonly string[]): void {
   );
 }
 
-/** What the status says about the database that a client uses, in place of `default`. */
+/** The fields of the status that differ if a client uses another database than `default`. */
 async function databaseStatus(
   name: string,
   { router, replicas }: {
@@ -711,7 +735,7 @@ async function databaseStatus(
 ): Promise<Partial<Omit<StatusResponse, "header">>> {
   await router.learnOf(name);
   const shards = router.shardsOf(name);
-  // The client then asks for the leader of each shard.
+  // A sharded database has no single log or leader. The client asks about each shard separately.
   if (shards > 0) return { shards, database: name };
   return {
     ...replicaStatus(replicas.get(router.groupOf(name))?.summary),
