@@ -515,64 +515,18 @@ export class Node {
     if (http !== null) logger.info(`serving HTTP on ${http.address}`);
   }
 
-  /** One administration service, and a key-value service for each replica while it is open. */
-  #openServices(host: NodeHost<Peers>): Pick<Services, "admin" | "router"> {
-    const { config, id, logger } = this.#options;
-    const catalogue = () => host.defaultGroup.catalogue;
-    const shared = {
-      settings: config.settings,
-      isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
-      audit: new Audit((text, fields) => logger.info(text, fields)),
-    };
-    const admin = new AdminService(host.group, {
-      ...shared,
-      nodes: config.nodes,
-      mayReach,
-      healthOf: (group) => host.redundancy.healthOf(group),
-      state: () => host.balancing.state,
-      finalize: () => host.version.finalize(),
-    });
-    const readQueue = new ReadQueue(this.#server.resources);
-    const router = new DatabaseRouter({
-      nodeId: id,
-      requestTimeoutMs: config.settings.requestTimeoutMs,
-      catalogue,
-      isConnected: (hostId) => host.addresses.isUp(hostId),
-      addressOf: (nodeId) => host.addresses.of(nodeId),
-      readiness: () => host.health.readiness,
-    });
-    const opened = ({ group, disk: storage, database }: HostedReplica) => {
-      const service = new KeyValueService(group, {
-        ...shared,
-        catalogue,
-        database,
-        users: group.id === DEFAULT ? null : host.users,
-        bytes: () => storage.rows.usedBytes,
-        memoryRefusal: () => host.memory.refusal,
-        isDiskExhausted: () => storage.exhausted,
-        readQueue,
-        sample: this.#sampler.of(database),
-      });
-      router.add(group.id, service);
-    };
-    host.replicas.observe({
-      opened,
-      closed: ({ id }) => this.#sampler.forget(router.remove(id)),
-      readsOf: ({ id }) => router.readsOf(id),
-    });
-    return { admin, router };
-  }
-
   #makeServices(host: NodeHost<Peers>): Services {
     const { config, id, logger } = this.#options;
-    const { admin, router } = this.#openServices(host);
-    const { proxy } = this.#server;
+    const { proxy, resources } = this.#server;
+    const { admin, router } = openServices(host, {
+      ...this.#options,
+      resources,
+      sampler: this.#sampler,
+    });
+    const routing = { admin, router, proxy, nodeId: id };
     const context = {
-      admin,
-      router,
-      proxy,
-      nodeId: id,
-      backups: this.#makeBackups(host, { admin, router }),
+      ...routing,
+      backups: backupsOf(host, { ...routing, scheduler: this.#scheduler }),
       isSecure: this.#credentials.isSecure,
       config,
       onFatalError: (error: unknown) => this.#fail(error),
@@ -593,39 +547,6 @@ export class Node {
       }),
     }, etcd.definitions);
     return { ...context, grpc, etcd, denoKv: new KvConnect(context) };
-  }
-
-  #makeBackups(
-    host: NodeHost<Peers>,
-    { admin, router }: Pick<Services, "admin" | "router">,
-  ): BackupService {
-    const { id } = this.#options;
-    const { group: main, replicas } = host;
-    return new BackupService({
-      nodeId: id,
-      cluster: {
-        id: () => main.store.state.clusterId,
-        catalogue: () => main.store.catalogue,
-        wallMs: () => main.wallMs,
-        isUp: (member) => host.addresses.isUp(member),
-        addressOf: (nodeId) => host.addresses.of(nodeId),
-      },
-      admin,
-      reader: new ReplicaReader({
-        replicaOf(group) {
-          const [service, hosted] = [router.find(group), replicas.get(group)];
-          return service && hosted &&
-            { gate: service.gate, hasLeader: service.leader !== "", hosted };
-        },
-        commandsApplied: () =>
-          replicas.all.reduce(
-            (sum, { group }) => sum + group.commandsApplied,
-            0,
-          ),
-        scheduler: this.#scheduler,
-      }),
-      relay: relayBackup.bind(null, this.#server.proxy),
-    });
   }
 
   // ---------------------------------------------------------------- end
@@ -671,6 +592,94 @@ export class Node {
     this.#scheduler.stop();
     this.#ended.resolve(error);
   }
+}
+
+/** Creates the administration service, and a key-value service for each open replica. */
+function openServices(
+  host: NodeHost,
+  { config, id, logger, resources, sampler }: NodeOptions & {
+    resources: NodeResources;
+    sampler: RequestSampler;
+  },
+): Pick<Services, "admin" | "router"> {
+  const catalogue = () => host.defaultGroup.catalogue;
+  const shared = {
+    settings: config.settings,
+    isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
+    audit: new Audit((text, fields) => logger.info(text, fields)),
+  };
+  const admin = new AdminService(host.group, {
+    ...shared,
+    nodes: config.nodes,
+    mayReach,
+    healthOf: (group) => host.redundancy.healthOf(group),
+    state: () => host.balancing.state,
+    finalize: () => host.version.finalize(),
+  });
+  const readQueue = new ReadQueue(resources);
+  const router = new DatabaseRouter({
+    nodeId: id,
+    requestTimeoutMs: config.settings.requestTimeoutMs,
+    catalogue,
+    isConnected: (hostId) => host.addresses.isUp(hostId),
+    addressOf: (nodeId) => host.addresses.of(nodeId),
+    readiness: () => host.health.readiness,
+  });
+  const opened = ({ group, disk: storage, database }: HostedReplica) => {
+    const service = new KeyValueService(group, {
+      ...shared,
+      catalogue,
+      database,
+      users: group.id === DEFAULT ? null : host.users,
+      bytes: () => storage.rows.usedBytes,
+      memoryRefusal: () => host.memory.refusal,
+      isDiskExhausted: () => storage.exhausted,
+      readQueue,
+      sample: sampler.of(database),
+    });
+    router.add(group.id, service);
+  };
+  host.replicas.observe({
+    opened,
+    closed: ({ id }) => sampler.forget(router.remove(id)),
+    readsOf: ({ id }) => router.readsOf(id),
+  });
+  return { admin, router };
+}
+
+/** Connects the service for backups to the parts of a node. */
+function backupsOf(
+  host: NodeHost,
+  { nodeId, admin, router, proxy, scheduler }:
+    & Pick<Services, "admin" | "router">
+    & { nodeId: string; proxy: GrpcServer["proxy"]; scheduler: Scheduler },
+): BackupService {
+  const { defaultGroup: main, replicas } = host;
+  return new BackupService({
+    nodeId,
+    cluster: {
+      id: () => main.clusterId,
+      catalogue: () => main.catalogue,
+      wallMs: () => main.wallMs,
+      isUp: (member) => host.addresses.isUp(member),
+      addressOf: (nodeId) => host.addresses.of(nodeId),
+    },
+    admin,
+    reader: new ReplicaReader({
+      replicaOf(group) {
+        const [service, hosted] = [router.find(group), replicas.get(group)];
+        return service && hosted &&
+          { gate: service.gate, hasLeader: service.leader !== "", hosted };
+      },
+      commandsApplied: () =>
+        replicas.all.reduce(
+          (sum, { group }) => sum + group.commandsApplied,
+          0,
+        ),
+      scheduler,
+    }),
+    relay: relayBackup.bind(null, proxy),
+  });
 }
 
 /** Connects etcd's alarms and its `Maintenance` service to the parts of a node. */
