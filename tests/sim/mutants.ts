@@ -225,9 +225,9 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 3,
     what: "a leader counts its own copy before it is durable",
     file: "cluster/group/group.ts",
-    find: "this.#submit();\n    this.#requests.startReadRound();",
+    find: "this.#submit();\n    requests.startReadRound();",
     replace:
-      'this.#submit();\n    const index = this.#disk.lastIndex;\n    this.#step({ type: "persisted", index, term: this.#disk.term(index) });\n    this.#requests.startReadRound();',
+      'this.#submit();\n    const index = this.#disk.lastIndex;\n    this.#step({ type: "persisted", index, term: this.#disk.term(index) });\n    requests.startReadRound();',
   },
   {
     name: "vote-for-shorter-log",
