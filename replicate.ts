@@ -51,6 +51,16 @@ import { ForwardedReads } from "./replicate/read_index.ts";
 import type { MemberProgress, ReplicaStatus } from "./replicate/status.ts";
 import { TermAndVote } from "./replicate/term_and_vote.ts";
 
+/**
+ * The kinds of requests for votes:
+ *
+ * - `preVote` asks whether this replica could win, without raising any term. Without it, a replica
+ *   that was cut off would return with a higher term and depose a healthy leader (Raft thesis,
+ *   9.6).
+ * - `election` asks for real votes in a new term, after a majority has granted the pre-vote.
+ * - `transfer` is an election that the leader has asked for. It skips the pre-vote, and replicas
+ *   vote although they still hear that leader (Raft thesis, 3.10).
+ */
 type Campaign = "preVote" | "election" | "transfer";
 
 /**
@@ -259,8 +269,9 @@ export class Replica implements ReplicaStatus {
   }
 
   /**
-   * Only the timing differs from a timeout: followers that still hear the leader ignore the
-   * pre-vote.
+   * The connection from the leader has ended, so its process has probably died: campaigns without
+   * waiting for the election timeout. If the leader is alive after all, the followers that still
+   * hear it ignore the pre-vote, and nothing changes.
    */
   #disconnected(member: MemberId): void {
     if (this.#role !== "follower" || member !== this.#leader) return;
@@ -287,7 +298,7 @@ export class Replica implements ReplicaStatus {
   #persisted(position: { term: Term; index: Index }): void {
     if (this.#log.persisted(position)) {
       this.#termAndVote.persisted();
-      // A replica's own vote counts once it is durable, like any other.
+      // A candidate counts its own vote only once that vote is durable, as it does all other votes.
       if (this.#role === "candidate" && !this.#election.hasVoteFrom(this.id)) {
         this.#countVote(this.id, true);
       }
@@ -375,8 +386,9 @@ export class Replica implements ReplicaStatus {
   }
 
   /**
-   * Compares the message's term with this replica's (Raft paper, 5.1); false if the message needs
-   * no further processing.
+   * Compares the term of a message with this replica's term (Raft thesis, 3.3). A higher term makes
+   * this replica a follower, and a lower term is rejected. Returns false if the message needs no
+   * further processing.
    */
   #checkTerm(message: CoreMessage): boolean {
     if (message.term < this.term) {
@@ -385,11 +397,13 @@ export class Replica implements ReplicaStatus {
     }
     if (message.term === this.term) return true;
     if (message.type === "vote") {
-      // Ignore vote requests while the leader is alive (Raft thesis, 4.2.3).
+      // Ignore vote requests while the leader is alive. Otherwise, a removed member, which gets no
+      // more heartbeats, could depose the leader again and again (Raft thesis, 4.2.3).
       if (this.#hasLiveLeader && !message.transfer) return false;
       if (message.preVote) return true; // A pre-vote changes no state.
     }
-    // A granted pre-vote has the term in which this replica would campaign.
+    // A granted pre-vote carries the term in which this replica would campaign. Nobody is in that
+    // term yet, so it is no reason to step down.
     if (message.type === "voteReply" && message.preVote && message.granted) {
       return true;
     }
@@ -401,9 +415,9 @@ export class Replica implements ReplicaStatus {
   }
 
   /**
-   * Replies with the newer term. Without that reply, a leader of an old term wouldn't step down
-   * even though this replica rejects its appends, and a candidate of an old term would repeat its
-   * request forever.
+   * Tells the sender of an outdated message the current term. Without that reply, a leader of an
+   * old term would keep sending appends instead of stepping down, and a candidate of an old term
+   * would repeat its request forever.
    */
   #rejectOldTerm(message: CoreMessage): void {
     const { from, type } = message;
@@ -429,14 +443,20 @@ export class Replica implements ReplicaStatus {
   }
 
   /**
-   * Does not check whether the candidate or this replica is a voter: this replica's configuration
-   * may be out of date, and refusing could leave the cluster without a leader (Raft thesis, 4.1).
+   * Grants at most one vote in each term, and only to a candidate whose log is at least as
+   * up-to-date as this log. So every leader has all committed entries (Raft thesis, 3.6.1).
+   *
+   * It doesn't matter whether the candidate or this replica is a voter: this replica's
+   * configuration may be out of date, and refusing could leave the cluster without a leader (Raft
+   * thesis, 4.1).
    */
   #onVote(message: Received<"vote">): void {
     const { from, preVote, lastIndex, lastTerm } = message;
     if (preVote && this.#role === "preCandidate" && this.#election.isEarly) {
-      // All followers lose the connection at the same moment, and would split the votes. So only
-      // the best one goes on. It asks again, since the rival may have heard the leader until now.
+      // When the leader dies, all followers lose its connection and campaign at the same moment,
+      // which would split the votes. So the lower-ranked of two rivals gives up. The other asks
+      // again, because the rival may have ignored the first request while it still heard the
+      // leader.
       if (this.#outranks(message)) return this.#requestVote(from, "preVote");
       this.#becomeFollower(this.term, null);
     }
@@ -478,6 +498,7 @@ export class Replica implements ReplicaStatus {
 
   // Roles.
 
+  /** True if this replica leads, or has heard its leader within the minimum election timeout. */
   get #hasLiveLeader(): boolean {
     return this.#leader !== null && this.#election.isWithinMinimumTimeout;
   }
@@ -505,14 +526,15 @@ export class Replica implements ReplicaStatus {
   }
 
   /**
-   * Requests votes if this replica may lead. Unlike in etcd's raft, configuration entries don't
-   * have to be applied first, because the last one in the log is in effect.
+   * Requests votes, if this replica may lead. In etcd's raft, a replica must first apply all
+   * committed configuration entries. That isn't needed here, because a configuration is in effect
+   * as soon as it is in the log.
    */
   #campaign(kind: Campaign): void {
     if (this.#role === "leader" || this.#follower.isInstalling) return;
     if (!this.#history.mayCampaign(this.id)) {
-      // Forget a silent leader anyway. Otherwise, this replica would keep refusing to vote for its
-      // successor.
+      // A learner doesn't campaign, but must forget a silent leader. It may be a voter in a
+      // configuration that it hasn't received yet, and would otherwise refuse to vote in this term.
       if (this.#leader !== null && !this.#hasLiveLeader) {
         this.#becomeFollower(this.term, null);
       }
@@ -550,6 +572,7 @@ export class Replica implements ReplicaStatus {
     );
   }
 
+  /** Counts a vote. A won pre-vote starts the election, and a won election the leadership. */
   #countVote(from: MemberId, granted: boolean): void {
     const { configuration } = this;
     const result = this.#election.countVote(from, { granted, configuration });
@@ -575,8 +598,8 @@ export class Replica implements ReplicaStatus {
   // The effects at the end of each step.
 
   /**
-   * Emits one effect for the hard state and the entries, so that no entry becomes durable before
-   * its term.
+   * Tells the group to write the new entries and a new term or vote. They share one effect, so that
+   * a crash can't leave an entry on disk whose term is higher than the saved term.
    */
   #persist(): void {
     const unwritten = this.#log.takeUnwritten();
@@ -598,6 +621,7 @@ export class Replica implements ReplicaStatus {
     this.#outbox.emit({ type: "role", ...now });
   }
 
+  /** Hands the group the next committed entries, unless a snapshot is about to replace them. */
   #apply(): void {
     if (this.#follower.isInstalling) return;
     const entries = this.#log.takeCommitted(this.#options.applyBytesMax);

@@ -25,7 +25,10 @@ import type {
 } from "./message.ts";
 import type { LogStorage } from "./log.ts";
 
-/** The state of a replica. A learner is a follower that never campaigns. */
+/**
+ * The role of a replica. A pre-candidate asks whether it could win before it starts an election. A
+ * learner has the role of a follower, but never campaigns.
+ */
 export type Role = "leader" | "follower" | "candidate" | "preCandidate";
 
 /** The messages that the core processes; the group handles the others itself. */
@@ -58,9 +61,9 @@ export type MessageBody = Message extends infer M
 export interface ReplicaOptions {
   readonly id: MemberId;
   readonly storage: LogStorage;
-  /** As read from disk; term 0 and no vote for a new member. */
+  /** The term, vote and commit index on disk; term 0 and no vote for a new member. */
   readonly hardState: HardState;
-  /** As read from disk: every entry up to here is contained in the state. */
+  /** The index of the last entry that the store on disk has applied. */
   readonly applied: Index;
   /**
    * The configuration at `configurationIndex`. It must be committed: the bootstrap configuration,
@@ -68,27 +71,27 @@ export interface ReplicaOptions {
    */
   readonly configuration: Configuration;
   /**
-   * 0 for the bootstrap configuration. The replica scans the storage for later configuration
-   * entries.
+   * The index at which `configuration` is in effect; 0 for the bootstrap configuration. The replica
+   * scans the log for configuration entries after this index.
    */
   readonly configurationIndex: Index;
   /** Seeds the election timeouts. Members with the same seed still draw different timeouts. */
   readonly seed: number;
-  /** Each election timeout is drawn from [min, 2 * min). */
+  /** The shortest election timeout. Each timeout is drawn at random from [min, 2 * min). */
   readonly electionTicksMin: number;
-  /** Less than `electionTicksMin`, usually a tenth of it. */
+  /** The ticks between two heartbeats. Less than `electionTicksMin`, usually a tenth of it. */
   readonly heartbeatTicks: number;
-  /** Per append message. A larger entry is sent in its own message. */
+  /** The most bytes of entries in one append. A larger entry is sent in a message of its own. */
   readonly appendBytesMax: number;
-  /** Per follower: unacknowledged appends. */
+  /** The most appends that a leader sends to a follower without an acknowledgement. */
   readonly inflightMessagesMax: number;
-  /** Per follower: bytes of the entries in unacknowledged appends. */
+  /** A leader stops sending to a follower while this many bytes are unacknowledged. */
   readonly inflightBytesMax: number;
   /** Bytes of uncommitted entries beyond which a leader refuses proposals. */
   readonly uncommittedBytesMax: number;
-  /** Per apply effect. A larger entry is emitted in its own effect. */
+  /** The most bytes of entries in one "apply" effect. A larger entry gets an effect of its own. */
   readonly applyBytesMax: number;
-  /** Applied entries that stay in memory; older ones are read from `storage`. Default: 8 MiB. */
+  /** The bytes of entries to cache in memory; older entries come from `storage`. Default: 8 MiB. */
   readonly recentBytesMax?: number;
 }
 
@@ -98,7 +101,8 @@ export type Input =
   | { readonly type: "message"; readonly message: CoreMessage }
   | {
     /**
-     * Proposes one batch entry, which is appended at the new `lastIndex` or refused with "refused".
+     * Proposes an entry with this data. The leader appends it at the end of the log, or emits a
+     * "refused" effect.
      */
     readonly type: "propose";
     readonly data: Uint8Array;
@@ -113,23 +117,26 @@ export type Input =
   }
   | {
     /**
-     * Ends the inputs of a Ready cycle and sends the messages they require. A follower that needs
-     * no entries gets a message just for a new commit index only up to `announceCommit`. Later
-     * commit indexes are sent along with the next entries, or by a later flush.
+     * Makes a leader send the appends and heartbeats that the inputs since the last flush call for.
+     *
+     * Every append carries the commit index. A follower that needs no entries gets an empty append
+     * only if it doesn't know yet that `announceCommit` is committed. So the group can let a higher
+     * commit index wait for the next entries, and save a message.
      */
     readonly type: "flush";
     readonly announceCommit: Index;
     /**
-     * Sends only to the followers whose answers made up the last majority, unless heartbeats are
-     * due. A follower that is catching up still gets entries. The next flush without this option
-     * sends the rest. Default: false.
+     * If true, the leader sends only to the followers that were in the last majority, which is
+     * enough to commit and saves messages. It still sends to all followers if heartbeats are due,
+     * and sends entries to a follower that is catching up. The next flush without this option sends
+     * what was held back. Default: false.
      */
     readonly isThrifty?: boolean;
   }
   | {
     /**
-     * The last term and vote that were emitted are durable, and so is the log up to the entry with
-     * this index and term.
+     * An fsync has ended. The term and the vote of the last "persist" effect are durable, and so is
+     * the log up to the entry with this index and term.
      */
     readonly type: "persisted";
     readonly term: Term;
@@ -138,7 +145,8 @@ export type Input =
   | { readonly type: "applied"; readonly index: Index }
   | {
     /**
-     * The connection from a member has ended. If it is the leader, the replica asks for pre-votes.
+     * The connection from a member has ended. If that member is the leader, this replica campaigns
+     * without waiting for the election timeout.
      */
     readonly type: "disconnected";
     readonly member: MemberId;
@@ -185,8 +193,9 @@ export type Input =
   }
   | {
     /**
-     * The group has durably replaced its state with this snapshot. It must keep its own hard state
-     * and never take the term and vote in the leader's file.
+     * The group has durably replaced its state with this snapshot. The snapshot is a copy of the
+     * leader's file, but the group must keep its own term and vote: with the leader's, this replica
+     * could vote twice in a term.
      */
     readonly type: "snapshotInstalled";
     readonly meta: SnapshotMeta;
@@ -198,7 +207,7 @@ export type Effect =
     /** Write the hard state and the entries. They become durable together, with the next sync. */
     readonly type: "persist";
     readonly hardState: HardState | null;
-    /** Delete the entries from this index on first; null if there are none to delete. */
+    /** Before the write, delete the entries from this index on; null if none must be deleted. */
     readonly truncateFrom: Index | null;
     readonly entries: readonly Entry[];
   }
@@ -210,8 +219,8 @@ export type Effect =
   | { readonly type: "send"; readonly message: Message }
   | {
     /**
-     * Apply these committed entries. Each entry is emitted once, in order; the next ones follow
-     * after the "applied" input.
+     * Apply these committed entries. Each entry is emitted once, in order. The core emits no more
+     * entries until an "applied" input has covered these entries.
      */
     readonly type: "apply";
     readonly entries: readonly Entry[];

@@ -1,5 +1,7 @@
 /**
- * The election timeout, drawn at random from a seed, and the votes of the current campaign.
+ * The election timer of a replica, and the votes of its current campaign. Timeouts are random, so
+ * that one replica usually campaigns and wins before the others begin (Raft thesis, 3.4). They are
+ * drawn from a seed, so that a simulated run can be repeated.
  *
  * @module
  */
@@ -14,14 +16,14 @@ export class Election {
    */
   #isEarly = false;
   readonly #ticksMin: number;
-  /** The votes of the current election or pre-election. */
+  /** For each member that has answered in this campaign, whether it has granted its vote. */
   readonly #votes = new Map<MemberId, boolean>();
   /**
    * Ticks since the last message from the leader, the last vote granted, or the start of a
    * campaign.
    */
   #elapsedTicks = 0;
-  /** In [ticksMin, 2 * ticksMin). */
+  /** The current election timeout, in [ticksMin, 2 * ticksMin). */
   #timeoutTicks = 0;
   #randomState: number;
 
@@ -40,7 +42,10 @@ export class Election {
     this.#isEarly = true;
   }
 
-  /** True if the timer was restarted so recently that no follower can have timed out yet. */
+  /**
+   * True if less than the shortest election timeout has passed since the timer was restarted. A
+   * follower that has heard its leader this recently takes the leader to be alive.
+   */
   get isWithinMinimumTimeout(): boolean {
     return this.#elapsedTicks < this.#ticksMin;
   }
@@ -57,8 +62,8 @@ export class Election {
   }
 
   /**
-   * Starts over in a new role. Draws a new timeout, so that split votes don't repeat (Raft paper,
-   * 5.2).
+   * Call when the role changes. Forgets the votes, and draws a new timeout, so that two candidates
+   * that have split the votes don't collide again (Raft thesis, 3.4).
    */
   reset(): void {
     this.#votes.clear();
@@ -93,7 +98,8 @@ export class Election {
   }
 
   #drawTimeout(): void {
-    // mulberry32: 32 bits of state are enough to keep the timeouts of a few replicas apart.
+    // The random number generator mulberry32. Its 32 bits of state are enough to keep the timeouts
+    // of a few replicas apart.
     this.#randomState = (this.#randomState + 0x6d2b79f5) | 0;
     let x = this.#randomState;
     x = Math.imul(x ^ (x >>> 15), x | 1);

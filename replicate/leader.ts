@@ -76,13 +76,24 @@ export class Leader {
   /** All other members of the configuration in effect. */
   readonly #followers = new Map<MemberId, Progress>();
   readonly #reads = new ReadRounds();
-  /** Sizes of the uncommitted batches that this leader appended. */
+  /**
+   * The sizes of the batches that this leader has appended but not committed. Without a limit on
+   * them, a leader without a majority would fill its memory and its disk.
+   */
   readonly #uncommitted = new Inflights();
-  /** Index of the empty entry that starts this leader's term. */
+  /**
+   * The index of the empty entry with which this leader began its term. Committing that entry
+   * commits all earlier entries, even if no client writes (Raft thesis, 6.4).
+   */
   readonly #termStartIndex: Index;
+  /** Ticks since heartbeats last became due. */
   #heartbeatElapsed = 0;
+  /** True if the next flush sends heartbeats. A new leader announces itself at once. */
   #isHeartbeatDue = true;
-  /** The current leadership transfer. */
+  /**
+   * The leadership transfer in progress, or null (Raft thesis, 3.10). The leader takes no proposals
+   * meanwhile, so that the target can catch up, and gives up after an election timeout.
+   */
   #handover:
     | { target: MemberId; ticks: number; isTimeoutNowSent: boolean }
     | null = null;
@@ -107,16 +118,17 @@ export class Leader {
     return this.#handover !== null;
   }
   /**
-   * True once an entry of this term is committed. Until then, this leader doesn't commit entries of
-   * earlier terms either (Raft paper, 5.4.2).
+   * True once an entry of this term is committed. Until then, this leader's commit index may be
+   * lower than what earlier leaders have committed.
    */
   get hasCommittedInTerm(): boolean {
     return this.#host.log.commit >= this.#termStartIndex;
   }
 
   /**
-   * Makes heartbeats due, and resigns if no majority has responded within an election timeout
-   * (check-quorum; Raft thesis, 6.2).
+   * Advances the timers for heartbeats and for a transfer. Resigns if no majority has responded
+   * within an election timeout, so that the clients of a leader that is cut off look for another
+   * node (check-quorum; Raft thesis, 6.2).
    */
   tick(): void {
     const { electionTicksMin, heartbeatTicks } = this.#options;
@@ -145,7 +157,8 @@ export class Leader {
     for (const [id, follower] of this.#followers) {
       if (hasNewRound) follower.roundBegan();
       if (mayWithhold && !follower.isPrompt) {
-        // With only one window of entries for each pause, the follower might never catch up.
+        // A follower that is catching up gets entries anyway. If it got only one full set of
+        // appends each time the leader stops being thrifty, it might never catch up.
         if (follower.isBehind) {
           this.#replicateTo(id, follower, { announceCommit });
         }
@@ -160,7 +173,7 @@ export class Leader {
     this.#answerReads();
   }
 
-  /** True if the last flush has left out entries or a read round that a request may need. */
+  /** True if a follower lacks entries or a read round that a flush may send now. */
   get isWithholding(): boolean {
     const { lastIndex } = this.#host.log;
     return this.#followers.values().some((follower) =>
@@ -186,8 +199,9 @@ export class Leader {
   }
 
   /**
-   * What a membership change must wait for; null if nothing. A learner that is to be promoted must
-   * have responded to the last heartbeat: if it is dead, its vote may be missing for a majority.
+   * Why a membership change must wait; null if it may begin. Only one change runs at a time, since
+   * two overlapping changes could have disjoint majorities. And a learner is promoted only if it
+   * has responded to the last heartbeat: as a dead voter, it could cost the group its majority.
    */
   busyWith(
     { promote = [], demote = [], remove = [] }: ConfigurationChange,
@@ -208,7 +222,9 @@ export class Leader {
     if (silent !== undefined) {
       return `${silent} has not responded to the last heartbeat`;
     }
-    // A new leader counts all followers as active at first, even its dead predecessor.
+    // A new leader counts all followers as active at first, even its dead predecessor. So wait
+    // until a majority of the future voters has really responded. Otherwise, the change could
+    // remove a healthy voter and leave no majority.
     const next = [...latest.configuration.voters, ...promote]
       .filter((id) => !remove.includes(id) && !demote.includes(id));
     const active = next.filter((id) => this.#isActive(id));
@@ -239,8 +255,8 @@ export class Leader {
   }
 
   /**
-   * Starts a leadership transfer, to the most advanced voter if `target` is null. Ignores a target
-   * that can't lead.
+   * Starts a leadership transfer (Raft thesis, 3.10). If `target` is null, the active voter with
+   * the longest log takes over. Ignores a target that isn't a voter.
    */
   transfer(target: MemberId | null): void {
     const to = target ?? this.#mostAdvancedVoter();
@@ -253,9 +269,12 @@ export class Leader {
   }
 
   /**
-   * Accepts a read. A follower that forwards a read in this term had not voted for a later leader
-   * when the read began. If that follower and this leader are a majority, no later leader existed
-   * then, and the read needs no heartbeat round.
+   * Accepts a linearizable read, of this replica or forwarded by a follower. It usually waits for a
+   * read round (see `read_index.ts`).
+   *
+   * But a follower that forwards a read in this term had not voted for a later leader when the read
+   * began. If that follower and this leader are a majority, no later leader existed then, and the
+   * read is answered at once.
    */
   read(read: Read): void {
     const { log, history, id } = this.#host;
@@ -269,6 +288,7 @@ export class Leader {
     else if (!this.#reads.add(read, index)) this.#loseRead(read);
   }
 
+  /** Call when a follower has acknowledged that its disk has this leader's log up to `index`. */
   appendReply(from: MemberId, index: Index): void {
     const follower = this.#heardFrom(from);
     if (follower === undefined) return;
@@ -283,6 +303,10 @@ export class Leader {
     this.#sendTimeoutNow();
   }
 
+  /**
+   * Call when a follower lacks the entry at `rejected.index`, which preceded an append. The hint is
+   * the last entry of the follower that may match this log.
+   */
   appendReject(
     from: MemberId,
     rejected: { index: Index; hintIndex: Index; hintTerm: number },
@@ -296,6 +320,7 @@ export class Leader {
     follower.rejected(rejected.index, hint.index);
   }
 
+  /** Call when a follower has replied to a heartbeat, which confirms the read round in it. */
   heartbeatReply(from: MemberId, readRound: number): void {
     const follower = this.#heardFrom(from);
     if (follower === undefined) return;
@@ -387,6 +412,7 @@ export class Leader {
     return follower;
   }
 
+  /** Sends a follower as many appends as its progress allows. */
   #replicateTo(
     id: MemberId,
     follower: Progress,
@@ -420,7 +446,10 @@ export class Leader {
     }
   }
 
-  /** Requests a snapshot for the follower, unless it is inactive and couldn't receive it. */
+  /**
+   * Requests a snapshot for a follower whose next entry is no longer in the log. An inactive
+   * follower gets none: making a snapshot is expensive, and it probably wouldn't arrive.
+   */
   #startSnapshot(id: MemberId, follower: Progress): void {
     if (!this.#isActive(id)) return;
     follower.becomeSnapshot();
@@ -430,13 +459,17 @@ export class Leader {
   #sendHeartbeat(id: MemberId, follower: Progress): void {
     this.#host.outbox.send(id, {
       type: "heartbeat",
-      // At most `match`: after that index, the follower's log may differ from the leader's log.
+      // A heartbeat doesn't compare the logs, so it commits only what the follower has
+      // acknowledged. After that index, the follower may have entries of another leader.
       commit: Math.min(follower.match, this.#host.log.commit),
       readRound: this.#reads.round,
     });
   }
 
-  /** Call when another copy of an entry is durable, also the leader's own copy. */
+  /**
+   * Commits the entries that a majority has on disk. Call when a follower has acknowledged more, or
+   * when more of this leader's own log is durable.
+   */
   maybeCommit(): void {
     const { id, log, history } = this.#host;
     const index = committedIndex(
@@ -444,7 +477,8 @@ export class Leader {
       (member) =>
         member === id ? log.stable : this.#followers.get(member)?.match ?? 0,
     );
-    // An entry of an earlier term is not committed by counting its copies (Raft paper, 5.4.2).
+    // An entry of an earlier term can still be replaced although a majority has it. It is committed
+    // only together with an entry of this term (Raft thesis, 3.6.2).
     if (index < this.#termStartIndex) return;
     const hadCommittedInTerm = this.hasCommittedInTerm;
     if (!this.#host.writer.commitTo(index)) return;
@@ -457,8 +491,9 @@ export class Leader {
   }
 
   /**
-   * Leaves a joint configuration as soon as it is committed, even if an earlier leader started the
-   * change. Steps down if this replica no longer votes.
+   * Continues a membership change whose latest entry is committed, even if an earlier leader began
+   * it. After a joint configuration, it appends the final configuration. After the final
+   * configuration, this replica steps down if it is no longer a voter (Raft thesis, 4.2.2).
    */
   #configurationCommitted(): void {
     const { id, log, history } = this.#host;
@@ -470,7 +505,8 @@ export class Leader {
         configuration: leaveJoint(configuration),
       });
     } else if (!isVoter(configuration, id)) {
-      // Removed or demoted. The successor doesn't have to wait for its election timeout.
+      // Tell a successor to campaign at once, so that the group doesn't wait for an election
+      // timeout.
       const successor = this.#mostAdvancedVoter();
       if (successor !== null) {
         this.#host.outbox.send(successor, { type: "timeoutNow" });
@@ -499,6 +535,9 @@ export class Leader {
     else this.#host.outbox.send(from, { type: "readIndexReply", id });
   }
 
+  /**
+   * Tells the target of a transfer to campaign, once it has the whole log and can therefore win.
+   */
   #sendTimeoutNow(): void {
     if (this.#handover === null || this.#handover.isTimeoutNowSent) return;
     const { target } = this.#handover;
@@ -531,6 +570,7 @@ export class Leader {
     return this.#followers.get(id)?.silentTicks ?? Infinity;
   }
 
+  /** Refuses the promotion of a learner that is unreachable or far behind (Raft thesis, 4.2.1). */
   #checkCaughtUp(id: MemberId): void {
     const follower = this.#followers.get(id);
     const behind = this.#host.log.lastIndex - (follower?.match ?? 0);
@@ -544,6 +584,7 @@ export class Leader {
     }
   }
 
+  /** Forgets former members, and begins to probe each new member at the index `next`. */
   #updateFollowers(next: Index, silentTicks: number): void {
     const members = membersOf(this.#host.history.latest.configuration);
     for (const id of this.#followers.keys()) {

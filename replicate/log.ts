@@ -44,19 +44,21 @@ export interface Position {
   readonly term: Term;
 }
 
-/** Entries to write, after deleting everything from `truncateFrom` on (null: nothing to delete). */
+/** What the next "persist" effect must write. */
 interface Unwritten {
+  /** Delete the entries from this index on before the write; null if none must be deleted. */
   readonly truncateFrom: Index | null;
   readonly entries: readonly Entry[];
 }
 
 /**
- * Durable and applied entries stay in memory up to this size, for followers that are slightly
- * behind.
+ * The log caches its newest entries in memory up to this size, so that the leader needn't read the
+ * disk for a follower that is slightly behind. Entries that aren't durable or aren't applied yet
+ * stay in memory in any case.
  */
 const RECENT_BYTES_MAX = 8 * 1024 * 1024;
 
-/** The size of an entry for all limits: its data plus a constant. */
+/** The size of an entry as all limits count it: its content, plus a constant for the header. */
 export function entryBytes(entry: Entry): number {
   switch (entry.type) {
     case "empty":
@@ -75,23 +77,35 @@ export class Log {
   readonly #storage: LogStorage;
   readonly #recentBytesMax: number;
   /**
-   * Precedes the first entry: (0, 0), or the last entry dropped by compaction or replaced by a
-   * snapshot.
+   * The index and term of the entry before the first: (0, 0) in a new log, otherwise the last entry
+   * that was dropped or that a snapshot includes. An append of the first entry is checked against
+   * it.
    */
   #base: Position;
-  /** Entries from `#recentFirst` to the end; contains every entry that isn't durable yet. */
+  /**
+   * The entries from the index `#recentFirst` to the end of the log. They include every entry that
+   * isn't durable yet.
+   */
   #recent: Entry[] = [];
   #recentFirst: Index;
   #recentBytes = 0;
   /**
-   * Where the next persist effect must truncate entries that were emitted before; null if nowhere.
+   * The lowest index at which an entry was replaced after the group had been told to write it; null
+   * if there is none. The next "persist" effect deletes the entries on disk from there on.
    */
   #truncateFrom: Index | null = null;
+  /** The group has been told to write the log up to this index. */
   #emitted: Index;
-  /** Everything up to here is durable on this replica. */
+  /** The log is durable on this replica up to this index. It falls if entries are replaced. */
   #stable: Index;
+  /**
+   * The highest index that is known to be committed. It never falls, and no entry up to it is ever
+   * replaced.
+   */
   #commit: Index;
+  /** The group has been told to apply the log up to this index. */
   #applying: Index;
+  /** The group has reported that its store has applied the log up to this index. */
   #applied: Index;
 
   constructor(
@@ -152,14 +166,17 @@ export class Log {
   }
 
   /**
-   * True if the log has the entry (index, term), and therefore all that precede it (log matching).
+   * True if this log has an entry with this index and term. Two logs that share such an entry are
+   * equal up to that entry (Log Matching; Raft thesis, 3.5).
    */
   has({ index, term }: Position): boolean {
     return this.term(index) === term;
   }
 
   /**
-   * True if a log that ends in `last` is at least as up-to-date as this log (Raft paper, 5.4.1).
+   * True if a log that ends in `last` is at least as up-to-date as this log: its last term is
+   * higher, or the same and the log is no shorter. Only such a candidate gets a vote (Raft thesis,
+   * 3.6.1).
    */
   isUpToDate(last: Position): boolean {
     return last.term > this.lastTerm ||
@@ -201,8 +218,8 @@ export class Log {
   }
 
   /**
-   * The position in `entries` of the first entry that is missing here or has another term here;
-   * `entries.length` if there is none.
+   * The offset in `entries` of the first entry that this log lacks, or has with another term;
+   * `entries.length` if this log has them all.
    */
   findConflict(entries: readonly Entry[]): number {
     const position = entries.findIndex((entry) => !this.has(entry));
@@ -210,9 +227,10 @@ export class Log {
   }
 
   /**
-   * The last position at or below `index` whose term is at most `term`: where this log may match
-   * one that has `term` at `index`. Skips whole terms, so that a leader finds the match in about as
-   * many round trips as there are conflicting terms (as etcd's raft does).
+   * Another log has an entry of `term` at `index`. Returns the last entry at which this log may
+   * match that log: the last entry at or below `index` whose term is at most `term`. Terms never
+   * fall along a log, so no entry with a higher term can match. A leader thus finds the match in
+   * about one round trip per conflicting term, instead of one per entry (as in etcd's raft).
    *
    * ```text
    *   leader    1 3 3 3 5 5 5 5 5
@@ -228,7 +246,7 @@ export class Log {
     return at === this.#base.index ? this.#base : { index: at, term: 0 };
   }
 
-  /** Appends entries. They replace everything from the first one's index on. */
+  /** Appends entries. They replace all entries from the first new index on. */
   append(entries: readonly Entry[]): void {
     const from = entries[0]?.index;
     if (from === undefined) return;
@@ -265,8 +283,9 @@ export class Log {
   }
 
   /**
-   * Call when everything up to (index, term) is durable. Ignored if that entry was replaced after
-   * it was written. Returns true if everything emitted is durable.
+   * Call when an fsync has made the log durable up to this entry. Ignored if the entry was replaced
+   * during the fsync, since the new entry at that index isn't durable yet. Returns true if all
+   * entries that the group was told to write are durable.
    */
   persisted({ index, term }: Position): boolean {
     if (index > this.#emitted || !this.has({ index, term })) return false;
@@ -286,7 +305,10 @@ export class Log {
     return true;
   }
 
-  /** Returns the next committed entries to apply; none while earlier ones are being applied. */
+  /**
+   * Returns the next committed entries to apply. Returns none while the group is still applying the
+   * previous entries, which bounds the memory for a large backlog.
+   */
   takeCommitted(bytesMax: number): Entry[] {
     if (this.#applying !== this.#applied) return [];
     if (this.#applying === this.#commit) return [];
@@ -322,8 +344,8 @@ export class Log {
   }
 
   /**
-   * Starts a new log after a snapshot. Keeps no entry, because entries after the snapshot may
-   * conflict with it.
+   * Starts an empty log after a snapshot. No entry is kept, because this log didn't match the
+   * snapshot, so its later entries may be wrong, too.
    */
   reset({ index, term }: SnapshotMeta): void {
     assert(
@@ -356,8 +378,8 @@ export class Log {
   }
 
   assertInvariants(): void {
-    const { base, applied, applying, commit } = this.dump();
-    const { lastIndex } = this;
+    const { base, applying } = this.dump();
+    const { applied, commit, lastIndex } = this;
     assert(
       0 <= base.index && base.index <= applied && applied <= applying &&
         applying <= commit && commit <= lastIndex,
@@ -373,6 +395,7 @@ export class Log {
     );
   }
 
+  /** Removes the entries from `from` on, which conflict with the log of the leader. */
   #truncate(from: Index): void {
     if (from <= this.#emitted) {
       this.#truncateFrom = Math.min(from, this.#truncateFrom ?? from);
@@ -389,7 +412,7 @@ export class Log {
   #trimRecent(): void {
     if (this.#recentBytes <= this.#recentBytesMax) return;
     const settled = Math.min(this.#stable, this.#applied);
-    // Drop a quarter at once, because each removal moves the rest of the array.
+    // Drop a quarter of the cache at once, because each removal moves the rest of the array.
     const target = this.#recentBytesMax * 3 / 4;
     let bytes = this.#recentBytes;
     let count = 0;

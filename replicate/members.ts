@@ -46,7 +46,10 @@ export function simpleConfiguration(
   return normalized({ voters, votersOutgoing: [], learners, learnersNext: [] });
 }
 
-/** Sorts the members, and leaves out empty optional fields and the places of former members. */
+/**
+ * Brings a configuration into its canonical form: sorts the members, and leaves out empty optional
+ * fields and the addresses of former members.
+ */
 function normalized(draft: Configuration): Configuration {
   const { learnersHeld: held = [], places: known = [] } = draft;
   const members = membersOf(draft);
@@ -96,7 +99,9 @@ export function placeOf(
 }
 
 /**
- * The highest index that a majority has reached; in a joint configuration, a majority of each half.
+ * The highest index that a majority of the voters has reached. A joint configuration needs a
+ * majority of the old voters and a majority of the new voters, so that neither set can decide alone
+ * (Raft thesis, 4.3).
  */
 export function committedIndex(
   configuration: Configuration,
@@ -118,7 +123,8 @@ export function voteResult(
 }
 
 /**
- * True if the active members include a majority; in a joint configuration, a majority of each half.
+ * True if the members that pass a test include a majority of the voters. A joint configuration
+ * needs a majority of both the old and the new voters.
  */
 export function hasQuorum(
   configuration: Configuration,
@@ -128,8 +134,9 @@ export function hasQuorum(
 }
 
 /**
- * The configuration after a change. It is joint if the change affects voters. If only learners are
- * added or removed, it is simple, since no majority changes.
+ * The configuration that begins a change. If the change affects voters, the result is joint, and
+ * {@linkcode leaveJoint} ends the change. If it only adds or removes learners, no majority changes,
+ * and one step is enough.
  *
  * @throws {DkvError} `MEMBERSHIP_REFUSED` if the change is not possible.
  */
@@ -178,7 +185,7 @@ function placesBut({ places = [] }: Configuration, gone: Ids): Place[] {
   return places.filter(({ member }) => !gone.includes(member));
 }
 
-/** The simple configuration that ends a joint one. */
+/** The configuration that follows a joint configuration: only the new voters remain. */
 export function leaveJoint(joint: Configuration): Configuration {
   assert(isJoint(joint), "Cannot leave a configuration that is not joint");
   const learners = [...joint.learners, ...joint.learnersNext];
@@ -234,11 +241,12 @@ export function configurationProblem(
 
 /**
  * The configurations in the log. A configuration is in effect as soon as its entry is appended,
- * committed or not, and until the entry is truncated. So every configuration that a truncation
- * could restore is kept.
+ * committed or not (Raft thesis, 4.1). A new leader may replace an uncommitted entry, and the
+ * previous configuration is then in effect again. So the history keeps the last committed
+ * configuration and all later configurations.
  */
 export class ConfigurationHistory {
-  /** In order of their indexes. The first one is committed and can't be truncated. */
+  /** In the order of the log. The first configuration is committed, so it is never truncated. */
   #stack: ConfigurationAt[] = [];
 
   constructor(base: ConfigurationAt) {
@@ -251,14 +259,12 @@ export class ConfigurationHistory {
   }
 
   /**
-   * True if the member is a voter in the configuration in effect or in one that a truncation could
-   * restore. A voter of such an earlier configuration must be able to campaign, too (Raft thesis,
-   * 4.2.2):
+   * True if the member is a voter in any configuration of the history. A removed voter must be able
+   * to campaign until its removal is committed (Raft thesis, 4.2.2), or there may be no leader.
    *
-   * ```text
-   *   1 leads with {2}&{1 2}, appends {2} and crashes before 2 has the entry. By {2}&{1 2}, 2 needs
-   *   the vote of 1, which refuses because its log is longer. By {2}, 1 needs only the vote of 2.
-   * ```
+   * For example, A is being removed from {A, B}. As the leader, A appends the final configuration
+   * {B}, and restarts before B has that entry. B is still in the joint configuration, so B needs
+   * the vote of A, which A refuses because its own log is longer. Only A can win, with B's vote.
    */
   mayCampaign(id: MemberId): boolean {
     return this.#stack.some((at) => isVoter(at.configuration, id));
@@ -275,7 +281,8 @@ export class ConfigurationHistory {
   }
 
   /**
-   * Removes the configurations at `from` and later; returns true if another one is now in effect.
+   * Call when the entries from `from` on are replaced. Removes their configurations, and returns
+   * true if there were any.
    */
   truncate(from: Index): boolean {
     const before = this.#stack.length;
@@ -289,7 +296,7 @@ export class ConfigurationHistory {
     return this.#stack.length !== before;
   }
 
-  /** Drops the configurations that a truncation can no longer restore. */
+  /** Call when the commit index has risen. Drops all before the last committed configuration. */
   committed(commit: Index): void {
     while ((this.#stack[1]?.index ?? Infinity) <= commit) this.#stack.shift();
   }
@@ -346,7 +353,7 @@ function checkChange(
   checkAmong(remove, members, "a member");
 }
 
-/** Refuses addresses that another remaining member has. */
+/** Refuses an address for a member that is leaving or unknown, or that another member has. */
 function checkPlaces(
   current: Configuration,
   { addLearners = [], remove = [], places = [] }: ConfigurationChange,
@@ -370,6 +377,7 @@ function checkPlaces(
   }
 }
 
+/** Refuses a membership change: throws a `DkvError` with the code `MEMBERSHIP_REFUSED`. */
 export function refuse(reason: string): never {
   throw new DkvError(
     "MEMBERSHIP_REFUSED",

@@ -27,15 +27,16 @@ export type Term = number;
 export type Index = number;
 
 /**
- * The state that must be durable before a replica sends messages based on it (Raft paper, figure
- * 2).
+ * What a replica saves besides its log. The term and the vote must be durable before the replica
+ * sends a message that depends on them (Raft thesis, 3.8).
  */
 export interface HardState {
   readonly term: Term;
   /** The candidate this replica voted for in `term`; null if none. */
   readonly vote: MemberId | null;
   /**
-   * Everything up to here is committed. May be behind, since Raft doesn't need it after a crash.
+   * The log is committed up to this index. The saved value may be outdated, which is safe: after a
+   * restart, the replica learns the commit index from the leader.
    */
   readonly commit: Index;
 }

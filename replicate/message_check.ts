@@ -18,15 +18,16 @@ export interface ReplicaView {
   readonly term: Term;
   readonly leader: MemberId | null;
   readonly lastIndex: Index;
-  /** On a leader: its newest round of reads. */
+  /** On a leader, the number of its newest read round. */
   readonly readRound: number;
   /** The term of an entry that is committed and still in the log; otherwise null. */
   committedTerm(index: Index): Term | null;
 }
 
 /**
- * A term rises by one with each election, so a lead of this many terms would take half a year of
- * elections every second. Otherwise, one message could use up all terms that can be represented.
+ * How far the term of a message may be ahead of this replica's term. Without a limit, one message
+ * with the largest number would leave no term for the next election. A real term rises by one per
+ * election, so reaching the limit would take an election every second for half a year.
  */
 const TERM_LEAD_MAX = 2 ** 24;
 
@@ -79,9 +80,10 @@ export function impossibleReason(
 }
 
 /**
- * A leader has every committed entry. If it doesn't, acknowledged writes are lost, for example
- * because a node started with an older copy of its data while the others were down. Then this
- * replica must not follow it as if nothing had happened.
+ * Finds an entry in an append that contradicts an entry that is committed here. In Raft, a leader
+ * has every committed entry. So the cluster has lost acknowledged writes, for example because a
+ * node started with an older copy of its data while the others were down. This replica must then
+ * not follow that leader as if nothing had happened.
  */
 function conflict(
   { previousIndex, previousTerm, entries }: CoreMessage & { type: "append" },
@@ -97,6 +99,10 @@ function conflict(
   return null;
 }
 
+/**
+ * Why the entries of an append are malformed, or null. Their indexes must be consecutive, their
+ * terms must neither fall nor exceed the leader's term, and their configurations must be valid.
+ */
 function entriesProblem(
   { term, previousIndex, previousTerm, entries }: CoreMessage & {
     type: "append";

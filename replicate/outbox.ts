@@ -50,7 +50,7 @@ export class Outbox {
    * The message leaves once this replica's term, its vote, and its log up to `index` are durable
    * (Raft thesis, 3.8).
    *
-   * `term` is the term in the message. Only pre-votes have another than the current term.
+   * `term` is the term in the message. It is the current term, except in pre-votes.
    */
   sendWhenDurable(
     to: MemberId,

@@ -31,7 +31,11 @@ type InflightLimits = Pick<
   "inflightMessagesMax" | "inflightBytesMax"
 >;
 
-/** A queue of sizes, ordered by index: appends in flight, or entries that are not committed yet. */
+/**
+ * Counts outstanding items and their bytes, for flow control. The items are the appends that a
+ * follower hasn't acknowledged, or the entries that a leader hasn't committed. Each item has a log
+ * index, and is _settled_ when an acknowledgement or a commit reaches that index.
+ */
 export class Inflights {
   /** The unsettled items, in order of their indexes. */
   readonly #queue: { index: Index; bytes: number }[] = [];
@@ -82,25 +86,40 @@ export class Inflights {
 /** The leader's state for one follower. */
 export class Progress {
   /**
-   * True if the follower was part of the last majority that committed an entry or confirmed a read.
+   * True if the follower was in the last majority that committed an entry or confirmed a read. A
+   * thrifty flush sends only to such followers (see `isThrifty` in `effect.ts`).
    */
   #isPrompt = true;
-  /** True while a thrifty flush has kept the newest round of reads from the follower. */
+  /**
+   * True if a read round has begun, and the leader has held back the follower's heartbeat for it.
+   */
   #lacksRound = false;
-  /** True if the last appends have left out entries, which wait for the follower's replies. */
+  /**
+   * True if the leader had more entries for the follower than it was allowed to send. The follower
+   * is then catching up, and even a thrifty flush sends it more.
+   */
   #isBehind = false;
-  /** The follower's log matches and is durable up to here. Never decreases within a term. */
+  /**
+   * The follower's log equals the leader's log, and is durable, up to this index. It never
+   * decreases within a term.
+   */
   #match: Index = 0;
   /** The next entry to send; always above `match`. */
   #next: Index;
   #state: ProgressState = "probe";
-  /** In state `probe`: wait for a reply before the next append. */
+  /** In the state `probe`: true while an append is unanswered, so that no other append is sent. */
   #paused = false;
   /** Ticks since the last message from the follower. */
   #silentTicks: number;
-  /** The highest commit index sent to the follower, limited to the entries sent. */
+  /**
+   * The highest commit index that the follower can have learned from appends. A follower commits no
+   * further than the end of an append, so the value is limited by the entries sent.
+   */
   #commitSent: Index = 0;
-  /** Send an append even without new entries, to find out whether earlier appends were lost. */
+  /**
+   * If true, the leader sends an append even without new entries. If earlier appends were lost, the
+   * follower rejects it. Otherwise, the leader would wait for their acknowledgements forever.
+   */
   #mustSendEmpty = false;
   /** Ticks since the last append. */
   #ticksSinceAppend = 0;
@@ -196,7 +215,10 @@ export class Progress {
       : "nothing";
   }
 
-  /** Records an append that ended at `last` (`next - 1` if empty) and contained `commit`. */
+  /**
+   * Call for each append that is sent. `last` is the index of its last entry, or `next - 1` if it
+   * has no entries. `commit` is the commit index in the message.
+   */
   sent(last: Index, { bytes, commit }: { bytes: number; commit: Index }): void {
     assert(this.#state !== "snapshot", "Append sent while a snapshot is due");
     assert(
@@ -227,8 +249,8 @@ export class Progress {
   }
 
   /**
-   * The follower has acknowledged enough for the leader's log to continue from, so no snapshot is
-   * needed.
+   * Call when a follower that was waiting for a snapshot has acknowledged an index from which the
+   * leader's log can continue. Appends resume.
    */
   caughtUp(): void {
     assert(this.#state === "snapshot", `Caught up while in ${this.#state}`);
@@ -236,8 +258,9 @@ export class Progress {
   }
 
   /**
-   * The follower has no matching entry at `rejected`; the logs may match at `hint`. Does nothing
-   * if the message is out of date, for example because a later append was acknowledged first.
+   * Call when the follower has rejected an append because it lacks the leader's entry at
+   * `rejected`. The logs may match at `hint`, so the leader probes there. An outdated rejection is
+   * ignored, for example if a later append was acknowledged first.
    */
   rejected(rejected: Index, hint: Index): void {
     if (rejected <= this.#match) return;
@@ -248,8 +271,9 @@ export class Progress {
   }
 
   /**
-   * The follower has replied to a heartbeat, so it is reachable and lost appends can be repaired.
-   * Does nothing right after an append; otherwise each of many read rounds would send another one.
+   * Call when the follower has replied to a heartbeat. It is reachable, so the leader sends another
+   * append in case earlier appends were lost. That happens at most once per tick: otherwise, each
+   * of many read rounds would cause an append.
    */
   heartbeatReplied(lastIndex: Index): void {
     if (this.#ticksSinceAppend === 0) return;
@@ -269,7 +293,9 @@ export class Progress {
   }
 
   /**
-   * A snapshot up to `index` was sent, or failed. In both cases, wait for a reply before probing.
+   * Call when the transfer of a snapshot up to `index` has succeeded or failed. The leader then
+   * waits for a reply from the follower before it probes: the follower may still be installing the
+   * snapshot, or may be down.
    */
   snapshotSent(index: Index, ok: boolean): void {
     if (this.#state !== "snapshot") return;

@@ -1,9 +1,10 @@
 /**
  * Linearizable reads without log entries (ReadIndex; Raft thesis, 6.4).
  *
- * The leader notes its commit index when a read arrives. The read is ready as soon as a majority
- * has confirmed, in a heartbeat round that began later, that this replica still leads. All reads of
- * one Ready cycle share a round:
+ * The leader notes its commit index when a read arrives. But another leader may have replaced it
+ * and committed more, unnoticed. So it begins a _read round_: heartbeats with a new round number.
+ * When a majority has replied with that number, no later leader existed when the read arrived, and
+ * the read is ready. All reads of one Ready cycle share a round:
  *
  * ```text
  *   add a, add b | flush: round 7 -> heartbeats | add c | flush: round 8 -> heartbeats
@@ -39,16 +40,17 @@ export interface ReadAt extends Read {
  */
 export class ReadRounds {
   /**
-   * The newest round. Never reused, so that a late response can't confirm a read that arrived after
-   * its round.
+   * The number of the newest round. A number is never reused. Otherwise, a delayed reply could
+   * confirm a read that arrived after the reply was sent.
    */
   #round = 0;
   /**
-   * Reads that arrived before an entry of the current term was committed. Until then the commit
-   * index may be out of date.
+   * Reads that arrived before this leader had committed an entry of its term. Until then, its
+   * commit index may be lower than what earlier leaders have committed, so the reads have no index
+   * yet.
    */
   #postponed: Read[] = [];
-  /** Reads that arrived after the last round began. */
+  /** Reads that arrived after the last round began, and wait for the next round. */
   #unassigned: ReadAt[] = [];
   /** Reads waiting for a majority, in order of their rounds. */
   #waiting: { round: number; reads: ReadAt[] }[] = [];
@@ -79,8 +81,8 @@ export class ReadRounds {
   }
 
   /**
-   * An entry of the current term is committed at `index`, so the postponed reads can join the next
-   * round.
+   * Call when the leader has committed the first entry of its term, with the commit index. The
+   * postponed reads get that index, and join the next round.
    */
   release(index: Index): void {
     for (const read of this.#postponed) {
@@ -131,7 +133,7 @@ export class ReadRounds {
     return taken;
   }
 
-  /** True if a member belongs to the majority that {@linkcode takeConfirmed} has found last. */
+  /** True if a member was in the majority that the last call of {@linkcode takeConfirmed} found. */
   hasConfirmed(member: MemberId): boolean {
     return (this.#replied.get(member) ?? 0) >= this.#confirmed;
   }
@@ -185,8 +187,8 @@ export class ForwardedReads {
   }
 
   /**
-   * Advances the time. Removes and returns the reads that have been pending for more than
-   * `ticksMax`, because a message was lost.
+   * Call on each tick. Removes and returns the reads that have waited for more than `ticksMax`: the
+   * request or its reply was probably lost.
    */
   tick(ticksMax: number): number[] {
     const late: number[] = [];

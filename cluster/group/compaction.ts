@@ -17,10 +17,14 @@ import type { StoreMetrics } from "../../store.ts";
 import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
 
 /**
- * At most this many compactions by age in `historyMs`: each compaction costs an entry in the log.
+ * The leader compacts by age at most this many times within `historyMs`, because each compaction
+ * costs a log entry.
  */
 const AGE_STEPS = 64;
-/** A compaction by count takes at least this many revisions, for the same reason. */
+/**
+ * If the history has too many revisions, the leader waits until it can compact this many at once
+ * (or a tenth of the limit, if that is less), because each compaction costs a log entry.
+ */
 const STEP_REVISIONS = 1000;
 
 /** How much history to keep; see `base/config.ts`. */
@@ -29,7 +33,10 @@ export interface HistorySettings {
   readonly historyRevisionsMax: number;
 }
 
-/** See `Group.timeline`. */
+/**
+ * Searches the timeline, which has the time and the revision of each applied entry, for the first
+ * entry that passes a test. Returns that entry and its predecessor.
+ */
 export type Timeline = (isReached: (point: Point) => boolean) => Boundary;
 
 /** True if a compaction can discard anything. */
@@ -43,19 +50,21 @@ export function hasHistory(
 }
 
 /**
- * Chooses the revision to compact to, by age and by count. Leader only. The ages come from the
- * timeline on disk, so they outlast restarts and changes of the leader.
+ * Chooses the revision up to which a leader compacts, so that the history is neither older nor
+ * longer than the settings allow. The ages of revisions come from the timeline on disk, so they
+ * outlast restarts and changes of the leader. Each term of leadership has its own policy.
  */
 export class CompactionPolicy {
   readonly #settings: HistorySettings;
   readonly #timeline: Timeline;
   /**
-   * The first change that is left to compact. A search of the timeline is too slow for every call.
+   * The oldest entry whose revision isn't compacted yet; null if unknown. It is cached, because
+   * searching the timeline in every call would be too slow.
    */
   #oldest: Point | null = null;
   /**
-   * The highest revision returned so far, whose command may not be applied yet, and the log time
-   * then.
+   * The last revision that {@linkcode next} returned, and the log time of that call. Its command
+   * may not be applied yet, and must not be proposed again.
    */
   #last = { revision: 0, timeMs: -Infinity };
 
@@ -84,7 +93,10 @@ export class CompactionPolicy {
     return target;
   }
 
-  /** The revision at a log time; 0 if no change after the revision `done` is that old. */
+  /**
+   * The revision that the store had at a log time. 0 if there is nothing to gain: all changes after
+   * the revision `done`, which is compacted already, are younger.
+   */
   #revisionAt(timeMs: number, done: number): number {
     const isLeft = ({ revision }: Point) =>
       hasHistory({ revision, compactRevision: done });
@@ -92,7 +104,7 @@ export class CompactionPolicy {
       this.#oldest = this.#timeline(isLeft).after;
     }
     if (this.#oldest === null || this.#oldest.timeMs > timeMs) return 0;
-    // A timeline that has reached its size limit no longer has that time.
+    // A timeline at its size limit drops its oldest entries, so it may begin after `timeMs`.
     const { before } = this.#timeline((point) => point.timeMs > timeMs);
     return (before ?? this.#oldest).revision;
   }
@@ -105,52 +117,62 @@ export interface CompactableStore {
   removeCompacted(rowsMax: number, pinnedRevision?: number): boolean;
 }
 
-/** The rows of one step, which takes about a millisecond. */
+/** The rows that one step of a removal deletes, which takes about a millisecond. */
 const STEP_ROWS = 125;
-/** A removal must be faster than the writes, also with the steps that only change the index. */
+/**
+ * A removal deletes this many rows for each row that is written meanwhile. It must outpace the
+ * writes, although some of its steps only update the key index and delete no row.
+ */
 const REMOVED_PER_NEW_ROW = 2;
+/** A removal takes at least this many steps per tick, so that it also ends without writes. */
 const TICK_STEPS_MIN = 4;
 /**
- * Compacted rows may wait until they are this share of the history, but at most `perKeyMax` rows
- * for each key.
+ * With a long history, a removal waits until the compacted rows amount to `historyPart` of that
+ * history, but for at most `perKeyMax` rows per key. A larger removal costs less per row.
  */
 const WAITING_ROWS = { historyPart: 1 / 2, perKeyMax: 3 } as const;
 /**
- * A few rows can have any size. So a removal also begins when the previous removal is this long ago
- * for each compacted row, which keeps removals below 1% of the time, or at the latest after this
- * share of `historyMs`.
+ * Even a few compacted rows may hold large values, so they must not wait forever. A removal also
+ * begins once `perRowMs` for each compacted row has passed since the previous removal, which keeps
+ * removals below 1% of the time. It begins at the latest after `historyPart` of `historyMs`.
  */
 const WAITING_TIME = { perRowMs: 10, historyPart: 1 / 8 } as const;
 
 /**
- * The pin of a full backup, which also pauses a removal in progress. It lasts too long for a
- * waiting client or a full disk, so both override it, and the backup starts over.
+ * In place of a revision, pins every row, which also pauses a removal in progress. A full backup
+ * needs that. But a backup takes long, so the pin is ignored while a client waits for the removal
+ * or the disk is full. The backup then starts over.
  */
 export const ALL_ROWS = -1;
 
 /**
  * Deletes the rows of compacted versions from one replica's disk.
  *
- * A removal rewrites each block that loses a row. One removal per compaction would cost more than
- * the writes themselves, so a removal waits until there may be as many rows to delete as there are
- * keys. If the history is long anyway, it waits for more: then most blocks are deleted instead of
- * rewritten. It then keeps pace with the writes: all replicas begin at the same time, and at full
- * speed, they would slow a busy cluster to a quarter for seconds.
+ * Rows are stored in blocks, and a removal rewrites each block that loses a row. A removal after
+ * each compaction would cost more than the writes themselves. So a removal waits until there are
+ * about as many rows to delete as there are keys. If the history is long anyway, it waits for more
+ * rows, because it can then delete most blocks whole.
+ *
+ * A removal runs only a little faster than the writes. All replicas begin at the same time, and at
+ * full speed, they would slow a busy cluster to a quarter for seconds.
  */
 export class RowRemoval {
   /**
-   * A removal begins at this many compacted rows per key. A node that is short of memory lowers it,
-   * to begin sooner.
+   * A removal begins when there are at least this many compacted rows per key. A node that is short
+   * of memory sets it below 1: removals then begin sooner, and run at full speed.
    */
   rowsPerKeyMin = 1;
-  /** The current log time. In an idle group, the time of the store stands still. */
+  /**
+   * The current log time, which the group sets. The time in the store wouldn't do, because it
+   * stands still while no entry is applied.
+   */
   timeMs = 0;
   readonly #waitMsMax: number;
   /** The log time of the last step. */
   #removedMs = 0;
   #isForced = false;
   #isRunning = false;
-  /** The store's position at the last call of {@linkcode stepsInTick}. */
+  /** The number of the last written row at the previous call of {@linkcode stepsInTick}. */
   #position = 0;
   /** The revisions that readers have pinned, each with the log time of its pin. */
   readonly #pins = new Set<{ revision: number; timeMs: number }>();
@@ -160,9 +182,9 @@ export class RowRemoval {
   }
 
   /**
-   * Keeps the rows of a revision and all later ones, or {@linkcode ALL_ROWS}, even if they are
-   * compacted, until the returned function is called. A pin expires, so that a client that never
-   * reads can't fill the disk.
+   * Keeps the rows that a read of `revision` or a later revision needs, even if they are compacted,
+   * until the returned function is called. `timeMs` is the current log time. A pin expires after
+   * `pinnedHistoryMsMax`, so that a client that stops reading can't fill the disk.
    */
   pin(revision: number, timeMs: number): () => void {
     const pin = { revision, timeMs };
@@ -198,6 +220,7 @@ export class RowRemoval {
     return this.#isRunning;
   }
 
+  /** The number of compacted rows at which a removal is worth its cost. */
   #rowsMin(state: StoreState, metrics: StoreMetrics): number {
     const keys = Math.max(metrics.keys, 1);
     if (this.rowsPerKeyMin < 1) return this.rowsPerKeyMin * keys;
@@ -207,8 +230,8 @@ export class RowRemoval {
   }
 
   /**
-   * How many steps a removal should take in this tick. Infinity if a client waits, or if the next
-   * removal is due already.
+   * How many steps a removal should take in this tick to outpace the writes. Infinity if a client
+   * waits, if memory is short, or if enough rows for the next removal have piled up already.
    */
   stepsInTick({ state, metrics }: CompactableStore): number {
     const hasBegun = state.physicalPosition > 0;
@@ -240,10 +263,11 @@ export class RowRemoval {
 function compactedRows(state: StoreState): number {
   const revisions = state.compactRevision - state.physicalRevision;
   const { isLoading, revision = 0, lastPosition = 0 } = state.restore ?? {};
-  // A restore counts its rows, and compacts when a removal is worthwhile.
+  // A restore that is loading compacts only when it has counted enough rows for a removal. So any
+  // compacted revision makes a removal due.
   if (isLoading) return revisions > 0 ? Infinity : 0;
-  // A revision has one row per key that it changed. Restores and imports skip revisions without
-  // rows.
+  // A revision has one row for each key that it changed, so use the average since the last restore.
+  // An import may skip revisions without writing rows, so count at least one row per revision.
   const average = (state.position - lastPosition) /
     Math.max(1, state.revision - revision);
   return revisions * Math.max(1, average);

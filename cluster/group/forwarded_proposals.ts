@@ -5,8 +5,8 @@
  * it has accepted or refused in this term and ignores duplicates. A refusal is final: the client
  * may already have been told that nothing was changed.
  *
- * Commands are checked like requests of clients: once in the log, a broken command stops every
- * replica.
+ * The leader checks each forwarded command as it checks the requests of its own clients. Once in
+ * the log, a malformed command would stop every replica.
  *
  * @module
  */
@@ -36,9 +36,15 @@ export class ForwardedProposals {
   /** Oldest first. */
   #queue: ForwardedCommand[] = [];
   readonly #bytes: Budget;
-  /** By origin: the ids accepted or refused. The sender has settled all ids below `floor`. */
+  /**
+   * For each sending process, the ids of the proposals that this leader has accepted or refused.
+   * The sender has results for all ids below `floor`, so those ids are ignored and needn't be kept.
+   */
   readonly #seen = new Map<number, { floor: number; ids: Set<number> }>();
-  /** The queues take turns at being first, so that neither has to wait for the other to end. */
+  /**
+   * Whether the last entry took the leader's own proposals before the forwarded proposals. The
+   * order alternates. Otherwise, one queue could fill every entry and starve the other.
+   */
   #isOwnFirst = false;
 
   constructor(bytes: Budget) {
@@ -100,9 +106,9 @@ export class ForwardedProposals {
   }
 
   /**
-   * The writes of the next entry, from this queue and the leader's own queue. They stay queued. An
-   * entry must fit into one message to a follower, so it has at most `batchBytesMax` of commands
-   * and one more command.
+   * Chooses the proposals for the next entry, from this queue and the leader's own queue. They stay
+   * queued. An entry must fit into one message to a follower, so its commands exceed
+   * `batchBytesMax` by at most one command.
    */
   nextWith(
     proposals: Pick<Proposals, "next">,

@@ -247,7 +247,8 @@ export class Group {
     this.leadership.received(message);
     const isRequest = message.type === "forward" ||
       message.type === "readIndex";
-    // Don't help a follower with wrong data to serve clients. It may not know of its state yet.
+    // Ignore the requests of a follower whose data is wrong, so that it can't serve clients. It may
+    // not know yet that its data is wrong.
     if (isRequest && this.stateCheck.isOutvoted(message.from)) return;
     const clientsWait = isRequest ||
       message.type === "appendReply" && message.awaitsCommit;
@@ -269,7 +270,8 @@ export class Group {
       case "stateHash":
         return this.stateCheck.receive(message, this);
       case "append":
-        // Without any disk space, this replica can't store entries, so it acts as if they were lost.
+        // Without any disk space, this replica can't store entries, so it acts as if they were
+        // lost.
         if (message.entries.length > 0 && this.#out.diskExhausted()) return;
         break;
       case "appendReply":

@@ -51,26 +51,36 @@ export interface GroupOutputs {
   clusterVersion(): number;
   /** Calls `run` after a delay. A group has at most one such timer at a time. */
   after(delayMs: number, run: () => void): void;
-  /** Makes a snapshot, sends it with `snapshotMessage`, and then calls `snapshotSent`. */
+  /**
+   * Makes a snapshot and sends it to a member, with the message from `Group.snapshotMessage`. Calls
+   * `Group.snapshotSent` at the end.
+   */
   sendSnapshot(to: MemberId, term: Term): void;
   /**
    * Replaces the state on disk with the snapshot that was received for `meta`, and returns its
    * keys.
    */
   installSnapshot(meta: SnapshotMeta): KeyLoader;
-  /** Whether the node of a member is up. Absent for a group that never quiesces. */
+  /**
+   * True if this node is connected to the node of a member. If absent, the group never quiesces.
+   */
   isReachable?(member: MemberId): boolean;
   /** Called when users or roles may have changed. Only `default` has any. */
   usersChanged(): void;
-  /** Called for a message that no correct replica sends. It has no effect. */
+  /** Reports a message that no correct replica sends, and that the group has therefore ignored. */
   refused(message: Message, reason: string): void;
   /** The reason if the disk is full and the leader must refuse writes, otherwise null. */
   writeRefusal(): string | null;
   /** True if the disk is so full that this replica cannot even accept entries from a leader. */
   diskExhausted(): boolean;
-  /** True if another replica should lead, because the disk is slow or the node is stopping. */
+  /**
+   * True if another replica should lead: the disk is slow or filling up, or the node is stopping.
+   */
   isUnfit(): boolean;
-  /** Why the leader must not remove these members; null if it may. Only for `default`. */
+  /**
+   * Why these members must not leave the cluster, because other groups need their nodes; null if
+   * they may. Only the leader of `default` asks.
+   */
   refusalToRemove(members: readonly MemberId[]): ChangeRefusal | null;
   log(
     level: "debug" | "info" | "warn",
@@ -84,9 +94,12 @@ export interface GroupOptions {
   member: MemberId;
   disk: ReplicaStorage;
   settings: Settings;
-  /** For random election timeouts. */
+  /** The seed for the random election timeouts. */
   seed: number;
-  /** Identifies this process in its proposals: random, below 2^48. */
+  /**
+   * Identifies this process in its proposals, so that it recognizes them when they are applied.
+   * Random, below 2^48, and new after each restart.
+   */
   origin: number;
   /** A random id for the cluster, used if this node becomes its first leader. */
   clusterId: string;
@@ -96,19 +109,19 @@ export interface GroupOptions {
    */
   tokenSecret: string;
   outputs: GroupOutputs;
-  /** May have read the keys on the disk already. */
+  /** The keys on the disk, if the node has read them already. Otherwise, the store reads them. */
   loader?: KeyLoader | undefined;
   /**
-   * If false, followers whose clients aren't waiting get the commit index only with the next entry
-   * or heartbeat, unless they have much to apply. That halves the messages of shards. Default:
-   * true.
+   * If false, the leader sends no message just to tell a follower the commit index, unless the
+   * follower's clients are waiting or it has much to apply. The follower learns the index from the
+   * next entry or heartbeat. That halves the messages of a shard. Default: true.
    */
   announcesCommits?: boolean;
-  /** Default: `STEP_LIMITS`. */
+  /** How much one step of applying an entry may do. Default: `STEP_LIMITS`. */
   stepLimits?: StepLimits | undefined;
   /** Overrides the limits of the Raft core. */
   raft?: Partial<ReplicaOptions>;
-  /** Shared with the other shards of its database. */
+  /** The limits for pending requests and watches, shared with the database's other shards. */
   budgets?: GroupBudgets | undefined;
 }
 
@@ -122,7 +135,8 @@ export function replicaOptions(
     hardState: disk.hardState,
     applied: disk.storeState.appliedIndex,
     configuration: disk.configuration.configuration,
-    // No applied entry has a later configuration, so the core needn't scan the applied entries.
+    // The saved configuration is from the last applied configuration entry, so it is still in
+    // effect at the applied index. The core then scans only the entries after that index.
     configurationIndex: disk.storeState.appliedIndex,
     seed,
     electionTicksMin: settings.electionTicksMin,

@@ -26,7 +26,7 @@ import type { ReplicaStatus } from "../../replicate/status.ts";
 /** A node that had no data when it started, and is connected to the leader. */
 export interface JoinRequest {
   readonly member: MemberId;
-  /** `host:port`; empty if its hello had none. */
+  /** The node's `host:port`; empty if the node named none when it connected. */
   readonly address: string;
   /** True if the configuration file lists the node, and the cluster has not removed it. */
   readonly isListed: boolean;
@@ -43,9 +43,10 @@ export function invitationAt(
 }
 
 /**
- * The change that adds a node as a learner in place of its former member or its invitation. A new
- * node in the configuration file needs neither. Null if the node may not join, if it is a member
- * already, or while another change is in progress.
+ * The change that adds a node as a learner. The learner replaces the member that the node was
+ * before it lost its data, or the placeholder of its invitation. A new node that the configuration
+ * file lists replaces nothing. Null if the node may not join, if it is a member already, or while
+ * another change is in progress.
  */
 export function joinChange(
   configuration: Configuration,
@@ -73,7 +74,10 @@ export function joinChange(
   return { addLearners: [member], remove, ...hold, ...places };
 }
 
-/** The place of the old member. `invitedAs` determines the member's id in the etcd API. */
+/**
+ * Gives a new member the address of the member that it replaces. `invitedAs` is kept, because
+ * etcd's API derives the member's id from it, and that id must not change when the node joins.
+ */
 function inheritedPlace(old: Place, member: MemberId): Place {
   const invitedAs = isInvitedByAddress(old.member)
     ? nodeOfMember(old.member)
@@ -83,8 +87,8 @@ function inheritedPlace(old: Place, member: MemberId): Place {
 }
 
 /**
- * The learners that the leader promotes now: {@linkcode votersAmong} chooses them, and they have
- * caught up.
+ * The learners that the leader should promote now: of the learners that have caught up, the choice
+ * of {@linkcode votersAmong}.
  */
 export function promotableLearners(
   core: Pick<ReplicaStatus, "configuration" | "lastIndex" | "progress">,
@@ -102,13 +106,14 @@ export function promotableLearners(
 }
 
 /**
- * Chooses which learners become voters, without being promoted by name.
+ * Chooses which of these learners become voters automatically. A learner that is only invited, or
+ * is held back on purpose, never does.
  *
- * - A node that an operator has added always does, if there are fewer than seven voters. Such a
- *   node has a place in the configuration.
- * - Others do if that makes the number of voters odd: four voters tolerate as many failures as
- *   three. So they also replace voters that have left. Two voters are better than one, because
- *   every write is then on two disks.
+ * - A node that an operator has added becomes a voter if there are fewer than seven voters. Such a
+ *   node has its address in the configuration.
+ * - Other nodes become voters only as far as the number of voters ends up odd, since four voters
+ *   tolerate no more failures than three. The exception is a second voter, because every write is
+ *   then on two disks.
  */
 export function votersAmong(
   learners: readonly MemberId[],
@@ -130,7 +135,7 @@ export function votersAmong(
 }
 
 /**
- * Why the leader refused a membership change. Accepted changes have no response: they appear in the
+ * Why the leader refused a membership change. An accepted change has no response: it appears in the
  * configuration.
  */
 export interface ChangeRefusal {

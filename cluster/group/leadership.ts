@@ -18,15 +18,16 @@ import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { StateCheck } from "./state_check.ts";
 
-/** The pause between two transfers, each of which holds up writes. */
+/** The shortest pause between two transfers of leadership. Each transfer holds up writes. */
 const PAUSE_TICKS_MIN = 40;
 /**
- * A node can also lose its groups again and again for a reason that it doesn't report, such as a
- * lack of CPU time. So each further transfer to the same replica waits longer by this factor.
+ * Each repeated transfer to the same replica waits longer by this factor. A node may lose its
+ * leadership again and again for a reason that it doesn't report, such as a lack of CPU time, and
+ * would otherwise get it back each time.
  */
 const BACKOFF_FACTOR = 8;
 const PAUSE_TICKS_MAX = 6000;
-/** The pause between the attempts of a node that stops. */
+/** While its node stops, a leader tries a transfer this often. */
 const RESIGN_TICKS = 10;
 
 export interface LeadershipOptions {
@@ -48,9 +49,9 @@ export class Leadership {
   readonly #fit = new Set<MemberId>();
   /** The voters that have reported a full disk to this leader. */
   readonly #full = new Set<MemberId>();
-  /** When this replica became the leader, or last tried a transfer. */
+  /** The tick at which the role last changed, or at which this replica last tried a transfer. */
   #sinceTick = 0;
-  /** The last transfer, and the pause before the next one to the same replica. */
+  /** The last transfer, and the pause before another transfer to the same replica. */
   #last = { target: "", tick: -Infinity, pauseTicks: 0 };
 
   constructor(options: LeadershipOptions) {
@@ -76,7 +77,10 @@ export class Leadership {
         !hasQuorum(this.#options.core.configuration, (id) => !full.has(id));
   }
 
-  /** Call for every message to another member: adds this replica's fitness if it belongs there. */
+  /**
+   * Call for every message of the Raft core before it is sent. If this replica is unfit to lead,
+   * its reply to a heartbeat gets flags that tell the leader so.
+   */
   report(message: Message): Message {
     if (message.type !== "heartbeatReply" || !this.#isUnfit()) return message;
     const isFull = this.#options.outputs.writeRefusal() !== null;
@@ -96,13 +100,17 @@ export class Leadership {
     else if (configuration.voters.includes(from)) this.#fit.add(from);
   }
 
+  /** Call when the role or the term changes. The followers report their fitness to each leader. */
   roleChanged(): void {
     this.#fit.clear();
     this.#full.clear();
     this.#sinceTick = this.#ticks;
   }
 
-  /** Call regularly on the leader. If all followers are unfit, too, the leader stays. */
+  /**
+   * Call regularly on the leader. If this replica is unfit, hands over to a fit follower. Without
+   * such a follower, the leader stays.
+   */
   stepDownIfUnfit(): void {
     if (!this.#isUnfit()) return;
     if (this.#ticks - this.#last.tick < PAUSE_TICKS_MIN) return;
@@ -110,16 +118,20 @@ export class Leadership {
     if (target !== undefined) this.#transfer(target);
   }
 
-  /** Call regularly on the leader, with the replica that should lead. */
+  /**
+   * Call regularly on the leader, with the replica that should lead. Hands over to that replica
+   * once it is fit and has caught up.
+   */
   prefer(target: MemberId): void {
-    // Right after an election, the reason for it may persist.
+    // Wait a while after an election. The preferred replica may just have lost its leadership, for
+    // a reason that still holds.
     if (this.#ticks - this.#sinceTick < PAUSE_TICKS_MIN) return;
     if (this.#mayTransferTo(target)) this.#transfer(target);
   }
 
   /**
-   * Call regularly on the leader while its node stops. Chooses a fit voter if there is one, and
-   * then the longest log. False if no voter can take over.
+   * Call regularly on the leader while its node stops. Hands over to a fit voter if possible, and
+   * among equals to the voter with the longest log. Returns false if no voter can take over.
    */
   resign(isConnected: (member: MemberId) => boolean): boolean {
     const { core, stateCheck } = this.#options;
@@ -133,11 +145,12 @@ export class Leadership {
         fitness(b) - fitness(a) || progressOfB.match - progressOfA.match
       );
     if (best === undefined) return false;
-    // A second target would compete with the first.
+    // Give the last transfer time to finish. A second target would campaign against the first.
     if (this.#ticks - this.#last.tick >= RESIGN_TICKS) this.#transfer(best[0]);
     return true;
   }
 
+  /** True if the target is fit, responds and has caught up, and hasn't been tried too recently. */
   #mayTransferTo(target: MemberId): boolean {
     const { core } = this.#options;
     const last = this.#last;

@@ -20,11 +20,16 @@ import type { LogStorage } from "../../replicate/log.ts";
 import type { Entry } from "../../replicate/message.ts";
 import type { StoreState } from "../../store/rows.ts";
 
-/** While leases exist, log time is written at least this often: a new leader continues from it. */
+/**
+ * While leases exist, the leader writes the log time into an entry at least this often. A replica
+ * that restarts continues from its last entry, so without these entries, a restart could give
+ * leases back all the time since the last write.
+ */
 const ENTRY_INTERVAL_MS = 1000;
 /**
- * While there is history to compact, log time is written this many times in `historyMs`, for
- * restarts.
+ * While there is history to compact, the leader writes the log time this many times within
+ * `historyMs`. After a restart, the clock continues from the last entry. Without these entries, the
+ * history of an idle group that often restarts would never grow old.
  */
 const ENTRIES_PER_HISTORY = 32;
 
@@ -40,7 +45,7 @@ export interface LogClockOptions {
 export class LogClock {
   readonly #options: LogClockOptions;
   #timeMs: number;
-  /** The time in the newest entry, appended as the leader or received. */
+  /** The log time in the newest entry that this replica has appended as the leader or received. */
   #writtenMs: number;
 
   constructor(options: LogClockOptions) {
@@ -55,8 +60,9 @@ export class LogClock {
   }
 
   /**
-   * True if the leader must write an entry only for the time in it. `deadlineMs` is when the
-   * next lease expires, or null without leases.
+   * True if the leader must append an entry just to record the log time: a lease has run out, or
+   * leases exist and the last entry is a second old. `deadlineMs` is when the next lease expires,
+   * or null without leases.
    */
   isEntryDue(deadlineMs: number | null): boolean {
     if (deadlineMs === null) return false;
@@ -67,13 +73,15 @@ export class LogClock {
   }
 
   /**
-   * True if the leader must write an entry, so that a restart doesn't make the history young again.
+   * True if the leader should append an entry just to record the log time, because a restart would
+   * set the age of the history back by too much.
    */
   isEntryDueForHistory(historyMs: number): boolean {
     return this.#timeMs - this.#writtenMs >=
       Math.max(ENTRY_INTERVAL_MS, historyMs / ENTRIES_PER_HISTORY);
   }
 
+  /** Call on each tick. Log time stands still without a leader. */
   tick({ hasLeader }: { hasLeader: boolean }): void {
     if (hasLeader) this.#timeMs += this.#options.tickMs;
   }
@@ -90,7 +98,10 @@ export class LogClock {
     this.#writtenMs = timeMs;
   }
 
-  /** The time for the next entry; exact between ticks, so that leases do not end too early. */
+  /**
+   * The log time for an entry that is appended now. It includes the time since the last tick.
+   * Otherwise, a lease would count from before it was granted, and end up to a tick early.
+   */
   get nextEntryMs(): number {
     return Math.max(
       this.#writtenMs,
@@ -104,15 +115,16 @@ export class LogClock {
   }
 
   /**
-   * Log time at the last tick, given that it is `timeMs` now. Using `timeMs` itself would gain up
-   * to a tick with each leader change.
+   * The log time at the last tick, given that it is `timeMs` now. The next tick adds a whole tick,
+   * although a part of it has passed. Without this correction, the clock would gain up to a tick
+   * with each change of leaders, and leases would end early.
    */
   #atLastTick(timeMs: number): number {
     return timeMs - this.#options.sinceTickMs();
   }
 }
 
-/** The time in the newest entry that has one, or in the applied state. */
+/** The log time to continue from after a restart: from the newest batch, applied or not. */
 export function newestTimeMs(log: LogStorage, state: StoreState): number {
   for (let index = log.lastIndex; index > state.appliedIndex; index--) {
     const [entry] = log.entries(index, index + 1, Infinity);

@@ -19,20 +19,23 @@ import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Index, MemberId } from "../../replicate/message.ts";
 
 /**
- * After this many ticks, a member that hasn't caught up no longer holds entries: disks could fill
- * up.
+ * The leader keeps entries for a member for at most this many ticks after its snapshot was made.
+ * Otherwise, a member that never catches up would make the log fill the disk.
  */
 const HOLD_TICKS_MAX = 1200;
 
-/** On a full disk, this is enough for the followers that are up. */
+/** The bytes of log to keep on a full disk. That is enough for followers that are running. */
 const FULL_BYTES = 1024 * 1024;
 
-/** A group drops an entry once the journal has this many newer bytes. */
+/**
+ * A group drops an applied entry once the journal has grown by this many bytes since the entry was
+ * written. All groups of a node share the journal, so one old entry would keep much space in use.
+ */
 export function journalBytesMax(isFull: boolean): number {
   return isFull ? FULL_BYTES : LIMITS.logBytesMax;
 }
 
-/** Which entries to keep for which member. Leader only. */
+/** Decides how much of the log a replica drops. Only a leader keeps entries for other members. */
 export class LogRetention {
   readonly #held = new Map<MemberId, { index: Index; untilTick: number }>();
 
@@ -69,18 +72,21 @@ export class LogRetention {
       tick,
     });
     const { firstIndex, storeState: { appliedIndex } } = disk;
-    // An idle group must not keep the entries of all others on the disk.
+    // The groups of a node share one journal, which frees its space from the oldest end. So the old
+    // entries of an idle group must go, or they would keep the newer entries of all groups on disk.
     const outdated = disk.outdatedIndex(journalBytesMax(isFull));
     if (disk.logBytes <= LIMITS.logBytesMax) {
       return Math.max(target, Math.min(outdated, appliedIndex));
     }
+    // The log is too large. Drop at least its oldest quarter, even if a member still needs it.
     const quarter = Math.floor((appliedIndex - firstIndex) / 4);
     return Math.max(target, firstIndex + quarter);
   }
 
   /**
-   * The index up to which the log may be dropped: `target` or less. A member that has reached
-   * `target` has caught up, since the entries after it are kept for every follower.
+   * Lowers `target`, the index up to which the log would be dropped, to keep the entries that
+   * members need after their snapshots. A member that has reached `target` needs no more
+   * protection, because the entries after `target` are kept anyway.
    */
   limit(
     target: Index,

@@ -5,7 +5,7 @@
  * A request needs only a majority. So after a busy leader has sent one request to all followers, it
  * sends the next requests to the majority that has answered first. The others get them together
  * when the pause ends (the "thrifty" variant in Moraru et al., "There Is More Consensus in
- * Egalitarian Parliaments", 2013).
+ * Egalitarian Parliaments", 2013). The followers in that majority are called _prompt_.
  *
  * ```text
  *   entry              1    2    3    4  │                5  …
@@ -28,15 +28,19 @@ import type { Entry, Index } from "../../replicate/message.ts";
 import type { GroupOutputs } from "./group_options.ts";
 
 /**
- * How long a commit index waits for the next entry. Requests that are closer together make the
- * leader thrifty.
+ * How long the leader holds back a new commit index, in the hope that it can travel with the next
+ * entry. Also, the leader becomes thrifty if two requests are less than this far apart.
  */
 const PAUSE_MS = 5;
 /**
- * The pause of a thrifty leader. Each pause ends with a message and a sync for the other followers.
+ * How long a thrifty leader holds back entries from the followers that the majority doesn't need.
+ * Each pause costs such a follower one message and one fsync, so a longer pause saves more.
  */
 const THRIFTY_PAUSE_MS = 25;
-/** About a hundred small puts. */
+/**
+ * If the committed entries to apply have this many bytes, about a hundred small puts, the leader
+ * tells the followers the commit index without a pause.
+ */
 const ANNOUNCED_BYTES_MIN = 16 * 1024;
 /**
  * After a request from a follower, the leader assumes for this many ticks that the follower's
@@ -58,17 +62,23 @@ export interface PacingOptions {
 
 export class Pacing {
   readonly #options: PacingOptions;
+  /** For this many more ticks, nothing is held back, because a follower's clients are waiting. */
   #clientsWaitTicks = 0;
-  /**
-   * The leader sends this commit index to each follower that lacks it, even without new entries.
-   */
+  /** A follower that lacks this commit index gets a message for it, even without new entries. */
   #dueCommit: Index = 0;
   /** The commit index that becomes due when the pause ends. */
   #nextCommit: Index = 0;
+  /** True while the timer of a pause is running. */
   #isPausing = false;
-  /** True after the leader has sent a request to all followers, until the pause ends. */
+  /**
+   * True from the second of two requests in quick succession until the pause ends. Meanwhile, only
+   * the prompt followers get messages.
+   */
   #isThrifty = false;
-  /** A pause saves messages only if the next request arrives before it ends. */
+  /**
+   * When the leader last sent entries or began a read round. Holding messages back pays only if
+   * requests follow each other closely.
+   */
   #lastRequestMs = 0;
 
   constructor(options: PacingOptions) {
@@ -80,16 +90,20 @@ export class Pacing {
     this.#clientsWaitTicks = CLIENTS_WAIT_TICKS;
   }
 
-  /** Each tick lets all followers compete again for being prompt. */
+  /**
+   * Call on each tick. The next request goes to all followers again, so that a follower that has
+   * become faster can become prompt.
+   */
   tick(): void {
     if (this.#clientsWaitTicks > 0) this.#clientsWaitTicks--;
     this.#isThrifty = false;
   }
 
   /**
-   * Call with the entries that this replica is about to apply. If that takes longer than a message,
-   * followers should apply them at the same time. Otherwise, they would still be busy when the next
-   * entry arrives. Returns true if the next flush tells them.
+   * Call with the entries that this replica is about to apply. If they are large, the leader sends
+   * the commit index at once, so that the followers apply them at the same time. Otherwise, the
+   * followers would still be applying them when the next entry arrives, and acknowledge that entry
+   * late. Returns true if the next flush sends the commit index for this reason.
    */
   willApply(entries: readonly Entry[]): boolean {
     const { core } = this.#options;
@@ -100,7 +114,7 @@ export class Pacing {
     return true;
   }
 
-  /** Sends the messages that are due. */
+  /** Makes the core send the messages that are due, and starts a pause for the rest. */
   flush(): void {
     const { core, outputs, announcesCommits = true, step } = this.#options;
     const { commit, readRound } = core;
@@ -126,6 +140,7 @@ export class Pacing {
     if (this.#isPausing) outputs.after(pauseMs, () => this.#endPause());
   }
 
+  /** Requests a Ready cycle if anything was held back. Its flush sends that to all followers. */
   #endPause(): void {
     const { core, outputs } = this.#options;
     this.#isPausing = this.#isThrifty = false;

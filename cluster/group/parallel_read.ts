@@ -32,20 +32,25 @@ export interface ParallelReader {
   readonly store: Pick<Store, "appliedIndex" | "state">;
 }
 
-/** True if this replica is a follower that may make a majority with its leader. */
+/**
+ * True if this replica can act as a witness: it is a voting follower in a group of at most three
+ * voters, so it and the leader may be a majority.
+ */
 export function isWitness({ core, member }: ParallelReader): boolean {
   const { role, configuration: { voters } } = core;
   return role === "follower" && voters.length <= 3 && voters.includes(member);
 }
 
-/** What this replica says about its term and its leader now. */
+/** The _statement_ of this replica as a witness: a text with its current term and leader. */
 export function ownStatement(group: ParallelReader): string {
   return statementOf(group, group.member);
 }
 
 /**
- * The statements of which any one proves that this replica has applied every acknowledged write, if
- * the witness made it after the read began. Empty if the read needs a read index.
+ * Call on the leader when it reads. Returns the statements that its followers would make if they
+ * still follow it. If a witness made one of them after the read began, no later leader existed
+ * then, and the value is linearizable. Empty if this replica may lack an acknowledged write, or if
+ * it and one follower are no majority. The read then needs a read index.
  */
 export function confirmingStatements(group: ParallelReader): string[] {
   const { core, store, member } = group;
@@ -58,7 +63,10 @@ export function confirmingStatements(group: ParallelReader): string[] {
     .map((witness) => statementOf(group, witness));
 }
 
-/** Members and terms repeat in other groups, in other clusters, and after a restore. */
+/**
+ * A statement also names the cluster, its last restore and the group. The same members and terms
+ * occur in other groups and clusters, whose statements must not confirm a read of this group.
+ */
 function statementOf(
   { id, core, store }: ParallelReader,
   witness: MemberId,

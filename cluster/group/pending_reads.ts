@@ -26,7 +26,7 @@ export type ReadCallback = (error: DkvError | null) => void;
 interface Read {
   readonly done: ReadCallback;
   readonly deadlineTick: number;
-  /** Set if the read is timed. */
+  /** Reports the times of the read when it ends; null unless `RequestTimer` has chosen the read. */
   onEnd: (() => void) | null;
 }
 
@@ -35,7 +35,7 @@ interface Round {
   readonly id: number;
   reads: Read[];
   readonly startedTick: number;
-  /** Infinity until the read index has arrived. */
+  /** The read index; Infinity until it has arrived. */
   index: Index;
 }
 
@@ -44,7 +44,7 @@ export class PendingReads {
   readonly #budget: Budget;
   /** The reads that will share the next round. */
   #waiting: Read[] = [];
-  /** The oldest first. */
+  /** The rounds that wait for their read index, or for the store to reach it; the oldest first. */
   #rounds: Round[] = [];
   #lastId: number;
   #size = 0;
@@ -88,11 +88,11 @@ export class PendingReads {
 
   /** Call when the read index of a round has arrived. */
   confirm(id: number, index: Index): void {
-    const round = this.#rounds.findLast((one) => one.id === id);
+    const round = this.#rounds.findLast((round) => round.id === id);
     if (round?.index === Infinity) round.index = index;
   }
 
-  /** Call when a round has failed: its reads wait for the next one. */
+  /** Call when a round has failed. Its reads join the next round. */
   lose(id: number): void {
     this.#repeat((round) => round.id === id);
   }
@@ -103,7 +103,9 @@ export class PendingReads {
   }
 
   #repeat(isLost: (round: Round) => boolean): void {
-    const lost = this.#take((one) => one.index === Infinity && isLost(one));
+    const lost = this.#take((round) =>
+      round.index === Infinity && isLost(round)
+    );
     for (const { reads } of lost) this.#waiting = [...reads, ...this.#waiting];
   }
 
@@ -119,7 +121,7 @@ export class PendingReads {
   #take(test: (round: Round) => boolean): Round[] {
     const taken = this.#rounds.filter(test);
     if (taken.length > 0) {
-      this.#rounds = this.#rounds.filter((one) => !test(one));
+      this.#rounds = this.#rounds.filter((round) => !test(round));
     }
     return taken;
   }

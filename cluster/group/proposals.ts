@@ -8,8 +8,9 @@
  *             └──────────────────┘ an entry of a later term was applied before this proposal
  * ```
  *
- * Submitting a proposal again is safe. A leader appends a forwarded proposal only in the term given
- * in the message, and once an entry of a later term is committed, no further entry of term T can be
+ * A proposal is _submitted_ when this replica appends it to the log or forwards it to the leader.
+ * Submitting it again is safe. A leader appends a forwarded proposal only in the term T given in
+ * the message, and once an entry of a later term is committed, no further entry of term T can be
  * committed. So an election delays a write instead of making it fail, and no write is applied
  * twice.
  *
@@ -33,7 +34,7 @@ import type { CallHandle } from "../../base/call.ts";
 export interface WriteWaiter {
   /** Who sent the write. */
   readonly caller: Caller;
-  /** Null means the default, `requestTimeoutMs`. */
+  /** How long the write may take. Null means the default, `requestTimeoutMs`. */
   readonly timeoutMs: number | null;
   /** Identifies the write, so that a retry is not applied again. Null: there are no retries. */
   readonly writeId: WriteId | null;
@@ -58,7 +59,7 @@ export interface Proposal {
   term: Term | null;
   /** When it was last sent to the leader. */
   sentTick: number;
-  /** Set if the proposal is timed. */
+  /** Reports the times of the write when it ends; null unless `RequestTimer` has chosen it. */
   onEnd: (() => void) | null;
 }
 
@@ -77,11 +78,13 @@ export class Proposals {
   readonly #all = new SlidingMap<Proposal>();
   /** The queued proposals, in the order of submission. */
   #queue: Proposal[] = [];
-  /** No deadline is earlier than this. */
+  /** No proposal has an earlier deadline, so {@linkcode expire} needn't search before this tick. */
   #dueTick = Infinity;
   #lastId = 0;
   #bytes = 0;
-  /** Counts failed proposals, for example proposals made while there was no leader. */
+  /**
+   * The number of proposals that got no result from the store, for example for lack of a leader.
+   */
   failed = 0;
 
   constructor(options: ProposalsOptions) {
@@ -102,7 +105,10 @@ export class Proposals {
     return this.#queue.length;
   }
 
-  /** All proposals with a lower id have a result. */
+  /**
+   * All proposals with an id below this number have a result, and are never forwarded again. The
+   * leader can therefore forget their ids.
+   */
   get settledBelow(): number {
     return this.#all.first ?? this.#lastId + 1;
   }
@@ -188,12 +194,14 @@ export class Proposals {
     term: Term,
     { before, bytesMax }: { before: number; bytesMax: number },
   ): Proposal[] {
-    const isOverdue = (one: Proposal) =>
-      one.term === term && one.sentTick < before;
+    const isOverdue = (proposal: Proposal) =>
+      proposal.term === term && proposal.sentTick < before;
     return oldest(this.#all.values().filter(isOverdue), bytesMax);
   }
 
-  /** Gives a client its result. Ignores proposals that already have one, such as expired ones. */
+  /**
+   * Gives a client its result. Ignores a proposal that has ended already, for example by timeout.
+   */
   settle(id: number, outcome: Result | DkvError): void {
     const proposal = this.#all.get(id);
     if (proposal === undefined) return;
@@ -204,9 +212,9 @@ export class Proposals {
   }
 
   /**
-   * Ends the proposals that the leader of `term` has refused. The refusal can arrive after a
-   * proposal has gone to the next leader. Then it doesn't count, because that leader may append the
-   * proposal.
+   * Ends the proposals that the leader of `term` has refused. A refusal is ignored if its proposal
+   * has been queued again or submitted in a later term: the next leader may append that proposal,
+   * so the client must not be told that nothing was changed.
    */
   refused(
     { ids, term }: { ids: readonly number[]; term: Term },
@@ -217,7 +225,10 @@ export class Proposals {
     }
   }
 
-  /** Call when an entry of `term` is applied: requeues the proposals submitted in earlier terms. */
+  /**
+   * Call when the first entry of `term` is applied. A proposal that was submitted in an earlier
+   * term and hasn't been applied by now never will be, so it is queued again.
+   */
   requeueBefore(term: Term): void {
     const lost: Proposal[] = [];
     for (const proposal of this.#all.values()) {
@@ -253,8 +264,9 @@ export class Proposals {
   }
 
   /**
-   * Call after installing a snapshot: it may include the submitted proposals, but not their
-   * results.
+   * Call after installing a snapshot. Ends all submitted proposals with OUTCOME_UNKNOWN: the
+   * snapshot may include them, but not their results, and submitting them again could apply them
+   * twice.
    */
   settleSubmittedUnknown(): void {
     const submitted = this.#all.values().filter(({ term }) => term !== null);

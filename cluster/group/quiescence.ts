@@ -3,11 +3,11 @@
  * cycles, send no heartbeats, and start no elections.
  *
  * ```text
- *   leader      idle for a while, and all running followers have the whole log
- *               sleep ──▶ followers
- *   anyone      gets a request or a message: it is awake, and so are the others once it sends them one
- *   follower    loses the connection to the leader's node: it is awake, and campaigns
- *   leader      loses the connections to a majority: it is awake, and soon steps down
+ *   leader     is idle, and all running followers have the whole log: sends "sleep", and quiesces
+ *   follower   gets "sleep", and has nothing pending: quiesces
+ *   anyone     gets a request or a message: wakes up, and its messages wake the others
+ *   follower   loses the connection to the leader's node: wakes up, and campaigns
+ *   leader     loses the connections to a majority: wakes up, and soon steps down
  * ```
  *
  * @module
@@ -19,13 +19,16 @@ import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { StateCheck } from "./state_check.ts";
 
-/** How long a group must be idle. */
+/** A leader quiesces after this many ticks without a request. */
 const IDLE_TICKS = 60;
 /** How often a quiescent replica checks its connections. */
 const LEADER_CHECK_TICKS = 4;
 /** How often a quiescent replica looks for old versions and uncommitted rows. */
 const HOUSEKEEPING_TICKS = 20;
-/** Messages that an idle group exchanges, too. */
+/**
+ * Messages that the replicas exchange even without requests. They wake a replica, but don't restart
+ * the count of idle ticks, or the group would never quiesce.
+ */
 const ROUTINE: ReadonlySet<Message["type"]> = new Set([
   "appendReply",
   "heartbeat",
@@ -66,7 +69,7 @@ export class Quiescence {
     this.#options = options;
   }
 
-  /** Call on each tick. Returns true if the group skips it. */
+  /** Call on each tick. Returns true if the group is quiescent, and must not tick the Raft core. */
   tick(): boolean {
     const { role } = this.#options.core;
     this.#idleTicks++;
@@ -78,8 +81,9 @@ export class Quiescence {
   }
 
   /**
-   * True if a follower reaches its leader, or a leader a majority. Otherwise, watches may miss
-   * changes.
+   * True if this follower is connected to its leader, or this leader to a majority. Without
+   * heartbeats, nothing else would show that the replica is cut off, and its watches would miss
+   * changes without notice.
    */
   #isConnected(): boolean {
     const { member, core: { leader, configuration } } = this.#options;
@@ -93,11 +97,12 @@ export class Quiescence {
     return this.#isQuiescent;
   }
 
+  /** True in the ticks in which a quiescent replica looks for old versions and uncommitted rows. */
   get isHousekeepingDue(): boolean {
     return this.#idleTicks % HOUSEKEEPING_TICKS === 0;
   }
 
-  /** Call when there is work to do. */
+  /** Call when there is work to do. Wakes the replica, and restarts the count of idle ticks. */
   disturb(): void {
     this.#isQuiescent = false;
     this.#idleTicks = 0;
@@ -111,7 +116,11 @@ export class Quiescence {
     else this.disturb();
   }
 
-  /** The leader quiesces. If this replica can't, it soon campaigns, which wakes the leader. */
+  /**
+   * Call with the leader's "sleep" message. This replica quiesces if it has applied the leader's
+   * whole log and has no requests. Otherwise, it misses the heartbeats and soon campaigns, which
+   * wakes the leader.
+   */
   requested({ from, term, index }: Message & { type: "sleep" }): void {
     const { core } = this.#options;
     this.#isQuiescent = from === core.leader && term === core.term &&
@@ -125,7 +134,8 @@ export class Quiescence {
     }
     const { core, store, member, stateCheck } = this.#options;
     const { configuration, lastIndex } = core;
-    // A quiescent group compares no hashes, but still serves reads.
+    // A quiescent group exchanges no hashes of its state, so a replica with wrong data would go
+    // unnoticed. Each running voter's hash must therefore have been compared at the last entry.
     const isCompared = (id: MemberId) =>
       id === member || !configuration.voters.includes(id) ||
       stateCheck.hasCompared(id, lastIndex);

@@ -8,9 +8,9 @@
 /** The parts of a request's time on this node, which add up to `totalMs`. */
 export interface RequestTimes {
   readonly totalMs: number;
-  /** Until it was appended to the log or sent to the leader, without `diskMs`. */
+  /** The time until the request was appended to the log or sent to the leader, without `diskMs`. */
   readonly queueMs: number;
-  /** While the node was waiting for its own disk, for any group. */
+  /** The time in which the node was waiting for its own disk, for any group. */
   readonly diskMs: number;
   /** The rest: the network, the disks of other nodes, and applying the log. */
   readonly replicationMs: number;
@@ -25,6 +25,7 @@ export interface Moment {
 /** Times the requests of one queue. */
 export class RequestTimer {
   readonly #now: () => Moment;
+  /** The request that is being timed, while it is in the queue; null if there is none. */
   #queued: { submitted?: Moment } | null = null;
 
   constructor(now: () => Moment) {
@@ -60,7 +61,10 @@ export class RequestTimer {
   }
 }
 
-/** A sync counts when it ends, so a part of it may have been before `from`. */
+/**
+ * The time spent waiting for the disk between two moments. An fsync is added to `diskMs` as a whole
+ * when it ends, even if it began before `from`. So the result is limited to the time that passed.
+ */
 function diskMsBetween(from: Moment, to: Moment): number {
   return Math.round(Math.min(to.diskMs - from.diskMs, to.nowMs - from.nowMs));
 }

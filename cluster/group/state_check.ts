@@ -26,7 +26,7 @@ import type {
   Term,
 } from "../../replicate/message.ts";
 
-/** How often the leader chooses another entry. */
+/** Every this many ticks, the leader chooses an entry after which the replicas compare hashes. */
 const CHECK_TICKS = 40;
 
 /** How the data of a replica compares with the data of the voters. */
@@ -45,11 +45,11 @@ interface StateHash {
 }
 
 /**
- * Compares the hash of a replica with the hashes of the voters after the same entry; null if too
- * few are known.
+ * Compares the hash of a replica's state with the hashes that the voters had after the same entry.
+ * Null if all known hashes agree, but they are too few for a majority.
  *
- * A member may send any hash. Its hash is only one vote, so it takes a majority to declare the data
- * of a replica wrong.
+ * A faulty member may send any hash. So one hash counts as one vote, and it takes a majority to
+ * declare the data of a replica wrong.
  */
 export function compareHashes(
   own: number,
@@ -83,13 +83,18 @@ export interface CheckedReplica {
 
 /** Exchanges hashes with the other replicas. */
 export class StateCheck {
-  /** The entry that the leader has chosen, until this replica has sent its hash. */
+  /**
+   * The index of the entry after which this replica must send its hash; null once it has sent it.
+   */
   #dueIndex: Index | null = null;
   /** The hash that this replica has sent last. */
   #own: StateHash | null = null;
   /** The hash that each voter has sent last. */
   readonly #others = new Map<MemberId, StateHash>();
-  /** Counted here, because the ticks of the group can advance by several at once. */
+  /**
+   * The number of calls of {@linkcode tick}. The group's own count can advance by several ticks
+   * between two calls, and could skip the multiples of `CHECK_TICKS`.
+   */
   #ticks = 0;
   #verdict: StateVerdict;
   #isDiverged: boolean;
@@ -107,8 +112,9 @@ export class StateCheck {
   }
 
   /**
-   * True if this replica must not serve clients. While no majority decides, the leader's data
-   * counts: all clients then see the same, and a follower can't stop the group with a false hash.
+   * True if this replica must not serve clients, because its data differs from the data of a
+   * majority. If no majority agrees, the leader's data counts as right. All clients then see the
+   * same data, and a follower can't stop the group with a false hash.
    */
   get isDiverged(): boolean {
     return this.#isDiverged;
@@ -120,7 +126,8 @@ export class StateCheck {
   }
 
   /**
-   * True if the hash of another voter after this entry has arrived, and any difference is reported.
+   * True if another voter's hash after the entry at `index` has arrived, and either equals this
+   * replica's hash or has led to a verdict. No difference can then be left undetected.
    */
   hasCompared(member: MemberId, index: Index): boolean {
     const other = this.#others.get(member);
@@ -134,6 +141,7 @@ export class StateCheck {
     return this.#verdict;
   }
 
+  /** Takes another voter's hash. A hash from the leader also names the next entry to compare. */
   receive(
     { from, index, hash }: Message & { type: "stateHash" },
     replica: CheckedReplica,
@@ -162,13 +170,16 @@ export class StateCheck {
     this.#compare(replica, { isFinal: false });
   }
 
-  /** Compares the last hashes, and continues with the hashes after another entry. */
+  /** Ends the current comparison, and begins the next, of the hashes after the entry at `index`. */
   #next(index: Index, replica: CheckedReplica): void {
     this.#dueIndex = index;
     this.#compare(replica, { isFinal: true });
   }
 
-  /** `isFinal`: no more hashes after this entry are expected. */
+  /**
+   * Updates the verdict from the hashes that have arrived. `isFinal` is true if no more hashes are
+   * expected for this entry. Only then can the verdict become "undecided".
+   */
   #compare(
     { member, configuration, core }: CheckedReplica,
     { isFinal }: { isFinal: boolean },
@@ -185,7 +196,8 @@ export class StateCheck {
     const verdict = compareHashes(own.hash, { configuration, hashes });
     if (verdict === null) return;
     if (verdict === "undecided") {
-      // With fewer replicas than before, the replicas in the minority are still wrong.
+      // A majority may be missing only because a replica is down. If an earlier majority has
+      // already decided who is wrong, that verdict stands.
       const isNews = [...hashes].some(([id, hash]) =>
         hash !== own.hash && !this.#outvoted.has(id)
       );

@@ -18,18 +18,23 @@ import { CLOCK_ERROR_MS_MAX } from "../../store/eras.ts";
 export interface ClockReadings {
   readonly own: MemberId;
   /**
-   * Unix time in milliseconds by a member's clock; null if the member hasn't reported it recently.
-   * With `isAlone`, one clock decides, so this node's reading leaves out a recent jump.
+   * The Unix time in milliseconds by a member's clock; null if the member hasn't reported it
+   * recently. `isAlone` is true if this node is the only voter. No other clock can then outvote a
+   * wrong jump, so the reading leaves out a recent jump of this node's clock.
    */
   readonly wallMsOf: (member: MemberId, isAlone?: boolean) => number | null;
   /**
-   * A lower bound of the current time, used in place of missing readings. Otherwise, one clock that
-   * is behind would decide while a node is down.
+   * A time that has certainly been reached: the time of day in the last applied entry, plus the log
+   * time since. It stands in for missing readings. Otherwise, one clock that is behind would decide
+   * while a node is down.
    */
   readonly reachedMs: number;
 }
 
-/** Unix time in milliseconds; null without readings of a majority. */
+/**
+ * The latest Unix time, in milliseconds, that the clocks of a majority of the voters have reached.
+ * Null without readings of a majority.
+ */
 export function majorityWallMs(
   configuration: Configuration,
   { own, wallMsOf, reachedMs }: ClockReadings,
@@ -41,8 +46,8 @@ export function majorityWallMs(
     (id) => wallMsOf(id, isAlone) ?? reachedMs,
   );
   const ownMs = wallMsOf(own, isAlone) ?? wallMs;
-  // Readings of other clocks arrive late, so this node's own clock is more exact if it agrees with
-  // them.
+  // The readings of other clocks are delayed by the network. So prefer this node's own clock if it
+  // agrees with the majority.
   return Math.abs(ownMs - wallMs) <= CLOCK_ERROR_MS_MAX ? ownMs : wallMs;
 }
 
@@ -50,15 +55,19 @@ export function majorityWallMs(
 export interface LeaderClocks {
   readonly term: number;
   readonly wallMs: number;
-  /** Log time, which misses the time in which the process stalls. */
+  /** Log time. It runs slow while the process stalls, because ticks are then left out. */
   readonly logMs: number;
   /** The monotonic clock of the node. */
   readonly nowMs: number;
 }
 
 /**
- * How far the time of day has jumped between two moments; 0 if it hasn't, or if another leader may
- * have seen it.
+ * How far the time of day has jumped between two readings of a leader, in milliseconds; negative
+ * for a jump back. 0 if it hasn't jumped, or if the readings are from different terms: another
+ * leader may have recorded the jump in between.
+ *
+ * A jump forward is measured against the monotonic clock, and a jump back against log time. So a
+ * stall of the process, which log time misses, looks like neither.
  */
 export function stepBetween(
   last: LeaderClocks | null,
