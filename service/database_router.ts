@@ -51,11 +51,28 @@ export interface ProxyTarget extends Hop {
   readonly renewToken?: () => string | undefined;
 }
 
+type RoutingCatalogue = Pick<CatalogueReader, "epoch" | "database" | "group">;
+
+/** What the router needs to know about the service of a replica. */
+export interface RoutedService extends
+  Pick<
+    KeyValueService,
+    | "database"
+    | "leader"
+    | "isLeader"
+    | "isVoter"
+    | "isDiverged"
+    | "isDiskExhausted"
+    | "catchUp"
+  > {
+  readonly quota: { readonly reads: number };
+}
+
 export interface DatabaseRouterOptions {
   readonly nodeId: string;
   /** How long a request waits for a replica at most. Its retry may find one on another node. */
   readonly requestTimeoutMs: number;
-  readonly catalogue: () => CatalogueReader;
+  readonly catalogue: () => RoutingCatalogue;
   /** False also if the node has lost the disk of this host. */
   readonly isConnected: (host: HostId) => boolean;
   readonly addressOf: (nodeId: string) => string | undefined;
@@ -63,17 +80,17 @@ export interface DatabaseRouterOptions {
   readonly readiness: () => Readiness;
 }
 
-export class DatabaseRouter {
+export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   readonly #options: DatabaseRouterOptions;
   /** For the groups that this node has replicas of. */
-  readonly #services = new Map<GroupId, KeyValueService>();
+  readonly #services = new Map<GroupId, Service>();
 
   constructor(options: DatabaseRouterOptions) {
     this.#options = options;
   }
 
   /** Call when this node has opened a replica. */
-  add(group: GroupId, service: KeyValueService): void {
+  add(group: GroupId, service: Service): void {
     this.#services.set(group, service);
   }
 
@@ -85,7 +102,7 @@ export class DatabaseRouter {
   }
 
   /** The service of this node's replica of a group; undefined if the node has none. */
-  find(group: GroupId): KeyValueService | undefined {
+  find(group: GroupId): Service | undefined {
     return this.#services.get(group);
   }
 
@@ -119,7 +136,7 @@ export class DatabaseRouter {
   }
 
   /** @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_INVALID, NO_LEADER, UNREACHABLE */
-  serviceOf(name: string): KeyValueService {
+  serviceOf(name: string): Service {
     const group = this.groupOf(name);
     const service = this.#services.get(group);
     if (service !== undefined) return service;
@@ -282,7 +299,10 @@ export class DatabaseRouter {
  * The group of a database. For a shard, a number follows the name: `events#12`. With
  * `events#12/64`, the client also says how many shards it expects.
  */
-function groupOf(name: string, catalogue: CatalogueReader): GroupId | DkvError {
+function groupOf(
+  name: string,
+  catalogue: RoutingCatalogue,
+): GroupId | DkvError {
   if (name === DEFAULT) return DEFAULT;
   const [, databaseName = name, shard, count] =
     name.match(/^(.*)#(\d{1,4})(?:\/(\d{1,4}))?$/) ?? [];

@@ -55,7 +55,7 @@ import {
 import { ReplicaMaintenance } from "./replica_maintenance.ts";
 
 export interface KeyValueServiceOptions
-  extends AdmissionOptions, Omit<QuotaCheckOptions, "store"> {
+  extends AdmissionOptions, Omit<QuotaCheckOptions, "store" | "catalogue"> {
   /** True while the disk takes no more log entries. */
   readonly isDiskExhausted: () => boolean;
   /** Shared by all groups of the node. */

@@ -34,7 +34,10 @@ const ALARM =
 
 export interface QuotaCheckOptions {
   readonly database: string;
-  readonly catalogue: () => CatalogueReader;
+  readonly catalogue: () => Pick<
+    CatalogueReader,
+    "epoch" | "alarms" | "database"
+  >;
   readonly store: () => Pick<Store, "has" | "valueBytesOf" | "metrics">;
   /** The size of the data on disk. */
   readonly bytes: () => number;

@@ -48,6 +48,12 @@ import { keyAccess } from "../../cluster/group/read_gate.ts";
 
 type Call = DuplexStream<ReceivedRequest, PipelineResponse>;
 
+/** What the stream needs from the node. */
+export type PipelineContext = Pick<
+  Context,
+  "service" | "operations" | "header" | "toError"
+>;
+
 /** The common fields of all operations of a request. */
 interface Sender {
   readonly stream: PipelineStream;
@@ -72,7 +78,7 @@ const IN_FLIGHT_HARD_MAX = 4 * LIMITS.pipelineInFlightMax;
 /** Serves one stream. */
 export function servePipeline(
   call: Call,
-  options: { context: Context; caller: Caller },
+  options: { context: PipelineContext; caller: Caller },
 ): void {
   const stream = new PipelineStream(call, options);
   call.on("data", (request) => {
@@ -145,7 +151,7 @@ class PendingWrite implements RunningOperation, WriteWaiter {
 class PipelineStream {
   readonly caller: Caller;
   readonly #call: Call;
-  readonly #context: Context;
+  readonly #context: PipelineContext;
   readonly #resources: NodeResources;
   readonly #writer: ResponseWriter<PipelineResponse>;
   /** Operations without a result, or whose result has not been sent. */
@@ -163,7 +169,7 @@ class PipelineStream {
 
   constructor(
     call: Call,
-    { context, caller }: { context: Context; caller: Caller },
+    { context, caller }: { context: PipelineContext; caller: Caller },
   ) {
     this.caller = caller;
     this.#call = call;

@@ -1,6 +1,5 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import type { ClusterState } from "../../cluster/placement/planned_cluster.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { startSingle } from "./single.ts";
 
@@ -8,7 +7,18 @@ const CALL = { caller: TRUSTED, timeoutMs: null };
 
 Deno.test("admin_service: only members can be drained", async () => {
   const { admin, group } = startSingle({
-    state: () => ({ nodes: [{ host: "n1/1" }] }) as unknown as ClusterState,
+    state: () => ({
+      timeMs: 0,
+      groups: [],
+      nodes: [{
+        host: "n1/1",
+        machine: "m",
+        zone: null,
+        downSinceMs: null,
+        isDraining: false,
+        isDiskFull: false,
+      }],
+    }),
   });
   await admin.changeDatabases(
     { type: "drain", node: "n1", isDraining: true },
@@ -59,4 +69,13 @@ Deno.test("admin_service: a database is placed again if a removal overtakes its 
     quota,
   }, CALL);
   assertEquals(group.store.catalogue.group("g1")?.replicas[0]?.host, "n1");
+});
+
+Deno.test("admin_service: logins expire by the cluster's time, not by the clock of the node", () => {
+  let wallMs = 1_000_000;
+  const { admin, group } = startSingle({}, undefined, () => wallMs);
+  assertEquals(admin.wallMs(), wallMs);
+  wallMs += 50;
+  group.tick();
+  assertEquals(admin.wallMs(), wallMs);
 });

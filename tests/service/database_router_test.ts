@@ -5,26 +5,52 @@ import { DkvError } from "../../base/errors.ts";
 import {
   DatabaseRouter,
   type ProxyTarget,
+  type RoutedService,
 } from "../../service/database_router.ts";
 import type { Readiness } from "../../base/readiness.ts";
-import type { KeyValueService } from "../../service/key_value_service.ts";
-import type {
-  CatalogueReader,
-  Database,
-  GroupPlacement,
+import {
+  type Database,
+  type GroupPlacement,
+  UNLIMITED,
 } from "../../store/catalogue.ts";
 
-Deno.test("router: a node that may lack the newest databases doesn't say that a database doesn't exist", () => {
-  const main = {} as KeyValueService;
-  let readiness: Readiness = { isReady: false, reason: "node3 is behind" };
-  const known = { groups: ["default"], isSharded: false } as Partial<Database>;
-  const catalogue: Partial<CatalogueReader> = {
-    database: (name) => name === "default" ? known as Database : null,
+function serviceWith(facts: Partial<RoutedService> = {}): RoutedService {
+  return {
+    database: "orders",
+    leader: "",
+    isLeader: false,
+    isVoter: false,
+    isDiverged: false,
+    isDiskExhausted: () => false,
+    catchUp: () => Promise.resolve(),
+    quota: { reads: 0 },
+    ...facts,
   };
-  const databases = new DatabaseRouter({
+}
+
+function databaseOf(name: string, group: string): Database {
+  return {
+    name,
+    groups: [group],
+    isSharded: false,
+    quota: UNLIMITED,
+    replicas: 3,
+  };
+}
+
+Deno.test("router: a node that may lack the newest databases doesn't say that a database doesn't exist", () => {
+  const main = serviceWith();
+  let readiness: Readiness = { isReady: false, reason: "node3 is behind" };
+  const catalogue = {
+    epoch: 0,
+    database: (name: string) =>
+      name === "default" ? databaseOf(name, name) : null,
+    group: () => null,
+  };
+  const databases = new DatabaseRouter<RoutedService>({
     nodeId: "node3",
     requestTimeoutMs: 60_000,
-    catalogue: () => catalogue as CatalogueReader,
+    catalogue: () => catalogue,
     isConnected: () => true,
     addressOf: () => undefined,
     readiness: () => readiness,
@@ -42,33 +68,32 @@ Deno.test("router: a node that may lack the newest databases doesn't say that a 
 function duringMove(
   nodeId: string,
   { isVoter, down = "" }: { isVoter?: boolean; down?: string } = {},
-): DatabaseRouter {
+): DatabaseRouter<RoutedService> {
   const replica = (id: string) => ({ id, host: id[0]! });
-  const placement: Partial<GroupPlacement> = {
+  const placement: GroupPlacement = {
+    id: "g1",
+    database: "orders",
+    founders: [],
     replicas: ["d/9", "b/4", "c/2"].map(replica),
     former: [replica("a/2")],
     incoming: "",
     epoch: 9,
   };
-  const orders: Partial<Database> = { groups: ["g1"], isSharded: false };
-  const catalogue: Partial<CatalogueReader> = {
+  const catalogue = {
     epoch: 9,
-    database: () => orders as Database,
-    group: () => placement as GroupPlacement,
+    database: () => databaseOf("orders", "g1"),
+    group: () => placement,
   };
-  const databases = new DatabaseRouter({
+  const databases = new DatabaseRouter<RoutedService>({
     nodeId,
     requestTimeoutMs: 60_000,
-    catalogue: () => catalogue as CatalogueReader,
+    catalogue: () => catalogue,
     isConnected: (node) => !down.includes(node),
     addressOf: (node) => node,
     readiness: () => ({ isReady: true, reason: "" }),
   });
   if (isVoter !== undefined) {
-    databases.add("g1", {
-      isVoter,
-      isDiskExhausted: () => false,
-    } as KeyValueService);
+    databases.add("g1", serviceWith({ isVoter }));
   }
   return databases;
 }
@@ -123,7 +148,7 @@ Deno.test("router: a request waits for a replica that is opening", async () => {
   const found = router.opened("orders", { timeoutMs: null }).then(() =>
     router.serviceOf("orders")
   );
-  const service = {} as KeyValueService;
+  const service = serviceWith();
   setTimeout(() => router.add("g1", service));
   assertStrictEquals(await found, service);
 });
@@ -133,12 +158,12 @@ Deno.test("router: a replica with a full disk or wrong data passes on requests o
     const router = duringMove("b");
     router.add(
       "g1",
-      {
+      serviceWith({
         isVoter: true,
         leader: "c",
         isDiverged,
         isDiskExhausted: () => !isDiverged,
-      } as KeyValueService,
+      }),
     );
     const after = (node: string) =>
       router.proxyTo("orders", { epoch: 0, via: [node] })?.nodeId;

@@ -14,14 +14,19 @@ import { newReplica, servicesOf, singleGroup, startSingle } from "./single.ts";
 import {
   CURRENT,
   delRange,
+  enqueue,
   grant,
   type ModifyOperation,
   put as putRequest,
+  transact,
 } from "../store/requests.ts";
 import { allSteps } from "../../base/scheduler.ts";
 import { STEP_LIMITS } from "../../store/pace.ts";
 import { KEYS_PER_STEP } from "../../store/reads/range_read.ts";
 import { runCycle } from "../cluster/group/cycle.ts";
+import { baseOf } from "../../store/queues/keys.ts";
+import { queueStatus } from "../../store/queues/reads.ts";
+import { QUEUE } from "../store/queues/queue_model.ts";
 
 const NOW = {
   caller: ANONYMOUS,
@@ -495,4 +500,26 @@ Deno.test("service: reads of leases and TTLs count for the quota of requests, bu
   ];
   for (const read of reads) await assertRefuses(often(read), "QUOTA_EXCEEDED");
   await often(() => service.write({ type: "keepAlive", lease: 1n }, WRITE))();
+});
+
+Deno.test("service: the occurrence of a schedule waits for room in the quota", async () => {
+  let wallMs = 1_000_000;
+  const { service, group } = startSingle({}, undefined, () => wallMs);
+  const timing = { everyMs: 3_600_000, cron: "", timeZone: "", pileUp: true };
+  const message = enqueue(QUEUE);
+  await service.write(
+    transact({ type: "schedule", name: "n", message, ...timing }),
+    WRITE,
+  );
+  const messagesAfter = async (passedMs: number, keys: number) => {
+    const quota = { keys, bytes: 0, requestsPerSecond: 0 };
+    const change = { type: "setQuota", name: "default", quota } as const;
+    await service.write({ type: "changeCatalogue", change }, WRITE);
+    wallMs += passedMs;
+    group.tick();
+    runCycle(group);
+    return queueStatus(group.store.ranges, baseOf(QUEUE), wallMs).ready;
+  };
+  assertEquals(await messagesAfter(timing.everyMs, 1), 0);
+  assertEquals(await messagesAfter(60_000, 100), 1);
 });

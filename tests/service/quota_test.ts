@@ -1,7 +1,6 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { QuotaCheck } from "../../service/quota.ts";
-import type { CatalogueReader } from "../../store/catalogue.ts";
 import type { Request } from "../../store/command.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
 import { commandOf } from "../../store/operations/table.ts";
@@ -26,17 +25,17 @@ class Fixture {
   measured = 0;
   readonly check: QuotaCheck = new QuotaCheck({
     database: "orders",
-    catalogue: () =>
-      ({
-        epoch: this.epoch,
-        alarms: () => [],
-        database: () => ({
-          name: "orders",
-          groups: this.groups,
-          isSharded: this.groups.length > 1,
-          quota: this.quota,
-        }),
-      }) as unknown as CatalogueReader,
+    catalogue: () => ({
+      epoch: this.epoch,
+      alarms: () => [],
+      database: () => ({
+        name: "orders",
+        groups: this.groups,
+        isSharded: this.groups.length > 1,
+        quota: this.quota,
+        replicas: 3,
+      }),
+    }),
     store: () => ({
       metrics: { keys: this.keys, sessions: 0, leases: 0 },
       has: (key) => key === "old",

@@ -21,10 +21,13 @@ import { Audit } from "../../service/audit.ts";
 import { runCycle } from "../cluster/group/cycle.ts";
 import { TestClock, testOutputs } from "../cluster/group/outputs.ts";
 
+/** `nowMs` is the clock of the quota. */
+type SingleOptions = Partial<AdminServiceOptions> & { nowMs?: () => number };
+
 /** The services for a replica of `default` on the node n1. */
 export function servicesOf(
   group: Group,
-  options: Partial<AdminServiceOptions> = {},
+  options: SingleOptions = {},
 ) {
   const settings = defaultSettings();
   const catalogue = () => group.store.catalogue;
@@ -102,7 +105,7 @@ export function newReplica(
 
 /** Starts a group with one replica, which leads and runs its Ready cycles by itself. */
 export function startSingle(
-  options: Partial<AdminServiceOptions> = {},
+  options: SingleOptions = {},
   budgets = new GroupBudgets(new GroupBudgets()),
   wallMsOf?: () => number,
 ) {

@@ -2,76 +2,20 @@
 
 import { assertEquals, assertGreater } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { parseConfig } from "../../../base/config.ts";
-import type { KeyValueService } from "../../../service/key_value_service.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
 import { setting, Wire } from "./wire.ts";
-import type { DatabaseRouter } from "../../../service/database_router.ts";
 import { startSingle } from "../single.ts";
+import { TRUSTED } from "../../../store/caller.ts";
+import { serve } from "../served.ts";
 
-const CONFIG = parseConfig(
-  JSON.stringify({
-    cluster: "c",
-    nodes: [{ id: "n", address: "127.0.0.1:1", http: "127.0.0.1:2" }],
-    kvConnect: {},
-  }),
-  "test",
-);
 const WRITE = { mutations: [setting("A", Buffer.of(1))] };
 
-/** A node whose writes get the given revision. */
+/** A node whose store is at a revision. */
 async function start(revision: number, proxyTo: () => string | null) {
-  const { KvConnect } = await import("../../../service/denokv/kv_connect.ts");
-  const { NodeRoutes } = await import("../../../service/server/node_routes.ts");
-  const { GrpcServer } = await import("../../../service/server/server.ts");
-  const server = new GrpcServer();
-  const onFatalError = (error: unknown) => {
-    throw error;
-  };
-  const service: Partial<Record<keyof KeyValueService, unknown>> = {
-    write: () =>
-      Promise.resolve({ type: "atomicWrite", revision, failedChecks: [] }),
-    wallMs: Date.now(),
-    revision,
-  };
-  const router: Partial<DatabaseRouter> = {
-    serviceOf: () => service as KeyValueService,
-    proxyTo: (_name, hop) => {
-      const address = hop === null ? proxyTo() : null;
-      return address === null
-        ? null
-        : { nodeId: "m", address, epoch: 0, via: ["n"] };
-    },
-  };
-  const kv = new KvConnect({
-    admin: startSingle().admin,
-    router: router as DatabaseRouter,
-    nodeId: "n",
-    config: CONFIG,
-    isSecure: false,
-    proxy: server.proxy,
-    onFatalError,
-    log: () => {},
-  });
-  const routes = new NodeRoutes({
-    config: CONFIG,
-    isSecure: false,
-    gateway: () => null,
-    console: () => null,
-    web: () => null,
-    denoKv: (request) => kv.route(request),
-    readiness: () => ({ isReady: true, reason: "" }),
-    writeMetrics: () => {},
-    onFatalError,
-  });
-  const any = { address: "", host: "127.0.0.1", port: 0 };
-  const clientPort = await server.listen(any, { routes: routes.clientPort });
-  const httpPort = await server.listen(any, { routes: routes.httpPort });
-  return {
-    address: `127.0.0.1:${clientPort}`,
-    url: `http://127.0.0.1:${httpPort}`,
-    [Symbol.asyncDispose]: () => server.close(0),
-  };
+  const services = startSingle();
+  const call = { caller: TRUSTED, timeoutMs: null };
+  await services.service.maintenance.compact({ revision, raise: true }, call);
+  return await serve(services, proxyTo);
 }
 
 needs(
@@ -79,8 +23,8 @@ needs(
   "kv connect: requests go to the leader while the node can't serve them",
   async () => {
     let target: string | null = null;
-    await using follower = await start(1, () => target);
-    await using leader = await start(2, () => target);
+    await using follower = await start(10, () => target);
+    await using leader = await start(20, () => target);
     const wire = await Wire.open(follower.url, "development");
     const versionstamp = async () => {
       const { message, text } = await wire.call("atomic_write", WRITE);
@@ -88,10 +32,10 @@ needs(
     };
     const stampOf = (revision: number) =>
       Buffer.from([0, 0, 0, 0, 0, 0, 0, revision, 0, 0]).toString("base64");
-    assertEquals(await versionstamp(), [stampOf(1), ""]);
+    assertEquals(await versionstamp(), [stampOf(11), ""]);
     // Both nodes point to the leader, which must serve the request and not pass it on.
     target = leader.address;
-    assertEquals(await versionstamp(), [stampOf(2), ""]);
+    assertEquals(await versionstamp(), [stampOf(21), ""]);
     const { headers } = wire;
     const url = `${follower.url}/v2/watch`;
     const { body } = await fetch(url, { method: "POST", headers });

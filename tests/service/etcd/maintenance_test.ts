@@ -5,19 +5,16 @@ import { clearImmediate, setImmediate } from "node:timers";
 import { TRUSTED } from "../../../store/caller.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { startSingle } from "../single.ts";
-import type { EtcdContext } from "../../../service/etcd/handler.ts";
-import type { HandlerOptions } from "../../../service/server/handler.ts";
-import { needs } from "../../harness/needs.ts";
+import { needs, NODE_NEEDS } from "../../harness/needs.ts";
+import { serve } from "../served.ts";
+import { EtcdClient } from "./client.ts";
 
 const PAGES = 10;
 
 needs(
-  ["env"],
+  NODE_NEEDS,
   "etcd/maintenance: HashKV does not block the event loop",
   async () => {
-    const { ON_A_REPLICA } = await import(
-      "../../../service/etcd/maintenance.ts"
-    );
     const services = startSingle();
     const value = new Uint8Array(LIMITS.listPageBytes);
     for (let at = 0; at < PAGES; at++) {
@@ -29,17 +26,20 @@ needs(
         returnPrevious: false,
       }, { caller: TRUSTED, writeId: null, timeoutMs: null });
     }
-    let iterations = 0;
+    await using server = await serve(services);
+    using client = await EtcdClient.open(server.address);
+    // The call itself takes iterations, too, so count only the iterations in which a page was read.
+    const { ranges } = services.group.store;
+    const list = ranges.list.bind(ranges);
+    const withPages = new Set<number>();
+    let iteration = 0;
+    ranges.list = (...args) => (withPages.add(iteration), list(...args));
     let next = setImmediate(function count() {
-      iterations++;
+      iteration++;
       next = setImmediate(count);
     });
-    await ON_A_REPLICA.HashKV(
-      { revision: 0 },
-      services as unknown as EtcdContext,
-      { caller: TRUSTED, timeoutMs: null } as HandlerOptions,
-    );
+    await client.call("Maintenance.HashKV");
     clearImmediate(next);
-    assertGreaterOrEqual(iterations, PAGES - 1);
+    assertGreaterOrEqual(withPages.size, PAGES - 1);
   },
 );

@@ -96,6 +96,26 @@ clusterSteps("grpc: deadlines", { settings }, {
     });
   },
 
+  "a leader that can't reach its followers serves no read": async (
+    { cluster, rpcs },
+  ) => {
+    const leader = await cluster.leader();
+    const rpc = rpcs[cluster.ids.indexOf(leader)]!;
+    const others = cluster.ids.filter((id) => id !== leader);
+    await rpc.call("KeyValue.Put", { key, value });
+    for (const id of others) cluster.freeze(id);
+    try {
+      const get = { method: "KeyValue.Get", request: { key }, timeoutMs: 450 };
+      const { code, message } = await inTime(rpc, get);
+      assertEquals(code, "NO_LEADER", message);
+      const { role } = await cluster.status(leader);
+      assertEquals(role, "leader", "it had not stepped down yet");
+    } finally {
+      for (const id of others) cluster.thaw(id);
+    }
+    await rpc.call("KeyValue.Get", { key });
+  },
+
   "a write that a follower forwarded to a frozen leader has an unknown outcome":
     async ({ cluster, rpcs }) => {
       const leader = await cluster.leader();

@@ -4,7 +4,7 @@ import { ANONYMOUS, TRUSTED } from "../../../store/caller.ts";
 import { assert, assertEquals } from "@std/assert";
 import { EventEmitter } from "node:events";
 import { setImmediate } from "node:timers";
-import type { Context } from "../../../service/server/handler.ts";
+import type { EncodedResponse } from "../../../service/server/call.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import type {
@@ -38,11 +38,22 @@ class Fixture {
   #lastId = 0;
 
   constructor() {
-    this.#call = Object.assign(new EventEmitter(), {
+    const call = Object.assign(new EventEmitter(), {
       cancelled: false,
-      write: (response: PipelineResponse) => this.responses.push(response),
+      writableNeedDrain: false,
+      write: (response: PipelineResponse | EncodedResponse) => {
+        assert("results" in response);
+        this.responses.push(response);
+        return true;
+      },
+      header: () => undefined,
+      beginMessage: () => {},
+      writeEncoded: () => true,
       end: () => {},
+      pause: () => {},
+      resume: () => {},
     });
+    this.#call = call;
     const onFatalError = (error: unknown) => {
       throw error;
     };
@@ -54,10 +65,7 @@ class Fixture {
       toError: (error: unknown) =>
         toError(error, { onFatalError, log: () => {} }),
     };
-    servePipeline(
-      this.#call as unknown as Parameters<typeof servePipeline>[0],
-      { context: context as unknown as Context, caller: ANONYMOUS },
-    );
+    servePipeline(call, { context, caller: ANONYMOUS });
   }
 
   /** Sends operations. By default they get the next id and the next sequence number. */
