@@ -42,7 +42,7 @@ function runAtRandom(
   const messages: CoreMessage[] = [];
   for (let i = 0; i < 60; i += 1) {
     const member = random.below(MEMBERS.length);
-    const inbox = messages.filter((one) => one.to === MEMBERS[member]);
+    const inbox = messages.filter((message) => message.to === MEMBERS[member]);
     const kind = random.pick(KINDS);
     if (kind === "read" && !setup.hasReads) continue;
     const events = eventsOf(kind, {

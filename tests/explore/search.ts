@@ -348,13 +348,13 @@ function checkMatch(a: Log, b: Log): void {
   const first = Math.max(a.base, b.base) + 1;
   const last = Math.min(a.base + a.entries.length, b.base + b.entries.length);
   for (let index = last; index >= first; index -= 1) {
-    const one = a.entries[index - a.base - 1]!;
+    const entry = a.entries[index - a.base - 1]!;
     const other = b.entries[index - b.base - 1]!;
-    if (one.term === other.term) mustMatch = true;
+    if (entry.term === other.term) mustMatch = true;
     must(
-      !mustMatch || JSON.stringify(one) === JSON.stringify(other),
+      !mustMatch || JSON.stringify(entry) === JSON.stringify(other),
       "log matching",
-      () => `${JSON.stringify(one)} and ${JSON.stringify(other)}`,
+      () => `${JSON.stringify(entry)} and ${JSON.stringify(other)}`,
     );
   }
 }

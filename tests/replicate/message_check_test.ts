@@ -50,7 +50,7 @@ const entry = fc.record({
 const entries = fc.oneof(
   fc.array(entry, { maxLength: 3 }),
   fc.tuple(number, fc.array(entry, { maxLength: 3 })).map(([first, list]) =>
-    list.map((one, i) => ({ ...one, index: first + i }))
+    list.map((entry, i) => ({ ...entry, index: first + i }))
   ),
 );
 const message = fc.record({
@@ -82,7 +82,7 @@ const message = fc.record({
 const input = fc.oneof(
   {
     weight: 6,
-    arbitrary: message.map((one) => ({ type: "message", message: one })),
+    arbitrary: message.map((message) => ({ type: "message", message })),
   },
   fc.constant({ type: "tick" }),
   fc.constant({ type: "campaign" }),
@@ -96,12 +96,12 @@ Deno.test("message check: no message makes a replica fail an assertion", () => {
     fc.property(fc.array(input, { maxLength: 60 }), (inputs) => {
       const host = startHost();
       const reads = new Set<number>();
-      for (const one of inputs as unknown as Input[]) {
+      for (const input of inputs as unknown as Input[]) {
         // The group never uses the id of a read twice.
-        if (one.type === "read" && reads.size === reads.add(one.id).size) {
+        if (input.type === "read" && reads.size === reads.add(input.id).size) {
           continue;
         }
-        host.step(one);
+        host.step(input);
       }
     }),
     { numRuns: 1500 },

@@ -35,18 +35,18 @@ function batch(index: Index, term: Term): Entry {
 
 /** A single replica that leads in term 2 and has committed its empty entry. */
 function startLeader() {
-  const it = startReplica();
-  it.step({ type: "campaign" });
+  const host = startReplica();
+  host.step({ type: "campaign" });
   const grant = { type: "voteReply", granted: true };
-  it.receive("2", { ...grant, preVote: true }, 2);
-  it.sync();
-  it.receive("2", { ...grant, preVote: false }, 2);
-  it.sync();
-  it.step(FLUSH);
-  it.receive("2", { type: "appendReply", index: 1 }, 2);
-  it.step({ type: "applied", index: 1 });
-  assertEquals([it.replica.role, it.replica.commit], ["leader", 1]);
-  return it;
+  host.receive("2", { ...grant, preVote: true }, 2);
+  host.sync();
+  host.receive("2", { ...grant, preVote: false }, 2);
+  host.sync();
+  host.step(FLUSH);
+  host.receive("2", { type: "appendReply", index: 1 }, 2);
+  host.step({ type: "applied", index: 1 });
+  assertEquals([host.replica.role, host.replica.commit], ["leader", 1]);
+  return host;
 }
 
 function typesOf(effects: Effect[]): string[] {
@@ -70,9 +70,9 @@ Deno.test("a vote survives a crash, so no other candidate gets it in the same te
 });
 
 Deno.test("a pre-vote request changes nothing, in any role", () => {
-  for (const it of [startReplica(), startLeader()]) {
-    const { role, term, leader } = it.replica;
-    const effects = it.receive("3", {
+  for (const host of [startReplica(), startLeader()]) {
+    const { role, term, leader } = host.replica;
+    const effects = host.receive("3", {
       type: "vote",
       preVote: true,
       transfer: false,
@@ -81,7 +81,7 @@ Deno.test("a pre-vote request changes nothing, in any role", () => {
     }, 10);
     assert(!typesOf(effects).includes("persist"));
     assert(!typesOf(effects).includes("role"));
-    const { replica } = it;
+    const { replica } = host;
     assertEquals([replica.role, replica.term, replica.leader], [
       role,
       term,

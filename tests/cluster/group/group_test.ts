@@ -1017,8 +1017,8 @@ Deno.test("group: the refusal of another process's membership change is ignored"
   const { world } = elected();
   const refused: MemberId[] = [];
   world.lost = ({ type }) => type === "configureRefused";
-  for (const one of world.followers) {
-    one.configure({ promote: ["n4"] }, () => refused.push(one.member));
+  for (const replica of world.followers) {
+    replica.configure({ promote: ["n4"] }, () => refused.push(replica.member));
   }
   world.run();
   // Both followers stand for processes of one node.
@@ -1201,7 +1201,7 @@ Deno.test("group: a replica lacks a leader only after a failover could have ende
   world.tick();
   world.dead.add(member);
   world.lost = () => true;
-  for (const one of followers) one.disconnected(member);
+  for (const replica of followers) replica.disconnected(member);
   const { electionTicksMin } = defaultSettings();
   const states = () =>
     followers.map(({ core, lacksLeader }) => [core.leader, lacksLeader]);

@@ -81,8 +81,8 @@ Deno.test("proposals: are submitted in order, at least one at a time, with an or
   const [first] = proposals.next(1);
   assertEquals(proposals.next(1).length, 1);
   assertEquals(proposals.next(2 * (first?.data.length ?? 0)).length, 2);
-  const commands = proposals.next(Infinity).map((one) =>
-    decodeCommand(one.data)
+  const commands = proposals.next(Infinity).map((proposal) =>
+    decodeCommand(proposal.data)
   );
   assertEquals(commands.map(({ origin, id }) => `${origin} ${id}`), [
     "7 1",
