@@ -499,7 +499,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "move-to-dead-node",
     options: "--groups 4 --only move",
-    seed: 98,
+    seed: 158,
     what: "the balancer waits forever for a new replica on a dead node",
     file: "cluster/balancing.ts",
     find: "report?.voters.includes(id) ?? id !== incoming",
