@@ -103,6 +103,7 @@ export async function* list(
     Math.ceil(options.expected || Infinity),
     FIRST_ENTRIES,
   );
+  let hiddenUntilMs: number | undefined;
   while (left > 0) {
     const limit = toInteger(Math.min(left, entriesMax));
     const request = encode(writeListRequest, {
@@ -112,6 +113,7 @@ export async function* list(
       keysOnly,
       reverse,
       serializable,
+      hiddenUntilMs,
     });
     const { pages, isCutOff } = await endpoints.traced(
       KEY_VALUE_LIST,
@@ -139,7 +141,7 @@ export async function* list(
       bytes += encoded.length;
       entries += page.entries.length;
       more ||= page.more;
-      revision = page.revision;
+      ({ revision, hiddenUntilMs } = page);
     }
     if (!more || last === undefined) return;
     left -= entries;

@@ -202,13 +202,16 @@ export class ReadService {
    * Reads a range in pages, all at one revision, even if that revision is compacted meanwhile. Only
    * the last page can have `more`: if the range has more keys than the limit.
    */
-  async *list(options: ListOptions): AsyncGenerator<ListPage> {
+  async *list(
+    options: ListOptions,
+  ): AsyncGenerator<ListPage & { hiddenUntilMs: number | undefined }> {
     const { range, keysOnly = false, reverse = false } = options;
     checkRevision(options.revision ?? 0);
     checkCount("limit", options.limit ?? 0);
     const access = { type: "read", range } as const;
     const end = this.#sample("list", access);
     using views = await this.#open(access, options);
+    const { hiddenUntilMs } = views.keys;
     let rest = range;
     let left = options.limit || Infinity;
     const read = () => {
@@ -227,9 +230,9 @@ export class ReadService {
       left -= page.entries.length;
       if (!page.more || left === 0) {
         end?.();
-        return yield page;
+        return yield { ...page, hiddenUntilMs };
       }
-      yield { ...page, more: false };
+      yield { ...page, more: false, hiddenUntilMs };
       rest = rangeAfter(rest, { entries: page.entries, reverse });
     }
   }

@@ -31,7 +31,7 @@ import {
   rangeOf,
   type StoredEntry,
 } from "../../store/range.ts";
-import { NO_KEYS } from "../../store/reads/view.ts";
+import type { Expired } from "../../store/reads/view.ts";
 import { BackupView, type BackupViewSource } from "./backup_view.ts";
 import type { ReadCallback } from "./pending_reads.ts";
 import { type Permissions, type ViewedReplica, Views } from "./views.ts";
@@ -84,6 +84,11 @@ export interface Consistency {
   readonly isSnapshot?: boolean | undefined;
   /** Read this revision as it was, with the keys that have expired since. 0 for the newest. */
   readonly revision?: number | undefined;
+  /**
+   * For a call that continues a list at its `revision`: hide the keys that the first call has
+   * hidden. See {@linkcode Expired.untilMs}.
+   */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 /** Who reads, and with which consistency. */
@@ -226,7 +231,7 @@ export class ReadGate {
         done(error?.code === "NO_LEADER" ? this.#notFilled(error) : error);
       return this.#catchUp(undefined, reader, explain);
     }
-    const canHide = this.#keysToHide(access, reader) !== null;
+    const canHide = this.#expiredFor(access, reader) !== "tooMany";
     if (canHide || !this.#options.hasLeader()) return done(null);
     this.#catchUp(undefined, reader, done);
   }
@@ -291,7 +296,7 @@ export class ReadGate {
     const expired = this.#enter(access, reader);
     const key = access.range.start;
     const entry = this.#replica.store.get(key, reader.revision ?? 0);
-    return expired.size > 0 && expired.has(key) ? null : entry;
+    return expired?.keys?.has(key) ? null : entry;
   }
 
   /**
@@ -311,30 +316,35 @@ export class ReadGate {
   }
 
   /** Checks the permission and the quota of a read, and returns the keys that it must not see. */
-  #enter(access: Footprint, reader: Reader): ReadonlySet<Key> {
+  #enter(access: Footprint, reader: Reader): Expired | null {
     this.#admission.check(access, reader.caller);
     // The node's own reads are exempt: it must be able to clean up after a client that has used up
     // the quota.
     if (reader.caller.type !== "trusted") this.#options.countRead();
-    const expired = this.#keysToHide(access, reader);
-    if (expired !== null) return expired;
+    const expired = this.#expiredFor(access, reader);
+    if (expired !== "tooMany") return expired;
     const text =
       `More than ${LIMITS.expiredKeysSkippedMax} expired keys wait for a leader to delete them`;
     throw new DkvError("NO_LEADER", text);
   }
 
-  /** The expired keys that a read could see in the store. Null if there are too many to list. */
-  #keysToHide(access: Footprint, reader: Reader): ReadonlySet<Key> | null {
+  /** The expired keys that a read could meet in the store; null if there are none. */
+  #expiredFor(access: Footprint, reader: Reader): Expired | "tooMany" | null {
+    const { serializable, revision, hiddenUntilMs } = reader;
+    if (revision) {
+      return hiddenUntilMs ? { untilMs: hiddenUntilMs, keys: null } : null;
+    }
     const replica = this.#replica;
-    const mustHide = reader.serializable && !reader.revision;
-    if (!mustHide || !replica.hasExpired()) return NO_KEYS;
+    if (!serializable || !replica.hasExpired()) return null;
+    const untilMs = Math.floor(replica.wallMs);
     const targets = targetsOf(access);
     if (targets?.every((target) => typeof target === "string")) {
-      return new Set(targets.filter((key) => replica.hasExpired([key])));
+      const keys = targets.filter((key) => replica.hasExpired([key]));
+      return { untilMs, keys: new Set(keys) };
     }
     const max = LIMITS.expiredKeysSkippedMax;
-    const keys = replica.store.expiredKeys(replica.wallMs, max + 1);
-    return keys.length > max ? null : new Set(keys);
+    const keys = replica.store.expiredKeys(untilMs, max + 1);
+    return keys.length > max ? "tooMany" : { untilMs, keys: new Set(keys) };
   }
 }
 

@@ -829,6 +829,10 @@ export interface ListRequest {
   readonly reverse?: boolean | undefined;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly serializable?: boolean | undefined;
+  /**
+   * For a call that continues a list at its `revision`: the `hidden_until_ms` of the list's pages.
+   */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 export function writeListRequest(writer: pb.Writer, message: ListRequest): void {
@@ -852,6 +856,9 @@ export function writeListRequest(writer: pb.Writer, message: ListRequest): void 
   if (message.serializable !== undefined) {
     writer.boolean(6, message.serializable);
   }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(7, message.hiddenUntilMs);
+  }
 }
 
 /** One page. The last page of a stream may be empty. */
@@ -862,6 +869,11 @@ export interface ListResponse {
   readonly entries: readonly (Entry)[];
   /** Only on the last page: true if keys were left out because of `limit`. */
   readonly more: boolean;
+  /**
+   * Set if a serializable list leaves out keys that `revision` still has, because their TTL had
+   * ended by this Unix time. A call that continues the list must pass it on, or it returns them.
+   */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 export function readListResponse(reader: pb.Reader): ListResponse {
@@ -869,6 +881,7 @@ export function readListResponse(reader: pb.Reader): ListResponse {
   let $revision: ListResponse["revision"] = 0;
   const $entries: ListResponse["entries"][number][] = [];
   let $more: ListResponse["more"] = false;
+  let $hiddenUntilMs: ListResponse["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -892,10 +905,14 @@ export function readListResponse(reader: pb.Reader): ListResponse {
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { header: $header, revision: $revision, entries: $entries, more: $more };
+  return { header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export interface CountRequest {
@@ -1502,6 +1519,7 @@ function readOperationResult_list(reader: pb.Reader) {
   let $revision: ListResponse["revision"] = 0;
   const $entries: ListResponse["entries"][number][] = [];
   let $more: ListResponse["more"] = false;
+  let $hiddenUntilMs: ListResponse["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1525,10 +1543,14 @@ function readOperationResult_list(reader: pb.Reader) {
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "list" as const, header: $header, revision: $revision, entries: $entries, more: $more };
+  return { type: "list" as const, header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function readOperationResult_modify(reader: pb.Reader) {

@@ -1302,6 +1302,10 @@ export interface ListRequest {
   readonly reverse: boolean;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly serializable: boolean;
+  /**
+   * For a call that continues a list at its `revision`: the `hidden_until_ms` of the list's pages.
+   */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 export function readListRequest(reader: pb.Reader): ListRequest {
@@ -1311,6 +1315,7 @@ export function readListRequest(reader: pb.Reader): ListRequest {
   let $keysOnly: ListRequest["keysOnly"] = false;
   let $reverse: ListRequest["reverse"] = false;
   let $serializable: ListRequest["serializable"] = false;
+  let $hiddenUntilMs: ListRequest["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1339,11 +1344,15 @@ export function readListRequest(reader: pb.Reader): ListRequest {
         $serializable = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
   $range ??= reader.absent(readRange);
-  return { range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, serializable: $serializable };
+  return { range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, serializable: $serializable, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export function writeListRequest(writer: pb.Writer, message: ListRequest): void {
@@ -1367,6 +1376,9 @@ export function writeListRequest(writer: pb.Writer, message: ListRequest): void 
   if (message.serializable !== false) {
     writer.boolean(6, message.serializable);
   }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(7, message.hiddenUntilMs);
+  }
 }
 
 /** One page. The last page of a stream may be empty. */
@@ -1377,6 +1389,11 @@ export interface ListResponse {
   readonly entries: readonly (Entry)[];
   /** Only on the last page: true if keys were left out because of `limit`. */
   readonly more: boolean;
+  /**
+   * Set if a serializable list leaves out keys that `revision` still has, because their TTL had
+   * ended by this Unix time. A call that continues the list must pass it on, or it returns them.
+   */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 export function readListResponse(reader: pb.Reader): ListResponse {
@@ -1384,6 +1401,7 @@ export function readListResponse(reader: pb.Reader): ListResponse {
   let $revision: ListResponse["revision"] = 0;
   const $entries: ListResponse["entries"][number][] = [];
   let $more: ListResponse["more"] = false;
+  let $hiddenUntilMs: ListResponse["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1407,10 +1425,14 @@ export function readListResponse(reader: pb.Reader): ListResponse {
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { header: $header, revision: $revision, entries: $entries, more: $more };
+  return { header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export function writeListResponse(writer: pb.Writer, message: ListResponse): void {
@@ -1429,6 +1451,9 @@ export function writeListResponse(writer: pb.Writer, message: ListResponse): voi
   }
   if (message.more !== false) {
     writer.boolean(4, message.more);
+  }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(5, message.hiddenUntilMs);
   }
 }
 
@@ -2486,6 +2511,7 @@ function readOperation_list(reader: pb.Reader) {
   let $keysOnly: ListRequest["keysOnly"] = false;
   let $reverse: ListRequest["reverse"] = false;
   let $serializable: ListRequest["serializable"] = false;
+  let $hiddenUntilMs: ListRequest["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2514,11 +2540,15 @@ function readOperation_list(reader: pb.Reader) {
         $serializable = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      case 56: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
   $range ??= reader.absent(readRange);
-  return { type: "list" as const, range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, serializable: $serializable };
+  return { type: "list" as const, range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, serializable: $serializable, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function readOperation_modify(reader: pb.Reader) {
@@ -3170,6 +3200,7 @@ function readOperationResult_list(reader: pb.Reader) {
   let $revision: ListResponse["revision"] = 0;
   const $entries: ListResponse["entries"][number][] = [];
   let $more: ListResponse["more"] = false;
+  let $hiddenUntilMs: ListResponse["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3193,10 +3224,14 @@ function readOperationResult_list(reader: pb.Reader) {
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 40: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: "list" as const, header: $header, revision: $revision, entries: $entries, more: $more };
+  return { type: "list" as const, header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function readOperationResult_modify(reader: pb.Reader) {

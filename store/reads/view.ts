@@ -14,7 +14,6 @@ import {
   futureError,
   type ListOptions,
   type ListPage,
-  type Mvcc,
   type ScanOptions,
   type ScanPart,
 } from "../mvcc.ts";
@@ -26,33 +25,50 @@ import {
   type KeyRange,
   rangeAfter,
   rangeOf,
+  readOf,
   type ReadPoint,
   type StoredEntry,
 } from "../range.ts";
 import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
+import type { VisibleKeys } from "./visible_keys.ts";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { isDeadline } from "../../proto/formats/deadline.ts";
 
 /** What a view reads from the store. */
 export interface ViewSource {
-  readonly ranges: RangeSource & Pick<Mvcc, "list" | "countAt" | "visitLeased">;
+  readonly ranges:
+    & RangeSource
+    & Pick<
+      VisibleKeys,
+      "list" | "countAt" | "visitLeased" | "lastDeadlineMsOf"
+    >;
   readonly keyHistory: Pick<KeyHistory, "visitChanged">;
 }
 
 export interface ViewOptions {
   /** Default: 0, the revision of the last complete command. */
   readonly revision?: number | undefined;
+  /** Default: the view hides no key. */
+  readonly expired?: Expired | null;
+}
+
+/** What a view hides: the keys whose TTL had ended by a time, but that its revision still has. */
+export interface Expired {
+  /** A Unix time. */
+  readonly untilMs: number;
   /**
-   * Keys that have expired, but that the store hasn't deleted yet. The set is fixed, because a
-   * large response visits its keys twice, and must find the same keys both times.
+   * These keys, listed in advance. A large response visits its keys twice, and must find the same
+   * keys both times, even if a TTL is renewed in between. Null for a past revision, whose expired
+   * keys the store can't list. The view then looks at the deadline of each key that it meets.
    */
-  readonly expired?: ReadonlySet<Key>;
+  readonly keys: ReadonlySet<Key> | null;
 }
 
 export type PageOptions = Pick<
   ListOptions,
   "limit" | "keysOnly" | "reverse" | "bytesMax"
 >;
-
-export const NO_KEYS: ReadonlySet<Key> = new Set();
 
 /**
  * All methods throw `DkvError` DATA_CORRUPT, and UNREACHABLE if the rows of the revision are gone.
@@ -61,7 +77,7 @@ export class View implements RangeSource {
   /** The state that the view shows. */
   readonly point: ReadPoint;
   readonly #source: () => ViewSource;
-  readonly #expired: ReadonlySet<Key>;
+  readonly #expired: Expired | null;
 
   /**
    * `source` returns the current store: a snapshot may replace the store between two steps.
@@ -70,7 +86,7 @@ export class View implements RangeSource {
    */
   constructor(
     source: () => ViewSource,
-    { revision = 0, expired = NO_KEYS }: ViewOptions = {},
+    { revision = 0, expired = null }: ViewOptions = {},
   ) {
     this.point = source().ranges.pointOf(revision);
     this.#source = source;
@@ -79,6 +95,11 @@ export class View implements RangeSource {
 
   get revision(): number {
     return this.point.revision;
+  }
+
+  /** The time by which the hidden keys had expired; undefined if the view hides none. */
+  get hiddenUntilMs(): number | undefined {
+    return this.#expired?.untilMs;
   }
 
   /** Everything about a key but its value, which is on disk. Null if the key doesn't exist. */
@@ -109,24 +130,29 @@ export class View implements RangeSource {
       bytesMax,
       isPinned: true,
     });
-    if (this.#expired.size === 0) return page;
-    const entries = page.entries.filter(({ key }) => !this.#expired.has(key));
+    if (this.#expired === null) return page;
+    const entries = page.entries.filter((entry) => !this.#isHidden(entry));
     const rest = rangeAfter(shown, { entries: page.entries, reverse });
     const more = page.more && this.#fromFirstShown(rest, reverse) !== null;
     return { entries, more, revision };
   }
 
-  /** Cuts the expired keys off the beginning of a range. Null if no other key is left. */
+  /** Cuts the hidden keys off the beginning of a range. Null if no other key is left. */
   #fromFirstShown(range: KeyRange, reverse: boolean): KeyRange | null {
-    if (this.#expired.size === 0) return range;
+    if (this.#expired === null) return range;
+    const { ranges } = this.#source();
     let keysMax = 1;
+    let skipped = 0;
     for (let rest: KeyRange | null = range; rest !== null;) {
-      const part = this.scan(rest, { at: this.point, keysMax, reverse });
-      const [first] = part.metas;
+      const part = ranges.scan(rest, { at: this.point, keysMax, reverse });
+      const first = part.metas.find((meta) => !this.#isHidden(meta));
       if (first !== undefined) {
         const { start, end } = rangeOf(first.key);
         return reverse ? { start: rest.start, end } : { start, end: rest.end };
       }
+      // This loop is one step. Only a client that makes up `untilMs` can exceed the limit.
+      skipped += part.count;
+      if (skipped > LIMITS.expiredKeysSkippedMax) throw tooManyHidden();
       rest = part.rest;
       keysMax = Math.min(4 * keysMax, KEYS_PER_STEP);
     }
@@ -140,8 +166,13 @@ export class View implements RangeSource {
   *count(range: KeyRange): Steps<number> {
     const known = this.countIfCurrent(range, this.point);
     if (known !== null) return known;
+    if (this.#expired?.keys === null) {
+      const operation = readOf(range, { countOnly: true });
+      const query = { operation, at: this.point };
+      return (yield* this.newReader().select(query)).count;
+    }
     const changed = { after: this.revision, keysMax: KEYS_PER_STEP };
-    let count = -this.#countExpired(range);
+    let count = -this.#countListed(range);
     for (let rest = range;; yield) {
       const { ranges, keyHistory } = this.#source();
       const next = keyHistory.visitChanged(rest, changed, () => {});
@@ -152,10 +183,11 @@ export class View implements RangeSource {
     }
   }
 
-  #countExpired(range: KeyRange): number {
+  /** How many of the listed expired keys are in a range. */
+  #countListed(range: KeyRange): number {
     const { ranges } = this.#source();
     let count = 0;
-    for (const key of this.#expired) {
+    for (const key of this.#expired?.keys ?? []) {
       if (!isWithin(range, key)) continue;
       count += ranges.countAt(rangeOf(key), this.point);
     }
@@ -202,14 +234,15 @@ export class View implements RangeSource {
     const { ranges } = this.#source();
     if (!this.#hidesKeysAt(options.at)) return ranges.scan(range, options);
     const part = ranges.scan(range, { ...options, countOnly: false });
-    const metas = part.metas.filter(({ key }) => !this.#expired.has(key));
+    const metas = part.metas.filter((meta) => !this.#isHidden(meta));
     return { ...part, metas, count: metas.length };
   }
 
   countIfCurrent(range: KeyRange, at: ReadPoint): number | null {
     const count = this.#source().ranges.countIfCurrent(range, at);
     if (count === null || !this.#hidesKeysAt(at)) return count;
-    return count - this.#countExpired(range);
+    if (this.#expired?.keys === null) return null;
+    return count - this.#countListed(range);
   }
 
   metaAt(key: Key, at: ReadPoint): EntryMeta {
@@ -222,6 +255,21 @@ export class View implements RangeSource {
 
   /** Compares the objects, because a named revision may have the same number as the view's. */
   #hidesKeysAt(at: ReadPoint): boolean {
-    return at === this.point && this.#expired.size > 0;
+    return at === this.point && this.#expired !== null;
   }
+
+  /** Call only for an entry of the view's revision. */
+  #isHidden({ key, lease }: Pick<StoredEntry, "key" | "lease">): boolean {
+    const { keys, untilMs } = this.#expired!;
+    if (keys !== null) return keys.has(key);
+    if (!isDeadline(lease)) return false;
+    const { ranges } = this.#source();
+    return ranges.lastDeadlineMsOf(ranges.metaAt(key, this.point)) <= untilMs;
+  }
+}
+
+function tooManyHidden(): DkvError {
+  const text =
+    `hidden_until_ms hides more than ${LIMITS.expiredKeysSkippedMax} keys in a row`;
+  return new DkvError("MALFORMED", text);
 }

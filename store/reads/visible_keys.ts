@@ -8,7 +8,11 @@
  * @module
  */
 
-import { isDeadline, leaseOfDeadline } from "../../proto/formats/deadline.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  leaseOfDeadline,
+} from "../../proto/formats/deadline.ts";
 import type { KeyRecord } from "../index/key_index.ts";
 import {
   futureError,
@@ -27,7 +31,7 @@ import type {
 } from "../range.ts";
 import type { Renewals } from "../renewals.ts";
 
-/** The methods for readers. Each does what the method of {@linkcode Mvcc} with its name does. */
+/** The methods for readers. A method without a comment does what its namesake in `Mvcc` does. */
 export type KeyReader = Omit<VisibleKeys, "markComplete" | "pause" | "resume">;
 
 export class VisibleKeys {
@@ -147,6 +151,11 @@ export class VisibleKeys {
   /** Only the newest versions are indexed by lease, so it includes the paused command's changes. */
   visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
     return this.#mvcc.visitLeased(visit);
+  }
+
+  /** When the TTL of a version ends, with its renewals, also if the version has been replaced. */
+  lastDeadlineMsOf({ position, lease }: EntryMeta): number {
+    return this.#renewals.deadlineMsOf(position) ?? deadlineOf(lease);
   }
 
   /** The revision to ask `Mvcc` for, to which 0 and the next revision would show too much. */

@@ -354,8 +354,13 @@ needs(NODE_NEEDS, "reads: every kind passes the gate", async (t) => {
   );
 });
 
-/** A replica with the keys `kept`, and with the keys `expired`, which it hasn't deleted yet. */
-async function startExpired(keys: { kept: string[]; expired: string[] }) {
+/**
+ * A replica with the keys `kept`, and with the keys `expired`, which it hasn't deleted yet. The keys
+ * `renewed` would have expired, too.
+ */
+async function startExpired(
+  keys: { kept: string[]; expired: string[]; renewed?: string[] },
+) {
   let wallMs = 1_000_000;
   const services = startSingle({}, undefined, () => wallMs);
   const puts = [
@@ -364,6 +369,22 @@ async function startExpired(keys: { kept: string[]; expired: string[] }) {
   ];
   for (let at = 0; at < puts.length; at += 100) {
     await services.service.write(transact(...puts.slice(at, at + 100)), CALL);
+  }
+  for (const key of keys.renewed ?? []) {
+    await services.service.write({ ...put(key), ttlMs: TTL_MS }, CALL);
+    await services.service.write(
+      transact({
+        type: "modify",
+        function: "touch",
+        key,
+        encoding: "decimal",
+        operand: new Uint8Array(0),
+        lease: 0n,
+        ttlMs: 1000 * TTL_MS,
+        returnPrevious: false,
+      }),
+      CALL,
+    );
   }
   wallMs += TTL_MS;
   return services;
@@ -386,6 +407,31 @@ Deno.test("reads: a serializable list hides a key that is deleted between its pa
   );
   assertEquals(entries.map(({ key }) => key), kept);
 });
+
+needs(
+  NODE_NEEDS,
+  "reads: all calls of a client's list hide the same keys",
+  async () => {
+    // The client asks for the keys after the first thousand with a second call.
+    const first = numbered("a", 1001);
+    const services = await startExpired({
+      kept: first,
+      expired: ["b", "d"],
+      renewed: ["c"],
+    });
+    await using server = await serve(services);
+    const { connect } = await import("../../mod.ts");
+    await using kv = await connect(server.address);
+    for (const isDeletedMeanwhile of [false, true]) {
+      const entries = kv.list({ serializable: true });
+      await entries.next();
+      // The write deletes the expired keys, and replaces the version of `c` that was renewed.
+      if (isDeletedMeanwhile) await services.service.write(put("c"), CALL);
+      const keys = (await Array.fromAsync(entries)).map(({ key }) => key);
+      assertEquals(keys, [...first.slice(1), "c"]);
+    }
+  },
+);
 
 Deno.test("reads: expired keys count neither toward the limit of a list nor as more", async () => {
   const expired = ["a", "c", "e"].flatMap((prefix) => numbered(prefix, 1200));

@@ -8,6 +8,8 @@
  */
 
 import { parseConfig } from "../../base/config.ts";
+import { NO_BYTES, Reader } from "../../base/protobuf.ts";
+import { readStatusResponse } from "../../proto/generated/kvstore.ts";
 import { BackupService } from "../../service/backup_service.ts";
 import {
   DatabaseRouter,
@@ -115,7 +117,16 @@ export async function serve(
   };
   const { definitions } = addEtcdServices(server, { ...options, space });
   const sampler = new RequestSampler();
-  const node = { sampler, status: unsupported, activity: unsupported };
+  const status = () =>
+    Promise.resolve({
+      ...readStatusResponse(new Reader(NO_BYTES)),
+      role: "leader" as const,
+      leader: "n1",
+      clusterId: "c",
+      memberCount: 1,
+      revision: 0,
+    });
+  const node = { sampler, status, activity: unsupported };
   addGrpcServices(server, { ...options, ...node }, definitions);
   const denoKv = new KvConnect(options);
   const routes = new NodeRoutes({
