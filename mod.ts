@@ -73,7 +73,7 @@ export type StartNodeOptions =
     }
   );
 
-/** A single node can elect itself without a long timeout. */
+/** Short ticks make a temporary node elect itself sooner. With no other nodes, that is safe. */
 const TEMPORARY_SETTINGS: Partial<Settings> = { tickMs: 10 };
 
 /** A node that runs inside this program. {@linkcode startNode} returns it. */
@@ -136,8 +136,8 @@ export async function startNode(
 ): Promise<RunningNode> {
   if (options === undefined) return await startTemporaryNode();
   const { id, directory, certificates = null, log = () => {} } = options;
-  // Programs that only use the client don't need this module. Deno would download its packages for
-  // them if its path were not in a variable.
+  // Loads the node only now, because programs that only use the client don't need it. The path is
+  // in a variable: with a literal, Deno would download the node's packages for these programs, too.
   const path = "./node.ts";
   const { Node, nodeOf, parseConfig, readConfig }: typeof import("./node.ts") =
     await import(path);

@@ -2,8 +2,9 @@
  * Checks the arguments of the client's methods, for programs in plain JavaScript. Without these
  * checks, an array would become a wrong key, and a misspelled option would be ignored.
  *
- * Every type of options has a table next to it. The type checker finds options that the table
- * lacks.
+ * Next to each type of options is a table that names the kind of each option, such as
+ * `CALL_OPTIONS`. `checkOptions` checks against such a table, and the type checker reports an
+ * option that the table lacks.
  *
  * @module
  */
@@ -22,7 +23,7 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** The words for the error message, and the check. */
+/** What an argument must be, in words for the error message, and the function that checks it. */
 type KindCheck = readonly [string, (value: unknown) => boolean];
 
 const isObject = (value: unknown) =>
@@ -55,7 +56,7 @@ const KINDS = {
     "an array of finite numbers from 0 on",
     (value) =>
       Array.isArray(value) &&
-      Array.from(value).every((one) => isDuration(one) && one < Infinity),
+      Array.from(value).every((ms) => isDuration(ms) && ms < Infinity),
   ],
   callback: ["a function", (value) => typeof value === "function"],
   integer: ["a whole number", Number.isSafeInteger],
@@ -91,7 +92,7 @@ const KINDS = {
   ],
   array: ["an array", Array.isArray],
   object: ["an object", isObject],
-  /** Checked elsewhere. */
+  /** For an option that its method checks by itself. */
   any: ["anything", () => true],
   access: oneOf("read", "write", "readWrite"),
   relation: oneOf("equal", "notEqual", "less", "greater"),
@@ -103,10 +104,12 @@ const KINDS = {
 /** What an argument can be. */
 type ArgumentKind = keyof typeof KINDS;
 
-/** A table of options. */
+/** The allowed options, each with the kind of value that it must have. */
 export type Kinds = Readonly<Record<string, ArgumentKind>>;
 
-/** The names in all members of a union. */
+/**
+ * The property names of every member of a union. `keyof` has only the names that all members share.
+ */
 type NamesOf<Type> = Type extends unknown ? keyof Type : never;
 
 /** A table with every option of a type. */
@@ -133,7 +136,7 @@ export function checkBytes(
   name: string,
   value: unknown,
 ): asserts value is string | Uint8Array {
-  // Every put and get comes here.
+  // A shortcut for the usual case, because every put and get calls this function.
   if (typeof value === "string" || value instanceof Uint8Array) return;
   checkArgument(name, { kind: "bytes", value });
 }
@@ -154,7 +157,7 @@ export function checkOptions(options: object, kinds: Kinds): void {
   }
 }
 
-/** A wrong value, for an error message. */
+/** Shows a wrong value in an error message. Of an object or array, it shows only the type. */
 export function describe(value: unknown): string {
   if (Array.isArray(value)) return "an array";
   if (typeof value === "function") return "a function";
@@ -163,7 +166,8 @@ export function describe(value: unknown): string {
 }
 
 /**
- * Refuses `undefined` for each of these options that is present, and returns how many are present.
+ * Counts how many of the options in `kinds` are present. Unlike `checkOptions`, it throws a
+ * `TypeError` for an option that is present but `undefined`.
  */
 export function checkPresent(options: object, kinds: Kinds): number {
   let count = 0;
@@ -181,7 +185,7 @@ export const CALL_OPTIONS = {
   signal: "signal",
 } as const satisfies OptionKinds<CallOptions>;
 
-/** Separates the options of a call from the options of its operation. */
+/** Splits options into `timeoutMs` and `signal`, which limit the call, and all other options. */
 export function splitOptions<Options extends CallOptions>(
   { timeoutMs, signal, ...others }: Options,
 ): [CallOptions, Omit<Options, keyof CallOptions>] {

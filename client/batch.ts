@@ -77,8 +77,8 @@ export async function batch(
       ...await requests.run({ ...operation, ...options }),
     })),
   );
-  const results = settled.map((one) =>
-    one.status === "fulfilled" ? one.value : one.reason as unknown
+  const results = settled.map((outcome) =>
+    outcome.status === "fulfilled" ? outcome.value : outcome.reason as unknown
   );
   const failed = settled.filter(({ status }) => status === "rejected");
   if (failed.length > 0) throw new BatchError(results, failed.length);
@@ -106,7 +106,9 @@ export async function getMany(
   await Promise.all(groups.map(async (group) => {
     let read = options;
     if (!options.serializable && !options.revision && group.length > 1) {
-      // The transactions compare all keys, so that they follow earlier writes of the keys.
+      // Finds a revision at which to read all keys. Each transaction names its keys in comparisons
+      // whose results don't matter: that puts it behind this client's earlier writes of the keys,
+      // so that the revision includes these writes.
       const revisions = await Promise.all(
         partsOf(group).map(async (part) => {
           const compares = part.map((key) => ({ key, version: 0 }));
@@ -137,14 +139,15 @@ export function deleteMany(
       const type = "delete" as const;
       const then = keys.map((key) => ({ type, key, returnPrevious }));
       const { revision, results } = await requests.transact({ then }, call);
-      const deletes = results.filter((one) => one.type === type);
+      const deletes = results.filter((result) => result.type === type);
       return { ...sumOf(deletes), revision };
     }),
   );
 }
 
 /**
- * Groups keys by their shard keys. It checks all keys first, so that none is used if one is wrong.
+ * Groups keys by their shard keys; all keys form one group if the client has only one shard. It
+ * throws for an invalid key, so that the caller sends nothing unless all keys are valid.
  */
 function groupsOf(requests: Requests, keys: readonly Key[]): Key[][] {
   const groups = new Map<string, Key[]>();

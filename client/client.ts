@@ -185,8 +185,9 @@ export type { Watch, WatchOptions } from "./watch.ts";
 /** Options of {@linkcode Client.compact}. */
 export interface CompactOptions extends CallOptions {
   /**
-   * Continue from the revision if the store hasn't reached it. Before you import the data of
-   * another cluster, this ensures that its revisions, and the tokens of its locks, don't recur.
+   * If the store's revision is lower than the given revision, raise it to that revision. Do this
+   * before you import the data of another cluster, so that no revision or lock token of that
+   * cluster is used a second time.
    */
   readonly raise?: boolean;
 }
@@ -241,8 +242,9 @@ export async function connect(
   } catch (error) {
     all.connections.close();
     if (!(error instanceof DkvError) || signal?.aborted) throw error;
-    // For the adapters that got this promise: see `adapters/adapter_keys.ts`. They share one
-    // client.
+    // An adapter that was given the promise of `connect` has no addresses to try again with, so the
+    // error carries a function that repeats this call (`adapters/adapter_keys.ts`). All adapters
+    // that call the function get the same client.
     let next: Promise<Client> | null = null;
     const value = () =>
       next ??= connect(endpoints, options).catch((error) => {
@@ -255,7 +257,7 @@ export async function connect(
   return new Client(all);
 }
 
-/** Opens no connection yet. */
+/** Checks the options, and creates the endpoints of the database. Opens no connection yet. */
 function endpointsOf(
   target: ConnectTarget,
   options: ConnectOptions,
@@ -387,7 +389,9 @@ export class Client extends Keyspace implements AsyncDisposable {
         options,
       );
     }
-    const endpoint = this.#endpoints.all.find((one) => one.address === address);
+    const endpoint = this.#endpoints.all.find((node) =>
+      node.address === address
+    );
     if (endpoint === undefined) {
       const known = this.endpoints.join(", ");
       const text = `${address} isn't an endpoint of this client: ${known}`;
@@ -426,8 +430,8 @@ export class Client extends Keyspace implements AsyncDisposable {
   }
 
   /**
-   * Makes any other call, with retries. With `write`, it is applied once, and an error says if it
-   * may have had an effect.
+   * Calls a gRPC method that has no method of its own in the client, with retries. With the option
+   * `write`, the request is applied only once, and an error says if it may have had an effect.
    *
    * @internal
    */
@@ -440,7 +444,8 @@ export class Client extends Keyspace implements AsyncDisposable {
   }
 
   /**
-   * Makes a call with a stream, on one node after the other until it succeeds.
+   * Calls `attempt` with one node after the other until it succeeds. This is for streaming methods,
+   * which `request` can't call.
    *
    * @internal
    */
@@ -483,7 +488,8 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   async #close(): Promise<void> {
     const { connections } = this.#endpoints;
-    // The pipeline doesn't have these writes yet, and would refuse them once it is closing.
+    // Writes that wait for their turn (`turns.ts`) aren't in the pipeline yet, which would refuse
+    // them once it is closing.
     const { pending } = this.#requests.shards.turns;
     if (pending.length > 0) await Promise.all(pending);
     const writes = connections.finish();

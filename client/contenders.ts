@@ -4,7 +4,7 @@
  * would need n² / 2 attempts.
  *
  * ```text
- *   first attempt ── conflict ─▶ waiting ─▶ next attempt ─▶ done ─▶ wakes the oldest waiting call
+ *   first attempt ─▶ conflict ─▶ wait ─▶ next attempt ─▶ done: wake the oldest waiting call
  * ```
  *
  * This only chooses the pause after a conflict, and promises no order. The first attempt of a call

@@ -1,5 +1,5 @@
 /**
- * Creates, lists, limits and deletes databases. {@linkcode Client.databases} returns it.
+ * Creates, lists, limits and deletes databases, for {@linkcode Client.databases}.
  *
  * @module
  */
@@ -47,7 +47,7 @@ export interface CreateDatabaseOptions extends CallOptions {
   readonly quota?: Quota;
 }
 
-/** A shard of a database, or all of a database that isn't sharded, and where it is. */
+/** The nodes that store one shard. A database that isn't sharded counts as one shard. */
 export interface ShardPlace extends Omit<Shard, "replicas"> {
   /** The ids of the nodes that have the data. */
   readonly nodes: readonly string[];
@@ -63,7 +63,10 @@ export interface DatabaseInfo {
   readonly leaderPlace?: string | undefined;
   /** Limits of 0 don't apply. */
   readonly quota: Required<Quota>;
-  /** One if the database isn't sharded; none for `default`, which every node has. */
+  /**
+   * Where the data is. A database that isn't sharded has one element. `default` has none, because
+   * every node stores it.
+   */
   readonly shards: readonly ShardPlace[];
 }
 
@@ -71,7 +74,9 @@ export interface DatabaseInfo {
 export interface DatabaseList {
   /** Sorted by name. */
   readonly databases: readonly DatabaseInfo[];
-  /** The ids of the nodes that are losing their data: see {@linkcode Databases.drain}. */
+  /**
+   * The ids of the nodes whose data is being moved to other nodes: see {@linkcode Databases.drain}.
+   */
   readonly drainingNodes: readonly string[];
   /** The names of the databases that `dkv restore` hasn't finished, if there are any. */
   readonly restoring?: readonly string[];
@@ -83,7 +88,7 @@ const QUOTA_OPTIONS = {
   requestsPerSecond: "integer",
 } as const satisfies OptionKinds<Quota>;
 
-/** The fields of all changes that come from arguments. */
+/** The fields of a `ChangeDatabasesRequest` that the program passes, and that need a check. */
 const CHANGE = {
   name: "text",
   place: "text",
@@ -236,8 +241,9 @@ export class Databases {
     checkOptions(options, CALL_OPTIONS);
     const method = DATABASES_CHANGE_DATABASES;
     await this.#endpoints.write(method, change, options).catch((error) => {
-      // For a write of keys, this error could mean that the database was deleted between two
-      // attempts.
+      // After a retry, `write` reports DATABASE_NOT_FOUND as an unknown outcome, because a write of
+      // keys may have been applied before its database was deleted. Here, the error is the result
+      // of the change itself, so the outcome is known.
       const isFinal = hasCode(error?.cause, "DATABASE_NOT_FOUND");
       throw isFinal && !options.signal?.aborted ? error.cause : error;
     });

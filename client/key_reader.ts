@@ -110,7 +110,8 @@ export class KeyReader {
     const requests = this.#requests;
     const deadline = requests.deadline(options);
     const range = { start: key, end: keyAfter(toBytes(key)) };
-    // The comparison orders this read with the other calls on the key.
+    // Reads the key's lease. A list with `keysOnly` leaves out the value, but has no place in the
+    // order of calls. The comparison names the key, and so puts the read in that order.
     const { results: [read] } = await requests.transact({
       compares: [{ key, version: 0, relation: "greater" }],
       then: [{ type: "list", range, keysOnly: true }],
@@ -118,7 +119,7 @@ export class KeyReader {
     const lease = read?.type === "list" ? read.entries[0]?.lease : undefined;
     if (!lease) return lease === undefined ? null : Infinity;
     try {
-      // The cluster's clock decides, not the clock of this program.
+      // Asks the cluster for the time left, because the clock of this program may be wrong.
       const { endpoints } = requests.shardOf(requests.prefix.key(key));
       const request = { lease, withKeys: false, key: NO_BYTES };
       const status = await endpoints.call(

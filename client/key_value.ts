@@ -106,7 +106,7 @@ export class KeyValue extends KeyReader {
    * @throws {DkvError} KEY_TOO_LARGE, VALUE_TOO_LARGE; LEASE_NOT_FOUND if the lease has ended.
    */
   put(key: Key, value: Value, options: PutOptions = {}): Promise<PutResult> {
-    // Not `async`, which would take measurably more CPU time.
+    // This method isn't `async`, because the extra promise of each put takes measurable CPU time.
     try {
       checkBytes("key", key);
       checkBytes("value", value);
@@ -556,8 +556,8 @@ export class KeyValue extends KeyReader {
     options: GrantOptions,
   ): Promise<{ lease: bigint; ttlMs: number }> {
     checkOptions(options, { ...CALL_OPTIONS, ttlMs: "number", lease: "lease" });
-    // Unlike the ids that the store chooses, a random id doesn't recur if the database is created
-    // again.
+    // The client chooses a random id. The store's own ids would start over if the database were
+    // created again, and an old holder could then renew or revoke another program's lease.
     const { ttlMs, lease = randomLeaseId(), ...call } = options;
     const request = { lease, ttlMs: toInteger(ttlMs) };
     await this.#leaseEndpoints().write(KEY_VALUE_GRANT, request, call);
@@ -614,7 +614,11 @@ export class KeyValue extends KeyReader {
     return { lease, ttlMs, remainingMs, keys };
   }
 
-  /** @throws {DkvError} CROSS_SHARD unless all keys of this client are in one store. */
+  /**
+   * The endpoints of the shard that keeps this client's leases.
+   *
+   * @throws {DkvError} CROSS_SHARD unless all keys of this client are in one shard.
+   */
   #leaseEndpoints(): Endpoints {
     if (this.#requests.shard) return this.#requests.shard.endpoints;
     const text =

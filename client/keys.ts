@@ -59,7 +59,8 @@ export type Keys = { readonly prefix: Key } | { readonly range: KeyRange };
 export type Target = { readonly key: Key } | Keys;
 
 /**
- * A key or a range as a request has it: with the prefix of the client.
+ * A key or a range that already includes the prefix of its client, as requests to the cluster need
+ * it.
  *
  * @internal
  */
@@ -90,7 +91,9 @@ export function checkTarget(
   checkPresent(range, RANGE);
 }
 
-/** Checks options in which `key`, `prefix` or `range` can narrow down all keys. */
+/**
+ * Checks the options of a call that covers all keys, unless it has a `key`, `prefix` or `range`.
+ */
 export function checkKeys(options: object, kinds: Kinds): void {
   checkOptions(options, kinds);
   checkTarget(options, { optional: true });
@@ -145,7 +148,7 @@ export function toBase64Url(bytes: Uint8Array): string {
     .replaceAll("/", "_");
 }
 
-/** Null unless the text comes from {@linkcode toBase64Url}. */
+/** Reverses {@linkcode toBase64Url}. Returns null for text that this function can't have made. */
 export function fromBase64Url(text: string): Uint8Array | null {
   if (!/^[\w-]*$/.test(text) || text.length % 4 === 1) return null;
   const bytes = fromLatin1(

@@ -22,7 +22,8 @@ import { closedError, type Connections } from "./transport/connections.ts";
 /** Options of {@linkcode Client.lease}. */
 export interface LeaseOptions extends CallOptions {
   /**
-   * Milliseconds until the lease expires unless it is renewed, for example after a crash; at least 1000.
+   * Milliseconds until the lease expires if it isn't renewed, for example after a crash. The
+   * minimum is 1000.
    */
   readonly ttlMs: number;
 }
@@ -51,7 +52,7 @@ export interface LeaseCalls {
   revoke(lease: bigint, options: CallOptions): Promise<void>;
 }
 
-/** A lease is renewed after this share of its TTL. */
+/** A lease is renewed when this fraction of its TTL has passed, which leaves time for retries. */
 const RENEW_SHARE = 1 / 3;
 
 /**
@@ -86,7 +87,7 @@ export class Lease implements AsyncDisposable {
   #failures = 0;
   #renewal: ReturnType<typeof setTimeout> | undefined;
   #expiry: ReturnType<typeof setTimeout> | undefined;
-  /** By `performance.now()`; moved forward by each renewal. */
+  /** When the lease counts as lost, by `performance.now()`. Each renewal moves it forward. */
   #expiresMs = 0;
   #isRevoked = false;
 

@@ -62,7 +62,7 @@ export const LIST_OPTIONS = {
   limit: "number",
 } as const satisfies OptionKinds<ListOptions>;
 
-/** A call ends when it has returned this much. */
+/** The client cancels a `List` call once it has received this many bytes, and starts another. */
 const CALL_BYTES = 1024 * 1024;
 /** The entry limit of the first call. Later limits depend on the size of the entries. */
 const FIRST_ENTRIES = 1000;
@@ -82,10 +82,14 @@ export function listedKeys(
 /** @internal */
 export interface ScanOptions extends ListOptions {
   /**
-   * For a caller that skips entries, and so can't pass a `limit`: how many it will probably take.
+   * How many entries the caller will probably consume, which sizes the first request. It is for a
+   * caller that skips entries, and so can't pass a `limit`.
    */
   readonly expected?: number;
-  /** For a count: see `CountRequest` in `proto/kvstore.proto`. */
+  /**
+   * Count only the keys without the byte 0xff, which leaves out the entries of indexes. See
+   * `CountRequest` in `proto/kvstore.proto`.
+   */
   readonly isTextOnly?: boolean;
 }
 
@@ -120,8 +124,8 @@ export async function* list(
       () =>
         endpoints.retry(
           (endpoint, attempt) => fetch(endpoint, { request, ...attempt }),
-          // Serializable reads stay on one node: others may not have reached the first page's
-          // revision.
+          // All calls of a serializable list go to the same node, because another node may not have
+          // reached the revision of the first page.
           { ...options, read: { serializable } },
         ),
     );
@@ -130,8 +134,8 @@ export async function* list(
     let bytes = 0;
     let entries = 0;
     for (const encoded of pages) {
-      // One page at a time, so that its entries become garbage while they are in V8's young
-      // generation.
+      // Decodes one page at a time. The entries then become garbage while they are still in V8's
+      // young generation, where collecting them is cheap.
       const page = readListResponse(responseReader(encoded));
       for (const entry of page.entries) {
         options.signal?.throwIfAborted();
@@ -154,8 +158,8 @@ export async function* list(
 }
 
 /**
- * Makes one call, and returns its encoded pages. After a call that is cut off, there may be more
- * entries.
+ * Makes one `List` call, and returns its pages, still encoded. `isCutOff` is true if the client has
+ * cancelled the call after `CALL_BYTES`, so that there may be more entries.
  */
 function fetch(
   endpoint: Endpoint,
@@ -204,7 +208,7 @@ export async function* merge(
       yield head.entry;
       const { value: entry } = await head.list.next();
       if (!entry) continue;
-      const after = heads.findIndex((one) => compare(one.entry, entry) > 0);
+      const after = heads.findIndex((other) => compare(other.entry, entry) > 0);
       const at = after < 0 ? heads.length : after;
       heads.splice(at, 0, { entry, list: head.list });
     }
@@ -213,9 +217,10 @@ export async function* merge(
   }
 }
 
-// ------------------------------------------------------------------ pages Lists in pages, for web
-// pages and APIs. A cursor is the last key of its page, so the next page starts after it, even if
-// keys were added or deleted in the meantime.
+// ------------------------------------------------------------------ pages
+
+// Lists in pages, for web pages and APIs. A cursor is the last key of its page, so the next page
+// starts after it, even if keys were added or deleted in the meantime.
 
 /** Options of {@linkcode Client.page}. */
 export interface PageOptions extends ListOptions {
@@ -256,7 +261,7 @@ export async function page<Item extends Pick<Entry, "keyBytes">>(
   const range = cursor ? rangeAfter(cursor, { ...all, reverse }) : all;
   const entries: Item[] = [];
   if (range === null) return { entries, cursor: null };
-  // One more than the page takes shows whether there is another page.
+  // Asks for one entry more than the page holds, to learn whether there is another page.
   for await (
     const entry of list({ ...others, range, limit: limit + 1 })
   ) {
@@ -270,8 +275,8 @@ export async function page<Item extends Pick<Entry, "keyBytes">>(
 }
 
 /**
- * The part of a range that follows a cursor; null if it is empty. The cursor may come from anyone,
- * so it can only make the range smaller.
+ * The part of a range that follows a cursor; null if that part is empty. A cursor may come from an
+ * untrusted user, so the result never reaches beyond the given range.
  */
 function rangeAfter(
   cursor: string,

@@ -64,7 +64,7 @@ export interface PutOptions extends CallOptions {
   readonly returnPrevious?: boolean;
 }
 
-/** What ends a key. */
+/** When a key is deleted automatically: after a TTL, or with a lease. Default: never. */
 export type Expiry = Pick<PutOptions, "lease" | "ttlMs">;
 
 /** Options of {@linkcode Client.putIfAbsent}. */
@@ -293,12 +293,12 @@ export type OperationResult =
 
 // ------------------------------------------------------------------ definitions
 
-/** The members of `Operation` in `proto/kvstore.proto`. */
+/** The types of operation that `Operation` in `proto/kvstore.proto` has. */
 type OperationType = api.Operation["type"];
 
 /**
- * Programs don't get the operations that exist for etcd's API, or that only the methods of queues
- * use.
+ * The types of operation that programs can use. The other types exist for etcd's API, or only for
+ * the methods of queues.
  */
 type OfferedType = Operation["type"];
 
@@ -309,25 +309,25 @@ export type ResultOf<Type> = Omit<Member<OperationResult, Type>, "type">;
 
 /** All that the client knows about one type of operation. */
 interface Definition<Type extends OperationType> {
-  /** Its properties. Programs get a `TypeError` for any other property. */
+  /** The properties that the operation may have. Any other property causes a `TypeError`. */
   readonly fields: Omit<OptionKinds<Member<Operation, Type>>, "type">;
   /** Throws a `TypeError` if a required property is missing. */
   check(operation: Member<Operation, Type>): void;
   /** False if it changes nothing, so that a follower can serve it. */
   readonly writes: boolean;
-  /** The message for the cluster. `prefix` converts its keys. */
+  /** Makes the request for the cluster, and adds `prefix` to its keys. */
   request(
     operation: Member<Operation, Type>,
     prefix: Prefix,
   ): Member<api.Operation, Type>;
   /**
-   * All keys and ranges that it reads or writes. They decide its shard, and its order among other
-   * calls.
+   * All keys and ranges that the operation reads or writes. They determine its shard, and which
+   * earlier calls it must follow.
    */
   targets(
     request: Member<api.Operation, Type>,
   ): readonly [FullTarget, ...FullTarget[]];
-  /** What the program gets. `prefix` converts the entries. */
+  /** Makes the result for the program, and removes `prefix` from the keys of its entries. */
   result(
     response: Member<api.OperationResult, Type>,
     prefix: Prefix,
@@ -484,7 +484,10 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
   },
 };
 
-/** The client sends only operations that have a definition, and so gets only their results. */
+/**
+ * Looks up the definition for an operation, or for its result. Some types of the protocol have
+ * none, but the client never sends these types, and so never gets their results.
+ */
 export function definitionOf<Type extends OperationType>(
   { type }: { readonly type: Type },
 ): Definition<Type> {
@@ -570,8 +573,8 @@ export type KeyProperty =
 const FULL_KEY = Symbol("full key");
 
 /**
- * Creates a comparison that means the same in a client for a prefix and in a client for the whole
- * store. So the guard of a lock can be used with any client.
+ * Creates a comparison of `createRevision` whose key is complete, so that no client adds its prefix
+ * to it. So the guard of a lock can be used with a client for any prefix.
  *
  * @internal
  */
@@ -644,7 +647,9 @@ export function transactRequest(
   prefix: Prefix,
 ): api.TransactRequest & { readonly type: "transact" } {
   const requests = (operations: readonly Operation[] = []) =>
-    operations.map((one) => definitionOf(one).request(one, prefix));
+    operations.map((operation) =>
+      definitionOf(operation).request(operation, prefix)
+    );
   return {
     type: "transact",
     compares: (transaction.compares ?? []).map((compare) => ({
@@ -666,10 +671,10 @@ export function transactResult(
   { revision, succeeded, results }: api.TransactResponse,
   prefix: Prefix,
 ): TransactResult {
-  const resultOf = (one: api.OperationResult) =>
+  const resultOf = (result: api.OperationResult) =>
     ({
-      type: one.type,
-      ...definitionOf(one).result(one, prefix),
+      type: result.type,
+      ...definitionOf(result).result(result, prefix),
     }) as OperationResult;
   return { revision, succeeded, results: results.map(resultOf) };
 }
@@ -686,7 +691,10 @@ export interface AtomicResult {
   readonly ok: boolean;
   /** The revision of the changes; the current revision if nothing was changed. */
   readonly revision: number;
-  /** The result of each operation that wasn't replaced, in order; empty if a check failed. */
+  /**
+   * The result of each operation, in order; empty if a check failed. A put or delete that a later
+   * put or delete of its key has replaced has no result.
+   */
   readonly results: TransactResult["results"];
 }
 
@@ -841,20 +849,23 @@ export class Atomic<CommitOptions> {
   }
 }
 
-/** Leaves out each put or delete of a key whose next operation is a put or delete, too. */
+/**
+ * Leaves out each put or delete that the next operation on its key overwrites with another put or
+ * delete. The store would refuse a transaction that changes a key twice.
+ */
 function withoutReplaced(
   operations: readonly Operation[],
 ): readonly Operation[] {
   if (operations.length < 2) return operations;
   const written = new Set<string>();
-  return operations.toReversed().filter((one) => {
-    if (!("key" in one)) {
-      if (one.type !== "enqueue") written.clear();
+  return operations.toReversed().filter((operation) => {
+    if (!("key" in operation)) {
+      if (operation.type !== "enqueue") written.clear();
       return true;
     }
-    const name = nameOf(one.key);
+    const name = nameOf(operation.key);
     const isReplaced = written.delete(name);
-    if (one.type !== "put" && one.type !== "delete") return true;
+    if (operation.type !== "put" && operation.type !== "delete") return true;
     written.add(name);
     return !isReplaced;
   }).reverse();

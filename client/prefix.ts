@@ -22,7 +22,9 @@ export class Prefix {
 
   constructor(prefix: Key) {
     this.#bytes = new Uint8Array(toBytes(prefix));
-    // Decoded again, because half a surrogate pair at the end could combine with the key.
+    // The text is decoded from the bytes. If `prefix` itself ended in half a surrogate pair, the
+    // other half at the start of a key would join it, and the key would get other bytes than the
+    // prefix.
     this.#text = typeof prefix === "string"
       ? new TextDecoder("utf-8", { ignoreBOM: true }).decode(this.#bytes)
       : null;
@@ -41,7 +43,10 @@ export class Prefix {
     return all;
   }
 
-  /** An empty key stays invalid. Otherwise, a forgotten key would write to the prefix itself. */
+  /**
+   * Adds the prefix to a key. An empty key stays empty, so that the cluster refuses it. Otherwise,
+   * a program that forgot the key would write to the key that equals the prefix.
+   */
   key(key: Key): Key {
     return key.length === 0 ? key : this.add(key);
   }

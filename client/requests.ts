@@ -1,6 +1,6 @@
 /**
  * The requests that all operations on keys are built on. Each request gets the prefix of its
- * client, and goes to the stores with its keys.
+ * client, and goes to the shards that have its keys.
  *
  * @module
  */
@@ -45,9 +45,12 @@ export class Requests {
   readonly shards: Shards;
   readonly connections: Connections;
   readonly prefix: Prefix;
-  /** The store with all keys of this client; null if they can be in different shards. */
+  /** The shard with all keys of this client; null if they can be in different shards. */
   readonly shard: Shard | null;
-  /** True for the requests of a call that has its turn, and so must not wait for another turn. */
+  /**
+   * True for the requests that a call makes inside {@linkcode inTurn}. They ignore turns, because
+   * they would otherwise wait for the turn of their own call.
+   */
   readonly hasTurn: boolean;
   #root: Requests | undefined;
 
@@ -73,7 +76,10 @@ export class Requests {
     return new Requests(this.shards, { prefix });
   }
 
-  /** The requests for a prefix in the store of `key`. Neither gets the prefix of this client. */
+  /**
+   * Requests that go to the shard of `key`, whatever their own keys are, and that add `prefix` to
+   * their keys. Neither `key` nor `prefix` gets the prefix of this client.
+   */
   beside(key: Key, prefix: Prefix = new Prefix("")): Requests {
     return new Requests(this.shards, { prefix, shard: this.shardOf(key) });
   }
@@ -87,15 +93,18 @@ export class Requests {
     return new Deadline(limits, this.connections.timeoutMs);
   }
 
-  /** For an update or a transaction, which waits for other calls after a conflict. */
+  /**
+   * Creates the object with which an update or a transaction waits for other calls after a
+   * conflict.
+   */
   contender(deadline: Deadline): Contender {
     const { timeoutMs } = this.connections;
     return new Contender(this.shards.conflictQueues, { deadline, timeoutMs });
   }
 
   /**
-   * Runs a call of several steps after the earlier calls on its keys. Later calls on the keys wait
-   * for its end.
+   * Runs a call that has several steps, and keeps its place in the order of calls (`turns.ts`): it
+   * begins after the earlier calls on `targets`, and later calls on these keys wait until it ends.
    */
   async inTurn<Result>(
     options: CallOptions & { targets: readonly FullTarget[] },
@@ -114,8 +123,9 @@ export class Requests {
   }
 
   /**
-   * Hands a request to the pipeline once `checked` has resolved, and after the calls that have
-   * turns on its keys.
+   * Hands a request to the pipeline, usually at once. The request first waits for a turn if an
+   * earlier call has a turn on one of its keys, or if an asynchronous schema is still checking its
+   * messages (`checked`).
    */
   #submit<Sent extends Request, Result>(
     { pipeline }: Shard,
@@ -130,7 +140,8 @@ export class Requests {
     const [copy, targets] = copyOf([request, options.targets] as const);
     return this.inTurn(options, async (_, deadline) => {
       if (options.checked) await deadline.wait(options.checked);
-      // In an array, so that the turn ends now: from here on, the pipeline keeps the order.
+      // The array keeps `inTurn` from awaiting the response. The turn can end now, because from
+      // here on the pipeline keeps the order.
       return [
         pipeline.submit(copy, { ...options, targets, ...deadline.left() }),
       ];
@@ -167,7 +178,10 @@ export class Requests {
     return allDeleted(deletes as Promise<DeleteResult>[]);
   }
 
-  /** One function for all single operations, so that a call doesn't need a closure. */
+  /**
+   * Converts the response to a put, get or delete. All calls share this function, which saves a
+   * closure for each call.
+   */
   readonly #convert = (response: PipelineResponse<BatchOperation["type"]>) =>
     definitionOf(response).result(response, this.prefix);
 
@@ -190,8 +204,9 @@ export class Requests {
   }
 
   /**
-   * The option with which several reads see one state of a range, unless the options fix it or may
-   * be stale.
+   * Returns `{ revision }` with the current revision of a range. Reads that pass this option all
+   * see the same state. The result is empty if `options` already has a revision, or allows stale
+   * reads.
    */
   async pin(options: ScanOptions): Promise<GetOptions> {
     if (options.revision || options.serializable) return {};
@@ -202,8 +217,9 @@ export class Requests {
   }
 
   /**
-   * Changes a queue, together with a transaction of the program if there is one. Unlike an enqueue,
-   * the completion of a message keeps no order with the other calls on its queue.
+   * Sends a change of a queue, in one commit with the program's `transaction` if there is one. The
+   * change follows this client's earlier calls on the queue, unless it completes a message:
+   * handlers that finish at the same time needn't wait for each other.
    */
   changeQueue(
     queue: Key,
@@ -230,7 +246,7 @@ export class Requests {
     });
   }
 
-  /** The store of a key that has the prefix of this client already. */
+  /** The shard of a key. The key must already include the prefix of this client. */
   shardOf(key: FullTarget): Shard {
     return this.shard ?? this.shards.shardWith(key)!;
   }
@@ -258,7 +274,7 @@ export class Requests {
   }
 
   /**
-   * The stores that can have some of these keys: one or all.
+   * The shards that can have some of these keys: one shard, or all shards.
    *
    * @throws {DkvError} CROSS_SHARD for a revision of several shards.
    */
@@ -274,8 +290,8 @@ export class Requests {
 }
 
 /**
- * For a request that waits: the program may reuse its buffers. `structuredClone` would copy whole
- * buffers.
+ * Copies a request deeply before it waits, because the program may reuse its buffers meanwhile.
+ * `structuredClone` would copy the whole `ArrayBuffer` behind each small view.
  */
 function copyOf<Data>(data: Data): Data;
 function copyOf(data: unknown): unknown {
@@ -291,9 +307,9 @@ function footprintOf(
 ): { targets: FullTarget[]; write: boolean } {
   const targets: FullTarget[] = request.compares.map(({ key }) => key);
   let write = false;
-  for (const one of [...request.then, ...request.else]) {
-    targets.push(...definitionOf(one).targets(one));
-    write ||= definitionOf(one).writes;
+  for (const operation of [...request.then, ...request.else]) {
+    targets.push(...definitionOf(operation).targets(operation));
+    write ||= definitionOf(operation).writes;
   }
   return { targets, write };
 }

@@ -46,8 +46,9 @@ export class Entry {
   /** The number of writes since the key was created: 1 for a new key. */
   readonly version: number;
   /**
-   * The id of the lease that the key is attached to; 0n if none. For a key with a TTL, it stands
-   * for the deadline: a put with it gives a key the same deadline.
+   * The id of the lease that the key is attached to; 0n if none. For a key with a TTL, this is a
+   * negative number that encodes when the TTL ends. A put with that number as its `lease` makes its
+   * key expire at the same time.
    */
   readonly lease: bigint;
   #key: string | undefined;
@@ -122,7 +123,10 @@ export class Entry {
     return `Entry ${inspect(shown, options)}`;
   }
 
-  /** The field that says what ends the key, if anything does. */
+  /**
+   * The field that shows when the key expires: `expiresAtMs` for a TTL, `lease` for a lease, or no
+   * field.
+   */
   #end<Id>(lease: Id): Record<string, Id | number> {
     const { expiresAtMs } = this;
     if (expiresAtMs !== null) return { expiresAtMs };

@@ -1,6 +1,6 @@
 /**
- * The stores of a database: one, or one for each shard. Each has its own leader, revisions and
- * leases.
+ * The shards of a database. Each has its own leader, revisions and leases. The client treats a
+ * database that isn't sharded as a single shard.
  *
  * ```text
  *   put ann/7 ──▶ shard 48 ──▶ pipeline ─┐
@@ -8,9 +8,9 @@
  *   list      ──▶ all shards, merged    ─┘
  * ```
  *
- * What needs a common order, such as a transaction, works for keys with the same shard key. With
- * other keys, it fails, even if they happen to be in the same shard. So a program doesn't depend on
- * the number of shards.
+ * A call that needs one revision for all its keys, such as a transaction, works for keys with the
+ * same shard key. With other keys, it fails, even if they happen to be in the same shard. So a
+ * program doesn't depend on the number of shards.
  *
  * @module
  */
@@ -28,21 +28,24 @@ import { type FullTarget, isKey, rangeOf, toBytes } from "./keys.ts";
 import { Pipeline } from "./transport/pipeline.ts";
 import { Turns } from "./turns.ts";
 
-/** A database without shards, or one shard. */
+/** The way to one shard, or to all of a database that isn't sharded. */
 export interface Shard {
   readonly endpoints: Endpoints;
   readonly pipeline: Pipeline;
 }
 
 /**
- * What the requests of a client share, whatever their prefix. Each store is opened when it is first
- * used.
+ * The shards of a client's database, and the other state that all its prefixes share. The endpoints
+ * and the pipeline of a shard are created when the shard is first used.
  */
 export class Shards {
-  /** For the whole database. Each shard gets its own endpoints, with the same connections. */
+  /**
+   * The endpoints of the whole database. Each shard gets its own endpoints, because it has its own
+   * leader, but all use the same connections.
+   */
   readonly endpoints: Endpoints;
   readonly isSharded: boolean;
-  /** The calls that the pipelines don't have yet. */
+  /** Keeps the order of the calls that can't be handed to a pipeline yet. */
   readonly turns: Turns = new Turns();
   /** The updates and transactions that try again after a conflict. */
   readonly conflictQueues: ConflictQueues = new Map();
@@ -56,7 +59,7 @@ export class Shards {
       : [{ endpoints, pipeline: new Pipeline(endpoints) }];
   }
 
-  /** The store with all keys of a target; null if they can be in different shards. */
+  /** The shard with all keys of a target; null if they can be in different shards. */
   shardWith(target: FullTarget): Shard | null {
     if (!this.isSharded) return this.#shards[0]!;
     if (!isKey(target) && shardKeyIn(target) === null) return null;
@@ -105,7 +108,7 @@ function shardKeyIn(target: FullTarget): Uint8Array | null {
     : shardKeyOfRange(target.start, target.end);
 }
 
-/** Short enough for an error message. */
+/** Names a key or range in an error message, by its first 100 bytes. */
 function describeTarget(target: FullTarget): string {
   const key = new TextDecoder().decode(rangeOf(target).start.subarray(0, 100));
   if (isKey(target)) return JSON.stringify(key);

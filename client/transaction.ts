@@ -88,7 +88,7 @@ export class Tx {
     }
   }
 
-  /** Like `list`, without a limit. @internal */
+  /** Like `list`, but it neither checks its options nor applies a limit. @internal */
   async *scan(options: ScanOptions): AsyncGenerator<Entry> {
     const range = this.#prefix.range(listedKeys(options));
     for await (const entry of this.run.list(range, options)) {
@@ -172,15 +172,18 @@ export class Tx {
 }
 
 interface TransactionOptions extends CallOptions {
-  /** Sends the commit in place of an ordinary `transact`, for example to complete a message too. */
+  /**
+   * Sends the commit in place of `transact`. A queue's handler uses it to complete its message in
+   * the same commit.
+   */
   readonly commit?: Commit;
-  /** Limits the attempts in place of `timeoutMs`. */
+  /** The time limit of all attempts together. Default: `timeoutMs`, or the client's timeout. */
   readonly deadline?: Deadline;
 }
 
 /**
- * Runs a function until its transaction commits. An error of the commit ends the loop, because the
- * commit may have been applied.
+ * Runs a function again after each conflict, until its transaction commits. A commit that throws is
+ * not repeated, because it may have been applied.
  *
  * @internal
  */

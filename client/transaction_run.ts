@@ -9,8 +9,8 @@
  *   range     no key has a later modRevision, and the number of keys is the same
  * ```
  *
- * So a transaction with writes takes effect at its commit, and any other at its revision. All keys
- * here have their prefix.
+ * So a transaction that writes takes effect at its commit, and a transaction that only reads takes
+ * effect at the revision of its reads. All keys in this module include the prefix of their client.
  *
  * @module
  */
@@ -46,7 +46,7 @@ export type Commit = (
   options: CallOptions,
 ) => Promise<TransactResult>;
 
-/** A range of keys by their names. An empty `end` is no bound. */
+/** A range of keys, with bounds from {@linkcode nameOf}. An empty `end` means no upper bound. */
 interface Span {
   start: string;
   end: string;
@@ -57,12 +57,16 @@ type Write = { readonly value: Value; readonly expiry: Expiry } | null;
 type Scan = Pick<ScanOptions, "expected" | "reverse" | "keysOnly">;
 
 /**
- * Beyond this size, an attempt forgets the entries that it has read, and reads them again if
- * necessary.
+ * A run keeps the entries that it has read, to answer repeated gets. Beyond this size, it forgets
+ * them, and reads them again if necessary.
  */
 const CACHED_BYTES_MAX = 8 * 1024 * 1024;
 
-/** The promise of a write. It notices whether the function awaits it, and so gets its error. */
+/**
+ * The promise of a view's write in a transaction. It records whether the program has awaited it. If
+ * not, nobody has seen its error, and the transaction must fail instead of committing without the
+ * write.
+ */
 class WritePromise<Result> extends Promise<Result> {
   isAwaited = false;
   hasFailed = false;
@@ -80,22 +84,30 @@ class WritePromise<Result> extends Promise<Result> {
 export class TransactionRun {
   /** The requests for the whole database. */
   readonly requests: Requests;
-  /** Collects the messages, and at the commit everything else. */
+  /** Builds the commit. Messages are added to it at once; checks and writes only in `commit`. */
   readonly atomic: Atomic<CallOptions>;
-  /** Conditions that another attempt can't make true. */
+  /**
+   * The comparisons of `Tx.guard`, such as that a lock is held. If one of them fails, the
+   * transaction throws, because running it again wouldn't help.
+   */
   readonly guards: Compare[] = [];
   hasMessages = false;
   /**
-   * True once the attempt can't succeed, even if the function has caught the error that says so.
+   * True once a read has found that this run can't commit: a key that it has read has changed, or
+   * its revision was compacted. The transaction then runs again, even if the function has caught
+   * the error of that read.
    */
   isOvertaken = false;
+  /** True once the function has returned or failed. Further calls of its `Tx` then throw. */
   isOver = false;
   /** The revision of the commit; 0 without a commit. */
   committedAt = 0;
   readonly #deadline: Deadline;
-  /** By the name of the key; null for a delete. */
+  /** The writes that wait for the commit, by the name of their key; null for a delete. */
   readonly #writes = new Map<string, Write>();
-  /** The ranges that were deleted before the writes of `#writes`. */
+  /**
+   * The ranges that the function has deleted. A write in `#writes` is newer, and takes precedence.
+   */
   readonly #cleared: Span[] = [];
   /** The `modRevision` of each key that was read. */
   readonly #reads = new Map<string, number>();
@@ -104,20 +116,23 @@ export class TransactionRun {
   /** The part of each list that the function has seen. */
   readonly #ranges: (Span & { count: number })[] = [];
   /**
-   * The TTLs that the writes depend on, as leases. A renewal changes a TTL without a new revision.
+   * The TTLs that `expiryOf` has returned, encoded as in `Entry.lease`, by the name of their key.
+   * The commit compares them separately, because renewing a TTL doesn't change `modRevision`.
    */
   readonly #ttls = new Map<string, bigint>();
+  /** The first key or range that the run has used. All others need the same shard key. */
   #first: FullTarget | null = null;
   /**
-   * The first get needs no revision. So a transaction with one read costs what a get and a commit
-   * cost.
+   * The first read of the run, if that is a get. It simply reads the current value; only a second
+   * read makes `#pin` choose a revision. So a transaction with one read costs just a get and a
+   * commit.
    */
   #firstGet: Promise<unknown> | null = null;
   #pinning: Promise<unknown> | null = null;
   #revision = 0;
-  /** The last of the steps that run one after the other; null if none is running. */
+  /** The last step that was passed to `inOrder`; null once it has ended. */
   #step: Promise<unknown> | null = null;
-  /** The writes of views that have not succeeded. */
+  /** The writes of views that are still running, or have failed. */
   readonly #unfinished = new Set<WritePromise<unknown>>();
 
   constructor(
@@ -137,7 +152,11 @@ export class TransactionRun {
     return [...this.#writes.keys()].filter((name) => this.#reads.has(name));
   }
 
-  /** @throws {DkvError} CROSS_SHARD; CANCELLED once the function has returned. */
+  /**
+   * Checks that the run may use a key or range. Call this before each read and write.
+   *
+   * @throws {DkvError} CROSS_SHARD; CANCELLED once the function has returned.
+   */
   use(target: FullTarget): void {
     if (this.isOver) {
       const text = "The transaction is over: await all calls in its function";
@@ -186,7 +205,10 @@ export class TransactionRun {
     return this.#note(name, entry);
   }
 
-  /** What ends a key now, for a write that keeps it; undefined if the key doesn't exist. */
+  /**
+   * The TTL or lease of a key, as options for a put that keeps it; undefined if the key doesn't
+   * exist.
+   */
   async expiryOf(key: Key): Promise<Expiry | undefined> {
     const entry = await this.get(key);
     const name = nameOf(key);
@@ -198,16 +220,19 @@ export class TransactionRun {
   }
 
   /**
-   * Merges the stored entries with the writes that were made before the first entry is requested.
+   * Lists a range as the function must see it: the stored entries, merged with the run's own
+   * writes. Writes made after the iteration has begun don't show.
    */
   async *list(range: Range, options: Scan): AsyncGenerator<Entry> {
     this.use(range);
     const { expected = Infinity, reverse = false } = options;
     const span = spanOf(range);
-    const names = [...this.#writes.keys()].filter((one) => includes(span, one));
+    const names = [...this.#writes.keys()].filter((name) =>
+      includes(span, name)
+    );
     const own = new Map(names.map((name) => [name, this.#own(name)]));
     const cleared = [...this.#cleared];
-    // The next name is at the end.
+    // Sorts the names against the order of the list, so that `pop` returns the next name.
     if (reverse) names.sort();
     else names.sort().reverse();
     function* ownWhile(isDue: (name: string) => boolean) {
@@ -219,15 +244,18 @@ export class TransactionRun {
     const scan = { ...options, expected: expected + names.length };
     for await (const entry of this.#scan(range, scan)) {
       const name = toLatin1(entry.keyBytes);
-      yield* ownWhile((one) => reverse ? one >= name : one <= name);
+      yield* ownWhile((written) => reverse ? written >= name : written <= name);
       const isHidden = own.has(name) ||
-        cleared.some((one) => includes(one, name));
+        cleared.some((deleted) => includes(deleted, name));
       if (!isHidden) yield entry;
     }
     yield* ownWhile(() => true);
   }
 
-  /** Runs a step after the earlier steps, so that it sees all their writes. */
+  /**
+   * Runs a step of a view's write after all earlier steps have ended. Otherwise, two writes could
+   * both read before either has written, and for example both take the same unique value.
+   */
   inOrder<Result>(step: () => Promise<Result>): Promise<Result> {
     const result = this.#step?.then(step, step) ?? step();
     const done = () => this.#step === result && (this.#step = null);
@@ -236,7 +264,10 @@ export class TransactionRun {
     return result;
   }
 
-  /** Call for each asynchronous write, and return the result to the function. */
+  /**
+   * Registers a view's write, so that `finishWrites` waits for it even if the program doesn't. Give
+   * the returned promise to the program.
+   */
   track<Result>(write: Promise<Result>): Promise<Result> {
     if (this.isOver) return write;
     const result = new WritePromise<Result>((resolve) => resolve(write));
@@ -250,8 +281,9 @@ export class TransactionRun {
   }
 
   /**
-   * Call when the function has returned. Waits for its writes, and throws an error that it can't
-   * have handled.
+   * Call when the program's function has returned. Waits for the writes of views that are still
+   * running. Throws the error of a failed write, unless the function has awaited that write and so
+   * has seen the error.
    */
   async finishWrites(): Promise<void> {
     for (const write of this.#unfinished) {
@@ -260,13 +292,15 @@ export class TransactionRun {
     for (const write of this.#unfinished) await write;
   }
 
-  /** Returns false after a conflict. */
+  /** Sends the writes, with checks of everything that was read. Returns false after a conflict. */
   async commit(): Promise<boolean> {
     const { atomic } = this;
     if (this.#writes.size + this.#cleared.length === 0 && !this.hasMessages) {
       return true;
     }
-    for (const one of [...this.guards, ...this.#checks()]) atomic.guard(one);
+    for (const compare of [...this.guards, ...this.#checks()]) {
+      atomic.guard(compare);
+    }
     for (const span of this.#cleared) this.#deleteAroundWrites(span);
     for (const [name, write] of this.#writes) {
       if (write === null) atomic.delete(keyOf(name));
@@ -287,13 +321,13 @@ export class TransactionRun {
   }
 
   /**
-   * The entry that the attempt has written; null if it has deleted the key, and undefined if
+   * The entry that this run has written; null if it has deleted the key; undefined if it has done
    * neither.
    */
   #own(name: string): Entry | null | undefined {
     const write = this.#writes.get(name);
     if (write === undefined) {
-      return this.#cleared.some((one) => includes(one, name))
+      return this.#cleared.some((deleted) => includes(deleted, name))
         ? null
         : undefined;
     }
@@ -317,7 +351,11 @@ export class TransactionRun {
     return entry;
   }
 
-  /** Chooses the revision of all reads. Returns the result of `read` if it has served for that. */
+  /**
+   * Chooses the revision of all further reads, once for each run, and checks that the first get is
+   * still valid at that revision. The same request runs `read`, whose result is returned. Later
+   * calls only wait for the revision, and return undefined.
+   */
   async #pin(read: Operation) {
     if (this.#pinning !== null) return void await this.#pinning;
     const pin = async () => {
@@ -335,7 +373,10 @@ export class TransactionRun {
     return await pinning;
   }
 
-  /** Lists stored entries, and widens the range to check with each of them. */
+  /**
+   * Lists stored entries. The commit checks only the part of the range that the caller has
+   * consumed, so that part grows with each entry.
+   */
   async *#scan(range: Range, options: Scan): AsyncGenerator<Entry> {
     await this.#pin({ type: "list", range, limit: 1, keysOnly: true });
     const span = spanOf(range);
@@ -382,11 +423,13 @@ export class TransactionRun {
   }
 
   /**
-   * The store changes a key only once per revision, so the delete leaves out the keys that are put
-   * again.
+   * Adds the delete of a range to the commit, in pieces that leave out the keys that the run has
+   * written since. The store would refuse a transaction that changes a key twice.
    */
   #deleteAroundWrites(span: Span): void {
-    const kept = [...this.#writes.keys()].filter((one) => includes(span, one));
+    const kept = [...this.#writes.keys()].filter((name) =>
+      includes(span, name)
+    );
     let { start } = span;
     for (const end of [...kept.sort(), span.end]) {
       const range = { start: fromLatin1(start), end: fromLatin1(end) };

@@ -28,8 +28,9 @@ import { Deadline } from "./transport/deadline.ts";
 export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
 
 /**
- * Without `timeoutMs`, the timeout of the client limits each request, but not the whole update.
- * Otherwise, the last of many updates of a busy key would fail although the cluster is healthy.
+ * Runs an update until it succeeds. Without `timeoutMs`, the timeout of the client limits each
+ * request, but not the whole update. Otherwise, the last of many updates of a busy key would fail
+ * although the cluster is healthy.
  *
  * @internal
  */
@@ -38,7 +39,7 @@ export async function update(
   key: Key,
   { change, ...limits }: CallOptions & { change: Updater },
 ): Promise<Uint8Array> {
-  // The program may reuse its buffer.
+  // Copies a binary key, because the program may reuse its buffer while the update runs.
   if (typeof key !== "string") key = new Uint8Array(key);
   const deadline = new Deadline(limits);
   const contender = requests.contender(deadline);
@@ -55,8 +56,9 @@ export async function update(
       deadline.noteConflict(startMs);
       const name = nameOf(requests.prefix.key(key));
       const hasWaited = await contender.waitForOthers([name]);
-      // Saving the get gives the loser of a conflict a head start. Without it, another client
-      // that updates the key without a break could win every time.
+      // The failed write has read the current entry, which saves a get unless the update has waited
+      // since. That gives the loser of a conflict a head start: otherwise, another client that
+      // updates the key without a break could win every time.
       old = !hasWaited && read?.type === "get"
         ? read.entry
         : await requests.get(key, deadline.left());
@@ -72,7 +74,8 @@ async function changed(
   { change, deadline }: { change: Updater; deadline: Deadline },
 ): Promise<Uint8Array> {
   let value = change(old?.value ?? null);
-  // Watching the deadline costs more than most synchronous functions, and can't interrupt them.
+  // Only an asynchronous function is raced against the deadline. A synchronous function can't be
+  // interrupted, and usually costs less than the race.
   if (typeof value !== "string" && !(value instanceof Uint8Array)) {
     value = await deadline.wait(Promise.resolve(value));
   }

@@ -247,7 +247,8 @@ export class Users {
     return await this.#client.request(USERS_CHANGE_USERS, change, {
       ...this.#options,
       write: true,
-      // A password may wait to be hashed, and each attempt would hash it again.
+      // Hashing a password is slow, and may wait for other hashes. With the usual short first
+      // attempt, the client would retry, and each retry would hash the password again.
       firstAttemptMs: "password" in change ? 15_000 : undefined,
     });
   }
@@ -264,7 +265,10 @@ function databaseOf(options: DatabaseOption): string {
   return options.database ?? "";
 }
 
-/** An undefined prefix must not become a permission for all keys. */
+/**
+ * The keys and the database of a permission. It checks `keys` strictly, because an undefined prefix
+ * would otherwise become a permission for all keys.
+ */
 function scopeOf(keys: Keys, options: DatabaseOption) {
   checkOptions(keys, KEYS);
   checkTarget(keys);

@@ -96,13 +96,17 @@ const WATCH_OPTIONS = {
 const OPEN_MS = 1500;
 const OPEN_MS_MAX = 12_000;
 /**
- * A stream that outlives the timeout for opening it by this time has worked, even without changes.
+ * A stream that stays open this much longer than the timeout for opening it counts as a success,
+ * even if it has delivered no change. The pause before the next stream is then short again.
  */
 const LASTING_MS = 1000;
 const BUFFER_BYTES_MAX = 4 * 1024 * 1024;
 /** Approximate memory of a change, besides its keys and values. */
 const CHANGE_BYTES = 200;
-/** How much of the id a token keeps for each shard. */
+/**
+ * How many characters of a shard's id a token keeps, to notice if the cluster or database has been
+ * replaced.
+ */
 const ID_CHARACTERS = 10;
 
 /** A revision, and how many of its changes were consumed. */
@@ -124,21 +128,29 @@ type End = DkvError | "stopped";
 export class Watch<Item = Change>
   implements AsyncIterableIterator<Item>, AsyncDisposable {
   /**
-   * One for each shard. The changes of different shards have no common order, and are delivered as
-   * they arrive.
+   * The watch of each shard. The changes of different shards have no common order, and are
+   * delivered as they arrive.
    */
-  readonly #parts: readonly StoreWatch[];
+  readonly #parts: readonly ShardWatch[];
   readonly #convert: (change: Change) => Item | Promise<Item> | null;
   readonly #signal: AbortSignal | undefined;
   /** The parts that may have a change, in the order of arrival. */
-  readonly #ready = new Set<StoreWatch>();
+  readonly #ready = new Set<ShardWatch>();
   readonly #state = new Condition();
   readonly #synced = Promise.withResolvers<void>();
   #isSynced = false;
-  /** The iteration throws the error, unless it is undefined. */
+  /**
+   * Null until the watch ends. The iteration then throws `error`, or simply ends if that is
+   * undefined.
+   */
   #ended: { error: unknown } | null = null;
 
-  /** `convert` returns null to skip a change. If it rejects, the watch ends. @internal */
+  /**
+   * `convert` makes the item that the program gets for a change, or returns null to skip the
+   * change. If it rejects, the watch ends.
+   *
+   * @internal
+   */
   constructor(
     requests: Requests,
     options: WatchOptions & Pick<ListOptions, "prefix" | "range"> & {
@@ -164,7 +176,7 @@ export class Watch<Item = Change>
       const onReady = () => (this.#ready.add(part), this.#state.notify());
       const start = tokens ? tokens[at]! : from;
       const own = { ...options, target, prefix, from: start, onReady };
-      const part: StoreWatch = new StoreWatch(endpoints, own);
+      const part: ShardWatch = new ShardWatch(endpoints, own);
       part.signal.onabort = () => this.#end(part.signal.reason);
       return part;
     });
@@ -245,7 +257,9 @@ export class Watch<Item = Change>
     await this.return();
   }
 
-  /** The parts take turns, so that a busy shard doesn't hold up the others. */
+  /**
+   * Takes the next change. The shards take turns, so that a busy shard doesn't hold up the others.
+   */
   #take(): Change | undefined {
     for (const part of this.#ready) {
       this.#ready.delete(part);
@@ -256,9 +270,12 @@ export class Watch<Item = Change>
     }
   }
 
-  /** Call only while the program isn't handling a change. */
+  /**
+   * Resolves `synced` once all current entries are consumed. Call this only between two changes:
+   * otherwise, `synced` could resolve while the program is still handling the last entry.
+   */
   #checkSynced(): void {
-    if (this.#isSynced || this.#parts.some((one) => one.isInCurrent)) return;
+    if (this.#isSynced || this.#parts.some((part) => part.isInCurrent)) return;
     this.#isSynced = true;
     this.#synced.resolve();
   }
@@ -276,7 +293,7 @@ export class Watch<Item = Change>
   }
 }
 
-interface StoreWatchOptions extends Omit<WatchOptions, "signal"> {
+interface ShardWatchOptions extends Omit<WatchOptions, "signal"> {
   readonly target: FullTarget;
   readonly prefix: Prefix;
   /** Called when `take` may have a change, and after the last of the current entries. */
@@ -288,16 +305,16 @@ interface StoreWatchOptions extends Omit<WatchOptions, "signal"> {
  *
  * @internal
  */
-export class StoreWatch {
+export class ShardWatch {
   /** Resolves with the first revision that the watch covers. */
   readonly started: PromiseWithResolvers<number> = Promise.withResolvers();
   /**
-   * With `withCurrent`: true until all current entries are consumed. Meanwhile, `#consumed` counts
-   * them.
+   * True while the watch is delivering the entries that existed when it began (`withCurrent`), and
+   * not changes yet. Meanwhile, `#consumed.changes` counts these entries.
    */
   isInCurrent: boolean;
   readonly #endpoints: Endpoints;
-  readonly #options: StoreWatchOptions;
+  readonly #options: ShardWatchOptions;
   readonly #closing = new AbortController();
   /**
    * Aborted when the watch has ended, with the reason. The changes that have arrived can still be
@@ -306,32 +323,46 @@ export class StoreWatch {
   readonly signal: AbortSignal = this.#closing.signal;
   /** Notified when the buffer or `#current` becomes empty. */
   readonly #taken = new Condition();
-  /** The next of the current entries. */
+  /** With `withCurrent`: the existing entry that the program gets next. */
   #current: Change | undefined;
   /** Changes that the program has not consumed yet. */
   #buffer: Change[] = [];
-  /** The index of the first of them. In V8, `shift` copies a large array each time. */
+  /**
+   * The index in `#buffer` of the next change. Using `shift` instead would make V8 copy a large
+   * array each time.
+   */
   #first = 0;
   #bufferBytes = 0;
   /** The first revision to request from the next stream; 0 means only new changes. */
   #next: number;
-  /** How many changes of that revision have arrived: a large revision comes in parts. */
+  /**
+   * How many changes of the revision `#next` have arrived. A large revision comes in several
+   * messages, and a new stream must skip what has arrived.
+   */
   #arrived = 0;
-  /** After the last consumed change. */
+  /** The position after the last change that the program has consumed. */
   #consumed: Position;
-  /** How many changes of that revision an earlier watch has delivered. */
+  /**
+   * How many changes are still to be dropped, because the earlier watch whose token this watch
+   * continues from has delivered them.
+   */
   #skipped: number;
-  /** The end of the id of the watched cluster and shard; empty until it is known. */
+  /**
+   * The last characters of the id of the watched cluster and shard; empty until a node has sent it.
+   */
   #clusterId: string;
   /** The revision of the store when the last stream was opened. */
   #revision = 0;
   #openMs = OPEN_MS;
-  /** Sends a `ConfirmWatch`; null unless a stream is open. */
+  /**
+   * Asks the node to confirm that the watch is up to date (`ConfirmWatch`); null unless a stream is
+   * open.
+   */
   #ask: (() => void) | null = null;
   #onAnswer: (wallMs: number | null) => void = () => {};
 
   /** @throws {DkvError} CANCELLED if the client is closed. */
-  constructor(endpoints: Endpoints, options: StoreWatchOptions) {
+  constructor(endpoints: Endpoints, options: ShardWatchOptions) {
     if (endpoints.connections.isClosing) throw closedError();
     endpoints.connections.dependents.add(this);
     this.#endpoints = endpoints;
@@ -349,7 +380,7 @@ export class StoreWatch {
     this.#run().catch(close);
   }
 
-  /** See {@linkcode splitToken}. */
+  /** This shard's part of the token of the watch. {@linkcode splitToken} describes the format. */
   get token(): string {
     const consumed = this.#consumed;
     const revision = this.isInCurrent
@@ -367,9 +398,10 @@ export class StoreWatch {
   }
 
   /**
-   * Resolves with the Unix time of the cluster once every change from before this call has arrived;
-   * with null if the watch is being reopened or catches up. Make one call at a time. Rejects if the
-   * watch has ended.
+   * Asks the node to confirm that the watch is up to date. Resolves with the Unix time of the
+   * cluster once every change from before this call has arrived. Resolves with null if the watch is
+   * being reopened, or is still catching up. Make one call at a time. Rejects if the watch has
+   * ended.
    */
   async confirm(): Promise<number | null> {
     this.signal.throwIfAborted();
@@ -399,7 +431,9 @@ export class StoreWatch {
     }
   }
 
-  /** Drops the changes that were not consumed. The token doesn't skip them. */
+  /**
+   * Drops the changes that were not consumed. A watch that continues from the token delivers them.
+   */
   discard(): void {
     this.#next = this.#buffer[this.#first]?.revision ?? this.#next;
     this.#buffer = [];
@@ -413,7 +447,10 @@ export class StoreWatch {
     this.#closing.abort(reason);
   }
 
-  /** Counts a consumed change. True if an earlier watch has delivered it. */
+  /**
+   * Counts a change as consumed. Returns true if it must be dropped, because the earlier watch
+   * whose token this watch continues from has delivered it.
+   */
   #isSkipped({ revision }: Change): boolean {
     if (revision !== this.#consumed.revision) {
       this.#skipped = 0;
@@ -425,8 +462,8 @@ export class StoreWatch {
   }
 
   /**
-   * Offers the entries at the revision before `first`, one at a time. If that fails, no change
-   * follows them.
+   * For `withCurrent`: lists the entries at the revision before `first`, and hands them to `take`
+   * one at a time. If the list fails, the watch ends without delivering any later change.
    */
   async #readCurrent(first: number): Promise<void> {
     if (!this.isInCurrent) return;
@@ -559,7 +596,8 @@ export class StoreWatch {
     if (response === null || this.signal.aborted) return null;
     switch (response.type) {
       case "created":
-        if (this.#ask === null) answered(); // Otherwise, a confirmation is due.
+        // If this stream was opened to ask for a confirmation, the timer runs until that arrives.
+        if (this.#ask === null) answered();
         this.#openMs = OPEN_MS;
         if (this.#isOtherCluster(response.clusterId, header.revision)) {
           const text =
@@ -614,24 +652,26 @@ export function sizeOf({ entry, previous, keyBytes }: Change): number {
 }
 
 /**
- * The tokens of the shards in the token of a watch. Each is empty, or has the revision to continue
- * from, how many of its changes were delivered, and the id of the shard: `42.1.9f3a07cg12`. With
- * `.c` at the end, it counts the current entries before that revision instead.
+ * Splits the token of a watch into the tokens of its shards, which are separated by commas. Each is
+ * empty, or looks like `42.1.9f3a07cg12`: the revision to continue from, how many changes of that
+ * revision were delivered, and the end of the shard's id. With `.c` at the end, the watch was still
+ * delivering existing entries (`withCurrent`), and the second number counts these entries.
  *
  * @throws {DkvError} MALFORMED
  */
 function splitToken(token: string, shards: number): string[] {
   const tokens = token === "" ? Array(shards).fill("") : token.split(",");
   const isValid = tokens.length === shards &&
-    tokens.every((one) => /^(\d{1,15}\.\d{1,15}\.\w*(\.c)?)?$/.test(one));
+    tokens.every((part) => /^(\d{1,15}\.\d{1,15}\.\w*(\.c)?)?$/.test(part));
   if (isValid) return tokens;
   const text = "The token doesn't come from a watch of the same keys";
   throw new DkvError("MALFORMED", text);
 }
 
 /**
- * For a caller that reads the present state, and so does without the history: yields null once a
- * watch is open, and then its changes. After a compaction, it begins again.
+ * Tells a caller when to read the current state again: yields null once a watch is open, and then
+ * each change. If a compaction has deleted changes, it opens a new watch and yields null again,
+ * since such a caller doesn't need the missed changes.
  *
  * @internal
  */

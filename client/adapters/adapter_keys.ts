@@ -1,5 +1,6 @@
 /**
- * The keys of an adapter. Adapters import only the types of the client, so each stays a small file.
+ * What all adapters share: access to their keys, and checks of their options. Adapters import only
+ * the types of the client, so that the bundle of each stays small.
  *
  * @module
  */
@@ -9,8 +10,8 @@ import type { Keyspace } from "../client.ts";
 /** Where an adapter keeps its data. */
 export interface AdapterOptions {
   /**
-   * A client, which the adapter never closes, or the promise of `connect`. If that rejects, calls
-   * connect again.
+   * A client, or the promise that `connect` returns. If that promise rejects, later calls of the
+   * adapter try to connect again. The adapter never closes the client.
    */
   readonly client: Keyspace | Promise<Keyspace>;
   /**
@@ -21,6 +22,8 @@ export interface AdapterOptions {
 }
 
 /**
+ * Returns a function that resolves with the adapter's keys: the keys of `client` with `prefix`.
+ *
  * @throws {TypeError} without a client, or for an empty prefix, with which `clear` would delete
  *   everything.
  */
@@ -38,10 +41,10 @@ export function keysOf(
   }
   let connectAgain: (() => Promise<Keyspace>) | undefined;
   const open = () => {
-    const opened = Promise.resolve(connectAgain?.() ?? client).then((one) =>
-      one.prefix(prefix)
-    );
-    // The calls that are waiting report the error. An error of `connect` can repeat its call.
+    const opened = Promise.resolve(connectAgain?.() ?? client)
+      .then((keyspace) => keyspace.prefix(prefix));
+    // The calls that are waiting get the error, and the next call opens the keys again. An error of
+    // `connect` carries a function that connects again with the same arguments.
     opened.catch((error) => {
       connectAgain ??= error?.connectAgain;
       keys = null;
@@ -55,7 +58,7 @@ export function keysOf(
 /** @throws {TypeError} for an unknown option, such as one that only the adapter for Redis has. */
 export function checkNames(options: object, ...more: string[]): void {
   const names = ["prefix", ...more];
-  const unknown = Object.keys(options).find((one) => !names.includes(one));
+  const unknown = Object.keys(options).find((name) => !names.includes(name));
   if (unknown === undefined) return;
   throw new TypeError(`Unknown option ${unknown}. Known: ${names.join(", ")}`);
 }
@@ -66,7 +69,9 @@ export function checkDuration(name: string, value: unknown = 0): void {
   throw new TypeError(`${name} must be a number from 0 on, not ${value}`);
 }
 
-/** Stores a value for `ttlMs`, or without one forever. A time that is over deletes the key. */
+/**
+ * Stores a value for `ttlMs`, or forever if that is undefined. With 0 or less, it deletes the key.
+ */
 export async function putFor(
   keys: Keyspace,
   { key, value, ttlMs }: {

@@ -19,7 +19,7 @@ export interface RateLimitInfo {
 export class DkvRateLimitStore {
   /** Default: `rl:`. */
   readonly prefix: string;
-  /** All programs share the counts. */
+  /** False tells the limiter that all programs share the counts. */
   readonly localKeys = false;
   readonly #keys: () => Promise<Keyspace>;
   #windowMs = 60_000;

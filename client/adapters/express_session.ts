@@ -26,8 +26,8 @@ export interface SessionStoreOptions extends AdapterOptions {
 }
 
 /**
- * Gets an error, or null and the result. Without a callback, a method returns the result as a
- * promise.
+ * The callback of a store's method: it gets an error, or null and the result. Without a callback,
+ * the method returns the result as a promise.
  */
 export type Callback<Result> = (error: unknown, result?: Result) => void;
 
@@ -118,8 +118,9 @@ export class DkvSessionStore extends Store {
   }
 
   /**
-   * Null if the key's TTL decides: a cookie that seems expired may have its time from another
-   * machine's clock.
+   * The time left until the session's cookie expires. Null if a cookie with a positive `maxAge`
+   * seems to have expired: a machine with another clock may have set its time, so the caller leaves
+   * the key's TTL as it is.
    */
   #ttlOf({ cookie }: SessionData): number | null {
     if (!cookie?.expires) return this.#ttlMs;

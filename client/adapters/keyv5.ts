@@ -10,7 +10,10 @@ import { KeyvStore } from "./keyv_store.ts";
 
 /** The store for keyv 5. */
 export class KeyvDkv extends KeyvStore {
-  /** Keyv 5.6.0 offers `iterator` only for the stores on a list of its own. */
+  /**
+   * Keyv 5.6.0 offers `iterator` only for the dialects on a fixed list, so this store claims to be
+   * etcd.
+   */
   readonly opts: { dialect: string } = { dialect: "etcd" };
 
   /** Stores text for `ttlMs`, or without one forever. */

@@ -65,7 +65,10 @@ export class KeyvStore extends EventEmitter {
     }
   }
 
-  /** The keys of the namespace. Its encoding has no `:`, so that `a` doesn't include `a:b`. */
+  /**
+   * The keys of the namespace. The namespace is URL-encoded, which escapes `:`. Otherwise, the
+   * namespace `a` would include the keys of the namespace `a:b`.
+   */
   protected async keys(): Promise<Keyspace> {
     const prefix = `${encodeURIComponent(this.namespace ?? "")}:`;
     return (await this.#keys()).prefix(prefix);

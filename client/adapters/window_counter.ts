@@ -15,7 +15,8 @@ export interface Hits {
 }
 
 /**
- * Adds to the counter and reads the end of its window, in one write. A `windowMs` of 0 never ends.
+ * Adds to the counter and reads the end of its window, in one write. With a `windowMs` of 0, the
+ * window never ends.
  */
 export async function addHits(
   keys: Keyspace,

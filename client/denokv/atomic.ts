@@ -43,7 +43,7 @@ const BACKOFF_STEPS_MAX = 5;
 const BACKOFF_MS_MAX = 3_600_000;
 
 /**
- * Where an operation is committed.
+ * The database that an {@linkcode AtomicOperation} commits to.
  *
  * @internal
  */
@@ -63,7 +63,10 @@ export interface AtomicTarget {
 export class AtomicOperation {
   readonly #target: AtomicTarget;
   readonly #checks: AtomicCheck[] = [];
-  /** As in Deno, values are serialized at once, and keys with each commit. */
+  /**
+   * Functions that make the mutations. As in Deno, a value is serialized when it is added, but its
+   * key is encoded only at each commit, so an invalid key makes `commit` throw.
+   */
   readonly #mutations: (() => api.AtomicMutation)[] = [];
   readonly #enqueues: (() => api.EnqueueRequest)[] = [];
 

@@ -23,9 +23,12 @@ import { deserializeWith, type KvSerializer } from "./serializer.ts";
 import type { KvEntry, KvKey } from "./types.ts";
 import type { Entry } from "../result.ts";
 
-/** Deno's own client can't name longer keys. */
+/** The longest encoded key. Deno's own client couldn't read or write a longer key. */
 const KEY_BYTES_MAX = 2048;
-/** The encoding has one byte for the length of a bigint. */
+/**
+ * A bigint in a key must be below this in magnitude, because its encoding has only one byte for its
+ * length.
+ */
 const BIGINT_END = 1n << 255n * 8n;
 
 /** An unsigned 64-bit integer, which `sum`, `min` and `max` compute with. */
@@ -101,7 +104,10 @@ function toKeyPart(part: unknown): KeyPart {
   }
 }
 
-/** Deno KV ignores unknown options, but not an unknown level. */
+/**
+ * Throws Deno's `TypeError` for an unknown `consistency`. Deno KV checks this value, although it
+ * ignores unknown options.
+ */
 export function checkConsistency(level: unknown): void {
   if (/^(strong|eventual)$/.test(`${level ?? "strong"}`)) return;
   const expected = "expected `strong` or `eventual`";
@@ -117,7 +123,8 @@ export function toValue(value: unknown, serializer: KvSerializer): DenoKvValue {
 }
 
 /**
- * The key of the entry is without the prefix of its database.
+ * Decodes a stored entry for the program. The prefix of the database must already be removed from
+ * its key.
  *
  * @throws {RangeError} if the key or the value can't be read.
  */
@@ -144,7 +151,11 @@ export function versionstampOf(revision: number): string {
   return Buffer.from(toVersionstamp(revision), "latin1").toString("hex");
 }
 
-/** Empty for null. @throws {TypeError} if it isn't a versionstamp. */
+/**
+ * The bytes of a versionstamp; empty for null, which stands for an absent key.
+ *
+ * @throws {TypeError} if it isn't a versionstamp.
+ */
 export function versionstampBytes(versionstamp: string | null): Uint8Array {
   if (versionstamp === null || versionstamp === undefined) {
     return new Uint8Array(0);

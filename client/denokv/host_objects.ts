@@ -1,6 +1,7 @@
 /**
- * The objects that V8 leaves to its host: a `DOMException`, and a secret `CryptoKey`. Deno 2.9.3
- * stores V8's tag for host objects, the number 2^32 - 1, and then a plain object with a `type`.
+ * Serializes host objects, which V8 leaves to the runtime that embeds it: a `DOMException`, and a
+ * secret `CryptoKey`. Deno 2.9.3 stores V8's tag for host objects, the number 2^32 - 1, and then a
+ * plain object with a `type`.
  *
  * @module
  */
@@ -12,14 +13,21 @@ import { DefaultDeserializer } from "node:v8";
 
 const DENO_HOST_OBJECT = 2 ** 32 - 1;
 const HOST_TAG = "\\\xff\xff\xff\xff\x0f";
-/** `node:v8` can't write that tag. So a wrapper with these two fields takes its place at first. */
+/**
+ * `node:v8` can't write `HOST_TAG`. So a host object is serialized inside a wrapper that has these
+ * two random field names, and {@linkcode withHostTags} then replaces the bytes of the wrapper by
+ * the tag.
+ */
 const [BEGIN, END] = [randomUUID(), randomUUID()];
-/** The bytes of the wrapper before and after the plain object. `$` is the length of a UUID. */
+/**
+ * The bytes that V8 writes for the wrapper, before and after the plain object. `$` is the byte 36,
+ * the length of a UUID.
+ */
 const [WRAPPER_HEAD, WRAPPER_TAIL] = [`o"$${BEGIN}`, `"$${END}0{\x02`];
 
 /**
- * What to serialize in place of a host object; null for other objects. Call
- * {@linkcode withHostTags} then.
+ * Returns the wrapper to serialize in place of a host object; null for other objects. Pass the
+ * serialized bytes to {@linkcode withHostTags}.
  */
 export function hostObjectOf(value: object): object | null {
   const wrap = (fields: object) => ({ [BEGIN]: fields, [END]: null });
@@ -44,17 +52,23 @@ export function withHostTags(bytes: Buffer): Uint8Array {
   return Buffer.from(text.replaceAll(WRAPPER_TAIL, ""), "latin1");
 }
 
-/** Node documents this method for subclasses, but its types lack it. */
+/**
+ * `DefaultDeserializer` with `_readHostObject`, which Node documents for subclasses, but doesn't
+ * declare in its types.
+ */
 type Extensible = new (
   bytes: Uint8Array,
 ) => DefaultDeserializer & { _readHostObject(): unknown };
 
 /**
- * Reads the host objects of Deno, and the host objects of Node, as which `@deno/kv` stores typed
- * arrays.
+ * Reads the host objects that Deno writes, and also the host objects that Node writes. The package
+ * `@deno/kv` stores typed arrays as host objects of Node.
  */
 export class Deserializer extends (DefaultDeserializer as Extensible) {
-  /** The first number of a host object of Node, which the base class reads again. */
+  /**
+   * A number that was read to tell Deno's host objects from Node's, and is put back so that the
+   * base class can read it again.
+   */
   #unread: number[] = [];
 
   override readUint32(): number {

@@ -74,7 +74,10 @@ type KvOptions = Required<
 >;
 
 const CONCURRENCY = 1000;
-/** A handler that calls `close` as its last step should still delete its message. */
+/**
+ * How long `close` waits for running handlers. Without this time, a handler that calls `close` as
+ * its last step would have its message delivered again.
+ */
 const CLOSE_GRACE_MS = 100;
 
 /**
@@ -172,7 +175,8 @@ export class Kv implements Disposable, AsyncDisposable {
   ): Promise<{ [K in keyof T]: KvEntryMaybe<T[K]> }> {
     this.#checkOpen();
     checkConsistency(options?.consistency);
-    // The empty key can't be written. Nor can the key that replaces it.
+    // Deno KV reads the empty key as absent, but dkv refuses that key. So this reads a reserved key
+    // in its place, which never exists either.
     const encoded = keys.map(toKey).map((key) =>
       key.length > 0 ? key : DENO_KV_QUEUES
     );
@@ -333,7 +337,8 @@ export class Kv implements Disposable, AsyncDisposable {
         }
         throw failure.error;
       } catch (error) {
-        // Only the current state matters, so new watches do without the history.
+        // After a compaction or an outage, the loop opens new watches and reads the keys again. The
+        // missed changes don't matter, because the stream only yields current states.
         if (!hasCode(error, "REVISION_COMPACTED") && !isOutage(error)) {
           throw error;
         }
@@ -365,7 +370,7 @@ export class Kv implements Disposable, AsyncDisposable {
     this.#closed ??= this.#close();
   }
 
-  /** Also waits until it is closed, for `await using`. */
+  /** Closes the database and waits until it is closed, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await (this.#closed ??= this.#close());
   }

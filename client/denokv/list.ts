@@ -16,7 +16,7 @@ const BATCH_ENTRIES_MAX = 500;
 const AFTER_ALL_PARTS = Uint8Array.of(0xff);
 
 /**
- * Where an iterator reads. Keys are without the prefix of their database.
+ * The database that an iterator reads from. All keys here are without the prefix of that database.
  *
  * @internal
  */
@@ -25,7 +25,10 @@ export interface ListSource<T> {
   decode(entry: Entry): KvEntry<T>;
 }
 
-/** The keys that are left, and the bytes with which all keys of the selector begin. */
+/**
+ * The range of keys that the iterator has yet to read. `common` has the bytes with which all keys
+ * of the selector begin; a cursor leaves them out.
+ */
 interface Bounds {
   start: Uint8Array;
   end: Uint8Array;
@@ -69,7 +72,8 @@ export class KvListIterator<T> implements AsyncIterableIterator<KvEntry<T>> {
   }
 
   /**
-   * Where another iterator continues after the last entry of this iterator; empty at the end.
+   * Pass it as the option `cursor` to continue after the last entry that this iterator has
+   * returned; empty at the end.
    *
    * @throws {Error} before the first iteration.
    */
@@ -170,7 +174,10 @@ function cursorOf(bytes: Uint8Array): string {
   );
 }
 
-/** A cursor may come from anyone, so it can only make the range smaller. */
+/**
+ * Narrows `bounds` to the keys after a cursor. A cursor may come from an untrusted user, so this
+ * throws if it would widen the range.
+ */
 function continueAt(
   bounds: Bounds,
   { cursor, reverse }: { cursor: string; reverse: boolean },

@@ -21,13 +21,13 @@ export interface KvSerializer {
 
 const VERSION_TAG = 0xff;
 /**
- * Deno KV writes version 16, which Node 20 to 26 refuse. It differs from 15 only for buffers from 4
- * GiB.
+ * Deno KV writes version 16 of V8's format, which Node 20 to 26 refuse. It differs from version 15
+ * only for buffers of 4 GiB or more, so a value can be relabelled as version 15 before it is read.
  */
 const DENO_VERSION = 16;
 const PORTABLE_VERSION = 15;
 const HEADER_BYTES = 2;
-/** `{}`, as it follows the header. */
+/** The bytes that V8 writes for `{}`, after the header. */
 const EMPTY_OBJECT = Buffer.from("o{\0");
 
 /** @throws {TypeError} on Bun, whose `node:v8` has a format of its own. */
@@ -67,8 +67,8 @@ export function deserializeWith(
 }
 
 /**
- * Not `v8.serialize`, which writes typed arrays as host objects of Node. Deno KV can't read host
- * objects.
+ * Serializes a value with V8's plain serializer. `v8.serialize` would write typed arrays as host
+ * objects of Node, which Deno KV can't read.
  */
 function serialize(value: unknown): Buffer {
   const serializer = new v8.Serializer();
@@ -93,9 +93,9 @@ function storable(
     const copy = shellOf(value, { misplacesCause });
     copies.set(value, copy ?? replacementOf(value));
     if (types.isMap(value) && copy instanceof Map) {
-      value.forEach((one, key) => copy.set(copyOf(key), copyOf(one)));
+      value.forEach((element, key) => copy.set(copyOf(key), copyOf(element)));
     } else if (types.isSet(value) && copy instanceof Set) {
-      value.forEach((one) => copy.add(copyOf(one)));
+      value.forEach((element) => copy.add(copyOf(element)));
     } else if (copy !== null) {
       for (
         const name of copy instanceof Error ? ["cause"] : Object.keys(value)
@@ -108,7 +108,10 @@ function storable(
   return copyOf(root);
 }
 
-/** A copy without the values that it contains; null for an object that contains none. */
+/**
+ * A new container of the same kind as `value`, which the caller fills with copies of the contents.
+ * Null if `value` isn't a map, set, array, plain object or error with a cause.
+ */
 function shellOf(
   value: object,
   { misplacesCause }: { misplacesCause: boolean },
@@ -131,11 +134,15 @@ function shellOf(
   return Object.assign(new Error(message, { cause: null }), { name, stack });
 }
 
-/** @throws {TypeError} for an object such as a `Blob` or a `URL`, which would be read as `{}`. */
+/**
+ * What to serialize for an object that isn't a container; usually the object itself.
+ *
+ * @throws {TypeError} for an object such as a `Blob` or a `URL`, which would be read as `{}`.
+ */
 function replacementOf(value: object): object {
   if (ArrayBuffer.isView(value)) {
-    // V8 stores a view with its whole buffer. A small `Buffer` shares that with others, whose data
-    // must not end up in the store.
+    // V8 stores a typed array with its whole `ArrayBuffer`. Node cuts small `Buffer`s from a shared
+    // pool, so without a copy, the data of unrelated buffers would end up in the store.
     const isPooled = types.isUint8Array(value) &&
       value.length < Buffer.poolSize / 2 &&
       value.buffer.byteLength >= Buffer.poolSize;
@@ -155,7 +162,10 @@ function kindOf(value: object): string {
   return Object.prototype.toString.call(value).slice("[object ".length, -1);
 }
 
-/** The V8 of Node 20 writes the cause of an error before its stack, and newer ones refuse that. */
+/**
+ * True if this runtime writes the cause of an error before its stack, as Node 20 does. Newer
+ * versions of V8 refuse to read that.
+ */
 function writesCauseFirst(): boolean {
   const error = Object.assign(new Error("", { cause: "CAUSE" }), {
     stack: "STACK",

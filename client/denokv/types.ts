@@ -53,7 +53,8 @@ export interface KvListOptions {
   /** Has no effect. */
   consistency?: KvConsistencyLevel;
   /**
-   * How many entries are read at a time, each batch at one revision. Default: `limit` up to 500, or 100.
+   * How many entries are read at a time. Each batch is read at one revision. Default: `limit`, but
+   * at most 500; without a limit, 100.
    */
   batchSize?: number;
 }
@@ -72,7 +73,7 @@ export interface KvEnqueueOptions {
 export interface AtomicCheck {
   /** The key. */
   key: KvKey;
-  /** As an entry has it. */
+  /** The versionstamp of the entry that was read; null for an absent key. */
   versionstamp: string | null;
 }
 

@@ -1,9 +1,10 @@
 /**
  * A cache for the keys with a prefix. Reads fill it, and a feed (`feed.ts`) keeps it up to date.
  *
- * A key gets its slot before it is read, so no change can slip between the read and its response.
- * Responses and changes arrive in any order: the higher revision wins. An absent key has no
- * revision, so the slot is dropped if they disagree on whether the key exists.
+ * The cache creates a key's slot before it reads the key, so that it also records a change that
+ * arrives during the read. Responses and changes arrive in any order, and the higher revision wins.
+ * An absent key has no revision to compare, so if a response and a change disagree on whether the
+ * key exists, the cache drops the slot.
  *
  * @module
  */
@@ -23,18 +24,25 @@ import type { Entry } from "../result.ts";
 export type CacheOptions = LocalOptions;
 
 const BYTES_DEFAULT = 32 * 1024 * 1024;
-/** Each eviction frees many slots, because finding the first one in a `Map` can take long. */
+/**
+ * An eviction goes on until the cache has shrunk to this fraction of `bytesMax`. Freeing one slot
+ * at a time would be slow, because V8 can take long to find the first entry of a `Map` after many
+ * deletes.
+ */
 const EVICTED_TO = 0.98;
 
 interface Slot {
-  /** The newest state that is known. */
+  /** The newest known entry; null if the key doesn't exist; undefined if nothing is known yet. */
   entry: Entry | null | undefined;
   /**
    * True once a read that began after the slot was made has returned. Until then, `entry` may be
    * old.
    */
   isFilled: boolean;
-  /** True if it was hit since the last pass of the eviction. */
+  /**
+   * True if a read has used the slot since an eviction last looked at it. The next eviction then
+   * spares the slot.
+   */
   isUsed: boolean;
   bytes: number;
 }
@@ -55,8 +63,9 @@ export class Cache implements Disposable {
   readonly #slots = new Map<string, Slot>();
   #bytes = 0;
   /**
-   * The writes of this client whose keys are unknown, and which the feeds may not have delivered
-   * yet.
+   * The number of this client's writes that don't name single keys, such as the delete of a prefix,
+   * and that the feeds may not have delivered yet. While there are any, all reads go to the
+   * cluster.
    */
   #wideWrites = 0;
 
@@ -73,7 +82,8 @@ export class Cache implements Disposable {
         }
       },
       write: (write, { names, catchUp }) => {
-        // The next read of such a key goes to the cluster, where it follows the write.
+        // Forgets the written keys. Their next read then goes to the cluster, behind the write, and
+        // so sees it.
         names?.forEach((name) => this.#drop(name));
         if (names !== null) return write;
         this.#wideWrites++;
@@ -135,14 +145,18 @@ export class Cache implements Disposable {
     return slot;
   }
 
-  /** Takes a change, or the response to a read that began when the key had the slot `own`. */
+  /**
+   * Stores what a change or a read says about a key, unless the slot has something newer. For a
+   * read, `own` is the slot that the key had when the read began.
+   */
   #learn(name: string, entry: Entry | null, own?: Slot): void {
     const slot = this.#slots.get(name);
     if (slot === undefined) return;
     const known = slot.entry;
     if (known !== undefined && !known !== !entry) return this.#drop(name);
     slot.isFilled ||= slot === own;
-    // A renewed TTL has no new revision.
+    // At the same revision, a read still replaces the entry, because renewing a TTL doesn't change
+    // `modRevision`.
     const newerBy = known && entry ? entry.modRevision - known.modRevision : 1;
     if (newerBy < 0 || newerBy === 0 && slot !== own) return;
     slot.entry = entry;

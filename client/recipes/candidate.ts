@@ -48,10 +48,10 @@ export const WAIT_OPTIONS = {
   signal: "signal",
 } as const satisfies OptionKinds<WaitOptions>;
 
-/** A lock or an election, as its candidates reach it. */
+/** A lock or an election: its name, and the requests with which candidates compete for it. */
 export interface Contest {
   readonly name: string;
-  /** The keys of its candidates, and their prefix in the store. */
+  /** The keys of the candidates, one for each. In the store, these keys begin with `prefix`. */
   readonly candidates: KeyValue;
   readonly prefix: Prefix;
   lock(
@@ -68,12 +68,15 @@ interface CandidateOptions extends WaitOptions {
 }
 
 const TTL_MS = 10_000;
-/** A node responds after half of this time, so a node that is silent for longer has failed. */
+/**
+ * The timeout of one `Lock` call. A node responds after half of this time even if the lock isn't
+ * free, so a node that stays silent for longer has failed.
+ */
 const CALL_MS = 6000;
 
 /**
- * The error of a candidate that failed to leave the queue, and delays others until its lease
- * expires.
+ * The error of a candidate that has given up, but couldn't revoke its lease. The call has had an
+ * effect: the candidate stays in the queue, and delays the others until its lease expires.
  */
 class StillQueuedError extends DkvError {
   override get noEffect(): boolean {
@@ -85,7 +88,7 @@ class StillQueuedError extends DkvError {
 export interface Candidate {
   readonly contest: Contest;
   readonly lease: Lease;
-  /** Its key among the keys of its contest. */
+  /** The key of the candidate, without the prefix of its contest. */
   readonly key: Uint8Array;
   /** The fencing token: the revision that created the key. */
   readonly token: number;
@@ -126,7 +129,8 @@ export async function win(
     return await enter(contest, { ...options, signal: either });
   } catch (error) {
     if (error instanceof StillQueuedError && !signal?.aborted) throw error;
-    // Not OutcomeUnknownError: a lease without a key expires unnoticed.
+    // After an abort or a timeout, throws its reason, even if the grant of the lease has an unknown
+    // outcome. Such a lease has no key in the queue, so it expires without affecting anyone.
     throw either.aborted ? either.reason : error;
   } finally {
     clearTimeout(timer);
@@ -147,7 +151,7 @@ async function enter(
       const limits = { timeoutMs: CALL_MS, signal: either };
       const place = await contest.lock({ ...request, revision }, limits)
         .catch((error) => {
-          // A candidate outlasts an outage for as long as its lease does.
+          // During an outage, the candidate keeps trying until its lease is lost.
           if (either.aborted || !isOutage(error)) throw error;
           return null;
         });
@@ -241,7 +245,10 @@ export abstract class Holding implements AsyncDisposable {
   }
 }
 
-/** Bounds how long a call that was aborted still takes. */
+/**
+ * The timeout for revoking the lease of a candidate that gives up. It is short, because the aborted
+ * call doesn't return before.
+ */
 const REVOKE_MS = 1000;
 
 /**

@@ -2,9 +2,10 @@
  * Keeps a local copy of a prefix up to date (`cache.ts`, `mirror.ts`), and knows how stale the copy
  * can be.
  *
- * A silent watch proves nothing, because its node may be cut off. So a feed regularly asks the node
- * to confirm the watch, which is a linearizable read: the copy then has every write from before the
- * question. No clocks need to agree for that, and the writers of other clients wait for nobody.
+ * A watch that delivers nothing doesn't prove that nothing has changed: its node may be cut off. So
+ * a feed regularly asks the node to confirm the watch. The node does that with a linearizable read,
+ * so the copy then has every write from before the request. No clocks need to agree for that, and
+ * the writers of other clients wait for nobody.
  *
  * ```text
  *   open a watch ─▶ load ─▶ confirm ─▶ pause, or a write of this client ─┐
@@ -31,7 +32,7 @@ import type { Prefix } from "../prefix.ts";
 import type { Requests } from "../requests.ts";
 import type { Change, Entry } from "../result.ts";
 import type { Shard } from "../shards.ts";
-import { sizeOf, StoreWatch } from "../watch.ts";
+import { ShardWatch, sizeOf } from "../watch.ts";
 
 /** The options that a cache and a mirror share. */
 export interface LocalOptions {
@@ -55,20 +56,25 @@ export const LOCAL_OPTIONS = {
 
 /** What the feeds need of a cache or a mirror. @internal */
 export interface Copy {
-  /** A new watch delivers the changes after `revision`. None is applied before this resolves. */
+  /**
+   * Called when a new watch has opened, which delivers the changes after `revision`. The copy must
+   * drop or reload its keys. The feed applies no change until this has resolved.
+   */
   load(feed: Feed, revision: number): Promise<void> | void;
   /**
-   * Called before a feed that has loaded counts as fresh, when the time of the cluster is known.
+   * Called after `load`, once the time of the cluster is known. The copy stays stale until this has
+   * resolved.
    */
   prepare?(): Promise<void>;
-  /** Takes the changes of whole revisions. */
+  /** Applies changes to the copy. A call always has all changes of each of its revisions. */
   apply(feed: Feed, changes: readonly Change[]): void;
   /** The watch has failed, so changes will be missing. */
   lose(feed: Feed, error: unknown): void;
   /**
-   * This client begins a write of the keys with these names, or of any keys if `names` is null. The
-   * write returns when the result settles. `catchUp` resolves when the copy has all earlier writes
-   * or is stale, at the latest at the timeout or the abort of the write.
+   * Called when this client begins a write. `names` has the names of the written keys, or is null
+   * if any key may change. The program gets the returned promise in place of `write`. `catchUp`
+   * resolves when the copy has all earlier writes or is marked as stale, at the latest when the
+   * write times out or is aborted.
    */
   write<Result>(
     write: Promise<Result>,
@@ -77,27 +83,35 @@ export interface Copy {
 }
 
 const STALE_MS_DEFAULT = 2000;
-/** Even a small copy follows the puts of any transaction. */
+/**
+ * A feed buffers at least this much of one revision, whatever `bytesMax` is, so that the largest
+ * transaction fits.
+ */
 const REVISION_BYTES_MIN = 4 * 1024 * 1024;
-/** Several confirmations in a row can fail before a copy is stale. */
+/**
+ * How many confirmations a feed asks for within `staleMsMax`. With several, one that is late or
+ * fails doesn't make the copy stale.
+ */
 const CONFIRMATIONS_PER_BOUND = 4;
 /**
  * How often a feed asks for a confirmation while its watch is being opened again, or catches up.
  */
 const POLL_MS = 25;
 /**
- * A smaller step back of the cluster's time is a late response, and must not bring an expired key
- * back.
+ * The feeds believe that the cluster's clock was set back only if it seems to be this far behind. A
+ * smaller difference comes from a slow response, and following it would bring an expired key back.
  */
 const CLOCK_STEP_MS_MIN = 1000;
 
-/** The feeds of one copy: one for each store with some of its keys. @internal */
+/** The feeds of one cache or mirror: one feed for each shard that can have its keys. @internal */
 export class Feeds {
   readonly copy: Copy;
   readonly prefix: Prefix;
   readonly range: api.Range;
   readonly staleMsMax: number;
-  /** The most that a feed collects of one revision. */
+  /**
+   * How many bytes of one revision a feed may buffer while it waits for the rest of that revision.
+   */
   readonly revisionBytesMax: number;
   readonly all: readonly Feed[];
   readonly closing: AbortController = new AbortController();
@@ -136,11 +150,11 @@ export class Feeds {
 
   /** Call when the `freshUntilMs` of a feed has changed. */
   update(): void {
-    this.freshUntilMs = Math.min(...this.all.map((one) => one.freshUntilMs));
+    this.freshUntilMs = Math.min(...this.all.map((feed) => feed.freshUntilMs));
     if (this.freshUntilMs > -Infinity) this.confirmed.resolve();
   }
 
-  /** Takes the Unix time that a node has just sent. */
+  /** Sets the estimate of the cluster's clock from the Unix time that a node has just sent. */
   setTime(wallMs: number): void {
     const offsetMs = wallMs - performance.now();
     const backMs = this.#clockOffsetMs - offsetMs;
@@ -173,16 +187,16 @@ export class Feeds {
   }
 }
 
-/** Follows one store. @internal */
+/** Watches one shard, passes its changes to the copy, and has the watch confirmed. @internal */
 export class Feed {
   readonly shard: Shard;
   /** See {@linkcode Feeds.freshUntilMs}. */
   freshUntilMs = -Infinity;
   readonly #feeds: Feeds;
-  #watch: StoreWatch | null = null;
+  #watch: ShardWatch | null = null;
   /** What `freshUntilMs` becomes if the confirmation in flight succeeds. */
   #askedUntilMs = -Infinity;
-  /** Wait for a confirmation that is asked for from now on. */
+  /** The callers of `catchUp`. Each waits for a confirmation that was requested after its call. */
   #waiters = new Set<() => void>();
   #endPause = () => {};
 
@@ -230,21 +244,28 @@ export class Feed {
     this.#makeStale();
   }
 
-  /** A confirmation in flight no longer counts: it may be older than a write that waits. */
+  /**
+   * Marks the copy as stale, and releases the callers of `catchUp`. The confirmation in flight is
+   * ignored, because it may have been requested before their writes, and would make the copy fresh
+   * without them.
+   */
   #makeStale(): void {
     this.freshUntilMs = this.#askedUntilMs = -Infinity;
     this.#feeds.update();
     for (const done of this.#waiters) done();
   }
 
-  /** Rejects when the watch has ended. */
+  /**
+   * Opens one watch, loads the copy, and keeps confirming the watch. Rejects when the watch has
+   * ended.
+   */
   async #follow(): Promise<never> {
     const { copy, prefix, range: target } = this.#feeds;
     const { endpoints } = this.shard;
     // Until the copy is loaded, the changes wait in the watch, whose buffer is bounded.
     let forward = () => {};
     const options = { target, prefix, onReady: () => forward() };
-    const watch = this.#watch = new StoreWatch(endpoints, options);
+    const watch = this.#watch = new ShardWatch(endpoints, options);
     watch.signal.onabort = () => this.#endPause();
     const first = await new Deadline({}, endpoints.connections.timeoutMs)
       .wait(watch.started.promise, "The watch did not open");
@@ -258,7 +279,7 @@ export class Feed {
    * Returns a function that passes the changes of complete revisions to the copy. Its errors end
    * the watch.
    */
-  #forwarder(watch: StoreWatch): () => void {
+  #forwarder(watch: ShardWatch): () => void {
     const { copy, revisionBytesMax } = this.#feeds;
     const changes: Change[] = [];
     let bytes = 0;
@@ -277,7 +298,7 @@ export class Feed {
   }
 
   /** Asks for one confirmation, and waits until the next one is due. */
-  async #confirm(watch: StoreWatch): Promise<void> {
+  async #confirm(watch: ShardWatch): Promise<void> {
     const { staleMsMax, copy } = this.#feeds;
     const waiters = [...this.#waiters];
     const untilMs = this.#askedUntilMs = performance.now() + staleMsMax;

@@ -1,7 +1,7 @@
 /**
  * The indexes of a JSON view. Their entries are keys below the view's prefix, so they share its
- * permissions, shard, backups and reverts. They begin with a byte that no text has, and so sort
- * after all records:
+ * permissions, shard, backups and reverts. These keys begin with the byte 0xff, which UTF-8 text
+ * never has, and so sort after all records:
  *
  * ```text
  *   key                                     value
@@ -13,8 +13,9 @@
  * No key of a record contains that byte, so a view also recognizes the entries of views within its
  * prefix.
  *
- * An entry counts only while its record has that value. So a write around the view can hide a
- * record from an index, but can't make an index return a wrong record, or block a unique value.
+ * An entry is valid only while its record still has the indexed value, which every read checks. So
+ * a write that bypasses the view can hide a record from an index, but can't make an index return a
+ * wrong record, or block a unique value.
  *
  * @module
  */
@@ -57,7 +58,12 @@ export interface IndexProblem {
   readonly problem: "missing" | "duplicate" | "stale";
 }
 
-/** The keys of a view, in a transaction or outside, with the methods of `Requests`. @internal */
+/**
+ * Reads the keys of a view, either in a transaction or with `Requests`, which documents the
+ * methods.
+ *
+ * @internal
+ */
 export interface Source {
   get(key: Key, options?: GetOptions): Promise<Entry | null>;
   list(options: ScanOptions): AsyncIterable<Entry>;
@@ -66,28 +72,34 @@ export interface Source {
 }
 
 /**
- * A key of a view with its record; null for a stale entry, or an entry of another view. @internal
+ * What a scan has found. `entry` is the scanned key: a record, or the entry of an index. `record`
+ * is the record that it stands for; null if the index entry is stale, or belongs to another view.
+ *
+ * @internal
  */
 export interface Row {
   readonly entry: Entry;
   readonly record: Entry | null;
 }
 
-/** `name` is the name of the key of the entry. */
+/** A problem, with the key of the affected index entry as a name from {@linkcode nameOf}. */
 type Problem = IndexProblem & { readonly name: string };
 
-/** The first key after the records. */
+/** The first byte of the key of every index entry. All records sort before it. */
 const INDEXES = "\xff";
 /** How many records a scan handles at the same time: at first, and at most. */
 const [STEP_FIRST, STEP_MAX] = [16, 64];
-/** Later steps have this size, judging by the largest record so far. */
+/**
+ * After its first step, a scan reads about this many bytes of records at a time, judging by the
+ * largest record so far.
+ */
 const STEP_BYTES = 4 * 1024 * 1024;
 const TIMESTAMP =
   /^(?:\d{4}|[+-]\d{6})-\d\d-\d\dT\d\d:\d\d(?::\d\d(?:\.\d{1,3}(\d*))?)?(?:Z|[+-]\d\d:\d\d)$/;
 
 /** @internal */
 export class Indexes {
-  /** By field. */
+  /** The options of each index, by the name of its field. */
   readonly all: ReadonlyMap<string, IndexOptions>;
 
   constructor(indexes: Readonly<Record<string, IndexOptions>>) {
@@ -98,7 +110,10 @@ export class Indexes {
     }
   }
 
-  /** The field of each entry that a record must have, by the name of the entry's key. */
+  /**
+   * The index entries that a record must have: a map from the name of each entry's key to the
+   * indexed field.
+   */
   entriesOf(
     record: Pick<Entry, "key" | "text"> | null,
   ): Map<string, string> {
@@ -120,8 +135,8 @@ export class Indexes {
   }
 
   /**
-   * Reads the records, or the entries of an index, in steps and at one revision. `limit` counts the
-   * rows with a record.
+   * Reads a range of records, or a range of an index together with its records, all at one
+   * revision. Yields a few rows at a time. Only rows with a record count towards `limit`.
    */
   async *scan(
     source: Source,
@@ -152,7 +167,10 @@ export class Indexes {
     if (step.length > 0) yield await rowsOf(step);
   }
 
-  /** The record of an entry; null if the entry is stale. */
+  /**
+   * Reads the record that an index entry points to; null if the record is gone, or no longer has
+   * the indexed value.
+   */
   async #recordOf(
     source: Pick<Source, "get">,
     entry: Entry,
@@ -163,8 +181,9 @@ export class Indexes {
   }
 
   /**
-   * Stores a record with its entries, or deletes it if `text` is null. It writes unchanged entries,
-   * too: they need the record's new TTL, and may be missing.
+   * Stores a record with its index entries, or deletes them all if `text` is null. It also writes
+   * the entries whose value is unchanged, because they need the record's new TTL, and may be
+   * missing.
    *
    * @throws {DkvError} UNIQUE_VIOLATION, before it has written anything.
    */
@@ -190,8 +209,8 @@ export class Indexes {
         throw violation({ index: field, key }, owner);
       }
     }
-    // Records from before an index was added may share a unique value. Its entry stays with its
-    // owner.
+    // Deletes the old entries, except a unique entry that belongs to another record. Two records
+    // can have the same unique value if they are older than the index.
     for (const name of before.keys()) {
       if (owners.get(name) === undefined) tx.delete(fromLatin1(name));
     }
@@ -200,7 +219,10 @@ export class Indexes {
     else tx.put(key, text, expiry);
   }
 
-  /** The key of the record that has the entry with this name, unless it is `key`. */
+  /**
+   * The key of the record that the index entry `name` points to. Undefined if that is the record
+   * `key`, or if the entry is missing or stale.
+   */
   async otherOwner(
     source: Pick<Source, "get">,
     { name, key }: { name: string; key: string },
@@ -255,8 +277,9 @@ export class Indexes {
   }
 
   /**
-   * Corrects the entry with this name, by the present state of the record `key`. False if the
-   * record is a duplicate.
+   * Writes or deletes the index entry `name`, so that it matches the record `key` as it is now.
+   * Returns false if the record needs the entry, but another record with the same unique value has
+   * it.
    */
   async repair(
     tx: Tx,
@@ -281,7 +304,7 @@ export interface IndexRange<Value> {
 }
 
 /**
- * The keys of the entries of an index with these values.
+ * The range of keys that holds the entries of an index for these values.
  *
  * @internal
  */
@@ -307,7 +330,11 @@ export function entryRange(
   return { start: fromLatin1(start), end: fromLatin1(end) };
 }
 
-/** Limits the `prefix` or `range` of options to the keys before the indexes. @internal */
+/**
+ * Replaces the `prefix` or `range` in the options by a range that ends before the index entries.
+ *
+ * @internal
+ */
 export function ofRecords<Options extends ScanOptions>(
   options: Options,
 ): Omit<Options, "prefix" | "range"> & { range: Range } {
@@ -319,7 +346,7 @@ export function ofRecords<Options extends ScanOptions>(
   return { ...others, range };
 }
 
-/** False for an entry of any view's index. @internal */
+/** True for a record; false for an index entry, also of a view with a longer prefix. @internal */
 export function isRecord({ keyBytes }: Pick<Entry, "keyBytes">): boolean {
   return !keyBytes.includes(0xff);
 }
@@ -341,8 +368,8 @@ function startOf(field: string): string {
 }
 
 /**
- * Bytes that sort like the value, and are no prefix of another value's bytes. Null if it can't be
- * sorted.
+ * Encodes a value as Latin-1 text that sorts like the value. No encoding is a prefix of another, so
+ * the key of a record can follow it. Null for a type that an index can't sort.
  */
 function sortable(value: unknown): string | null {
   if (typeof value === "boolean") return `b${Number(value)}`;
@@ -356,8 +383,9 @@ function terminated(text: string): string {
 }
 
 /**
- * As in FoundationDB's tuples: the bits of a double, all inverted if it is negative, and otherwise
- * the sign.
+ * Encodes a number as 16 hexadecimal digits that sort like the number. As in FoundationDB's tuples,
+ * these are the bits of the double: all inverted if it is negative, and otherwise with only the
+ * sign bit inverted.
  */
 function sortableNumber(number: number): string {
   const view = new DataView(new ArrayBuffer(8));
@@ -366,13 +394,17 @@ function sortableNumber(number: number): string {
   return (view.getBigUint64(0) ^ mask).toString(16).padStart(16, "0");
 }
 
-/** Gives all timestamps of ISO 8601 one form, which sorts by time. Other text stays as it is. */
+/**
+ * Converts an ISO 8601 timestamp to UTC in one fixed format, so that timestamps sort by their time,
+ * whatever their zone. Other text stays as it is.
+ */
 function inUtc(text: string): string {
   const match = TIMESTAMP.exec(text);
   const ms = match ? Date.parse(text) : NaN;
   if (Number.isNaN(ms)) return text;
   const iso = new Date(ms).toISOString();
-  // A year outside of 0 to 9999 has a sign. "-" sorts before the digits, and ":" after them.
+  // A year outside of 0 to 9999 has a sign, and wouldn't sort as text. Such a time becomes a
+  // number, behind "-", which sorts before all digits, or behind ":", which sorts after them.
   if (/^[+-]/.test(iso)) return (ms < 0 ? "-" : ":") + sortableNumber(ms);
   return iso.slice(0, -1) + (match![1] ?? "").replace(/0+$/, "");
 }

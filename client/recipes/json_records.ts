@@ -42,7 +42,9 @@ export interface JsonRecord<Value> {
   readonly value: Value;
 }
 
-/** The options of reads in a transaction, which has its own revision and timeout. */
+/**
+ * Reads in a transaction take no options, because the transaction sets their revision and timeout.
+ */
 export type NoReadOptions = { readonly [Name in keyof GetOptions]?: never };
 
 /** Options of {@linkcode JsonIndex.list}. */
@@ -91,7 +93,7 @@ export class JsonReader<
 > {
   readonly #source: Source;
   readonly #definition: Definition<unknown, Output>;
-  /** The table for `Read`. */
+  /** The options that reads accept, for `checkOptions`; none in a transaction. */
   readonly #readKinds: Kinds;
 
   /** @internal */
@@ -183,7 +185,10 @@ export class JsonReader<
     return { entries: await Promise.all(records), cursor };
   }
 
-  /** The records, each with the key by which it was found. */
+  /**
+   * Yields each record with the key by which the scan found it: its own key, or the key of its
+   * index entry. A page makes its cursor from that key.
+   */
   async *#rows(scan: Scan) {
     for await (
       const rows of this.#definition.indexes.scan(this.#source, scan)
@@ -252,8 +257,8 @@ export class JsonTx<Input, Output = Input, Field extends string = never>
   ): Promise<Output> {
     const { run } = this.#tx;
     const read = async () => (await this.#tx.get(key))?.text();
-    // An earlier update of the key may come in between, so this works like a transaction of its
-    // own.
+    // `change` runs outside of `inOrder`, because it may itself write through a view. So another
+    // write of this transaction can change the key meanwhile, and the update then starts over.
     const updateUntilDone = async (): Promise<Output> => {
       checkArgument("change", { kind: "callback", value: change });
       const text = await run.inOrder(read);

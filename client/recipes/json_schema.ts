@@ -70,8 +70,8 @@ export function parseJson<Output>(
   const unwrap = (result: SchemaResult<Output>) => {
     if (result.issues === undefined) return result.value;
     const issues = result.issues.map(({ message, path = [] }) => {
-      const names = path.map((one) =>
-        String(typeof one === "object" ? one.key : one)
+      const names = path.map((segment) =>
+        String(typeof segment === "object" ? segment.key : segment)
       );
       return names.length === 0 ? message : `${names.join(".")}: ${message}`;
     });
@@ -88,10 +88,11 @@ interface Stored<Output> {
 }
 
 /**
- * Checks a value, and chooses the JSON for which the schema always returns the same. That is the
- * schema's output, with its defaults and without unknown fields. If the schema would transform its
- * own output again, or refuse it, the fields that cause this are stored as in the input. Returns a
- * promise only if the schema is asynchronous.
+ * Checks a value, and chooses the JSON to store, so that each later read returns the same value.
+ * Normally, that is the schema's output, with its defaults and without unknown fields. But each
+ * read applies the schema again. If that would change a field again, as from euros to cents, or
+ * would refuse it, the field is stored as it was in the input. Returns a promise only if the schema
+ * is asynchronous.
  *
  * @throws {DkvError} VALUE_INVALID, MALFORMED
  * @internal
@@ -128,9 +129,10 @@ export function toStored<Output>(
 type Fields = Record<string, unknown>;
 
 /**
- * Takes each field from the output where that is stable, and otherwise from the input: an index
- * must see a normalized field, whatever the schema does to other fields. Null if no mixture is
- * stable.
+ * Mixes the input and the output of a schema into fields that are stable: the schema turns them
+ * into the same output again. It takes as many fields as it can from the output, so that an index
+ * sees a normalized field, such as an address in lower case, even if another field must stay as in
+ * the input. Null if it finds no stable mixture.
  */
 function stableFields(
   { given, output }: { given: Fields; output: unknown },
@@ -154,7 +156,10 @@ function stableFields(
   });
 }
 
-/** Like `then`, but without a pause if the value is there already. */
+/**
+ * Like `then`, but calls `next` at once if the value isn't a promise. So a synchronous schema gives
+ * a synchronous result.
+ */
 function andThen<Value, Result>(
   value: Value | Promise<Value>,
   next: (value: Value) => Result | Promise<Result>,
@@ -162,10 +167,13 @@ function andThen<Value, Result>(
   return value instanceof Promise ? value.then(next) : next(value);
 }
 
-/** JSON that also tells apart the bigints, sets and maps that a schema can make. */
+/**
+ * Text for comparing two outputs of a schema. Unlike plain JSON, it also covers bigints, sets and
+ * maps.
+ */
 function shown(value: unknown): string {
-  return JSON.stringify(value, (_, one) => {
-    if (typeof one === "bigint") return `${one}`;
-    return one instanceof Set || one instanceof Map ? [...one] : one;
+  return JSON.stringify(value, (_, field) => {
+    if (typeof field === "bigint") return `${field}`;
+    return field instanceof Set || field instanceof Map ? [...field] : field;
   });
 }

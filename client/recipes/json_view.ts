@@ -95,8 +95,8 @@ const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 export class JsonView<Input, Output = Input, Field extends string = never>
   extends JsonReader<Output, Field> {
   /**
-   * The same keys as text and bytes, with the entries of the indexes. Writes to them go around the
-   * schema and the indexes.
+   * The same keys as plain text and bytes, including the entries of the indexes. Writes through it
+   * bypass the schema, and don't update the indexes.
    */
   readonly keys: KeyValue;
   readonly #requests: Requests;
@@ -148,7 +148,7 @@ export class JsonView<Input, Output = Input, Field extends string = never>
       return await this.keys.put(key, stored.text, options);
     }
     const [, { keepTtl, returnPrevious, ...expiry }] = splitOptions(options);
-    Promise.resolve(stored).catch(() => {}); // The error is thrown in the turn.
+    Promise.resolve(stored).catch(() => {}); // The error is thrown below, by an await.
     if (!this.#hasIndexes) {
       const turn = this.#turnOf(key, options);
       return await this.#requests.inTurn(turn, async (requests, deadline) => {
@@ -180,7 +180,9 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     checkArgument("change", { kind: "callback", value: change });
     checkOptions(options, CALL_OPTIONS);
     if (this.#hasIndexes) {
-      // As for any update, the client's timeout limits each request, and not all attempts.
+      // The index entries must change in the same commit, which takes a transaction. It gets a
+      // deadline without a default: as in any update, the client's timeout limits each request, but
+      // not all attempts together.
       const limits = {
         signal: options.signal,
         deadline: new Deadline(options),
@@ -341,13 +343,13 @@ export class JsonView<Input, Output = Input, Field extends string = never>
     let duplicate: IndexProblem | undefined;
     for await (const problems of this.#problems(options)) {
       count += problems.length;
-      await Promise.all(problems.map(async (one) => {
+      await Promise.all(problems.map(async (problem) => {
         const isDone = await transaction(
           this.#requests,
-          (tx) => indexes.repair(tx, one),
+          (tx) => indexes.repair(tx, problem),
           options,
         );
-        if (!isDone) duplicate ??= one;
+        if (!isDone) duplicate ??= problem;
       }));
     }
     if (duplicate) throw violation(duplicate);
@@ -365,8 +367,9 @@ export class JsonView<Input, Output = Input, Field extends string = never>
   }
 
   /**
-   * Writes a record and its entries in a transaction, which keeps its place among the calls on the
-   * key.
+   * Replaces or deletes a record and its index entries, in a transaction. The transaction runs in a
+   * turn (`turns.ts`), so that it keeps its place among the calls on the key. `next` returns what
+   * to store.
    */
   #rewrite(
     key: string,

@@ -28,31 +28,37 @@ export interface MirrorOptions extends LocalOptions, CallOptions {}
 const BYTES_DEFAULT = 1024 * 1024 * 1024;
 /** How long before the end of its TTL a key is read again. */
 const RENEWAL_LEAD_MS = 200;
-/** The shortest pause between two rounds of such reads. */
+/** The shortest pause between two rounds of reading the keys whose TTL is about to end. */
 const RENEWAL_PAUSE_MS = 50;
 
-/** Unlike the rate limit of a database, which has the same code, this error ends the reads. */
+/**
+ * The mirror has outgrown `bytesMax`, so its reads throw. The class tells this apart from the rate
+ * limit of a database, which also has the code QUOTA_EXCEEDED, but passes by itself.
+ */
 class TooLargeError extends DkvError {}
 
 /**
- * All keys with a prefix, in memory. `Client.mirror` returns it. It has a write of its client once
- * that write has returned, unless it is stale. It never goes back, and shows a transaction
- * completely or not at all.
+ * All keys with a prefix, in memory. `Client.mirror` returns it. Unless the mirror is stale, it
+ * shows each write of its own client as soon as that write has returned. It never goes back to an
+ * older state, and shows a transaction completely or not at all.
  */
 export class Mirror implements Disposable {
   readonly #bytesMax: number;
   #bytes = 0;
   readonly #feeds: Feeds;
-  /** By the name of the key. */
+  /** Each entry with the feed of its shard, by the name of the key. */
   readonly #items = new Map<string, { entry: Entry; readonly feed: Feed }>();
   /** The names of the keys with a TTL. */
   readonly #expiring = new Set<string>();
   /**
-   * The names of the keys whose TTL may have been renewed, because the last read of them has
-   * failed.
+   * The names of the keys whose TTL couldn't be read again. It may have been renewed, so the mirror
+   * counts as stale while there are any.
    */
   readonly #unverified = new Set<string>();
-  /** Why feeds can't load their keys again, such as PERMISSION_DENIED. */
+  /**
+   * The lasting error of each feed that can't load its keys, such as PERMISSION_DENIED. Reads of
+   * the mirror throw it.
+   */
   readonly #refusals = new Map<Feed, unknown>();
   #renewAtMs = Infinity;
   #renewTimer: ReturnType<typeof after>;
@@ -228,12 +234,13 @@ export class Mirror implements Disposable {
     this.#renewAtMs = Infinity;
     this.#renewBy(
       [...this.#expiring].map((name) => this.#renewalOf(name))
-        .reduce((min, one) => Math.min(min, one), Infinity),
+        .reduce((min, atMs) => Math.min(min, atMs), Infinity),
     );
   }
 
   /**
-   * Learns the current TTLs of keys. Only the feeds change values, so that transactions stay whole.
+   * Reads keys again to learn their current TTLs. It ignores a newer value: only the feeds change
+   * values, because otherwise the mirror could show a part of a transaction.
    */
   async #reread(names: readonly string[]): Promise<void> {
     const { prefix, staleMsMax: timeoutMs } = this.#feeds;
@@ -241,8 +248,9 @@ export class Mirror implements Disposable {
     await Promise.all(withTtl.map(async (name) => {
       const { entry: { keyBytes, modRevision }, feed } = this.#items.get(name)!;
       const key = prefix.add(keyBytes);
-      // In no order with other calls: the write that waits for this read may have the turn of the
-      // key.
+      // This read goes straight to the pipeline, outside the order of calls. A write may be waiting
+      // for it while holding the turn of the key (`turns.ts`), so waiting for that turn would be a
+      // deadlock.
       const entry = await feed.shard.pipeline.submit(
         { type: "get", key, revision: 0, serializable: false },
         {

@@ -1,6 +1,6 @@
 /**
- * Named queues. The store decides about their messages (the service `Queues` in
- * `proto/kvstore.proto`), and `queue_listener.ts` runs the handlers.
+ * Named queues. The store keeps their messages and assigns them to listeners (the service `Queues`
+ * in `proto/kvstore.proto`), and `queue_listener.ts` runs the handlers.
  *
  * @module
  */
@@ -195,7 +195,7 @@ export class Queue<Input = Value, Output = Uint8Array>
       ...options,
       queue: this.path,
       handler: async (message, context) => {
-        // Without a schema, `Output` has its default.
+        // Without a schema, the type `Output` is `Uint8Array`, so the cast is safe.
         const data = this.#schema
           ? await this.#parse(message.text())
           : message.value as Output;

@@ -2,8 +2,9 @@
  * Runs a handler for the messages that the store hands to a listener: see the service `Queues` in
  * `proto/kvstore.proto`.
  *
- * A listener holds messages by a lease. It gives the lease up while no messages come, and waits
- * without one, so that an idle queue writes nothing.
+ * The messages that a listener is handling are tied to its lease, so other listeners get them if
+ * its program dies. While no messages come, the listener gives up its lease and waits without a
+ * lease, so that an idle queue causes no writes.
  *
  * @module
  */
@@ -110,23 +111,31 @@ const LEASE_TTL_MS = 10_000;
 /** After its timeout, `stop` waits this long for the cluster to take the messages back. */
 const STOP_GRACE_MS = 250;
 
-/** The time in which a listener has one lease. */
+/**
+ * The state of a listener for the lifetime of one lease. The listener begins a new session after it
+ * has been idle, or has lost its lease.
+ */
 class ListenerSession {
   readonly leaseId = randomLeaseId();
   /** Null until the node has created the lease. */
   lease: Lease | null = null;
-  /** Aborted when the listener takes no more messages by this lease. */
+  /** Aborted when the session takes no more messages. Its running handlers may still finish. */
   readonly closed = new AbortController();
-  /** Aborted when other listeners may get the messages. */
+  /**
+   * Aborted when the lease is lost or given up, so that other listeners may get the held messages.
+   */
   readonly lost = new AbortController();
   /** The messages that have arrived and aren't finished, by {@linkcode deliveryOf}. */
   readonly held = new Map<string, api.QueueMessage>();
   /**
-   * The held messages that wait for a handler, because earlier handlers have outlived their
-   * messages.
+   * The held messages whose handler hasn't started. They wait while `concurrency` is used up by
+   * handlers that are still running although their messages are lost or completed.
    */
   readonly waiting: api.QueueMessage[] = [];
-  /** False once a message arrives. The session closes if this stays true for the TTL of the lease. */
+  /**
+   * Set by a timer twice per TTL of the lease, and cleared when a message arrives. If the timer
+   * finds it still set, and no message is held, the session closes.
+   */
   isIdle = false;
 }
 
@@ -134,12 +143,15 @@ class ListenerSession {
 export class QueueListener implements AsyncDisposable {
   readonly #requests: Requests;
   readonly #options: Required<Omit<Options, "signal">>;
-  /** Null once the first stream is open. Until then, an error ends the listener. */
+  /**
+   * Resolves `start`, and becomes null, when the first stream is open. Until then, an error ends
+   * the listener instead of causing a retry.
+   */
   #starting: PromiseWithResolvers<void> | null = Promise.withResolvers();
   readonly #stopping = new AbortController();
   readonly #finished: Promise<void>;
   #session = new ListenerSession();
-  /** The handlers that run, of all shifts. */
+  /** The number of running handlers, including the handlers of earlier sessions. */
   #handlers = 0;
   /** True once the timeout of `stop` has passed. */
   #isOverdue = false;
@@ -265,8 +277,8 @@ export class QueueListener implements AsyncDisposable {
     const { queue, concurrency, leaseTtlMs: ttlMs } = this.#options;
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     const sentMs = performance.now();
-    // The stream begins with these messages again, even if they are finished by the time they
-    // arrive.
+    // A new stream repeats the messages that the session already holds. They are noted now, because
+    // a handler may finish a message before its repetition arrives, and must not run again.
     const known = new Set(session?.held.keys());
     const call = endpoint.open(QUEUES_LISTEN, {
       onMessage: (bytes) => {
@@ -275,11 +287,11 @@ export class QueueListener implements AsyncDisposable {
         if (session.lease === null) this.#begin(session, sentMs);
         try {
           for (
-            const one of readListenResponse(responseReader(bytes)).messages
+            const message of readListenResponse(responseReader(bytes)).messages
           ) {
-            if (known.has(deliveryOf(one))) continue;
-            session.held.set(deliveryOf(one), one);
-            session.waiting.push(one);
+            if (known.has(deliveryOf(message))) continue;
+            session.held.set(deliveryOf(message), message);
+            session.waiting.push(message);
             session.isIdle = false;
           }
           this.#dispatch();
@@ -309,7 +321,7 @@ export class QueueListener implements AsyncDisposable {
     return promise;
   }
 
-  /** Renews the lease that the node has created for a session. */
+  /** Starts to renew the lease that the node has created for a session. */
   #begin(session: ListenerSession, sentMs: number): void {
     const { queue, leaseTtlMs: ttlMs } = this.#options;
     const requests = this.#requests.beside(queue);
@@ -334,13 +346,15 @@ export class QueueListener implements AsyncDisposable {
   }
 
   /**
-   * Waits for the handlers of a closed session, and gives the other messages back. If that fails, the
-   * lease expires.
+   * Ends a closed session: gives back the messages that no handler has started, waits for the
+   * running handlers, and revokes the lease. If that fails, the lease expires by itself.
    */
   async #leave(session: ListenerSession): Promise<void> {
     const { held, lost } = session;
     const { queue } = this.#options;
-    for (const one of session.waiting.splice(0)) held.delete(deliveryOf(one));
+    for (const message of session.waiting.splice(0)) {
+      held.delete(deliveryOf(message));
+    }
     const stop = (leave: boolean) =>
       this.#requests.changeQueue(queue, {
         change: {
@@ -353,7 +367,8 @@ export class QueueListener implements AsyncDisposable {
       });
     if (held.size > 0) stop(false).catch(() => {});
     await this.#state.until(() => held.size === 0 || lost.signal.aborted);
-    // Revoking the lease of a listener that hasn't left would count as a crash.
+    // The listener first tells the queue that it leaves. If it only revoked its lease, the store
+    // would treat that as a crash of its handlers.
     await stop(true).then(() => session.lease?.revoke())
       .catch((error) => session.lease?.fail(error));
   }
@@ -379,7 +394,10 @@ export class QueueListener implements AsyncDisposable {
     const lease = session.leaseId;
     const change = { type: "finish", queue, lease, id, delivery } as const;
     let isFinished = false;
-    /** The commit that the handler has begun. The completion must not overtake it. */
+    /**
+     * A commit that the handler has begun with `atomic` or `transaction`. The listener waits for
+     * it: completing the message first would make that commit fail.
+     */
     let committing: Promise<unknown> | null = null;
     const commitTo =
       (requests: Requests) =>
@@ -417,7 +435,8 @@ export class QueueListener implements AsyncDisposable {
     }
     this.#handlers--;
     this.#dispatch();
-    // A handler may return because of its signal, without having done its work.
+    // Reports the result of the handler, unless its own commit has completed the message. After an
+    // abort, nothing is reported, because the handler may have returned without doing its work.
     for (let attempts = 1; !isFinished && !signal.aborted; attempts++) {
       try {
         await this.#requests.changeQueue(queue, {

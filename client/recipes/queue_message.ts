@@ -51,13 +51,13 @@ export const MESSAGE_OPTIONS = {
 /** What a transaction needs of a {@linkcode Queue}. */
 export interface QueueTarget<Input> {
   /**
-   * The prefix of the queue's client, followed by `queue:NAME/`. It decides about permissions and
-   * the shard.
+   * The prefix of the queue's client, followed by `queue:NAME/`. Permissions and the choice of the
+   * shard treat this path like a key.
    */
   readonly path: Key;
   /**
-   * Checks a value, and returns what the queue stores for it. An asynchronous schema answers by
-   * `checked`.
+   * Checks a value, and returns what the queue stores for it. If the schema is asynchronous, the
+   * check is still running: the promise `checked` rejects if the value is invalid.
    */
   encode(value: Input): { stored: Value; checked?: Promise<unknown> };
 }
@@ -69,7 +69,10 @@ export interface QueueTarget<Input> {
  */
 export type MessageState = "ready" | "blocked" | "delayed" | "running" | "dead";
 
-/** With these limits, an error and its causes fit in a `FinishRequest`. */
+/**
+ * How many errors of a chain of causes are kept, and how much text of each. With these limits, they
+ * fit in a `FinishRequest`.
+ */
 const FAILURES_MAX = 8;
 const CHARACTERS_MAX = { name: 90, message: 1000, stack: 3000 } as const;
 
@@ -81,7 +84,7 @@ export class QueueMessage {
   readonly id: string;
   /** The value as bytes. */
   readonly value: Uint8Array;
-  /** Where the message was when it was read. */
+  /** The state of the message when it was read. */
   readonly state: MessageState;
   /**
    * The number of this or the next delivery, from 1. Deliveries whose listener was lost count, too.
@@ -176,7 +179,8 @@ export function enqueueRequest(
 }
 
 /**
- * What a handler has thrown, which can be anything, followed by its causes.
+ * Converts what a handler has thrown, which can be any value, into a list for the store: the error
+ * itself, followed by its causes.
  *
  * @internal
  */
@@ -195,7 +199,8 @@ export function failuresOf(
     const failure = {
       name: `${name}`.slice(0, CHARACTERS_MAX.name),
       message: text,
-      // A stack begins with the message, which must leave room for the frames.
+      // A stack begins with the message. That is shortened here, too, so that a long message
+      // doesn't push the frames out.
       stack: `${stack}`.replace(message, () => text)
         .slice(0, CHARACTERS_MAX.stack),
     };
