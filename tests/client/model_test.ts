@@ -273,6 +273,8 @@ class Appender {
     const options = { signal: this.#abort.signal };
     if (route === "transaction") {
       return await views.keys.transaction(async (tx) => {
+        // The transaction answers the next get of the key from memory.
+        consume(await tx.get("note/a"));
         const note = await this.#change(await views.view.in(tx).get("a"));
         await views.view.in(tx).put("a", note);
         return note;
