@@ -97,7 +97,7 @@ export async function serve(
   const { addGrpcServices } = await import("../../service/grpc/services.ts");
   const { NodeRoutes } = await import("../../service/server/node_routes.ts");
   const { GrpcServer } = await import("../../service/server/server.ts");
-  const server = new GrpcServer();
+  const server = new GrpcServer({ clusterId: () => "c" });
   const shared = { config: CONFIG, isSecure: false, onFatalError };
   const options = {
     ...shared,
