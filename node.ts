@@ -2,6 +2,7 @@
  * One node of a cluster. It starts and stops its parts in order: the host of its replicas
  * (`cluster/host.ts`) and the services for clients.
  *
+ * @see docs/decisions.md#a-stopping-node-serves-its-clients-to-the-end
  * @module
  */
 

@@ -18,6 +18,7 @@
  *      +---------- higher term, no contact to a majority, removed -----+
  * ```
  *
+ * @see docs/decisions.md#the-end-of-the-leaders-connection-starts-an-election
  * @module
  */
 

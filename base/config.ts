@@ -2,6 +2,7 @@
  * Reads and checks the configuration file of a cluster, `config/nodes.json`. Each error is one line
  * that names the file and the field.
  *
+ * @see docs/decisions.md#zod-checks-the-configuration
  * @module
  */
 

@@ -1,6 +1,7 @@
 /**
  * The time and memory of a node, which all its databases, shards and connections share.
  *
+ * @see docs/decisions.md#limits-belong-to-the-node
  * @module
  */
 

@@ -10,6 +10,7 @@
  * Each priority has its own slices, so no priority starves another. A priority with a _share_, such
  * as 25%, pauses after each slice for long enough to use only that share of the time.
  *
+ * @see docs/decisions.md#one-scheduler-divides-all-long-work
  * @module
  */
 

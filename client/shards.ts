@@ -12,6 +12,7 @@
  * same shard key. With other keys, it fails, even if they happen to be in the same shard. So a
  * program doesn't depend on the number of shards.
  *
+ * @see docs/decisions.md#a-lazy-client-is-told-the-number-of-shards
  * @module
  */
 

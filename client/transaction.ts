@@ -2,6 +2,7 @@
  * Transactions as functions: what the function can call, and the loop that runs it again after a
  * conflict.
  *
+ * @see docs/decisions.md#transactions-as-functions-are-optimistic-and-run-in-the-client
  * @module
  */
 

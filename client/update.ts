@@ -12,6 +12,7 @@
  * Each update has its own requests, and calls its function itself. So the function runs in the
  * async context of its caller, and only ever gets a value that the store has held.
  *
+ * @see docs/decisions.md#updates-have-no-place-in-the-order-and-share-no-writes
  * @module
  */
 

@@ -3,6 +3,7 @@
  * has the interface and the implementation for a real process; the simulator has a second
  * implementation.
  *
+ * @see docs/decisions.md#one-simulator-runs-the-real-node
  * @module
  */
 

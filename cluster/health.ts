@@ -8,6 +8,7 @@
  * node isn't ready until they do. From then on, only `default` counts: trouble in one database must
  * not take all nodes out of a load balancer.
  *
+ * @see docs/decisions.md#all-health-checks-wait-for-the-replicas-once
  * @module
  */
 

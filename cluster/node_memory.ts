@@ -3,6 +3,7 @@
  * Beyond either limit, the node refuses the writes of its clients that would add keys or versions.
  * It still applies the log, so it never falls behind.
  *
+ * @see docs/decisions.md#a-node-watches-its-own-memory
  * @module
  */
 

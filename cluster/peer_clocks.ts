@@ -6,6 +6,7 @@
  * time of day with its monotonic clock, and ignores a sudden jump for a while. Otherwise, a clock
  * that is set forward by mistake would expire keys at once.
  *
+ * @see docs/decisions.md#a-node-that-is-alone-ignores-a-jump-of-its-clock-for-a-while
  * @module
  */
 

@@ -14,6 +14,7 @@
  * majority has removed it from its group. Its file is kept until then, because it may be the last
  * copy of some writes.
  *
+ * @see docs/decisions.md#a-damaged-replica-leaves-its-group
  * @module
  */
 

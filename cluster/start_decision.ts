@@ -24,6 +24,7 @@
  * is a member from then on. A founder that finds another incarnation in its place has lost its
  * disk, and joins as a new member, as do all nodes that aren't founders.
  *
+ * @see docs/decisions.md#a-new-cluster-needs-all-of-its-nodes-once
  * @module
  */
 

@@ -12,6 +12,7 @@
  *
  * At ✕, the leader dies. The follower's own timer wakes it, and it then runs each tick on time.
  *
+ * @see docs/decisions.md#an-idle-node-runs-its-ticks-in-pairs
  * @module
  */
 

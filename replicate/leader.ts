@@ -6,6 +6,7 @@
  * Handlers only record what must be sent. {@linkcode Leader.flush} sends it at the end of a Ready
  * cycle, so that each follower gets one message for everything that happened in the Ready cycle.
  *
+ * @see docs/decisions.md#followers-apply-a-large-entry-while-the-leader-does
  * @module
  */
 

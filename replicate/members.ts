@@ -7,6 +7,7 @@
  *   simple                                       joint                            simple
  * ```
  *
+ * @see docs/decisions.md#a-membership-change-takes-effect-when-it-is-appended
  * @module
  */
 

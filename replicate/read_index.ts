@@ -11,6 +11,7 @@
  *   a majority acknowledged round 8: a, b and c are ready, since that confirms round 7 as well
  * ```
  *
+ * @see docs/decisions.md#reads-need-no-synchronized-clocks
  * @module
  */
 

@@ -21,6 +21,7 @@
  *   any other oneof                  optional properties, at most one set   undefined
  * ```
  *
+ * @see docs/decisions.md#types-and-codecs-come-from-our-own-generator
  * @module
  */
 

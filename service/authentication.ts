@@ -18,6 +18,9 @@
  *   token = base64url(NAME) . base64url(256 random bits)
  * ```
  *
+ * @see docs/decisions.md#logins-need-no-log-entry
+ * @see docs/decisions.md#programs-that-use-deno-kv-are-users-with-an-access-token
+ * @see docs/decisions.md#kubeadms-clients-are-other-names-for-root
  * @module
  */
 

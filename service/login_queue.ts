@@ -13,6 +13,7 @@
  * Verdicts are remembered. So a thousand programs with the same password cost one hash, and count
  * as one guess if the password is wrong.
  *
+ * @see docs/decisions.md#logins-wait-and-nodes-remember-their-verdicts
  * @module
  */
 

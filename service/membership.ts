@@ -9,6 +9,7 @@
  *   remove   the other nodes disconnect, and the process of the node exits
  * ```
  *
+ * @see docs/decisions.md#any-node-accepts-membership-changes-and-the-leader-decides
  * @module
  */
 

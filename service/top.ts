@@ -8,6 +8,7 @@
  * samples per second. If each second began with sampling every request, that burst would delay the
  * requests of a busy node.
  *
+ * @see docs/decisions.md#the-busiest-keys-come-from-samples
  * @module
  */
 

@@ -8,6 +8,7 @@
  * A transaction needs the permissions for both of its branches. A write that returns the previous
  * value also needs the permission to read.
  *
+ * @see docs/decisions.md#every-replica-checks-permissions
  * @module
  */
 

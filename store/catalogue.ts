@@ -23,6 +23,8 @@
  *   removal of a host, so either the removal or the placement is refused.
  * - A group changes one replica at a time. Until that move is complete, only its target can change.
  *
+ * @see docs/decisions.md#a-database-is-the-unit-of-ordering
+ * @see docs/decisions.md#the-catalogue-is-part-of-the-group-default
  * @module
  */
 

@@ -2,6 +2,7 @@
  * The commands in log entries (`proto/entry.proto`). A log entry holds a batch of commands, and a
  * command holds a request, which a module in `operations/` defines.
  *
+ * @see docs/decisions.md#the-log-holds-the-messages-of-the-api
  * @module
  */
 import { assert } from "../base/errors.ts";

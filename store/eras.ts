@@ -6,6 +6,7 @@
  * clock steps. The state counts the clock steps and sums them up. The time of day minus that sum
  * never jumps, so moments of different eras can be ordered.
  *
+ * @see docs/decisions.md#the-log-records-jumps-of-the-clocks
  * @module
  */
 

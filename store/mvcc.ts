@@ -6,6 +6,7 @@
  * Its reads include the changes of the command that is being applied, as that command needs them.
  * All other readers use `store/reads/visible_keys.ts`, which hides an unfinished command.
  *
+ * @see docs/decisions.md#versions-are-appended-to-disk-and-the-key-index-is-in-memory
  * @module
  */
 import { assert, DkvError } from "../base/errors.ts";

@@ -3,6 +3,7 @@
  * node. Replicas end their steps at different points, so these points must have no effect on the
  * result.
  *
+ * @see docs/decisions.md#a-long-entry-is-applied-in-steps
  * @module
  */
 

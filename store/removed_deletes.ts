@@ -6,6 +6,7 @@
  * The summary has a bounded size: it joins neighboring keys with a long common prefix into one
  * span. So it may report a delete for a range that had none, but it never misses a delete.
  *
+ * @see docs/decisions.md#a-quiet-watch-can-start-before-an-automatic-compaction
  * @module
  */
 import type { Key, KeyRange } from "./range.ts";

@@ -12,6 +12,7 @@
  * idle for longest, but only after `sessionIdleMsMin`: without its session, a retried write would
  * be applied again.
  *
+ * @see docs/decisions.md#retried-writes-are-recognized-by-sessions-in-the-replicated-state
  * @module
  */
 import {

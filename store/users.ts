@@ -5,6 +5,7 @@
  *
  * Names and keys are latin1 strings with one code unit per byte, so that they sort like bytes.
  *
+ * @see docs/decisions.md#users-and-roles-have-their-own-state
  * @module
  */
 import { encode, type Mutable } from "../base/protobuf.ts";

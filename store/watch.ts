@@ -24,6 +24,8 @@
  * buffered here: when a slow consumer has room again, it gets the changes that it missed from
  * history.
  *
+ * @see docs/decisions.md#watches-have-no-size-at-which-they-change-their-algorithm
+ * @see docs/decisions.md#a-watch-gets-a-large-revision-in-parts
  * @module
  */
 import type { Budget } from "../base/budget.ts";

@@ -16,6 +16,7 @@
  * decides which stream sends next, `stream_ids.ts` knows which ids have been used, and
  * `flood_guard.ts` stops a peer that sends too many control frames.
  *
+ * @see docs/decisions.md#the-server-speaks-http2-itself
  * @module
  */
 

@@ -9,6 +9,7 @@
  *
  * A launcher needs `--allow-run=deno` and read access to the checkout.
  *
+ * @see docs/decisions.md#each-node-gets-only-the-permissions-it-needs
  * @module
  */
 

@@ -19,16 +19,21 @@ export const NODE_VARIABLES: Readonly<Record<string, string>> = {
 };
 
 /**
- * The flags of V8 for a node. The task `compile` and the npm package set the same flags, and
- * docs/decisions.md has the measurements.
+ * The flags of V8 for a node. The task `compile` and the npm package set the same flags. A node
+ * that is embedded in a program runs with the flags of that program.
  *
  * - `heap-growing-percent` and `max-semi-space-size` limit how far the heap grows before V8
  *   collects garbage. That saves 100 MB with a million keys, at the same speed.
  * - `no-parallel-scavenge` collects the young generation on the main thread alone. So little
- *   survives there that waking other threads would cost more than it saves.
+ *   survives there that waking other threads costs more than it saves: small calls became a tenth
+ *   faster.
  * - `no-allocation-site-pretenuring` keeps V8 from creating objects directly in the old generation.
- * - `initial-old-space-size` keeps V8 from marking a small heap several times a second while large
- *   buffers come and go.
+ *   V8 does that once the objects from one place in the code have lived long, as they do with a
+ *   thousand writes in flight, and all later garbage then ends up there. Puts became 12% faster.
+ * - `initial-old-space-size` delays full collections of a small heap. V8 counts the memory of
+ *   buffers toward the next collection, so with a heap of 30 MB, marking took a third of a leader's
+ *   CPU time during large responses. Together with the thresholds above, the flag made lists of
+ *   1 MB twice as fast. A busy node with few keys has up to 80 MB more resident memory for it.
  */
 export const NODE_V8_FLAGS = [
   "--heap-growing-percent=80",

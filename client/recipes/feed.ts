@@ -13,6 +13,7 @@
  *        └─ the watch failed ┘  └────────────────────────────────────────┘
  * ```
  *
+ * @see docs/decisions.md#local-reads-are-bounded-in-staleness-not-linearizable
  * @module
  */
 

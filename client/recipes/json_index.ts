@@ -17,6 +17,7 @@
  * a write that bypasses the view can hide a record from an index, but can't make an index return a
  * wrong record, or block a unique value.
  *
+ * @see docs/decisions.md#the-entries-of-an-index-are-below-the-prefix-of-its-view
  * @module
  */
 

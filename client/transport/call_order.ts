@@ -17,6 +17,8 @@
  * All writes go through the log, and so does a read between two unsettled writes of its key. So
  * thousands of calls on one key take only a few round trips.
  *
+ * @see docs/decisions.md#the-store-keeps-the-order-of-calls-and-the-client-names-it
+ * @see docs/decisions.md#only-reads-between-writes-go-through-the-log
  * @module
  */
 

@@ -2,6 +2,7 @@
  * A connection to one node and the calls on it, whatever carries them: `socket_channel.ts` speaks
  * gRPC, and `fetch_channel.ts` gRPC-Web. The rest of the client knows only this module.
  *
+ * @see docs/decisions.md#the-client-library-speaks-grpc-itself
  * @module
  */
 

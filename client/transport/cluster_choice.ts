@@ -3,6 +3,7 @@
  * at a majority of the client's addresses. Every call carries its id, and nodes of other clusters
  * refuse the call.
  *
+ * @see docs/decisions.md#a-client-never-changes-its-cluster
  * @module
  */
 

@@ -5,6 +5,7 @@
  * with the messages that were queued meanwhile. They follow one another, which keeps the messages
  * in order.
  *
+ * @see docs/decisions.md#over-fetch-the-client-speaks-grpc-web
  * @module
  */
 

@@ -13,6 +13,7 @@
  * ordinary way. `cluster/group/parallel_read.ts` is the nodes' side, and docs/decisions.md explains
  * why this is safe.
  *
+ * @see docs/decisions.md#a-client-can-read-at-the-leader-and-confirm-that-with-a-follower
  * @module
  */
 

@@ -17,6 +17,7 @@
  * the operations, `send_queue.ts` holds them while they wait, `retry.ts` says what follows an
  * error, and `parallel_get.ts` saves a single get a round trip.
  *
+ * @see docs/decisions.md#behind-a-proxy-a-pipeline-stream-carries-at-most-1-mib
  * @module
  */
 

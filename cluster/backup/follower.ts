@@ -3,6 +3,7 @@
  * second, it appends an incremental backup, called a round. Now and then, it writes a new full
  * backup, called a base, and deletes the files that the retention period no longer needs.
  *
+ * @see docs/decisions.md#point-in-time-recovery-follows-the-history-not-the-log
  * @module
  */
 

@@ -2,6 +2,7 @@
  * Packs the versions of a backup into the blocks in which replicas store them. `dkv restore` does
  * that once, so that each replica only has to verify and insert the blocks.
  *
+ * @see docs/decisions.md#a-restore-installs-prepared-blocks-which-the-log-delivers
  * @module
  */
 

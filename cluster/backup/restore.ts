@@ -2,6 +2,7 @@
  * Sends a backup to a running cluster, as the steps of `store/restore.ts`. Only a few blocks are in
  * memory at a time.
  *
+ * @see docs/decisions.md#restored-revisions-continue-from-the-clock
  * @module
  */
 

@@ -6,6 +6,7 @@
  * are a copy-on-write view. So the section needs no copy of the file and no open transaction. Its
  * caller only has to keep compacted rows from being removed until it is done (`RowRemoval.pin`).
  *
+ * @see docs/decisions.md#a-backup-streams-stored-blocks
  * @module
  */
 

@@ -2,6 +2,7 @@
  * Reads a SQLite file of another program so that damage is an error, never the end of the data.
  * https://sqlite.org/fileformat2.html describes the file and its write-ahead log.
  *
+ * @see docs/decisions.md#files-without-checksums-are-checked-by-their-structure
  * @module
  */
 

@@ -27,6 +27,9 @@
  * older segments are gone, the journal can still detect a SQLite file that has lost its last
  * commits and would need these segments.
  *
+ * @see docs/decisions.md#the-log-is-a-journal-and-the-state-is-a-sqlite-file-that-lags-behind-it
+ * @see docs/decisions.md#all-groups-of-a-node-share-one-journal
+ * @see docs/decisions.md#the-journal-syncs-in-the-background-unless-the-disk-is-fast
  * @module
  */
 

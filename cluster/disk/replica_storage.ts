@@ -13,6 +13,7 @@
  *
  * After any error, the replica must stop. It reads its files again when it restarts.
  *
+ * @see docs/decisions.md#every-file-is-verified-when-it-is-opened
  * @module
  */
 

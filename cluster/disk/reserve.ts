@@ -5,6 +5,8 @@
  * Another program can take the released space first. So a group must be able to postpone its
  * commit; see `redo_log.ts`.
  *
+ * @see docs/decisions.md#groups-share-one-reserve-and-postpone-commits
+ * @see docs/decisions.md#disk-space-is-reserved-in-advance
  * @module
  */
 

@@ -7,6 +7,7 @@
  *   each replica   compactRevision ──▶ RowRemoval, a few rows per step ──▶ physicalRevision
  * ```
  *
+ * @see docs/decisions.md#history-is-removed-block-by-block-oldest-first
  * @module
  */
 

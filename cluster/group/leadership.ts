@@ -7,6 +7,7 @@
  * follower, and a leader hands over to the replica that the balancer prefers only if that replica
  * is fit.
  *
+ * @see docs/decisions.md#followers-say-whether-they-can-lead
  * @module
  */
 

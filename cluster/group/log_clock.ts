@@ -12,6 +12,8 @@
  *   follower       ├─ received, counts from 1000 ─ ─ ─ ─ ─ ─ ┤ received, counts from 1180
  * ```
  *
+ * @see docs/decisions.md#leases-follow-log-time-not-clocks
+ * @see docs/decisions.md#history-ages-by-log-time-which-idle-groups-write-down
  * @module
  */
 

@@ -18,6 +18,7 @@
  * and the follower that answers then takes its place. Nothing waits while a follower has clients
  * that need it.
  *
+ * @see docs/decisions.md#a-busy-leader-sends-to-a-majority-first
  * @module
  */
 

@@ -14,6 +14,7 @@
  * committed. So an election delays a write instead of making it fail, and no write is applied
  * twice.
  *
+ * @see docs/decisions.md#any-node-accepts-writes-and-forwards-them
  * @module
  */
 

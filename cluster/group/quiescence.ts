@@ -10,6 +10,7 @@
  *   leader     loses the connections to a majority: wakes up, and soon steps down
  * ```
  *
+ * @see docs/decisions.md#idle-groups-quiesce
  * @module
  */
 

@@ -13,6 +13,7 @@
  *   leader        hash after entry 95 ─▶ all: without such a majority by now, it is undecided
  * ```
  *
+ * @see docs/decisions.md#nodes-compare-hashes-of-their-data
  * @module
  */
 

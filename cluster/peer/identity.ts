@@ -23,6 +23,7 @@
  * doesn't protect a node that may connect to any address: an unauthenticated client can give it the
  * address of a false peer.
  *
+ * @see docs/decisions.md#only-initial-members-compare-fingerprints
  * @module
  */
 

@@ -11,6 +11,7 @@
  * nothing about replicas that were placed later. It is discarded when the connection ends, because
  * the node may have restarted.
  *
+ * @see docs/decisions.md#no-member-leaves-if-a-group-needs-it
  * @module
  */
 

@@ -13,6 +13,7 @@
  * and quotas cover bookkeeping like any key. The permissions and the shard of a bookkeeping key are
  * decided by its path, as if the path were the key.
  *
+ * @see docs/decisions.md#bookkeeping-has-a-key-space-of-its-own
  * @module
  */
 

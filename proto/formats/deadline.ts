@@ -12,6 +12,7 @@
  * also keeps its TTL. No lease can be granted with such an id. These ids are negative, and etcd and
  * dkv choose only positive ids.
  *
+ * @see docs/decisions.md#keys-expire-by-the-clocks-of-a-majority
  * @module
  */
 

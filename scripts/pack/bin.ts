@@ -8,6 +8,7 @@
  *                             └── signals ─────────▲
  * ```
  *
+ * @see docs/decisions.md#the-npm-package-runs-the-commands-for-one-key-on-node
  * @module
  */
 

@@ -2,6 +2,7 @@
  * The common parts of the handlers of the etcd v3 API: their context, and etcd's ids of the cluster
  * and its members.
  *
+ * @see docs/decisions.md#each-group-has-its-own-cluster-id-in-etcds-api
  * @module
  */
 

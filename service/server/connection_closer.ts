@@ -3,6 +3,7 @@
  * a better node. The node first tells the client to go away, with GOAWAY in HTTP/2 or with
  * `connection: close` in HTTP/1.1, and ends the socket only when the open calls are over.
  *
+ * @see docs/decisions.md#a-node-that-is-cut-off-asks-its-clients-to-reconnect
  * @module
  */
 

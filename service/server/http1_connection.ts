@@ -3,6 +3,7 @@
  * interface of `Http2Connection`: each request is a stream, and there is one at a time. So the same
  * server serves both.
  *
+ * @see docs/decisions.md#the-server-speaks-http11-itself
  * @module
  */
 

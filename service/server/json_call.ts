@@ -9,6 +9,7 @@
  * A route offers a method in this way by returning its definition: see `service/etcd/gateway.ts`.
  * Clients of gRPC-Web send and get the messages as they are, so their calls skip the translation.
  *
+ * @see docs/decisions.md#the-gateway-translates-the-bytes-of-an-ordinary-call
  * @module
  */
 

@@ -13,6 +13,7 @@
  * - `connection_timeouts.ts`: when the client counts as dead
  * - `connection_closer.ts`: how the connection ends without losing a call
  *
+ * @see docs/decisions.md#http2-windows-are-large
  * @module
  */
 

@@ -3,6 +3,7 @@
  * client reads it. So a large response waits on the node that produces it, whose budgets count it,
  * and takes little memory here.
  *
+ * @see docs/decisions.md#the-proxy-passes-responses-on-in-pieces
  * @module
  */
 

@@ -9,6 +9,7 @@
  *          7    u s e   r / 4   2 - -   the byte plus 1, or 0 after the end of the key
  * ```
  *
+ * @see docs/decisions.md#the-key-index-is-built-again-at-each-start
  * @module
  */
 

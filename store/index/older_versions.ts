@@ -16,6 +16,7 @@
  * as the lowest set bit of its depth says (Fenwick, "A New Data Structure for Cumulative Frequency
  * Tables", 1994). A search among n links takes O(log² n) steps.
  *
+ * @see docs/decisions.md#the-older-versions-of-all-keys-form-one-queue
  * @module
  */
 

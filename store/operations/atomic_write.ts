@@ -9,6 +9,7 @@
  * The overlay is a map in memory that collects the new values. One write may mutate a key several
  * times, but a key of the store may change only once per revision.
  *
+ * @see docs/decisions.md#an-atomic-write-of-deno-kv-is-one-command
  * @module
  */
 

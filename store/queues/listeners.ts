@@ -7,6 +7,7 @@
  * crashed its program. A suspect runs on a listener that holds no other message, so if that
  * listener is lost too, the store knows which message to blame.
  *
+ * @see docs/decisions.md#the-store-hands-out-the-messages-of-queues
  * @module
  */
 

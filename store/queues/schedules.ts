@@ -7,6 +7,7 @@
  * So the timer of a cron expression is "unplanned" at first: it has no deadline until the leader
  * has computed the next occurrence, and proposed it with `planSchedules`.
  *
+ * @see docs/decisions.md#the-leader-computes-the-occurrences-of-cron-expressions
  * @module
  */
 

@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { parseConfig, SETTINGS } from "../../base/config.ts";
 import { resolved } from "../harness/imports.ts";
-import { blocksOf } from "../harness/markdown.ts";
+import { anchorsOf, blocksOf } from "../harness/markdown.ts";
 import { needs, ROOT } from "../harness/needs.ts";
 import { existsSync } from "node:fs";
 
@@ -29,16 +29,6 @@ function pages(): string[] {
 
 function read(path: string): string {
   return Deno.readTextFileSync(`${ROOT}${path}`);
-}
-
-/** The anchors of a page, as GitHub makes them of its headings. */
-function anchorsOf(text: string): string[] {
-  return Array.from(
-    text.matchAll(/^#+ (.+)$/gm),
-    ([, heading = ""]) =>
-      heading.toLowerCase().replace(/[^\p{L}\p{N} _-]/gu, "")
-        .replaceAll(" ", "-"),
-  );
 }
 
 needs(["read"], "documents: links lead to existing pages and headings", () => {
@@ -84,6 +74,15 @@ needs(["read"], "documents: the index lists every page in docs/", () => {
     !index.includes(`](${page.slice("docs/".length)})`)
   );
   assertEquals(unlisted, []);
+});
+
+needs(["read"], "decisions: the index lists all but the first twelve", () => {
+  const text = read("docs/decisions.md");
+  const [, rest = ""] = text.split("\n## Index\n");
+  const [index = ""] = rest.split("\n## ");
+  const listed = Array.from(index.matchAll(/\]\(#(.+)\)/g), ([, to]) => to);
+  const headings = text.match(/^### .+$/gm) ?? [];
+  assertEquals(listed, anchorsOf(headings.slice(12).join("\n")));
 });
 
 needs(["read"], "readme: it has at most 150 lines", () => {

@@ -42,3 +42,13 @@ export function wordsOf(line: string): string[] {
   const words = line.match(/(?:"[^"]*"|'[^']*'|[^\s"])+/g) ?? [];
   return words.map((word) => word.replace(/(["'])(.*?)\1/g, "$2"));
 }
+
+/** The anchors of a page, as GitHub makes them of its headings. */
+export function anchorsOf(text: string): string[] {
+  return Array.from(
+    text.matchAll(/^#+ (.+)$/gm),
+    ([, heading = ""]) =>
+      heading.toLowerCase().replace(/[^\p{L}\p{N} _-]/gu, "")
+        .replaceAll(" ", "-"),
+  );
+}
