@@ -36,6 +36,26 @@ export class ClusterProbe {
       random.pick(cluster.ids);
   }
 
+  /** Picks the nodes that a word describes: leader, follower, minority, majority or all. */
+  async choose(which: string): Promise<string[]> {
+    const { cluster, random } = this.#options;
+    const leader = await this.leader();
+    const followers = cluster.ids.filter((id) => id !== leader);
+    const majority = Math.floor(cluster.ids.length / 2) + 1;
+    switch (which) {
+      case "leader":
+        return [leader];
+      case "follower":
+        return [random.pick(followers)];
+      case "minority":
+        return random.sample(cluster.ids, cluster.ids.length - majority);
+      case "majority":
+        return random.sample(cluster.ids, majority);
+      default:
+        return [...cluster.ids];
+    }
+  }
+
   /** Returns the status of all nodes that respond quickly. */
   async states(): Promise<Map<string, Status>> {
     const { cluster, databases } = this.#options;

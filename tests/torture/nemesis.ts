@@ -263,7 +263,7 @@ export class Nemesis {
 
   async #kill(kind: FaultKind): Promise<void> {
     const { cluster, onFault, random } = this.#options;
-    const victims = await this.#victims(kind);
+    const victims = await this.#probe.choose(kind.split(" ")[1]!);
     onFault(kind, victims.join(", "));
     await this.#affecting(victims, async () => {
       await Promise.all(victims.map((id) => cluster.kill(id)));
@@ -278,7 +278,7 @@ export class Nemesis {
 
   async #pause(kind: FaultKind): Promise<void> {
     const { cluster, onFault, random } = this.#options;
-    const victims = await this.#victims(kind);
+    const victims = await this.#probe.choose(kind.split(" ")[1]!);
     const pauseMs = random.pick([500, 900, 1500, 2500, 5000, 10_000]);
     onFault(kind, `${victims.join(", ")} for ${pauseMs} ms`);
     await this.#affecting(victims, async () => {
@@ -686,26 +686,6 @@ export class Nemesis {
       return await this.#probe.isUpToDate();
     }, CATCH_UP_MS_MAX);
     return !this.#abort.signal.aborted;
-  }
-
-  async #victims(kind: FaultKind): Promise<string[]> {
-    const { cluster, random } = this.#options;
-    const leader = await this.#probe.leader();
-    const followers = cluster.ids.filter((id) => id !== leader);
-    const majority = Math.floor(cluster.ids.length / 2) + 1;
-    const [, which = ""] = kind.split(" ");
-    switch (which) {
-      case "leader":
-        return [leader];
-      case "follower":
-        return [random.pick(followers)];
-      case "minority":
-        return random.sample(cluster.ids, cluster.ids.length - majority);
-      case "majority":
-        return random.sample(cluster.ids, majority);
-      default:
-        return [...cluster.ids];
-    }
   }
 
   async #start(id: string): Promise<void> {
