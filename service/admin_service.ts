@@ -155,8 +155,8 @@ export class AdminService {
   }
 
   /**
-   * The cluster's Unix time, by which logins expire. Every request asks, so it is computed once in
-   * a tick.
+   * The Unix time by the clocks of a majority, by which logins expire. Every request with a token
+   * needs the time, so it is computed only once per tick.
    */
   wallMs(): number {
     const { ticks: tick } = this.#group;
@@ -167,8 +167,9 @@ export class AdminService {
   }
 
   /**
-   * The error for an unauthenticated client, or for a token whose user has been deleted or has a
-   * new password. Null for a user whom this node may not know yet.
+   * The error for a client that hasn't logged in, or whose user has been deleted or has a new
+   * password. Null if the login is valid, and also if its user is so new that this node may not
+   * know the user yet.
    */
   refusalOfLogin(credentials: Credentials): DkvError | null {
     try {
@@ -189,8 +190,8 @@ export class AdminService {
   }
 
   /**
-   * True if the caller may read all keys of a database or shard. Nobody else learns their number or
-   * size.
+   * True if the caller may learn the number and the size of the keys of a database or shard. That
+   * takes the permission to read all its keys.
    */
   mayCount(caller: Caller | null, name: string): boolean {
     const database = name.split("#", 1)[0]!;
@@ -203,7 +204,8 @@ export class AdminService {
     { database, range }: { database: string; range: KeyRange },
   ): boolean {
     const privileges = this.#privilegesOf(caller)?.in(database);
-    // A permission for all keys begins at the first possible key.
+    // No key is empty, so a permission for all keys begins at "\0". A range from "" would not be
+    // within that permission.
     const start = range.start || "\0";
     return privileges?.refusal("read", { start, end: range.end }) === null;
   }
@@ -218,8 +220,9 @@ export class AdminService {
   }
 
   /**
-   * Throws unless the caller may do something that this class doesn't do itself, such as read a
-   * snapshot. It works without a majority. `action` completes "has no permission to".
+   * Throws unless the caller is an administrator, and writes the attempt to the audit log. It is
+   * for actions that other modules carry out, such as reading a backup, and works without a
+   * majority. `action` completes the sentence "… has no permission to".
    */
   administer(action: string, options: CallOptions): Promise<void> {
     const check = () => this.authorize(action, options);
@@ -244,7 +247,8 @@ export class AdminService {
     return this.#options.audit.run(action, options, async () => {
       await this.admit({ type: "administer", action }, options);
       this.#options.finalize?.();
-      // Every entry now carries the version, so a command without an effect is enough.
+      // From now on, every log entry carries the new version. So any command brings it into the
+      // log, also a command without an effect.
       await afterChange(
         this.#writeNothing(options),
         "This node has finalized the upgrade, but the others may not know it yet",
@@ -252,13 +256,18 @@ export class AdminService {
     });
   }
 
-  /** Writes a command without an effect. It gives the write id of the call its result. */
+  /**
+   * Writes a command without an effect. If the call has a write id, the store records that write as
+   * done, so that a retry of the call changes nothing.
+   */
   #writeNothing(options: CallOptions): Promise<void> {
     const request = { type: "endSessions", clients: [] } as const;
     return this.#write(request, { ...options, caller: TRUSTED });
   }
 
-  /** Quotas don't apply: an administrator must be able to raise them. */
+  /**
+   * Proposes a command to `default`. No quota applies: an administrator must be able to raise it.
+   */
   async #write(request: Request, options: CallOptions): Promise<void> {
     const timeoutMs = this.admission.timeoutOf(options);
     const footprint = commandOf(request).footprint(request);
@@ -283,14 +292,16 @@ export class AdminService {
   ): Promise<void> {
     const endMs = performance.now() + this.admission.timeoutOf(options);
     await this.#options.audit.run(describeChange(change), options, async () => {
-      // Hashing takes long, and logins wait for it. So the permission is checked first.
+      // Hashing a password takes long, and logins wait for the same hasher. So the permission is
+      // checked first, or any user could delay all logins.
       if ("password" in change) {
         await this.admit(CHANGE_USERS, options);
       }
       const complete = await withSecrets(change, this.#passwords);
       await this.#write({ type: "changeUsers", change: complete }, {
         ...options,
-        // Without a deadline, the wait for other passwords doesn't count.
+        // If the client has set a deadline, the write gets the time that is left. Otherwise, it
+        // gets the whole default timeout, however long the hashing has taken.
         timeoutMs: options.timeoutMs && endMs - performance.now(),
       });
     });
@@ -332,9 +343,10 @@ export class AdminService {
   }
 
   /**
-   * Makes a change of `service/membership.ts` once this node has the current configuration. That is
-   * no command, so a command after it completes the write. Until then, a retry continues the
-   * change; afterwards, a late attempt changes nothing.
+   * Adds, moves, promotes or removes a member (`service/membership.ts`), once this node has the
+   * current configuration. A change of the members is not a command of the store, so the store
+   * doesn't record its write id. Therefore a command without an effect follows, with that id. A
+   * retry that arrives before this command continues the change; a later retry changes nothing.
    */
   changeMember(
     nodeId: string,
@@ -360,7 +372,8 @@ export class AdminService {
   }
 
   /**
-   * Drains a node before its removal. Otherwise, a node in the configuration file would join again.
+   * Changes a member. Before a removal, it marks the node as draining in the catalogue. Without
+   * that mark, a node that is listed in the configuration file would join again by itself.
    */
   async #changeMember(
     nodeId: string,
@@ -403,8 +416,8 @@ export class AdminService {
     const loads = new Map(
       this.#options.state().groups.map((group) => [group.id, group]),
     );
-    const visible = catalogue.databases().filter((one) =>
-      !one.isRestoring && mayKnow(one.name)
+    const visible = catalogue.databases().filter((database) =>
+      !database.isRestoring && mayKnow(database.name)
     );
     const databases = visible.map((database) => ({
       ...database,
@@ -494,7 +507,8 @@ export class AdminService {
   async restore(step: RestoreStep, options: CallOptions): Promise<void> {
     const run = async () => {
       const request = { type: "restore", step } as const;
-      // Blocks skip this wait, and so stay in order.
+      // The steps that load blocks of data don't wait here: they must reach the log in the order of
+      // their arrival, which a wait could change.
       if (step.type !== "load") {
         const footprint = commandOf(request).footprint(request);
         await this.admit(footprint, options);
@@ -527,12 +541,16 @@ export class AdminService {
     }
     const byReplicas = Map.groupBy(
       databases,
-      (one) => one.replicas || REPLICAS,
+      (database) => database.replicas || REPLICAS,
     );
     return [...byReplicas].flatMap(([replicas, some]) => {
       const hosts = this.#place(shardsOf(some), replicas);
-      return some.map((one) => {
-        return { ...one, replicas, shards: hosts.splice(0, one.shards.length) };
+      return some.map((database) => {
+        return {
+          ...database,
+          replicas,
+          shards: hosts.splice(0, database.shards.length),
+        };
       });
     });
   }
@@ -551,8 +569,9 @@ export class AdminService {
   }
 
   /**
-   * The catalogue refuses a host whose removal has overtaken the request. Then this plans with the
-   * remaining hosts.
+   * Writes the request that `plan` makes from the current members. If a member is removed before
+   * the request is applied, the catalogue refuses to place replicas on it. This method then plans
+   * again, with the remaining members.
    */
   async #writePlanned(
     plan: () => Request,
@@ -581,8 +600,9 @@ export class AdminService {
 }
 
 /**
- * Checks the numbers from a client before anything depends on them. @throws {DkvError}
- * DATABASE_INVALID
+ * Checks the numbers of shards and replicas from a client, before the placement loops over them.
+ *
+ * @throws {DkvError} DATABASE_INVALID
  */
 function checkLayout(shards: number, replicas: number): void {
   const { shardsMax, replicasMax } = LIMITS;

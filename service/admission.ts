@@ -13,7 +13,7 @@ import {
 } from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
 import type { WriteId } from "../proto/generated/kvstore.ts";
-import { type Footprint } from "../store/footprint.ts";
+import type { Footprint } from "../store/footprint.ts";
 import { DkvError } from "../base/errors.ts";
 import { usesData } from "../store/authorization.ts";
 import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
@@ -36,8 +36,8 @@ export interface CallOptions extends CallLimits {
 export interface AdmissionOptions {
   readonly settings: Settings;
   /**
-   * Other machines can reach this node. While authentication is disabled, it serves only clients
-   * with the certificate of root.
+   * True if other machines can reach this node. While authentication is disabled, such a node
+   * serves only clients with the certificate of root, so that a forgotten setting exposes no data.
    */
   readonly isExposed: boolean;
   /** The users, if they belong to another group than the one that is served; otherwise null. */
@@ -78,9 +78,9 @@ export class Admission implements ReadAdmission {
   }
 
   /**
-   * Why a caller that hasn't logged in may do nothing; otherwise null. This node may not know yet
-   * that authentication was disabled. But if such callers waited for the current state, they could
-   * delay others.
+   * The error for a caller that hasn't logged in, if a login is required; otherwise null. Such a
+   * caller is refused at once, although this node may not know yet that authentication was
+   * disabled. If it could wait for the current state, anyone could fill the queue of pending reads.
    */
   refusalOfUnauthenticated(caller: Caller): DkvError | null {
     const refusal = isUnverified(caller) &&
@@ -90,13 +90,14 @@ export class Admission implements ReadAdmission {
 
   /** The error if the caller may not do this, as far as this node knows; otherwise null. */
   refusalOf(access: Footprint, caller: Caller): ErrorResult | null {
-    // The store can't be read any more.
+    // A closed replica must not read its store, not even the users.
     if (this.#group.isClosed) {
       const text = "The node is stopping, or no longer has this database";
       return errorResult("SHUTTING_DOWN", text);
     }
     const { divergence, store } = this.#group;
-    // The status of the node must stay visible.
+    // A replica with wrong data serves no data, but an administrator must be able to see its status
+    // and to repair it.
     if (
       divergence !== null && access.type !== "look" &&
       access.type !== "inspect" &&
@@ -115,8 +116,9 @@ export class Admission implements ReadAdmission {
   }
 
   /**
-   * True until the restore that created the database has loaded all shards, and this replica has
-   * applied its part. A database is never hidden again.
+   * True while clients must not see a database that a restore creates: until the restore has loaded
+   * all shards, and this replica has applied its part. The result is cached once it is false,
+   * because a database is never hidden again.
    */
   #isHidden(): boolean {
     if (this.#isVisible) return false;
@@ -136,7 +138,8 @@ export class Admission implements ReadAdmission {
   async checkRestore(id: string, options: CallOptions): Promise<void> {
     const { catalogue, database, users } = this.#options;
     const isCurrent = () => catalogue().database(database)?.restoreId === id;
-    // A read of the users also brings the catalogue up to date.
+    // The users and the catalogue are both in the group `default`, so waiting for the current users
+    // also brings the catalogue up to date.
     if (!isCurrent()) await users?.ready(this.timeoutOf(options));
     if (!isCurrent()) throw new DkvError(SUPERSEDED.code, SUPERSEDED.message);
     if (catalogue().group(this.#group.id) !== null) return;
@@ -145,8 +148,10 @@ export class Admission implements ReadAdmission {
   }
 
   /**
-   * Completes a write that has passed {@linkcode check}. A lease can get further keys until it is
-   * revoked, so replicas without the users need the permissions in the request.
+   * Adds the ranges that the caller may write to the revocation of a lease, and returns any other
+   * write as it is. A revocation deletes all keys of the lease, and the lease can get further keys
+   * before the request is applied, so every replica must check the keys then. But only the replicas
+   * of `default` have the users; the others need the ranges in the request.
    */
   withPermissions(write: Request, caller: Caller): Request {
     const { users, database } = this.#options;
@@ -171,7 +176,11 @@ export class Admission implements ReadAdmission {
     users.ready(timeoutMs).then(() => done(null), done);
   }
 
-  /** @throws {DkvError} DEADLINE_EXCEEDED if no time is left */
+  /**
+   * How long a call may take: its own timeout, or the default of the node.
+   *
+   * @throws {DkvError} DEADLINE_EXCEEDED if no time is left
+   */
   timeoutOf({ timeoutMs }: Pick<CallLimits, "timeoutMs">): number {
     if (timeoutMs !== null && timeoutMs <= 0) {
       const text = "The deadline had passed when the request arrived";

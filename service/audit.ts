@@ -15,16 +15,16 @@ import type { CallOptions } from "./admission.ts";
 import { printable } from "../store/operations/validate.ts";
 
 const LOGGED_FAILURES = { perSecond: 1, burst: 60 };
-/** The fields of changes that are logged. */
+/** The fields of a change of the users that may appear in the log. Others may be secret. */
 const NAMES: readonly string[] = ["user", "role", "database"];
 
-/** Takes a line and its fields. */
+/** Writes one line to the node's log. */
 type AuditLog = (text: string, fields: Record<string, string>) => void;
 
 export class Audit {
   readonly #log: AuditLog;
   readonly #failures: TokenBucket;
-  /** Failures since the last one that was logged. */
+  /** How many failures were left out of the log since the last failure that was logged. */
   #skipped = 0;
 
   constructor(log: AuditLog, nowMs: () => number = () => performance.now()) {

@@ -51,13 +51,16 @@ export interface Credentials extends Subject {
 interface KnownToken {
   readonly caller: Caller & { type: "user" };
   readonly expiresMs: number;
-  /** A token with this caller and expiry time. */
+  /** The text of a token with this caller and expiry time, which every node accepts. */
   readonly signed: string;
 }
 
-/** A token that this node has forgotten is still valid until the time in it. */
+/**
+ * How many tokens this node remembers with their extended expiry times. A forgotten token is still
+ * valid until the expiry time in its own text.
+ */
 const TOKENS_MAX = 100_000;
-/** A token is extended at most this often, because a signature takes microseconds. */
+/** A token is extended at most once in this time, so that not every request costs a signature. */
 const RENEW_MS = 60_000;
 
 export interface AuthenticationOptions {
@@ -65,7 +68,7 @@ export interface AuthenticationOptions {
   readonly passwords: PasswordHasher;
   /** Resolves when `users` has all acknowledged changes. */
   readonly catchUp: () => Promise<void>;
-  /** Unix time. */
+  /** The current Unix time, by which tokens expire. */
   readonly wallMs: () => number;
 }
 
@@ -73,7 +76,7 @@ export class Authentication {
   readonly #options: AuthenticationOptions;
   readonly #logins: LoginQueue;
   readonly #known = new RecentMap<string, KnownToken>(TOKENS_MAX);
-  /** See `LIMITS.unknownTokensMax`. */
+  /** Limits the access tokens that wait until this node knows all users: see `checkToken`. */
   readonly #unknownTokens = new Budget(LIMITS.unknownTokensMax);
   /** The secret that signed all `#known` tokens. */
   #secret = "";
@@ -88,8 +91,8 @@ export class Authentication {
   }
 
   /**
-   * A token counts more than a certificate, as in etcd. While authentication is disabled, it counts
-   * nothing.
+   * The caller that has these credentials. As in etcd, a client with both a token and a certificate
+   * is the user of the token. While authentication is disabled, a token proves nothing.
    *
    * @throws {DkvError} AUTH_TOKEN_INVALID, AUTH_REQUIRED
    */
@@ -133,8 +136,9 @@ export class Authentication {
   }
 
   /**
-   * Counts a use of the token. Returns one that all nodes accept for as long; undefined if it is
-   * invalid.
+   * Extends the client's token, as any use does. Only this node knows of the extension, so it
+   * returns a new token with the extended expiry time, for a call that it passes on to another
+   * node. Undefined if the client has no valid token.
    */
   renew(credentials: Credentials): string | undefined {
     const { token } = credentials;
@@ -143,7 +147,8 @@ export class Authentication {
   }
 
   /**
-   * For a call to another node on behalf of a caller. The caller's own token may expire before it.
+   * Credentials with which this node can call another node on behalf of a caller. A user with a
+   * password gets a new token, because the user's own token may expire before that call.
    */
   credentialsOf(caller: Caller): Pick<Credentials, "token" | "user"> {
     if (caller.type !== "user") return { user: null, token: undefined };
@@ -154,8 +159,8 @@ export class Authentication {
   }
 
   /**
-   * The database for calls that don't name one; undefined for `default`, and if the credentials are
-   * invalid, which makes the call itself fail.
+   * The user's own database, for calls that name no database. Undefined if that is `default`. Also
+   * undefined if the credentials are invalid; the call itself then fails.
    */
   databaseOf(credentials: Credentials): string | undefined {
     const { token, user } = credentials;
@@ -167,8 +172,9 @@ export class Authentication {
   }
 
   /**
-   * Throws if the caller's token is for a password that this node knows to be gone. A credential is
-   * the revision that set the password.
+   * Throws if this node knows that the caller's user has been deleted or has a new password. The
+   * `credential` of a token is the revision of the users that set its password. A higher one than
+   * this node has reached is accepted here: the password may be new.
    *
    * @throws {DkvError} AUTH_TOKEN_INVALID
    */
@@ -199,13 +205,13 @@ export class Authentication {
     login: Omit<Login, "hash">,
   ): Promise<{ token: string; caller: Caller }> {
     const { name } = login;
-    // The password may be new. Without a leader, the known one must do, or nobody could inspect the
-    // node.
+    // Catch up, because the password may be new. If that fails for lack of a leader, use the
+    // password that this node knows: otherwise, nobody could log in to inspect the node.
     await this.#options.catchUp().catch(() => {});
     if (!this.isEnabled) {
       throw new DkvError("AUTH_DISABLED", "Authentication is not enabled");
     }
-    // Before the queue, which remembers names.
+    // The queue keeps names in memory, so refuse a name that is too long before it gets there.
     if (name.length > LIMITS.userNameBytesMax) throw wrongLogin();
     const known = this.#options.users().passwordOf(name);
     // An unknown user takes as long, so that the time doesn't reveal which names exist.
@@ -213,7 +219,7 @@ export class Authentication {
       ...login,
       hash: known?.hash,
     });
-    // Not the password that was current before the wait: it may have changed meanwhile.
+    // Read the password again: if it has changed during the wait, the old one must not log in.
     const current = this.#options.users().passwordOf(name);
     if (
       !isCorrect || !this.isEnabled || current === null ||
@@ -247,9 +253,10 @@ export class Authentication {
   }
 
   /**
-   * Like {@linkcode userOfToken}, but waits for `ready`: until this node knows all users. Unlike
-   * wrong passwords, wrong tokens don't count for their address, which may belong to a load
-   * balancer: nobody can guess 256 random bits.
+   * Like {@linkcode userOfToken}, for a token that this node doesn't know. It first awaits `ready`,
+   * which resolves when the node knows all users. Wrong passwords slow down further logins from
+   * their address, but wrong tokens don't: nobody can guess 256 random bits, and the address may
+   * belong to a load balancer.
    *
    * @throws {DkvError} AUTH_DISABLED, OVERLOADED, and the errors of `ready`
    */
@@ -316,7 +323,7 @@ function readToken(token: string, secret: string): KnownToken {
   return { caller, expiresMs, signed: token };
 }
 
-/** Takes the same time wherever the bytes differ. */
+/** Compares in constant time, so that the duration doesn't reveal how much of a guess is right. */
 function isSameSecret(actual: Buffer, expected: Buffer): boolean {
   return actual.length === expected.length && timingSafeEqual(actual, expected);
 }
@@ -338,7 +345,7 @@ export interface TokenUser
 }
 
 const SECRET_BYTES = 32;
-/** Compared with the tokens of unknown users. */
+/** The token of an unknown user is compared with this, so that the check takes the usual time. */
 const NO_DIGEST = "\0".repeat(32);
 
 /** Creates the access token of a new user. */
@@ -354,7 +361,7 @@ export function createAccessToken(
   return { token, tokenDigest: digestOf(token).toString("latin1") };
 }
 
-/** The name in a token, which may be wrong. Empty if no user can have it. */
+/** The user name that a token claims, unverified. Empty if it is too long for any user. */
 function nameInToken(token: string): string {
   const [encoded = ""] = token.split(".", 1);
   const name = Buffer.from(encoded, "base64url").toString("latin1");

@@ -54,12 +54,12 @@ type Relay = (
 
 export interface BackupCall extends CallOptions {
   readonly signal: AbortSignal;
-  /** The caller appends etcd's digest. */
+  /** True if the handler appends a SHA-256 to the backup, as the clients of etcd expect. */
   readonly hasDigest?: boolean;
 }
 
 interface Job extends BackupRequest, BackupCall {
-  /** Set when an incremental backup has left a group to the next one. */
+  /** Set if an incremental backup couldn't read a group, whose changes the next backup must get. */
   hasGap?: boolean;
 }
 
@@ -94,7 +94,7 @@ export class BackupService {
   readonly #relay: Relay;
   readonly #reader: ReplicaReader;
   readonly #running = new Budget(LIMITS.backupsMax);
-  /** The user of each connection's last entry in the audit log. */
+  /** For each connection, the user whose backup was last written to the audit log. */
   readonly #audited = new WeakMap<object, string>();
 
   /** When this node last sent a complete backup of each kind, by `performance.now()`. */
@@ -141,7 +141,10 @@ export class BackupService {
     }
   }
 
-  /** A follower calls several times a second, so its calls are audited once per connection. */
+  /**
+   * Checks the caller's permission. `dkv backup --follow` asks for an incremental backup several
+   * times a second, so only the first such call of a connection is written to the audit log.
+   */
   async #authorize(job: Job): Promise<void> {
     const connection = job.reader?.output ?? {};
     const user = job.caller.type === "user" ? job.caller.name : "";
@@ -183,7 +186,8 @@ export class BackupService {
   async *#sections(job: Job): AsyncGenerator<Frame> {
     let groups: GroupName[] = [];
     let hidden: string[] = [];
-    // Both lists must match the catalogue in the backup, even if the catalogue changes afterwards.
+    // The catalogue is in the section of `default`. Take both lists at the moment when that section
+    // begins, so that the backup has exactly the groups of its own catalogue.
     const onBegin = () => {
       groups = this.#groups();
       if (job.cursors.size === 0) {
@@ -205,7 +209,9 @@ export class BackupService {
   }
 
   /**
-   * Tries one replica after the other. An incremental backup leaves a failed group to the next one.
+   * The section of one group, from the first replica that can deliver it, beginning with this
+   * node's. If none can, a full backup tries again for a while, and then fails. An incremental
+   * backup marks the group as missing, and the next one fetches its changes.
    */
   async *#group(name: GroupName, job: Job): AsyncGenerator<Frame> {
     const nodeId = this.#nodeId;

@@ -29,7 +29,7 @@ const POLL_MS = 20;
 
 /** What a request carries when one node passes it on to another. */
 export interface Hop {
-  /** The receiver needs at least this epoch of the catalogue. */
+  /** The version of the catalogue that the receiver needs at least, to know of its replica. */
   readonly epoch: number;
   /** The nodes that have passed the request on. */
   readonly via: readonly string[];
@@ -40,13 +40,13 @@ export interface ProxyTarget extends Hop {
   readonly nodeId: string;
   readonly address: string;
   /**
-   * True if this node knows no permission of the client. The other node decides: the user may be
-   * new.
+   * True if, as far as this node knows, the client may do nothing in the database. The request is
+   * passed on anyway, because the user may be new, and the other node decides.
    */
   readonly isUnverified?: boolean;
   /**
-   * `Authentication.renew` for the client: the other node doesn't know when its token was last
-   * used.
+   * Returns a token with the client's extended expiry time (`Authentication.renew`). The other node
+   * doesn't know when the client last used its token, and could take it for expired.
    */
   readonly renewToken?: () => string | undefined;
 }
@@ -70,19 +70,21 @@ export interface RoutedService extends
 
 export interface DatabaseRouterOptions {
   readonly nodeId: string;
-  /** How long a request waits for a replica at most. Its retry may find one on another node. */
+  /**
+   * The longest wait for this node's replica to open. The client's retry may go to another node.
+   */
   readonly requestTimeoutMs: number;
   readonly catalogue: () => RoutingCatalogue;
-  /** False also if the node has lost the disk of this host. */
+  /** True if the node of a member is connected, and still has that member's data directory. */
   readonly isConnected: (host: HostId) => boolean;
   readonly addressOf: (nodeId: string) => string | undefined;
-  /** Until the node is ready, its catalogue may lack databases. */
+  /** Whether this node is ready. Until it is, its catalogue may lack the newest databases. */
   readonly readiness: () => Readiness;
 }
 
 export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   readonly #options: DatabaseRouterOptions;
-  /** For the groups that this node has replicas of. */
+  /** The services of the replicas that are open on this node. */
   readonly #services = new Map<GroupId, Service>();
 
   constructor(options: DatabaseRouterOptions) {
@@ -94,7 +96,7 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     this.#services.set(group, service);
   }
 
-  /** Call when it has closed the replica. Returns the name of its database. */
+  /** Call when this node has closed a replica. Returns the name of the replica's database. */
   remove(group: GroupId): string {
     const { database = "" } = this.#services.get(group) ?? {};
     this.#services.delete(group);
@@ -179,8 +181,9 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   }
 
   /**
-   * The node that serves a request for a database; null for this node, or if {@linkcode serviceOf}
-   * throws. `hop` is null for a request that comes from its client.
+   * The node to which a request for a database must be passed on. Null if this node serves the
+   * request, or if no other node can; {@linkcode serviceOf} then throws the reason. `hop` is null
+   * for a request that comes directly from its client.
    *
    * @throws {DkvError} NO_LEADER, after which clients retry, if the request needs a newer catalogue
    */
@@ -236,12 +239,14 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     const { catalogue, addressOf, nodeId } = this.#options;
     const address = addressOf(node);
     if (address === undefined) return null;
-    // Every node has `default`, whatever its epoch.
+    // The receiver's catalogue must be new enough to list its replica. The catalogue lists no
+    // replicas for `default`, which every node has, so any epoch will do there.
     const { replicas = [], former = [] } = catalogue().group(group) ?? {};
     const replica = [...replicas, ...former].find(({ host }) =>
       nodeOfMember(host) === node
     );
-    // A client can forge the list, and must not get arbitrary text into a connection between nodes.
+    // A client can forge `via`. Keep only the ids of known nodes, or the client could get arbitrary
+    // text into a connection between nodes.
     const via = [...new Set(hop?.via)].filter((id) =>
       addressOf(id) !== undefined
     );
@@ -250,8 +255,9 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   }
 
   /**
-   * Which node leads the group of a database, for clients that look for it. If this node has no
-   * replica, it names one that has.
+   * Which node leads the group of a database, for clients that look for the leader. If this node
+   * has no replica, it doesn't know the leader, and names a node with a replica instead. `proxies`
+   * is true if this node passes the requests for the database on.
    */
   leadership(
     name: string,
@@ -271,9 +277,9 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   }
 
   /**
-   * A replica on another node that should serve new calls. During a move, the replicas that stay
-   * are best: the new one has no data yet, and the old one never learns the results of its last
-   * writes.
+   * A replica on another node that should serve new calls; undefined if this node should, or if no
+   * other node can. While a group moves, the replicas that stay are best: the new replica has no
+   * data yet, and the leaving replica never learns the results of its last writes.
    */
   #betterReplica(
     group: GroupId,
@@ -286,11 +292,11 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     const isOwn = ({ host }: PlacedReplica) => nodeOfMember(host) === nodeId;
     const hasData = this.#services.get(group)?.isVoter ?? false;
     if (hasData && replicas.some(isOwn)) return undefined;
-    const staying = replicas.filter((one) => epochOf(one) < epoch);
+    const staying = replicas.filter((replica) => epochOf(replica) < epoch);
     const ranked = hasData ? staying : [...staying, ...former, ...replicas];
-    return ranked.find((one) =>
-      !isOwn(one) && isConnected(one.host) &&
-      !via.includes(nodeOfMember(one.host))
+    return ranked.find((replica) =>
+      !isOwn(replica) && isConnected(replica.host) &&
+      !via.includes(nodeOfMember(replica.host))
     );
   }
 }

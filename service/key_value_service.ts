@@ -108,8 +108,9 @@ export class KeyValueService {
   /** The number of this shard, from 0, and how many the database has. Null without shards. */
   readonly #shard: { number: number; count: number } | null;
   /**
-   * The last write of each client that waits for memory. A write that overtook it would be
-   * OUT_OF_ORDER.
+   * For each client whose writes wait for memory, resolves when the last of them has been proposed.
+   * A later write that depends on them waits, too: if it reached the log first, the store would
+   * refuse it with OUT_OF_ORDER.
    */
   readonly #waitingWrites = new Map<string, Promise<void>>();
 
@@ -234,7 +235,7 @@ export class KeyValueService {
       if (result instanceof Error) reject(result);
       else resolve(result as ResultFor<Some>);
     };
-    // A spread would take several times as long.
+    // Copy the fields by name: every write passes here, and a spread takes several times as long.
     const { caller, timeoutMs, reader, deferReads } = options;
     const writeId = options.writeId ?? null;
     try {
@@ -261,7 +262,8 @@ export class KeyValueService {
   startWrite(request: Request, waiter: WriteWaiter): void {
     const footprint = checkRequest(request, this.settings);
     const settle = (outcome: Result | Error) => waiter.settle(outcome);
-    // Only the log keeps the order of a read between two writes of its client.
+    // A transaction that only reads needs no log entry, unless it must run after an earlier write
+    // of its client: only the log keeps that order.
     const isOrdered = waiter.writeId?.after !== undefined;
     if (request.type === "transact" && !isOrdered && onlyReads(request)) {
       const { caller, timeoutMs, reader } = waiter;
@@ -277,7 +279,8 @@ export class KeyValueService {
       waiter = { ...timed, settle: (result) => (end(), timed.settle(result)) };
     }
     const { caller, timeoutMs } = waiter;
-    // In `default`, every replica checks the permissions again.
+    // If this node knows the permission, propose at once. In `default`, every replica checks it
+    // again when it applies the write.
     if (this.admission.refusalOf(footprint, caller) === null) {
       try {
         return this.#propose(request, footprint, waiter);
@@ -285,7 +288,7 @@ export class KeyValueService {
         return settle(this.#earlierResult(waiter, error));
       }
     }
-    // The state may be stale, and the user new.
+    // This node's state may be stale, and the user or the permission new. Catch up before refusing.
     this.admit(footprint, { caller, timeoutMs })
       .then(() => this.#propose(request, footprint, waiter))
       .catch((error) => settle(this.#earlierResult(waiter, error)))
@@ -293,8 +296,10 @@ export class KeyValueService {
   }
 
   /**
-   * The result of the first attempt of a write whose retry is refused: that attempt may itself have
-   * filled the quota, or used a permission that has been revoked since.
+   * Call when a write is refused. If it is the retry of a write that was applied, this returns the
+   * result of that first attempt. The refusal would wrongly tell the client that nothing was
+   * changed: the first attempt may itself have filled the quota, or its permission may have been
+   * revoked since.
    *
    * @throws the refusal, if there is no such result
    */
@@ -308,9 +313,9 @@ export class KeyValueService {
   }
 
   /**
-   * Holds room in the quota until a write ends, and memory for the entries that it returns: results
-   * are made when writes are applied, many at once. Without that memory, the write waits like a
-   * read.
+   * Proposes a write, after reserving its room in the quota, and memory for the entries that it
+   * returns. Both are released when the write ends. The store applies many writes at once and can't
+   * wait for memory then, so a write waits here, in the queue of the reads, until there is enough.
    */
   #propose(checked: Request, footprint: Footprint, waiter: WriteWaiter): void {
     const { writeId, caller, timeoutMs, deferReads } = waiter;
@@ -370,7 +375,8 @@ export class KeyValueService {
   };
 
   /**
-   * A key in the wrong shard would be listed, but could be neither read nor deleted.
+   * Refuses a key or a queue that belongs to another shard. Clients look for each key in its own
+   * shard, so they would see a misplaced key in lists, but could neither get nor delete it.
    *
    * @throws {DkvError} CROSS_SHARD, DATABASE_INVALID
    */
@@ -445,9 +451,9 @@ export class KeyValueService {
   // ---------------------------------------------------------------- watches
 
   /**
-   * By default, the watch gets all events without their previous entries, and always has room.
-   * Await {@linkcode admit} first, so that a watch for new changes skips all
-   * acknowledged writes.
+   * Starts a watch. By default, it gets all events without their previous entries, and always has
+   * room. Await {@linkcode admit} first: otherwise, a watch for new changes could report writes
+   * that were acknowledged before it began.
    *
    * @throws {DkvError} OVERLOADED, PERMISSION_DENIED and others
    */
@@ -475,7 +481,10 @@ export class KeyValueService {
   }
 }
 
-/** The errors of reads promise that a request had no effect, which is wrong after a write. */
+/**
+ * Throws OUTCOME_UNKNOWN for an error in reading the result of a write that was applied. The
+ * original error would tell the client that the request had no effect.
+ */
 function failAfterWrite(cause: unknown): never {
   if (!(cause instanceof DkvError) || cause.code === "DATA_CORRUPT") {
     throw cause;

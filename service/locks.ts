@@ -32,19 +32,19 @@ import {
 } from "../store/range.ts";
 import type { KeyValueService, WriteOptions } from "./key_value_service.ts";
 
-/** How much is buffered for a slow client. Each event counts with the overhead. */
+/** The most bytes of events that wait for a slow client. Each event counts with an overhead. */
 const EVENT_BYTES_MAX = 256 * 1024;
 const EVENT_OVERHEAD_BYTES = 256;
 
-/** Who is in a queue, and the options of its reads and writes. */
+/** A call that waits for a lock: its service, and the options for its reads and writes. */
 export interface LockClient {
   readonly service: KeyValueService;
   readonly write: WriteOptions;
-  /** Ends the waits for changes with its reason. */
+  /** Aborted when the node stops. A wait for changes then throws the reason of the signal. */
   readonly stopping?: AbortSignal;
 }
 
-/** A key for a queue. */
+/** The key with which a candidate enters the queue of a lock. */
 export interface Ticket {
   /** What all keys of the queue begin with. */
   readonly prefix: Key;
@@ -52,7 +52,7 @@ export interface Ticket {
   readonly lease: bigint;
 }
 
-/** A key in the queue. */
+/** A key that is in the queue. The key with the lowest `createRevision` holds the lock. */
 export interface Place extends Ticket {
   readonly createRevision: number;
 }
@@ -103,14 +103,17 @@ export async function waitUntilFirst(
     try {
       for await (const { type } of changes) if (type === "delete") break;
     } catch (error) {
-      // Only the current queue matters, so the next round does without the history.
+      // The watch has missed changes. That does no harm: the next round reads the queue anew.
       if (!hasCode(error, "REVISION_COMPACTED")) throw error;
     }
   } while (!signal.aborted);
   return "aborted";
 }
 
-/** The key right before a place, and whether the key of the place is still in the queue. */
+/**
+ * Reads the queue. `ahead` is the key right before the place, or null if the place is first.
+ * `isQueued` is false if the key of the place has been deleted.
+ */
 export async function aheadOf(
   { service, write }: LockClient,
   place: Place,
@@ -119,7 +122,7 @@ export async function aheadOf(
   let revision = 0;
   let isQueued = false;
   const range = rangeWith(place.prefix);
-  // In pages: the queue may be too large to keep for each call.
+  // Read in pages: with many candidates, each waiting call would otherwise hold the whole queue.
   for await (
     const page of service.reads.list({ ...write, range, keysOnly: true })
   ) {
@@ -134,10 +137,13 @@ export async function aheadOf(
   return { ahead, isQueued, revision };
 }
 
-/** Keys without a lease are not in the queue. Null is its end. */
-export function isBefore(one: Position, other: Position | null): boolean {
-  return isLease(one.lease) &&
-    one.createRevision < (other?.createRevision ?? Infinity);
+/**
+ * True if `position` is in the queue, and before `other`; null stands for the end of the queue. A
+ * key without a lease is not in the queue.
+ */
+export function isBefore(position: Position, other: Position | null): boolean {
+  return isLease(position.lease) &&
+    position.createRevision < (other?.createRevision ?? Infinity);
 }
 
 /** The changes in some ranges, until the signal is aborted or the caller stops iterating. */

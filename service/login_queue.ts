@@ -30,7 +30,7 @@ import type { PasswordHasher } from "./passwords.ts";
 export interface Login {
   readonly name: string;
   readonly password: string;
-  /** Of the user's password; undefined if there is none. */
+  /** The hash of the user's password; undefined if the user is unknown or has no password. */
   readonly hash: string | undefined;
   readonly reader?: CallHandle | undefined;
 }
@@ -50,13 +50,19 @@ export class LoginQueue {
   readonly #passwords: Pick<PasswordHasher, "verify">;
   readonly #clock: Timers;
   readonly #bytes = new Budget(LIMITS.loginBytesMax);
-  /** By address and name. */
+  /** The lane for each pair of an address and a user name. */
   readonly #pairs = new RecentMap<string, Lane>(REMEMBERED_MAX);
   readonly #addresses = new RecentMap<string, Lane>(REMEMBERED_MAX);
   readonly #names = new RecentMap<string, Lane>(REMEMBERED_MAX);
-  /** The lanes of pairs with a successful login. Guesses with other names can't displace them. */
+  /**
+   * The lanes of the pairs that have logged in successfully. They have a map of their own, so that
+   * an attacker who tries many names can't push them out of memory.
+   */
   readonly #knownPairs = new RecentMap<string, Lane>(REMEMBERED_MAX);
-  /** By an HMAC of name, hash and password, whose key never leaves the memory of this process. */
+  /**
+   * Whether recent passwords were correct. The key of the map is an HMAC of name, hash and
+   * password, with a secret that only this process has, so the map reveals no password.
+   */
   readonly #verdicts = new RecentMap<string, boolean>(REMEMBERED_MAX);
   readonly #key = randomBytes(32);
 
@@ -107,9 +113,10 @@ export class LoginQueue {
   }
 
   /**
-   * Only for a login that has passed its lanes. If a remembered password overtook others, a guess
-   * could be tested without waiting. For the same reason, a guess counts from here on, even if its
-   * client leaves.
+   * Checks a password, by a remembered verdict or by hashing it. Call it only for a login that has
+   * waited in its lanes: if a remembered password skipped that wait, an attacker could tell from
+   * the speed of the response that a guess is right. For the same reason, a guess counts from here
+   * on, even if its client disconnects.
    */
   async #check({ name, password, hash }: Login): Promise<Verdict> {
     const id = createHmac("sha256", this.#key).update(

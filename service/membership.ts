@@ -42,8 +42,8 @@ export interface MemberInfo {
   /** False for an invited node that has not joined yet. */
   readonly isStarted: boolean;
   /**
-   * The replicated `host:port`, or else the one in this node's configuration; null if neither
-   * exists.
+   * The `host:port` that the cluster has stored for the node, or else the address in this node's
+   * configuration file. Null if neither exists.
    */
   readonly address: string | null;
   /** Its address if it was invited by address, otherwise its `nodeId`. Does not change. */
@@ -69,7 +69,7 @@ export interface MembershipOptions {
   readonly mayReach: (address: string) => boolean;
 }
 
-/** When a change is no longer proposed. */
+/** Says when to stop proposing a change. */
 export interface ChangeLimits {
   readonly timeoutMs: number;
   /** True once another attempt of the same write has made the change. */

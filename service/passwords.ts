@@ -30,7 +30,9 @@ const SECRET_BYTES = 32;
 const HASH_BYTES = 32;
 const PREFIX = `$scrypt$ln=${COST_LOG2},r=${BLOCK_SIZE},p=1$`;
 const BCRYPT_REGEXP = /^\$2[aby]\$\d\d\$[./A-Za-z0-9]{53}$/;
-/** Compared with the passwords of unknown users. */
+/**
+ * The password of an unknown user is compared with this, so that the check takes the usual time.
+ */
 const UNKNOWN = {
   salt: Buffer.alloc(SALT_BYTES),
   key: Buffer.alloc(HASH_BYTES),
@@ -55,8 +57,9 @@ export class PasswordHasher {
   }
 
   /**
-   * True if the password matches the hash. Without a hash, it takes as long and returns false. The
-   * same holds for a hash in an unknown format: a backup may have any text in its place.
+   * True if the password matches the hash. Without a hash, it returns false after the usual time,
+   * which doesn't reveal that the user is unknown. It does the same for a hash in an unknown
+   * format, which a restored backup may contain.
    *
    * @throws {DkvError} OVERLOADED
    */
@@ -86,7 +89,8 @@ export type PlainUserChange =
   };
 
 /**
- * The change as it is logged: with the hash of its password, or with a new secret for tokens.
+ * The change as it goes into the Raft log: with the hash in place of its password, or, if it
+ * enables authentication, with a new secret for signing tokens.
  *
  * @throws {DkvError} MALFORMED, OVERLOADED
  */
@@ -106,7 +110,7 @@ export async function withSecrets(
   return { ...change, password: hash };
 }
 
-/** Null unless {@linkcode PasswordHasher.hash} could have made the hash. */
+/** The salt and the derived key of a hash; null if the text isn't in the format of dkv's hashes. */
 function parse(hash: string): typeof UNKNOWN | null {
   if (!hash.startsWith(PREFIX)) return null;
   const [salt, key] = hash.slice(PREFIX.length).split("$")

@@ -26,7 +26,7 @@ import type { Store } from "../store.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
-/** Its record and its state. */
+/** A message of a queue takes two keys: one for its content, and one for its state. */
 const KEYS_PER_MESSAGE = 2;
 
 const ALARM =
@@ -50,18 +50,18 @@ export interface QuotaCheckOptions {
 export class QuotaCheck {
   readonly #options: QuotaCheckOptions;
   readonly #nowMs: () => number;
-  /** Reads of clients since the start. */
+  /** How many reads of clients this replica has counted since its start. */
   reads = 0;
-  /** The part of one shard, as of this epoch of the catalogue. */
+  /** This shard's part of the database's quota, by the catalogue of `#epoch`. 0 is unlimited. */
   #limits: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
   #hasAlarm = false;
   #epoch = -1;
   #bytes = 0;
-  /** What the writes in flight may add. */
+  /** The keys and the bytes that the writes in flight may add, which the store doesn't have yet. */
   #pendingKeys = 0;
   #pendingBytes = 0;
   #measuredMs = -Infinity;
-  /** Null if their rate is not limited. */
+  /** Has a token for each request that may run now. Null if the rate of requests is not limited. */
   #requests: TokenBucket | null = null;
 
   constructor(options: QuotaCheckOptions) {
@@ -75,7 +75,7 @@ export class QuotaCheck {
     return this.#limits.bytes;
   }
 
-  /** True if there is no room for another message. */
+  /** True if there is no room for another message of a queue. Schedules then add no messages. */
   get isUsedUp(): boolean {
     this.#update();
     if (this.#hasAlarm || this.#options.memoryRefusal?.()) return true;
@@ -84,7 +84,11 @@ export class QuotaCheck {
       keys > 0 && this.#options.store().metrics.keys + KEYS_PER_MESSAGE > keys;
   }
 
-  /** @throws {DkvError} QUOTA_EXCEEDED */
+  /**
+   * Counts one read. Only the read gate calls this.
+   *
+   * @throws {DkvError} QUOTA_EXCEEDED
+   */
   checkRead(): void {
     this.reads++;
     this.#update();
@@ -92,8 +96,9 @@ export class QuotaCheck {
   }
 
   /**
-   * Reserves room for a write; call the result when the write has ended. Null if it needs no room,
-   * so requests that free space stay possible.
+   * Counts a write, and reserves room for it. Returns a function to call when the write has ended,
+   * or null if nothing was reserved. A write that needs no room, such as a delete, is possible even
+   * in a full database.
    *
    * @throws {DkvError} QUOTA_EXCEEDED
    */
@@ -150,14 +155,17 @@ export class QuotaCheck {
     throw this.#exceeded(`more than ${limit} requests per second`);
   }
 
-  /** Returns the number of new keys. A value that moves to another key adds none. */
+  /**
+   * Throws if a write could exceed the limit of keys. Returns the number of keys that it may add. A
+   * rename adds none.
+   */
   #checkKeys(footprint: Footprint, limit: number): number {
     const store = this.#options.store();
     const accesses = accessesOf(footprint);
-    const messages = accesses.filter((one) =>
-      one.type === "useQueue" && needsRoom(one)
+    const messages = accesses.filter((access) =>
+      access.type === "useQueue" && needsRoom(access)
     );
-    const entries = accesses.filter((one) => one.type === "store");
+    const entries = accesses.filter((access) => access.type === "store");
     const isNew = ({ key, from }: StoreAccess) =>
       (from ?? key) === key && !store.has(key);
     const messageKeys = KEYS_PER_MESSAGE * messages.length;
@@ -165,13 +173,13 @@ export class QuotaCheck {
       new Set(entries.filter(isNew).map(({ key }) => key)).size;
     const keys = store.metrics.keys + this.#pendingKeys;
     if (added === 0 || keys + added <= limit) return added;
-    // Deletes make room for the puts of their branch. Each key counts once, and only if it stays
-    // deleted.
+    // The puts alone exceed the limit, but deletes in the same branch of the transaction may make
+    // room for them. Count each deleted key once, and not if the transaction also puts it.
     const seen = new Set(entries.flatMap(({ key, from }) => [key, from]));
-    const growth = largestSum(footprint, (one) => {
-      if (one.type === "store") return Number(isNew(one));
-      if (one.type !== "delete" || !isOneKey(one.range)) return 0;
-      const { start } = one.range;
+    const growth = largestSum(footprint, (access) => {
+      if (access.type === "store") return Number(isNew(access));
+      if (access.type !== "delete" || !isOneKey(access.range)) return 0;
+      const { start } = access.range;
       if (seen.has(start) || !store.has(start)) return 0;
       seen.add(start);
       return -1;
@@ -191,7 +199,7 @@ export class QuotaCheck {
     return this.#bytes;
   }
 
-  /** Returns the size of the entries. */
+  /** Throws if a write could exceed the limit of bytes. Returns the bytes that it may add. */
   #checkBytes(accesses: readonly Access[], limit: number): number {
     const store = this.#options.store();
     let added = 0;
@@ -207,7 +215,10 @@ export class QuotaCheck {
     throw this.#exceeded(`no room for ${added} more bytes, at most ${limit}`);
   }
 
-  /** `what` must not say how much is used: the user may not be allowed to count the keys. */
+  /**
+   * The error for an exceeded limit. `what` must not say how much is used, because the user may not
+   * be allowed to count the keys.
+   */
   #exceeded(what: string): DkvError {
     const { database, catalogue } = this.#options;
     const isSharded = catalogue().database(database)?.isSharded;
@@ -219,7 +230,10 @@ export class QuotaCheck {
   }
 }
 
-/** An administrator must be able to raise the quota, and a client to keep its locks. */
+/**
+ * True for writes to which no quota applies. An administrator must be able to raise the quota, and
+ * a client must be able to renew its leases, or it would lose its locks.
+ */
 function isExempt({ type }: Access): boolean {
   return type === "administer" || type === "renewLease";
 }

@@ -34,9 +34,10 @@ import type { Steps } from "../base/scheduler.ts";
 
 export interface ReadCall<T> extends CallLimits {
   /**
-   * Reads of one key have more room than the others. "nextPage" continues a long response. "push"
-   * has the room of "nextPage", but runs at once, so its response leaves with the results of
-   * writes.
+   * Chooses the budget for unread responses that must have room before the read runs. "key" reads
+   * one key, and has a larger budget than "range". "nextPage" continues a long response, with the
+   * budget of streams and a low priority. "push" sends messages of a queue. It has the budget of
+   * streams, but runs at once, so its response leaves together with the results of writes.
    */
   readonly kind: "key" | "range" | "nextPage" | "push";
   readonly bytesOf: (result: T) => number;
@@ -45,7 +46,7 @@ export interface ReadCall<T> extends CallLimits {
 /** A read whose response may have any size. */
 export interface ResponseCall extends CallLimits {
   readonly kind: "key" | "range";
-  /** The reader that the steps use. */
+  /** The reader through which the steps select their entries. It tells how much memory it needs. */
   readonly ranges: Pick<
     RangeReader,
     "isSortingMany" | "sortedKeyBytes" | "forget"
@@ -56,7 +57,10 @@ export interface ResponseCall extends CallLimits {
 
 /** A response up to this size is encoded in one step. */
 const WHOLE_RESPONSE_BYTES_MAX = 2 * 1024 * 1024;
-/** A smaller result isn't worth counting before its response does. */
+/**
+ * A result is charged to its budget from the moment of the read, until the connection counts the
+ * encoded response. For a result below this size, that isn't worth a timer.
+ */
 const COUNTED_BYTES_MIN = 4096;
 /** How long a read waits if the client has set no deadline. */
 const WAIT_MS_MAX = 30_000;
@@ -64,7 +68,7 @@ const WAIT_MS_MAX = 30_000;
 const SWEEP_MS = 20;
 const BULK = { priority: "bulk" } as const;
 
-/** A call whose deadline is a time of the clock. */
+/** A waiting call, with its deadline as a time of the scheduler's clock instead of a duration. */
 interface Deadline extends Pick<CallLimits, "reader"> {
   readonly endMs: number;
 }
@@ -84,7 +88,8 @@ export class ReadQueue {
   }
 
   /**
-   * Calls `read` at once or later.
+   * Calls `read` in a time slice, as soon as the budget for unread responses has room: often at
+   * once. Resolves with its result.
    *
    * @throws {DkvError} OVERLOADED, DEADLINE_EXCEEDED, CANCELLED
    */
@@ -123,7 +128,8 @@ export class ReadQueue {
         }
         return false;
       };
-      // A scheduled slice includes what the caller does with the page, such as hashing it.
+      // A next page always gets a later time slice. If it ran at once, a caller that only computes,
+      // such as one that hashes each page, would never let the event loop continue.
       const start = () =>
         kind === "nextPage"
           ? scheduler.schedule(step, BULK)
@@ -133,9 +139,10 @@ export class ReadQueue {
   }
 
   /**
-   * Like `run`, for a read that may need many steps and `responseBytesMax` of memory. Such a read
-   * begins twice, so that it keeps nothing in memory while it waits. `check` is called before each
-   * step.
+   * Like `run`, for a read that may need many steps, and up to `responseBytesMax` of memory. A read
+   * that ends in its first step is done. Any other is dropped, waits for its turn among the large
+   * reads, and then begins again, so that it holds no memory while it waits. `check` is called
+   * before each step.
    */
   async runSteps<T>(
     begin: () => Steps<T>,
@@ -171,8 +178,9 @@ export class ReadQueue {
   }
 
   /**
-   * Takes the slot of `collectingReads` once no budget is `lacking`. Others may use it during the
-   * wait.
+   * Takes a slot of `collectingReads`, which limits the large reads that build their results in
+   * memory. `lacking` returns a budget that is full, or null. While it returns one, the read waits
+   * for that budget without the slot, so that it doesn't block other reads.
    */
   async #beginCollecting(
     lacking: () => Budget | null,
@@ -189,7 +197,8 @@ export class ReadQueue {
   }
 
   /**
-   * Runs the steps that lay out a response, and encodes it: at once if it is small. Rejects like
+   * Runs the steps that compute the parts and the size of a response. A small response is encoded
+   * at once; a large one becomes a stream that reads each piece when it can be sent. Rejects like
    * `run`.
    */
   async respond(steps: Steps<Parts>, call: ResponseCall): Promise<Encoded> {
@@ -220,7 +229,10 @@ export class ReadQueue {
     }
   }
 
-  /** Runs the remaining steps. Before a large sort, it waits for earlier ones. */
+  /**
+   * Runs the remaining steps of a response. A large sort holds its keys in memory, so it first
+   * waits until earlier sorts have released enough.
+   */
   async #complete(steps: Steps<Parts>, call: ResponseCall): Promise<Parts> {
     const { scheduler, collectingReads, sortedKeyBytes } = this.resources;
     const runUntil = (mustWait: () => boolean) =>
@@ -301,7 +313,10 @@ export class ReadQueue {
       : acquire();
   }
 
-  /** By the next iteration, a result has become a response, which its connection counts. */
+  /**
+   * Releases an amount in the next iteration of the event loop. By then, the result that it stood
+   * for has been encoded, and the connection counts the response.
+   */
   #releaseSoon(budget: Budget, bytes: number): void {
     this.resources.scheduler.clock.nextIteration(() => budget.release(bytes));
   }

@@ -40,7 +40,7 @@ export class ReplicaMaintenance {
 
   // ---------------------------------------------------------------- history
 
-  /** Drops all versions that are older than the versions at `revision`. */
+  /** Compacts the history: no revision before `revision` can be read afterwards. */
   async compact(
     request: { revision: number } & Partial<CompactRequest>,
     options: CallOptions,

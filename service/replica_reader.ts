@@ -23,11 +23,11 @@ import { type BackupView, replicaGone } from "../cluster/group/backup_view.ts";
 import type { ReadGate } from "../cluster/group/read_gate.ts";
 import { catchUp } from "./gate.ts";
 
-/** Compacted rows wait this long for a client to read the next page… */
+/** How long the replica keeps compacted rows for a backup whose client doesn't read on. */
 const STALLED_PIN_MS = 60_000;
-/** …and this long for the next incremental backup. */
+/** How long the replica keeps compacted rows for the next incremental backup of a client. */
 const FOLLOWER_PIN_MS = 3000;
-/** How often a full section starts over because rows had to be removed. */
+/** A full section starts over if a compaction has removed its rows, but at most this often. */
 const RESTARTS_MAX = 3;
 /** Above this many writes per second on the node, a full backup slows down. */
 const BUSY_WRITES_PER_SECOND = 200;
@@ -35,14 +35,14 @@ const SAMPLE_MS = 50;
 const POLL_MS = 5;
 
 interface SectionRequest extends BackupRequest {
-  /** Called at the moment whose state the section has; again if it starts over. */
+  /** Called when the section begins, with the state that it copies; again if it starts over. */
   onBegin?(): void;
 }
 
 interface Reading {
   readonly name: GroupName;
   readonly request: SectionRequest;
-  /** Absent for a full section. */
+  /** Where the previous backup of the group has ended. Absent for a full section. */
   readonly since?: Cursor;
 }
 
@@ -88,7 +88,8 @@ export class ReplicaReader {
   }
 
   /**
-   * The changes after the request's cursor if the replica has them all, and otherwise its full
+   * The part of a backup for one group. If the request has a cursor for the group, and the replica
+   * still has all changes after it, the section has these changes. Otherwise, it has the full
    * state.
    *
    * @throws {DkvError} NO_LEADER or UNREACHABLE, after which another replica may succeed
@@ -118,8 +119,8 @@ export class ReplicaReader {
     { gate, hosted }: SourceReplica,
     { name, request, since }: Reading,
   ): AsyncGenerator<Frame, boolean> {
-    // A section begins at the end of an entry. A full one would lose its rows during a removal that
-    // a client has forced.
+    // Wait until no command has paused. A full section also waits for the end of a removal of rows
+    // that a client has forced, which would take the section's rows away.
     let opened = gate.openBackup();
     while (opened === null || since === undefined && opened.isRemovalForced) {
       if (hosted.isHalted) throw replicaGone();
@@ -162,13 +163,19 @@ export class ReplicaReader {
     }
   }
 
-  /** Otherwise, compacting to the current revision would leave a gap between two rounds. */
+  /**
+   * Keeps the changes after an incremental section for a while, because `dkv backup --follow` will
+   * soon ask for them. Without the pin, a compaction in between would force a full section.
+   */
   #pinForFollower(gate: ReadGate, view: BackupView): void {
     this.#followerPins.get(gate)?.();
     this.#followerPins.set(gate, pin(view, view.revision, FOLLOWER_PIN_MS));
   }
 
-  /** An incremental backup never slows down, because it must keep up with the writes. */
+  /**
+   * The priority of a backup's next step. A full backup yields to clients while the node is busy
+   * with writes. An incremental backup never does, because it must keep up with the writes.
+   */
   #priorityOf({ cursors }: BackupRequest): Priority {
     if (cursors.size > 0) return "bulk";
     const sampledMs = performance.now();

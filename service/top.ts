@@ -37,8 +37,9 @@ import {
 export type Top = Pick<TopResponse, "keys" | "prefixes" | "slowest">;
 
 /**
- * Call when a request begins. If the request is timed, call the result at its end; with the time of
- * its arrival by `performance.now()`, if the request has waited before.
+ * Call when a request begins. Returns null, or a function to call when the request ends, if the
+ * sampler wants to know its duration. If the request has waited before the first call, pass that
+ * function the time of its arrival, by `performance.now()`.
  */
 export type Sample = (
   operation: string,
@@ -58,14 +59,14 @@ interface Second {
 }
 
 const SECONDS = 20;
-/** The length of each list of a response, and the slow requests that are kept of each second. */
+/** The length of each list in a response. Also how many slow requests are kept for each second. */
 const ROWS = 10;
-/** A node keeps this many rows for the node that adds up all lists. */
+/** Each node reports this many rows to the node that adds up the lists of all nodes. */
 const NODE_ROWS = 100;
 const KEYS_PER_DOUBLING = 32;
 /**
- * The first distance of a second is the number of requests in the second before, divided by this
- * number.
+ * Each second begins with one sample per N requests. N is the number of requests in the second
+ * before, divided by this number.
  */
 const REQUESTS_PER_DISTANCE = 128;
 const KEYS_PER_REQUEST_MAX = 16;
@@ -78,12 +79,10 @@ const ALL_KEYS = { start: "", end: null };
 export class RequestSampler {
   /** The newest first. */
   readonly #seconds: Second[] = [{ busy: [], slow: [] }];
-  /**
-   * The number of requests until the next sample, and the mean of the distribution that it is from.
-   */
+  /** How many requests remain until the next sample. It is random, and `#distance` is its mean. */
   #countdown = 1;
   #distance = 1;
-  /** The distance at the start of this second, and the number of requests since. */
+  /** The `#distance` at the start of this second, and the number of requests since then. */
   #firstDistance = 1;
   #requests = 0;
 
@@ -110,11 +109,18 @@ export class RequestSampler {
     };
   }
 
-  /** Call when a replica closes: a new database with the same name has other users. */
+  /**
+   * Drops the samples of a database. Call it when a replica closes: otherwise, the users of a new
+   * database with the same name could see the keys of the old database.
+   */
   forget(database: string): void {
     for (const second of this.#seconds) {
-      second.busy = second.busy.filter((one) => one.database !== database);
-      second.slow = second.slow.filter((one) => one.database !== database);
+      second.busy = second.busy.filter((sample) =>
+        sample.database !== database
+      );
+      second.slow = second.slow.filter((sample) =>
+        sample.database !== database
+      );
     }
   }
 
@@ -194,11 +200,11 @@ export function joinTops(tops: readonly Top[]): Top {
     for (const row of tops.flatMap((top) => top[list])) sums.add(row);
     return sums.ranked();
   };
-  // `users/` says nothing if all its requests are for `users/ann/`.
-  const prefixes = ranked("prefixes").filter((one, _, all) =>
+  // Leave out a prefix such as `users/` if all its requests are for a longer one, `users/ann/`.
+  const prefixes = ranked("prefixes").filter((row, _, all) =>
     !all.some((other) =>
-      other !== one && total(other) === total(one) &&
-      other.database === one.database && other.key.startsWith(one.key)
+      other !== row && total(other) === total(row) &&
+      other.database === row.database && other.key.startsWith(row.key)
     )
   );
   return {
@@ -221,8 +227,8 @@ class Sums {
   }
 
   /**
-   * The first sample of a key counts as one request. Otherwise, a key that was used once could seem
-   * busy.
+   * Adds a sample, which stands for many requests. But the first sample of a key counts as one
+   * request: otherwise, a key that was used once and happened to be sampled would seem busy.
    */
   addSample(row: BusyKey): void {
     const once = { reads: Math.sign(row.reads), writes: Math.sign(row.writes) };
@@ -258,8 +264,8 @@ function rangeUsedBy(access: Access): KeyRange | null {
 }
 
 /**
- * A range with short bounds that contains the range, so that it never takes fewer permissions to
- * read.
+ * The range with its bounds cut to `KEY_BYTES_MAX`, to limit the memory of samples. The result
+ * contains the original range, so a user who may read the result may also read the original.
  */
 function bounded(range: KeyRange): KeyRange {
   // A slice of a string would keep the whole string in memory.

@@ -58,10 +58,13 @@ import { all } from "../../store/footprint.ts";
 const VERSIONS = [3, 2, 1];
 const SUPPORTED = "The server supports versions 1 to 3 of KV Connect";
 const DATA_PATH = "/v2/";
-/** Long, because a client whose clock is past the expiry time requests metadata in a tight loop. */
+/**
+ * How long a client may use the response to its metadata request. It is long, because a client
+ * whose clock is past the expiry time requests the metadata again in a tight loop.
+ */
 const METADATA_TTL_MS = 24 * 3_600_000;
 const METADATA_BYTES_MAX = 16 * 1024;
-/** The size of the body if the token is unknown. */
+/** The largest body of a request whose token this node doesn't know yet. */
 const UNVERIFIED_BYTES_MAX = 16 * 1024;
 /** How long a write waits for its result: much longer than an election. */
 const WRITE_WAIT_MS = 60_000;
@@ -113,7 +116,8 @@ export class KvConnect {
       const { id } = known ?? await this.#logIn(token);
       const { isSecure, admin } = this.#options;
       const version = versionFor(body);
-      // Relative, so that clients keep using their current address. Version 1 needs a full URL.
+      // The URL is relative, so that clients keep using their current address. Only version 1 of
+      // the protocol needs an absolute URL.
       const scheme = isSecure ? "https" : "http";
       const url = version > 1 ? "./v2" : `${scheme}://${request.authority}/v2`;
       return jsonResponse(200, {
@@ -254,7 +258,7 @@ function unauthorized(): RequestError {
 /** The newest version that the client supports. */
 function versionFor(body: Uint8Array): number {
   const supported = supportedVersions(body);
-  return VERSIONS.find((one) => supported.includes(one)) ??
+  return VERSIONS.find((version) => supported.includes(version)) ??
     refuse(`${SUPPORTED}, not ${supported}`);
 }
 
@@ -280,8 +284,9 @@ function checkHeaders(request: HttpRequest, database: Access): void {
   if (version !== null && version !== "2" && version !== "3") {
     refuse(SUPPORTED);
   }
-  // A database of the catalogue gets a new id in a restore, which running programs don't know.
-  // Their token is enough, because it is deleted with its database.
+  // Only a Deno KV database inside `default` must have the id that the client sends. A database of
+  // the catalogue gets a new id in a restore, which running programs don't know. There, the token
+  // is proof enough, because it is deleted together with its database.
   if (database.home !== DEFAULT || id?.toLowerCase() === database.id) return;
   refuse(`The token is for database ${database.id}`);
 }

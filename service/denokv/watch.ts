@@ -93,6 +93,8 @@ export class KeysWatch implements BodySource {
   #frame(): Uint8Array {
     const { service, caller, database } = this.#options;
     const keys = this.#keys.map((key) => {
+      // An expired key stays in the frames until the log deletes it. If it were hidden before, and
+      // a renewal were applied afterwards, no event would tell the client that the key is back.
       const entry = service.gate.get(keyAccess(key), { caller });
       const entryIfChanged = entry && fromEntry(entry, database);
       return { changed: true, entryIfChanged };

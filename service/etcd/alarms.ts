@@ -13,7 +13,7 @@ import type { EtcdContext } from "./handler.ts";
 
 export interface Alarm extends AlarmMember {
   readonly alarm: "nospace" | "corrupt";
-  /** Null if an administrator has raised it. */
+  /** Why the node has the alarm; null if an administrator has raised the alarm. */
   readonly cause: string | null;
 }
 
@@ -27,7 +27,8 @@ export function alarmsOf(
 ): Alarm[] {
   const { service, space, nodeId, memberId } = context;
   const alarms = new Map<string, Alarm>();
-  const add = (one: Alarm) => alarms.set(`${one.memberID} ${one.alarm}`, one);
+  const add = (alarm: Alarm) =>
+    alarms.set(`${alarm.memberID} ${alarm.alarm}`, alarm);
   const memberID = memberId(nodeId);
   for (const other of fullNodes) {
     if (other === nodeId) continue;
@@ -47,7 +48,11 @@ export function alarmsOf(
   return [...alarms.values()];
 }
 
-/** The data never quite reaches the quota, because the write that would exceed it fails. */
+/**
+ * The cause of the alarm NOSPACE if a database has nearly used up its quota of bytes; otherwise
+ * null. It leaves a margin, because the write that would exceed the quota fails, so the data never
+ * quite reaches the quota.
+ */
 function quotaProblem({ service, space, config }: EtcdContext): string | null {
   const { bytesMax } = service.quota;
   if (bytesMax === 0) return null;
@@ -76,7 +81,7 @@ export async function alarm(
     options,
   );
   const alarms = alarmsOf(context)
-    .filter((one) => type === "none" || one.alarm === type);
+    .filter(({ alarm }) => type === "none" || alarm === type);
   // As in etcd, the list has the alarms of all members.
   if (action === "get") return { alarms };
   const isKnown = action === "activate" || action === "deactivate";
@@ -89,7 +94,7 @@ export async function alarm(
     const text = `Unsupported action ${nameOf(action)} for the alarm ${kind}`;
     throw new DkvError("MALFORMED", text);
   }
-  const found = alarms.find((one) => one.memberID === memberID);
+  const found = alarms.find((alarm) => alarm.memberID === memberID);
   if (found === undefined) return { alarms: [] };
   if (found.cause !== null) {
     const text = `The alarm ${kind} ends only with its cause: ${found.cause}`;

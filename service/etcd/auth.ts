@@ -44,7 +44,10 @@ function changing<Request>(
 }
 
 /**
- * @throws {DkvError} MALFORMED if the request has only a hash: its cost would be up to the client.
+ * The password of a request. A hash from the client is refused, because the client would decide how
+ * long it takes to verify.
+ *
+ * @throws {DkvError} MALFORMED
  */
 function plainPassword(
   { password, hashedPassword }: etcd.AuthUserChangePasswordRequest,
@@ -67,7 +70,8 @@ export function serveAuth(context: EtcdContext): Served[] {
       async Authenticate({ name, password }, { admin }, { reader }) {
         const login = { name: toName(name), password, reader };
         const { token, caller } = await admin.authentication.logIn(login);
-        // The same cluster id and term as in the responses that follow.
+        // Take the header from the user's own database, so that it has the same cluster id and term
+        // as the responses that follow the login.
         const database = admin.knownUsers.databaseOf(login.name);
         const own = member.inDatabase!(database ?? DEFAULT);
         return { header: visibleTo(caller, own).header(), token };

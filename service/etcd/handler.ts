@@ -51,7 +51,10 @@ export interface EtcdOptions extends ApiOptions {
 /** The context of every handler of the etcd v3 API. */
 export interface EtcdContext extends EtcdOptions, UnaryContext {
   readonly inDatabase: ((name: string) => EtcdContext) | null;
-  /** Aborted with SHUTTING_DOWN when the node begins to stop. Its groups still take writes then. */
+  /**
+   * Aborted with SHUTTING_DOWN when the node begins to stop. The groups still take writes at that
+   * moment, so a call that waits for a lock can delete its key.
+   */
   readonly stopping: AbortSignal;
   /** The header of a response, by default with this node's current revision. */
   header(revision?: number): ResponseHeader;

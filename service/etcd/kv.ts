@@ -34,7 +34,7 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
       .then((encoded) => responseOf(encoded, context));
   },
 
-  /** From etcd 3.7. Unlike there, all options of `Range` work. */
+  /** A method of etcd 3.7. Unlike in etcd, it supports all options of `Range`. */
   async *RangeStream(request, context, options) {
     const call = { ...options, isStream: true };
     const response = await readRange(request, context, call);
@@ -105,7 +105,9 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
   },
 };
 
-/** The most frequent read needs none of the steps of a range, which would double its cost. */
+/**
+ * Reads a single key. This most frequent read skips the steps of a range, which double its cost.
+ */
 function readKey(
   { key, serializable }: RangeRequest,
   context: EtcdContext,
@@ -151,7 +153,10 @@ async function execute(
   return responseOf(encoded, context);
 }
 
-/** A large response can still fail after its handler has returned. */
+/**
+ * Converts the errors of a response's later pieces to etcd's statuses. A large response is read
+ * while it is sent, so it can fail after its handler has returned.
+ */
 function responseOf(encoded: Encoded, context: EtcdContext): EncodedResponse {
   return {
     encoded: mapErrors(encoded, (error) => {

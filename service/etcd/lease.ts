@@ -38,7 +38,7 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
         ...options,
         serializable: true,
       });
-      // etcd reports an alarm first.
+      // As in etcd, an alarm is reported before a TTL that is too large.
       const hasAlarm = admin.catalogue.alarms().length > 0;
       throw new EtcdError(hasAlarm ? "noSpace" : "leaseTtlTooLarge");
     }
@@ -108,7 +108,9 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
 };
 
 interface FoundLease extends LeaseInfo {
-  /** Encoded as parts of a `LeaseTimeToLiveResponse`. Empty unless the client has asked for them. */
+  /**
+   * Encoded as parts of a `LeaseTimeToLiveResponse`. Empty unless the client has asked for them.
+   */
   readonly keys: Pieces;
 }
 
@@ -148,8 +150,9 @@ async function readLeaseWithKeys(
 }
 
 /**
- * Catches the error for a missing lease. No lease has the id 0, but the response to that id needs a
- * permission, too.
+ * Returns a function for `catch` that turns the error for a missing lease into null. The lease id 0
+ * is invalid, and also counts as missing. Its error comes before any check of permissions, so the
+ * function checks that the caller may use the database.
  */
 function nullIfMissing(service: KeyValueService, options: CallOptions) {
   return async (error: unknown) => {

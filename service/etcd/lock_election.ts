@@ -50,7 +50,7 @@ import {
 const SESSION_TTL_MS = 60_000;
 /** How often that lease is renewed while the request waits. */
 const RENEW_MS = 20_000;
-/** The errors that a waiting call outlasts, and its pause after each. */
+/** After one of these errors, a waiting call doesn't fail, but pauses and tries again. */
 const TRANSIENT: readonly ErrorCode[] = [
   "NO_LEADER",
   "NOT_LEADER",
@@ -197,7 +197,7 @@ async function acquire(
   const isOwnLease = request.lease === 0n;
   const grant = { type: "grant", lease: 0n, ttlMs: SESSION_TTL_MS } as const;
   const { lease } = isOwnLease ? await service.write(grant, write) : request;
-  // If a renewal fails, the lease lasts for two more attempts.
+  // Ignore a renewal that fails: the lease lives long enough for two more attempts.
   const renew = () =>
     service.write({ type: "keepAlive", lease }, write).catch(() => {});
   const renewal = isOwnLease ? setInterval(renew, RENEW_MS) : undefined;

@@ -36,7 +36,9 @@ interface Entry extends Receiver {
   readonly progressNotify: boolean;
   /** As requested; 0 for changes from now on. */
   readonly fromRevision: number;
-  /** Where a client resumes that has got only the events. */
+  /**
+   * The revision at which the client would resume the watch, if it had received only its events.
+   */
   resumeRevision: number;
   /** True if nothing has been sent for this watch since the last progress interval began. */
   isQuiet: boolean;
@@ -44,7 +46,10 @@ interface Entry extends Receiver {
 
 /** How often a progress request checks whether all watches have caught up. */
 const PROGRESS_POLL_MS = 20;
-/** A watch that is opened this soon after another watch may deliver a write from in between. */
+/**
+ * Within this time after the node has caught up for a watch of the stream, it opens further watches
+ * without catching up again. Such a watch may deliver a write from that short time.
+ */
 const READY_MS = 50;
 /** How many ids of compacted watches a stream remembers. */
 const ENDED_IDS_MAX = 10_000;
@@ -61,7 +66,8 @@ const REFUSALS: Readonly<Partial<Record<ErrorCode, string>>> = {
 const DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream";
 
 /**
- * etcd's client for Go gives up a watch after "no leader", and resumes it after "leader changed".
+ * Turns NO_LEADER into etcd's error "leader changed", unless the client has required a leader.
+ * etcd's client for Go gives up a watch after "no leader", but resumes it after "leader changed".
  */
 export function resumable(error: unknown): unknown {
   const isResumed = hasCode(error, "NO_LEADER") &&
@@ -150,7 +156,9 @@ class EtcdWatchStream {
   /** Ends the stream with an error. */
   fail(error: unknown): void {
     if (this.#isStopped) return;
-    // A client that requires a leader gives up only when its new stream finds none either.
+    // Send "no leader", which makes the client give up, only on a stream without watches. A client
+    // that requires a leader thus first resumes its watches on a new stream, perhaps at another
+    // node.
     const givesUp = hasCode(error, "NO_LEADER") && this.#watches.size === 0 &&
       this.#requiresLeader;
     const reason = givesUp ? new EtcdError("NO_LEADER") : resumable(error);
@@ -163,7 +171,9 @@ class EtcdWatchStream {
     if (fromRevision < 0) {
       return this.#refuse(new EtcdError("REVISION_COMPACTED").message);
     }
-    const unknown = request.filters.find((one) => typeof one === "number");
+    const unknown = request.filters.find((filter) =>
+      typeof filter === "number"
+    );
     if (unknown !== undefined) {
       return this.#refuse(`Unknown watch filter: ${unknown}`);
     }
@@ -234,7 +244,8 @@ class EtcdWatchStream {
       },
       progressed: (revision) => {
         // etcd sends no progress that a client didn't ask for, and programs may take it for a
-        // change. So only a watch that would otherwise end at its next reconnect gets it.
+        // change. So an unrequested report goes only to a watch that needs it: after a reconnect,
+        // its client would resume at a revision that has been compacted.
         const { resumeRevision } = this.#watches.get(watchId)!;
         const isNeeded = request.progressNotify ||
           this.#context.service.hasOutlivedHistory(range, resumeRevision);

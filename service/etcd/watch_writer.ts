@@ -36,7 +36,8 @@ export interface Receiver {
   readonly watch: Watch;
   readonly fragment: boolean;
   /**
-   * Of a large revision without `fragment`: the encoded size of the events that are not sent yet.
+   * Set while a revision that arrives in several parts must go out as one message. `bytes` is the
+   * encoded size of its events: it grows while they are measured, and shrinks while they are sent.
    */
   large?: { bytes: number; isMeasured: boolean } | undefined;
 }
@@ -49,7 +50,7 @@ export class WatchWriter {
   readonly #fail: (error: Error) => void;
   /** The watch whose revision is partly sent. */
   #sending: Receiver | null = null;
-  /** What waits for the end of that revision. */
+  /** The actions that wait until that revision has been sent completely. */
   readonly #held: (() => void)[] = [];
 
   constructor(
@@ -135,7 +136,8 @@ export class WatchWriter {
       : [];
     const messageBytes = lengthOf(head) + large.bytes;
     large.bytes -= lengthOf(pieces);
-    // A compaction in between takes the previous entries away.
+    // The second pass can differ from the first: a compaction in between removes the previous
+    // entries from the events. The announced size is then wrong, so the stream must end.
     const hasChanged = large.bytes < 0 || !hasMore && large.bytes > 0;
     if (hasChanged || messageBytes > GRPC_MESSAGE_BYTES_MAX) {
       this.#fail(hasChanged ? interrupted() : tooLarge(messageBytes));

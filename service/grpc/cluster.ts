@@ -38,7 +38,7 @@ import type { CallProxy, OwnCall } from "../server/proxy.ts";
 
 type Handlers = HandlersOf<typeof CLUSTER_METHODS, Context>;
 
-/** A node that takes longer is reported as missing. */
+/** How long `Top` waits for the samples of another node. A slower node is reported as missing. */
 const TOP_TIMEOUT_MS = 1500;
 
 const { header: _, ...EMPTY_STATUS } = readStatusResponse(new Reader(NO_BYTES));
@@ -55,8 +55,8 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
     { caller, reader: { info: { database: name, credentials } } },
   ) {
     const all = await status(name);
-    const mayUse = (one = DEFAULT) =>
-      admin.authentication.mayUse(credentials, one);
+    const mayUse = (database = DEFAULT) =>
+      admin.authentication.mayUse(credentials, database);
     if (mayUse(name) && service.admission.isAllowed({ type: "look" }, caller)) {
       return {
         ...all,
@@ -98,20 +98,24 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
     const steps = () => sampler.top((use) => admin.mayRead(caller, use));
     const own = await service.readQueue.runSteps(steps, options);
     if (onlyThisNode) return { ...own, missingNodes: [] };
-    const others = members.filter((one) =>
-      one.isStarted && one.nodeId !== nodeId
+    const others = members.filter((member) =>
+      member.isStarted && member.nodeId !== nodeId
     );
     const tops = await Promise.all(
       others.map((member) => topOf(member, { ...context, caller })),
     );
     return {
       ...joinTops([own, ...tops.filter((top) => top !== null)]),
-      missingNodes: others.flatMap((one, at) => tops[at] ? [] : one.nodeId),
+      missingNodes: others.flatMap((member, at) =>
+        tops[at] ? [] : member.nodeId
+      ),
     };
   },
 
   async *Backup(request, { backups }, call) {
-    const cursors = new Map(request.cursors.map((one) => [one.group, one]));
+    const cursors = new Map(
+      request.cursors.map((cursor) => [cursor.group, cursor]),
+    );
     for await (const data of backups.read({ ...request, cursors }, call)) {
       yield { encoded: encodeBackupResponse(data) };
     }
@@ -192,10 +196,10 @@ async function changeMembers(
     await admin.changeMember(nodeId, { type: "remove" }, options);
     return { nodeOptions: [], httpPort: 0, httpHosts: [] };
   } else throw new DkvError("MALFORMED", "The request changes nothing");
-  // A node that etcd's API has invited by its address has no id yet.
+  // List only the members with an id: a node that etcd's API has invited by its address has none.
   const nodes = admin.membership.list()
-    .filter((one) => one.address !== null && isName(one.nodeId))
-    .map((one) => `${one.nodeId}=${one.address}`);
+    .filter((member) => member.address !== null && isName(member.nodeId))
+    .map((member) => `${member.nodeId}=${member.address}`);
   return {
     nodeOptions: [`--nodes=${nodes}`, ...sharedOptions(config)],
     httpPort: nodeOf(config, ownId).listenHttp?.port ?? 0,
@@ -213,7 +217,7 @@ function checkId(nodeId: string): void {
 
 /** The options of `dkv node` for the parts of the configuration that all nodes have in common. */
 function sharedOptions(config: Config): string[] {
-  // No option replaces `kvConnect`.
+  // The limits of Deno KV have no option on the command line, so changed ones need a file.
   const needsFile = changed(config.denoKvLimits, DENO_KV_LIMITS).length > 0;
   const values = {
     cluster: config.cluster,

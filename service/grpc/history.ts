@@ -38,7 +38,10 @@ import { checkRange } from "./requests.ts";
 import type { TimelineView, Views } from "../../cluster/group/views.ts";
 import type { View } from "../../store/reads/view.ts";
 
-/** A revert needs fewer than the lowest `transactionOperationsMax`. */
+/**
+ * The most keys or versions on a page. A revert makes one transaction of a page, so this must be
+ * below the lowest possible setting of `transactionOperationsMax`.
+ */
 const PAGE_KEYS = 100;
 /** Finding the time of a version takes about a millisecond. */
 const VERSIONS_PER_STEP = 4;
@@ -87,7 +90,10 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
   async Diff(request, { service }, options) {
     const page = await differences(service, request, options);
     const marked = page.differences
-      .map((one) => ({ ...one, mayRevert: mayUndo(service, one, options) }));
+      .map((difference) => ({
+        ...difference,
+        mayRevert: mayUndo(service, difference, options),
+      }));
     return { ...page, ...page.counts, differences: marked };
   },
 
@@ -117,7 +123,7 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
 };
 
 /**
- * `timeMs` 0 means now.
+ * Finds the revision that was current at the Unix time `timeMs`; 0 means now.
  *
  * @throws {DkvError} REVISION_COMPACTED if the history doesn't reach back that far;
  *   REVISION_FUTURE; TIME_AMBIGUOUS
@@ -172,14 +178,19 @@ export function* locateSteps(
   );
 }
 
-/** 0 if the entry with this revision has been removed from the timeline. */
+/** The Unix time of a revision; 0 if its log entry has been removed from the timeline. */
 function timeOf(timeline: TimelineView, revision: number): number {
-  const { before, after } = timeline.search((one) => one.revision >= revision);
+  const { before, after } = timeline.search((point) =>
+    point.revision >= revision
+  );
   const isKnown = after?.appliedIndex === (before?.appliedIndex ?? 0) + 1;
   return isKnown ? after.wallTimeMs : 0;
 }
 
-/** The parts are in steady time, so a jump of the clocks leaves no gap. */
+/**
+ * Divides a period into equal parts, and counts the keys of the range that changed in each. It
+ * measures time without the jumps of the clocks (`store/eras.ts`), so that a jump leaves no gap.
+ */
 function* densitySteps(
   { history, timeline }: Views,
   { range, fromMs, untilMs }: api.DensityRequest,
@@ -188,7 +199,9 @@ function* densitySteps(
   const bounds: number[] = [];
   for (let at = 0; at <= DENSITY_PARTS; at++) {
     const timeMs = fromMs + (untilMs - fromMs) * at / DENSITY_PARTS - shiftMs;
-    const { before, after } = timeline.search((one) => steadyMs(one) > timeMs);
+    const { before, after } = timeline.search((point) =>
+      steadyMs(point) > timeMs
+    );
     bounds.push(Math.max(compactRevision, (before ?? after)?.revision ?? 0));
     if (at % VERSIONS_PER_STEP === 0) yield;
   }
@@ -226,7 +239,10 @@ function differences(
   checkRevision(query.toRevision);
   const limit = countOnly ? 0 : PAGE_KEYS;
   const bytesOf = ({ differences }: DiffPage) =>
-    differences.reduce((sum, one) => sum + differenceBytes(one), 0);
+    differences.reduce(
+      (sum, difference) => sum + differenceBytes(difference),
+      0,
+    );
   return service.reads.read(
     { type: "read", range: query.range },
     { ...options, bytesOf },
@@ -237,25 +253,31 @@ function differences(
 /** Whether a revert would undo a difference, if the key hasn't changed since. */
 function mayUndo(
   service: KeyValueService,
-  one: Difference,
+  difference: Difference,
   { caller }: CallOptions,
 ): boolean {
-  if (!mayRevert(one, service.wallMs)) return false;
-  // A larger difference has a page of its own, and a page of smaller differences always fits.
-  if (differenceBytes(one) <= PAGE_BYTES) return true;
-  const request = undoing([one], undo);
+  if (!mayRevert(difference, service.wallMs)) return false;
+  // The undoing write must fit into a request. A page of small differences always does. A larger
+  // difference has a page of its own, so its size alone decides.
+  if (differenceBytes(difference) <= PAGE_BYTES) return true;
+  const request = undoing([difference], undo);
   const command = { origin: 0, id: 0, writeId: null, caller, request };
   const bytes = encodeCommand(command).length + COMMAND_IDS_BYTES;
   return bytes <= service.settings.requestBytesMax;
 }
 
-/** A dry run makes the same comparisons without the operations, so it is a read. */
+/**
+ * Undoes the differences of one page in one transaction. A dry run makes the same comparisons
+ * without the operations, so it is only a read.
+ */
 async function undoAll(
   service: KeyValueService,
   { some, range, dryRun }: api.RevertRequest & { some: readonly Difference[] },
   options: CallOptions,
 ): Promise<Omit<api.RevertResponse, "next">> {
-  const wanted = some.filter((one) => mayUndo(service, one, options));
+  const wanted = some.filter((difference) =>
+    mayUndo(service, difference, options)
+  );
   let request = undoing(wanted, undo);
   if (dryRun) {
     const footprint = checkRequest(request, service.settings);
@@ -280,30 +302,34 @@ async function undoAll(
 }
 
 /**
- * Of keys that have changed since `to`, a key that equals `from` again doesn't count as a conflict.
+ * Counts the conflicts among the keys that a revert has left alone because they have changed since
+ * `to`. A key that already equals `from` again is no conflict.
  */
 function* countConflicts(
   keys: View,
   changed: readonly Difference[],
 ): Steps<number> {
   let conflicts = 0;
-  for (const one of changed) {
-    const now = keys.get(one.key);
-    if (!isSame(now, one.from)) conflicts++;
+  for (const difference of changed) {
+    const now = keys.get(difference.key);
+    if (!isSame(now, difference.from)) conflicts++;
     if (now !== null && entryBytes(now) > PAGE_BYTES / PAGE_KEYS) yield;
   }
   return conflicts;
 }
 
-/** Each key has a transaction of its own inside one write, whose result a retry gets again. */
+/**
+ * One write with a nested transaction for each key, which runs only if that key is unchanged. So a
+ * conflict stops only its own key, and a retry of the write gets all results again.
+ */
 function undoing(
   some: readonly Difference[],
-  operationsOf: (one: Difference) => Operation[],
+  operationsOf: (difference: Difference) => Operation[],
 ): TransactRequest {
-  const then = some.map((one): Operation => ({
+  const then = some.map((difference): Operation => ({
     type: "transact",
-    compares: [unchanged(one)],
-    then: operationsOf(one),
+    compares: [unchanged(difference)],
+    then: operationsOf(difference),
     else: [],
   }));
   return { type: "transact", compares: [], then, else: [] };

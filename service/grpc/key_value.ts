@@ -149,7 +149,7 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
     service.maintenance.compact(request, options),
 
   async Restore(request, { admin, service }, options) {
-    // Decoding takes time, so the permission comes first.
+    // Check the permission first: decoding a large step takes time, which strangers must not get.
     await admin.authorize("restore a backup", options);
     const reader = new Reader(request.step, "The step of the restore");
     const step = readRestoreStep(reader.strict());
@@ -182,7 +182,10 @@ function leaseResponse({ lease, ttlMs, remainingMs }: LeaseInfo, keys: Key[]) {
   return { lease, grantedTtlMs: ttlMs, remainingMs, keys };
 }
 
-/** Moves the write id from a request to its command. */
+/**
+ * Makes a unary write. The store expects the write id next to the request, not in it, so this moves
+ * the id from the request to the options.
+ */
 function write<Some extends Request & { writeId?: WriteId | undefined }>(
   request: Some,
   service: KeyValueService,

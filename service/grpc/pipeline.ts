@@ -58,7 +58,7 @@ export type PipelineContext = Pick<
 interface Sender {
   readonly stream: PipelineStream;
   readonly client: string;
-  /** {@linkcode sessionOf} the client. */
+  /** The name under which the store remembers the client's writes: see {@linkcode sessionOf}. */
   readonly session: string;
   readonly doneBelow: number;
   /** When the request arrived. */
@@ -110,10 +110,12 @@ interface PendingGet extends RunningOperation {
   readonly timeoutMs: number | null;
 }
 
-/** A get is among the writes if it runs in the log. */
+/** The types of writes include "get": a get that must follow a write goes through the log. */
 type WriteType = RunningOperation["type"];
 
-/** There may be thousands of these, so each is a single object without a promise. */
+/**
+ * A write that has been proposed. There may be thousands, so each is one object without a promise.
+ */
 class PendingWrite implements RunningOperation, WriteWaiter {
   readonly id: OperationId;
   readonly bytes: number;
@@ -156,7 +158,7 @@ class PipelineStream {
   readonly #writer: ResponseWriter<PipelineResponse>;
   /** Operations without a result, or whose result has not been sent. */
   #inFlight = 0;
-  /** Bytes of their requests, then of their results. */
+  /** The bytes of these operations: each counts with its request, and later with its result. */
   #inFlightBytes = 0;
   #results: PendingResult[] = [];
   #resultBytes = 0;
@@ -195,8 +197,8 @@ class PipelineStream {
       return this.fail(this.#context.toError(error));
     }
     const gets: PendingGet[] = [];
-    // One error for all operations: an unauthenticated client sends them faster than the node could
-    // serve them.
+    // If the client hasn't logged in, all its operations share one error. Creating an error for
+    // each would take the node longer than it takes the client to send them.
     const refusal = service.admission.refusalOfUnauthenticated(this.caller);
     for (const [at, operation] of request.operations.entries()) {
       if (this.#inFlight >= IN_FLIGHT_HARD_MAX) {
@@ -223,8 +225,9 @@ class PipelineStream {
   }
 
   /**
-   * Sends an error per operation if possible, because a failed stream leaves their outcomes
-   * unknown.
+   * Refuses a request that is too large or can't be decoded. If the ids of its operations can be
+   * read, each gets the error, and the client knows that they had no effect. Otherwise, the stream
+   * fails, which leaves the outcomes of all its operations unknown.
    */
   refuse({ error, undecoded }: InvalidRequest): void {
     const ids = undecoded && readOperationIds(undecoded, error);
@@ -261,8 +264,9 @@ class PipelineStream {
   /** Called once the outcome of a write is known. */
   settle(write: PendingWrite, outcome: Result | Error): void {
     const { id, type } = write;
-    // A get in the log is a transaction. A client that reuses a sequence number gets another
-    // result.
+    // A get that went through the log was wrapped in a transaction, so unwrap its result. The
+    // outcome may also have another type than the write: a client that reuses a sequence number
+    // gets the result of the earlier write. `expectResult` turns that into an error.
     const isGet = type === "get" && "results" in outcome;
     const result = expectResult(isGet && outcome.results[0] || outcome, type);
     if (result instanceof Error) return this.#fail(write, result);
@@ -330,7 +334,11 @@ class PipelineStream {
     return null;
   }
 
-  /** A client that doesn't read its results gets no statement, and repeats its get. */
+  /**
+   * Tells the client this replica's term and leader, which confirms a get that the client has sent
+   * to the leader at the same time. A client with too many unread results gets no response, and
+   * repeats its get in the usual way.
+   */
   #witness(id: OperationId, refusal: DkvError | null): void {
     const { admission, statement } = this.#context.service;
     if (refusal !== null || this.#inFlight >= LIMITS.pipelineInFlightMax) {
@@ -389,7 +397,10 @@ class PipelineStream {
     this.#gets.splice(0, next);
   }
 
-  /** Counts each result before the next one is read, because many reads become ready together. */
+  /**
+   * Runs one get. It checks the limits of memory for each get anew, because many gets become ready
+   * together, and each result may be large.
+   */
   #runGet(read: PendingGet, confirmedBy?: string): void {
     try {
       const refusal = this.#bytesRefusal() ?? this.#nodeRefusal();

@@ -58,7 +58,8 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
           }
           yield;
         }
-        // An empty list would claim that there are no queues.
+        // The list leaves out the queues that the caller may not read. If none is left, an empty
+        // list would claim that there are no queues, so report a missing permission instead.
         if (queues.length === 0 && request.start === "") {
           const { prefix } = request;
           const all = queuePartsOf(prefix) ? prefix : `${prefix}queue:`;
@@ -113,7 +114,7 @@ function inspect<Result>(
 }
 
 function bytesOf(messages: readonly api.QueueMessage[]): number {
-  return messages.reduce((sum, one) => sum + messageBytes(one), 0);
+  return messages.reduce((sum, message) => sum + messageBytes(message), 0);
 }
 
 /** One call of `Listen`. */
@@ -125,11 +126,14 @@ class ListenerStream implements Disposable {
   /** Tells this stream from other streams of the same listener. */
   readonly #id = randomInt(1, 2 ** 48);
   readonly #watches = new DisposableStack();
-  /** The revisions of the running keys whose messages are still to be sent, the oldest first. */
+  /**
+   * The messages that the store has given to the listener, and that this stream hasn't sent yet,
+   * the oldest first. Each is the key of a running message, with the revision of its delivery.
+   */
   readonly #unsent = new Map<Key, number>();
-  /** The delivery of the last message that was sent. */
+  /** The revision at which the last message that was sent had been given to the listener. */
   #sentThrough = 0;
-  /** Null once the stream should end without an error. */
+  /** Undefined while the stream goes on. Then the error that ends it, or null for a normal end. */
   #end: DkvError | null | undefined;
   /** True if the store may have this stream's listener. */
   #mayBeListening = false;
@@ -266,8 +270,8 @@ class ListenerStream implements Disposable {
   }
 
   /**
-   * Keeps further messages from a program that may be dead. If that fails, the end of its lease
-   * frees them.
+   * Pauses the listener, so that the store gives no further messages to a program that may be dead.
+   * If that write fails, the messages become free when the listener's lease ends.
    */
   [Symbol.dispose](): void {
     this.#watches.dispose();

@@ -20,7 +20,7 @@ import { checkRange } from "./requests.ts";
 import { printable } from "../../store/operations/validate.ts";
 
 const CHANGE_USERS = { type: "administer", action: "change users" } as const;
-/** As in etcd. */
+/** As in etcd, this end of a permission's range means that the range has no upper bound. */
 const NO_UPPER_BOUND = "\0";
 
 /** The handlers of `kvstore.v1.Users`. */
@@ -38,7 +38,7 @@ export const USERS: HandlersOf<typeof api.USERS_METHODS, Context> = {
     if (change.type === "setPassword") {
       const users = await admin.users(CHANGE_USERS, options);
       if (!users.mayGetPassword(change.user)) {
-        // etcd reports success, and changes nothing.
+        // Refuse this change. etcd would report success, but change nothing.
         const user = fromName(change.user);
         throw new DkvError(
           "MALFORMED",
@@ -93,7 +93,10 @@ function describeUser(
   };
 }
 
-/** Without certificates, nobody could log in any more if root had no password. etcd allows that. */
+/**
+ * Throws unless root has a password. In a cluster without certificates, nobody could administer the
+ * cluster once authentication is enabled. etcd has no such check.
+ */
 function checkRootPassword(users: UserDirectory): void {
   if (users.tokenSecret !== "" || users.passwordOf("root") !== null) return;
   const action = users.rolesOf("root") === null ? "add" : "password";
@@ -177,7 +180,7 @@ function toPermission(permission: api.Permission | null): Permission {
   return { access, key, rangeEnd, database: toDatabase(database) };
 }
 
-/** Undefined stands for `default`. */
+/** A database as a stored permission names it: undefined stands for `default`. */
 function toDatabase(name: string): string | undefined {
   return name === "" || name === DEFAULT ? undefined : toName(name);
 }

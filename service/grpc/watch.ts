@@ -134,7 +134,8 @@ class WatchStream {
       if (this.#watches.get(watchId)?.confirm !== confirm) return;
       const isCurrent = (watch.progress() ?? -1) >= service.revision;
       const wallMs = Math.floor(service.wallMs) || Date.now();
-      // The client's next watch then needn't read the same history again.
+      // Tell the client how far the watch has come, so that its next watch can start there instead
+      // of reading the same history again.
       if (isCurrent && request.andConfirm) progressed(service.revision);
       this.#write(watchId, { type: "confirmed", isCurrent, wallMs });
     };
@@ -200,9 +201,13 @@ class WatchStream {
   }
 }
 
-/** Ids of groups are never reused, so a database that is created again gets another one. */
+/**
+ * Identifies the history to which a watch's revisions belong, so that a client doesn't resume a
+ * watch in another history. Ids of groups are never reused, so a database that is deleted and
+ * created again gets another id.
+ */
 function historyIdOf({ service, admin }: Context): string {
-  // A new group doesn't know the id of the cluster yet.
+  // Ask the group `default`: a new group doesn't know the id of the cluster yet.
   const { clusterId } = admin;
   return clusterId + (service.groupId === DEFAULT ? "" : service.groupId);
 }

@@ -52,7 +52,8 @@ export interface TreeQuery {
   /** The `next` of the previous page; empty for the first. */
   readonly start: Key;
   /**
-   * Unless empty: find keys at any depth that contain this after the prefix, instead of one level.
+   * If this isn't empty, the page has the keys at any depth that contain it after the prefix,
+   * instead of one level of the tree.
    */
   readonly search: Key;
 }
@@ -65,18 +66,21 @@ export interface TreePage {
 
 const PAGE_NODES = 200;
 const SAMPLE_KEYS = 64;
-/** In the worst case, a search compares each byte of a key with each byte of its text. */
+/**
+ * A search looks at only this many bytes of each key. In the worst case, it compares each of them
+ * with each byte of the searched text.
+ */
 const SEARCHED_BYTES_MAX = 2048;
 /**
- * Comparing this many bytes takes as long as visiting a key. Decoding a byte costs many
- * comparisons.
+ * The units of work. Comparing `BYTES_PER_VISIT` bytes takes as long as visiting one key. Decoding
+ * a byte of a key, to find its folder, takes as long as `DECODING_COST` comparisons.
  */
 const BYTES_PER_VISIT = 1024;
 const DECODING_COST = 64;
 /** One call visits about this many keys at most, because other long reads wait for it. */
 export const VISITED_KEYS_MAX = 100_000;
 
-/** {@linkcode folderRange} as the store takes it. */
+/** The range of the keys in a folder: {@linkcode folderRange}, with null for no upper bound. */
 export function rangeBelow(prefix: Key): KeyRange {
   const { start, end } = folderRange(prefix);
   return { start, end: end || null };
@@ -94,7 +98,7 @@ export function* browse(
   const nodes: TreeNode[] = [];
   let rest = from(start > first ? start : first);
   let bytes = 0;
-  /** In units of visiting one short key. */
+  /** The work so far, in units of visiting one short key. */
   let work = 0;
   let stepEnd = KEYS_PER_STEP;
   const isFull = () =>
@@ -151,8 +155,9 @@ function* folderNode(view: View, key: Key): Steps<TreeNode> {
 const CANDIDATES_MAX = 1000;
 
 /**
- * The locks of both APIs whose names have a prefix. With `more`, there are too many candidates, and
- * any may be missing.
+ * The locks whose names begin with `prefix`, of dkv's API and of etcd's, each with its candidates
+ * in order. `more` is true if the search has stopped at its limit. It visits the keys in no order,
+ * so any candidate may be missing then, even the holder of a lock.
  */
 export function* findLocks(
   view: View,

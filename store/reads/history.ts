@@ -52,7 +52,10 @@ export interface DiffPage {
   readonly next: Key;
 }
 
-/** Counting reads the values of this many steps at most. */
+/**
+ * A call ends after this many steps. That bounds a call that only counts, and so never fills a
+ * page.
+ */
 const STEPS_MAX = VISITED_KEYS_MAX / KEYS_PER_STEP;
 /** Reading a key from disk takes about as long as copying this many bytes. */
 const READ_COST_BYTES = 512;
@@ -83,7 +86,8 @@ export class HistoryView {
     while (at >= Math.max(1, this.#store().compactRevision)) {
       const revision = this.#store().keyHistory.revisionAt(key, at);
       const entry = this.#store().get(key, at);
-      // Some replicas have already removed a compacted delete, so none reports it.
+      // A delete before the compact revision is not reported. Some replicas have already removed
+      // its row, and all replicas must give the same result.
       if (
         entry === null && revision < Math.max(1, this.#store().compactRevision)
       ) {
@@ -95,16 +99,17 @@ export class HistoryView {
   }
 
   /**
-   * The last revision up to `revision` that has changed a range; 0 if the state before it is
-   * compacted. It bisects, because the index skips the keys without a change since some revision, and
-   * can stop at the first one that has one.
+   * The last revision up to `revision` that has changed a key of the range; 0 if the state before
+   * that change is compacted. It is a binary search over the revisions. Each probe is cheap,
+   * because the key index skips the keys that haven't changed since the probed revision, and the
+   * probe ends with the first change that it finds.
    */
   *lastChange(
     { range, revision }: { range: KeyRange; revision: number },
   ): Steps<number> {
     const through = this.#store().ranges.pointOf(revision).revision;
     const oldest = Math.max(1, this.#store().compactRevision);
-    // The result is between these, or else `low` stays `oldest`.
+    // The result is at least `low` and at most `high`. If `low` stays `oldest`, there is none.
     let [low, high] = [oldest, through];
     while (low < high) {
       const after = Math.floor((low + high) / 2);
@@ -127,14 +132,15 @@ export class HistoryView {
   }
 
   /**
-   * For each two neighbours among rising revisions, how many keys of a range have changed between
-   * them.
+   * Counts the changed keys of a range in consecutive periods. `bounds` are rising revisions, and
+   * element `i` of the result counts the keys that changed after `bounds[i]`, up to `bounds[i +
+   * 1]`.
    */
   *countChanges(
     { range, bounds }: { range: KeyRange; bounds: readonly number[] },
   ): Steps<number[]> {
     const counts = bounds.slice(1).fill(0);
-    // A busy key takes a search for each count.
+    // A step visits fewer keys than usual: a key that changes often takes one search per period.
     const options = { after: bounds[0]!, keysMax: KEYS_PER_STEP / 4 };
     for (let rest: KeyRange | null = range; rest; yield) {
       rest = this.#store().keyHistory.visitChanged(
@@ -154,8 +160,8 @@ export class HistoryView {
   }
 
   /**
-   * Finds the keys that aren't {@linkcode isSame} at both revisions. A page with several keys has at
-   * most `PAGE_BYTES`.
+   * Finds the keys that aren't {@linkcode isSame} at both revisions. A page with several keys has
+   * at most `PAGE_BYTES`.
    *
    * @throws {DkvError} REVISION_COMPACTED, REVISION_FUTURE
    */
@@ -176,24 +182,26 @@ export class HistoryView {
       });
       for (const key of part.keys) {
         if (steps >= STEPS_MAX) return page(key);
-        const one = {
+        const difference = {
           key,
           from: this.#store().get(key, from),
           to: this.#store().get(key, toRevision),
         };
-        const bytes = differenceBytes(one);
-        if (!isSame(one.from, one.to)) {
+        const bytes = differenceBytes(difference);
+        if (!isSame(difference.from, difference.to)) {
           if (query.limit > 0) {
             pageBytes += bytes;
             const isFull = differences.length === query.limit ||
               differences.length > 0 && pageBytes > PAGE_BYTES;
             if (isFull) return page(key);
             differences.push({
-              ...one,
-              from: this.#withLastDeadline(one.from),
+              ...difference,
+              from: this.#withLastDeadline(difference.from),
             });
           }
-          counts[!one.from ? "created" : one.to ? "changed" : "deleted"]++;
+          counts[
+            !difference.from ? "created" : difference.to ? "changed" : "deleted"
+          ]++;
         }
         if ((stepBytes += bytes + READ_COST_BYTES) < PAGE_BYTES) continue;
         stepBytes = 0;
@@ -226,8 +234,8 @@ export function isSame(a: StoredEntry | null, b: StoredEntry | null): boolean {
 }
 
 /**
- * False if going back to `from` would do harm: a key with a lease belongs to a running program,
- * such as the holder of a lock, and a key whose TTL has ended since must stay gone.
+ * False if going back to `from` would do harm. A key with a lease belongs to a running program,
+ * such as the holder of a lock. And a key whose TTL has ended by `wallMs` must stay deleted.
  */
 export function mayRevert({ from, to }: Difference, wallMs: number): boolean {
   const lease = from?.lease ?? 0n;

@@ -27,14 +27,14 @@ import {
 import { ENTRY_OVERHEAD_BYTES } from "../result.ts";
 import { sortInSteps } from "./sort.ts";
 
-/** Reading this many keys takes some milliseconds if their rows are far apart. */
+/** A step of a read visits this many keys, which takes some milliseconds at worst. */
 export const KEYS_PER_STEP = 1000;
 /** A page ends with the entry that reaches this size. */
 export const PAGE_BYTES = 256 * 1024;
 /** The memory of a string in an array, besides its characters. */
 const STRING_BYTES = 24;
 
-/** The part of the store that ranges are read from. */
+/** What ranges are read from: a view, or the store itself inside a command. */
 export type RangeSource = Pick<
   Mvcc,
   "pointOf" | "scan" | "metaAt" | "countIfCurrent" | "values"
@@ -60,12 +60,18 @@ export type SizeOf = (meta: EntryMeta, valueBytes: number) => number;
  * rows of their revision have been removed, which `RowRemoval.pin` prevents.
  */
 export class RangeReader {
-  /** Becomes true one step before the reader begins to sort more keys than fit a step. */
+  /**
+   * Becomes true one step before the reader begins a large sort, which holds its keys in memory.
+   * The caller can then delay the next step until there is memory for the sort.
+   */
   isSortingMany = false;
-  /** The approximate memory of the keys that the selections keep. */
+  /** The approximate memory of the sorted keys, which stay until the response has been sent. */
   sortedKeyBytes = 0;
   #sortedKeys = 0;
-  /** What `select` has found. Null once the reader has had to wait. */
+  /**
+   * The entries that `select` has found for each query, so that a small read needn't search the
+   * index again for its pages. Null after {@linkcode forget}.
+   */
   #selected: Map<RangeQuery, EntryMeta[]> | null = new Map();
   readonly #source: () => RangeSource;
   readonly #keysPerStep: number;
@@ -92,7 +98,7 @@ export class RangeReader {
     let found = 0;
     let bytes = 0;
     this.#selected?.set(query, []);
-    // One more than the limit shows that entries were left out.
+    // Look for one entry more than the limit: if it exists, entries were left out.
     for (const some of metas(wanted + 1)) {
       const selected = this.#selected?.get(query);
       for (const meta of some) {
@@ -116,7 +122,10 @@ export class RangeReader {
     return this.#read(this.#scan(query, max), query);
   }
 
-  /** Call before the reader waits: thousands of waiting reads must not keep their entries. */
+  /**
+   * Drops the entries that `select` has found; `pages` then searches for them again. Call it before
+   * the read waits, or thousands of waiting reads would keep their entries in memory.
+   */
   forget(): void {
     this.#selected = null;
   }
@@ -148,7 +157,8 @@ export class RangeReader {
     const reverse = operation.sortTarget === "key" &&
       operation.sortOrder === "descend";
     let rest: KeyRange | null = operation.range;
-    // Usually the first keys are the result. Further steps are for deleted and filtered ones.
+    // Begin with no more keys than are wanted, which is usually enough. If some of them are deleted
+    // or filtered out, visit ever more keys at once.
     let keysMax = Math.min(max, this.#keysPerStep);
     for (let left = max; left > 0 && rest !== null;) {
       const part = this.#source().scan(rest, { at, keysMax, reverse });
@@ -162,7 +172,7 @@ export class RangeReader {
     }
   }
 
-  /** The entries of the first `max` keys. */
+  /** Looks up the first `max` of these keys, in their order, one part per step. */
   *#look(
     { at }: RangeQuery,
     { keys, max }: { keys: readonly Key[]; max: number },
@@ -208,7 +218,10 @@ export class RangeReader {
     return sorted.map(({ key }) => key);
   }
 
-  /** Not a generator, which would keep its last values in memory while the response waits. */
+  /**
+   * Reads the values of entries, page by page. It is not a generator, because a suspended generator
+   * would keep the values of its last page in memory while the response waits for the client.
+   */
   #read(
     parts: Iterable<EntryMeta[]>,
     { at, operation: { keysOnly } }: RangeQuery,

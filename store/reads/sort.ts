@@ -21,7 +21,10 @@ export interface SortOptions<Item> {
   readonly ranksOf: (items: readonly Item[]) => readonly Rank[];
 }
 
-/** Its multiples spread pivots evenly without random numbers. */
+/**
+ * Chooses the pivots. The store must not use random numbers, and the fractional parts of the
+ * multiples of this ratio are spread evenly between 0 and 1.
+ */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
 /** Returns the first items in the order of their ranks. Equal ones keep their order. */
@@ -45,7 +48,7 @@ export function* sortInSteps<Item>(
     return items.slice(start, end);
   };
   const sorted: Item[] = [];
-  /** The last part comes first in the result. */
+  /** A stack of the parts that are left. The part on top has the next items of the result. */
   const parts = [{ items: all, isSorted: false }];
   for (let round = 1; parts.length > 0 && sorted.length < max; round++) {
     const { items, isSorted } = parts.pop()!;
@@ -60,7 +63,7 @@ export function* sortInSteps<Item>(
     } else {
       const chosen = Math.floor(round * GOLDEN_RATIO % 1 * items.length);
       const pivot = ranksOf([items[chosen]!])[0]!;
-      /** After the pivot, equal to it, and before it. */
+      /** The items after the pivot, the items equal to it, and the items before it. */
       const thirds: Item[][] = [[], [], []];
       for (let at = 0; at < items.length; yield) {
         for (const rank of ranksOf(stepFrom(items, at))) {

@@ -355,8 +355,8 @@ needs(NODE_NEEDS, "reads: every kind passes the gate", async (t) => {
 });
 
 /**
- * A replica with the keys `kept`, and with the keys `expired`, which it hasn't deleted yet. The keys
- * `renewed` would have expired, too.
+ * A replica with the keys `kept`, and with the keys `expired`, which it hasn't deleted yet. The
+ * keys `renewed` would have expired, too.
  */
 async function startExpired(
   keys: { kept: string[]; expired: string[]; renewed?: string[] },
