@@ -33,9 +33,15 @@ import type { Caller } from "../../store/caller.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import { requestReader } from "../server/request_reader.ts";
 
-/** No delay or retry makes a write arrive this long after its expiry time. */
+/**
+ * A write is refused if its expiry time is further in the past than this. No delay or retry takes
+ * that long, so the client's clock must be wrong.
+ */
 const EXPIRED_MS_MAX = 5 * 60_000;
-/** A range that ends after the longest key has a bound that is one byte longer. */
+/**
+ * The longest start or end of a range. The end is exclusive, so a range that includes a key of the
+ * maximum length needs an end that is one byte longer.
+ */
 const BOUND_BYTES_MAX = LIMITS.denoKvKeyBytesMax + 1;
 
 /** An invalid request, with the HTTP status of the response. */
@@ -48,14 +54,17 @@ export class RequestError extends Error {
   }
 }
 
-/** A request on the data path, whose token is valid. */
+/** What a handler of `snapshot_read`, `atomic_write` or `watch` gets once the token is verified. */
 export interface DataCall extends Scope {
-  /** For the database of the catalogue that has the data. */
+  /** Serves the dkv database that stores the entries of the Deno KV database. */
   readonly service: KeyValueService;
-  /** Whose permissions count. */
+  /** The user whose permissions apply to the request. */
   readonly caller: Caller;
   readonly reader: CallHandle;
-  /** Reports a defect or damaged data, after the response has begun. */
+  /**
+   * Reports a bug or damaged data that was found after the response had begun, when it is too late
+   * for an error status.
+   */
   onError(error: unknown): void;
 }
 
@@ -91,8 +100,9 @@ export function toReads(
 }
 
 /**
- * The watched keys, as keys of the store. @throws {RequestError | DkvError} if the body isn't a
- * valid `Watch`.
+ * Decodes a watch request, and returns its keys with the prefix that they have in the store.
+ *
+ * @throws {RequestError | DkvError} if the body isn't a valid `Watch`.
  */
 export function toWatchedKeys(
   body: Uint8Array,
@@ -129,7 +139,8 @@ export function toAtomicWrite(
   for (const mutation of mutations) {
     checkKey(mutation);
     const { key, value, sumMin, sumMax, expireAtMs } = mutation;
-    // The client has added the TTL to its own clock. Such a write would only delete the key.
+    // The client computes the expiry time as its own clock plus the TTL. If that clock is far
+    // behind, the entry would expire at once, so the write would silently delete the key.
     if (expireAtMs > 0 && expireAtMs < nowMs - EXPIRED_MS_MAX) {
       const offset = offsetText(expireAtMs - nowMs);
       refuse(`The clock of the client is wrong: its expiry time is ${offset}`);
@@ -143,7 +154,7 @@ export function toAtomicWrite(
       413,
     );
   }
-  const converted = mutations.map((one) => toMutation(one, limits));
+  const converted = mutations.map((mutation) => toMutation(mutation, limits));
   return { type: "atomicWrite", database, checks, mutations: converted };
 }
 

@@ -1,6 +1,6 @@
 /**
- * The access that a token of Deno KV gives. Users have tokens (`service/authentication.ts`), and a
- * cluster on one machine also has a built-in token.
+ * Finds the database and the user that a token of Deno KV stands for. Tokens belong to users
+ * (`service/authentication.ts`). A cluster on one machine also accepts a built-in token.
  *
  * @module
  */
@@ -20,19 +20,24 @@ export const DEVELOPMENT_TOKEN = "development";
 
 /** A database of Deno KV, and who uses it. */
 export interface Access {
-  /** Part of the keys of the database's entries. */
+  /**
+   * The name of the Deno KV database. In the store, it is part of the prefix of each entry's key.
+   */
   readonly name: string;
-  /** A UUID that clients compare: the same on all nodes, and constant. */
+  /**
+   * The UUID that clients get with the metadata, and send with each request. All nodes agree on it.
+   */
   readonly id: string;
-  /** The database of the catalogue that has its data. */
+  /** The dkv database that stores the entries: the database with the same name, or `default`. */
   readonly home: string;
-  /** Whose permissions count. */
+  /** The user whose permissions apply to the requests. */
   readonly caller: Caller;
 }
 
 /**
- * The access of {@linkcode DEVELOPMENT_TOKEN}; null if other machines can reach a node. All nodes
- * count, because they proxy requests to each other.
+ * The access that {@linkcode DEVELOPMENT_TOKEN} gives. The token is no secret, so the result is
+ * null if other machines can reach any node. It isn't enough that this node is unreachable, because
+ * nodes proxy requests to each other.
  */
 export function developmentAccess(config: Config): Access | null {
   if (!config.nodes.every(isLocal) || isBehindProxy(config)) return null;
@@ -44,7 +49,8 @@ export function accessOf(
   { caller, database: name, isInCatalogue }: TokenUser,
   { config, router }: Pick<ApiOptions, "config" | "router">,
 ): Access {
-  // No other database ever has this group, so a database that is created again gets a new id.
+  // Include the id of the Raft group, which is never reused. So a database that is deleted and
+  // created again gets a new UUID.
   const group = isInCatalogue ? [router.groupOf(name)] : [];
   const id = databaseId(config.cluster, name, ...group);
   return { name, id, home: isInCatalogue ? name : DEFAULT, caller };

@@ -54,7 +54,7 @@ import { hopOf } from "../server/proxy.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
 import { all } from "../../store/footprint.ts";
 
-/** Newest first. */
+/** The versions of the protocol that the server supports, the newest first. */
 const VERSIONS = [3, 2, 1];
 const SUPPORTED = "The server supports versions 1 to 3 of KV Connect";
 const DATA_PATH = "/v2/";
@@ -101,7 +101,8 @@ export class KvConnect {
     const error = toError(thrown, this.#options);
     const text = `${error.message} (${error.code})`;
     if (isWrite && !error.noEffect) return textResponse(409, text);
-    // Clients retry after 503, but not after 429 and 410, the usual statuses of these codes.
+    // These two errors are temporary, but clients don't retry after their usual HTTP statuses, 429
+    // and 410. So send 503, after which clients do retry.
     const mayRepeat = error.code === "OVERLOADED" ||
       error.code === "REVISION_COMPACTED";
     return textResponse(mayRepeat ? 503 : ERROR_TABLE[error.code].http, text);
@@ -137,7 +138,10 @@ export class KvConnect {
     };
   }
 
-  /** Null if the token is invalid, as far as this node knows. */
+  /**
+   * The access that a token gives according to this node's own state, which may be stale. Null if
+   * the token is invalid, or so new that the node hasn't applied its creation yet.
+   */
   #knownAccess(token: string): Access | null {
     const { authentication } = this.#options.admin;
     if (token !== DEVELOPMENT_TOKEN) {
@@ -151,7 +155,10 @@ export class KvConnect {
     throw new RequestError(401, `${text}. ${ADVICE}`);
   }
 
-  /** Gets access for a user whom this node doesn't know yet. */
+  /**
+   * Checks a token that this node doesn't know. The token may have just been created through
+   * another node, so this node catches up with the leader before it refuses the token.
+   */
   async #logIn(token: string): Promise<Access> {
     const { admin } = this.#options;
     const user = await admin.authentication.checkToken(

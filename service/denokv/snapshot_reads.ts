@@ -1,7 +1,9 @@
 /**
- * Reads ranges for clients of Deno KV, all at one revision. A response has no pages and may be
- * large, so it is read in steps. Its size depends on the encodings in the values, so the entries of
- * a large response are read twice: to measure them, and to send them.
+ * Reads ranges for clients of Deno KV, all at one revision. The protocol puts all entries into one
+ * response, which may be large, so the node reads them in steps.
+ *
+ * In protobuf, the size of a range precedes its entries, and that size depends on how each value is
+ * encoded. So the entries of a large response are read twice: to measure them, and to send them.
  *
  * @module
  */
@@ -25,10 +27,16 @@ const OUTPUT_END: kv.SnapshotReadOutput = {
   status: "readSuccess",
 };
 
-/** A page takes about as long as reading this much, even if it has only a few entries. */
+/**
+ * The fixed cost of reading a page of entries, as the number of bytes that take as long to read.
+ * Without it, many small ranges would count as almost no work.
+ */
 const PAGE_COST_BYTES = 1024;
 
-/** A response that takes no longer to read than this many bytes is read only once. */
+/**
+ * A response that costs at most this much is read once, in a single step, and kept in memory. A
+ * larger response is read twice.
+ */
 const FIRST_STEP_BYTES = 1024 * 1024;
 
 /** Encoded entries, and the work of reading them. */
@@ -77,7 +85,7 @@ function* layoutOf(reads: Reads): Steps<Parts> {
   return outputOf(lazy);
 }
 
-/** The pieces of each range; null if they take more than one step. */
+/** Reads and encodes all ranges at once. Null if that costs more than `FIRST_STEP_BYTES`. */
 function readIfSmall(reads: Reads): Uint8Array[][] | null {
   const all: Uint8Array[][] = [];
   let bytes = 0;

@@ -30,7 +30,8 @@ export class KeysWatch implements BodySource {
   #wake: (() => void) | null = null;
 
   /**
-   * Starts to watch keys of the store. Await `KeyValueService.admit` first.
+   * Starts to watch keys of the store. Await `KeyValueService.admit` first, which checks the
+   * permissions and brings the replica up to date for the first frame.
    *
    * @throws {DkvError} OVERLOADED
    */
@@ -58,7 +59,9 @@ export class KeysWatch implements BodySource {
         }
         return true;
       },
-      // The client opens a new watch, which starts with the current state, unless it is refused.
+      // If the store cancels the watch, end the response. The client then sends a new request,
+      // whose first frame has the current state, so it misses nothing. If it has lost its
+      // permission, the new request gets the error.
       cancel: () => this.stop(),
     });
     this.#watches.defer(stop);
