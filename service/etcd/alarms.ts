@@ -18,8 +18,8 @@ export interface Alarm extends AlarmMember {
 }
 
 /**
- * The alarms that this node knows for the database of a call, at most one per member and type. Of
- * the other nodes, only `fullNodes` count.
+ * The alarms that this node knows for the database of a call, at most one per member and type. The
+ * only problem that it derives for other nodes is a full disk: `fullNodes` has their ids.
  */
 export function alarmsOf(
   context: EtcdContext,

@@ -26,7 +26,7 @@ import {
 
 type Methods = typeof etcd.AUTH_METHODS;
 
-/** Creates a handler for a change; the response has only a header. */
+/** Creates the handler of a method that changes users or roles. Its response has only a header. */
 function changing<Request>(
   toChange: (request: Request) => PlainUserChange,
 ): UnaryHandler<Request, object, EtcdContext> {

@@ -26,7 +26,8 @@ export const CLUSTER: EtcdHandlers<typeof CLUSTER_METHODS> = {
     const { admin, config } = context;
     const address = addressIn(peerURLs);
     const before = await admin.membersToChange(options);
-    // A node that was added by this address and has since moved still has the id derived from it.
+    // The address is also taken if a member was added by it and has since moved. That member's id
+    // is a hash of the address, so the new member would get the same id.
     const isTaken = before.some((member) =>
       member.invitedAs === address || isAt(member, address)
     );
@@ -75,8 +76,8 @@ export const CLUSTER: EtcdHandlers<typeof CLUSTER_METHODS> = {
 };
 
 /**
- * By default, the members in this node's own state, which has the change that the node has just
- * made.
+ * Converts members to etcd's messages. By default, it takes them from this node's own state, which
+ * already includes a change that the node has just made.
  */
 function toMembers(
   context: EtcdContext,

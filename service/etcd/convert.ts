@@ -26,7 +26,10 @@ const SORT_TARGETS = {
   value: "value",
 } as const;
 
-/** Without `rangeEnd`, a single key; with one zero byte as `rangeEnd`, all keys from `key` on. */
+/**
+ * Converts etcd's notation of a range. An empty `rangeEnd` means the single key `key`, and one zero
+ * byte means all keys from `key` on.
+ */
 export function toRange(key: Key, rangeEnd: Key): KeyRange {
   if (rangeEnd === "") return { start: key, end: keyAfter(key) };
   return { start: key, end: rangeEnd === "\0" ? null : rangeEnd };
@@ -37,8 +40,8 @@ function checkKey({ key }: { key: Key }): void {
 }
 
 /**
- * True for a valid read of one key's current entry. Neither a limit nor an order changes its
- * result.
+ * True if the request is valid, and only reads the current entry of one key. Such a request can
+ * take a faster path. It may have a limit or a sort order, which don't matter for one key.
  */
 export function isPlainGet(request: etcd.RangeRequest): boolean {
   return request.key !== "" && request.rangeEnd === "" &&
@@ -55,7 +58,8 @@ export function toRangeOperation(request: etcd.RangeRequest): RangeOperation {
   if (typeof sortOrder === "number" || typeof sortTarget === "number") {
     throw new EtcdError("invalidSortOption");
   }
-  // No entry has a negative revision, so nothing may match: the lower bound below excludes all.
+  // A negative maximum matches no entry. The store takes no negative bounds, so express this with a
+  // minimum revision that no entry reaches.
   const isEmpty = maxModRevision < 0 || maxCreateRevision < 0;
   return {
     type: "range",
@@ -104,7 +108,10 @@ export function toDeleteOperation(
   return { type: "delete", range, returnPrevious: request.prevKv };
 }
 
-/** As in etcd, each level of nested transactions uses up a part of `operationsMax`. */
+/**
+ * Converts a transaction, whose lists may each have `operationsMax` elements. As in etcd, the limit
+ * of a nested transaction is its parent's limit, minus the length of the parent's longest list.
+ */
 export function toTransact(
   { compare, success, failure }: etcd.TxnRequest,
   operationsMax: number,
@@ -112,8 +119,8 @@ export function toTransact(
   const operations = Math.max(compare.length, success.length, failure.length);
   if (operations > operationsMax) throw new EtcdError("TOO_MANY_OPERATIONS");
   compare.forEach(checkKey);
-  const convert = (one: etcd.RequestOp) =>
-    toOperation(one, operationsMax - operations);
+  const convert = (operation: etcd.RequestOp) =>
+    toOperation(operation, operationsMax - operations);
   const [then, otherwise] = [success.map(convert), failure.map(convert)];
   const compares = compare.map(toCompare);
   return { type: "transact", compares, then, else: otherwise };
@@ -144,7 +151,10 @@ function toCompare(request: etcd.Compare): Compare {
   return { ...compare, end: toRange(key, rangeEnd).end };
 }
 
-/** Without the field that belongs to the target, etcd compares with 0 or an empty value. */
+/**
+ * What a comparison examines, and the value that it expects. As in etcd, the value is 0 or empty if
+ * the request doesn't set the field that matches its `target`.
+ */
 function toTarget(compare: etcd.Compare): Omit<Compare, "key" | "relation"> {
   switch (compare.target) {
     case "create":

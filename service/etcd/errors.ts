@@ -26,7 +26,7 @@ const {
 /** A gRPC status and a message, without the prefix `etcdserver: ` of most messages. */
 type Row = readonly [code: grpc.status, message: string];
 
-/** The errors that have no code of dkv, or several codes. */
+/** etcd's errors that match no error code of dkv, or that several codes share. */
 const TABLE = {
   valueProvided: [INVALID_ARGUMENT, "value is provided"],
   leaseProvided: [INVALID_ARGUMENT, "lease is provided"],
@@ -52,7 +52,8 @@ const TABLE = {
   ],
 
   permissionNotGiven: [INVALID_ARGUMENT, "permission not given"],
-  // Only in dkv. After this status, etcd's client for Go logs in again and resumes its watches.
+  // Ends a watch stream whose login is no longer valid. etcd never sends this message with
+  // UNAVAILABLE, but that status makes its client for Go log in again and resume its watches.
   loginEnded: [UNAVAILABLE, "invalid auth token"],
   invalidAuthManagement: [INVALID_ARGUMENT, "invalid auth management"],
 
@@ -169,8 +170,9 @@ export function etcdStatus(error: DkvError | EtcdError): grpc.ServiceError {
 }
 
 /**
- * etcd's lock and election services are clients of its other services, and pass their errors on
- * with the status UNKNOWN. dkv keeps the statuses after which clients retry or log in.
+ * Turns NOT_FOUND into UNKNOWN, for the lock and election services. In etcd, they are clients of
+ * the other services, and pass those errors on with the status UNKNOWN. dkv leaves the other
+ * statuses as they are, because clients need them to retry or to log in again.
  */
 export function asLockStatus(status: grpc.ServiceError): grpc.ServiceError {
   return status.code === NOT_FOUND

@@ -26,7 +26,7 @@ const IRREGULAR: Readonly<Record<string, readonly string[]>> = {
 /** The route for the methods of these services, below `/v3/` and `/v3beta/`. */
 export function gatewayRoute(services: readonly protobuf.Service[]): Route {
   const methods = new Map<string, protobuf.Method>();
-  for (const method of services.flatMap((one) => one.methodsArray)) {
+  for (const method of services.flatMap((service) => service.methodsArray)) {
     for (const path of IRREGULAR[method.name] ?? [regularPath(method)]) {
       methods.set(`/v3/${path}`, method).set(`/v3beta/${path}`, method);
     }
@@ -40,7 +40,10 @@ export function gatewayRoute(services: readonly protobuf.Service[]): Route {
   };
 }
 
-/** Such as `kv/put`, `lease/grant` for `LeaseGrant`, and `cluster/member/add` for `MemberAdd`. */
+/**
+ * Derives a method's path from the names of its service and itself: `kv/put` for `Put`,
+ * `lease/grant` for `LeaseGrant`, and `cluster/member/add` for `MemberAdd`.
+ */
 function regularPath({ parent, name }: protobuf.Method): string {
   const rest = name.replace(/^(Lease|Auth)(?=[A-Z])/, "")
     .replace(/^(Member|User|Role)/, "$1/");

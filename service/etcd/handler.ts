@@ -115,10 +115,11 @@ export function makeEtcdContext(
 }
 
 /**
- * The context of handlers that every node serves, with or without a replica of the client's
- * database. Without a replica, headers have the cluster id and term of `default`, and no revision.
+ * The context for methods that a node serves itself even if it has no replica of the client's
+ * database, such as `MemberList`. Without a replica, response headers have the cluster id and term
+ * of the database `default`, and the revision 0.
  *
- * @param revision replaces the current revision in all headers.
+ * @param revision replaces the current revision in the headers.
  */
 export function memberContext(
   context: EtcdContext,

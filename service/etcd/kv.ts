@@ -56,7 +56,8 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
       const { revision, previous } = await service.write(operation, options);
       return { header: header(revision), prevKv: previous };
     }
-    // Only transactions have an operation for puts that keep the current value or lease.
+    // This put keeps the current value or lease, so it is a `modify` operation. The store accepts
+    // that operation only inside a transaction.
     const { revision, results: [result] } = await service.write({
       type: "transact",
       compares: [],

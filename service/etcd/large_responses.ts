@@ -34,7 +34,8 @@ const RESPONSE_OP = { range: 1, put: 2, modify: 2, delete: 3, transact: 4 };
 const EVENT_OVERHEAD_BYTES = 40;
 
 /**
- * Separate from the writer of `encode`, so that small responses don't keep large buffers in memory.
+ * The writer for large responses. If they shared the writer of `encode`, a small response could
+ * keep a large buffer in memory.
  */
 const writer = new Writer();
 
@@ -54,7 +55,10 @@ export function encodeKeyResponse(
   return [writer.finish()];
 }
 
-/** Lays out a `RangeResponse`. For `RangeStream`, the header is in the last piece. */
+/**
+ * Measures a `RangeResponse`, and returns its parts. The entries are encoded later, page by page,
+ * while the response is sent. For `RangeStream`, the header is in the last piece.
+ */
 export function* rangeLayout(
   query: RangeQuery,
   { ranges, header, isStream }: {
@@ -81,14 +85,14 @@ export function encodeRangeChunk(pieces: Pieces): Pieces {
 interface ResultContext {
   readonly ranges: RangeReader;
   /**
-   * As in etcd, operations report the revision before their transaction until one changes
-   * something.
+   * The revision for the header of the next operation. As in etcd, it is the revision before the
+   * transaction until an operation changes something, and `lastRevision` from then on.
    */
   revision: number;
   readonly lastRevision: number;
 }
 
-/** Lays out a `TxnResponse` or a `DeleteRangeResponse`. */
+/** Like {@linkcode rangeLayout}, for a `TxnResponse` or a `DeleteRangeResponse`. */
 export function resultLayout(
   result: ResultOf<"delete" | "transact">,
   { ranges, header }: { ranges: RangeReader; header: etcd.ResponseHeader },
@@ -135,10 +139,10 @@ function* responseOf(
     case "transact": {
       const first = { header, succeeded: result.succeeded, responses: [] };
       const parts: Parts[] = [[encode(etcd.writeTxnResponse, first)]];
-      for (const one of result.results) {
-        const own = headerOf(one, context);
-        const response = yield* responseOf(one, own, context);
-        const field = RESPONSE_OP[one.type as keyof typeof RESPONSE_OP];
+      for (const child of result.results) {
+        const own = headerOf(child, context);
+        const response = yield* responseOf(child, own, context);
+        const field = RESPONSE_OP[child.type as keyof typeof RESPONSE_OP];
         parts.push(nested(TXN_RESPONSES, nested(field, response)));
       }
       return parts.flat();
@@ -191,7 +195,7 @@ function deletedPage(prevKvs: Entries): Uint8Array {
   return sendOnlyOnce(writer.finish());
 }
 
-/** Makes a message the field of another message. */
+/** Makes an encoded message a field of another message, by putting a tag and its size before it. */
 function nested<Part extends Parts[number]>(
   field: number,
   parts: readonly Part[],
@@ -234,8 +238,8 @@ export const EMPTY_WATCH_RESPONSE: etcd.WatchResponse = {
 };
 
 /**
- * Encodes a `WatchResponse`. One revision can have any size, and a single buffer would be copied
- * each time it grows.
+ * Encodes a `WatchResponse` in pieces of about a page each. The events of one revision can have any
+ * size, and a single buffer for them would be copied each time it grows.
  */
 export function encodeEvents(
   events: readonly WatchEvent[],

@@ -109,7 +109,7 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
 
 interface FoundLease extends LeaseInfo {
   /**
-   * Encoded as parts of a `LeaseTimeToLiveResponse`. Empty unless the client has asked for them.
+   * The lease's keys, as pieces of a `LeaseTimeToLiveResponse`. Empty unless they were requested.
    */
   readonly keys: Pieces;
 }

@@ -3,9 +3,9 @@
  *
  * Each lock or election is a queue (`service/locks.ts`) of the keys `NAME/LEASE`, as in etcd.
  *
- * A waiting call outlasts elections and compactions, and follows its database to another node. If
- * it ends without the lock, it deletes its key, which would otherwise block the queue as long as
- * the lease lives.
+ * A call keeps waiting through changes of the Raft leader and through compactions. If its database
+ * moves to other nodes, the call is passed on to one of them. If it ends without the lock, it
+ * deletes its key, which would otherwise block the queue as long as the lease lives.
  *
  * @module
  */
@@ -46,7 +46,7 @@ import {
   waitUntilFirst,
 } from "../locks.ts";
 
-/** The TTL of the lease for a request that has none. */
+/** If a request names no lease, the node grants a lease with this TTL for it. */
 const SESSION_TTL_MS = 60_000;
 /** How often that lease is renewed while the request waits. */
 const RENEW_MS = 20_000;
@@ -83,7 +83,8 @@ export const ELECTION: EtcdHandlers<typeof etcd.ELECTION_METHODS> = {
   async Campaign(request, context, options) {
     const place = await acquire(request, context, options);
     const { key, createRevision: rev, lease } = place;
-    // As in etcd, the header doesn't have the revision at which the candidate has won.
+    // As in etcd, the header has the revision at which the candidate entered the queue, not the
+    // revision at which it won.
     return {
       header: context.header(place.revision),
       leader: { name: request.name, key, rev, lease },
@@ -176,7 +177,9 @@ async function followReplica(
 
 // ------------------------------------------------------------------ the queue
 
-/** A place, with the revision at which a call created or found its key. */
+/**
+ * A key in the queue, with the revision at which the call created the key or found that it existed.
+ */
 interface EnteredPlace extends Place {
   readonly revision: number;
 }
@@ -234,9 +237,10 @@ async function acquire(
 /**
  * Deletes the key of a call that has failed, even if its user has lost the permission.
  *
- * After an outage, the client may have repeated its call on another node, and hold the lock with
- * this very key. So an attempt from `lateAtMs` on, by `performance.now()`, deletes it only while
- * another key is ahead.
+ * A late deletion is dangerous: after an outage, the client may have repeated its call on another
+ * node, and hold the lock with this very key. So only the first attempt deletes the key
+ * unconditionally, and only if there is a leader and `performance.now()` is before `lateAtMs`.
+ * Other attempts delete the key only while another key is ahead, so that it can't hold the lock.
  */
 async function leave(
   service: KeyValueService,
@@ -299,8 +303,9 @@ async function enqueue(
 }
 
 /**
- * Changes the value of a key. Throws if the key has left the queue. With the lease 0, the key keeps
- * its lease: otherwise it would leave the queue, and a second leader would be elected.
+ * Changes the value of a key, and throws if the key has left the queue. If `lease` is 0, the key
+ * keeps its current lease. A key without a lease doesn't count as queued, so removing the lease
+ * would let a second leader be elected.
  */
 async function proclaim(
   client: LockClient,

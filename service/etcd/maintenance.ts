@@ -16,6 +16,7 @@ import type { EtcdHandlers } from "./handler.ts";
 type Methods = typeof MAINTENANCE_METHODS;
 type ReplicaMethod = "Hash" | "HashKV" | "MoveLeader";
 
+/** The methods that a node serves even without a replica of the client's database. */
 export const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
   Alarm: alarm,
 

@@ -39,7 +39,7 @@ function onlyReads(method: string, request: unknown): boolean {
   if (request instanceof InvalidRequest) return false;
   if (method !== "Txn") return /^(Range|RangeStream|Watch)$/.test(method);
   const { success, failure } = request as TxnRequest;
-  return [...success, ...failure].every((one) =>
-    one.request?.type === "requestRange"
+  return [...success, ...failure].every((operation) =>
+    operation.request?.type === "requestRange"
   );
 }

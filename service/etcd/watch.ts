@@ -57,7 +57,10 @@ const ENDED_IDS_MAX = 10_000;
 const NO_WATCH = -1;
 
 const EMPTY_RANGE = "mvcc: watcher range is empty";
-/** The errors that refuse a single watch, with the names of their statuses in Go. */
+/**
+ * The errors that refuse one watch and leave the stream open. Each maps to the name of its gRPC
+ * status in Go, which etcd includes in `cancel_reason`.
+ */
 const REFUSALS: Readonly<Partial<Record<ErrorCode, string>>> = {
   PERMISSION_DENIED: "PermissionDenied",
   AUTH_REQUIRED: "InvalidArgument",
@@ -76,8 +79,8 @@ export function resumable(error: unknown): unknown {
 }
 
 /**
- * The error as etcd 3.5.30 formats it in `cancel_reason`. Throws it if it must end the whole
- * stream.
+ * Formats an error as etcd 3.5.30 does in `cancel_reason`. Throws the error instead if it isn't in
+ * `REFUSALS`, and so must end the whole stream.
  */
 function cancelReasonOf(error: unknown): string {
   if (!(error instanceof DkvError && error.code in REFUSALS)) throw error;
@@ -113,7 +116,9 @@ class EtcdWatchStream {
   readonly #ended = new RecentMap<WatchId, true>(ENDED_IDS_MAX);
   /** The id of the next watch whose client chooses no id, unless the id is in use. */
   #nextId = 0;
-  /** When the node last began to catch up for a new watch. */
+  /**
+   * When the node last began to catch up with the leader for a new watch, by `performance.now()`.
+   */
   #readyMs = -Infinity;
   #isStopped = false;
   /** Set while a progress request waits. Further requests share its response. */
@@ -186,8 +191,9 @@ class EtcdWatchStream {
     if (range.end !== null && range.end <= range.start) {
       return this.#refuse(EMPTY_RANGE);
     }
-    // The node needn't catch up if it just did: etcd's client for Go opens thousands of watches,
-    // one after the other.
+    // Catch up with the leader, so that the watch starts after all acknowledged writes. Skip that
+    // if the node just did: etcd's client for Go may open thousands of watches, one after the
+    // other, and each would wait for a round trip.
     const nowMs = performance.now();
     const serializable = nowMs - this.#readyMs < READY_MS;
     await service.admit(access, { ...call, serializable });
@@ -288,9 +294,13 @@ class EtcdWatchStream {
   // ---------------------------------------------------------------- progress
 
   /**
-   * Responds once all watches have caught up, because the response must not overtake events. As in
-   * etcd, there is no response without a watch, or before the start revision of a watch: a client
-   * that resumed from the reported revision would get changes that it didn't ask for.
+   * Answers a progress request with the revision up to which all watches have been sent their
+   * events. It polls until all watches have caught up, because the response must not overtake
+   * events.
+   *
+   * As in etcd, there is no response if the stream has no watch, or if a watch starts at a future
+   * revision: a client that resumed from the reported revision would get changes that it didn't ask
+   * for.
    */
   #pollProgress(): void {
     this.#progressPoll = undefined;

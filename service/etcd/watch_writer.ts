@@ -3,13 +3,15 @@
  * leaves at the pace of the client, so the node never holds all of it.
  *
  * ```text
- *   with `fragment`   part, part, part ──▶ one response for each
- *   without           part, part, part ──▶ size      again: part, part, part ──▶ one response, in pieces
+ *   with `fragment`      one pass:     part, part, part ──▶ responses that are marked as fragments
+ *   without `fragment`   first pass:   part, part, part ──▶ the size of the response
+ *                        second pass:  part, part, part ──▶ one response, sent in pieces
  * ```
  *
  * Without `fragment`, etcd guarantees that a response has whole revisions, and clients resume after
- * the revision of their last event. Nothing may come between the pieces, nor between fragments:
- * etcd's client for Go 3.5 drops a response of another watch there.
+ * the revision of their last event. While a revision is partly sent, all other responses of the
+ * stream wait: the pieces form one gRPC message, and etcd's client for Go 3.5 drops a response of
+ * another watch that arrives between two fragments.
  *
  * @module
  */
@@ -112,8 +114,9 @@ export class WatchWriter {
   }
 
   /**
-   * A message of gRPC begins with its size. So the parts are first only measured, and then read
-   * again.
+   * Handles one part of a large revision that must go out as a single message. A gRPC message
+   * begins with its size, so the first pass only measures the parts. The watch then repeats the
+   * revision, and the second pass sends them.
    */
   #deliverPiece(
     to: Receiver,
@@ -159,7 +162,10 @@ export class WatchWriter {
   }
 }
 
-/** After this error, clients resume their watches on a new stream. */
+/**
+ * The error for a stream that can't finish a partly sent revision. Its status, UNAVAILABLE, makes
+ * clients resume their watches on a new stream.
+ */
 export function interrupted(): DkvError {
   const text = "The node could not send the rest of a large revision";
   return new DkvError("UNREACHABLE", text);
