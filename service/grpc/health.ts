@@ -23,7 +23,8 @@ type HealthCall = DuplexStream<never, HealthCheckResponse>;
 export type SetServing = (isServing: boolean) => void;
 
 /**
- * These services share one status. A health check with the empty name asks about the whole node.
+ * The services that a health check may name. They all have the same status. The empty name stands
+ * for the whole node.
  */
 const SERVICES = ["", "kvstore.v1.KeyValue", "kvstore.v1.Cluster"];
 

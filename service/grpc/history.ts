@@ -6,7 +6,8 @@
  *   time ──locate──▶ revision ──diff──▶ keys ──revert──▶ one transaction per page
  * ```
  *
- * The leader wrote the times into the log, by the clocks of a majority.
+ * The time of a revision is the wall time that the leader wrote into its log entry: the time of day
+ * that the clocks of a majority had reached.
  *
  * @module
  */
@@ -46,7 +47,10 @@ const PAGE_KEYS = 100;
 /** Finding the time of a version takes about a millisecond. */
 const VERSIONS_PER_STEP = 4;
 const DENSITY_PARTS = 60;
-/** The most that the origin, the id and the write id add to a command. */
+/**
+ * The most bytes that a command's origin, id and write id add to its encoding. `mayUndo` measures a
+ * command without them, and adds this margin.
+ */
 const COMMAND_IDS_BYTES = 128;
 
 export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {

@@ -1,6 +1,7 @@
 /**
- * The handler of `KeyValue.Lock`. Unlike a call of etcd's API, a call that ends leaves its
- * candidate in the queue: the client calls again, at any node, or revokes its lease.
+ * The handler of `KeyValue.Lock`. If a call ends without the lock, the client's key stays in the
+ * lock's queue, unlike in etcd's API. The client then calls again, at any node, and keeps its
+ * place, or it revokes its lease to leave the queue.
  *
  * @module
  */
@@ -44,6 +45,8 @@ export async function serveLock(
     (await enter(client, ticket, request)).entry?.createRevision;
   if (revision === undefined) return { isHeld: false, key, revision: 0 };
   const place = { ...ticket, createRevision: revision };
+  // Stop waiting after half of the timeout, so that the client gets a response with its place in
+  // the queue before its deadline.
   const late = new AbortController();
   const timer = after((timeoutMs ?? Infinity) / 2, () => late.abort());
   const signal = AbortSignal.any([signalOf(reader), late.signal]);

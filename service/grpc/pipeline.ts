@@ -70,8 +70,8 @@ const OPERATION_OVERHEAD_BYTES = 64;
 /** Results share a message up to this size; a larger result gets its own message. */
 const MESSAGE_BYTES_MAX = 1024 * 1024;
 /**
- * The stream ends with this many operations in flight. Refused ones count, too, because their
- * errors take up memory until the client reads them.
+ * The stream fails once this many operations are in flight. Refused operations count, too, because
+ * their errors take up memory until the client reads them.
  */
 const IN_FLIGHT_HARD_MAX = 4 * LIMITS.pipelineInFlightMax;
 
@@ -350,7 +350,10 @@ class PipelineStream {
     this.#addResult({ id, result, bytes: OPERATION_OVERHEAD_BYTES });
   }
 
-  /** Passes the gets of one message through the gate together, so that they share a read index. */
+  /**
+   * Makes the gets of one message wait at the read gate together, so that they share one read
+   * index. The get with `parallelId` skips the wait if a follower can confirm its result.
+   */
   #read(gets: PendingGet[], parallelId?: OperationId): void {
     if (parallelId !== undefined) {
       const at = gets.findIndex(({ id }) => id === parallelId);
@@ -361,9 +364,9 @@ class PipelineStream {
   }
 
   /**
-   * Runs a get at once if the client can have it confirmed by a follower. False if the get must
-   * wait for a read index instead. A get of a past revision must: it may fail only because this
-   * replica is stale, and no follower confirms an error.
+   * Runs a get at once if a follower can confirm to the client that this node still leads. Returns
+   * false if the get must wait for a read index instead. A get of a past revision always waits: it
+   * could fail merely because this replica is stale, and followers don't confirm errors.
    */
   #runParallel(read: PendingGet): boolean {
     const { key, revision, serializable } = read.get;
@@ -374,7 +377,10 @@ class PipelineStream {
     return statements.length > 0;
   }
 
-  /** The gate calls this inside a Ready cycle, which the gets must not make longer. */
+  /**
+   * Runs or fails gets whose wait at the read gate is over. The gate calls this while the group
+   * handles Raft's messages, so the work moves to a microtask, where it doesn't prolong that cycle.
+   */
   readonly #afterWait = (
     reads: readonly PendingGet[],
     error: DkvError | null,
@@ -387,7 +393,9 @@ class PipelineStream {
       this.#runGets();
     });
 
-  /** Runs gets until their results fill a message: the next ones run when it has been sent. */
+  /**
+   * Runs waiting gets until their results fill a message. The other gets run once it has been sent.
+   */
   #runGets(): void {
     if (this.#gets.length === 0 || !this.#writer.hasRoom) return;
     let next = 0;

@@ -66,8 +66,9 @@ export function readReceivedRequest(
 }
 
 /**
- * Reads only the ids of a request's operations, for a client that may do nothing. Null if the
- * request is malformed, or has far more fields than the request of a correct client.
+ * Reads only the ids of the operations of a refused request, so that each operation can get the
+ * error. The sender may not be logged in, so the work is strictly limited. Null if the request is
+ * malformed, or has far more fields than the request of a correct client.
  */
 export function readOperationIds(
   bytes: Uint8Array,

@@ -21,11 +21,17 @@ import { requestReader } from "../server/request_reader.ts";
 /** What some `.proto` files define. */
 export interface Protos {
   readonly services: readonly protobuf.Service[];
-  /** For reflection. Building the definitions would add a tenth to a node's start. */
+  /**
+   * Builds the definitions for gRPC reflection. It is a function because building them at once
+   * would make a node's start a tenth slower.
+   */
   readonly definitions: () => PackageDefinition;
 }
 
-/** `files`: the text of the files, including the files that they import. */
+/**
+ * Parses `.proto` files. `files` has their texts, including the texts of all files that they
+ * import.
+ */
 export function loadProtos(
   files: readonly string[],
   options: Options = {},
@@ -38,10 +44,10 @@ export function loadProtos(
   return { definitions, services: servicesIn(root) };
 }
 
-function servicesIn(one: protobuf.ReflectionObject): protobuf.Service[] {
-  if (one instanceof protobuf.Service) return [one];
-  if (!(one instanceof protobuf.Namespace)) return [];
-  return one.nestedArray.flatMap(servicesIn);
+function servicesIn(element: protobuf.ReflectionObject): protobuf.Service[] {
+  if (element instanceof protobuf.Service) return [element];
+  if (!(element instanceof protobuf.Namespace)) return [];
+  return element.nestedArray.flatMap(servicesIn);
 }
 
 /** Turns the bytes of a request into what its handler gets. */
@@ -70,8 +76,8 @@ export function addService(
           ? response.encoded
           : encode(writeResponse, response as never),
     };
-    // The types describe the server of grpc-js. dkv's server needs no codecs for clients, also
-    // sends pieces and streams, and has its own calls.
+    // The casts are needed because the types describe the server of grpc-js. dkv's server differs:
+    // it needs no codecs for clients, accepts responses in pieces, and has its own call objects.
     server.addService(
       { [name]: definition as grpc.MethodDefinition<unknown, object> },
       { [name]: run as unknown as grpc.UntypedHandleCall },

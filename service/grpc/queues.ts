@@ -30,7 +30,7 @@ import type { KeyValueService } from "../key_value_service.ts";
 import type { Context, HandlersOf, StreamCall } from "../server/handler.ts";
 
 const QUEUES_PER_PAGE_MAX = 1000;
-/** A response of a stream ends with the message that reaches this size. */
+/** A response of `Listen` takes no further messages once it has this size. */
 const RESPONSE_BYTES = 256 * 1024;
 
 export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
@@ -171,6 +171,7 @@ class ListenerStream implements Disposable {
     if (this.#end !== null) throw this.#end;
   }
 
+  /** Serves a call without a lease: it takes no messages, and ends once a message is ready. */
   async #awaitReady(): Promise<void> {
     const access = readQueue(this.#request.queue);
     await this.#service.admit(access, this.#call);
@@ -204,7 +205,10 @@ class ListenerStream implements Disposable {
     this.#checkListener();
   }
 
-  /** The call was admitted when it began, and its watches end if it loses the permission. */
+  /**
+   * Opens views of the store without checking permissions again. They were checked when the call
+   * began, and the store cancels the call's watches if its user loses them.
+   */
   #openViews(): Views {
     return this.#service.gate.openForAdmitted(this.#call.caller);
   }
@@ -256,7 +260,8 @@ class ListenerStream implements Disposable {
       if (bytes >= RESPONSE_BYTES) break;
       this.#unsent.delete(key);
       const message = queues.delivered(queue, { key, modRevision });
-      // After a snapshot, the watch is behind the state for a while, and reports old deliveries.
+      // Skip a delivery that is already over. After the replica has installed a snapshot, the watch
+      // lags behind the state for a while, and reports such deliveries.
       if (message === null) continue;
       bytes += messageBytes(message);
       messages.push(message);

@@ -1,6 +1,7 @@
 /**
- * What dkv's own API does to a request before the service gets it. Most requests go into the log as
- * they are; this module has the exceptions, and the checks that etcd's API must not make.
+ * Checks and converts the requests of dkv's own API before `KeyValueService` gets them. Most
+ * requests go into the log as they are. This module converts the others, and has the checks that
+ * apply only to dkv's API, because etcd accepts what they refuse.
  *
  * @module
  */
@@ -26,7 +27,8 @@ import type { ServerCall } from "../server/server_call.ts";
 // ------------------------------------------------------------------ ranges
 
 /**
- * etcd takes an inverted range for an empty range. In dkv's own API, it is a mistake.
+ * Refuses a range whose end isn't after its start. etcd treats such a range as empty, but dkv's own
+ * API reports it as a mistake.
  *
  * @throws {DkvError} RANGE_INVERTED
  */
@@ -54,9 +56,9 @@ export function checkRanges<Some extends Request>(request: Some): Some {
 // ------------------------------------------------------------------ write ids
 
 /**
- * The session in which the results of a client's writes are kept. Users have different sessions
- * even if their clients have equal ids: a repeated write gets the first result, which may contain a
- * value.
+ * The name of the session in which the store keeps the results of a client's writes, for retries.
+ * The name depends on the user. Otherwise, a user could send the write id of another user, and get
+ * the stored result, which may contain a value.
  */
 export function sessionOf(client: string, caller: Caller): string {
   if (caller.type !== "user") return client;
@@ -76,8 +78,8 @@ export function checkClient(client: string): string {
 }
 
 /**
- * Checks the write id of a client, and returns the write id for the log, with {@linkcode sessionOf}
- * the client.
+ * Checks the write id that a client has sent, and returns the write id for the log. There,
+ * `session` (from {@linkcode sessionOf}) replaces the id of the client.
  *
  * @throws {DkvError} MALFORMED
  */
@@ -120,13 +122,18 @@ export function writeIdOf(
 
 // ------------------------------------------------------------------ Deno KV
 
-/** The log has deadlines in place of TTLs, which count from the Unix time `nowMs`. */
+/**
+ * Converts an atomic write of Deno KV to its form in the log. Each TTL becomes an expiry time,
+ * counted from the Unix time `nowMs`.
+ */
 export function toAtomicWrite(
   request: api.AtomicWriteRequest,
   nowMs: number,
 ): AtomicWriteRequest {
   const { database, checks, enqueues } = request;
-  const mutations = request.mutations.map((one) => toMutation(one, nowMs));
+  const mutations = request.mutations.map((mutation) =>
+    toMutation(mutation, nowMs)
+  );
   return { type: "atomicWrite", database, checks, mutations, enqueues };
 }
 

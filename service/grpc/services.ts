@@ -46,7 +46,10 @@ export interface GrpcServices {
   readonly setServing: SetServing;
 }
 
-/** `reflectAlso` contains other services on this server, to include in reflection. */
+/**
+ * Adds dkv's own services to a server. `reflectAlso` returns the definitions of the server's other
+ * services, so that gRPC reflection lists them too.
+ */
 export function addGrpcServices(
   server: Pick<grpc.Server, "addService">,
   options: GrpcOptions,

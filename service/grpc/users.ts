@@ -112,7 +112,8 @@ async function addTokenUser(
   admin: AdminService,
   options: CallOptions,
 ) {
-  // Only administrators learn which databases exist.
+  // Check the permission first, so that the errors below tell only administrators which databases
+  // exist.
   await admin.users(CHANGE_USERS, options);
   const found = admin.catalogue.database(database);
   if (found === null) {
@@ -126,7 +127,9 @@ async function addTokenUser(
     throw new DkvError("DATABASE_INVALID", text);
   }
   const isInCatalogue = database !== DEFAULT;
-  // With a random secret, a retry would return a token that the first attempt hasn't stored.
+  // A request with a write id may be retried, so the client must supply the token's secret. If the
+  // node chose a random secret, a retry would return another token than the first attempt has
+  // stored. So a missing secret counts as empty, which is refused.
   if (options.writeId) secret ??= "";
   const { token, tokenDigest } = createAccessToken(user, secret);
   const access = { database, isReadOnly, isInCatalogue, tokenDigest };

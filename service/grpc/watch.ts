@@ -33,7 +33,10 @@ type Call = DuplexStream<WatchRequest, WatchResponse>;
 type WatchId = CreateWatch["watchId"];
 
 interface StreamWatch extends Pick<Watch, "stop"> {
-  /** Absent until the watch is open. */
+  /**
+   * Tells the client whether the watch has delivered all writes that were acknowledged before this
+   * call. Absent until the watch is open.
+   */
   confirm?(): Promise<void>;
 }
 

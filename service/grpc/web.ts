@@ -15,8 +15,8 @@ import { browserOf, type Route, textResponse } from "../server/http_routes.ts";
 export function webRoute(services: readonly protobuf.Service[]): Route {
   const methods = new Map<string, protobuf.Method>(
     services.flatMap(({ fullName, methodsArray }) =>
-      methodsArray.map((one) =>
-        [`/${fullName.slice(1)}/${one.name}`, one] as const
+      methodsArray.map((method) =>
+        [`/${fullName.slice(1)}/${method.name}`, method] as const
       )
     ),
   );
@@ -31,7 +31,9 @@ export function webRoute(services: readonly protobuf.Service[]): Route {
     if (request.method !== "POST") {
       return textResponse(405, "Method Not Allowed: use POST");
     }
-    // A form can't send this type, so a browser must ask first, even if it omits the origin.
+    // Require the content type of gRPC-Web. An HTML form can't send it, and a script of another
+    // site needs a CORS preflight for it. So other sites can't make calls unasked, even in a
+    // browser that omits the header `Origin`.
     const type = request.header("content-type") ?? "";
     return /^application\/grpc-web(\+proto)?$/.test(type)
       ? { method, browser }
