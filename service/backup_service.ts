@@ -2,8 +2,9 @@
  * Makes a backup of the whole running cluster, for `dkv backup` and `etcdctl snapshot save`.
  *
  * ```text
- *   default ─▶ its catalogue names the groups ─▶ for each: a linearizable read, then its section
- *                                                from this node's replica, or relayed from another node
+ *   default ─▶ its catalogue names the groups ─▶ for each group:
+ *                                                a linearizable read, then the group's section,
+ *                                                from this node's replica or from another node
  * ```
  *
  * The client's pace drives every step, so a backup has only a few pages in memory.

@@ -5,7 +5,8 @@
  *
  * ```text
  *   wait for room ─▶ first step ─▶ small response
- *                        └─▶ more steps ─▶ size ─▶ wait for room ─▶ piece ─▶ wait for room ─▶ piece …
+ *                        └─▶ more steps ─▶ size ─▶ wait for room ─▶ piece ─┐
+ *                                                        ▲─────────────────┘
  * ```
  *
  * A client that reads slowly delays only its own reads, and large reads delay only each other.
