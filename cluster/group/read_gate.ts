@@ -350,10 +350,17 @@ export class ReadGate {
 
 /** The keys and ranges that a read names. A read of data that names none may see any key. */
 function targetsOf(footprint: Footprint): Targets {
+  // Every get passes here, and needs none of the lists below.
+  if (footprint.type === "read") return [targetOf(footprint.range)];
   const ranges = accessesOf(footprint)
     .flatMap((access) => rangeOfAccess(access) ?? []);
   if (ranges.length === 0 && usesData(footprint)) return undefined;
-  return ranges.map((range) => isOneKey(range) ? range.start : range);
+  return ranges.map(targetOf);
+}
+
+/** The store can look up whether a single key has expired, but must search for a range. */
+function targetOf(range: KeyRange): Key | KeyRange {
+  return isOneKey(range) ? range.start : range;
 }
 
 /** Any other error is a defect of the node, which must not end as the response to one read. */
