@@ -9,6 +9,7 @@ import { assertEquals } from "@std/assert";
 import { LIMITS } from "../base/limits.ts";
 import { READABLE_VARIABLES } from "../cli/launch/launcher.ts";
 import { importsOf, withoutComments } from "./harness/imports.ts";
+import { anchorsOf } from "./harness/markdown.ts";
 import { needs, ROOT } from "./harness/needs.ts";
 
 /**
@@ -142,6 +143,14 @@ const DROPPED_NOUN_REGEXP =
   /\b(that of|those (of|that|who|which)|so many|(this|that) one(?=[.,;:]| (is|was|has)\b))\b/gi;
 
 const FUNCTION_LINES_MAX = 70;
+/** With its comments. A longer class has more than one job. */
+const CLASS_LINES_MAX = 600;
+const COMMENT_COLUMNS_MAX = 100;
+/**
+ * The most modules, tests included, that may name the class that holds all parts of a node. Each
+ * part declares the interface that it needs instead.
+ */
+const HOST_USERS_MAX = 4;
 
 /** Fields without a comment in each .proto file. Only shrinks. */
 const BARE_FIELDS: Readonly<Record<string, number>> = {
@@ -224,7 +233,7 @@ function areaOf(path: string): string | undefined {
     .find((area) => area in AREAS);
 }
 
-/** The first cycle among some modules and what they import at run time, or an empty list. */
+/** The first cycle among some modules and what they import, or an empty list. */
 function cycleIn(graph: ReadonlyMap<string, readonly string[]>): string[] {
   const done = new Set<string>();
   const visit = (path: string, above: readonly string[]): string[] => {
@@ -279,6 +288,17 @@ function functionLengths(text: string): [string, number][] {
   return lengths;
 }
 
+/** Classes of a formatted file: `[name, lines]`. */
+function classLengths(text: string): [string, number][] {
+  const classes = text.matchAll(
+    /^( *)(?:export )?(?:abstract )?class (\w+)(?:.*\{\}$|[^]*?^\1\}$)/gm,
+  );
+  return Array.from(
+    classes,
+    ([source, , name = ""]) => [name, source.split("\n").length],
+  );
+}
+
 Deno.test("style: the counters of this test count", () => {
   const text = [
     "export function a(",
@@ -299,6 +319,7 @@ Deno.test("style: the counters of this test count", () => {
     "}",
   ].join("\n");
   assertEquals(functionLengths(text), [["a", 7], ["#d", 7]]);
+  assertEquals(classLengths(`class B {}\n${text}`), [["B", 1], ["C", 9]]);
   assertEquals(
     importsOf(
       "store/x.ts",
@@ -335,13 +356,10 @@ needs(["read"], "style: modules import only what their area may", () => {
 });
 
 needs(["read"], "style: modules do not import each other in a circle", () => {
-  const graph = modules().map(({ path, text }) => {
-    // In the client, imports of types count as well.
-    const counted = path.startsWith("client/")
-      ? text
-      : text.replace(/^import type [^;]*;$/gm, "");
-    return [path, importsOf(path, counted)] as const;
-  });
+  // Imports of types count as well: a reader must understand all modules of a cycle together.
+  const graph = modules().map(({ path, text }) =>
+    [path, importsOf(path, text)] as const
+  );
   assertEquals(cycleIn(new Map(graph)), []);
 });
 
@@ -436,6 +454,55 @@ needs(["read"], "style: functions fit on a screen", () => {
     }
   }
   assertEquals(wrong, []);
+});
+
+needs(["read"], "style: classes are short enough for one job", () => {
+  const wrong = sources().filter(({ path }) => path.endsWith(".ts"))
+    .flatMap(({ path, text }) =>
+      classLengths(text).filter(([, lines]) => lines > CLASS_LINES_MAX)
+        .map(([name, lines]) => `${path} ${name}: ${lines} lines`)
+    );
+  assertEquals(wrong, []);
+});
+
+needs(["read"], "style: comments are wrapped", () => {
+  const code = sources().filter(({ path }) => /\.(ts|proto)$/.test(path));
+  const tooWide = new RegExp(
+    `^(?= *(//|/\\*|\\* )).{${COMMENT_COLUMNS_MAX + 1}}`,
+    "u",
+  );
+  assertEquals(hits(code, tooWide), []);
+});
+
+needs(["read"], "style: no part holds the whole node", () => {
+  const code = sources().filter(({ path }) => path.endsWith(".ts"));
+  // The brackets keep this file from naming the class itself.
+  const users = code.filter(({ text }) => /\bNode[H]ost\b/.test(text));
+  const paths = users.map(({ path }) => path);
+  assertEquals(paths.length > HOST_USERS_MAX ? paths : [], []);
+  const handlers = modules().filter(({ path }) => /^service\/\w+\//.test(path));
+  assertEquals(hits(handlers, /\bgroup\.(store|core)\b/), []);
+});
+
+needs(["read"], "style: variables are named by their nouns", () => {
+  const code = modules().map(({ path, text }) => ({
+    path,
+    text: withoutComments(text),
+  }));
+  assertEquals(hits(code, /\b(const|let) one\b|[(,] ?one[),:].*(=>|\{$)/), []);
+});
+
+needs(["read"], "style: the decisions that comments name exist", () => {
+  const anchors = anchorsOf(Deno.readTextFileSync(`${ROOT}docs/decisions.md`));
+  const dead = sources().flatMap(({ path, text }) =>
+    Array.from(
+      text.matchAll(/@see docs\/decisions\.md#([\w-]+)/g),
+      ([, to = ""]) => to,
+    )
+      .filter((anchor) => !anchors.includes(anchor))
+      .map((anchor) => `${path}: ${anchor}`)
+  );
+  assertEquals(dead, []);
 });
 
 needs(["read"], "style: every field of a .proto file has a comment", () => {
