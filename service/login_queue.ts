@@ -38,10 +38,15 @@ export interface Login {
 type Timers = Pick<Clock, "nowMs" | "after">;
 type Verdict = "correct" | "wrong" | "wrongAgain";
 
-/** How many wrong passwords a lane takes before it slows down. */
+/**
+ * How many wrong passwords an address may send, or a user name may get, before logins slow down.
+ */
 const GUESSES_PER_ADDRESS = 10;
 const GUESSES_PER_NAME = 100;
-/** How many lanes of each kind are remembered, and how many verdicts. */
+/**
+ * The size of each table of recent logins: the lanes, in which logins wait, and the results of
+ * checked passwords.
+ */
 const REMEMBERED_MAX = 10_000;
 /** The memory of a waiting login without its password, approximately. */
 const LOGIN_BYTES = 2048;

@@ -77,8 +77,9 @@ export class Pacing {
    */
   #isThrifty = false;
   /**
-   * When the leader last sent entries or began a read round. Holding messages back pays only if
-   * requests follow each other closely.
+   * When the leader last sent its followers new entries, or heartbeats that confirm reads. The
+   * leader delays its messages to the followers that the majority doesn't need, but that saves
+   * messages only if more of them follow soon.
    */
   #lastRequestMs = 0;
 

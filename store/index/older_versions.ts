@@ -120,7 +120,10 @@ export class OlderVersions {
     return this.has(link) ? this.#table.get(link, REVISION) : 0;
   }
 
-  /** The row position of a version, negated for a delete; 0 if the queue doesn't have the link. */
+  /**
+   * The row position of the version that `link` refers to, negated for a delete. 0 if there is no
+   * such version, for example because a compaction has removed it.
+   */
   signedPosition(link: Link): number {
     const signedPosition = this.has(link)
       ? this.#table.get(link, SIGNED_POSITION)
