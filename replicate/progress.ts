@@ -67,7 +67,9 @@ export class Inflights {
     this.#bytes += bytes;
   }
 
-  /** Settles all items up to and including `index`. */
+  /**
+   * Stops counting the appends or entries up to and including `index`, which makes room for more.
+   */
   settle(index: Index): void {
     while (this.count > 0 && this.#queue[0]!.index <= index) {
       this.#bytes -= this.#queue.shift()!.bytes;

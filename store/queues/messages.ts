@@ -52,7 +52,8 @@ import type { Key } from "../range.ts";
 /** The default pauses before the retries of a failed message, as in Deno KV. */
 const BACKOFF_MS: readonly number[] = [100, 1000, 5000, 30_000, 60_000];
 /**
- * For this long after a message with a chosen id has completed, the same id counts as a duplicate.
+ * The default of `keepIdMs`: for this long after a message with an id from its sender has
+ * completed, another message with that id counts as a duplicate.
  */
 const KEEP_ID_MS = 3_600_000;
 /**
