@@ -25,13 +25,12 @@ import {
   type KeyRange,
   rangeAfter,
   rangeOf,
-  readOf,
   type ReadPoint,
   type StoredEntry,
 } from "../range.ts";
 import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
 import type { VisibleKeys } from "./visible_keys.ts";
-import { DkvError } from "../../base/errors.ts";
+import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { isDeadline } from "../../proto/formats/deadline.ts";
 
@@ -60,7 +59,8 @@ export interface Expired {
   /**
    * These keys, listed in advance. A large response visits its keys twice, and must find the same
    * keys both times, even if a TTL is renewed in between. Null for a past revision, whose expired
-   * keys the store can't list. The view then looks at the deadline of each key that it meets.
+   * keys the store can't list. The view then looks at the deadline of each key that it meets, and
+   * can't count. Only a call that continues a list gets such a view.
    */
   readonly keys: ReadonlySet<Key> | null;
 }
@@ -166,11 +166,6 @@ export class View implements RangeSource {
   *count(range: KeyRange): Steps<number> {
     const known = this.countIfCurrent(range, this.point);
     if (known !== null) return known;
-    if (this.#expired?.keys === null) {
-      const operation = readOf(range, { countOnly: true });
-      const query = { operation, at: this.point };
-      return (yield* this.newReader().select(query)).count;
-    }
     const changed = { after: this.revision, keysMax: KEYS_PER_STEP };
     let count = -this.#countListed(range);
     for (let rest = range;; yield) {
@@ -185,9 +180,12 @@ export class View implements RangeSource {
 
   /** How many of the listed expired keys are in a range. */
   #countListed(range: KeyRange): number {
+    if (this.#expired === null) return 0;
+    const { keys } = this.#expired;
+    assert(keys !== null, "A view can't count without a list of expired keys");
     const { ranges } = this.#source();
     let count = 0;
-    for (const key of this.#expired?.keys ?? []) {
+    for (const key of keys) {
       if (!isWithin(range, key)) continue;
       count += ranges.countAt(rangeOf(key), this.point);
     }
@@ -241,7 +239,6 @@ export class View implements RangeSource {
   countIfCurrent(range: KeyRange, at: ReadPoint): number | null {
     const count = this.#source().ranges.countIfCurrent(range, at);
     if (count === null || !this.#hidesKeysAt(at)) return count;
-    if (this.#expired?.keys === null) return null;
     return count - this.#countListed(range);
   }
 
