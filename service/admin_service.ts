@@ -34,6 +34,7 @@ import {
 import {
   Admission,
   type AdmissionOptions,
+  type AdmittingReplica,
   type CallOptions,
 } from "./admission.ts";
 import { type Audit, describeChange } from "./audit.ts";
@@ -51,12 +52,15 @@ import type { Request } from "../store/command.ts";
 import type { Access, Footprint } from "../store/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
-import type { Group } from "../cluster/group/group.ts";
+import type { WriteWaiter } from "../cluster/group/proposals.ts";
+import type { Configuration, MemberId } from "../replicate/message.ts";
+import type { Store } from "../store.ts";
 import { expectResult, type Result } from "../store/result.ts";
 import type { UserDirectory } from "../store/users.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 import {
   type ChangeLimits,
+  type ConfigurableReplica,
   type MemberChange,
   type MemberInfo,
   Membership,
@@ -64,7 +68,13 @@ import {
   refuse,
 } from "./membership.ts";
 import type { ReadGate, WaitingReader } from "../cluster/group/read_gate.ts";
-import { catchUp, gateOf, sharedCatchUp, waitAt } from "./gate.ts";
+import {
+  catchUp,
+  gateOf,
+  type ReadableReplica,
+  sharedCatchUp,
+  waitAt,
+} from "./gate.ts";
 
 const LIST = { type: "look" } as const;
 const CHANGE_USERS = {
@@ -87,9 +97,22 @@ export interface AdminServiceOptions
   readonly state: () => ClusterState;
 }
 
+/** What the service itself needs from the replica of `default`. `Group` explains each member. */
+interface AdministeredReplica {
+  readonly member: MemberId;
+  readonly configuration: Configuration;
+  readonly store: Pick<
+    Store,
+    "state" | "users" | "catalogue" | "sessions" | "restoring"
+  >;
+  readonly ticks: number;
+  readonly wallMs: number;
+  propose(request: Request, waiter: WriteWaiter): void;
+}
+
 export class AdminService {
   /** This node's replica of `default`. */
-  readonly #group: Group;
+  readonly #group: AdministeredReplica;
   readonly #gate: ReadGate;
   readonly #sharedCatchUp: () => Promise<void>;
   readonly #options: AdminServiceOptions;
@@ -104,7 +127,14 @@ export class AdminService {
   });
   #time = { tick: -1, wallMs: 0 };
 
-  constructor(group: Group, options: AdminServiceOptions) {
+  constructor(
+    group:
+      & AdministeredReplica
+      & AdmittingReplica
+      & ReadableReplica
+      & ConfigurableReplica,
+    options: AdminServiceOptions,
+  ) {
     this.#group = group;
     this.#options = options;
     this.admission = new Admission(group, {

@@ -19,7 +19,7 @@ import { usesData } from "../store/authorization.ts";
 import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
-import type { Group } from "../cluster/group/group.ts";
+import type { Store } from "../store.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";
 import type { CallLimits } from "../base/call.ts";
 import type { Settings } from "../base/config.ts";
@@ -46,18 +46,23 @@ export interface AdmissionOptions {
   readonly catalogue: () => CatalogueReader;
 }
 
-/** What the admission needs from its replica. */
-type AdmittingGroup = Pick<Group, "id" | "store" | "isClosed" | "divergence">;
+/** What the admission needs from its replica. `Group` explains each member. */
+export interface AdmittingReplica {
+  readonly id: string;
+  readonly store: Pick<Store, "users" | "refusalOf" | "restoredBy">;
+  readonly isClosed: boolean;
+  readonly divergence: DkvError | null;
+}
 
 const UNPROTECTED =
   "Authentication is disabled, so this node serves only root, with a client certificate. Enable it with: dkv auth enable";
 
 export class Admission implements ReadAdmission {
-  readonly #group: AdmittingGroup;
+  readonly #group: AdmittingReplica;
   readonly #options: AdmissionOptions;
   #isVisible = false;
 
-  constructor(group: AdmittingGroup, options: AdmissionOptions) {
+  constructor(group: AdmittingReplica, options: AdmissionOptions) {
     this.#group = group;
     this.#options = options;
   }

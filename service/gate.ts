@@ -5,9 +5,13 @@
  * @module
  */
 
-import type { Group } from "../cluster/group/group.ts";
-import { confirmingStatements } from "../cluster/group/parallel_read.ts";
+import type { GroupBudgets } from "../base/resources.ts";
 import {
+  confirmingStatements,
+  type ParallelReader,
+} from "../cluster/group/parallel_read.ts";
+import {
+  type GatedReplica,
   ReadGate,
   type ReadGateOptions,
   type WaitingReader,
@@ -18,8 +22,13 @@ import type { Footprint } from "../store/footprint.ts";
 /** Clients wait a second for the status of a node. */
 const SHARED_WAIT_MS = 800;
 
+/** What {@linkcode gateOf} needs from a replica. */
+export type ReadableReplica = GatedReplica & ParallelReader & {
+  readonly budgets: Pick<GroupBudgets, "unverified">;
+};
+
 export function gateOf(
-  group: Group,
+  group: ReadableReplica,
   options: Pick<ReadGateOptions, "database" | "admission" | "countRead">,
 ): ReadGate {
   return new ReadGate(group, {

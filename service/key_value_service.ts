@@ -29,30 +29,61 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import {
   Admission,
   type AdmissionOptions,
+  type AdmittingReplica,
   type CallOptions,
 } from "./admission.ts";
 import type { Audit } from "./audit.ts";
 import type { Sample } from "./top.ts";
-import type { Group } from "../cluster/group/group.ts";
+import type { Configuration } from "../replicate/message.ts";
+import type { Store } from "../store.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import { QuotaCheck, type QuotaCheckOptions } from "./quota.ts";
 import type { WriteWaiter } from "../cluster/group/proposals.ts";
 import { expectResult, type Result, type ResultOf } from "../store/result.ts";
-import type { Watch, WatchOptions } from "../store/watch.ts";
+import type { Watch, Watchers, WatchOptions } from "../store/watch.ts";
 import { changesCluster } from "../store/restore.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
 import { Buffer } from "node:buffer";
 import { shardOf } from "../proto/formats/shard_key.ts";
-import { isWitness, ownStatement } from "../cluster/group/parallel_read.ts";
+import {
+  isWitness,
+  ownStatement,
+  type ParallelReader,
+} from "../cluster/group/parallel_read.ts";
 import type { ReadGate, WaitingReader } from "../cluster/group/read_gate.ts";
-import { gateOf, sharedCatchUp, waitAt } from "./gate.ts";
+import { gateOf, type ReadableReplica, sharedCatchUp, waitAt } from "./gate.ts";
 import {
   ENTRY_BYTES,
   ReadService,
   type ResponseOptions,
   returnedBytes,
 } from "./read_service.ts";
-import { ReplicaMaintenance } from "./replica_maintenance.ts";
+import {
+  type MaintainedReplica,
+  ReplicaMaintenance,
+} from "./replica_maintenance.ts";
+
+/** What the service itself needs from its replica. `Group` explains each member. */
+interface ServedReplica extends ParallelReader {
+  readonly store: Pick<
+    Store,
+    | "appliedIndex"
+    | "revision"
+    | "state"
+    | "sessions"
+    | "eventHistory"
+    | "valueBytesOf"
+  >;
+  readonly configuration: Configuration;
+  readonly watchers: Pick<Watchers, "add">;
+  readonly divergence: DkvError | null;
+  readonly lacksLeader: boolean;
+  readonly wallMs: number;
+  propose(request: Request, waiter: WriteWaiter): void;
+  endSession(client: string): void;
+  resumeWatches(): void;
+  useQuota(quota: Pick<QuotaCheck, "isUsedUp">): void;
+}
 
 export interface KeyValueServiceOptions
   extends AdmissionOptions, Omit<QuotaCheckOptions, "store" | "catalogue"> {
@@ -103,7 +134,7 @@ export class KeyValueService {
   readonly maintenance: ReplicaMaintenance;
   /** See {@linkcode sharedCatchUp}. */
   readonly catchUp: () => Promise<void>;
-  readonly #group: Group;
+  readonly #group: ServedReplica;
   readonly #sample: Sample;
   /** The number of this shard, from 0, and how many the database has. Null without shards. */
   readonly #shard: { number: number; count: number } | null;
@@ -114,14 +145,21 @@ export class KeyValueService {
    */
   readonly #waitingWrites = new Map<string, Promise<void>>();
 
-  constructor(group: Group, options: KeyValueServiceOptions) {
+  constructor(
+    group:
+      & ServedReplica
+      & AdmittingReplica
+      & ReadableReplica
+      & MaintainedReplica,
+    options: KeyValueServiceOptions,
+  ) {
     const { settings, database } = options;
     this.database = database;
     this.isDiskExhausted = options.isDiskExhausted;
     this.#sample = options.sample;
     this.admission = new Admission(group, options);
     this.quota = new QuotaCheck({ ...options, store: () => group.store });
-    group.isQuotaUsedUp = () => this.quota.isUsedUp;
+    group.useQuota(this.quota);
     this.#group = group;
     const { isSharded, groups = [] } = options.catalogue().database(database) ??
       {};
@@ -163,7 +201,7 @@ export class KeyValueService {
 
   /** True if this replica is known to have wrong data, and so serves no requests. */
   get isDiverged(): boolean {
-    return this.#group.stateCheck.isDiverged;
+    return this.#group.divergence !== null;
   }
 
   /** False while a new replica copies the data. */

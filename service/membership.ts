@@ -16,7 +16,6 @@
 import { addressProblem, isSameAddress } from "../base/address.ts";
 import type { NodeConfig } from "../base/config.ts";
 import { DkvError, OutcomeUnknownError } from "../base/errors.ts";
-import type { Group } from "../cluster/group/group.ts";
 import {
   invitedMember,
   isInvited,
@@ -76,11 +75,23 @@ export interface ChangeLimits {
   isOver(): boolean;
 }
 
+/** What the membership needs from the replica of `default`. `Group` explains each member. */
+export interface ConfigurableReplica {
+  readonly configuration: Configuration;
+  configure(
+    change: ConfigurationChange,
+    refused: (refusal: ChangeRefusal) => void,
+  ): void;
+}
+
 export class Membership {
   readonly #options: MembershipOptions & { tickMs: number };
-  readonly #group: Group;
+  readonly #group: ConfigurableReplica;
 
-  constructor(group: Group, options: MembershipOptions & { tickMs: number }) {
+  constructor(
+    group: ConfigurableReplica,
+    options: MembershipOptions & { tickMs: number },
+  ) {
     this.#options = options;
     this.#group = group;
   }

@@ -5,10 +5,13 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import type { Group } from "../cluster/group/group.ts";
+import type { RowRemoval } from "../cluster/group/compaction.ts";
 import type { ReadGate } from "../cluster/group/read_gate.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import type { CompactRequest } from "../proto/generated/kvstore.ts";
+import type { MemberId } from "../replicate/message.ts";
+import type { ReplicaStatus } from "../replicate/status.ts";
+import type { Store } from "../store.ts";
 import type { Request } from "../store/command.ts";
 import { printable } from "../store/operations/validate.ts";
 import type { Admission, CallOptions } from "./admission.ts";
@@ -16,10 +19,14 @@ import type { Audit } from "./audit.ts";
 import { waitAt } from "./gate.ts";
 import { refuse } from "./membership.ts";
 
-type MaintainedGroup = Pick<
-  Group,
-  "core" | "store" | "rowRemoval" | "isClosed" | "transferLeadership"
->;
+/** What the maintenance needs from its replica. `Group` explains each member. */
+export interface MaintainedReplica {
+  readonly core: Pick<ReplicaStatus, "configuration" | "term" | "leader">;
+  readonly store: Pick<Store, "state">;
+  readonly rowRemoval: Pick<RowRemoval, "force">;
+  readonly isClosed: boolean;
+  transferLeadership(target: MemberId | null): void;
+}
 
 export interface ReplicaMaintenanceOptions {
   readonly gate: ReadGate;
@@ -30,10 +37,10 @@ export interface ReplicaMaintenanceOptions {
 }
 
 export class ReplicaMaintenance {
-  readonly #group: MaintainedGroup;
+  readonly #group: MaintainedReplica;
   readonly #options: ReplicaMaintenanceOptions;
 
-  constructor(group: MaintainedGroup, options: ReplicaMaintenanceOptions) {
+  constructor(group: MaintainedReplica, options: ReplicaMaintenanceOptions) {
     this.#group = group;
     this.#options = options;
   }

@@ -80,8 +80,6 @@ export class Group {
   readonly stateCheck: StateCheck;
   readonly leadership: Leadership;
   readonly quiescence: Quiescence;
-  /** True if the quota has no room for another message in a queue. The group's service sets it. */
-  isQuotaUsedUp = (): boolean => false;
 
   readonly #origin: number;
   readonly #out: GroupOutputs;
@@ -94,6 +92,7 @@ export class Group {
   #inbox: GroupInput[] = [];
   /** True if this cycle has sent messages that a commit waits for; see {@linkcode beginCycle}. */
   #hasUrgentMessages = false;
+  #quota: { readonly isUsedUp: boolean } | null = null;
   #isFilled = false;
   #isClosed = false;
 
@@ -112,7 +111,7 @@ export class Group {
       admit: () => this.#admit(),
       onVerdict: () => this.#onVerdict(),
       clusterVersion: () => this.clusterVersion,
-      isQuotaUsedUp: () => this.isQuotaUsedUp(),
+      isQuotaUsedUp: () => this.#quota?.isUsedUp ?? false,
     });
     this.budgets = parts.budgets;
     this.watchers = parts.applier.watchers;
@@ -231,6 +230,14 @@ export class Group {
   }
 
   // ---------------------------------------------------------------- inputs
+
+  /**
+   * Sets the quota of the database. `isUsedUp` is true while the quota has no room for another
+   * message in a queue. Until this call, the group has no quota.
+   */
+  useQuota(quota: { readonly isUsedUp: boolean }): void {
+    this.#quota = quota;
+  }
 
   /** Call every `settings.tickMs`. */
   tick(): void {
