@@ -7,7 +7,11 @@
  * @module
  */
 
-import { assert, DkvError } from "../../base/errors.ts";
+import {
+  assert,
+  DkvError,
+  type OutcomeUnknownError,
+} from "../../base/errors.ts";
 import type { CallOptions } from "../arguments.ts";
 import type { FullTarget } from "../keys.ts";
 import { CallOrder, namesOf } from "./call_order.ts";
@@ -68,6 +72,8 @@ export class OperationLifecycle {
   readonly #queue: LifecycleOptions["queue"];
   readonly #order = new CallOrder<PendingOperation>();
   #lastId = 0;
+  /** The highest sequence number of a write that has ended with an unknown outcome. */
+  #lastUnknownSequence = 0;
 
   constructor({ client, session, queue }: LifecycleOptions) {
     this.#client = client;
@@ -143,8 +149,39 @@ export class OperationLifecycle {
       const text = "The read got no result in time";
       error = new DkvError("DEADLINE_EXCEEDED", text);
     }
-    const reason = finalError(error, { maybeApplied: mayTakeEffect(pending) });
+    const reason = this.#giveUp(pending, error);
     this.#settle(pending).resolve(rejected(reason));
+  }
+
+  /**
+   * Call before an operation that got OUT_OF_ORDER is sent again, once it has no blocker. Removes
+   * the settled operations from the operations that its request names.
+   *
+   * A write that a node has refused, say for a full disk, never reaches the store. The store would
+   * wait for that write until all older writes of the client are settled, whatever their keys. So
+   * the calls behind many refused writes would succeed one at a time, or time out.
+   */
+  stopFollowingSettled(pending: PendingOperation): void {
+    // A write with an unknown outcome may still reach the store, and must not be overtaken. The
+    // store refuses that write only when `doneBelow` has passed it.
+    if (this.#lastUnknownSequence >= this.#session.doneBelow) return;
+    const sequences = pending.follows?.map(({ sequence }) => sequence) ?? [];
+    // A read stays in the log, where later writes expect it, only if it names an operation. The
+    // session's first write is the least likely to hold it up.
+    if (sequences.length === 0 && !pending.isWrite) sequences.push(1);
+    this.#client.waitingBytes += pending.setFollowed(sequences);
+  }
+
+  /** Returns what the caller gets for an operation that ends without a result. */
+  #giveUp<Reason>(
+    pending: PendingOperation,
+    reason: Reason,
+  ): Reason | OutcomeUnknownError {
+    const maybeApplied = mayTakeEffect(pending);
+    if (maybeApplied && pending.sequence > this.#lastUnknownSequence) {
+      this.#lastUnknownSequence = pending.sequence;
+    }
+    return finalError(reason, { maybeApplied });
   }
 
   /**
@@ -183,8 +220,8 @@ export class OperationLifecycle {
 
   #listen(pending: PendingOperation, signal: AbortSignal): void {
     const abort = () => {
-      const maybeApplied = mayTakeEffect(pending);
-      this.#settle(pending).reject(finalError(signal.reason, { maybeApplied }));
+      const reason = this.#giveUp(pending, signal.reason);
+      this.#settle(pending).reject(reason);
     };
     signal.addEventListener("abort", abort);
     pending.unlisten = () => signal.removeEventListener("abort", abort);
@@ -214,27 +251,13 @@ function isInLog({ sequence, settled }: PendingOperation): boolean {
  * them, without waiting for their results. Returns the number of bytes that the request has gained.
  */
 function leaveOrderToStore(pending: PendingOperation): number {
-  const { encoded, sequence } = pending;
   const earlier = new Set(pending.earlier);
   const follows = [...earlier].filter(isInLog).slice(0, FOLLOWED_MAX);
-  const [after, ...all] = follows.map((followed) => followed.sequence);
-  if (after === undefined) return 0;
+  if (follows.length === 0) return 0;
   for (const followed of follows) earlier.delete(followed);
   pending.earlier = [...earlier];
   pending.follows = follows;
-  // Protobuf merges two encodings that follow each other, so the request needn't be encoded again.
-  const head = encodeOperation({
-    id: 0,
-    sequence,
-    timeoutMs: 0,
-    operation: null,
-    after,
-    alsoAfter: all.length > 0 ? { all } : undefined,
-  });
-  pending.encoded = new Uint8Array(head.length + encoded.length);
-  pending.encoded.set(head);
-  pending.encoded.set(encoded, head.length);
-  return head.length;
+  return pending.setFollowed(follows.map(({ sequence }) => sequence));
 }
 
 /** True for a write that a node may have received, and has not refused. */

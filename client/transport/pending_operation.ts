@@ -65,7 +65,7 @@ type PendingFields = Pick<
 export class PendingOperation implements OrderedCall<PendingOperation> {
   /**
    * A `PipelineOperation` without its timeout. It is encoded during the call, so that the program
-   * can reuse its buffers at once, and a retry sends the same bytes.
+   * can reuse its buffers at once, and a retry sends the same operation.
    */
   encoded: Uint8Array;
   /** The node repeats this number in its response. */
@@ -109,6 +109,8 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   error: DkvError | null = null;
   /** True once the caller has a result or an error. The operation may still be in flight. */
   settled = false;
+  /** The length of the part at the start of `encoded` that names the operations to follow. */
+  #followedBytes = 0;
 
   constructor(fields: PendingFields) {
     this.encoded = fields.encoded;
@@ -125,6 +127,29 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   /** Its approximate memory, in bytes. */
   get bytes(): number {
     return OPERATION_OVERHEAD_BYTES + this.encoded.length;
+  }
+
+  /**
+   * Makes the request name the sequence numbers that the store must apply first, in place of any
+   * that it has named before. Returns the number of bytes that the request has gained.
+   */
+  setFollowed([after = 0, ...all]: readonly number[]): number {
+    // Protobuf merges two encodings that follow each other, so the rest needn't be encoded again.
+    const head = encodeOperation({
+      id: 0,
+      sequence: this.sequence,
+      timeoutMs: 0,
+      operation: null,
+      after,
+      alsoAfter: all.length > 0 ? { all } : undefined,
+    });
+    const oldBytes = this.#followedBytes;
+    const rest = oldBytes > 0 ? this.encoded.subarray(oldBytes) : this.encoded;
+    this.encoded = new Uint8Array(head.length + rest.length);
+    this.encoded.set(head);
+    this.encoded.set(rest, head.length);
+    this.#followedBytes = head.length;
+    return head.length - oldBytes;
   }
 
   /**

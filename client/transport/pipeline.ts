@@ -275,6 +275,9 @@ export class Pipeline {
         queue.parkBehind(blocker);
         continue;
       }
+      if (pending.error?.code === "OUT_OF_ORDER") {
+        this.#lifecycle.stopFollowingSettled(pending);
+      }
       const length = OPERATION_HEAD_BYTES + pending.encoded.length;
       const count = this.#inFlight + batch.length;
       const isFull = count >= IN_FLIGHT_MAX ||

@@ -57,6 +57,23 @@ clientSteps("hot key", {
     assertEquals(entry?.text(), "first");
   },
 
+  async "calls behind refused writes of many keys succeed"(_, cluster) {
+    await using kv = await create(cluster, "full", { quota: { keys: 1 } });
+    await kv.put("only", "key");
+    // Too short for the keys to take turns, with a growing pause for each.
+    const options = { timeoutMs: 10_000 };
+    const seen = await Promise.all(times(200, async (at) => {
+      const [, entry, , { deleted }] = await Promise.all([
+        rejectsWith("QUOTA_EXCEEDED", kv.put(`k${at}`, "first")),
+        kv.get(`k${at}`, options),
+        rejectsWith("QUOTA_EXCEEDED", kv.put(`k${at}`, "second")),
+        kv.delete(`k${at}`, options),
+      ]);
+      return [entry, deleted];
+    }));
+    assertEquals(seen, times(200, () => [null, 0]));
+  },
+
   async "many updates of one key all succeed, each with few attempts"(
     kv,
     cluster,

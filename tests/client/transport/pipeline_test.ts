@@ -28,6 +28,7 @@ interface Operation {
   readonly id: number;
   readonly sequence: number;
   readonly timeoutMs: number;
+  readonly after: number;
 }
 
 interface Message {
@@ -339,6 +340,28 @@ test("an error after an attempt without a response leaves the outcome unknown", 
   );
   assertEquals(error.code, "OUTCOME_UNKNOWN");
   assertEquals((error.cause as DkvError).code, "DISK_FULL");
+});
+
+test("a retry stops following a refused write, but not one with an unknown outcome", async () => {
+  for (const [code, after] of [["DISK_FULL", 0], ["INTERNAL", 2]] as const) {
+    // The first write gets no response yet, so `doneBelow` stays at 1.
+    const codes = [null, code, "OUT_OF_ORDER"];
+    using node = await FakeNode.start(({ operations }) =>
+      operations.length === 1
+        ? [1, 3].map((id) => ({ id, put: { revision: 1, version: 1 } }))
+        : operations.slice(1).map(({ id }) => ({
+          id,
+          error: { code: codes[id - 1], message: "" },
+        }))
+    );
+    await using kv = await open(node);
+    await Promise.all([
+      kv.put("other", "1"),
+      assertRejects(() => kv.put("a", "2"), DkvError),
+      kv.put("a", "3"),
+    ]);
+    assertEquals(node.operations.map(({ after }) => after), [0, 0, 2, after]);
+  }
 });
 
 test("writes stay within 4000 sequence numbers of the oldest pending one", async () => {
