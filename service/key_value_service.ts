@@ -228,9 +228,13 @@ export class KeyValueService {
     return this.#group.wallMs;
   }
 
-  /** True if this replica can confirm reads of its leader: see `cluster/group/parallel_read.ts`. */
+  /**
+   * True if this replica offers to confirm reads of its leader (`cluster/group/parallel_read.ts`).
+   * It doesn't while the rate of requests is limited: such reads would all use the leader's quota,
+   * and a read that isn't confirmed would count twice.
+   */
   get isWitness(): boolean {
-    return isWitness(this.#group);
+    return isWitness(this.#group) && !this.quota.limitsRate;
   }
 
   /** What this replica tells a client about its term and its leader, to confirm such a read. */

@@ -75,6 +75,12 @@ export class QuotaCheck {
     return this.#limits.bytes;
   }
 
+  /** True if the database has a limit of requests per second. */
+  get limitsRate(): boolean {
+    this.#update();
+    return this.#requests !== null;
+  }
+
   /** True if there is no room for another message of a queue. Schedules then add no messages. */
   get isUsedUp(): boolean {
     this.#update();

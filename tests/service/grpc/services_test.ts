@@ -13,6 +13,7 @@ import {
   assertLessOrEqual,
   assertStringIncludes,
 } from "@std/assert";
+import { connect } from "../../../client/client.ts";
 import { Buffer } from "node:buffer";
 import { eventually } from "../../harness/cluster.ts";
 import { bytes } from "../../harness/load.ts";
@@ -407,6 +408,24 @@ const WATCHES: Steps = {
 };
 
 const PIPELINES: Steps = {
+  // A parallel get that isn't confirmed is sent again, and would count twice.
+  "a follower is no witness while the rate of requests is limited": async (
+    { cluster, rpcs },
+  ) => {
+    const [follower] = await cluster.followers();
+    const rpc = rpcs[cluster.ids.indexOf(follower!)]!;
+    await using kv = await connect(cluster.addresses);
+    const offers = [];
+    for (const requestsPerSecond of [1000, 0]) {
+      await kv.databases.setQuota("default", { requestsPerSecond });
+      const stream = rpc.duplex<{ isWitness?: boolean }>("KeyValue.Pipeline");
+      stream.send({ operations: [{ get: { key: bytes("pipe") } }] });
+      offers.push((await stream.expect()).isWitness === true);
+      stream.cancel();
+    }
+    assertEquals(offers, [false, true]);
+  },
+
   "the name of a Deno KV database becomes part of its keys, in UTF-8": async (
     { rpcs: [rpc] },
   ) => {
